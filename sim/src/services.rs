@@ -189,16 +189,25 @@ impl Services {
             // Give each partition different random numbers.
             sim.machine().reseed(self.relays.random.number());
             self.clusters.insert(place.clone(), sim);
-            // A module learns its place from `STARTING` when it is installed. But `start` may load a snapshot, which
-            // installs nothing. So send the place as a command too, which changes nothing if the module knows it.
-            let request = Request::command(&place, &Command::Place(place.clone()));
-            if is_partitioned && let Err(failure) = self.clusters.send(&request) {
-                panic!("the module cannot become {place}. Does it have a key? {failure}");
+            if is_partitioned {
+                self.send_place(&place);
             }
         }
         // The relays learn of the new service when they restart.
         self.relays.restart();
         service
+    }
+
+    /// Tells a partition its place with a command, which changes nothing if the module knows the place already.
+    ///
+    /// A module usually learns its place from `STARTING`, when it is installed. But a test may start a partition from a
+    /// snapshot, which installs nothing.
+    #[track_caller]
+    fn send_place(&mut self, place: &Place) {
+        let request = Request::command(place, &Command::Place(place.clone()));
+        if let Err(failure) = self.clusters.send(&request) {
+            panic!("the module cannot become {place}. Does it have a key? {failure}");
+        }
     }
 
     /// Returns a caller that routes by key: `services.of(&bank).deposit("ann", 5)`. It panics for a function without
@@ -408,13 +417,13 @@ impl<M: Module> ServiceCaller<'_, M> {
                 expect_sound(run(machine, user.as_ref(), payload))
             };
             let result = run_in(partition);
-            match result.as_ref().err().and_then(moved_hash) {
-                Some(owner_hash) => {
-                    let partition_of_owner = owner_hash % service.count + 1;
-                    run_in(partition_of_owner)
-                }
-                None => result,
+            if let Err(failure) = &result
+                && let Some(owner_hash) = moved_hash(failure)
+            {
+                let partition_of_owner = owner_hash % service.count + 1;
+                return run_in(partition_of_owner);
             }
+            result
         })
     }
 }

@@ -48,15 +48,25 @@ pub(crate) struct QueuedCommand {
     pub(crate) reply: CallReply,
 }
 
+/// The purpose for which the client sends an id.
+#[derive(Debug)]
+enum Intent {
+    /// Sends the command itself.
+    Execute,
+    /// Sends `Void`, because a node has refused the command. The caller gets this reason if the void succeeds.
+    Cancel(NotAppliedReason),
+    /// Sends `Void` for an inherited id. The cluster has already executed that id, so the `Void` cancels nothing, and
+    /// is answered with the stored outcome.
+    AskForOutcome,
+}
+
 #[derive(Debug)]
 struct SentCommand {
     payload: Vec<u8>,
     deadline: Instant,
     /// `None` once the call has failed because its deadline passed.
     reply: Option<CallReply>,
-    /// If set, the client sends `Void` instead of the command. The caller gets this reason if the void succeeds.
-    /// It is set after a refusal, and for an inherited id, where the `Void` only asks for the outcome.
-    void: Option<NotAppliedReason>,
+    intent: Intent,
 }
 
 impl SentCommand {
@@ -235,11 +245,10 @@ impl Commands {
         CallError::OutcomeLost { request_id }
     }
 
-    /// Schedules a `Void` for a command of the earlier process. The cluster has already executed that id, so the `Void`
-    /// cancels nothing, and is answered with the stored outcome.
+    /// Schedules a `Void` for a command of the earlier process.
     fn ask_for_inherited_outcome(&mut self, id: u64, deadline: Instant, reply: CallReply) {
-        let void = Some(NotAppliedReason::Void);
-        let sent = SentCommand { payload: Vec::new(), deadline, reply: Some(reply), void };
+        let intent = Intent::AskForOutcome;
+        let sent = SentCommand { payload: Vec::new(), deadline, reply: Some(reply), intent };
         self.sent.insert(id, sent);
         self.cursor = self.cursor.min(id);
         self.add_deadline(deadline);
@@ -272,10 +281,9 @@ impl Commands {
         for (id, sent) in std::mem::take(&mut self.sent) {
             self.bytes -= sent.payload.len();
             let is_inherited = self.last_inherited_id.is_some_and(|last| id <= last);
-            let error = match sent.void {
-                // A command of this client has a void only if a node has refused it, so it counts as not applied. For
-                // an inherited id, the void was only a request for the outcome, and says nothing about it.
-                Some(reason) if !is_inherited => CallError::NotApplied { reason },
+            let error = match sent.intent {
+                // A node has refused this command, and its id has never belonged to the earlier process.
+                Intent::Cancel(reason) if !is_inherited => CallError::NotApplied { reason },
                 _ => CallError::OutcomeLost { request_id: RequestId(id) },
             };
             if let Some(reply) = sent.reply {
@@ -302,10 +310,13 @@ impl Commands {
         let request = RequestId(*id);
         self.cursor = id + 1;
         self.resend_at.get_or_insert(now + self.request_timeout);
-        Some(if sent.void.is_some() {
-            ClientMessage::Void { request, lowest_pending }
-        } else {
-            ClientMessage::Command { request, lowest_pending, payload: sent.payload.clone() }
+        Some(match sent.intent {
+            Intent::Execute => {
+                ClientMessage::Command { request, lowest_pending, payload: sent.payload.clone() }
+            }
+            Intent::Cancel(_) | Intent::AskForOutcome => {
+                ClientMessage::Void { request, lowest_pending }
+            }
         })
     }
 
@@ -320,7 +331,8 @@ impl Commands {
                 let _ = reply.send(Err(CallError::NotApplied { reason }));
                 continue;
             }
-            let sent = SentCommand { payload, deadline, reply: Some(reply), void: None };
+            let intent = Intent::Execute;
+            let sent = SentCommand { payload, deadline, reply: Some(reply), intent };
             self.sent.insert(self.next_id, sent);
             self.next_id += 1;
             return Some(());
@@ -376,8 +388,9 @@ impl Commands {
 
     /// Schedules a `Void` for a refused command, unless it has one. `reason` gets the size of the payload.
     fn void(&mut self, id: u64, reason: impl FnOnce(usize) -> NotAppliedReason) {
-        if let Some(sent) = self.sent.get_mut(&id).filter(|sent| sent.void.is_none()) {
-            sent.void = Some(reason(sent.payload.len()));
+        let Some(sent) = self.sent.get_mut(&id) else { return };
+        if matches!(sent.intent, Intent::Execute) {
+            sent.intent = Intent::Cancel(reason(sent.payload.len()));
             self.cursor = self.cursor.min(id);
         }
     }
@@ -410,7 +423,10 @@ impl Commands {
             Outcome::Evicted => rejected(CallRejection::Evicted),
             // The remaining case is `Outcome::Void`. The caller learns why the client has voided the command.
             _ => {
-                let reason = sent.void.unwrap_or(NotAppliedReason::Void);
+                let reason = match sent.intent {
+                    Intent::Cancel(reason) => reason,
+                    Intent::Execute | Intent::AskForOutcome => NotAppliedReason::Void,
+                };
                 Err(CallError::NotApplied { reason })
             }
         };

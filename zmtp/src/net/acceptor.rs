@@ -12,7 +12,7 @@ use std::{
 
 use tokio::{
     net::{TcpListener, TcpStream},
-    sync::{OwnedSemaphorePermit, Semaphore, mpsc},
+    sync::{OwnedSemaphorePermit, mpsc},
     time::{Instant, sleep},
 };
 use tracing::{debug, warn};
@@ -39,6 +39,14 @@ pub(super) struct Acceptor {
     backoff: Duration,
     /// Limits the warnings about failed accepts. Warnings about peers have their own limit, so they cannot hide these.
     log_limit: RateLimit,
+}
+
+/// The permit for one connection.
+struct Slot {
+    permit: OwnedSemaphorePermit,
+    /// A full server still has spare slots for *siblings*, the other servers of its cluster. Any peer may take one at
+    /// first, but is closed if the handshake shows no sibling.
+    is_for_sibling: bool,
 }
 
 impl Acceptor {
@@ -88,32 +96,29 @@ impl Acceptor {
                 Err(error) if is_caused_by_peer(&error) => {
                     debug!(%error, "a connection ended before it was accepted");
                 }
-                Err(error) => {
-                    ServerCounters::add(&self.state.counters.accept_failures, 1);
-                    // `dropped` is the number of warnings that the limit has suppressed.
-                    if let Some(dropped) = self.log_limit.admit(Instant::now()) {
-                        warn!(%error, pause = ?self.backoff, dropped, "cannot accept connections");
-                    }
-                    sleep(self.backoff).await;
-                    self.backoff = (self.backoff * 2).min(BACKOFF_MAX);
-                }
+                Err(error) => self.back_off(&error).await,
             }
         }
+    }
+
+    /// Reports a failed accept, and pauses. The next pause is twice as long.
+    async fn back_off(&mut self, error: &io::Error) {
+        ServerCounters::add(&self.state.counters.accept_failures, 1);
+        // `dropped` is the number of warnings that the limit has suppressed.
+        if let Some(dropped) = self.log_limit.admit(Instant::now()) {
+            warn!(%error, pause = ?self.backoff, dropped, "cannot accept connections");
+        }
+        sleep(self.backoff).await;
+        self.backoff = (self.backoff * 2).min(BACKOFF_MAX);
     }
 
     /// Starts the task of a new connection. Closes the connection instead if the server has too many, in total or from
     /// this address.
     fn start_connection(&self, stream: TcpStream, remote: SocketAddr) {
         ServerCounters::add(&self.state.counters.accepted, 1);
-        // A *slot* is the permit for one connection. A full server still has spare slots for *siblings*, the other
-        // servers of its cluster. Any peer may take one at first, but is closed if the handshake shows no sibling.
-        let try_take = |slots| Semaphore::try_acquire_owned(Arc::clone(slots));
-        let (slot, is_for_sibling) = if let Ok(slot) = try_take(&self.state.slots) {
-            (slot, false)
-        } else if let Ok(slot) = try_take(&self.state.sibling_slots) {
-            (slot, true)
-        } else {
-            return self.state.report_full(remote);
+        let Some(Slot { permit, is_for_sibling }) = self.take_slot() else {
+            self.state.report_full(remote);
+            return;
         };
         // The limit for each IP address counts only unauthenticated connections. So every new connection takes an
         // `address_slot`, and releases it if the peer authenticates with a key during the handshake.
@@ -134,10 +139,19 @@ impl Acceptor {
             address_slot: Some(address_slot),
             state: Arc::clone(&self.state),
             events: self.events.clone(),
-            slot,
+            slot: permit,
             is_for_sibling,
         };
         self.spawner.spawn(connection.run(stream));
+    }
+
+    /// Takes a usual slot, or else a spare one. Returns `None` if neither is free.
+    fn take_slot(&self) -> Option<Slot> {
+        if let Ok(permit) = Arc::clone(&self.state.slots).try_acquire_owned() {
+            return Some(Slot { permit, is_for_sibling: false });
+        }
+        let permit = Arc::clone(&self.state.sibling_slots).try_acquire_owned().ok()?;
+        Some(Slot { permit, is_for_sibling: true })
     }
 }
 
