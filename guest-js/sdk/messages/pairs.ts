@@ -395,7 +395,7 @@ export function acknowledge(cx: Context, report: Infer<typeof Acknowledgement>):
 
 /** Forgets earlier problems, because a receipt agrees with the pair. The caller saves the pair. */
 function recordAgreement(pair: Pair): void {
-  // It no longer matters that an operator has removed messages without asking the receiver.
+  // Forget that an operator has removed messages without asking the receiver.
   pair.forced = 0;
   const wasInDisagreement = pair.found !== null;
   if (wasInDisagreement || pair.waiting === 0) pair.stopped = null;
@@ -412,7 +412,7 @@ function popTaken(cx: Context, pair: Pair, receipt: Receipt, count: number): voi
   }
 }
 
-/** One of the first messages of a queue. `newHash` selects its new pair, and is undefined if the message stays. */
+/** A message near the head of a queue. `newHash` selects its new pair, and is undefined if the message stays. */
 interface Waiting {
   readonly message: Queued;
   readonly body: Bytes;

@@ -51,7 +51,7 @@ export function encodeList(keys: readonly Bytes[]): Bytes {
 export interface Note {
   /** The hash of the row's owner. */
   readonly hash: number;
-  /** Where `hash` comes from: the row itself, another row, or the key of a missing row (`Origin` in owners.ts). */
+  /** The source of `hash`: the row itself, another row, or the key of a missing row (`Origin` in owners.ts). */
   readonly origin: number;
   /**
    * The id of the row, and those of the rows that lead to its owner. A call may choose its partition by such an id. So

@@ -14,7 +14,7 @@ interface Change {
   newType: AnyType;
   /** The value that the old module stores. */
   value: unknown;
-  /** What the new module would have to read for the value to keep its meaning. It may really read something else. */
+  /** The value that the new module must read to keep the meaning. The module may really read something else. */
   expected: unknown;
   /** True if the deployment must accept the change. */
   isHarmless: boolean;

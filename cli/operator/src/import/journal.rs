@@ -45,7 +45,7 @@ struct ImportState {
     done: usize,
     /// The [`chain_hash`] of the commands that are done.
     hash: String,
-    /// How often the next command was refused. This number goes into the command's idempotency key, because the
+    /// Number of refusals of the next command. This number goes into the command's idempotency key, because the
     /// cluster would answer an unchanged key with the stored refusal.
     refusals: u32,
     pending: Option<PendingCommand>,

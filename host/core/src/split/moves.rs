@@ -38,7 +38,7 @@ pub enum Goal {
     Undo,
 }
 
-/// One thing for the caller to do. `half` selects a source together with its target: it is an index into the list of
+/// An action for the caller. `half` selects a source together with its target: it is an index into the list of
 /// [`Halves`], so 0 stands for partition 1 and its target. `role` then selects one of these two clusters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Move {

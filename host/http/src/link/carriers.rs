@@ -94,7 +94,7 @@ struct AddedChannel {
 /// The reason why a carrier has ended.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum CarrierEnd {
-    /// It has carried channels, until its socket or its last channel ended.
+    /// The carrier has carried channels, until its socket or its last channel ended.
     Finished,
     /// An older node has declined the offer of channels.
     Declined,
@@ -326,7 +326,7 @@ async fn carry(
 struct OpenChannels {
     /// By the number of the channel.
     to_clients: BTreeMap<u16, ToClient>,
-    /// One stream for each client that has not ended.
+    /// A stream for each client that has not ended.
     from_clients: SelectAll<BoxStream<'static, ClientEvent>>,
     /// A carrier never uses a number twice.
     unused_numbers: RangeInclusive<u16>,

@@ -37,7 +37,7 @@ pub trait Converter {
     fn decode(&self, kind: PayloadKind, payload: &[u8]) -> Result<Vec<u8>, String>;
 }
 
-/// What the receiver has made of the examples of one type. Usually that type is one variant of the payload's enum, such
+/// The results of the receiver for the examples of a type. Usually that type is one variant of the payload's enum, such
 /// as one command. If several examples have the same kind of problem, only the first is described.
 #[derive(Debug, Default)]
 pub(super) struct Trial {

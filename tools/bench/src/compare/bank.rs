@@ -33,7 +33,7 @@ const CONTENDED_ACCOUNTS: u64 = 10;
 /// Directory of the built modules.
 const TARGET: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/bank/target");
 
-/// One load to measure: `in_flight` concurrent transfers among `accounts` accounts. Its result goes into `table`.
+/// A load to measure: `in_flight` concurrent transfers among `accounts` accounts. Its result goes into `table`.
 pub(super) struct BankLoad {
     pub(super) table: Table,
     pub(super) accounts: u64,
