@@ -128,7 +128,10 @@ fn add_replay(replay: &ReplayReport, fields: &mut Fields) {
         fields.push(("new fields", text));
         add_differences(&replay.extensions, replay.extended, fields);
     }
-    fields.push(("fuel of commands", format!("{} -> {}", replay.fuel_was, replay.fuel_would)));
+    // Only replayed entries count their fuel.
+    if replay.fuel_was + replay.fuel_would > 0 {
+        fields.push(("fuel of commands", format!("{} -> {}", replay.fuel_was, replay.fuel_would)));
+    }
     if replay.traps_was + replay.traps_would > 0 {
         fields.push(("traps", format!("{} -> {}", replay.traps_was, replay.traps_would)));
     }
@@ -247,6 +250,15 @@ mod tests {
         let failed = dry_run_problem(&failing).unwrap();
         assert_eq!(failed.exit(), Exit::MODULE_REJECTED);
         assert_eq!(failed.slug(), Slug::ModuleMigrationFailed);
+    }
+
+    #[test]
+    fn fuel_is_left_out_if_nothing_was_replayed() {
+        let mut idle = report();
+        idle.replay = Some(ReplayReport { repeated: 3, complete: true, ..ReplayReport::default() });
+        let text = format_report(&idle);
+        assert!(text.contains("3 earlier commands"), "{text}");
+        assert!(!text.contains("fuel of commands"), "{text}");
     }
 
     #[test]
