@@ -17,25 +17,25 @@ use super::results::{Medians, Table};
 const PANELS: [Figure; 4] = [
     Figure { table: Table::Writes, load: ("in-flight", 256) },
     Figure { table: Table::Reads, load: ("in-flight", 256) },
+    Figure { table: Table::Writes, load: ("in-flight", 1) },
     Figure { table: Table::Transfers, load: ("accounts", 10) },
-    Figure { table: Table::Transfers, load: ("accounts", 10_000) },
 ];
 const BLUE: &str = "#2f81f7";
 const GREY: &str = "#737d87";
 /// The system, label, colour and opacity of each bar.
 const BARS: [(SystemName, &str, &str, f64); 8] = [
-    (SystemName::Quorate, "Quorate, Rust", BLUE, 1.0),
-    (SystemName::TypeScript, "Quorate, TypeScript", BLUE, 1.0),
+    (SystemName::Quorate, "Quorate, Rust client", BLUE, 1.0),
+    (SystemName::TypeScript, "Quorate, TypeScript client", BLUE, 1.0),
     (SystemName::Http, "Quorate, HTTP", BLUE, 0.6),
     (SystemName::Nats, "NATS", GREY, 0.6),
     (SystemName::Etcd, "etcd", GREY, 0.6),
-    (SystemName::EtcdNode, "etcd, Node.js", GREY, 0.6),
+    (SystemName::EtcdNode, "etcd, Node.js client", GREY, 0.6),
     (SystemName::ZooKeeper, "ZooKeeper", GREY, 0.6),
     (SystemName::Restate, "Restate", GREY, 0.6),
 ];
 /// Sizes in pixels.
-const PANEL_WIDTH: usize = 380;
-const NAME_WIDTH: usize = 140;
+const PANEL_WIDTH: usize = 420;
+const NAME_WIDTH: usize = 180;
 const LONGEST_BAR: f64 = 170.0;
 const LINE_HEIGHT: usize = 20;
 
@@ -73,7 +73,8 @@ pub(super) fn write(medians: &Medians, file: &Path) -> Result<()> {
     fs::write(file, svg).with_context(|| format!("write {}", file.display()))
 }
 
-/// Draws a bar for each system that has this result. Returns the y coordinate at which the next panel can begin.
+/// Draws a bar for each system that has this result, the best first. Returns the y coordinate at which the next panel
+/// can begin.
 fn panel(
     out: &mut String,
     medians: &Medians,
@@ -82,7 +83,8 @@ fn panel(
     top: usize,
 ) -> Result<usize> {
     let bars = BARS.iter().filter_map(|bar| Some((bar, figure.of(medians, bar.0)?)));
-    let bars: Vec<_> = bars.collect();
+    let mut bars: Vec<_> = bars.collect();
+    bars.sort_by(|(_, a), (_, b)| figure.compare_merit(*b, *a));
     let Some(largest) = bars.iter().map(|(_, value)| *value).reduce(f64::max) else {
         return Ok(top);
     };

@@ -70,7 +70,7 @@ impl Figure {
     }
 
     /// Returns `Greater` if `a` is better than `b`: a shorter time, or a higher rate.
-    fn compare_merit(self, a: f64, b: f64) -> Ordering {
+    pub(super) fn compare_merit(self, a: f64, b: f64) -> Ordering {
         if self.is_time() { b.total_cmp(&a) } else { a.total_cmp(&b) }
     }
 
