@@ -7,7 +7,15 @@
 //    The result is an *item*, which the caller gets.
 // 2. At ("red", 7), it returns nothing, because the post has a smaller entry in the range. This entry is a *repeat*.
 //
-// A range over a collection is simpler: each entry is its own row, and there are no repeats.
+// A row can also come twice in any index, if the caller changes it while reading. Suppose that a loop over an index by
+// price raises a price from 10 to 20. The row's entry moves ahead, and the range meets it again. This is a *revisit*,
+// and gives no item either.
+//
+// `Span.isRepeat` recognises a repeat from the row alone, so it works across pages. A revisit is recognised by `seen`,
+// the set of rows that this one read has met. The test for a repeat always comes first, and a repeat is not added to
+// `seen`: in descending order, ("red", 7) would otherwise make ("blue", 7) look like a revisit.
+//
+// A range over a collection is simpler: each entry is its own row, and there are no repeats or revisits.
 
 import { fromHex, toHex } from "../bytes.ts";
 import { synchronous } from "../context.ts";
@@ -125,9 +133,9 @@ interface PageDraft<T> {
   readonly keys: Bytes[];
   /** The key of a repeat after the last item. As `next`, it saves the next page from reading the repeats again. */
   lastRepeat: Bytes | undefined;
-  /** The keys of the rows so far, if a row could come twice. */
+  /** The keys of the rows so far, if the range can have revisits. */
   readonly seen: Set<Bytes> | undefined;
-  /** The number and the size of the entries that were left out. */
+  /** The number and the size of the entries that a filter has dropped, or that were revisits. */
   skipped: number;
   skippedBytes: number;
 }
@@ -217,10 +225,10 @@ export class Range<T> implements Iterable<T> {
    * its first half is returned, with a new `next`.
    */
   page(previous: string | null | undefined, limit: number, until?: string | null): Page<T> {
-    let length = clamped(limit, 1);
-    if (until) length = clamped(2 * length, 1);
+    const usualLength = clamped(limit, 1);
+    const lengthMax = until ? clamped(2 * usualLength, 1) : usualLength;
     const { prefix, start, end } = this.between(previous, until);
-    const nextEntry = cursor(start, end, this.flags, Math.min(length + 1, FIRST_BATCH_MAX));
+    const nextEntry = cursor(start, end, this.flags, Math.min(lengthMax + 1, FIRST_BATCH_MAX));
     const draft: PageDraft<T> = {
       items: [],
       keys: [],
@@ -229,17 +237,16 @@ export class Range<T> implements Iterable<T> {
       skipped: 0,
       skippedBytes: 0,
     };
-    const stop = this.fill(draft, nextEntry, length);
+    const stop = this.fill(draft, nextEntry, lengthMax);
     const needsNextPage = stop === "at-limit" && this.mayHaveMore(draft, nextEntry);
     const { items } = draft;
     if (!needsNextPage) return { items, next: until || null };
 
-    // A page that does not reach its `until` has grown too much, so return its first half.
-    if (until && items.length > 1) {
-      items.length = Math.ceil(items.length / 2);
-      draft.lastRepeat = undefined;
-    }
+    // A page that does not reach its `until` has grown too much.
+    if (until) keepFirstHalf(draft);
+
     const lastKey = draft.lastRepeat ?? draft.keys[items.length - 1];
+    // There is no key if the page has reached the limit of skipped entries before any row has passed the filter.
     if (lastKey === undefined) throw skipsTooMany(prefix);
     return { items, next: toHex(lastKey.slice(prefix.length)) };
   }
@@ -261,8 +268,8 @@ export class Range<T> implements Iterable<T> {
           bytes += REPEAT_WEIGHT * size;
           continue;
         }
-      } else {
-        const item = seen && !isNew(seen, row[0]) ? SKIPPED : this.decode(row[0], row[1]);
+      } else if (!seen || addIfAbsent(seen, row[0])) {
+        const item = this.decode(row[0], row[1]);
         if (item !== SKIPPED) {
           items.push(item);
           keys.push(entry[0]);
@@ -271,6 +278,7 @@ export class Range<T> implements Iterable<T> {
           continue;
         }
       }
+      // The entry is a revisit, or a filter has dropped its row.
       draft.skipped++;
       draft.skippedBytes += size;
       if (hasSkippedTooMuch(draft)) break;
@@ -286,8 +294,9 @@ export class Range<T> implements Iterable<T> {
       // Without a filter, any entry is enough. With one, search for an entry that passes, while the limits allow it.
       if (!this.lastFilter || hasSkippedTooMuch(draft)) return true;
       const row = this.rowOf ? this.rowOf(entry[0]) : entry;
-      const wasSeen = !isRepeat?.(entry[0], row[1]) && seen && !isNew(seen, row[0]);
-      if (!wasSeen && this.passesFilters(row)) return true;
+      // As in `fill`, a repeat that passes the filter belongs to a page, and a revisit does not.
+      const isRevisit = !isRepeat?.(entry[0], row[1]) && seen && !addIfAbsent(seen, row[0]);
+      if (!isRevisit && this.passesFilters(row)) return true;
       draft.skipped++;
       draft.skippedBytes += entry[0].length + row[1].length;
     }
@@ -319,18 +328,20 @@ export class Range<T> implements Iterable<T> {
   }
 
   /**
-   * Returns an empty set for the keys of the rows seen so far, if a row could come twice. That happens in an index: the
-   * caller's loop may change a row, and so move its entry further ahead. The bound `eq` needs no set, because a moved
-   * entry leaves the range.
+   * Returns an empty `seen` if the range can have revisits, which only an index has. The bound `eq` needs no set,
+   * because a moved entry leaves the range.
    */
   private newSeenSet(): Set<Bytes> | undefined {
-    return this.rowOf && this.span.keyEnd === undefined ? new Set() : undefined;
+    const hasEq = this.span.keyEnd !== undefined;
+    return this.rowOf && !hasEq ? new Set() : undefined;
   }
 
+  /** Returns `SKIPPED` for a repeat, a revisit, or a row that a filter drops. Updates `seen`. */
   private itemOf(entry: Entry, seen: Set<Bytes> | undefined): T | typeof SKIPPED {
     const row = this.rowOf ? this.rowOf(entry[0]) : entry;
     if (this.span.isRepeat?.(entry[0], row[1])) return SKIPPED;
-    return seen && !isNew(seen, row[0]) ? SKIPPED : this.decode(row[0], row[1]);
+    const isRevisit = seen && !addIfAbsent(seen, row[0]);
+    return isRevisit ? SKIPPED : this.decode(row[0], row[1]);
   }
 
   /** Returns a `decode` that also applies `convert` to each item that is not skipped. */
@@ -352,9 +363,19 @@ function storedKey(prefix: Bytes, position: string): Bytes {
 }
 
 /** Adds a key, and returns false if the set has it already. */
-function isNew(seen: Set<Bytes>, key: Bytes): boolean {
+function addIfAbsent(seen: Set<Bytes>, key: Bytes): boolean {
   const sizeBefore = seen.size;
   return seen.add(key).size > sizeBefore;
+}
+
+/** Halves a page, so that it has room to grow again. */
+function keepFirstHalf(draft: PageDraft<unknown>): void {
+  if (draft.items.length <= 1) return;
+  const half = Math.ceil(draft.items.length / 2);
+  draft.items.length = half;
+  draft.keys.length = half;
+  // This repeat follows the dropped items. As `next`, it would make the following page miss them.
+  draft.lastRepeat = undefined;
 }
 
 function hasSkippedTooMuch({ skipped, skippedBytes }: PageDraft<unknown>): boolean {
