@@ -53,12 +53,14 @@ impl MovedValues {
     ) -> Result<(), Fault> {
         let upgrade = pair.upgrade;
         let prefix = target.rows_prefix();
+        // If the old module does not use the collection, its rows are left over from a deployment that was rolled back.
+        // Treat them as absent, or a migration that writes the same rows again would seem to gain nothing.
         let was_in_use = pair.old.description.find(&target.name, Namespace::Data).is_some();
-        // `batch` continues after the rows in its last argument, so an empty list gives the first batch.
+        // The caller may cut the check short, and counts the compared rows. This scan compares none.
+        let compared_rows = 0;
+
         let mut rows = entries::batch(upgrade.after, &prefix, &[])?;
-        // `goes_on` returns false if the check must stop early. It takes the number of compared rows, which is 0 here.
-        let may_continue = || (upgrade.goes_on)(0);
-        while !rows.is_empty() && may_continue() {
+        while !rows.is_empty() && (upgrade.goes_on)(compared_rows) {
             // Only a row that the migration has written can have gained anything.
             for (key, value) in rows.iter().filter(|(key, _)| (upgrade.is_written)(key)) {
                 // A lost value may have become part of the key.
@@ -66,9 +68,6 @@ impl MovedValues {
                 if !is_reused_key(pair, source, row_key)? {
                     self.add_key(row_key);
                 }
-                // Only values that the row did not have before are a gain. But if the old module does not use the
-                // collection, its rows are left over from a deployment that was rolled back. Treat them as absent, or a
-                // migration that writes the same rows again would seem to gain nothing.
                 let earlier = if was_in_use { upgrade.before.get(key)? } else { None };
                 self.add_value(value, earlier.as_deref());
             }
@@ -120,13 +119,19 @@ impl MovedValues {
     }
 
     /// Adds every string and integer that the bytes of a key may stand for, because its types are not known here.
+    ///
+    /// For example, the key `(7_u32, "ann")` has the bytes `0 0 0 7 a n n 0 1`. The guesses include 7 and `"ann"`, but
+    /// also wrong ones, such as `"\0\x07ann"` and the integer in the last four bytes.
+    ///
+    /// A wrong guess matters only if a row has lost exactly that value: the check then overlooks the loss. A field that
+    /// is not guessed errs on the safe side: its value counts as lost, and the deployment is refused.
     fn add_key(&mut self, key: &[u8]) {
         let mut rest = key;
         while let Some(end) = rest.windows(2).position(|window| window == STRING_END) {
             self.add_possible_strings(&rest[..end]);
             rest = &rest[end + STRING_END.len()..];
         }
-        // A number in front of a string may itself contain `STRING_END`, so also try the key as a whole.
+        // A number in front of a string may itself contain `STRING_END`, as 256 does, so also try the key as a whole.
         self.add_possible_strings(key.strip_suffix(&STRING_END).unwrap_or_default());
         for integer in possible_integers(key) {
             self.add(&integer.into());
