@@ -118,7 +118,8 @@ impl MovedValues {
         }
     }
 
-    /// Adds every string and integer that the bytes of a key may stand for, because its types are not known here.
+    /// Guesses the strings and integers in a key, whose types are not known here, and adds them. An integer is found
+    /// only if it is unsigned, has 32 or 64 bits, and begins or ends the key.
     ///
     /// For example, the key `(7_u32, "ann")` has the bytes `0 0 0 7 a n n 0 1`. The guesses include 7 and `"ann"`, but
     /// also wrong ones, such as `"\0\x07ann"` and the integer in the last four bytes.
@@ -156,7 +157,7 @@ fn is_reused_key(pair: &Pair<'_>, source: &Collection, row_key: &[u8]) -> Result
     Ok(pair.upgrade.before.get(&source_key)?.is_some())
 }
 
-/// Returns the integers of 64 and 32 bits with which a key may begin or end.
+/// Returns the unsigned integers of 64 and 32 bits with which a key may begin or end.
 fn possible_integers(key: &[u8]) -> BTreeSet<u64> {
     let mut integers = BTreeSet::new();
     for bytes in [key.first_chunk::<8>(), key.last_chunk::<8>()].into_iter().flatten() {
