@@ -223,16 +223,17 @@ async fn send_all(
     progress: &dyn Progress,
 ) -> Result<usize> {
     let mut applied = 0;
-    // A target writes the outcome of a command to its journal only when it sends its next command. So the journal of
-    // the target that has sent last is not up to date.
+    // For each target, the number of its commands that the loop has passed.
+    let mut own_positions = vec![0_usize; targets.len()];
+    // The target whose last outcome is only in memory. Its next `send` saves that outcome together with the new pending
+    // command, so consecutive commands for one target need only one disk write each.
     let mut unsaved_target: Option<usize> = None;
     for (position, command) in router.commands().enumerate() {
         // Each line was checked before, so an error means that the file has changed or cannot be read.
         let RoutedCommand { line, target_index } = command.map_err(|error| {
             error.hint("run the command again, without `--from-line`; it applies no line twice")
         })?;
-        // If this command goes to a different target, save the journal of the previous target now. Its next command may
-        // come much later.
+        // When the input turns to a different target, that next `send` may come much later, so save the outcome now.
         if let Some(previous) = unsaved_target
             && previous != target_index
         {
@@ -241,14 +242,17 @@ async fn send_all(
         }
 
         let target = &mut targets[target_index];
-        if target.skip_if_done() {
+        let own_position = own_positions[target_index];
+        own_positions[target_index] += 1;
+        if target.is_done(own_position) {
             continue;
         }
         progress.set_position(position as u64);
         let cluster = target.cluster;
-        // Set only for a *keyless* command, which has no partition key. After a split, such a command would reach only
-        // half of its data. So it is sent only while the service still has `required_count` partitions.
-        let required_count = watch.required_count(&line);
+        // A *keyless* command has no partition key. After a split, it would reach only half of its data. So it is sent
+        // only while the number of partitions is unchanged.
+        let is_keyless = watch.is_keyless(&line);
+        let required_count = if is_keyless { Some(watch.partition_count()) } else { None };
         let result =
             cluster.naming_errors(target.send(&line.json, required_count, forwarder)).await;
         match result {
@@ -260,7 +264,7 @@ async fn send_all(
                 return Err(Box::pin(watch.explain_stop(stop, line.number, is_pending)).await);
             }
         }
-        if required_count.is_some() {
+        if is_keyless {
             watch.note_applied_keyless(&line);
         }
         unsaved_target = Some(target_index);
@@ -285,15 +289,19 @@ fn stopped_at(
         Some(_) => "the command without `--from-line`",
     };
 
-    // The cluster may have applied the command and forgotten its idempotency key, so a repeat is not safe any more.
-    if error.slug() == Slug::OutcomeUnknown {
+    // The outcome is unknown in two cases. In the first, a repeat is not safe: the cluster may have applied the command
+    // and forgotten its idempotency key.
+    let is_unsafe_to_repeat = error.slug() == Slug::OutcomeUnknown;
+    if is_unsafe_to_repeat {
         let hint = format!(
             "look at the data: if it has this line, continue with {skip}, or else with `--from-line {line}`"
         );
         return CliError::new(error.exit(), error.slug(), text).hint(hint);
     }
-    // The command was sent but not answered. Repeating it is safe while the cluster remembers its idempotency key.
-    if target.has_pending_command() && error.exit() == Exit::UNREACHABLE {
+    // In the second, the command was sent but not answered. A repeat is safe while the cluster remembers the
+    // idempotency key. The exit code changes, because `UNREACHABLE` would tell a script that the line was not applied.
+    let is_unanswered = target.has_pending_command() && error.exit() == Exit::UNREACHABLE;
+    if is_unanswered {
         let hint =
             format!("run {rerun} again within 55 minutes; it continues, and applies no line twice");
         return CliError::new(Exit::UNKNOWN, Slug::OutcomeUnknown, text).hint(hint);

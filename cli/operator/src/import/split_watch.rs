@@ -42,15 +42,16 @@ impl<'a> SplitWatch<'a> {
         Ok(Self { cluster, schema, partition_count, last_keyless_line: None })
     }
 
-    /// For a keyless line, returns the number of partitions that the service must still have when the line is sent.
-    /// Returns `None` for a line with a partition key, and if the module cannot be split.
-    pub(super) fn required_count(&self, line: &CommandLine) -> Option<u32> {
-        let schema = self.schema?;
-        let count = self.partition_count;
+    /// Returns the number of partitions that the service must still have when a keyless line is sent.
+    pub(super) fn partition_count(&self) -> u32 {
+        self.partition_count
+    }
+
+    /// Returns true if the line has no partition key. No line counts as keyless if the module cannot be split.
+    pub(super) fn is_keyless(&self, line: &CommandLine) -> bool {
+        let Some(schema) = self.schema else { return false };
         // `index_of` fails if the line has no partition key from which to compute its partition.
-        let partition = index_of(schema, CallKind::Command, line.json.get(), count as usize);
-        let is_keyless = partition.is_err();
-        if is_keyless { Some(count) } else { None }
+        index_of(schema, CallKind::Command, line.json.get(), self.partition_count as usize).is_err()
     }
 
     /// Records that this keyless line was applied.

@@ -26,8 +26,6 @@ pub(super) struct Target<'a> {
     sender: KeyedSender,
     /// The cluster's applied index before this run.
     index_before_run: u64,
-    /// The number of this target's commands that the second pass has reached.
-    reached: usize,
 }
 
 /// Says whether the import is new or continues an earlier run, and so what the first pass has to do.
@@ -77,7 +75,6 @@ impl<'a> Target<'a> {
             resumption,
             sender: KeyedSender::new(past.cluster),
             index_before_run: past.applied_index,
-            reached: 0,
         })
     }
 
@@ -129,10 +126,9 @@ impl<'a> Target<'a> {
         Ok(())
     }
 
-    /// In the second pass, moves on to this target's next command. Returns true if that command is done already.
-    pub(super) fn skip_if_done(&mut self) -> bool {
-        self.reached += 1;
-        self.reached <= self.journal.done_count()
+    /// Returns true if a command is done already. `own_position` counts only this target's commands, from 0.
+    pub(super) fn is_done(&self, own_position: usize) -> bool {
+        own_position < self.journal.done_count()
     }
 
     /// Repeats the next command until it has an outcome, or until the cluster's timeout.
