@@ -115,11 +115,19 @@ pub async fn import(
     // A pipe has no path, so later runs recognise it by its first command. The journals keep the hash of a pipe that
     // was imported to its end, so that a different input with the same first command is not taken for its continuation.
     let finished_pipe = if result.is_ok() { file.pipe_hash.as_deref() } else { None };
-    for target in &mut targets {
-        target.end_run(finished_pipe)?;
-    }
-    let applied = result?;
+    let saved = targets.iter_mut().try_for_each(|target| target.end_run(finished_pipe));
+    let applied = outcome_of_run(result, saved)?;
     Ok(Imported { applied, skipped: file.count - applied })
+}
+
+/// Combines the results of sending the commands and of saving the journals. If both have failed, the error of sending
+/// comes first and decides the exit code, because it tells whether the last line may have been applied.
+fn outcome_of_run(sent: Result<usize>, saved: Result<()>) -> Result<usize> {
+    match (sent, saved) {
+        (sent, Ok(())) => sent,
+        (Ok(_), Err(unsaved)) => Err(unsaved),
+        (Err(stop), Err(unsaved)) => Err(stop.and(unsaved)),
+    }
 }
 
 /// Checks that `from_line` is in the file. The line after the last command is allowed too, and skips all commands.
@@ -308,4 +316,24 @@ fn stopped_at(
     }
     let hint = format!("{rerun} continues at this line, and {skip} after it");
     CliError::new(error.exit(), error.slug(), text).hint(hint)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unsaved_journal_does_not_hide_an_unknown_outcome() {
+        let stop = CliError::new(Exit::UNKNOWN, Slug::OutcomeUnknown, "stopped at line 4");
+        let error = outcome_of_run(Err(stop), Err(CliError::host("disk full"))).unwrap_err();
+        assert_eq!(error.exit(), Exit::UNKNOWN);
+        assert_eq!(error.slug(), Slug::OutcomeUnknown);
+        assert_eq!(error.message(), "stopped at line 4\ndisk full");
+    }
+
+    #[test]
+    fn unsaved_journal_fails_a_run_that_has_sent_all_lines() {
+        let unsaved = CliError::host("disk full");
+        assert_eq!(outcome_of_run(Ok(3), Err(unsaved.clone())), Err(unsaved));
+    }
 }
