@@ -116,11 +116,13 @@ class WorkerAttempt {
     if (this.isLost) return;
 
     const renewals = this.startRenewals();
-    // Confirming an offer shows that the job is still open, unless an earlier attempt can yet finish it.
-    const isJustConfirmed = request.offer && earlier === undefined;
     // A worker that was blocked for a whole lease may get the same job again, while its earlier attempt
     // is still running. To avoid doing the job twice, wait for that attempt, and then send a renewal. If
     // the job is finished, the module refuses the renewal, and this attempt is lost.
+    //
+    // A confirmed offer has just shown that the job is open. So it needs no renewal, unless an earlier
+    // attempt can still finish the job.
+    const isJustConfirmed = request.offer && earlier === undefined;
     if (this.job.attempt > 1 && !isJustConfirmed) {
       await earlier;
       await this.send({ outcome: "running" });
@@ -146,8 +148,8 @@ class WorkerAttempt {
 
   private async confirmOffer(): Promise<void> {
     // The module takes only one confirmation, so its repeats need the same idempotency key.
-    const refusal = await this.send({ outcome: "begun" }, `quorate-${randomDigits()}`);
-    if (refusal === undefined) return;
+    const { status } = await this.send({ outcome: "begun" }, `quorate-${randomDigits()}`);
+    if (status === "taken" || status === "dropped") return;
     // If the attempt is lost, the confirmation came too late, and the module sends no jobs until it gets
     // `ready`. Otherwise the module was rolled back to a version without offers, which understands only
     // `running`.
@@ -174,45 +176,54 @@ class WorkerAttempt {
    */
   private async reportOutcome(report: JobReport): Promise<void> {
     if (this.isLost) return;
-    const refusal = await this.send({ ...report, later: false });
-    if (refusal === undefined || this.isLost) return;
+    const first = await this.send({ ...report, later: false });
+    if (first.status !== "refused" || this.isLost) return;
 
     const isDone = report.outcome === "done";
     // For a result, `error` says why the first report was refused. The module logs that.
-    const error = isDone ? jobErrorText(refusal) : report.error;
-    const secondRefusal = await this.send({ ...report, error, later: true });
-    if (secondRefusal !== undefined && isDone) {
-      await this.reportOutcome({ outcome: "failed", error: jobErrorText(secondRefusal) });
+    const error = isDone ? jobErrorText(first.error) : report.error;
+    const second = await this.send({ ...report, error, later: true });
+    if (second.status === "refused" && isDone) {
+      await this.reportOutcome({ outcome: "failed", error: jobErrorText(second.error) });
     }
   }
 
   /**
-   * Repeats a report until the module takes or refuses it. Returns the error that has ended the repeats,
-   * if any. Marks the attempt as lost if the job or the session is gone, or if a stopping worker would
-   * have to repeat the report. `key` is an idempotency key.
+   * Repeats a report until it has one of these results. `key` is an idempotency key.
+   *
+   * - `taken`: the module has taken the report.
+   * - `refused`: the report has failed with `error`, and is not worth repeating.
+   * - `gone`: the job or the session is gone.
+   * - `dropped`: the report would have to be repeated, but the worker is stopping.
+   *
+   * `gone` and `dropped` also mark the attempt as lost. It may be lost after the other results too,
+   * for example through a renewal that was sent at the same time.
    */
-  private async send(report: JobReport, key = ""): Promise<unknown> {
+  private async send(
+    report: JobReport,
+    key = "",
+  ): Promise<{ status: "taken" | "gone" | "dropped" } | { status: "refused"; error: unknown }> {
     const { worker } = this;
     const command = { job: this.job.id, ...report };
     for (;;) {
       try {
         await this.link.call(`/${worker.tag}`, command, { ...REPORT_OPTIONS, key });
-        return undefined;
+        return { status: "taken" };
       } catch (error) {
         const isNotAssigned = error instanceof QuorateError && error.code === NOT_ASSIGNED;
         // An offer that went to another worker is not an error of the job.
         const isMissedOffer = isNotAssigned && report.outcome === "begun";
         if (!isMissedOffer) worker.onError(error, this.job);
-        if (!(error instanceof QuorateError)) return error;
+        if (!(error instanceof QuorateError)) return { status: "refused", error };
 
         if (isNotAssigned || this.hasSessionEnded(error)) {
           this.lost.abort();
-          return error;
+          return { status: "gone" };
         }
-        if (!this.isWorthRepeating(report, error)) return error;
+        if (!this.isWorthRepeating(report, error)) return { status: "refused", error };
         if (worker.isStopping) {
           this.lost.abort();
-          return undefined;
+          return { status: "dropped" };
         }
       }
       await sleep(REPORT_BACKOFF, undefined);
