@@ -6,6 +6,8 @@
 # The error has the fields `{"available":7,"account":["ann",1]}`. Only `bank` turns that array into a tuple.
 
 import asyncio
+import copy
+import pickle
 import sys
 from typing import assert_type
 
@@ -24,6 +26,12 @@ except bank.TooLowError as error:
     assert assert_type(error.fields["available"], int) == 7
     assert assert_type(error.fields["account"], tuple[str, int]) == ("ann", 1)
     assert isinstance(error, bank.QuorateError) and error.code == 1
+    # A process pool pickles the errors of its tasks.
+    for original in (error, bank.QuorateError("timeout", "no answer", "unknown")):
+        for clone in (pickle.loads(pickle.dumps(original)), copy.copy(original), copy.deepcopy(original)):
+            assert type(clone) is type(original)
+            assert clone.args == original.args
+            assert vars(clone) == vars(original)
 
 try:
     asyncio.run(loose.AsyncBank(*sys.argv[1:]).withdraw())

@@ -53,6 +53,10 @@ class QuorateError(Exception):
         self.applied = applied
         self.code = code
 
+    def __reduce__(self) -> tuple[Any, ...]:
+        # By default, `pickle` and `copy` would call the constructor with the message alone.
+        return self.__class__, (self.type, str(self), self.applied, self.code), self.__dict__
+
 
 class _NotSentError(OSError):
     """Ends an attempt that no node has run."""
