@@ -64,6 +64,32 @@ pub(super) fn format_deployed(deployed: &DeployedModule) -> String {
         ActivationOutcome::MigrationAborted => {
             format!("aborted the migration; {module} stays active")
         }
-        _ => format!("{module} is active since entry {index}, on {} nodes", nodes.len()),
+        _ => {
+            let noun = if nodes.len() == 1 { "node" } else { "nodes" };
+            format!("{module} is active since entry {index}, on {} {noun}", nodes.len())
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_node_is_named_in_the_singular() {
+        for (count, ending) in [(1, "on 1 node"), (3, "on 3 nodes")] {
+            let text = format_deployed(&DeployedModule {
+                outcome: ActivationOutcome::Activated,
+                name: "counter".to_owned(),
+                version: "1.0.0".to_owned(),
+                state_version: 1,
+                hash: "ab".repeat(32),
+                index: "7".to_owned(),
+                chunks_sent: None,
+                nodes: (1..=count).map(|id: u32| id.to_string()).collect(),
+                changes: Vec::new(),
+            });
+            assert!(text.ends_with(ending), "{text}");
+        }
     }
 }
