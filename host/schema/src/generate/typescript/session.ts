@@ -241,8 +241,7 @@ class LinkSession {
   private async acknowledge({ url, abort }: EventSocket, id: string): Promise<boolean> {
     const timer = setTimeout(() => abort.abort(), SILENCE_MAX);
     try {
-      const body = JSON.stringify({ id });
-      await this.link.transport.post({ url: `${url}/v1/ack`, body, signal: abort.signal });
+      await this.link.transport.acknowledge(url, id, abort.signal);
       return true;
     } catch {
       return false;

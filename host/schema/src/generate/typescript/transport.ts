@@ -1,7 +1,7 @@
 // Sends single HTTP requests to nodes, with the headers that every request has.
 //
-// Commands and queries use `exchange`, and go over sockets if they can (`sockets.ts`). Everything
-// else, such as streams, uses `post`, and goes through `fetch`.
+// Commands, queries and acknowledgements use `exchange`, and go over sockets if they can (`sockets.ts`).
+// Everything else, such as streams, uses `post`, and goes through `fetch`.
 //
 // A transport belongs to a *link*, the client's connection to one cluster (`link.ts`). Each request names
 // its *place*: the partition that the node must belong to, such as `2 of 4`.
@@ -35,7 +35,7 @@ interface ResponseHead {
   header(name: string): string | null;
 }
 
-/** A request with commands or queries, and the receiver of its response. */
+/** A request with calls or an acknowledgement, and the receiver of its response. */
 interface CallExchange {
   /** The node's URL, without the path. */
   readonly url: string;
@@ -89,7 +89,30 @@ class HttpTransport {
     throw readErrorResponse(response.status, text, response.headers.get("retry-after"));
   }
 
-  /** Sends a request with calls once. Resolves at the end of the response, with any status. */
+  /** Acknowledges an event of a stream at the node `url`. Throws unless the node accepts that. */
+  async acknowledge(url: string, id: string, signal: AbortSignal): Promise<void> {
+    const path = "/v1/ack";
+    const body = JSON.stringify({ id });
+    const { place, options } = this.link;
+    // Only `post` renews a token.
+    if (typeof options.token === "function") {
+      await this.post({ url: url + path, body, signal });
+      return;
+    }
+
+    if (signal.aborted) throw new Error("the stream was closed");
+    const exchange: CallExchange = { url, path, headers: {}, body, place, onHead() {}, onText() {} };
+    const abort = () => exchange.abort?.();
+    signal.addEventListener("abort", abort);
+    try {
+      const { ok, status } = await this.exchange(exchange, options.token);
+      if (!ok) throw new Error(`the acknowledgement has failed with the status ${status}`);
+    } finally {
+      signal.removeEventListener("abort", abort);
+    }
+  }
+
+  /** Sends a request once. Resolves at the end of the response, with any status. */
   async exchange(exchange: CallExchange, token: string | undefined): Promise<ResponseHead> {
     const { url } = exchange;
     const { socketRoutes } = this;
