@@ -50,6 +50,7 @@ use tempfile::TempDir;
 pub(crate) use self::args::DevArgs;
 use self::serve::DevRun;
 use crate::error::{CliError, Result};
+use crate::local_node::config::NO_REQUEST_WARNINGS;
 use crate::local_node::runtime::run_nodes;
 use crate::options::GlobalArgs;
 use crate::terminal::output::{hide_health_warnings, log_to_stderr_with};
@@ -84,7 +85,8 @@ Examples:
 pub(crate) fn run(args: &DevArgs, options: &GlobalArgs) -> Result {
     // With `--watch`, `module_log.rs` prints each log line of the module once. `guest=off` keeps the nodes from
     // printing it again.
-    log_to_stderr_with(options, if args.watch { "guest=off" } else { "" });
+    let module_log = if args.watch { "guest=off" } else { "" };
+    log_to_stderr_with(options, &format!("{NO_REQUEST_WARNINGS},{module_log}"));
     // Until `ready` is printed, the nodes form their cluster and compile the module, so they cannot be healthy yet.
     if options.verbose == 0 {
         hide_health_warnings();

@@ -42,6 +42,10 @@ fn flag_override(flag: &str, key: &str, value: String) -> Override {
     Override { key: key.to_owned(), value, origin: Origin::Flag(flag.to_owned()) }
 }
 
+/// Turns off the client library's warning about a request that was not acknowledged. A node uses that library for HTTP
+/// streams, whose readers may leave at any time.
+pub(crate) const NO_REQUEST_WARNINGS: &str = "quorate_client::requests=off";
+
 /// Parses the configuration key `log.filter`.
 pub(crate) fn parse_log_filter(filter: &str) -> Result<EnvFilter> {
     // These parts of openraft log errors at each ordinary stop, so turn them off if the filter has `openraft=error`.
@@ -49,6 +53,7 @@ pub(crate) fn parse_log_filter(filter: &str) -> Result<EnvFilter> {
     let quiet = "openraft::raft=off,openraft::core=off,openraft::storage::callback=off,";
     let quiet = if filter.split(',').any(|part| part == "openraft=error") { quiet } else { "" };
     // `compat::log_filter` adds the current names for a crate name of an old release.
-    EnvFilter::try_new(format!("{quiet}{}", crate::compat::log_filter(filter)))
-        .map_err(|error| CliError::input(format!("log.filter is {filter:?}: {error}")))
+    let parsed = EnvFilter::try_new(format!("{quiet}{}", crate::compat::log_filter(filter)))
+        .map_err(|error| CliError::input(format!("log.filter is {filter:?}: {error}")))?;
+    Ok(parsed.add_directive(NO_REQUEST_WARNINGS.parse().expect("the directive is valid")))
 }
