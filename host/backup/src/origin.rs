@@ -4,7 +4,7 @@
 use quorate_admin_api::data::show_value;
 use quorate_core::correction;
 use quorate_core::entry::Operation;
-use quorate_core::keys::TimerEvent;
+use quorate_core::keys::{BACKGROUND_TIMER, TimerEvent};
 use quorate_core::module::PayloadKind;
 use quorate_core::query;
 use quorate_core::records::CLIENT_CAPABILITY;
@@ -142,10 +142,7 @@ fn describe(
         Operation::Acknowledge { session, .. } => of_session(*session, "acknowledged requests"),
         Operation::FireTimer { name, .. } => match TimerEvent::from_name(name) {
             Some(TimerEvent::SessionEnd(session)) => of_session(session, "ended"),
-            Some(TimerEvent::Module(key)) => {
-                let (_format, key) = show_value(key);
-                of_timer(format!("timer {key}"))
-            }
+            Some(TimerEvent::Module(key)) => of_timer(timer_text(key)),
             None => of_timer("timer".to_owned()),
         },
         Operation::Activate { hash, .. } => {
@@ -161,6 +158,16 @@ fn describe(
         Operation::ChangeAccess(_) => of_other("a change of the list of clients"),
         _ => of_other("an operation of the cluster"),
     })
+}
+
+/// Names a timer of the module. The library sets one of its own to upgrade a table, whose key no author knows.
+fn timer_text(key: &[u8]) -> String {
+    if let Some(table) = key.strip_prefix(BACKGROUND_TIMER) {
+        let (_format, table) = show_value(table);
+        return format!("upgrade of the table {table}");
+    }
+    let (_format, key) = show_value(key);
+    format!("timer {key}")
 }
 
 /// Lets the active module convert a command to JSON. Without a module, returns hexadecimal digits.

@@ -60,8 +60,9 @@ impl ArchiveArgs {
         let reader = Reader::open(store, self.private_keys()?, selector).await?;
         if reader.timelines().is_empty() {
             let text = format!("{} has no backup", self.location().unwrap_or("the archive"));
-            return Err(CliError::new(Exit::REFUSED, Slug::ArchiveIncomplete, text)
-                .hint("--from must name the same archive as --to of `quorate backup run`"));
+            let hint = "--from must name the same archive as --to of `quorate backup run`; \
+                        a new archive is empty until its first snapshot is copied";
+            return Err(CliError::new(Exit::REFUSED, Slug::ArchiveIncomplete, text).hint(hint));
         }
         Ok(reader)
     }
