@@ -126,6 +126,12 @@ async fn stream_continues_through_another_node() {
         set(&cluster, leader, value).await;
         assert_eq!(stream.event().1, change_event(value));
     }
+
+    // A reader may leave without acknowledging its events. It gets them again, and the node does not warn.
+    drop(stream);
+    let mut stream = CurlStream::open(&cluster, leader, "/v1/stream/watch?ack=client", &arguments);
+    assert_eq!(stream.event().1, change_event(4));
+    assert!(!cluster.log(leader).contains("quorate_client::requests"), "{}", cluster.log(leader));
 }
 
 /// A worker needs no library. It opens a stream without a command, and names a *capability*: the kind of job that it
