@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use quorate_protocol::limits::SESSION_PENDING_MAX;
 use quorate_runtime::drive::Driver;
 use tokio::sync::{mpsc, oneshot};
+use tokio::task::coop::unconstrained;
 
 use super::client_socket::{Caller, ClientSocketEvent, ConnectionId};
 
@@ -107,9 +108,14 @@ async fn forward(
     if gateway.send(ClientSocketEvent::Connected { id, remote, caller }).await.is_err() {
         return;
     }
-    while let Some(frame) = frames.recv().await {
-        if gateway.send(ClientSocketEvent::Message { id, frame: frame.into() }).await.is_err() {
-            return;
+    // Frames that have arrived together should share a log entry. So tokio must not switch to the gateway between them.
+    let mut arrived = Vec::new();
+    while frames.recv_many(&mut arrived, REQUESTS_QUEUED_MAX).await > 0 {
+        for frame in arrived.drain(..) {
+            let message = ClientSocketEvent::Message { id, frame: frame.into() };
+            if unconstrained(gateway.send(message)).await.is_err() {
+                return;
+            }
         }
     }
 }
@@ -161,6 +167,21 @@ mod tests {
         );
         assert_disconnected(&mut local.events, local.number).await;
         assert_eq!(local.responses.recv().await, None);
+    }
+
+    #[tokio::test]
+    async fn frames_that_are_sent_together_reach_the_gateway_together() {
+        let (gateway, mut events) = mpsc::channel(2 * REQUESTS_QUEUED_MAX);
+        let local = LocalConnections::new(&gateway, Driver::node().unwrap()).connect(None);
+        for _ in 0..REQUESTS_QUEUED_MAX {
+            local.requests.try_send(Vec::new()).unwrap();
+        }
+        // Count the frames in a task, which runs as soon as that of the connection lets it.
+        let count_frames = async move {
+            assert!(matches!(events.recv().await, Some(ClientSocketEvent::Connected { .. })));
+            events.len()
+        };
+        assert_eq!(quorate_runtime::drive::spawn(count_frames).await.unwrap(), REQUESTS_QUEUED_MAX);
     }
 
     #[tokio::test]

@@ -25,6 +25,7 @@ use futures::{Stream, StreamExt as _};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 use tokio::sync::SemaphorePermit;
+use tokio::task::coop::unconstrained;
 
 use crate::api::Api;
 use crate::calls::{Answer, Call, CallKind, CommandOptions};
@@ -40,7 +41,7 @@ use crate::server::REQUEST_TIME_MAX;
 use crate::session_header::SESSION_HEADER;
 
 /// Maximum number of calls in one batch.
-const CALLS_MAX: usize = 256;
+pub(crate) const CALLS_MAX: usize = 256;
 /// Maximum number of batched calls that a node runs at the same time. Single calls need no such limit, because each
 /// takes a connection.
 pub(crate) const RUNNING_CALLS_MAX: usize = 4096;
@@ -117,7 +118,8 @@ pub(crate) async fn run(
     let time_is_up = async move { api.after(REQUEST_TIME_MAX, STOP_TIME_MAX).await };
     let call_count = calls.len();
     let lines = futures::stream::iter(calls)
-        .map(move |call| Arc::clone(&batch).run_to_line(call))
+        // tokio would interrupt this task after a few dozen calls, which would then get a log entry of their own.
+        .map(move |call| unconstrained(Arc::clone(&batch).run_to_line(call)))
         .buffer_unordered(calls_at_once)
         .take_until(time_is_up);
     let body = body_of(lines, call_count).await;

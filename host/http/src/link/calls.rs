@@ -17,6 +17,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
 use super::ANSWER_TIME_MAX;
+use crate::batch::CALLS_MAX;
 
 pub(super) const ENDED: &str = "the connection to the leader has ended";
 pub(crate) const SILENT: &str = "the leader does not answer";
@@ -126,19 +127,26 @@ async fn pass_on_answers(
     mut incoming: mpsc::Receiver<Vec<u8>>,
     waiting: Arc<Mutex<Option<Waiting>>>,
 ) {
-    while let Some(frame) = incoming.recv().await {
-        // A command without a session is answered with the same message as a query.
-        let Ok(ServerMessage::QueryResponse { correlation, applied_index, outcome }) =
-            ServerMessage::decode(&frame)
-        else {
-            continue;
-        };
-        let reply =
-            waiting.lock().as_mut().and_then(|waiting| waiting.requests.remove(&correlation));
-        if let Some(reply) = reply {
-            // The client may have gone away.
-            let _ = reply.send(LeaderAnswer { index: applied_index.get(), outcome });
+    // Take the answers to a whole batch at once, so that they reach its client together.
+    let mut frames = Vec::new();
+    while incoming.recv_many(&mut frames, CALLS_MAX).await > 0 {
+        for frame in frames.drain(..) {
+            pass_on_answer(&frame, &waiting);
         }
     }
     *waiting.lock() = None;
+}
+
+fn pass_on_answer(frame: &[u8], waiting: &Mutex<Option<Waiting>>) {
+    // A command without a session is answered with the same message as a query.
+    let Ok(ServerMessage::QueryResponse { correlation, applied_index, outcome }) =
+        ServerMessage::decode(frame)
+    else {
+        return;
+    };
+    let reply = waiting.lock().as_mut().and_then(|waiting| waiting.requests.remove(&correlation));
+    if let Some(reply) = reply {
+        // The client may have gone away.
+        let _ = reply.send(LeaderAnswer { index: applied_index.get(), outcome });
+    }
 }
