@@ -30,6 +30,10 @@ const BACKGROUND_STACK_BYTES: usize = 8 << 20;
 /// the time of another thread.
 #[cfg(target_os = "linux")]
 const BACKGROUND_NICE: i32 = 10;
+/// Niceness that [`Driver::give_way_to_other_threads`] adds. If the processor is busy, such a thread gets about a third
+/// of the time of another thread.
+#[cfg(target_os = "linux")]
+const GIVING_WAY_NICE: i32 = 5;
 /// Longest sync of a simulated disk, unless [`Driver::slow_disk`] sets another time.
 const SYNC_MS_MAX: u64 = 4;
 
@@ -176,6 +180,21 @@ impl Driver {
             },
         )?;
         Ok(TaskHandle(HandleKind::Thread(ended)))
+    }
+
+    /// Lowers the priority of the calling thread a little, but not below that of background work. Does nothing in a
+    /// simulation, or outside Linux, where it would slow the whole process.
+    pub fn give_way_to_other_threads(&self) {
+        #[cfg(target_os = "linux")]
+        if !self.is_simulation()
+            && let Ok(old_nice) = rustix::process::getpriority_process(None)
+            && old_nice < BACKGROUND_NICE
+        {
+            let nice = BACKGROUND_NICE.min(old_nice + GIVING_WAY_NICE);
+            if let Err(error) = rustix::process::setpriority_process(None, nice) {
+                tracing::warn!(%error, "cannot lower the priority of a thread");
+            }
+        }
     }
 
     /// Runs `work`, which blocks, on a thread for such work. A simulation runs it at once.
