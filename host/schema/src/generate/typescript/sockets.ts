@@ -104,7 +104,10 @@ class SocketRoute {
 
     return new Promise((resolve, reject) => {
       const socket = this.takeSocket();
-      exchange.abort = () => socket.close(new Error("the request was aborted"));
+      // V8 expects a long life of a function that is assigned straight to a property. Such a function
+      // would keep all calls of this request in memory until the next full garbage collection.
+      const abort = () => socket.close(new Error("the request was aborted"));
+      exchange.abort = abort;
       const onHead = (response: ResponseHead) => {
         const isRedirect = response.status >= 300 && response.status < 400;
         const isCompressed = (response.header("content-encoding") ?? "identity") !== "identity";
@@ -117,7 +120,7 @@ class SocketRoute {
       };
       const onEnd = (response: ResponseHead) => {
         // The socket may soon carry a different request.
-        exchange.abort = () => {};
+        exchange.abort = undefined;
         resolve(response);
       };
       const parser = new ResponseParser({ onHead, onText: exchange.onText, onEnd });

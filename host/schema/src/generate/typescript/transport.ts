@@ -47,7 +47,7 @@ interface CallExchange {
   /** Gets each part of the body, as soon as it arrives. */
   readonly onText: (text: string) => void;
   /** Ends the request. The transport sets this function, because an `AbortSignal` is slow to create. */
-  abort?: () => void;
+  abort?: (() => void) | undefined;
 }
 
 class HttpTransport {
@@ -101,7 +101,15 @@ class HttpTransport {
     }
 
     if (signal.aborted) throw new Error("the stream was closed");
-    const exchange: CallExchange = { url, path, headers: {}, body, place, onHead() {}, onText() {} };
+    const exchange: CallExchange = {
+      url,
+      path,
+      headers: {},
+      body,
+      place,
+      onHead() {},
+      onText() {},
+    };
     const abort = () => exchange.abort?.();
     signal.addEventListener("abort", abort);
     try {
