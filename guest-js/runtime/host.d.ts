@@ -42,9 +42,9 @@ type QuorateShape = readonly [kind: number, ...parts: unknown[]];
 
 /**
  * The operations that `shortcut` can run in C, with their parameters: `get(cx, key)`, `set(cx, key, value)`,
- * `encodeKey(key)`, `load(storedKey)`, `encode(value)` and `decode(bytes)`.
+ * `append(sequenceKey, row)`, `encodeKey(key)`, `load(storedKey)`, `encode(value)` and `decode(bytes)`.
  */
-type QuorateOperation = "get" | "set" | "encodeKey" | "load" | "encode" | "decode";
+type QuorateOperation = "get" | "set" | "append" | "encodeKey" | "load" | "encode" | "decode";
 
 interface QuorateRegistration {
   /** The section `quorate_manifest`. */

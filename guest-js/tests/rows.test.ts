@@ -23,6 +23,22 @@ test("insert neither overwrites a row nor gives an id twice", async () => {
   await assert.rejects(sim.call.insertWithoutIds(), /insert needs a source of keys/);
 });
 
+test("insert into a table without an index checks its rows and its ids", async () => {
+  const sim = await simulate(rows, { module: "rows" });
+  assert.equal(await sim.call.addEvent(10), 1);
+  assert.equal(await sim.call.addEvent(20), 2);
+  await assert.rejects(sim.call.addEvent(256), /the value for events/);
+  await sim.call.putEvent(3);
+  assert.equal(await sim.call.addEvent(40), 4);
+  // The C code counts in 32 bits, and leaves larger ids to the library.
+  await sim.call.skipEvents(2 ** 31 - 2);
+  for (const id of [2 ** 31 - 1, 2 ** 31, 2 ** 31 + 1]) assert.equal(await sim.call.addEvent(50), id);
+  assert.deepEqual(await sim.query.events(), [10, 20, 0, 40, 50, 50, 50]);
+
+  await sim.call.addDays(255);
+  await assert.rejects(sim.call.addDays(1), { code: Refusal.SEQUENCE_EXHAUSTED });
+});
+
 test("patch changes only the given fields, and the index follows", async () => {
   const sim = await simulate(rows, { module: "rows" });
   for (const title of ["a", "b"]) await sim.call.add(title);

@@ -53,6 +53,17 @@ static INLINE JSValue load_stored_value(JSContext *ctx, JSValueConst *kept, cons
     return decode_stored_value(ctx, kept, fetched.buf, length);
 }
 
+/* Returns the last number of a sequence if it is stored, and is below INT32_MAX. A negative result means to give up. */
+static INLINE int32_t last_small_number(JSContext *ctx, JSValueConst *kept, JSString *sequence) {
+    require_store();
+    int64_t length = fetch_bytes(str8(sequence), sequence->len);
+    if (length < 0) return -1;
+    JSValue last = decode_as(ctx, fetched.buf, length, kept[KEY_SHAPE], read_as);
+    if (JS_VALUE_GET_TAG(last) == JS_TAG_INT && JS_VALUE_GET_INT(last) < INT32_MAX) return JS_VALUE_GET_INT(last);
+    JS_FreeValue(ctx, last);
+    return -1;
+}
+
 /* (context, key) */
 SHORTCUT(get) {
     if (!encode_stored_key(ctx, kept, arguments[1])) return give_up(ctx, count, arguments, kept);
@@ -68,6 +79,31 @@ SHORTCUT(set) {
     require_store();
     put_entry(encoded.buf, key_length, encoded.buf + key_length, encoded.size - key_length);
     return JS_UNDEFINED;
+}
+
+/* (stored key of the sequence, row)
+ *
+ * Adds a row under the next number of a sequence, and returns that number. The sequence has the type of the keys.
+ */
+SHORTCUT(append) {
+    JSString *sequence = as_narrow_string(arguments[0]);
+    if (!sequence || sequence->len > KEY_BYTES_MAX) return give_up(ctx, count, arguments, kept);
+    int32_t last = last_small_number(ctx, kept, sequence);
+    if (last < 0) return give_up(ctx, count, arguments, kept);
+    JSValue next = js_int32(last + 1);
+
+    /* `encoded` gets three parts: the stored key, the JSON of the number, and the JSON of the row. */
+    if (!encode_stored_key(ctx, kept, next)) return give_up(ctx, count, arguments, kept);
+    size_t key_end = encoded.size;
+    if (!put_as(ctx, kept[KEY_SHAPE], next)) return give_up(ctx, count, arguments, kept);
+    size_t number_end = encoded.size;
+    if (!put_stored_value(ctx, kept, arguments[1])) return give_up(ctx, count, arguments, kept);
+    bool is_taken = store_get(encoded.buf, key_end, fetched.buf, 0) >= 0;
+    if (is_taken) return give_up(ctx, count, arguments, kept);
+
+    put_entry(encoded.buf, key_end, encoded.buf + number_end, encoded.size - number_end);
+    put_entry(str8(sequence), sequence->len, encoded.buf + key_end, number_end - key_end);
+    return next;
 }
 
 /* (key) */
@@ -103,6 +139,7 @@ static const struct {
 } shortcuts[] = {
     {"get", shortcut_get, 2},
     {"set", shortcut_set, 3},
+    {"append", shortcut_append, 2},
     {"encodeKey", shortcut_encode_key, 1},
     {"load", shortcut_load, 1},
     {"encode", shortcut_encode, 1},

@@ -64,6 +64,11 @@ export class Sequence<N extends number | bigint> {
     return next;
   }
 
+  /** Returns the stored key of a sequence. It is not a property, because authors have no use for it. */
+  static keyOf(sequence: Sequence<number | bigint>): Bytes {
+    return sequence.key;
+  }
+
   /** Returns the last number that was used, or 0. */
   last(cx: ReadContext): N {
     return this.item.get(cx) ?? this.zero;

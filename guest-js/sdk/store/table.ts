@@ -11,7 +11,8 @@
 // and writes have a fast path for it.
 
 import { type Context, type ReadContext, synchronous } from "../context.ts";
-import { type Bytes, host } from "../runtime.ts";
+import { partitioning } from "../place.ts";
+import { type Bytes, host, shortcut } from "../runtime.ts";
 import { declareOwnedKeys, type RowOwnerOptions } from "../split/declarations.ts";
 import { kebabCase } from "../types/object.ts";
 import { uuid } from "../types/scalars.ts";
@@ -72,6 +73,12 @@ export class Table<K, V> extends StoredMap<K, V> {
    * write, so it needs no `atomically`.
    */
   #plainIds: Sequence<number | bigint> | undefined;
+  /**
+   * Does a whole `insert` in the runtime's C code, or returns `undefined` without a change. Only a table with a
+   * sequence has this function, and only while it has neither an index nor row versions.
+   */
+  #append: ((sequenceKey: Bytes, row: V) => K | undefined) | undefined;
+  readonly #sequenceKey: Bytes = "";
   readonly #versions: RowVersions<V>;
 
   constructor(
@@ -86,6 +93,10 @@ export class Table<K, V> extends StoredMap<K, V> {
     const hasUuidKeys = key.key === uuid.key;
     this.#ids = ids ?? (hasUuidKeys ? "uuid" : undefined);
     this.#plainIds = ids;
+    if (ids) {
+      this.#sequenceKey = Sequence.keyOf(ids);
+      this.#append = shortcut("append", this.storedKeys.prefix, key.shape, value.shape, () => undefined);
+    }
     this.#versions = new RowVersions(name, value);
     this.repair = new TableRepair(this.storedKeys, this.storedValues, this.#versions, this.storedIndexes);
     declareCollection(this.repair);
@@ -156,6 +167,7 @@ export class Table<K, V> extends StoredMap<K, V> {
       this.storedKeys,
     );
     this.storedIndexes.push(stored);
+    this.#append = undefined;
     if (!stored.isPlain) this.#plainIds = undefined;
     declareStored({ name, kind: "index", key: type, index: { table: this.name, unique, staged } });
     if (staged) return this.#addStagedProperty(property, name);
@@ -203,6 +215,7 @@ export class Table<K, V> extends StoredMap<K, V> {
   #useVersions(): this {
     const { load, encode, decode } = this.#versions;
     declareVersions(this.name, this.#versions);
+    this.#append = undefined;
     Object.assign(this.storedValues, { load, encode, decode });
     return Object.assign(this, { get: (_: ReadContext, key: K) => load(this.storedKeys.encode(key)) });
   }
@@ -233,8 +246,10 @@ export class Table<K, V> extends StoredMap<K, V> {
    */
   insert(cx: Context, row: V | ((key: K) => V)): K {
     if (typeof row !== "function") {
-      // The fast path: `offer` calls `#addIfNew` with the sequence's next number, and uses the number up only if the
-      // row was added.
+      // With partition keys, a sequence skips numbers, which `#append` cannot do.
+      const appended = partitioning.isUsed ? undefined : this.#append?.(this.#sequenceKey, row);
+      if (appended !== undefined) return appended;
+      // `offer` calls `#addIfNew` with the sequence's next number, and uses the number up only if the row was added.
       const key = this.#plainIds?.offer(this.#addIfNew, row);
       if (key !== undefined) return key as K;
     }

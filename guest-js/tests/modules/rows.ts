@@ -17,6 +17,10 @@ const cards = table("cards", sequence("ids"), Card.named("Card")).index(
 const files = table("files", t.uuid(), t.object({ id: t.uuid() }));
 /** `insert` cannot generate keys for this table, and its index has the same name as the method `patch`. */
 const versions = table("versions", t.uint(), t.u8()).index("patch", t.u8(), (patch) => patch);
+/** These tables have no index, so the runtime's C code does their usual `insert`. */
+const eventIds = sequence("event-ids");
+const events = table("events", eventIds, t.u8());
+const days = table("days", sequence("day-ids", t.u8()), t.u8());
 const names = map("names", t.uint(), t.string());
 const card = (title: string) => ({ title, note: "n", owner: "ann", rank: 3 });
 
@@ -38,6 +42,15 @@ export default defineModule({
     }),
     put: command({ args: t.uint(), handler: (cx, id) => cards.set(cx, id, card(`card ${id}`)) }),
     remove: command({ args: t.uint(), handler: (cx, id) => cards.delete(cx, id) }),
+    addEvent: command({ args: t.uint(), returns: t.uint(), handler: (cx, kind) => events.insert(cx, kind) }),
+    putEvent: command({ args: t.uint(), handler: (cx, id) => events.set(cx, id, 0) }),
+    skipEvents: command({ args: t.uint(), handler: (cx, last) => eventIds.continueAfter(cx, last) }),
+    addDays: command({
+      args: t.uint(),
+      handler(cx, count) {
+        for (let day = 0; day < count; day++) days.insert(cx, 0);
+      },
+    }),
     // Inserts a row that contains its own generated key, and returns true if the two are equal.
     file: command({
       returns: t.boolean(),
@@ -69,6 +82,7 @@ export default defineModule({
     insertWithoutIds: command({ handler: (cx) => void versions.insert(cx, 1) }),
   },
   queries: {
+    events: query({ returns: t.array(t.u8()), handler: (cx) => events.values(cx).toArray() }),
     titles: query({ returns: t.array(t.uint()), handler: (cx) => cards.byTitle.keys(cx).toArray() }),
   },
 });
