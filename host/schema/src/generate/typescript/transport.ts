@@ -93,13 +93,14 @@ class HttpTransport {
   async acknowledge(url: string, id: string, signal: AbortSignal): Promise<void> {
     const path = "/v1/ack";
     const body = JSON.stringify({ id });
-    const { place, options } = this.link;
+    const { place, tokens } = this.link;
     // Only `post` renews a token.
-    if (typeof options.token === "function") {
+    if (tokens.isRenewable) {
       await this.post({ url: url + path, body, signal });
       return;
     }
 
+    const token = await tokens.current({ wasRefused: false });
     if (signal.aborted) throw new Error("the stream was closed");
     const exchange: CallExchange = {
       url,
@@ -113,7 +114,7 @@ class HttpTransport {
     const abort = () => exchange.abort?.();
     signal.addEventListener("abort", abort);
     try {
-      const { ok, status } = await this.exchange(exchange, options.token);
+      const { ok, status } = await this.exchange(exchange, token);
       if (!ok) throw new Error(`the acknowledgement has failed with the status ${status}`);
     } finally {
       signal.removeEventListener("abort", abort);
