@@ -226,7 +226,7 @@ async fn restore_shows_the_list_and_keeps_it_only_for_the_same_identities() {
                 fs::remove_dir_all(cluster.data_dir(node)).unwrap();
                 let text = succeeded(run(cluster, &line));
                 assert!(text.contains("\nshop "), "{text}");
-                assert_eq!(text.contains("they work again: billing"), !is_kept, "{text}");
+                assert_eq!(text.contains("still lists them: billing"), !is_kept, "{text}");
             })
             .await;
             assert_admitted(&cluster, &[node], "shop", is_kept).await;
