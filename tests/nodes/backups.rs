@@ -354,6 +354,31 @@ async fn emptied_archive_gets_a_new_snapshot_and_shows_the_loss_until_it_is_acce
     backup.verify(true).await.unwrap();
 }
 
+#[tokio::test(start_paused = true)]
+async fn accepted_loss_does_not_cover_the_snapshot_at_its_end() {
+    let (cluster, backup) = start().await;
+    let keep_only_lists = || {
+        let mut objects = backup.store.objects.borrow_mut();
+        objects.retain(|path, _| path == "record" || path == "accepted");
+    };
+    call_and_copy(&cluster, &backup).await;
+    keep_only_lists();
+    // The copier takes a new snapshot, and no entry follows it.
+    backup.copy(&cluster, 10).await;
+    backup.reader().await.accept_losses().await.unwrap();
+    backup.verify(true).await.unwrap();
+    let accepted = backup.reader().await.losses()[0];
+
+    // The archive lacks the same entries as before, but now also the state after them.
+    keep_only_lists();
+    let loss = backup.reader().await.losses()[0];
+    assert_eq!((loss.first, loss.last), (accepted.first, accepted.last));
+    assert!(!loss.is_accepted);
+
+    backup.reader().await.accept_losses().await.unwrap();
+    assert!(backup.reader().await.losses()[0].is_accepted);
+}
+
 /// Moves the wall clocks of the nodes and of the backup ahead, and gives the nodes time to follow the jump.
 async fn pass_hours(cluster: &Cluster, backup: &Backup, hours: i64) {
     for driver in cluster.hosts.values().map(|host| &host.driver).chain([&backup.driver]) {

@@ -142,6 +142,10 @@ impl Catalog {
         self.spans().pop()
     }
 
+    pub(crate) fn has_snapshot_at(&self, index: u64) -> bool {
+        self.snapshots.iter().any(|snapshot| snapshot.upload.index == index)
+    }
+
     /// Returns the index of the oldest snapshot.
     pub(crate) fn start(&self) -> Option<u64> {
         self.snapshots.first().map(|snapshot| snapshot.upload.index)

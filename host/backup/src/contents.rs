@@ -41,18 +41,26 @@ pub(crate) struct Period {
 
 /// Entries that the archive should have, but cannot restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub struct Loss {
     pub timeline: TimelineId,
     pub first: u64,
     pub last: u64,
+    /// A snapshot has the state after the entry `last`, so this one state can be restored. Format 2 lacks the field.
+    #[serde(default)]
+    ends_at_snapshot: bool,
     /// An operator knows of the loss, so it raises no alarm.
     #[serde(skip)]
     pub is_accepted: bool,
 }
 
 impl Loss {
+    /// Returns true if `other` lacks no entry and no state beyond those of this loss.
     fn contains(&self, other: &Self) -> bool {
-        self.timeline == other.timeline && self.first <= other.first && other.last <= self.last
+        let has_all_entries = self.first <= other.first && other.last <= self.last;
+        let snapshot_is_gone =
+            other.last == self.last && self.ends_at_snapshot && !other.ends_at_snapshot;
+        self.timeline == other.timeline && has_all_entries && !snapshot_is_gone
     }
 }
 
@@ -242,9 +250,11 @@ impl Contents {
         let mut losses = Vec::new();
         for timeline in self.timelines() {
             let Some(required) = self.required_entries(timeline) else { continue };
-            for gap in self.catalog(timeline).gaps(required) {
+            let catalog = self.catalog(timeline);
+            for gap in catalog.gaps(required) {
                 let (first, last) = gap.into_inner();
-                let loss = Loss { timeline, first, last, is_accepted: false };
+                let ends_at_snapshot = catalog.has_snapshot_at(last);
+                let loss = Loss { timeline, first, last, ends_at_snapshot, is_accepted: false };
                 let is_accepted = self.accepted.iter().any(|accepted| accepted.contains(&loss));
                 losses.push(Loss { is_accepted, ..loss });
             }
