@@ -486,6 +486,22 @@ async fn idle_cluster_keeps_no_entry_beyond_the_retention() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn snapshot_that_expires_during_its_upload_is_not_damage() {
+    let (cluster, backup) = start().await;
+    call_and_copy(&cluster, &backup).await;
+    let marker = backup.store.paths("-complete-").remove(0);
+    for _ in 0..2 {
+        pass_hours(&cluster, &backup, 2).await;
+        call_and_copy(&cluster, &backup).await;
+    }
+    assert!(!backup.store.objects.borrow().contains_key(&marker));
+
+    // The retention has deleted the parts. A second copier, which was still uploading, now marks them as complete.
+    backup.store.objects.borrow_mut().insert(marker, Bytes::new());
+    backup.verify(true).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
 async fn each_new_key_restores_the_newest_state_at_once() {
     let (cluster, mut backup) = start().await;
     let first = key_pair();

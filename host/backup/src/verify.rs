@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use futures::{StreamExt as _, TryStreamExt as _};
 
 use crate::archive::Archive;
-use crate::catalog::{Catalog, shortest_chain};
+use crate::catalog::shortest_chain;
 use crate::error::{Error, Result};
 use crate::names::{Name, SegmentName, SnapshotName, TimelineId};
 use crate::reader::Reader;
@@ -81,7 +81,7 @@ async fn verify_timeline(
     let timeline = archive.timeline;
     let catalog = archive.catalog;
     // A segment may be missing because it was merged, but parts are never merged. So a missing part is damage.
-    if let Some(part) = missing_part(catalog, scope) {
+    if let Some(part) = missing_part(archive, scope) {
         return Err(Error::missing(part.path(timeline)));
     }
     // A span is a snapshot and the entries that follow it without a gap.
@@ -134,14 +134,18 @@ async fn is_deleted(
     Ok(!is_listed)
 }
 
-/// Returns a missing part of the newest snapshot, or of any snapshot if the scope is `is_all`.
-fn missing_part(catalog: &Catalog, scope: Scope) -> Option<Name> {
-    let of_newest = catalog.missing_part();
+/// Returns a missing part of the newest snapshot, or of any snapshot that must be kept if the scope is `is_all`.
+fn missing_part(archive: &Archive<'_>, scope: Scope) -> Option<Name> {
+    let of_newest = archive.catalog.missing_part();
     if of_newest.is_some() || !scope.is_all {
         return of_newest;
     }
+    // The retention deletes all parts before the base, even those that a second copier is still uploading.
+    let base = archive.contents.base(archive.timeline);
+    let must_be_kept = |snapshot: &SnapshotName| base.is_none_or(|base| snapshot.upload >= base);
     // `broken` has each snapshot that has lost a part, with the number of its first missing part.
-    let (snapshot, number) = catalog.broken.first_key_value()?;
+    let (snapshot, number) =
+        archive.catalog.broken.iter().find(|(snapshot, _)| must_be_kept(snapshot))?;
     Some(Name::Part(snapshot.upload, *number))
 }
 
