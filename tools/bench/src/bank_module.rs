@@ -49,6 +49,9 @@ impl BankProject {
     }
 
     fn run(&self, program: &Path, arguments: &[&str]) {
-        succeed(Command::new(program).args(arguments).current_dir(self.directory.path()));
+        let mut command = Command::new(program);
+        // With this variable, a module in Rust would be written outside the project.
+        command.env_remove("CARGO_TARGET_DIR");
+        succeed(command.args(arguments).current_dir(self.directory.path()));
     }
 }

@@ -173,7 +173,10 @@ impl Modules {
         };
         let modules = Self { project: directory.join(name) };
         let run = |program: &Path, arguments: &[&str]| {
-            succeed(Command::new(program).args(arguments).current_dir(&modules.project));
+            let mut command = Command::new(program);
+            // With this variable, a module in Rust would be written outside the project.
+            command.env_remove("CARGO_TARGET_DIR");
+            succeed(command.args(arguments).current_dir(&modules.project));
         };
         if !modules.project.exists() {
             fs::create_dir_all(&modules.project)?;
