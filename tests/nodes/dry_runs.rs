@@ -28,7 +28,7 @@ use quorate_admin_api::{DryRunReport, MigrationOutcome, Mode, Transition};
 use quorate_core::stored_modules::hash_of;
 use quorate_node::modules::ModuleManager;
 use quorate_protocol::v2::{ClientMessage, Outcome, ServerMessage};
-use quorate_tests::tally::{PANICS, Tally, counted};
+use quorate_tests::tally::{CANNOT_DECODE_X, PANICS, Tally, counted};
 
 /// Time limit for the check that the new module can decode the stored data.
 pub(crate) const CHECK_TIME: Duration = Duration::from_secs(10);
@@ -197,6 +197,30 @@ async fn dry_run_compares_the_answers_to_recent_queries() {
     let same = with_other_hash(Tally::new(1, 1));
     let replay = dry_run(&manager, &same).await.replay.unwrap();
     assert_eq!((replay.queries, replay.differing), (1, 0), "{replay:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn dry_run_leaves_out_calls_of_a_withdrawn_function() {
+    let (cluster, mut client) = start(&["x", "a"], &Arc::default()).await;
+    call(&mut client, count(1, b"x")).await;
+    for (number, name) in [(1, b"x"), (2, b"a")] {
+        client.send(linearizable_query(number, name.to_vec())).await;
+        assert!(matches!(client.next().await, ServerMessage::QueryResponse { .. }));
+    }
+    // As after a rollback, the active module lacks `x`, and the next version has it again.
+    let manager = at_leader(&cluster).await;
+    let without_x = Tally { decode: CANNOT_DECODE_X, ..Tally::new(1, 1) };
+    crate::modules::deploy(&manager, &without_x).await.unwrap();
+    let with_x = with_other_hash(Tally::new(1, 1));
+    let replay = dry_run(&manager, &with_x).await.replay.unwrap();
+    assert_eq!((replay.repeated, replay.queries, replay.differing), (1, 1, 0), "{replay:?}");
+
+    // The active module has refused this command, so accepting it is a change.
+    client.call(3, b"x".to_vec()).await;
+    let replay = dry_run(&manager, &with_x).await.replay.unwrap();
+    assert_eq!((replay.repeated, replay.differing), (2, 1), "{replay:?}");
+    // The data has two counts of `x`, and the commands that were left out have added none.
+    assert_eq!(replay.differences[0].would, hex::encode(counted(1, 3)));
 }
 
 /// A replay can arrive at other data than the nodes did, for example if they have applied an entry with a different

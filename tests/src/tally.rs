@@ -15,6 +15,8 @@ pub struct Tally {
     pub migrate: &'static str,
     /// Code that runs at the end of the migration to the previous version.
     pub migrate_down: &'static str,
+    /// Code that runs at the start of each command and query.
+    pub decode: &'static str,
     /// Code for the number that a command adds to a count.
     pub step: &'static str,
     /// Length of a value that the module can decode. `None` if it cannot check its data. Its values have 8
@@ -34,6 +36,7 @@ impl Tally {
             migrates_down_to: Vec::new(),
             migrate: "",
             migrate_down: "",
+            decode: "",
             step: "(i64.const 1)",
             value_bytes: None,
             padding: 0,
@@ -61,6 +64,7 @@ impl Tally {
                 self.value_bytes.map_or("", |_| "(export \"quorate_check_data\")"),
             )
             .replace("{VALUE_BYTES}", &self.value_bytes.unwrap_or(8).to_string())
+            .replace("{DECODE}", self.decode)
             .replace("{STEP}", self.step)
             .replace("{MIGRATE}", self.migrate)
             .replace("{DOWN}", self.migrate_down);
@@ -106,6 +110,13 @@ pub const LOOPS: &str = "(loop $ever (br $ever))";
 pub const BAD_OUTCOME: &str = "(return (i64.const 0))";
 /// Code that returns the application error 7.
 pub const REFUSES: &str = "(return (i64.const 0x0000018000000014))";
+/// Code that returns the error for a malformed payload, 0xffff0001, if the name begins with `x`.
+pub const CANNOT_DECODE_X: &str = "
+    (if (i32.eq (i32.load8_u (i32.const 65598)) (i32.const 120))
+      (then
+        (i32.store8 (i32.const 1024) (i32.const 1))
+        (i32.store (i32.const 1025) (i32.const 0xffff0001))
+        (return (i64.const 0x0000040000000005))))";
 
 /// Changes the version in the manifest of a module, and thus its hash.
 pub fn with_version(wasm: &[u8], version: &str) -> Vec<u8> {

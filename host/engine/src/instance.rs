@@ -7,7 +7,9 @@ use std::fmt;
 use std::sync::Arc;
 
 use quorate_core::context::{CallContext, CallError};
-use quorate_core::module::{CallResult, Export, Instance, ModuleReturn, PayloadKind, Trap};
+use quorate_core::module::{
+    CallResult, Export, Instance, MALFORMED_PAYLOAD, ModuleReturn, PayloadKind, Trap,
+};
 use quorate_core::state::Fault;
 use serde::de::IgnoredAny;
 use wasmtime::{Memory, ModuleExport, Store, TypedFunc, WasmBacktrace, WasmParams, WasmResults};
@@ -311,8 +313,6 @@ fn missing_export() -> wasmtime::Error {
 ///
 /// `input` is one byte for the [`PayloadKind`], and then the bytes to convert.
 fn convert_json(export: Export, input: &[u8]) -> ModuleReturn {
-    /// The error code that the SDK for modules uses in this case.
-    const MALFORMED_PAYLOAD: u32 = 0xffff_0001;
     let (kind, payload) = input.split_first().unwrap_or((&0, input));
     if export == Export::PayloadToJson && *kind == PayloadKind::Error as u8 {
         let text = serde_json::Value::from(String::from_utf8_lossy(payload));

@@ -50,6 +50,11 @@ impl DryRun<'_> {
         self.deps.state.applied().map_or(0, |position| position.index + 1)
     }
 
+    /// Returns the index of the entry that has activated the active module.
+    pub(super) fn active_since(&self) -> u64 {
+        self.candidate.active.as_ref().map_or(0, |active| active.index)
+    }
+
     /// Replays the entries from `report.from` on. Returns the reason if the replay could not start or finish.
     async fn replay_on(
         &self,
@@ -57,7 +62,7 @@ impl DryRun<'_> {
         report: &mut ReplayReport,
     ) -> Result<Option<String>, Error> {
         let indexes = report.from..self.applied_end();
-        let active_since = self.candidate.active.as_ref().map_or(0, |active| active.index);
+        let active_since = self.active_since();
         // If the active module was activated after the flush, the flushed state does not run that module yet.
         if active_since >= indexes.start {
             let why = "the active module is newer than the last flush";

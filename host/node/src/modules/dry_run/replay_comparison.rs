@@ -12,9 +12,9 @@ use std::sync::Arc;
 use quorate_admin_api::{AnswerDifference, ReplayReport};
 use quorate_core::apply::EntryResult;
 use quorate_core::entry::{CommandHeader, Entry, Operation, RequestNumbering};
-use quorate_core::module::{ModuleHash, PayloadKind, Trap};
+use quorate_core::module::{MALFORMED_PAYLOAD, ModuleHash, PayloadKind, Trap};
 use quorate_core::records::{Record as _, SessionProfile, SessionProgress, half_hash};
-use quorate_core::result::OperationResult;
+use quorate_core::result::{OperationResult, Response};
 use quorate_core::state::Fault;
 use quorate_core::{keys, query};
 use quorate_gateway::module_queries::{Asker, Queries};
@@ -110,12 +110,16 @@ impl<'a> ReplayComparison<'a> {
                 continue;
             }
             let Some(repeated) = self.as_new_operation(operation)? else { continue };
-            if !matches!(repeated, Operation::CreateSession(_)) {
-                report.repeated += 1;
-            }
+            let is_command = !matches!(repeated, Operation::CreateSession(_));
             let seed = self.dry_run.deps.driver.random();
             // The replicated clock never goes back, so an entry with the time 0 only advances it by a microsecond.
             let mut new_entry = Entry { time_us: 0, seed, operations: vec![repeated] };
+            if self.calls_withdrawn_function(index, &new_entry)? {
+                continue;
+            }
+            if is_command {
+                report.repeated += 1;
+            }
             let BothResults { was, would } = self.apply_to_both(self.next_index, &mut new_entry)?;
             self.next_index += 1;
             for difference in self.comparison.differences(&new_entry, &was.results, &would.results)
@@ -125,6 +129,21 @@ impl<'a> ReplayComparison<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Returns true if a command from the entry `index` was sent to an earlier module, and the active module cannot
+    /// decode it. That is usual after a rollback, and it is no difference if the new module has the function again.
+    fn calls_withdrawn_function(&self, index: u64, repeated: &Entry) -> Result<bool, Fault> {
+        if index >= self.dry_run.active_since() {
+            return Ok(false);
+        }
+        // Use a third copy, because `old` and `new` must get the same commands.
+        let copy = ScratchState::new(self.old.view());
+        let applied = copy.apply(&*self.dry_run.modules, self.next_index, repeated, &[])?;
+        let [OperationResult::Responded { response, .. }] = &applied.results[..] else {
+            return Ok(false);
+        };
+        Ok(matches!(response, Response::ApplicationError { code: MALFORMED_PAYLOAD, .. }))
     }
 
     /// Gives a command a new number or idempotency key. Otherwise the state machine would recognise it as a retry, and
@@ -196,6 +215,10 @@ impl<'a> ReplayComparison<'a> {
             queries.over(&view, TRIAL_INDEX, 0).answer(None, &Asker::Client(None), payload)
         };
         let was = answer_on(&self.old);
+        // The active module lacks this query, for example after a rollback. The new module may add it.
+        if matches!(was, Outcome::ApplicationError { code: MALFORMED_PAYLOAD, .. }) {
+            return;
+        }
         let would = answer_on(&self.new);
         let is_overloaded = |answer: &Outcome| matches!(answer, Outcome::Overloaded { .. });
         // This outcome depends on the load of the node, and says nothing about the modules.
