@@ -1,4 +1,5 @@
-//! A cluster is backed up to a real S3 server, destroyed, and restored to the moment before a mistake.
+//! A cluster is backed up to a real S3 server, destroyed, and restored to the moment before a mistake. A second test
+//! restores from a directory.
 //!
 //! The S3 server is SeaweedFS. It runs on server 5, like the backup. `production.rs` describes the simulated servers.
 //!
@@ -177,6 +178,29 @@ fn destroyed_cluster_returns_from_s3_to_the_entry_before_a_mistake() {
     site.run(site.servers.bash(BACKUP_SERVER, VERIFY));
 
     check_keys_of_load(&fs::read_to_string(file("restored.jsonl")).unwrap(), &progress);
+}
+
+#[test]
+#[ignore = "soak"]
+fn restore_from_a_directory_has_the_commands_after_its_dry_run() {
+    let Some(site) = Site::create(BACKUP_SERVER) else { return };
+    let variables = variables().replace("s3://backups/prod", "/var/lib/quorate-backup");
+    fs::write(site.folder.path().join("backup.env"), variables).unwrap();
+    let mut exports = String::new();
+    for title in ["Start the cluster", "Back up"] {
+        site.operate(&commands("run/production.md", title, &mut exports));
+    }
+    let function = commands("recovery.md", "Restore from a directory", &mut String::new());
+    let operate = |script: &str| site.operate(&format!("{exports}{function}\n{script}"));
+
+    let dry_run = "restore $POINT --dry-run";
+    operate(&format!("POINT=\n{dry_run}"));
+    operate("quorate call set key=contract value=signed --timeout 90s");
+    wait_until("the command is copied", || !backup(&site, "history values contract").is_empty());
+
+    let steps = commands("recovery.md", "Restore a backup", &mut String::new());
+    let (_, later_steps) = steps.split_once(dry_run).unwrap();
+    operate(&format!("POINT=\n{later_steps}\n{USE_RESTORED}"));
 }
 
 /// The numbers of commands of the load that were acknowledged right before and right after the mistake.
