@@ -52,7 +52,7 @@ fn how_to_keep_the_data(slug: Slug) -> &'static str {
              command of the running module; see \"Change the data\" in the manual"
         }
         Slug::ModuleStateVersion => {
-            "to keep the data, add a migration from the running state version; see\n\
+            "to keep the data, add a row upgrade or a migration from the running state version; see\n\
              \"Change the data\" in the manual"
         }
         Slug::ModuleLosesData => {
@@ -60,7 +60,7 @@ fn how_to_keep_the_data(slug: Slug) -> &'static str {
         }
         _ => {
             "the data does not fit the new code. To keep the data, change the code, or increase the\n\
-             state version and write a migration; see \"Change the data\" in the manual"
+             state version and write a row upgrade or a migration; see \"Change the data\" in the manual"
         }
     }
 }

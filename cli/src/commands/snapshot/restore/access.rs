@@ -148,7 +148,7 @@ impl RestoredAccess {
             names_line("Revoked after this state, and still revoked", &self.revoked_since);
         let added = names_line("Added after this state, and still admitted", &self.added_since);
         format!(
-            "{age} --without-access admits the whole file `clients` instead.\n{keys}\n{revoked}{added}"
+            "{age}\nWith --without-access, it would drop the list, and admit all keys in the file `clients`.\n{keys}\n{revoked}{added}"
         )
     }
 }
