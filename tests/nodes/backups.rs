@@ -615,6 +615,29 @@ async fn damaged_objects_are_passed_over_if_others_have_their_data() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn damaged_segment_is_named_if_another_has_only_its_first_entries() {
+    let (cluster, backup) = start().await;
+    call_and_copy(&cluster, &backup).await;
+    let earlier_objects = backup.store.objects.borrow().clone();
+    let first = call_and_copy(&cluster, &backup).await;
+    let short_segment = backup.store.paths("/log/").pop().unwrap();
+    // A second copier has not seen that segment, and writes a longer one from the same entry on.
+    let mut objects = backup.store.objects.replace(earlier_objects);
+    call(&cluster, b"a").await;
+    let last = call_and_copy(&cluster, &backup).await;
+    let long_segment = backup.store.paths("/log/").pop().unwrap();
+    backup.store.objects.borrow_mut().extend(objects.remove_entry(&short_segment));
+    flip_bit(&backup, &long_segment);
+
+    // The time of the last command must not select the last state that can be read.
+    let time_us = backup.newest().await.to_us;
+    let restored = Box::pin(backup.restore(Point::Time(time_us..=time_us))).await;
+    assert!(matches!(restored, Err(Error::Damaged { .. })), "{restored:?}");
+    check_damage_is_named(&backup, last, &long_segment, "checksum").await;
+    backup.check(&cluster, first).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn two_copiers_do_no_harm() {
     let (cluster, backup) = start().await;
     let second = async {

@@ -4,7 +4,7 @@
 //! A *segment* is an object with consecutive entries, which are compressed in *frames*. Segments may overlap. If one is
 //! damaged or missing, the reader continues with any other that has the next entry. It fails only if there is none.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 use futures::future::join_all;
 use quorate_storage::segment::Segment;
@@ -27,8 +27,8 @@ pub(crate) struct LogReader<'a> {
     last_returned: u64,
     /// The segments that may still be needed, with their sizes in bytes.
     segments: BTreeMap<SegmentName, u64>,
-    /// The segments that were found damaged or missing.
-    unusable: BTreeSet<SegmentName>,
+    /// The segments that were found damaged or missing, each with its problem.
+    unusable: BTreeMap<SegmentName, String>,
     /// The frames that were read ahead, each with the name of its segment. An error stands for a whole segment.
     fetched: VecDeque<(SegmentName, Result<Frame>)>,
 }
@@ -40,14 +40,14 @@ impl<'a> LogReader<'a> {
             archive,
             last_returned: index,
             segments,
-            unusable: BTreeSet::new(),
+            unusable: BTreeMap::new(),
             fetched: VecDeque::new(),
         }
     }
 
     /// Returns the next entries with the name of their object, or `None` at the end of the log or at a gap.
     pub(crate) async fn next(&mut self) -> Result<Option<(SegmentName, Segment)>> {
-        // The errors of the segments that were tried for the next entry. They fail the call only if no segment is left.
+        // The errors of the damaged segments that were tried for the next entry.
         let mut damage: Vec<Error> = Vec::new();
         loop {
             if self.fetched.is_empty() {
@@ -55,10 +55,8 @@ impl<'a> LogReader<'a> {
                 self.fetch().await;
             }
             let Some((name, frame)) = self.fetched.pop_front() else {
-                return match damage.into_iter().next() {
-                    Some(first_error) => Err(self.with_progress(first_error)),
-                    None => Ok(None),
-                };
+                self.check_end()?;
+                return Ok(None);
             };
             // Segments may overlap, so a frame may have no new entry.
             let is_already_read =
@@ -68,21 +66,19 @@ impl<'a> LogReader<'a> {
             }
             match frame.and_then(|frame| self.decode(name, &frame)) {
                 Ok(segment) => {
-                    // This segment stands in for those that failed. A missing one is not damage: it was probably just
-                    // merged into a larger segment.
-                    damage.retain(|error| !error.is_missing());
-                    // Remember the damaged ones, so that the command can report them.
+                    // This segment stands in for the damaged ones. Remember them, so that the command can report them.
                     self.archive.pass_over(damage);
                     self.last_returned = segment.last();
                     return Ok(Some((name, segment)));
                 }
-                Err(error @ Error::Damaged { .. }) => {
-                    if error.is_missing() {
+                Err(Error::Damaged { object, problem, is_missing }) => {
+                    if is_missing {
                         // A running backup may have merged the segment into a larger one since the archive was listed.
                         self.list_again().await?;
+                    } else {
+                        damage.push(Error::damaged(object, &problem));
                     }
-                    self.exclude(name);
-                    damage.push(error);
+                    self.exclude(name, problem);
                 }
                 Err(error) => return Err(error),
             }
@@ -92,15 +88,16 @@ impl<'a> LogReader<'a> {
     async fn list_again(&mut self) -> Result<()> {
         let contents = Contents::read(self.archive.store).await?;
         let catalog = contents.catalog(self.archive.timeline);
-        self.segments = catalog.segments_after(self.last_returned).collect();
+        // Keep the segments that have disappeared, so that their loss is not taken for the end of the log.
+        self.segments.extend(catalog.segments_after(self.last_returned));
         Ok(())
     }
 
     /// Makes the next fetch use other segments instead of this one.
-    fn exclude(&mut self, segment: SegmentName) {
-        self.unusable.insert(segment);
+    fn exclude(&mut self, segment: SegmentName, problem: String) {
+        self.unusable.insert(segment, problem);
         // `list_again` may have brought back segments that were excluded earlier, so remove those too.
-        self.segments.retain(|name, _| !self.unusable.contains(name));
+        self.segments.retain(|name, _| !self.unusable.contains_key(name));
         self.fetched.clear();
     }
 
@@ -170,12 +167,12 @@ impl<'a> LogReader<'a> {
         Ok(segment)
     }
 
-    /// Adds to the error of a damaged object how far the log could be read.
-    fn with_progress(&self, error: Error) -> Error {
-        let Error::Damaged { object, problem, .. } = error else { return error };
-        Error::damaged(
-            object,
-            format!("{problem}; the log is sound up to entry {}", self.last_returned),
-        )
+    /// Fails if the log ends only because the segment with the next entry is unusable.
+    fn check_end(&self) -> Result<()> {
+        let last = self.last_returned;
+        let needed = self.unusable.iter().find(|(segment, _)| segment.last > last);
+        let Some((segment, problem)) = needed else { return Ok(()) };
+        let problem = format!("{problem}; the log is sound up to entry {last}");
+        Err(self.archive.damaged(Name::Segment(*segment), problem))
     }
 }
