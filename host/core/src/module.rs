@@ -195,7 +195,7 @@ pub trait Modules: fmt::Debug + Send + Sync {
         limits: &ModuleLimits,
     ) -> Result<Result<Manifest, ModuleRejection>, Fault>;
 
-    /// Loads a module that will be needed later, at low priority. Calls of [`Modules::load`] do not
+    /// Loads a module that will be needed later. Calls of [`Modules::load`] do not
     /// wait for it.
     ///
     /// # Errors

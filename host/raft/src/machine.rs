@@ -381,9 +381,6 @@ async fn apply_loop(
     mut queue: mpsc::Receiver<Work>,
     mut stopping: watch::Receiver<bool>,
 ) {
-    // This thread can compute for milliseconds, while the log and the network need the CPU only briefly. Every commit
-    // waits for those two, so they go first.
-    applier.driver.give_way_to_other_threads();
     // The index of the entry to run early, as soon as it is in the log. Only a leader runs entries early.
     let mut next_to_run: Option<u64> = None;
     let mut early_run: Option<EarlyRun> = None;

@@ -8,10 +8,10 @@ use std::fmt;
 use std::future::Future;
 use std::io;
 use std::ops::RangeInclusive;
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::panic::resume_unwind;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::task::{Poll, Waker};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -24,16 +24,6 @@ use tokio::task::{AbortHandle, JoinHandle};
 /// A time of the monotonic clock.
 pub type Instant = tokio::time::Instant;
 
-/// Stack of the background thread. The compiler needs it for its recursion.
-const BACKGROUND_STACK_BYTES: usize = 8 << 20;
-/// Niceness of the background thread. If the processor is busy, the thread gets about a tenth of
-/// the time of another thread.
-#[cfg(target_os = "linux")]
-const BACKGROUND_NICE: i32 = 10;
-/// Niceness that [`Driver::give_way_to_other_threads`] adds. If the processor is busy, such a thread gets about a third
-/// of the time of another thread.
-#[cfg(target_os = "linux")]
-const GIVING_WAY_NICE: i32 = 5;
 /// Longest sync of a simulated disk, unless [`Driver::slow_disk`] sets another time.
 const SYNC_MS_MAX: u64 = 4;
 
@@ -47,10 +37,7 @@ struct DriverInner {
 }
 
 enum Mode {
-    Node {
-        /// The background thread. `None` if it could not be started.
-        background: OnceLock<Option<rayon::ThreadPool>>,
-    },
+    Node,
     Simulation(Simulation),
 }
 
@@ -78,7 +65,7 @@ impl Driver {
     pub fn node() -> io::Result<Self> {
         let mut seed = [0; 32];
         getrandom::fill(&mut seed).map_err(io::Error::from)?;
-        Ok(Self::with_mode(Mode::Node { background: OnceLock::new() }, seed))
+        Ok(Self::with_mode(Mode::Node, seed))
     }
 
     /// Creates the driver of a simulated node. All simulated nodes must run on the same
@@ -105,7 +92,7 @@ impl Driver {
 
     fn simulated(&self) -> Option<&Simulation> {
         match &self.0.mode {
-            Mode::Node { .. } => None,
+            Mode::Node => None,
             Mode::Simulation(simulation) => Some(simulation),
         }
     }
@@ -182,21 +169,6 @@ impl Driver {
         Ok(TaskHandle(HandleKind::Thread(ended)))
     }
 
-    /// Lowers the priority of the calling thread a little, but not below that of background work. Does nothing in a
-    /// simulation, or outside Linux, where it would slow the whole process.
-    pub fn give_way_to_other_threads(&self) {
-        #[cfg(target_os = "linux")]
-        if !self.is_simulation()
-            && let Ok(old_nice) = rustix::process::getpriority_process(None)
-            && old_nice < BACKGROUND_NICE
-        {
-            let nice = BACKGROUND_NICE.min(old_nice + GIVING_WAY_NICE);
-            if let Err(error) = rustix::process::setpriority_process(None, nice) {
-                tracing::warn!(%error, "cannot lower the priority of a thread");
-            }
-        }
-    }
-
     /// Runs `work`, which blocks, on a thread for such work. A simulation runs it at once.
     #[allow(clippy::disallowed_methods, reason = "only this file starts tasks and threads")]
     pub async fn blocking<T: Send + 'static>(
@@ -213,32 +185,6 @@ impl Driver {
                 // The runtime is shutting down, and drops the caller as well.
                 Err(_) => std::future::pending().await,
             },
-        }
-    }
-
-    /// Runs `work` on the low-priority thread, after earlier work. For work that needs the
-    /// processor for seconds, such as compiling. Its parallel parts run on that thread, too. A
-    /// simulation runs it at once. Not cancel-safe: `work` continues.
-    pub async fn background<T: Send + 'static>(
-        &self,
-        work: impl FnOnce() -> T + Send + 'static,
-    ) -> T {
-        let Mode::Node { background } = &self.0.mode else {
-            return work();
-        };
-        let Some(pool) = background.get_or_init(background_pool) else {
-            return self.blocking(work).await;
-        };
-        let (done, ended) = oneshot::channel();
-        pool.spawn(move || {
-            // The caller may have stopped waiting.
-            let _ = done.send(catch_unwind(AssertUnwindSafe(work)));
-        });
-        match ended.await {
-            Ok(Ok(value)) => value,
-            Ok(Err(panic)) => resume_unwind(panic),
-            // Cannot happen: `self` keeps the pool alive.
-            Err(_) => std::future::pending().await,
         }
     }
 }
@@ -329,23 +275,6 @@ impl Driver {
 #[allow(clippy::disallowed_methods, reason = "only this file reads a clock")]
 fn monotonic_now() -> Instant {
     Instant::now()
-}
-
-/// Starts the background thread. A pool also limits the parallel parts of its work to that thread.
-fn background_pool() -> Option<rayon::ThreadPool> {
-    let pool = rayon::ThreadPoolBuilder::new()
-        .num_threads(1)
-        .stack_size(BACKGROUND_STACK_BYTES)
-        .thread_name(|_| "quorate-back".to_owned())
-        .start_handler(|_| {
-            // On Linux, a thread has its own niceness. Elsewhere this would slow the whole process.
-            #[cfg(target_os = "linux")]
-            if let Err(error) = rustix::process::setpriority_process(None, BACKGROUND_NICE) {
-                tracing::warn!(%error, "cannot lower the priority of the background thread");
-            }
-        })
-        .build();
-    pool.inspect_err(|error| tracing::warn!(%error, "cannot start the background thread")).ok()
 }
 
 /// A running task or thread. It continues if the handle is dropped.

@@ -221,7 +221,7 @@ struct DryRun<'a> {
 }
 
 impl<'a> DryRun<'a> {
-    /// Compiles the candidate, at low priority.
+    /// Compiles the candidate.
     async fn new(
         deps: &'a ManagerDeps,
         candidate: &'a DryRunCandidate,
@@ -231,7 +231,7 @@ impl<'a> DryRun<'a> {
         let hash = candidate.hash;
         let code = candidate.code.clone();
         let limits = candidate.limits.module.clone();
-        deps.driver.background(move || engine.load_ahead(hash, &code, &limits)).await??;
+        deps.driver.blocking(move || engine.load_ahead(hash, &code, &limits)).await??;
 
         let module_log = ModuleLog::new(deps.driver.clone());
         Ok(Self {

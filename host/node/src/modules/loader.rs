@@ -179,7 +179,7 @@ impl Loader {
         }
         let (modules, under) = (Arc::clone(&self.0.modules), limits.clone());
         let compile = move || compile(&*modules, hash, &code, &under);
-        let readiness = self.0.driver.background(compile).await?;
+        let readiness = self.0.driver.blocking(compile).await?;
         Ok(Some((readiness, limits)))
     }
 

@@ -94,20 +94,3 @@ fn applying_takes_time_only_after_slow_apply() {
         assert!(driver.now() > start);
     });
 }
-
-#[test]
-#[cfg(target_os = "linux")]
-fn giving_way_lowers_only_the_calling_thread_and_stops_at_background_work() {
-    let niceness = || rustix::process::getpriority_process(None).unwrap();
-    let before = niceness();
-    let give_way_often = || {
-        Driver::simulation(1, 0).give_way_to_other_threads();
-        assert_eq!(niceness(), before);
-        for _ in 0..10 {
-            Driver::node().unwrap().give_way_to_other_threads();
-        }
-        assert_eq!(niceness(), before.max(BACKGROUND_NICE));
-    };
-    std::thread::scope(|scope| scope.spawn(give_way_often).join().unwrap());
-    assert_eq!(niceness(), before);
-}
