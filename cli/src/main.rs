@@ -25,7 +25,6 @@ mod typescript;
 use std::process::ExitCode;
 
 use clap::CommandFactory as _;
-use quorate_allocator as _;
 use quorate_runtime::build::BuildInfo;
 
 use crate::command_line::{Cli, Command};
@@ -33,6 +32,11 @@ use crate::commands::*;
 use crate::error::Result;
 use crate::online::online;
 use crate::options::GlobalArgs;
+
+/// Nodes often free memory on a different thread from the one that allocated it. mimalloc is made for that.
+/// Its feature `no_thp` turns off huge pages, with which a node would need half as much memory again.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     // If a shell has started this process for tab completion, this prints the candidates and exits.

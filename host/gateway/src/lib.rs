@@ -246,7 +246,7 @@ impl Gateway {
 
     /// Serves clients until [`GatewayHandle::stop`], or until the client socket or consensus ends.
     ///
-    /// The future is boxed, so that it is compiled in this crate and fully optimised.
+    /// The future is boxed, so that it is compiled once, and not in each crate that awaits it.
     pub fn run(
         self,
         events: mpsc::Receiver<ClientSocketEvent>,

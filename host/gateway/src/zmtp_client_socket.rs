@@ -111,7 +111,7 @@ struct Authenticated {
 /// the connection, and the client reconnects with the new ones. The listener must go on accepting the client's key
 /// during this change, because libzmq never reconnects after a refusal.
 ///
-/// The future is boxed, so that it is compiled in this crate and fully optimised.
+/// The future is boxed, so that it is compiled once, and not in each crate that awaits it.
 pub fn forward(
     server: ZmtpServer,
     events: mpsc::Receiver<ConnectionEvent>,

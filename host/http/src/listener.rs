@@ -24,8 +24,7 @@ const UNACKNOWLEDGED_TIME_MAX: Duration = Duration::from_secs(15);
 
 /// Listens for clients. They are served after [`Api::set_started`].
 ///
-/// This returns a boxed future, because the body of an `async fn` would be compiled in the caller's crate. A release
-/// build optimises that crate less than this one.
+/// The future is boxed, so that it is compiled once, and not in each crate that awaits it.
 ///
 /// # Errors
 /// If the address cannot be bound.

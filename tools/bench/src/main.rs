@@ -46,8 +46,10 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use clap::builder::RangedU64ValueParser;
 use clap::{Parser, Subcommand};
-// Use the allocator of the nodes, because `apply` and `migrate` run the state machine in this process.
-use quorate_allocator as _;
+
+/// The allocator of the nodes, because `apply` and `migrate` run the state machine in this process.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Measure Quorate on this machine
 #[derive(Debug, Parser)]

@@ -487,8 +487,7 @@ impl Incoming {
     /// Serves peers until `stopping` is true. Each connection has its own task. With `tls`, peers
     /// need the certificate of a node.
     ///
-    /// The future is boxed for speed. An `async fn` would be compiled in the crate that awaits it, `quorate-node`,
-    /// which is built with little or no optimisation.
+    /// The future is boxed, so that it is compiled once, and not in each crate that awaits it.
     pub fn serve(
         self,
         service: Arc<dyn Service>,
