@@ -15,6 +15,7 @@ use tokio_rustls::TlsConnector;
 
 /// Longer than a node lets a request wait.
 const TIMEOUT: Duration = Duration::from_secs(40);
+const HOST: &str = "127.0.0.1";
 
 /// Reads the admin API of the nodes. The default uses no encryption.
 #[derive(Debug, Clone, Default)]
@@ -58,9 +59,9 @@ impl AdminClient {
                     // The certificate of each node is valid for this name.
                     let name = ServerName::try_from("node")?;
                     let stream = TlsConnector::from(tls).connect(name, stream).await?;
-                    exchange(stream, method, path, "", body).await
+                    exchange(stream, HOST, method, path, "", body).await
                 }
-                None => exchange(stream, method, path, "", body).await,
+                None => exchange(stream, HOST, method, path, "", body).await,
             }
         };
         status_and_body(&format!("{address}{path}"), response).await
@@ -74,9 +75,27 @@ pub(crate) async fn post(
     headers: &str,
     body: &str,
 ) -> Result<(u16, String)> {
-    let response =
-        async { exchange(TcpStream::connect(address).await?, "POST", path, headers, body).await };
+    let response = async {
+        exchange(TcpStream::connect(address).await?, HOST, "POST", path, headers, body).await
+    };
     status_and_body(&format!("{address}{path}"), response).await
+}
+
+/// Sends a request without encryption, and returns the body of the response. `line` has the method and the path. Each
+/// line in `headers` must end with `\r\n`. Blocks.
+///
+/// # Panics
+/// Panics if there is no response.
+#[must_use]
+pub fn request(address: &str, line: &str, headers: &str, body: &str) -> String {
+    let (method, path) = line.split_once(' ').expect("a method and a path");
+    let response = async {
+        exchange(TcpStream::connect(address).await?, address, method, path, headers, body).await
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let response = runtime.expect("tokio starts").block_on(status_and_body(address, response));
+    let (_status, body) = response.unwrap_or_else(|error| panic!("{line}: {error:#}"));
+    body
 }
 
 /// Runs an exchange with a time limit, and returns the status code and the body. `target` is for error messages.
@@ -101,6 +120,7 @@ async fn status_and_body(
 /// Uses HTTP/1.0, in which the body ends with the connection.
 async fn exchange(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    host: &str,
     method: &str,
     path: &str,
     headers: &str,
@@ -108,7 +128,7 @@ async fn exchange(
 ) -> Result<String> {
     let length = body.len();
     let request = format!(
-        "{method} {path} HTTP/1.0\r\nHost: 127.0.0.1\r\nConnection: close\r\n{headers}\
+        "{method} {path} HTTP/1.0\r\nHost: {host}\r\nConnection: close\r\n{headers}\
          Content-Length: {length}\r\n\r\n{body}"
     );
     stream.write_all(request.as_bytes()).await?;

@@ -32,6 +32,7 @@ mod wait;
 pub use binary::{Profile, quorate_binary, released_binary, released_sources};
 pub use cluster::{Cluster, Settings};
 pub use example::run_example;
+pub use http::request;
 pub use node::{NEEDS_OPERATOR, Usage};
 pub use ports::free_ports;
 pub use probe::Probe;

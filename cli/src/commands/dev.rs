@@ -16,7 +16,6 @@ mod build;
 mod clients;
 mod deploy;
 mod history;
-mod http_port;
 mod input;
 mod keys;
 mod layout;
@@ -33,6 +32,7 @@ mod rust_project;
 mod seed;
 mod serve;
 mod services_file;
+mod shared_ports;
 mod sources;
 mod split;
 mod start_empty;
@@ -62,7 +62,7 @@ deleted when the command ends.
 Keeps an archive of its recent past, so `quorate backup history` needs no --from.
 
 While it runs, type `stop 1`, `stop leader` or `start 1` to stop or start a node. The HTTP address
-answers as long as a majority of the nodes runs.
+and the first client endpoint answer as long as a majority of the nodes runs.
 
 With --watch, run it in the directory of a module. Each saved file is then built and deployed over
 the data, and the clients that Cargo.toml or package.json names are generated again. The worker that

@@ -1,11 +1,11 @@
 //! Tests what the server of `quorate console` tells its page about the application, without a browser.
 //!
-//! The cluster is one node of `quorate dev`, which keeps an archive. The page reaches its admin API as `/nodes/1/PATH`.
+//! The cluster is `quorate dev`, which keeps an archive. The page reaches the admin API of node 1 as `/nodes/1/PATH`.
 
 use std::process::Command;
 
 use quorate_tests::tally::Tally;
-use quorate_tests::{Process, succeed};
+use quorate_tests::{Process, request};
 use serde_json::{Value, json};
 
 use crate::dev::{Dev, start_with};
@@ -29,14 +29,33 @@ impl Console {
         // The first line is `console ADDRESS/?key=SECRET`. Each request needs that secret.
         let line = output.next().unwrap().unwrap();
         let (address, secret) =
-            line.strip_prefix("console ").unwrap().split_once("/?key=").unwrap();
+            line.strip_prefix("console http://").unwrap().split_once("/?key=").unwrap();
         Self { _process: process, address: address.to_owned(), secret: secret.to_owned() }
     }
 
     fn get(&self, path: &str) -> Value {
-        let url = format!("{}{path}", self.address);
-        let authorization = format!("Authorization: Bearer {}", self.secret);
-        succeed(Command::new("curl").args(["-sS", &url, "-H", &authorization])).parse().unwrap()
+        let authorization = format!("Authorization: Bearer {}\r\n", self.secret);
+        request(&self.address, &format!("GET {path}"), &authorization, "").parse().unwrap()
+    }
+}
+
+#[test]
+fn cli_and_console_reach_any_majority_through_the_first_endpoint() {
+    let mut dev = start_with(Command::new(QUORATE), 3, &["--module", "counter"]);
+    let earlier_console = Console::start(&dev, &[]);
+    for node in 1..=3 {
+        dev.type_orders(&format!("stop {node}"));
+        assert_eq!(dev.json(&["call", r#"{"add":1}"#])["response"], node);
+        assert_eq!(dev.json(&["query", "null"])["response"], node);
+        for console in [&earlier_console, &Console::start(&dev, &[])] {
+            // Another node at the endpoint of node 1 must not make that node look alive.
+            let status = console.get("/status");
+            assert_eq!(status["healthy"], false, "{status}");
+            let nodes = status["nodes"].as_array().unwrap();
+            let answering = nodes.iter().filter(|node| node["error"].is_null());
+            assert_eq!(answering.count(), 2, "{status}");
+        }
+        dev.type_orders(&format!("start {node}"));
     }
 }
 

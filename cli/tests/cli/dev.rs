@@ -10,7 +10,7 @@ use std::process::{ChildStdout, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use quorate_tests::tally::Tally;
-use quorate_tests::{Process, free_ports, succeed};
+use quorate_tests::{Process, free_ports, request};
 use rustix::process::Signal;
 
 const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
@@ -66,15 +66,15 @@ impl Dev {
 
     /// Types *orders* such as `stop 1` into `quorate dev`, one on each line. Returns the next line of its standard
     /// output, which answers the first valid order.
-    fn type_orders(&mut self, lines: &str) -> String {
+    pub(crate) fn type_orders(&mut self, lines: &str) -> String {
         writeln!(self.child.stdin.as_ref().unwrap(), "{lines}").unwrap();
         self.output.next().unwrap().unwrap()
     }
 
     /// Sends a request to `/v1/PATH` of the cluster's HTTP API, and returns the body of the response.
     fn post(&self, path: &str, body: &str) -> String {
-        let url = format!("http://127.0.0.1:{}/v1/{path}", self.port + HTTP_PORT_OFFSET);
-        succeed(Command::new("curl").args(["-sS", &url, "-d", body])).trim().to_owned()
+        let address = format!("127.0.0.1:{}", self.port + HTTP_PORT_OFFSET);
+        request(&address, &format!("POST /v1/{path}"), "", body).trim().to_owned()
     }
 
     /// Sends a signal and returns the exit code.

@@ -3,6 +3,7 @@
 //! The user can stop and start single nodes (`orders.rs`). Other tasks follow these changes through [`RunningNodes`].
 
 use std::io::ErrorKind;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -18,6 +19,7 @@ use super::history;
 use super::node_config::node_config;
 use super::plan::{ClusterPlan, node_directory};
 use super::running::{NodeAddresses, RunningNodes};
+use super::shared_ports::SharedPort;
 use crate::error::{CliError, Result};
 use crate::local_node::errors::{node_error, start_error};
 use crate::local_node::runtime::driver;
@@ -34,6 +36,8 @@ pub(super) struct LocalCluster {
     nodes: Vec<StartedNode>,
     /// The list that other tasks see. [`Self::publish_nodes`] updates it.
     published: watch::Sender<Vec<NodeAddresses>>,
+    /// The address to which the shared client port leads.
+    shared_client: watch::Sender<Option<SocketAddr>>,
 }
 
 struct StartedNode {
@@ -44,7 +48,13 @@ struct StartedNode {
 impl LocalCluster {
     /// Returns a cluster in which no node runs yet.
     pub(super) fn new(plan: ClusterPlan, compiler: CompilerProcess) -> Self {
-        Self { plan, compiler, nodes: Vec::new(), published: watch::Sender::default() }
+        Self {
+            plan,
+            compiler,
+            nodes: Vec::new(),
+            published: watch::Sender::default(),
+            shared_client: watch::Sender::default(),
+        }
     }
 
     /// Returns true if `plan` is for this cluster, before or after a split. A cluster is recognised by its data
@@ -65,12 +75,24 @@ impl LocalCluster {
         self.nodes.iter().map(|started| &started.node)
     }
 
-    /// Starts all nodes. Call [`Self::publish_nodes`] once they are ready.
+    /// Starts all nodes, and opens the shared ports. Call [`Self::publish_nodes`] once they are ready.
     pub(super) async fn start_all(&mut self) -> Result<()> {
         for id in 1..=self.plan.args.nodes {
             self.start(id).await?;
         }
+        let ports = self.plan.ports;
+        SharedPort::Http(self.running()).listen(ports.shared_http()).await?;
+        if let Some(address) = ports.shared_client() {
+            SharedPort::Client(self.shared_client.subscribe()).listen(address).await?;
+        }
         Ok(())
+    }
+
+    /// Nodes name the shared client port when node 1 leads, so it must lead to that node whenever it runs. The node need
+    /// not be ready, because an operator may want to ask why it is not.
+    fn redirect_shared_client(&self) {
+        let first = self.nodes.iter().min_by_key(|started| started.id);
+        self.shared_client.send_replace(first.map(|started| started.node.client_address()));
     }
 
     /// Tells the other tasks which nodes are running.
@@ -89,6 +111,7 @@ impl LocalCluster {
             return Err(CliError::input(format!("node {id} is already stopped")));
         };
         let started = self.nodes.remove(position);
+        self.redirect_shared_client();
         self.publish_nodes();
         self.stop(started).await
     }
@@ -147,6 +170,7 @@ impl LocalCluster {
         // Commands such as `quorate backup history` ask the node where the backup archive is.
         node.announce_archive(archive.display().to_string());
         self.nodes.push(StartedNode { id, node });
+        self.redirect_shared_client();
         Ok(())
     }
 

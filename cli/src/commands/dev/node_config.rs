@@ -18,7 +18,8 @@ pub(super) fn node_config(plan: &ClusterPlan, id: u16) -> Config {
     config.node.id = Some(u64::from(id));
     config.node.data_dir = node_directory(data, id);
 
-    config.listen.client = BindAddress(ports.client(id));
+    config.listen.client = BindAddress(ports.node_client(id));
+    config.listen.advertise_client = Some(Endpoint::from(ports.client(id)));
     config.listen.raft = BindAddress(ports.raft(id));
     config.listen.admin = ports.admin(id);
     config.listen.http = Some(ports.node_http(id));
@@ -68,11 +69,11 @@ mod tests {
             let mut ports = vec![plan.ports.shared_http()];
             for id in 1..=nodes {
                 let config = node_config(&plan, id);
-                assert_eq!(config.listen.client.0.port(), client_port + id - 1);
+                assert_eq!(config.client_endpoint().0.port(), client_port + id - 1);
                 let peer = &config.cluster.peers.0[&u64::from(id)];
                 assert_eq!(peer.0.port(), config.listen.raft.0.port());
                 let listen = &config.listen;
-                ports.extend([listen.client.0, listen.raft.0, listen.admin]);
+                ports.extend([plan.ports.client(id), listen.raft.0, listen.admin]);
                 ports.extend(listen.http);
             }
             let all = ports.len();

@@ -152,9 +152,6 @@ async fn execute(order: &Order<'_>, cluster: &mut LocalCluster) -> Result<String
     match order.verb {
         Verb::Stop => {
             cluster.stop_node(id).await?;
-            if id == 1 && !cluster.plan.args.runs_services() {
-                suggest_other_endpoint(cluster);
-            }
             Ok(format!("stopped node {id}"))
         }
         Verb::Start => {
@@ -171,14 +168,6 @@ fn parse_id(text: &str, last_id: u16) -> Result<u16> {
             let text = one_line(text);
             Err(CliError::input(format!("there is no node `{text}`: the ids are 1 to {last_id}")))
         }
-    }
-}
-
-/// Prints the endpoint of a node that still runs. Without `--endpoints`, other commands would try only node 1.
-fn suggest_other_endpoint(cluster: &LocalCluster) {
-    if let Some(other) = cluster.nodes().next() {
-        let address = other.client_address();
-        eprintln!("without node 1, other commands need --endpoints tcp://{address}");
     }
 }
 

@@ -56,8 +56,21 @@ impl Ports {
         })
     }
 
+    /// Returns the address at which clients reach a node.
     pub(super) fn client(&self, id: u16) -> SocketAddr {
         loopback(self.first_client + (id - 1))
+    }
+
+    /// Returns the client address of node 1, if it leads to any running node (`shared_ports.rs`). A node that runs alone
+    /// listens there itself.
+    pub(super) fn shared_client(&self) -> Option<SocketAddr> {
+        if self.nodes > 1 { Some(self.client(1)) } else { None }
+    }
+
+    /// Returns the address at which a node itself listens for clients. With port 0, the system chooses a free one.
+    pub(super) fn node_client(&self, id: u16) -> SocketAddr {
+        let address = self.client(id);
+        if self.shared_client() == Some(address) { loopback(0) } else { address }
     }
 
     pub(super) fn raft(&self, id: u16) -> SocketAddr {
@@ -68,7 +81,7 @@ impl Ports {
         loopback(self.first_client + 2 * self.nodes + (id - 1))
     }
 
-    /// Returns the HTTP address that is printed. It leads to any running node (`http_port.rs`).
+    /// Returns the HTTP address that is printed. It leads to any running node (`shared_ports.rs`).
     pub(super) fn shared_http(&self) -> SocketAddr {
         loopback(self.first_http)
     }

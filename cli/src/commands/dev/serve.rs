@@ -38,7 +38,7 @@ use super::target::{Target, partitions_of};
 use super::watch::{self, RunningService};
 use super::watch_group::WatchGroup;
 use super::worker::{Worker, WorkerProgram};
-use super::{http_port, keys, layout, services_file};
+use super::{keys, layout, services_file};
 use crate::error::{CliError, Exit, Result};
 use crate::local_node::runtime::reusing_compiler;
 use crate::module_crate::enclosing_project;
@@ -273,12 +273,11 @@ async fn start_missing_clusters(services: &[ServicePlan], state: &mut RunState<'
 async fn start(cluster: &mut LocalCluster) -> Result<()> {
     cluster.start_all().await?;
     let plan = &cluster.plan;
-    http_port::listen(plan.ports.shared_http(), cluster.running()).await?;
     print(&format!("{}http   {}", plan.prefix, plan.http_url()))?;
     // With services, the user finds the client endpoints in the services file instead.
     if !plan.args.runs_services() {
-        for node in cluster.nodes() {
-            print(&format!("client tcp://{}", node.client_address()))?;
+        for id in 1..=plan.args.nodes {
+            print(&format!("client tcp://{}", plan.ports.client(id)))?;
         }
     }
     Ok(())
