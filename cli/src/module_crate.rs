@@ -3,15 +3,17 @@
 //! Modules have their own target directory, because their compiler can differ from the one for
 //! other code.
 
+mod cargo_run;
 mod checks;
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use cargo_metadata::{CrateType, Message, Metadata, MetadataCommand, Package};
+use cargo_metadata::{CrateType, Metadata, MetadataCommand, Package};
 use clap::Args;
 use quorate_toolchain::GuestToolchain;
 
+pub(crate) use self::cargo_run::{CargoOutcome, CargoRun};
 use crate::error::{CliError, Exit, Result, Slug};
 
 /// Target directory of modules, inside cargo's own.
@@ -142,8 +144,7 @@ impl ModuleCrate {
         Some(format!("{}/schema", sdk.rename.as_ref().unwrap_or(&sdk.name)))
     }
 
-    /// Returns the command that compiles the module. The caller chooses a `--message-format` with JSON,
-    /// and reads the output.
+    /// Returns the command that compiles the module. The caller reads its output with a [`CargoRun`].
     pub(crate) fn cargo(&self, profile: Profile, feature: Option<&str>) -> Command {
         let root = self.workspace();
         let target = self.target().join(TARGET_DIR);
@@ -171,16 +172,6 @@ impl ModuleCrate {
             cargo.arg("--offline");
         }
         cargo
-    }
-
-    /// Returns the compiled module, if this message of cargo announces it.
-    pub(crate) fn compiled_file(&self, message: Message) -> Option<PathBuf> {
-        let Message::CompilerArtifact(artifact) = message else { return None };
-        if artifact.package_id != self.package.id {
-            return None;
-        }
-        let file = artifact.filenames.into_iter().find(|file| file.extension() == Some("wasm"))?;
-        Some(file.into())
     }
 
     pub(crate) fn build_failed(&self) -> CliError {

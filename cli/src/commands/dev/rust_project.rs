@@ -1,17 +1,13 @@
 //! Builds a module in Rust for `quorate dev --watch`.
 //!
-//! Unlike `quorate module build`, it compiles the crate once, together with the code that returns the *schema*: the
-//! types of the module's commands and queries. The module is not written to `target/NAME.wasm`, so nobody deploys it to
-//! production by mistake.
+//! The build is quicker and less optimised than that of `quorate module build`. The module is not written to
+//! `target/NAME.wasm`, so nobody deploys it to production by mistake.
 
 use std::fs;
-use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 
-use cargo_metadata::Message;
-use cargo_metadata::diagnostic::DiagnosticLevel;
 use quorate_core::module::ModuleLimits;
 use quorate_engine::Engine;
 use serde::Deserialize;
@@ -22,14 +18,12 @@ use super::build::Build;
 use super::sources::Sources;
 use crate::error::{CliError, Result};
 use crate::library::warn_if_outdated;
-use crate::module_crate::{CrateArgs, ModuleCrate, NO_SCHEMA, Profile};
+use crate::module_crate::{CargoOutcome, CargoRun, CrateArgs, ModuleCrate, NO_SCHEMA, Profile};
 use crate::module_file::admission::check_rules;
 use crate::module_file::{read_module, schema};
 
 /// The error code with which a node rejects a module whose functions are too large.
 const LIMIT_RULE: &str = "module-limit";
-/// The trait that payload types need for the schema. Only rustc's message says which trait an error is about.
-const SCHEMA_TRAIT: &str = "JsonSchema";
 
 /// The table `[package.metadata.quorate]` of `Cargo.toml`.
 #[derive(Debug, Default, Deserialize)]
@@ -51,15 +45,6 @@ pub(super) struct RustProject {
     declared: Vec<PathBuf>,
     /// The files that the last successful build read, such as those of `include_str!`.
     read_by_compiler: Vec<PathBuf>,
-}
-
-/// The result of one run of cargo.
-#[derive(Default)]
-struct CargoRun {
-    /// `None` if cargo failed.
-    file: Option<PathBuf>,
-    /// The compiler reported an error that does not concern the schema.
-    has_other_error: bool,
 }
 
 struct CompiledCrate {
@@ -138,50 +123,31 @@ impl RustProject {
     /// Compiles the crate with the code for its schema. If only that code has errors, compiles it again without.
     async fn compile(&self, module: &ModuleCrate, profile: Profile) -> Result<CompiledCrate> {
         let feature = module.schema_feature();
-        let run = self.run_cargo(module, module.cargo(profile, feature.as_deref())).await?;
-        if let Some(file) = run.file {
-            return Ok(CompiledCrate { file, can_return_schema: feature.is_some() });
+        match self.run_cargo(module, module.cargo(profile, feature.as_deref())).await? {
+            CargoOutcome::Compiled(file) => {
+                return Ok(CompiledCrate { file, can_return_schema: feature.is_some() });
+            }
+            CargoOutcome::MayLackSchema if feature.is_some() => {}
+            _ => return Err(module.build_failed()),
         }
-        if feature.is_none() || run.has_other_error {
-            return Err(module.build_failed());
-        }
-        let run = self.run_cargo(module, module.cargo(profile, None)).await?;
-        let file = run.file.ok_or_else(|| module.build_failed())?;
+        let outcome = self.run_cargo(module, module.cargo(profile, None)).await?;
+        let CargoOutcome::Compiled(file) = outcome else { return Err(module.build_failed()) };
         eprintln!("{NO_SCHEMA}");
         Ok(CompiledCrate { file, can_return_schema: false })
     }
 
     /// Prints the compiler's messages. Dropping the future ends cargo and its children.
-    async fn run_cargo(&self, module: &ModuleCrate, mut cargo: Command) -> Result<CargoRun> {
+    async fn run_cargo(&self, module: &ModuleCrate, mut cargo: Command) -> Result<CargoOutcome> {
         let failed = |error| CliError::host(format!("cannot run cargo: {error}"));
-        let format = if self.is_colored { "json-diagnostic-rendered-ansi" } else { "json" };
-        cargo.args(["--message-format", format]);
+        cargo.arg(CargoRun::message_format(self.is_colored));
         let child = tokio::process::Command::from(cargo).process_group(0).spawn();
         let mut group = ProcessGroup(child.map_err(failed)?);
         let mut lines = BufReader::new(group.0.stdout.take().expect("the output is piped")).lines();
         let mut run = CargoRun::default();
         while let Some(line) = lines.next_line().await.map_err(failed)? {
-            match serde_json::from_str(&line) {
-                Ok(Message::CompilerMessage(message)) => {
-                    let text = message.message.rendered.unwrap_or_default();
-                    let is_error = message.message.level == DiagnosticLevel::Error;
-                    run.has_other_error |= is_error && !text.contains(SCHEMA_TRAIT);
-                    let _ = io::stderr().write_all(text.as_bytes());
-                }
-                Ok(message) => {
-                    if let Some(file) = module.compiled_file(message) {
-                        run.file = Some(file);
-                    }
-                }
-                // A line that is not a message of cargo is ignored.
-                Err(_) => {}
-            }
+            run.read_line(module, &line);
         }
-        let status = group.0.wait().await.map_err(failed)?;
-        if !status.success() {
-            run.file = None;
-        }
-        Ok(run)
+        Ok(run.end(group.0.wait().await.map_err(failed)?))
     }
 }
 

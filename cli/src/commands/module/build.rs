@@ -2,20 +2,16 @@
 //!
 //! That check is called *admission*. Only an admitted module is copied to `target/NAME.wasm`.
 //!
-//! A crate is compiled twice. The first build is the module to deploy. The second one has the feature `schema` of
-//! quorate-guest, and runs only to return the schema of the payloads. That schema is appended to the first build as a
-//! custom section. So the deployed module has its schema, but not the code that generates it.
-//!
-//! If only the second build fails, the module has no schema.
+//! A crate is compiled with the feature `schema` of quorate-guest. The module then runs once to return the schema of its
+//! payloads, which is appended as a custom section. If only that feature keeps the crate from compiling, the module has
+//! no schema.
 
-use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::io::{BufRead as _, BufReader};
+use std::path::Path;
 
-use cargo_metadata::Message;
-
-use crate::error::{CliError, Result, Slug};
+use crate::error::{CliError, Result};
 use crate::library;
-use crate::module_crate::{CrateArgs, ModuleCrate, NO_SCHEMA, Profile};
+use crate::module_crate::{CargoOutcome, CargoRun, CrateArgs, ModuleCrate, NO_SCHEMA, Profile};
 use crate::module_file::admission::{AdmittedModule, admit, check_rules, engine, print_module};
 use crate::module_file::{read_module, relative, schema, write_atomically};
 use crate::options::GlobalArgs;
@@ -52,22 +48,25 @@ fn build_typescript(directory: &Path, options: &GlobalArgs) -> Result {
 
 fn build_rust(args: &CrateArgs, options: &GlobalArgs) -> Result {
     let module = ModuleCrate::open(args)?;
-    let compiled = compile(&module, None)?;
+    let mut feature = module.schema_feature();
+    let mut outcome = compile(&module, feature.as_deref(), options)?;
+    let lacks_schema = feature.is_some() && matches!(outcome, CargoOutcome::MayLackSchema);
+    if lacks_schema {
+        feature = None;
+        outcome = compile(&module, None, options)?;
+    }
+    let CargoOutcome::Compiled(compiled) = outcome else { return Err(module.build_failed()) };
+    if lacks_schema {
+        eprintln!("{NO_SCHEMA}");
+    }
+
     let mut code = read_module(&compiled)?;
     let engine = engine()?;
-    // This part of the admission takes milliseconds, and may spare the user the second build.
     check_rules(&engine, &compiled, &code)?;
     library::warn_if_outdated(&code);
-    if let Some(feature) = module.schema_feature() {
-        match compile(&module, Some(&feature)) {
-            Ok(second_file) => {
-                let second_code = read_module(&second_file)?;
-                let schema = schema::ask_module(&engine, &second_file, &second_code)?;
-                code = schema::append(&compiled, &code, &schema)?;
-            }
-            Err(error) if error.slug() == Slug::BuildFailed => eprintln!("{NO_SCHEMA}"),
-            Err(error) => return Err(error),
-        }
+    if feature.is_some() {
+        let schema = schema::ask_module(&engine, &compiled, &code)?;
+        code = schema::append(&compiled, &code, &schema)?;
     }
     let admitted = admit(&compiled, &code)?;
     let file = module.target().join(format!("{}.wasm", module.package.name));
@@ -81,16 +80,19 @@ pub(super) fn admit_and_write(file: &Path, code: &[u8]) -> Result<AdmittedModule
     Ok(admitted)
 }
 
-/// Runs cargo, which prints its messages to standard error. Returns the compiled file.
-fn compile(module: &ModuleCrate, feature: Option<&str>) -> Result<PathBuf> {
+/// Runs cargo, and prints its messages to standard error.
+fn compile(
+    module: &ModuleCrate,
+    feature: Option<&str>,
+    options: &GlobalArgs,
+) -> Result<CargoOutcome> {
+    let failed = |error| CliError::host(format!("cannot run cargo: {error}"));
     let mut cargo = module.cargo(Profile::Release, feature);
-    cargo.args(["--message-format", "json-render-diagnostics"]).stderr(Stdio::inherit());
-    let output =
-        cargo.output().map_err(|error| CliError::host(format!("cannot run cargo: {error}")))?;
-    if !output.status.success() {
-        return Err(module.build_failed());
+    let mut child =
+        cargo.arg(CargoRun::message_format(options.is_colored())).spawn().map_err(failed)?;
+    let mut run = CargoRun::default();
+    for line in BufReader::new(child.stdout.take().expect("the output is piped")).lines() {
+        run.read_line(module, &line.map_err(failed)?);
     }
-    let mut messages = Message::parse_stream(&output.stdout[..]).map_while(Result::ok);
-    let file = messages.find_map(|message| module.compiled_file(message));
-    file.ok_or_else(|| module.build_failed())
+    Ok(run.end(child.wait().map_err(failed)?))
 }
