@@ -19,10 +19,8 @@ use crate::node::Node;
 use crate::ports::Ports;
 use crate::{HashAt, Metrics, NodeStatus, Usage, quorate_binary, wait_for};
 
-mod compiled_code;
 mod settings;
 
-use compiled_code::CompiledCode;
 pub use settings::Settings;
 use settings::configuration;
 
@@ -75,18 +73,10 @@ impl Cluster {
             None => tokio::task::spawn_blocking(move || quorate_binary(profile)).await??,
         };
         let mut cluster = Self::prepare(&settings, &binary)?;
-        // Nodes start faster with the compiled module of an earlier cluster. Afterwards, save it for later clusters.
-        let compiled = CompiledCode::of(&settings, &binary);
         for id in cluster.ids() {
-            if let Some(compiled) = &compiled {
-                compiled.copy_to(&cluster.data_dir(id))?;
-            }
             cluster.node_mut(id).start(&[])?;
         }
         cluster.wait_until_serving().await.with_context(|| cluster.logs())?;
-        if let Some(compiled) = &compiled {
-            compiled.copy_from(&cluster.data_dir(NodeId(1)))?;
-        }
         Ok(cluster)
     }
 

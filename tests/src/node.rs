@@ -134,9 +134,9 @@ impl Node {
             None => Command::new(&self.binary),
         };
         command.args(["serve", "--config"]).arg(&self.config);
-        // Settings for the tests must not change the node.
+        // Settings for the tests must not change the node. The shared machine code only saves it time.
         for (name, _) in std::env::vars_os() {
-            if name.to_string_lossy().starts_with("QUORATE_") {
+            if name.to_string_lossy().starts_with("QUORATE_") && name != "QUORATE_SHARED_CODE" {
                 command.env_remove(name);
             }
         }

@@ -18,7 +18,7 @@ use crate::config;
 
 /// Largest code that a [`FileCache`] keeps, in bytes. Larger modules are compiled at each start.
 const CODE_BYTES_MAX: u64 = 512 << 20;
-/// Maximum number of files in a [`FileCache`]. Beyond this, the least recently used ones are removed.
+/// Default maximum number of files in a [`FileCache`]. Beyond this, the least recently used ones are removed.
 const FILES_MAX: usize = 32;
 /// Maximum size of all files together, in bytes.
 const FILES_BYTES_MAX: u64 = 1 << 30;
@@ -135,6 +135,7 @@ pub trait CodeCache: fmt::Debug + Send + Sync {
 #[derive(Debug)]
 pub struct FileCache {
     directory: PathBuf,
+    files_max: usize,
 }
 
 /// A file of a [`FileCache`]. The least recently used one sorts first.
@@ -160,12 +161,16 @@ impl FileCache {
                 remove(&path)?;
             }
         }
-        Ok(Self { directory })
+        Ok(Self { directory, files_max: FILES_MAX })
     }
 
     /// Uses the cache that another process has opened, and leaves the temporary files of that process alone.
     pub(crate) fn join(directory: &Path) -> Self {
-        Self { directory: directory.to_owned() }
+        Self { directory: directory.to_owned(), files_max: FILES_MAX }
+    }
+
+    pub(crate) fn with_files_max(self, files_max: usize) -> Self {
+        Self { files_max, ..self }
     }
 
     fn path(&self, key: CodeKey) -> PathBuf {
@@ -199,7 +204,7 @@ impl FileCache {
         let mut count = files.len();
         let mut bytes: u64 = files.iter().map(|file| file.bytes).sum();
         for file in files {
-            let is_within_limits = count <= FILES_MAX && bytes <= bytes_max;
+            let is_within_limits = count <= self.files_max && bytes <= bytes_max;
             let is_newest = count == 1;
             if is_within_limits || is_newest {
                 break;

@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use quorate_core::state::Fault;
 use wasmparser::BinaryReader;
 
+use crate::shared_code::SharedCode;
 use crate::{config, recursion};
 
 /// Compiles an admitted module in this process. A [`CompilerProcess`] calls this.
@@ -32,7 +33,10 @@ pub fn compile(module: &[u8]) -> Result<Vec<u8>, Fault> {
 /// Adds checks for the depth of recursion to a module, and compiles it.
 pub(crate) fn compile_with(engine: &wasmtime::Engine, module: &[u8]) -> wasmtime::Result<Vec<u8>> {
     let limited = recursion::limit(module).map_err(wasmtime::Error::new)?;
-    engine.precompile_module(&limited)
+    match SharedCode::from_environment() {
+        Some(shared) => shared.compile(engine, &limited),
+        None => engine.precompile_module(&limited),
+    }
 }
 
 /// Maximum memory of the process, in bytes.

@@ -28,6 +28,7 @@ mod instance;
 mod loaded_modules;
 mod query_runner;
 mod recursion;
+mod shared_code;
 mod stack;
 
 pub use admission::{ModuleInspection, ModuleItem, inspect};

@@ -6,9 +6,7 @@
 //! The file also has [`SharedCodeCache`], which keeps the compiled versions for all nodes.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::io;
-use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -117,37 +115,17 @@ fn module(version: u64) -> Vec<u8> {
     })
 }
 
-/// Compiled code in memory and in files, so that all nodes and all runs compile a module only once.
+/// Compiled code in memory, so that a node that restarts loads its modules at once.
 #[derive(Debug, Clone, Default)]
 pub struct SharedCodeCache(Arc<Mutex<BTreeMap<CodeKey, Vec<u8>>>>);
 
-impl SharedCodeCache {
-    fn path(key: CodeKey) -> PathBuf {
-        let folder = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("simulated-code");
-        folder.join(key.to_string())
-    }
-}
-
 impl CodeCache for SharedCodeCache {
     fn get(&self, key: CodeKey) -> io::Result<Option<Vec<u8>>> {
-        let mut codes = self.0.lock().unwrap();
-        if let Some(code) = codes.get(&key) {
-            return Ok(Some(code.clone()));
-        }
-        let Ok(code) = fs::read(Self::path(key)) else {
-            return Ok(None);
-        };
-        codes.insert(key, code.clone());
-        Ok(Some(code))
+        Ok(self.0.lock().unwrap().get(&key).cloned())
     }
 
     fn put(&self, key: CodeKey, bytes: &[u8]) -> io::Result<()> {
         self.0.lock().unwrap().insert(key, bytes.to_vec());
-        // Other runs may write the same file now, so rename a complete file.
-        let path = Self::path(key);
-        let partial = path.with_extension(std::process::id().to_string());
-        fs::create_dir_all(path.parent().expect("the path has a folder"))?;
-        fs::write(&partial, bytes)?;
-        fs::rename(partial, path)
+        Ok(())
     }
 }
