@@ -54,7 +54,7 @@ impl Workspace {
     /// Returns the manifest of a crate of the SDK, without its tests.
     pub(crate) fn sdk_manifest(&self, text: &str) -> GeneratedManifest {
         let mut manifest = parse(text);
-        for table in ["dev-dependencies", "example", "test", "bench"] {
+        for table in ["dev-dependencies", "example", "test", "bench", "target"] {
             manifest.remove(table);
         }
         let names = manifest.get("dependencies").and_then(Value::as_table);
