@@ -111,7 +111,7 @@ impl ClientBuilder {
     /// ids 1, 2, 3 and so on, so the next id is known before the call:
     ///
     /// ```
-    /// # use quorate_tests::{kv, run_example};
+    /// # use quorate_doctests::{kv, run_example};
     /// # run_example(async |client, endpoints| {
     /// use quorate_client::{Client, protocol::RequestId};
     ///
@@ -160,7 +160,7 @@ impl ClientBuilder {
     /// Creates a client without connecting it. Its calls wait for [`Client::connect`].
     ///
     /// ```
-    /// # use quorate_tests::run_example;
+    /// # use quorate_doctests::run_example;
     /// # run_example(async |_, endpoints| {
     /// # use quorate_client::Client;
     /// let client = Client::builder(endpoints)
@@ -201,7 +201,7 @@ impl ClientBuilder {
     /// Cancel-safe, but a session that was already created lives until it expires.
     ///
     /// ```
-    /// # use quorate_tests::{kv, run_example};
+    /// # use quorate_doctests::{kv, run_example};
     /// # run_example(async |_, endpoints| {
     /// # use quorate_client::Client;
     /// let client = Client::builder(endpoints).connect().await?;
@@ -228,7 +228,7 @@ impl ClientBuilder {
     /// Tries one endpoint after the other until a node answers. Cancel-safe.
     ///
     /// ```
-    /// # use quorate_tests::run_example;
+    /// # use quorate_doctests::run_example;
     /// # run_example(async |_, endpoints| {
     /// # use quorate_client::Client;
     /// for member in Client::builder(endpoints).topology().await?.members {
@@ -253,7 +253,7 @@ impl ClientBuilder {
     /// each 250 ms one more, until a node answers. Cancel-safe.
     ///
     /// ```
-    /// # use quorate_tests::{kv, run_example};
+    /// # use quorate_doctests::{kv, run_example};
     /// # run_example(async |client, endpoints| {
     /// # use quorate_client::Client;
     /// client.call_bytes(kv::set("a", "1")).await?;

@@ -85,7 +85,7 @@ impl Client {
     /// describe this client, and that the module can read.
     ///
     /// ```
-    /// # use quorate_tests::run_example;
+    /// # use quorate_doctests::run_example;
     /// # run_example(async |_, endpoints| {
     /// use quorate_client::Client;
     ///
@@ -100,7 +100,7 @@ impl Client {
     /// Returns a clone with another timeout for commands and queries, at most one day.
     ///
     /// ```
-    /// # use quorate_tests::{kv, run_example};
+    /// # use quorate_doctests::{kv, run_example};
     /// # run_example(async |client, _| {
     /// let patient = client.with_call_timeout(std::time::Duration::from_secs(60));
     /// patient.call_bytes(kv::set("a", "1")).await?;
@@ -118,7 +118,7 @@ impl Client {
     /// Cancel-safe: the client keeps trying to connect.
     ///
     /// ```
-    /// # use quorate_tests::run_example;
+    /// # use quorate_doctests::run_example;
     /// # run_example(async |_, endpoints| {
     /// # use quorate_client::Client;
     /// let client = Client::builder(endpoints).build()?;
@@ -148,7 +148,7 @@ impl Client {
     /// applied. A command that was not sent yet is discarded.
     ///
     /// ```
-    /// # use quorate_tests::{kv, run_example};
+    /// # use quorate_doctests::{kv, run_example};
     /// # run_example(async |client, _| {
     /// let applied = client.call_bytes(kv::set("a", "1")).await?;
     /// println!("command {} took effect at {}", applied.request_id, applied.commit_index);
@@ -179,7 +179,7 @@ impl Client {
     /// arrived.
     ///
     /// ```
-    /// # use quorate_tests::{kv, run_example};
+    /// # use quorate_doctests::{kv, run_example};
     /// # run_example(async |client, _| {
     /// use quorate_client::CallError;
     ///
@@ -211,7 +211,7 @@ impl Client {
     /// `payload` has at most 1 MiB. Cancel-safe.
     ///
     /// ```
-    /// # use quorate_tests::{kv, run_example};
+    /// # use quorate_doctests::{kv, run_example};
     /// # run_example(async |client, _| {
     /// let applied = client.call_bytes(kv::set("a", "1")).await?;
     /// let answer = client.query_bytes(kv::get("a")).await?;
@@ -234,7 +234,7 @@ impl Client {
     /// Cancel-safe. [`ClientBuilder::query_stale_bytes`] works without a leader, too.
     ///
     /// ```
-    /// # use quorate_tests::{kv, run_example};
+    /// # use quorate_doctests::{kv, run_example};
     /// # run_example(async |client, _| {
     /// let answer = client.query_stale_bytes(kv::get("a")).await?;
     /// println!("as of log index {}: {:?}", answer.applied_index, answer.answer);
@@ -263,7 +263,7 @@ impl Client {
     /// Asks the connected node for the leader and the members of the cluster. Cancel-safe.
     ///
     /// ```
-    /// # use quorate_tests::run_example;
+    /// # use quorate_doctests::run_example;
     /// # run_example(async |client, _| {
     /// let topology = client.topology().await?;
     /// assert_eq!(topology.members.len(), 1);
@@ -286,7 +286,7 @@ impl Client {
     /// client connects for the first time.
     ///
     /// ```
-    /// # use quorate_tests::run_example;
+    /// # use quorate_doctests::run_example;
     /// # run_example(async |client, _| {
     /// let mut topology = client.watch_topology();
     /// println!("{:?}", *topology.wait_for(Option::is_some).await?);
@@ -324,7 +324,7 @@ impl Client {
     /// Until then, requests wait. The cluster sends at most 10 requests that are not acknowledged.
     ///
     /// ```
-    /// # use quorate_tests::{kv, run_example};
+    /// # use quorate_doctests::{kv, run_example};
     /// # run_example(async |client, _| {
     /// let mut requests = client.requests().expect("nothing else took them");
     /// client.call_bytes(kv::watch("a")).await?;
@@ -346,7 +346,7 @@ impl Client {
     /// A slow reader misses events, but never slows down the client.
     ///
     /// ```
-    /// # use quorate_tests::{kv, run_example};
+    /// # use quorate_doctests::{kv, run_example};
     /// # run_example(async |client, _| {
     /// let mut events = client.events();
     /// client.call_bytes(kv::set("a", "1")).await?;
@@ -368,7 +368,7 @@ impl Client {
     /// Returns a receiver for the state of the connection. It may skip short-lived states.
     ///
     /// ```
-    /// # use quorate_tests::run_example;
+    /// # use quorate_doctests::run_example;
     /// # run_example(async |client, _| {
     /// use quorate_client::ConnectionState;
     ///
@@ -385,7 +385,7 @@ impl Client {
     /// Returns the id of the session, or `None` if there is no session yet.
     ///
     /// ```
-    /// # use quorate_tests::run_example;
+    /// # use quorate_doctests::run_example;
     /// # run_example(async |client, _| {
     /// println!("session {}", client.session_id().expect("the client has connected"));
     /// # Ok(())
@@ -400,7 +400,7 @@ impl Client {
     /// them, [`ClientBuilder::resume`] continues the session in another process.
     ///
     /// ```
-    /// # use quorate_tests::run_example;
+    /// # use quorate_doctests::run_example;
     /// # run_example(async |client, endpoints| {
     /// # use quorate_client::Client;
     /// let (session, secret) = client.session().expect("the client has connected");
@@ -417,7 +417,7 @@ impl Client {
     /// Returns the number of commands that wait for an outcome, sent or not. Cancel-safe.
     ///
     /// ```
-    /// # use quorate_tests::{kv, run_example};
+    /// # use quorate_doctests::{kv, run_example};
     /// # run_example(async |client, _| {
     /// client.call_bytes(kv::set("a", "1")).await?;
     /// assert_eq!(client.pending().await, 0);
@@ -440,7 +440,7 @@ impl Client {
     /// future is dropped, the client may still disconnect.
     ///
     /// ```
-    /// # use quorate_tests::run_example;
+    /// # use quorate_doctests::run_example;
     /// # run_example(async |client, _| {
     /// let session = client.session_id();
     /// client.disconnect().await;
@@ -462,7 +462,7 @@ impl Client {
     /// If the future is dropped, the client may still close the session.
     ///
     /// ```
-    /// # use quorate_tests::{kv, run_example};
+    /// # use quorate_doctests::{kv, run_example};
     /// # run_example(async |client, _| {
     /// client.close().await?;
     /// assert!(client.call_bytes(kv::set("a", "1")).await.is_err());

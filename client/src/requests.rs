@@ -60,7 +60,7 @@ impl ServerRequest {
     /// acknowledged, too, and repeats this if the connection breaks.
     ///
     /// ```
-    /// # use quorate_tests::{kv, run_example};
+    /// # use quorate_doctests::{kv, run_example};
     /// # run_example(async |client, _| {
     /// client.call_bytes(kv::watch("a")).await?;
     /// client.call_bytes(kv::set("a", "1")).await?;

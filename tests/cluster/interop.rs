@@ -22,7 +22,7 @@ async fn drive(environment: Environment, driver: &str) {
     let settings = Settings { nodes: 1, accept_version_1: true, ..Settings::default() };
     let mut cluster = Cluster::start_with(settings).await.unwrap();
     let leader = cluster.wait_for_leader().await.unwrap();
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("cluster/interop");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/cluster/interop");
     let mut command = environment.command();
     command.arg(folder.join(driver)).arg(cluster.endpoint(leader));
     tokio::task::spawn_blocking(move || succeed(&mut command)).await.unwrap();

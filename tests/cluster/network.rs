@@ -12,7 +12,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use quorate_client::{Client, CurveTransport, blocking};
-use quorate_tests::{DEADLINE, Profile, Servers, kv, quorate_binary, skipped, succeed};
+use quorate_tests::{DEADLINE, Servers, kv, quorate_binary, skipped, succeed};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -44,7 +44,7 @@ impl Network {
             }
         };
         let folder = tempfile::tempdir().unwrap();
-        let program = quorate_binary(Profile::current()).unwrap();
+        let program = quorate_binary();
         let network = Self { servers, folder, program, writer: Writer::default() };
         let addresses: Vec<String> =
             (1..=nodes).map(|n| format!("--node {}", address(n))).collect();

@@ -20,7 +20,7 @@ use std::sync::Mutex;
 use std::sync::mpsc::channel;
 use std::thread;
 
-use quorate_tests::{Profile, Servers, quorate_binary, skipped};
+use quorate_tests::{Servers, quorate_binary, skipped};
 use tempfile::TempDir;
 
 use super::network::{connect, write_until};
@@ -76,7 +76,7 @@ impl Site {
             }
         };
 
-        let program = quorate_binary(Profile::current()).unwrap();
+        let program = quorate_binary();
         let folder = tempfile::tempdir().unwrap();
         for version in VERSIONS {
             build_package(&program, version, folder.path());
@@ -146,7 +146,7 @@ fn build_package(program: &Path, version: &str, folder: &Path) {
 fn link_programs(cli: &Path, directory: &Path) {
     fs::create_dir(directory).unwrap();
     symlink(cli, directory.join("quorate")).unwrap();
-    let stand_ins = Path::new(env!("CARGO_MANIFEST_DIR")).join("cluster/production");
+    let stand_ins = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/cluster/production");
     for name in ["ssh", "scp"] {
         symlink(stand_ins.join(name), directory.join(name)).unwrap();
     }

@@ -20,7 +20,7 @@ use quorate_tests::{Cluster, Settings, kv};
 
 #[tokio::test]
 async fn data_of_an_earlier_version_is_opened() {
-    let archives = Path::new(env!("CARGO_MANIFEST_DIR")).join("cluster/upgrades");
+    let archives = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/cluster/upgrades");
     for archive in archives.read_dir().unwrap() {
         let data = tempfile::tempdir().unwrap();
         let mut tar = Command::new("tar");

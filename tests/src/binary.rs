@@ -1,53 +1,37 @@
-//! Finds or builds the `quorate` binary that tests run: that of the current code, or that of a release.
-//!
-//! Cargo gives a test the path of a binary only if both are in one package. So the environment
-//! variable `QUORATE_BINARY` names the program, as `cargo xtask` sets it. Without this variable,
-//! the harness lets cargo build the program, once in each process.
+//! Finds the `quorate` binary that tests run: that of the current code, or that of a release.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::Mutex;
 use std::{env, fs};
 
 use anyhow::{Context, Result, bail, ensure};
 use tempfile::TempDir;
 
-/// Build profile of `quorate`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Profile {
-    /// With debug assertions.
-    Dev,
-    /// With the optimisations of a release.
-    Release,
+/// Variables for cargo in the sources of a release, which nobody edits or debugs.
+pub const QUICK_BUILD: [(&str, &str); 2] =
+    [("CARGO_INCREMENTAL", "0"), ("CARGO_PROFILE_DEV_DEBUG", "false")];
+
+/// Returns the path of `quorate`. The variable `QUORATE_BINARY` can name a different program, such as one for another
+/// CPU.
+///
+/// # Panics
+/// Panics outside the package `quorate`, because cargo builds a program only for the tests of its own package.
+#[must_use]
+pub fn quorate_binary() -> PathBuf {
+    let named = env::var_os("QUORATE_BINARY").or_else(|| env::var_os("CARGO_BIN_EXE_quorate"));
+    named
+        .expect("cargo runs this as a test of the package quorate, or QUORATE_BINARY is set")
+        .into()
 }
 
-impl Profile {
-    /// Returns the profile of this build.
-    #[must_use]
-    pub const fn current() -> Self {
-        if cfg!(debug_assertions) { Self::Dev } else { Self::Release }
-    }
-}
-
-/// Returns the path of `quorate`. If necessary, builds it first, which blocks this thread.
+/// Builds the current code with the profile `release`, and returns the path of `quorate`. This is for measurements.
 ///
 /// # Errors
 /// Returns an error if the build fails.
-pub fn quorate_binary(profile: Profile) -> Result<PathBuf> {
-    static BUILT: Mutex<Vec<(Profile, PathBuf)>> = Mutex::new(Vec::new());
-    if profile == Profile::current()
-        && let Some(binary) = env::var_os("QUORATE_BINARY")
-    {
-        return Ok(binary.into());
-    }
-    // Other threads wait for the build.
-    let mut built = BUILT.lock().map_err(|_| anyhow::anyhow!("the build of quorate panicked"))?;
-    if let Some((_, path)) = built.iter().find(|(built_with, _)| *built_with == profile) {
-        return Ok(path.clone());
-    }
-    let path = build(profile)?;
-    built.push((profile, path.clone()));
-    Ok(path)
+pub fn build_optimised_binary() -> Result<PathBuf> {
+    let mut cargo = cargo_build(workspace()?);
+    cargo.arg("--release");
+    run(cargo)
 }
 
 /// Returns the path of `quorate` as of a released commit. The first call builds it from the git history of
@@ -56,14 +40,14 @@ pub fn quorate_binary(profile: Profile) -> Result<PathBuf> {
 /// # Errors
 /// Returns an error if the build fails.
 pub fn released_binary(commit: &str) -> Result<Option<PathBuf>> {
-    let directory = quorate_binary(Profile::current())?.with_file_name("releases");
+    let directory = releases_directory()?;
     let binary = directory.join(format!("quorate-{commit}"));
     if binary.exists() {
         return Ok(Some(binary));
     }
     let Some(sources) = released_sources(commit)? else { return Ok(None) };
     let mut cargo = cargo_build(&sources);
-    cargo.args(["--locked", "--target-dir", "target"]);
+    cargo.args(["--locked", "--target-dir", "target"]).envs(QUICK_BUILD);
     fs::rename(run(cargo)?, &binary)?;
     Ok(Some(binary))
 }
@@ -73,7 +57,7 @@ pub fn released_binary(commit: &str) -> Result<Option<PathBuf>> {
 /// # Errors
 /// Returns an error if the files cannot be written.
 pub fn released_sources(commit: &str) -> Result<Option<PathBuf>> {
-    let directory = quorate_binary(Profile::current())?.with_file_name("releases");
+    let directory = releases_directory()?;
     let sources = directory.join(commit);
     if sources.exists() {
         return Ok(Some(sources));
@@ -97,12 +81,9 @@ fn workspace() -> Result<&'static Path> {
     tests.parent().context("the tests are in a directory of the workspace")
 }
 
-fn build(profile: Profile) -> Result<PathBuf> {
-    let mut cargo = cargo_build(workspace()?);
-    if profile == Profile::Release {
-        cargo.arg("--release");
-    }
-    run(cargo)
+/// A release takes minutes to build and never changes, so it is kept outside `target/`.
+fn releases_directory() -> Result<PathBuf> {
+    Ok(quorate_toolchain::cache_dir()?.join("releases"))
 }
 
 fn cargo_build(workspace: &Path) -> Command {

@@ -64,14 +64,10 @@ impl Cluster {
     /// Starts the nodes, and waits until there is a leader and all nodes are ready.
     ///
     /// # Errors
-    /// Returns an error if `quorate` cannot be built or started. Returns an error with the logs of
+    /// Returns an error if `quorate` cannot be started. Returns an error with the logs of
     /// the nodes if they are not ready before the deadline.
     pub async fn start_with(settings: Settings) -> Result<Self> {
-        let profile = settings.profile;
-        let binary = match &settings.binary {
-            Some(binary) => binary.clone(),
-            None => tokio::task::spawn_blocking(move || quorate_binary(profile)).await??,
-        };
+        let binary = settings.binary.clone().unwrap_or_else(quorate_binary);
         let mut cluster = Self::prepare(&settings, &binary)?;
         for id in cluster.ids() {
             cluster.node_mut(id).start(&[])?;

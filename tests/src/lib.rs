@@ -12,7 +12,6 @@ mod binary;
 mod cluster;
 pub mod declare;
 pub mod events;
-mod example;
 pub mod fuzz;
 mod http;
 pub mod kv;
@@ -29,9 +28,10 @@ pub mod tally;
 pub mod till;
 mod wait;
 
-pub use binary::{Profile, quorate_binary, released_binary, released_sources};
+pub use binary::{
+    QUICK_BUILD, build_optimised_binary, quorate_binary, released_binary, released_sources,
+};
 pub use cluster::{Cluster, Settings};
-pub use example::run_example;
 pub use http::request;
 pub use node::{NEEDS_OPERATOR, Usage};
 pub use ports::free_ports;
@@ -42,8 +42,3 @@ pub use skip::skipped;
 pub use sockets::raise_descriptor_limit;
 pub use status::{HashAt, Metrics, NodeStatus};
 pub use wait::{DEADLINE, wait_for, wait_until};
-
-/// Documentation tests compile the programs of docs/call/rust-client.md.
-#[cfg(doctest)]
-#[doc = include_str!("../../docs/call/rust-client.md")]
-struct ClientPrograms;

@@ -8,11 +8,11 @@ use std::thread;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::{Profile, quorate_binary};
+use crate::quorate_binary;
 
 /// Returns a command that runs the CLI.
 pub fn quorate() -> Command {
-    Command::new(quorate_binary(Profile::current()).expect("the CLI can be built"))
+    Command::new(quorate_binary())
 }
 
 /// Runs a command, which must succeed. Returns its standard output.

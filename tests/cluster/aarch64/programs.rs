@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use quorate_tests::{Profile, quorate_binary, succeed};
+use quorate_tests::{quorate_binary, succeed};
 use tempfile::TempDir;
 
 use crate::interop::environment::Environment;
@@ -46,7 +46,7 @@ impl Programs {
     pub(super) fn set_up() -> Self {
         assert_eq!(ARCH, "x86_64", "these tests compare AArch64 with the CPU of this machine");
         let directory = TempDir::new_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/cluster/aarch64/set_up.sh");
+        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/cluster/aarch64/set_up.sh");
         // The script uses Zig as a C compiler for AArch64. Zig comes from the Python package `ziglang`.
         let python = Environment::zig().file("bin/python");
         succeed(Command::new(script).arg(directory.path()).arg(python).args(["-m", "ziglang"]));
@@ -55,7 +55,7 @@ impl Programs {
 
     pub(super) fn of(&self, cpu: Cpu) -> PathBuf {
         match cpu {
-            Cpu::X86_64 => quorate_binary(Profile::current()).unwrap(),
+            Cpu::X86_64 => quorate_binary(),
             Cpu::Aarch64 => self.directory.path().join("quorate"),
         }
     }

@@ -11,7 +11,7 @@ use std::fs;
 
 use quorate_protocol::NodeId;
 use quorate_tests::{
-    Cluster, Process, Profile, Settings, quorate_binary, released_binary, wait_for, wait_until,
+    Cluster, Process, Settings, quorate_binary, released_binary, wait_for, wait_until,
 };
 
 use super::*;
@@ -306,7 +306,7 @@ async fn repaired_cluster_keeps_the_list() {
 async fn node_of_the_last_release_is_named() {
     let commit = include_str!("../../releases/0.1.2/commit");
     let old = released_binary(commit.trim()).unwrap().expect("the history has the release");
-    let new = quorate_binary(Profile::current()).unwrap();
+    let new = quorate_binary();
     let settings = Settings { binary: Some(old), secure: true, http: true, ..Settings::default() };
     let mut cluster = Cluster::start_with(settings).await.unwrap();
     let run_new = |cluster: &Cluster, line: &str| {

@@ -28,7 +28,7 @@ pub(crate) async fn drive(scenario: &str) {
     // recorded messages in the golden file.
     let folder = Path::new(env!("CARGO_MANIFEST_DIR"));
     command
-        .arg(folder.join("cluster/interop").join(DRIVER))
+        .arg(folder.join("../tests/cluster/interop").join(DRIVER))
         .arg(scenario)
         .arg(folder.join("../protocol/tests/golden/zio-raft-v1.json"));
     let members: BTreeMap<String, NodeId> =

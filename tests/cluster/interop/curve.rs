@@ -28,7 +28,7 @@ pub(crate) async fn drive(environment: Environment, driver: &str) {
         let (server, events) =
             ZmtpServer::bind(address, Config::default(), receiver, Spawner::current()).unwrap();
         let mut command = environment.command();
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("cluster/interop");
+        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/cluster/interop");
         command
             .arg(folder.join(driver))
             .arg(format!("tcp://{}", server.local_address()))

@@ -5,7 +5,7 @@
 
 use std::process::{Command, Stdio};
 
-use quorate_tests::{Profile, quorate_binary, skipped};
+use quorate_tests::{quorate_binary, skipped};
 
 /// Programs that every scenario needs.
 const CONTROL_PLANE: [&str; 8] = [
@@ -36,9 +36,10 @@ fn run(scenario: &str, pods: u8, tools: &[&str]) {
         return skipped("the Helm chart: namespaces need root");
     }
 
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/cluster/production/kubernetes/soak.py");
+    let script =
+        concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/cluster/production/kubernetes/soak.py");
     let mut python = Command::new("python3");
-    python.args(["-B", script, scenario]).arg(quorate_binary(Profile::current()).unwrap());
+    python.args(["-B", script, scenario]).arg(quorate_binary());
     python.arg(format!("--pods={pods}"));
     let status = python.stdin(Stdio::null()).status().unwrap();
     assert!(status.success(), "{status}");

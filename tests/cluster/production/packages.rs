@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::{env, fs};
 
-use quorate_tests::{Profile, quorate_binary, skipped};
+use quorate_tests::{quorate_binary, skipped};
 use tempfile::TempDir;
 
 use super::{REPEAT_STATUS, commands};
@@ -45,7 +45,7 @@ impl Machine {
         }
         let script = format!("{}/../packaging/{kind}/build", env!("CARGO_MANIFEST_DIR"));
         let mut build = Command::new(script);
-        build.arg(quorate_binary(Profile::current()).unwrap()).arg(env!("CARGO_PKG_VERSION"));
+        build.arg(quorate_binary()).arg(env!("CARGO_PKG_VERSION"));
         // The lowest level of compression is the fastest.
         succeed(build.arg(machine.directory.path()).env("COMPRESSION_LEVEL", "1"));
         Some(machine)
@@ -178,7 +178,7 @@ fn image_runs_the_first_commands_and_a_cluster_that_survives_a_lost_volume() {
     let Some(machine) = Machine::with_package("image", &tools) else { return };
     // The page also needs the CLI outside the containers.
     let cli = machine.directory.path().join("programs/quorate");
-    symlink(quorate_binary(Profile::current()).unwrap(), cli).unwrap();
+    symlink(quorate_binary(), cli).unwrap();
     let page = |title| section("run/containers.md", title);
     let try_image = page("Try the image");
     // The section has two commands: the first loads the image, and the second runs `quorate dev` in it.

@@ -9,14 +9,14 @@ use std::process::Command;
 
 use quorate_client::Client;
 use quorate_client::protocol::SessionSecret;
-use quorate_tests::{Cluster, Profile, Settings, kv, quorate_binary, succeed, wait_for};
+use quorate_tests::{Cluster, Settings, kv, quorate_binary, succeed, wait_for};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::command_line::stdout;
 
 fn unpack(archive: &str) -> TempDir {
-    let archives = Path::new(env!("CARGO_MANIFEST_DIR")).join("cluster/releases/data");
+    let archives = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/cluster/releases/data");
     let data = tempfile::tempdir().unwrap();
     let mut tar = Command::new("tar");
     tar.arg("-xJf").arg(archives.join(format!("{archive}.tar.xz"))).current_dir(&data);
@@ -178,7 +178,7 @@ fn snapshots_of_all_releases_are_inspected_and_exported() {
     ] {
         let data = unpack(archive);
         let run = |arguments: &[&str]| {
-            let mut command = Command::new(quorate_binary(Profile::current()).unwrap());
+            let mut command = Command::new(quorate_binary());
             stdout(&command.args(arguments).current_dir(&data).output().unwrap())
         };
         let inspected: Value =

@@ -29,7 +29,8 @@ fn path(release: &str, file: &str) -> PathBuf {
     if !FIRST_RELEASES.contains(&release) {
         return release::directory(release).join(if is_module { "modules" } else { "" }).join(file);
     }
-    let folder = if is_module { "../modules/releases" } else { "cluster/releases/interfaces" };
+    let folder =
+        if is_module { "../modules/releases" } else { "../tests/cluster/releases/interfaces" };
     Path::new(env!("CARGO_MANIFEST_DIR")).join(folder).join(release).join(file)
 }
 

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use quorate_client::Client;
 use quorate_client::protocol::NodeId;
 use quorate_tests::{
-    Cluster, Profile, Settings, quorate_binary, released_binary, skipped, wait_for, wait_until,
+    Cluster, Settings, quorate_binary, released_binary, skipped, wait_for, wait_until,
 };
 
 use crate::http;
@@ -23,7 +23,7 @@ async fn cluster_of_386b63d_is_upgraded_node_by_node_under_load() {
     let Some(old) = released_binary("386b63d").unwrap() else {
         return skipped("the history of this repository lacks commit 386b63d");
     };
-    let new = quorate_binary(Profile::current()).unwrap();
+    let new = quorate_binary();
     let (module, binary) = ("counter".to_owned(), Some(old.clone()));
     let settings = Settings { module, binary, http: true, ..Settings::default() };
     let mut cluster = Cluster::start_with(settings).await.unwrap();

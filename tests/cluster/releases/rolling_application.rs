@@ -9,7 +9,7 @@ use std::process::Stdio;
 
 use quorate_client::protocol::NodeId;
 use quorate_tests::events::Events;
-use quorate_tests::{Cluster, Profile, Settings, quorate_binary, release, wait_for, wait_until};
+use quorate_tests::{Cluster, Settings, quorate_binary, release, wait_for, wait_until};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -37,7 +37,7 @@ struct Load {
 #[ignore = "soak"]
 async fn cluster_of_the_last_release_is_upgraded_with_users_live_queries_and_a_backup() {
     let old = release::last_binary();
-    let new = quorate_binary(Profile::current()).unwrap();
+    let new = quorate_binary();
     let key = Key::ed25519("key");
     let provider = Provider::start(&[&key]).await;
     let settings = Settings {

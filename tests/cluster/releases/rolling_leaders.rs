@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use quorate_client::protocol::NodeId;
-use quorate_tests::{Cluster, Profile, Settings, quorate_binary, release, succeed};
+use quorate_tests::{Cluster, Settings, quorate_binary, release, succeed};
 
 /// The lease of a leader is half of the longest timeout.
 const ELECTION_TIMEOUT: [Duration; 2] = [Duration::from_secs(55), Duration::from_secs(60)];
@@ -20,7 +20,7 @@ const FIRST: NodeId = NodeId(1);
 #[ignore = "soak"]
 async fn leader_changes_at_the_first_attempt_while_the_last_release_is_upgraded() {
     let old = release::last_binary();
-    let new = quorate_binary(Profile::current()).unwrap();
+    let new = quorate_binary();
     let module = concat!(env!("CARGO_MANIFEST_DIR"), "/../modules/prebuilt/counter-c.wasm");
     let settings = Settings {
         module: module.to_owned(),

@@ -8,7 +8,7 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use quorate_tests::{Probe, Profile, quorate_binary};
+use quorate_tests::{Probe, quorate_binary};
 use tempfile::TempDir;
 
 use super::guest_js;
@@ -124,7 +124,7 @@ impl Project {
     }
 
     pub(crate) fn quorate(&self, arguments: &[&str]) -> Command {
-        let mut quorate = self.command(quorate_binary(Profile::current()).unwrap());
+        let mut quorate = self.command(quorate_binary());
         quorate.args(arguments);
         quorate
     }

@@ -10,7 +10,7 @@ use std::sync::mpsc::Receiver;
 use std::time::Duration;
 use std::{env, fs};
 
-use quorate_tests::{Process, Profile, free_ports, quorate_binary};
+use quorate_tests::{Process, free_ports, quorate_binary};
 
 use super::guest_js;
 use super::project::{Project, run, succeeded};
@@ -99,7 +99,7 @@ fn path_without_rust(directory: &Path) -> OsString {
         let found = candidates.find(|file| file.exists());
         symlink(found.unwrap(), directory.join(program)).unwrap();
     }
-    symlink(quorate_binary(Profile::current()).unwrap(), directory.join("quorate")).unwrap();
+    symlink(quorate_binary(), directory.join("quorate")).unwrap();
     directory.into()
 }
 

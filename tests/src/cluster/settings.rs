@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use anyhow::Result;
 
-use crate::Profile;
 use crate::node::Node;
 
 /// Settings of a cluster.
@@ -24,8 +23,7 @@ pub struct Settings {
     pub gateway: String,
     /// More tables for each node, such as `[users]`.
     pub tables: String,
-    pub profile: Profile,
-    /// An existing program, such as an older release. By default, the current code is built.
+    /// An existing program, such as an older release. By default, it is that of the current code.
     pub binary: Option<PathBuf>,
     /// Encrypt all connections, with keys from `quorate identity`.
     pub secure: bool,
@@ -40,7 +38,7 @@ pub struct Settings {
     pub election_timeout: [Duration; 2],
     /// Directory for the data of the nodes. By default, the cluster creates one.
     pub data: Option<PathBuf>,
-    /// Value of `QUORATE_FAILPOINT`, which names a point in the code at which the nodes fail. Needs [`Profile::Dev`].
+    /// Value of `QUORATE_FAILPOINT`, which names a point in the code at which the nodes fail. Needs a debug build.
     pub failpoint: Option<String>,
     /// Starts a TCP proxy in front of the Raft address of a node, for example to delay traffic. Returns the address of
     /// the proxy, which the other nodes then call.
@@ -58,7 +56,6 @@ impl Default for Settings {
             raft: String::new(),
             gateway: String::new(),
             tables: String::new(),
-            profile: Profile::current(),
             binary: None,
             secure: false,
             accept_version_1: false,

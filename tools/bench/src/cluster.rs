@@ -5,32 +5,31 @@ use std::time::Duration;
 
 use anyhow::Result;
 use quorate_client::Client;
-use quorate_tests::{Cluster, Profile, Settings, quorate_binary};
+use quorate_tests::{Cluster, Settings, build_optimised_binary};
 
 /// Starts three nodes with the module kv and the default timeouts. Builds Quorate unless `binary`
 /// names a program.
 pub(crate) async fn start(binary: Option<&Path>) -> Result<Cluster> {
-    Cluster::start_with(settings(binary)).await
+    Cluster::start_with(settings(binary)?).await
 }
 
 /// Returns the path of the `quorate` to measure: `binary`, or else a release build of the current code.
 pub(crate) fn program(binary: Option<&Path>) -> Result<PathBuf> {
     match binary {
         Some(binary) => Ok(binary.to_owned()),
-        None => quorate_binary(Profile::Release),
+        None => build_optimised_binary(),
     }
 }
 
-pub(crate) fn settings(binary: Option<&Path>) -> Settings {
-    Settings {
-        profile: Profile::Release,
-        binary: binary.map(Path::to_path_buf),
+pub(crate) fn settings(binary: Option<&Path>) -> Result<Settings> {
+    Ok(Settings {
+        binary: Some(program(binary)?),
         // Some measurements create sessions for seconds, and close none.
         genesis: "sessions-max = 10000000".to_owned(),
         heartbeat_interval: Duration::from_millis(200),
         election_timeout: [Duration::from_secs(1), Duration::from_secs(2)],
         ..Settings::default()
-    }
+    })
 }
 
 /// Creates a session with the client library and its default timeouts.

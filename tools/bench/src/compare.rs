@@ -289,7 +289,7 @@ async fn measure(
     earlier: &Medians,
 ) -> Result<Vec<Row>> {
     let binary = if system.is_baseline() { arguments.baseline.as_deref() } else { binary };
-    let mut settings = cluster::settings(binary);
+    let mut settings = cluster::settings(binary)?;
     if arguments.delayed {
         // The nodes then call each other through TCP proxies that delay the traffic.
         settings.relay = Some(delays::relay);

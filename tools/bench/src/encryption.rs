@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use futures::future::try_join_all;
 use quorate_client::{Client, CurveTransport};
-use quorate_tests::{Cluster, Profile, Settings, kv};
+use quorate_tests::{Cluster, Settings, kv};
 
 use crate::closed_loop::{Latencies, Record as _};
 use crate::requests::VALUE;
@@ -37,8 +37,7 @@ pub(crate) async fn run(binary: Option<&Path>, arguments: &Arguments) -> Result<
     for _ in 0..arguments.rounds {
         for secure in [false, true] {
             let cluster = Cluster::start_with(Settings {
-                profile: Profile::Release,
-                binary: binary.map(Path::to_path_buf),
+                binary: Some(crate::cluster::program(binary)?),
                 secure,
                 ..Settings::default()
             });

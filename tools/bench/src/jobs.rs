@@ -61,7 +61,7 @@ pub(crate) async fn run(binary: Option<&Path>, arguments: &Arguments) -> Result<
 
     let module = project.join("target/idle.wasm").display().to_string();
     let mut cluster =
-        Cluster::start_with(Settings { module, http: true, ..cluster::settings(binary) }).await?;
+        Cluster::start_with(Settings { module, http: true, ..cluster::settings(binary)? }).await?;
     let leader = cluster.wait_for_leader().await?;
     println!("worker       command to onDone: median      p99   jobs/s");
 

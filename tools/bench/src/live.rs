@@ -93,7 +93,7 @@ pub(crate) async fn run(binary: Option<&Path>, arguments: &Arguments) -> Result<
             let tables = format!(
                 "[http]\nstreams-max = {subscriptions}\nlive-queries-max = {subscriptions}"
             );
-            let settings = Settings { http: true, tables, ..cluster::settings(binary) };
+            let settings = Settings { http: true, tables, ..cluster::settings(binary)? };
             let cluster = Cluster::start_with(settings).await?;
             Box::pin(measure(
                 cluster,

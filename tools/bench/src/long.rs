@@ -67,7 +67,7 @@ pub(crate) async fn run(binary: Option<&Path>, arguments: &Arguments) -> Result<
         clients::install(language)?;
     }
 
-    let settings = Settings { http: true, ..cluster::settings(binary) };
+    let settings = Settings { http: true, ..cluster::settings(binary)? };
     let mut cluster = Cluster::start_with(settings).await?;
     // A generated client runs in a child process. Plain HTTP requests come from this process (`Driver::Here`).
     let driver = match language {

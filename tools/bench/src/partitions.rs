@@ -108,7 +108,7 @@ impl Service {
         let directory = tempfile::tempdir()?;
         let mut clusters = Vec::new();
         for _ in 0..count {
-            let settings = Settings { nodes, ..cluster::settings(Some(quorate)) };
+            let settings = Settings { nodes, ..cluster::settings(Some(quorate))? };
             clusters.push(Cluster::start_with(settings).await?);
         }
         let table = |cluster: &Cluster| {

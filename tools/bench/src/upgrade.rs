@@ -55,7 +55,7 @@ pub(crate) async fn run(binary: Option<&Path>, arguments: &Arguments) -> Result<
         for &rows in &arguments.rows {
             println!("\n{language:?}, {rows} rows");
             let module = modules.file(Version::First).display().to_string();
-            let settings = Settings { module, ..cluster::settings(binary) };
+            let settings = Settings { module, ..cluster::settings(binary)? };
             let cluster = Cluster::start_with(settings).await?;
             let table = Table { cluster, modules: &modules, arguments, rows, memory_max: 0 };
             table.measure().await?;

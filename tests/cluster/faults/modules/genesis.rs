@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::{Command, Output};
 
-use quorate_tests::{NEEDS_OPERATOR, Profile, quorate_binary};
+use quorate_tests::{NEEDS_OPERATOR, quorate_binary};
 
 use super::{HOSTILE, ModuleFile};
 
@@ -26,7 +26,7 @@ fn serve(binary: &Path, folder: &Path, module: &Path) -> Output {
 #[test]
 #[ignore = "soak"]
 fn unusable_module_is_reported_before_the_data_directory_is_created() {
-    let binary = quorate_binary(Profile::current()).unwrap();
+    let binary = quorate_binary();
     let folder = tempfile::tempdir().unwrap();
     let source = ModuleFile::new(HOSTILE.as_bytes());
     let missing = folder.path().join("missing.wasm");

@@ -10,7 +10,8 @@ use tempfile::TempDir;
 use super::super::environment::Environment;
 
 /// The directory with the programs of these tests.
-pub(super) const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/cluster/interop/generated");
+pub(super) const SOURCES: &str =
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/cluster/interop/generated");
 
 /// The directory, with the tools for TypeScript and Python. It is kept if the test fails.
 pub(super) struct Project {

@@ -15,7 +15,7 @@
 //! `QUORATE_SEED` sets the first seed, and `QUORATE_CASES` the number of histories. To run more of them:
 //!
 //! ```text
-//! QUORATE_SEED=5000 QUORATE_CASES=10000 cargo test -p quorate-tests --test cluster \
+//! QUORATE_SEED=5000 QUORATE_CASES=10000 cargo test --test cluster \
 //!     row_upgrades::model -- --include-ignored
 //! ```
 

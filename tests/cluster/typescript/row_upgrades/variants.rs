@@ -16,7 +16,7 @@ use quorate_engine::{CompilerProcess, Config, Engine};
 use quorate_guest::prelude::*;
 use quorate_guest::{Totals, Upgrade, words};
 use quorate_sim::{Builder, Checks, Failure, Sim, SimMachine};
-use quorate_tests::{Profile, quorate_binary};
+use quorate_tests::quorate_binary;
 use serde_json::Value;
 
 use crate::typescript::project::Project;
@@ -561,7 +561,7 @@ impl InTypeScript {
     /// Builds all twelve variants.
     pub(super) fn build() -> Self {
         // Each module contains QuickJS, which takes long to compile. This compiler does that once for all variants.
-        let quorate = quorate_binary(Profile::current()).unwrap();
+        let quorate = quorate_binary();
         let compiler = CompilerProcess::new(quorate, &["compile", "--reuse"]);
         let config = Config { modules_max: ROWS.len() * INDEXES.len(), queries_max: 1 };
         let engine = Engine::new(config).unwrap().with_compiler(compiler);

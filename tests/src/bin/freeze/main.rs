@@ -15,7 +15,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use quorate_tests::till::till;
-use quorate_tests::{release, released_binary, released_sources};
+use quorate_tests::{QUICK_BUILD, release, released_binary, released_sources};
 
 /// The release that is being frozen.
 struct Release {
@@ -41,7 +41,7 @@ impl Release {
     fn cargo(&self, verb: &str) -> Command {
         let mut cargo = Command::new("cargo");
         cargo.args([verb, "--locked", "--target-dir=target"]);
-        cargo.env("RUSTC_BOOTSTRAP", "1").current_dir(&self.sources);
+        cargo.env("RUSTC_BOOTSTRAP", "1").envs(QUICK_BUILD).current_dir(&self.sources);
         cargo
     }
 

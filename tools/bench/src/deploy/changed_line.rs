@@ -22,7 +22,7 @@ pub(super) async fn run(binary: Option<&Path>, rounds: usize) -> Result<()> {
     let file = |version: usize| directory.path().join(format!("{version}.wasm"));
     project.build(TYPESCRIPT, &file(0))?;
     let module = file(0).display().to_string();
-    let cluster = Cluster::start_with(Settings { module, ..cluster::settings(binary) }).await?;
+    let cluster = Cluster::start_with(Settings { module, ..cluster::settings(binary)? }).await?;
 
     println!("round  build s  deploy s");
     let mut times = Vec::new();

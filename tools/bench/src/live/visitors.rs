@@ -49,7 +49,7 @@ pub(super) async fn run(
         tables: format!(
             "[http]\nvisitors = true\nvisitor-streams-max = {visitors}\nstreams-max = 16"
         ),
-        ..cluster::settings(binary)
+        ..cluster::settings(binary)?
     })
     .await?;
     let leader = cluster.wait_for_leader().await?;
