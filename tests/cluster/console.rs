@@ -183,6 +183,7 @@ async fn menu_leads_to_each_service_with_its_identity() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn scripts_have_correct_types() {
     let environment = Environment::typescript();
     let mut tsc = environment.command();

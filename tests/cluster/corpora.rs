@@ -51,6 +51,7 @@ fn segments_that_decode_have_one_encoding() {
 ///
 /// Also tries inputs with random changes. The variable `QUORATE_CASES` sets their number for each line.
 #[test]
+#[ignore = "tools"]
 fn runtime_for_typescript_reads_as_serde_json_and_the_library_do() {
     let mut probe = probe();
     let mut random = ChaCha8Rng::seed_from_u64(number("QUORATE_SEED", 0));

@@ -91,6 +91,7 @@ async fn set(cluster: &Cluster, node: NodeId, value: usize) {
 }
 
 #[tokio::test]
+#[ignore = "tools"]
 async fn stream_continues_through_another_node() {
     let mut cluster = start("kv", false).await;
     let leader = cluster.wait_for_leader().await.unwrap();
@@ -137,6 +138,7 @@ async fn stream_continues_through_another_node() {
 /// A worker needs no library. It opens a stream without a command, and names a *capability*: the kind of job that it
 /// takes. The module work-queue sends it such jobs as events, and accepts a result only from the worker's session.
 #[tokio::test]
+#[ignore = "tools"]
 async fn worker_reports_in_the_session_of_its_stream() {
     let cluster = start("work-queue", false).await;
     let node = cluster.ids()[0];

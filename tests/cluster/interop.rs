@@ -42,21 +42,25 @@ async fn drive(environment: Environment, driver: &str) {
 }
 
 #[tokio::test]
+#[ignore = "tools"]
 async fn libzmq_dealer_completes_a_session() {
     drive(Environment::python(), "dealer.py").await;
 }
 
 #[tokio::test]
+#[ignore = "tools"]
 async fn libzmq_client_completes_a_session() {
     drive(Environment::node(), "client.js").await;
 }
 
 #[tokio::test]
+#[ignore = "tools"]
 async fn encrypted_libzmq_dealer_exchanges_messages() {
     curve::drive(Environment::python(), "curve.py").await;
 }
 
 #[tokio::test]
+#[ignore = "tools"]
 async fn encrypted_libzmq_client_exchanges_messages() {
     curve::drive(Environment::node(), "curve.js").await;
 }

@@ -29,6 +29,7 @@ fn guest_js() -> PathBuf {
 }
 
 #[test]
+#[ignore = "tools"]
 fn library_and_build_have_correct_types() {
     let copy = Project::copy_of_guest_js();
     for project in ["tsconfig.json", "runtime/jsconfig.json"] {
@@ -37,6 +38,7 @@ fn library_and_build_have_correct_types() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn runtime_passes_its_tests() {
     let tests = guest_js().join("runtime/runtime.test.mjs");
     succeeded(std::process::Command::new("node").arg("--test").arg(tests));
@@ -50,6 +52,7 @@ fn build_passes_its_tests() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn vendored_globals_are_made_from_the_pinned_packages() {
     let copy = Project::copy_of_guest_js();
     succeeded(copy.command("node").args(["runtime/vendor.mjs", "--check"]));

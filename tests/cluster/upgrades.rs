@@ -19,6 +19,7 @@ use quorate_client::Client;
 use quorate_tests::{Cluster, Settings, kv};
 
 #[tokio::test]
+#[ignore = "tools"]
 async fn data_of_an_earlier_version_is_opened() {
     let archives = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/cluster/upgrades");
     for archive in archives.read_dir().unwrap() {

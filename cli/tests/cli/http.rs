@@ -50,6 +50,7 @@ fn without_secret(line: &str) -> String {
 }
 
 #[test]
+#[ignore = "tools"]
 fn commands_of_the_documentation_work() {
     let dev = crate::dev::start(3);
     let port = dev.port;

@@ -414,7 +414,10 @@ mod tests {
                 format!("POST /v1/call HTTP/1.1\r\n{header}content-length: {length}\r\n\r\n");
             stream.write_all(head.as_bytes()).await.unwrap();
             stream.write_all(&body).await.unwrap();
-            assert!(response(stream).await.starts_with(&format!("HTTP/1.1 {status}")));
+            // The connection stays open, so read only the start of the response.
+            let mut start = [0; "HTTP/1.1 000".len()];
+            stream.read_exact(&mut start).await.unwrap();
+            assert_eq!(start, format!("HTTP/1.1 {status}").as_bytes());
         }
     }
 

@@ -79,6 +79,7 @@ fn check(program: &str, file: &str, error: &str, checker: &dyn Fn(&Path) -> Comm
 }
 
 #[test]
+#[ignore = "tools"]
 fn typescript_accepts_the_clients_and_finds_a_wrong_field() {
     let environment = Environment::typescript();
     check(TYPESCRIPT, "main.ts", "'valeu' does not exist", &|file| {
@@ -93,6 +94,7 @@ fn typescript_accepts_the_clients_and_finds_a_wrong_field() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn mypy_accepts_the_clients_and_finds_a_wrong_field() {
     let environment = Environment::mypy();
     check(PYTHON, "main.py", "\"valeu\"", &|file| {
@@ -104,6 +106,7 @@ fn mypy_accepts_the_clients_and_finds_a_wrong_field() {
 
 /// Other languages generate their clients from this document.
 #[tokio::test]
+#[ignore = "tools"]
 async fn openapi_document_is_valid() {
     let environment = Environment::openapi();
     let settings = Settings { nodes: 1, http: true, ..Settings::default() };

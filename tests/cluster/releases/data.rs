@@ -86,6 +86,7 @@ async fn assert_keys_of_386b63d(client: &Client) {
 }
 
 #[tokio::test]
+#[ignore = "tools"]
 async fn directories_of_386b63d_have_their_keys_and_sessions() {
     let data = unpack("386b63d-kv");
     let cluster = open(&data).await;
@@ -102,6 +103,7 @@ async fn directories_of_386b63d_have_their_keys_and_sessions() {
 }
 
 #[tokio::test]
+#[ignore = "tools"]
 async fn snapshot_of_386b63d_is_restored() {
     let data = unpack("386b63d-kv");
     let cluster = restore(&data).await;
@@ -109,6 +111,7 @@ async fn snapshot_of_386b63d_is_restored() {
 }
 
 #[tokio::test]
+#[ignore = "tools"]
 async fn directories_of_386b63d_have_their_jobs() {
     let data = unpack("386b63d-work-queue");
     let cluster = open(&data).await;
@@ -156,6 +159,7 @@ async fn directories_of_ed451dc_have_their_jobs_sessions_and_timers() {
 }
 
 #[tokio::test]
+#[ignore = "tools"]
 async fn snapshot_of_ed451dc_is_restored() {
     let data = unpack("ed451dc-work-queue");
     let cluster = restore(&data).await;
@@ -163,6 +167,7 @@ async fn snapshot_of_ed451dc_is_restored() {
 }
 
 #[tokio::test]
+#[ignore = "tools"]
 async fn last_node_of_ed451dc_becomes_a_cluster_without_the_old_sessions() {
     let data = unpack("ed451dc-work-queue");
     let cluster = fork(&data, &["repair", "quorum"]).await;
@@ -170,6 +175,7 @@ async fn last_node_of_ed451dc_becomes_a_cluster_without_the_old_sessions() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn snapshots_of_all_releases_are_inspected_and_exported() {
     for (archive, module, content) in [
         ("386b63d-kv", "kv ", r#"{"collection":"values","key":"key-0","text":"välue 0 "}"#),

@@ -49,6 +49,7 @@ fn project(version: &str) -> Project {
 }
 
 #[test]
+#[ignore = "tools"]
 fn released_projects_build_with_their_own_library() {
     for version in release::versions() {
         let project = project(&version);
@@ -58,6 +59,7 @@ fn released_projects_build_with_their_own_library() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn released_projects_store_the_same_bytes_with_the_new_library() {
     for version in release::versions() {
         let project = project(&version);
@@ -68,6 +70,7 @@ fn released_projects_store_the_same_bytes_with_the_new_library() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn released_project_that_drops_a_field_keeps_working_and_is_told() {
     let project = project("0.1.3");
     succeeded(&mut project.quorate(&["module", "update-sdk"]));

@@ -7,7 +7,7 @@
 //! To run more cases:
 //!
 //! ```text
-//! QUORATE_SEED=5000 QUORATE_CASES=10000 cargo test -p quorate-tests --test cluster typescript::changes
+//! QUORATE_SEED=5000 QUORATE_CASES=10000 cargo test --test cluster typescript::changes -- --ignored
 //! ```
 
 use std::fs;
@@ -22,6 +22,7 @@ use super::{guest_js, number};
 const CASES_PER_RUN: u32 = 250;
 
 #[test]
+#[ignore = "tools"]
 fn deployment_is_refused_or_keeps_every_value() {
     // Replace the tests of a new project with the random test.
     let project = Project::counter();

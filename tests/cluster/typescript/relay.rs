@@ -71,6 +71,7 @@ impl Partition {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools"]
 async fn each_message_arrives_once_although_the_relay_is_killed() {
     let project = Project::of_template("partitioned");
     let module = project.build();

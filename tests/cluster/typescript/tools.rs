@@ -31,6 +31,7 @@ export default defineModule({
 "#;
 
 #[test]
+#[ignore = "tools"]
 fn failed_build_names_its_cause() {
     let project = Project::counter();
     // A type error, a forbidden import, and two failures while the module is loaded.

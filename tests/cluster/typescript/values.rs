@@ -9,7 +9,7 @@
 //! To run more cases:
 //!
 //! ```text
-//! QUORATE_SEED=5000 QUORATE_CASES=10000 cargo test -p quorate-tests --test cluster typescript::values::random
+//! QUORATE_SEED=5000 QUORATE_CASES=10000 cargo test --test cluster typescript::values::random -- --ignored
 //! ```
 
 mod model;
@@ -35,6 +35,7 @@ fn stored(probe: &mut Probe) -> BTreeMap<Vec<u8>, String> {
 }
 
 #[test]
+#[ignore = "tools"]
 fn random_tables_equal_their_model() {
     let mut probe = probe();
     let first = number("QUORATE_SEED", 0);
@@ -49,6 +50,7 @@ fn random_tables_equal_their_model() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn examples_of_types_and_collections_hold() {
     let mut probe = probe();
 

@@ -317,6 +317,7 @@ struct RustWorker {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools"]
 async fn each_worker_reports_the_outcome_of_each_job() {
     // No lease expires. So a busy machine causes no second attempt. And if a result were dropped, its job would never
     // end, which fails the test.

@@ -217,6 +217,7 @@ async fn statuses(users: UserOptions, tokens: &[String]) -> Vec<u16> {
 }
 
 #[tokio::test]
+#[ignore = "tools"]
 async fn each_provider_in_the_manual_signs_in_with_one_kind_of_token() {
     let [rsa] = Key::rsa(["RS256"]);
     let keys = [rsa, Key::p256("a"), Key::p384("b")];
@@ -253,6 +254,7 @@ async fn each_provider_in_the_manual_signs_in_with_one_kind_of_token() {
 }
 
 #[tokio::test]
+#[ignore = "tools"]
 async fn module_gets_nested_and_long_claims_with_every_algorithm() {
     let keys = Key::rsa(["RS256", "RS384", "RS512", "PS256", "PS384", "PS512"]);
     let provider = super::Provider::start(&keys.each_ref()).await;

@@ -1,9 +1,10 @@
-//! Builds the test executables of the workspace, which `cargo xtask test` and `cargo xtask soak` then run themselves.
+//! Builds the test executables of the workspace, which `cargo xtask soak` then runs itself.
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
+use quorate_toolchain::process;
 
 use crate::workspace;
 
@@ -37,33 +38,14 @@ impl TestExecutable {
     }
 }
 
-/// Creates a command such as `cargo test` for the whole workspace, with clippy as its compiler.
-///
-/// So one build gives both the lints and the tests. `cargo clippy` would check all dependencies
-/// once more, which takes minutes.
-pub(crate) fn cargo_with_clippy(subcommand: &str) -> Command {
-    let mut cargo = workspace::cargo();
-    cargo
-        .args([subcommand, "--workspace"])
-        .env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver")
-        .env("QUORATE_BINARY", workspace::quorate());
-    cargo
-}
-
-/// Builds the tests that the flags in `targets` select. Prints the messages of the compiler and of clippy, and fails if
-/// there are any.
+/// Builds the tests that the flags in `targets` select. They share their build with `cargo test`.
 pub(crate) fn build(targets: &[&str]) -> Result<Vec<TestExecutable>> {
-    let mut cargo = cargo_with_clippy("test");
-    cargo.args(["--no-run", "--message-format=json"]).args(targets).stderr(Stdio::inherit());
-    let output = cargo.output().with_context(|| format!("run {cargo:?}"))?;
+    let mut cargo = workspace::cargo();
+    cargo.args(["test", "--no-run", "--message-format=json-render-diagnostics"]).args(targets);
+    let messages = process::read(cargo.stderr(Stdio::inherit()))?;
     let mut executables = Vec::new();
-    let mut is_clean = true;
-    for message in String::from_utf8(output.stdout)?.lines() {
+    for message in messages.lines() {
         let message: serde_json::Value = serde_json::from_str(message)?;
-        if let Some(text) = message["message"]["rendered"].as_str() {
-            eprint!("{text}");
-            is_clean = false;
-        }
         if let Some(path) = message["executable"].as_str()
             && message["profile"]["test"] == true
         {
@@ -72,8 +54,6 @@ pub(crate) fn build(targets: &[&str]) -> Result<Vec<TestExecutable>> {
             executables.push(TestExecutable { path: path.into(), crate_dir });
         }
     }
-    ensure!(output.status.success(), "cargo cannot build the tests: {}", output.status);
-    ensure!(is_clean, "the compiler or clippy has warnings");
     // Cargo lists them in no fixed order.
     executables.sort_by(|a, b| a.path.cmp(&b.path));
     Ok(executables)

@@ -3,6 +3,7 @@
 mod check;
 mod dependencies;
 mod executables;
+mod features;
 mod js_runtime;
 mod module_c;
 mod modules;
@@ -12,7 +13,6 @@ mod scripts;
 mod soak;
 mod sources;
 mod spellings;
-mod test;
 mod workspace;
 
 use std::process::{Command, ExitCode};
@@ -31,11 +31,9 @@ struct XtaskArgs {
 
 #[derive(Subcommand)]
 enum XtaskCommand {
-    /// Check formatting, lints of Rust and of scripts, banned spellings, and the licences and sources of dependencies
+    /// Check formatting, lints, banned spellings, dependencies, and that the prebuilt modules are current
     Check,
-    /// Check the same, and run all tests but the long ones
-    Test,
-    /// Run the long tests: all of them, random ones, or the set of CI
+    /// Run the tests that `cargo test` leaves out: those that need other tools, and the long ones
     Soak(soak::SoakArgs),
     /// Start three nodes, and kill the leader while a client uses its session
     Demo,
@@ -59,7 +57,6 @@ enum XtaskCommand {
 fn main() -> Result<ExitCode> {
     match XtaskArgs::parse().command {
         XtaskCommand::Check => check::run(),
-        XtaskCommand::Test => test::run(),
         XtaskCommand::Soak(arguments) => return soak::run(&arguments),
         XtaskCommand::Demo => run_test_program("demo", &[]),
         XtaskCommand::Modules(arguments) => modules::run(&arguments),
@@ -75,9 +72,7 @@ fn main() -> Result<ExitCode> {
 
 /// Runs a program of `tests/src/bin/`.
 fn run_test_program(name: &str, arguments: &[&str]) -> Result<()> {
-    // The program runs `quorate`. Build the two with one command, so that their dependencies are compiled only once.
-    let packages = ["-p", "quorate", "-p", "quorate-tests"];
-    process::run(workspace::cargo().arg("build").args(packages).arg("--bins"))?;
+    process::run(workspace::cargo().args(["build", "--bin", "quorate", "--bin", name]))?;
     let program = workspace::target_dir().join("debug").join(name);
     process::run(
         Command::new(program).args(arguments).env("QUORATE_BINARY", workspace::quorate()),

@@ -6,7 +6,7 @@
 //! `behaviour.jsonl`.
 //!
 //! With or without `--check`, the command also compares `counter-c`, the one prebuilt module that is written in C
-//! (`module_c.rs`). Finally it records a digest of the sources. `cargo xtask test` fails if they no longer match it.
+//! (`module_c.rs`). Finally it records a digest of the sources. `cargo xtask check` fails if they no longer match it.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -16,7 +16,7 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use quorate_toolchain::{GuestToolchain, TARGET, process};
 use sha2::{Digest, Sha256};
 
-use crate::{executables, module_c, workspace};
+use crate::{module_c, workspace};
 
 /// The prebuilt modules in Rust. The package of `NAME` is `quorate-module-NAME`.
 const MODULES: [&str; 4] = ["counter", "kv", "probe", "work-queue"];
@@ -192,8 +192,7 @@ fn prebuilt(module: &str) -> PathBuf {
 /// command needs it. They share all compiled crates with the tests.
 fn build_tools() -> Result<()> {
     let targets = ["--example", "compare_modules", "--bin", "quorate"];
-    // The tests are built through clippy's wrapper around rustc. Do the same here, so that cargo reuses their crates.
-    process::run(executables::cargo_with_clippy("build").args(targets))?;
+    process::run(workspace::cargo().arg("build").args(targets))?;
     Ok(())
 }
 

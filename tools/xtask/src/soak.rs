@@ -1,10 +1,11 @@
-//! `cargo xtask soak`: runs the tests that take too long for `cargo xtask test`.
+//! `cargo xtask soak`: runs the tests that `cargo test` leaves out.
 //!
-//! These tests have the attribute `#[ignore = "soak"]`. Several threads take them from one queue, and run each
-//! in a process of its own. With `--all` or `--ci`, each test runs once. Otherwise the tests repeat until the time is
-//! up. Each test gets a seed in `QUORATE_SEED`: first that of the whole run, and then a random one for each repetition.
+//! A test with `#[ignore = "tools"]` needs a program such as Node.js, and CI runs all of these. A test with
+//! `#[ignore = "soak"]` takes long. Several threads take the tests from one queue, and run each in a process of its own.
+//! With `--all`, `--ci` or `--tools`, each test runs once. Otherwise the tests repeat until the time is up. Each test
+//! gets a seed in `QUORATE_SEED`: first that of the whole run, and then a random one for each repetition.
 //!
-//! `soak/lists.rs` says which tests CI runs, which take longest, which run alone, and which form *groups*. Only one
+//! `soak/lists.rs` says which long tests CI runs, which take longest, which run alone, and which form *groups*. Only one
 //! test of a group runs at a time.
 
 mod lists;
@@ -16,7 +17,7 @@ use std::sync::{Mutex, RwLock};
 use std::thread::{self, available_parallelism};
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use quorate_toolchain::process;
 
 use crate::executables::{self, TestExecutable};
@@ -26,12 +27,9 @@ use crate::modules;
 const CI_SEED: u32 = 2000;
 /// Number of seeds that the simulation of a cluster (`tests/nodes/simulation/`) runs with `--ci`.
 const CI_SIMULATIONS: u32 = 20;
-/// Tests run with the same niceness as a node's compiler process. With a higher priority, they would starve the
-/// compilers for which they wait.
-const NICENESS: u8 = 10;
 /// The simulation runs with the lowest priority: see [`lists::SIMULATION`].
 const SIMULATION_NICENESS: u8 = 19;
-/// The targets whose tests are built. Unlike in `cargo xtask test`, they include the examples and the benchmarks.
+/// The targets whose tests are built. Unlike in `cargo test`, they include the examples and the benchmarks.
 const TARGETS: [&str; 4] = ["--tests", "--examples", "--bin", "quorate-bench"];
 
 #[derive(Debug, clap::Args)]
@@ -45,6 +43,9 @@ pub(crate) struct SoakArgs {
     /// Run the fixed set that must pass before a merge; a skipped test counts as failed
     #[arg(long, conflicts_with_all = ["minutes", "all", "seed"])]
     ci: bool,
+    /// Run the tests that need tools such as Node.js, and no long ones; a skipped test counts as failed
+    #[arg(long, conflicts_with_all = ["minutes", "all", "ci"])]
+    tools: bool,
     /// Repeat the run that printed this seed
     #[arg(long)]
     seed: Option<u32>,
@@ -59,10 +60,15 @@ pub(crate) struct SoakArgs {
 }
 
 impl SoakArgs {
-    fn selects(&self, name: &str) -> bool {
+    fn selects(&self, test: &SoakTest) -> bool {
+        let name = &test.name;
         let is_in_name = |text: &String| name.contains(text.as_str());
         let is_wanted = self.filters.is_empty() || self.filters.iter().any(is_in_name);
-        let is_in_set = !self.ci || is_listed(lists::CI, name);
+        let is_in_set = match test.kind {
+            TestKind::NeedsTools => true,
+            TestKind::Long if self.ci => is_listed(lists::CI, name),
+            TestKind::Long => !self.tools,
+        };
         is_wanted && is_in_set && !self.skip.iter().any(is_in_name)
     }
 }
@@ -71,7 +77,15 @@ impl SoakArgs {
 struct SoakTest {
     executable: TestExecutable,
     name: String,
+    kind: TestKind,
     seed: u32,
+}
+
+/// The reason why `cargo test` ignores a test.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum TestKind {
+    NeedsTools,
+    Long,
 }
 
 /// The tests that have not started yet.
@@ -101,18 +115,20 @@ struct SoakSummary {
 }
 
 pub(crate) fn run(arguments: &SoakArgs) -> Result<ExitCode> {
-    modules::set_up_compiler()?;
     let seed = if arguments.ci { Some(CI_SEED) } else { arguments.seed };
     let seed = seed.unwrap_or_else(|| fastrand::u32(..));
     let mut tests = find_tests(seed)?;
     check_lists(&tests)?;
-    tests.retain(|test| arguments.selects(&test.name));
-    ensure!(!tests.is_empty(), "no long test has this name");
+    tests.retain(|test| arguments.selects(test));
+    ensure!(!tests.is_empty(), "no ignored test has this name");
+    if tests.iter().any(|test| test.kind == TestKind::Long) {
+        modules::set_up_compiler()?;
+    }
     println!("{} tests, with the seed {seed}", tests.len());
 
     let mut random = fastrand::Rng::with_seed(seed.into());
     let mut repeat_until = None;
-    if arguments.all || arguments.ci {
+    if arguments.all || arguments.ci || arguments.tools {
         // Start the longest tests first.
         tests.sort_by_key(|test| lists::position(lists::LONGEST, &test.name).unwrap_or(usize::MAX));
         // Tests that run alone go last. Such a test waits until all running tests have ended, and no other test starts
@@ -138,11 +154,29 @@ fn find_tests(seed: u32) -> Result<Vec<SoakTest>> {
     let mut tests = Vec::new();
     for executable in executables::build(&TARGETS)? {
         let listed = process::read(executable.command().args(["--list", "--ignored"]))?;
-        for name in listed.lines().filter_map(|line| line.strip_suffix(": test")) {
-            tests.push(SoakTest { executable: executable.clone(), name: name.to_owned(), seed });
+        let names: Vec<_> = listed.lines().filter_map(|line| line.strip_suffix(": test")).collect();
+        if names.is_empty() {
+            continue;
+        }
+        // The list lacks the reasons. A run of exactly these tests prints them, and starts no test.
+        let report = process::read(executable.command().arg("--exact").args(&names))?;
+        for name in names {
+            let kind = kind_in(&report, name)?;
+            let executable = executable.clone();
+            tests.push(SoakTest { executable, name: name.to_owned(), kind, seed });
         }
     }
     Ok(tests)
+}
+
+/// Fails for an unknown reason, because nothing would run such a test.
+fn kind_in(report: &str, name: &str) -> Result<TestKind> {
+    let start = format!("test {name} ... ignored, ");
+    match report.lines().find_map(|line| line.strip_prefix(&start)) {
+        Some("tools") => Ok(TestKind::NeedsTools),
+        Some("soak") => Ok(TestKind::Long),
+        _ => bail!(r#"the test {name} must have #[ignore = "tools"] or #[ignore = "soak"]"#),
+    }
 }
 
 /// Fails if an entry of a list matches no test. Otherwise a renamed test would silently drop out of CI.
@@ -168,7 +202,7 @@ fn run_tests(queue: TestQueue, arguments: &SoakArgs) -> SoakSummary {
     let machine = RwLock::new(());
     let run_and_record = |test: &SoakTest| {
         let began = Instant::now();
-        let outcome = test.run(arguments.ci);
+        let outcome = test.run(arguments);
         summary.lock().expect("no thread panics").add(&test.name, outcome, began.elapsed());
     };
     let work = || {
@@ -226,14 +260,21 @@ impl TestQueue {
 }
 
 impl SoakTest {
-    /// Runs the test in its own process. A test says that it was skipped with a line `SKIPPED: reason` on stderr.
-    fn run(&self, is_ci: bool) -> TestOutcome {
-        let niceness =
-            if self.name.starts_with(lists::SIMULATION) { SIMULATION_NICENESS } else { NICENESS };
-        let mut command = self.executable.command_with_nice(niceness);
-        command.args(["--ignored", "--exact", &self.name]);
+    /// Runs the test in its own process. A test says that it was skipped with a line `SKIPPED: reason`.
+    fn run(&self, arguments: &SoakArgs) -> TestOutcome {
+        let mut command = if self.name.starts_with(lists::SIMULATION) {
+            self.executable.command_with_nice(SIMULATION_NICENESS)
+        } else {
+            self.executable.command()
+        };
+        command.args(["--ignored", "--show-output", "--exact", &self.name]);
         command.env("QUORATE_SEED", self.seed.to_string());
-        if is_ci {
+        if self.kind == TestKind::Long && !arguments.ci {
+            command.env("QUORATE_MAY_SKIP", "1");
+        } else {
+            command.env_remove("QUORATE_MAY_SKIP");
+        }
+        if arguments.ci {
             // Fix the amount of work, whatever the caller's environment says. `QUORATE_SEEDS` is the number of runs of
             // the simulation. Without `QUORATE_CASES`, other random tests run their default number of cases.
             command.env("QUORATE_SEEDS", CI_SIMULATIONS.to_string()).env_remove("QUORATE_CASES");
@@ -247,8 +288,7 @@ impl SoakTest {
         if !output.status.success() {
             return TestOutcome::Failed(format!("{stdout}{stderr}to repeat it: {command:?}"));
         }
-        match stderr.lines().find_map(|line| line.strip_prefix("SKIPPED: ")) {
-            Some(reason) if is_ci => TestOutcome::Failed(format!("it was skipped: {reason}")),
+        match stdout.lines().find_map(|line| line.strip_prefix("SKIPPED: ")) {
             Some(reason) => TestOutcome::Skipped(reason.to_owned()),
             None => TestOutcome::Passed,
         }

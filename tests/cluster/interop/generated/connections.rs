@@ -81,6 +81,7 @@ async fn count_batches(binary: Option<PathBuf>) -> u64 {
 }
 
 #[test]
+#[ignore = "tools"]
 fn typescript_client_speaks_http_over_sockets_unless_it_needs_fetch() {
     let project = Project::new();
     project.generate("client", &prebuilt("counter"), &[]);

@@ -61,6 +61,7 @@ fn has_result(bytes: &[u8]) -> bool {
 }
 
 #[tokio::test]
+#[ignore = "tools"]
 async fn commands_take_effect_once_although_responses_are_lost_and_the_leader_is_killed() {
     let settings = Settings { module: "counter".to_owned(), http: true, ..Settings::default() };
     let mut cluster = Cluster::start_with(settings).await.unwrap();
