@@ -1,6 +1,7 @@
 //! Commands for developers of Quorate: `cargo xtask COMMAND`.
 
 mod check;
+mod comments;
 mod dependencies;
 mod executables;
 mod features;

@@ -16,7 +16,7 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use quorate_toolchain::{GuestToolchain, TARGET, process};
 use sha2::{Digest, Sha256};
 
-use crate::{module_c, workspace};
+use crate::{comments, module_c, workspace};
 
 /// The prebuilt modules in Rust. The package of `NAME` is `quorate-module-NAME`.
 const MODULES: [&str; 4] = ["counter", "kv", "probe", "work-queue"];
@@ -49,20 +49,26 @@ pub(crate) fn check_sources() -> Result<()> {
 }
 
 /// Returns a digest of the prebuilt modules and of their sources.
+///
+/// The comments of the library do not count. Those of a module do, because they become the descriptions in its schema.
 fn sources_digest() -> Result<String> {
     let root = workspace::root();
     let mut files =
         ["prebuilt/SHA256SUMS", "examples/counter-c/counter.c", "examples/counter-c/quorate.h"]
             .map(|file| root.join("modules").join(file))
             .to_vec();
-    add_files(&root.join("guest-sdk"), &mut files)?;
+    let library = root.join("guest-sdk");
+    add_files(&library, &mut files)?;
     for module in MODULES {
         add_files(&sources_dir(module), &mut files)?;
     }
     files.sort();
     let mut hasher = Sha256::new();
     for file in files {
-        let bytes = read(&file)?;
+        let mut bytes = read(&file)?;
+        if file.starts_with(&library) {
+            bytes = comments::remove(&file, str::from_utf8(&bytes)?)?.into_bytes();
+        }
         hasher.update(file.strip_prefix(&root)?.to_string_lossy().as_bytes());
         hasher.update((bytes.len() as u64).to_le_bytes());
         hasher.update(bytes);
