@@ -1,12 +1,10 @@
 //! Collections, migration helpers and ids, used in a module that runs in the simulator. This file is also the root of
-//! the crate's other tests: `collections/`, `functions/` for `#[module]`, and `releases/`.
+//! the crate's other tests: `collections/`, and `functions/` for `#[module]`.
 
 #![allow(clippy::unwrap_used, reason = "a failed test panics")]
 
 mod collections;
 mod functions;
-#[path = "releases/main.rs"]
-mod releases;
 
 use std::collections::BTreeMap;
 

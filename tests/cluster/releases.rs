@@ -1,4 +1,4 @@
-//! Tests that the current code is compatible with earlier releases. They wrote the golden data in `releases/` and
+//! Tests that the current code is compatible with earlier releases. They wrote the golden data in
 //! `tests/releases/`, which never changes.
 
 mod data;

@@ -2,6 +2,46 @@
 
 #![allow(clippy::unwrap_used, reason = "a failed test panics")]
 
+#[macro_use]
+extern crate quorate_tests;
+
+use quorate_tests::declare;
+
+#[path = "0.1.0"]
+#[allow(warnings, unused, unreachable_pub, clippy::all, reason = "it is frozen")]
+mod v0_1_0 {
+    mod client;
+    mod guest;
+    mod guest_common;
+    mod protocol;
+    mod sim;
+
+    /// `sim_common.rs` names a module by a path outside this directory.
+    macro_rules! concat {
+        ($_directory:expr, "/../modules/releases/386b63d/counter.wasm") => {
+            std::concat!(env!("CARGO_MANIFEST_DIR"), "/releases/0.1.1/modules/counter.wasm")
+        };
+    }
+    mod sim_common;
+}
+
+#[path = "0.1.1"]
+#[allow(warnings, unused, unreachable_pub, clippy::all, reason = "it is frozen")]
+mod v0_1_1 {
+    mod client;
+    mod layout;
+    mod protocol;
+    mod sim;
+
+    /// `guest.rs` reads the manifest of quorate-guest, by a path that is relative to that crate's tests.
+    macro_rules! include_str {
+        ("../../Cargo.toml") => {
+            std::include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../guest-sdk/Cargo.toml"))
+        };
+    }
+    mod guest;
+}
+
 macro_rules! release {
     ($name:ident, $version:literal) => {
         #[path = $version]

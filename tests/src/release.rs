@@ -41,6 +41,18 @@ pub fn versions() -> Vec<String> {
     versions
 }
 
+/// Returns the versions of the releases that have this file, oldest first.
+///
+/// # Panics
+/// Panics if there is none, so that a test cannot pass by checking nothing.
+#[must_use]
+pub fn versions_with(file: &str) -> Vec<String> {
+    let mut versions = versions();
+    versions.retain(|version| directory(version).join(file).exists());
+    assert!(!versions.is_empty(), "no release has {file}");
+    versions
+}
+
 /// Returns the `quorate` of the last release. The first call builds it, as [`released_binary`] does.
 ///
 /// # Panics

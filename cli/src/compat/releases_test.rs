@@ -1,6 +1,6 @@
 //! Checks that the command line and the names of errors are compatible with each release.
 //!
-//! The files in `cli/tests/releases/` and `tests/releases/` come from the help and the explanations that the
+//! The files in `tests/releases/` come from the help and the explanations that the
 //! released programs printed. They never change. Hidden aliases count, so a renamed flag passes only if its old name works.
 //!
 //! A *fact* is one line about the command line, such as `quorate call --hex takes a value`. Each fact of a release must
@@ -10,25 +10,11 @@ use std::collections::BTreeSet;
 
 use clap::{ArgAction, CommandFactory as _};
 use quorate_admin_api::ErrorBody;
+use quorate_tests::release;
 
 use super::*;
 use crate::command_line::{Cli, Command};
 use crate::commands::explain;
-
-/// Returns the content of a file in each release, the oldest first. The first two releases are in
-/// `cli/tests/releases/`, named by their commits. The later ones are in `tests/releases/`.
-macro_rules! golden {
-    ($file:literal) => {
-        [
-            include_str!(concat!("../../tests/releases/ed451dc/", $file)),
-            include_str!(concat!("../../tests/releases/386b63d/", $file)),
-        ]
-        .map(str::to_owned)
-        .into_iter()
-        .chain(quorate_tests::release::texts($file))
-        .collect::<Vec<String>>()
-    };
-}
 
 /// Returns the facts about a whole command line, in the form of `command-line.txt`.
 fn facts_of(mut cli: clap::Command) -> BTreeSet<String> {
@@ -95,7 +81,7 @@ fn details_of(argument: &clap::Arg) -> Vec<String> {
 fn released_commands_flags_variables_defaults_and_values_exist() {
     let current = facts_of(Cli::command());
     let old_syntax = facts_of(OldCli::command());
-    let releases = golden!("command-line.txt");
+    let releases = release::texts("command-line.txt");
     // `OldCli` is a second parser, for old syntax that `Cli` no longer accepts. It excuses only facts of the first
     // release. All other facts must hold for `Cli` itself.
     let of_first_release = releases[0].lines().filter(|fact| !old_syntax.contains(*fact));
@@ -108,7 +94,7 @@ fn released_commands_flags_variables_defaults_and_values_exist() {
 /// Fails if a command has gained a required argument, or no longer accepts a form of a value.
 #[test]
 fn released_examples_are_accepted() {
-    for line in golden!("examples.jsonl").iter().flat_map(|file| file.lines()) {
+    for line in release::texts("examples.jsonl").iter().flat_map(|file| file.lines()) {
         let words: Vec<String> = serde_json::from_str(line).expect("a list of words");
         if let Err(error) = Cli::parse_line(words) {
             panic!("{line}: {error}");
@@ -118,7 +104,7 @@ fn released_examples_are_accepted() {
 
 #[test]
 fn released_errors_keep_their_names_and_exit_codes() {
-    for line in golden!("errors.txt").iter().flat_map(|file| file.lines()) {
+    for line in release::texts("errors.txt").iter().flat_map(|file| file.lines()) {
         // A line has the name of an error, and perhaps its exit code.
         let (name, exit) = line.split_once(' ').unwrap_or((line, ""));
         let page = explain::page(name).unwrap_or_else(|| panic!("the error {name} is gone"));

@@ -28,7 +28,7 @@ use crate::dev::{Dev, start, start_with};
 const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
 /// The archive of a release. It has the module tally, sessions, a migration to the second version, and two
 /// snapshots.
-const RELEASED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/releases/archive-1");
+const RELEASED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/releases/0.1.2/archive");
 const SECONDS_PER_DAY: f64 = 86_400.0;
 
 fn quorate(arguments: &[&str]) -> Output {

@@ -12,7 +12,7 @@ use crate::dev::{Dev, start_with};
 
 const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
 /// The archive of another cluster.
-const OTHER_ARCHIVE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/releases/archive-1");
+const OTHER_ARCHIVE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/releases/0.1.2/archive");
 
 /// A running `quorate console`.
 struct Console {

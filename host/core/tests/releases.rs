@@ -1,7 +1,7 @@
 //! Logs that released versions have applied. Every later version must compute the same rolling hash,
 //! which covers each result and each write.
 //!
-//! The releases wrote the files in `releases/` while they ran their own tests. A line
+//! The releases wrote the files `core.histories` while they ran their own tests. A line
 //! `history NAME LEVEL` begins a log, on an empty state at this core level. Each further line has the
 //! start of the hash after an entry, and the entry. The files never change: a new behaviour needs a
 //! new level.
@@ -61,14 +61,14 @@ fn replay(file: &str) -> Vec<Operation> {
 
 #[test]
 fn logs_of_ed451dc_give_the_same_state() {
-    let kinds = replay(include_str!("releases/ed451dc.histories"));
+    let kinds = replay(include_str!("../../../tests/releases/0.1.0/core.histories"));
     assert_eq!(kinds.len(), 17);
     assert!(kinds.iter().all(|operation| operation.level() == levels::FIRST));
 }
 
 #[test]
 fn logs_of_386b63d_give_the_same_state() {
-    let kinds = replay(include_str!("releases/386b63d.histories"));
+    let kinds = replay(include_str!("../../../tests/releases/0.1.1/core.histories"));
     assert_eq!(kinds.len(), 20);
     assert!(kinds.iter().all(|operation| operation.level() <= levels::COMMON));
 }

@@ -79,6 +79,7 @@ async fn files_have_the_records_of_386b63d() {
         records::<&[u8]>(directory.path(), "state.redb", "data"),
         format!("snapshot {snapshot:x}\n"),
     ];
-    let (found, released) = (found.concat(), include_str!("releases/386b63d-records.txt"));
+    let (found, released) =
+        (found.concat(), include_str!("../../../tests/releases/0.1.1/storage-records.txt"));
     assert!(found == released, "the files have other records:\n{found}");
 }

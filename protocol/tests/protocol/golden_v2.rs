@@ -435,7 +435,7 @@ fn outcomes_are_final_or_retryable_or_need_a_void() {
 #[test]
 fn frames_of_release_ed451dc_keep_their_meaning() {
     let old: Value =
-        serde_json::from_str(include_str!("../golden/quorate-v2-ed451dc.json")).unwrap();
+        serde_json::from_str(include_str!("../../../tests/releases/0.1.0/protocol.json")).unwrap();
     let today = golden("server");
     for (name, hex) in old["server"].as_object().unwrap() {
         assert_eq!(hex, &today[name], "{name}");

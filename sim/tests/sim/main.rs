@@ -11,6 +11,8 @@ mod partitions;
 mod places;
 mod probe;
 mod random_modules;
+mod released_modules;
+mod released_upgrades;
 mod rerouting;
 mod scripts;
 mod shipped;

@@ -100,9 +100,9 @@ async fn counters_of_all_languages_are_deployed_and_upgraded_with_equal_hashes()
     project
         .set_module(&source.replace("  commands: {\n", COMMANDS).replace("export default", stored));
     let new_typescript = project.build();
-    let c = format!("{MODULES}/releases/ed451dc/counter-c.wasm");
+    let c = format!("{MODULES}/../tests/releases/0.1.0/modules/counter-c.wasm");
     let new_c = format!("{MODULES}/prebuilt/counter-c.wasm");
-    let rust = format!("{MODULES}/releases/386b63d/counter.wasm");
+    let rust = format!("{MODULES}/../tests/releases/0.1.1/modules/counter.wasm");
     let new_rust = format!("{MODULES}/prebuilt/counter.wasm");
 
     // Run the module in TypeScript for a moment, so that the data directory that moves to AArch64 has the code of

@@ -35,7 +35,8 @@ async fn operator_corrects_a_value_from_the_terminal() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "soak"]
 async fn module_of_the_first_release_gets_no_correction() {
-    let module = concat!(env!("CARGO_MANIFEST_DIR"), "/../modules/releases/ed451dc/counter.wasm");
+    let module =
+        concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/releases/0.1.0/modules/counter.wasm");
     let settings = Settings { nodes: 1, module: module.to_owned(), ..Settings::default() };
     let cluster = Cluster::start_with(settings).await.unwrap();
     let output = run(&cluster, &["data", "set", "value", "1", "--yes"]);

@@ -1,26 +1,22 @@
 //! Opens the data directories and snapshots that releases 0.1.0 (commit ed451dc) and 0.1.1 (386b63d) have written.
 //!
-//! Each archive in `data/` has the directories of three nodes that were killed or stopped, and a snapshot
+//! Each archive has the directories of three nodes that were killed or stopped, and a snapshot
 //! of their cluster. Their logs have entries that the state does not contain yet.
 
 use std::fs;
-use std::path::Path;
 use std::process::Command;
 
 use quorate_client::Client;
 use quorate_client::protocol::SessionSecret;
-use quorate_tests::{Cluster, Settings, kv, quorate_binary, succeed, wait_for};
+use quorate_tests::{Cluster, Settings, kv, quorate_binary, release, succeed, wait_for};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::command_line::stdout;
 
 fn unpack(archive: &str) -> TempDir {
-    let archives = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/cluster/releases/data");
     let data = tempfile::tempdir().unwrap();
-    let mut tar = Command::new("tar");
-    tar.arg("-xJf").arg(archives.join(format!("{archive}.tar.xz"))).current_dir(&data);
-    assert!(tar.status().unwrap().success());
+    release::unpack(&release::directory(&format!("{archive}.tar.xz")), data.path()).unwrap();
     data
 }
 
@@ -88,7 +84,7 @@ async fn assert_keys_of_386b63d(client: &Client) {
 #[tokio::test]
 #[ignore = "tools"]
 async fn directories_of_386b63d_have_their_keys_and_sessions() {
-    let data = unpack("386b63d-kv");
+    let data = unpack("0.1.1/kv");
     let cluster = open(&data).await;
     let session = "0260826f-3e70-4cca-acf3-de832c088138:\
                    ab9892e54e218124f45234e7eabc1cd595f381bd9e564511ff7b7b45df6f49a2";
@@ -105,7 +101,7 @@ async fn directories_of_386b63d_have_their_keys_and_sessions() {
 #[tokio::test]
 #[ignore = "tools"]
 async fn snapshot_of_386b63d_is_restored() {
-    let data = unpack("386b63d-kv");
+    let data = unpack("0.1.1/kv");
     let cluster = restore(&data).await;
     assert_keys_of_386b63d(&connect(&cluster).await).await;
 }
@@ -113,7 +109,7 @@ async fn snapshot_of_386b63d_is_restored() {
 #[tokio::test]
 #[ignore = "tools"]
 async fn directories_of_386b63d_have_their_jobs() {
-    let data = unpack("386b63d-work-queue");
+    let data = unpack("0.1.1/work-queue");
     let cluster = open(&data).await;
     let session = "2a72e0bf-4643-46cd-873f-06f87d88657e:\
                    d959f3d2a7ccbfe89e95c1fa1f7a3b395e2bea83c32f2b0b358bab5369225853";
@@ -134,7 +130,7 @@ async fn directories_of_386b63d_have_their_jobs() {
 #[tokio::test]
 #[ignore = "soak"]
 async fn directories_of_ed451dc_have_their_jobs_sessions_and_timers() {
-    let data = unpack("ed451dc-work-queue");
+    let data = unpack("0.1.0/work-queue");
     let cluster = open(&data).await;
     let session = fs::read_to_string(data.path().join("worker")).unwrap();
     let worker = resume(&cluster, &session).await;
@@ -161,7 +157,7 @@ async fn directories_of_ed451dc_have_their_jobs_sessions_and_timers() {
 #[tokio::test]
 #[ignore = "tools"]
 async fn snapshot_of_ed451dc_is_restored() {
-    let data = unpack("ed451dc-work-queue");
+    let data = unpack("0.1.0/work-queue");
     let cluster = restore(&data).await;
     assert_job(&connect(&cluster).await, json!("1"), "\"state\":\"waiting\"").await;
 }
@@ -169,7 +165,7 @@ async fn snapshot_of_ed451dc_is_restored() {
 #[tokio::test]
 #[ignore = "tools"]
 async fn last_node_of_ed451dc_becomes_a_cluster_without_the_old_sessions() {
-    let data = unpack("ed451dc-work-queue");
+    let data = unpack("0.1.0/work-queue");
     let cluster = fork(&data, &["repair", "quorum"]).await;
     assert_job(&connect(&cluster).await, json!("4"), "\"state\":\"failed\"").await;
 }
@@ -178,9 +174,9 @@ async fn last_node_of_ed451dc_becomes_a_cluster_without_the_old_sessions() {
 #[ignore = "tools"]
 fn snapshots_of_all_releases_are_inspected_and_exported() {
     for (archive, module, content) in [
-        ("386b63d-kv", "kv ", r#"{"collection":"values","key":"key-0","text":"välue 0 "}"#),
-        ("386b63d-work-queue", "work-queue ", r#""key":"0u8,1","json":{"#),
-        ("ed451dc-work-queue", "work-queue ", r#""key":"1","json":{"#),
+        ("0.1.1/kv", "kv ", r#"{"collection":"values","key":"key-0","text":"välue 0 "}"#),
+        ("0.1.1/work-queue", "work-queue ", r#""key":"0u8,1","json":{"#),
+        ("0.1.0/work-queue", "work-queue ", r#""key":"1","json":{"#),
     ] {
         let data = unpack(archive);
         let run = |arguments: &[&str]| {

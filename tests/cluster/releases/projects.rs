@@ -51,7 +51,7 @@ fn project(version: &str) -> Project {
 #[test]
 #[ignore = "tools"]
 fn released_projects_build_with_their_own_library() {
-    for version in release::versions() {
+    for version in release::versions_with("project.tar.xz") {
         let project = project(&version);
         let built = succeeded(&mut project.quorate(&["module", "build"]));
         assert!(version != "0.1.2" || built.contains(WARNING), "{built}");
@@ -61,7 +61,7 @@ fn released_projects_build_with_their_own_library() {
 #[test]
 #[ignore = "tools"]
 fn released_projects_store_the_same_bytes_with_the_new_library() {
-    for version in release::versions() {
+    for version in release::versions_with("project.tar.xz") {
         let project = project(&version);
         succeeded(&mut project.quorate(&["module", "update-sdk"]));
         let tested = succeeded(&mut project.quorate(&["module", "test"]));
@@ -83,7 +83,7 @@ fn released_project_that_drops_a_field_keeps_working_and_is_told() {
 #[test]
 #[ignore = "soak"]
 fn new_builds_of_released_projects_replace_the_released_ones() {
-    for version in release::versions() {
+    for version in release::versions_with("project.tar.xz") {
         let project = project(&version);
         let test = fs::read_to_string(project.path(FROZEN_TEST)).unwrap();
         let test = test.replace("assert.deepEqual(await transcript(", "same(await transcript(");

@@ -225,7 +225,7 @@ fn messages_have_the_bytes_of_release_386b63d() {
     add_snapshot_messages(&mut all);
     add_member_messages(&mut all);
     add_status_messages(&mut all);
-    all.assert_bytes(include_str!("../../tests/releases/386b63d-messages.hex"));
+    all.assert_bytes(include_str!("../../../../tests/releases/0.1.1/raft-messages.hex"));
 }
 
 #[test]
@@ -243,7 +243,7 @@ fn later_messages_have_the_bytes_of_release_c2d24d7b() {
     all.add("leader-loss", losses.iter().map(LeaderLoss::encode), |body| {
         LeaderLoss::decode(body).unwrap().encode()
     });
-    all.assert_bytes(include_str!("../../tests/releases/c2d24d7b-messages.hex"));
+    all.assert_bytes(include_str!("../../../../tests/releases/0.1.3/raft-messages.hex"));
 }
 
 /// A voter rejects candidates for a while after it has heard from its leader. This time is the leader's *lease*. It

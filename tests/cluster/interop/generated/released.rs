@@ -13,7 +13,7 @@ use super::project::Project;
 #[test]
 #[ignore = "soak"]
 fn programs_of_frozen_releases_work_with_their_clients_and_with_new_ones() {
-    for version in release::versions() {
+    for version in release::versions_with("clients.tar.xz") {
         let project = Project::new();
         let frozen = release::directory(&version);
         let sources = tempfile::tempdir().unwrap();

@@ -9,7 +9,7 @@ use std::fs;
 use quorate_tests::{Cluster, Settings, succeed};
 
 use super::super::environment::Environment;
-use super::project::{Project, SOURCES, prebuilt};
+use super::project::{Project, prebuilt};
 use super::random::Module;
 use super::urls;
 
@@ -70,7 +70,7 @@ async fn clients_of_random_schemas_compile_and_carry_every_value() {
 async fn programs_for_released_clients_work_with_these_and_with_new_ones() {
     let project = Project::new();
     // The clients that release 0.1.1 generated, and programs that use them.
-    let release = format!("{SOURCES}/releases/386b63d");
+    let release = quorate_tests::release::directory("0.1.1").join("clients");
     for file in fs::read_dir(&release).unwrap() {
         project.copy(&[file.unwrap().path().to_str().unwrap()]);
     }

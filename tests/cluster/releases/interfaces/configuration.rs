@@ -1,6 +1,6 @@
 //! Tests that the configuration keys of each release still work, in a file and as environment variables.
 //!
-//! The keys come from the `default.toml` of each release. The commits ed451dc and 386b63d are 0.1.0 and 0.1.1.
+//! The keys come from the `default.toml` of each release.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use quorate_node::config::{Config, Error, Layers, environment, load};
 use quorate_tests::{Cluster, Settings};
 use serde_json::Value;
 
-use super::{golden, releases};
+use super::golden;
 
 /// The keys of the table `users` have an effect only together with these.
 const NEEDED_FOR_USERS: [(&str, &str); 3] = [
@@ -43,7 +43,7 @@ fn keys(text: &str) -> Vec<(&str, &str, &str)> {
 
 #[test]
 fn every_released_key_works_in_a_file_and_as_a_variable() {
-    for release in releases() {
+    for release in quorate_tests::release::versions() {
         let text = golden(&release, "default.toml");
         read(&text, &[]).unwrap();
         assert!(keys(&text).len() >= 29);
@@ -87,7 +87,8 @@ fn old_name_of_the_check_interval_is_the_same_setting() {
 
 #[tokio::test]
 async fn node_starts_with_the_largest_memory_of_ed451dc() {
-    let module = super::path("386b63d", "counter-c.wasm").display().to_string();
+    let module = quorate_tests::release::directory("0.1.1").join("modules/counter-c.wasm");
+    let module = module.display().to_string();
     let genesis = "memory-max = '4GiB'".to_owned();
     let settings = Settings { nodes: 1, module, genesis, ..Settings::default() };
     let cluster = Cluster::start_with(settings).await.unwrap();

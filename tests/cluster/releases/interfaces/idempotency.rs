@@ -21,7 +21,7 @@ async fn check_hashes(client: Option<&str>) {
         let token = fs::read_to_string(cluster.keys().join(client).join("curve.key")).unwrap();
         format!("Authorization: Bearer {}\r\n", token.trim())
     });
-    let cases = golden("386b63d", "idempotency.jsonl");
+    let cases = golden("0.1.1", "idempotency.jsonl");
     let cases = cases.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
     let cases: Vec<Value> = cases.filter(|case| case["client"] == json!(client)).collect();
     assert_eq!(cases.len(), 3);

@@ -7,7 +7,7 @@ use quorate_runtime::metrics::{
 use quorate_tests::release::{WITHOUT_SUBJECT, families, missing};
 use serde_json::{Value, json};
 
-use super::{golden, releases};
+use super::golden;
 
 #[test]
 fn released_metrics_keep_their_names_types_and_labels() {
@@ -39,7 +39,7 @@ fn released_metrics_keep_their_names_types_and_labels() {
         module_traps: TrapCode { code: slug };
     }
     let current = families(&metrics.encode());
-    for release in releases() {
+    for release in quorate_tests::release::versions() {
         let mut released = json!({});
         // A line has the name, the type and the labels.
         for line in golden(&release, "metrics.txt").lines() {

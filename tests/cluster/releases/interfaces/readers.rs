@@ -10,14 +10,14 @@ use quorate_admin_api::{
 use quorate_tests::release::missing;
 use serde_json::{Value, from_value, json};
 
-use super::{golden, releases};
+use super::golden;
 
 /// Returns the recorded answers of all releases to a request, such as `GET /v1/status`.
 ///
 /// Failed answers are left out, except for `GET /v1/sessions/none`. That request always fails, and so serves as the
 /// example of an error.
 fn answers(request: &str) -> Vec<Value> {
-    let files = releases()
+    let files = quorate_tests::release::versions()
         .into_iter()
         .map(|version| ["kv.jsonl", "modules.jsonl", "members.jsonl"].map(|f| golden(&version, f)));
     let files: Vec<_> = files.collect();

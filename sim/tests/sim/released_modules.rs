@@ -1,7 +1,5 @@
 //! The released `.wasm` files and the released module ABI work with today's engine.
 
-#![cfg(feature = "wasm")]
-
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -23,9 +21,9 @@ const IMPORTS: [(&str, usize, &str); 9] = [
     ("abort", 5, ""),
 ];
 
-/// Returns the path of a file in `modules/`.
+/// Returns the path of a file in the repository.
 fn path(file: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../modules").join(file)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(file)
 }
 
 pub(crate) fn read(file: &str) -> Vec<u8> {
@@ -34,17 +32,18 @@ pub(crate) fn read(file: &str) -> Vec<u8> {
 
 #[test]
 fn module_that_ignores_a_correction_has_not_made_it() {
-    let mut sim = Sim::code(&read("releases/386b63d/counter.wasm")).unwrap();
+    let mut sim = Sim::code(&read("tests/releases/0.1.1/modules/counter.wasm")).unwrap();
     let before = sim.state();
     let failure = sim.as_operator().set("value", &(), "7").unwrap_err();
     assert!(failure.to_string().contains("does not know corrections"), "{failure}");
     assert_eq!(sim.state(), before);
 }
 
+/// Compares with `NAME.txt`, which has the result and the fuel of each step, and the data and timers at the end.
 /// Fuel is compared too: it decides whether a command traps, so all nodes must count alike.
 fn behaves_as_released(release: &str) {
     for module in MODULES {
-        let file = |name, ending| format!("releases/{release}/{name}.{ending}");
+        let file = |name, ending| format!("tests/releases/{release}/modules/{name}.{ending}");
         let text = |file: String| fs::read_to_string(path(&file)).unwrap();
         let mut machine = Sim::code(&read(&file(module, "wasm"))).unwrap().into_machine();
         let mut lines = Vec::new();
@@ -71,12 +70,12 @@ fn behaves_as_released(release: &str) {
 
 #[test]
 fn modules_of_ed451dc_behave_as_released() {
-    behaves_as_released("ed451dc");
+    behaves_as_released("0.1.0");
 }
 
 #[test]
 fn modules_of_386b63d_behave_as_released() {
-    behaves_as_released("386b63d");
+    behaves_as_released("0.1.1");
 }
 
 #[test]
@@ -99,7 +98,7 @@ fn engine_has_all_released_imports() {
 #[test]
 fn shipped_modules_need_only_released_imports() {
     for module in MODULES {
-        let code = read(&format!("prebuilt/{module}.wasm"));
+        let code = read(&format!("modules/prebuilt/{module}.wasm"));
         for payload in Parser::new(0).parse_all(&code) {
             let Payload::ImportSection(section) = payload.unwrap() else { continue };
             for import in section.into_imports() {

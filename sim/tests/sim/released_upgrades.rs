@@ -1,18 +1,16 @@
 //! Today's `kv` and `work-queue` over the data that their released `.wasm` files wrote.
 
-#![cfg(feature = "wasm")]
-
 use std::time::Duration;
 
 use quorate_guest::SessionId;
 use quorate_sim::{Checks, PayloadKind, Sim};
 use serde_json::{Value, json};
 
-use crate::modules::read;
+use crate::released_modules::read;
 
-const OLD: &str = "releases/ed451dc";
-const RECENT: &str = "releases/386b63d";
-const TODAY: &str = "prebuilt";
+const OLD: &str = "tests/releases/0.1.0/modules";
+const RECENT: &str = "tests/releases/0.1.1/modules";
+const TODAY: &str = "modules/prebuilt";
 
 /// A simulation with payloads in JSON, because their types differ between the releases.
 struct Cluster {
