@@ -45,7 +45,8 @@ pub struct Bank;
     collections(ACCOUNTS, EVENT_IDS, EVENTS, STATEMENTS),
     error = BankError,
     relay = "courier",
-    dropped("drafts")
+    dropped("drafts"),
+    per_partition("schedule close-empty-accounts", "message report")
 )]
 impl Bank {
     #[command(key = account)]

@@ -1,11 +1,15 @@
 //! Records what modules store, so that later releases of the Rust library can be compared with it.
 //!
-//! [`Depot`] and the module in `bank.rs` together use each attribute of `#[module]`, each collection and each stored
+//! [`Depot`] and the modules in the other files together use each attribute of `#[module]`, each collection and each stored
 //! type. Their logic and values are arbitrary. `cargo xtask freeze` copies this file to `tests/releases/VERSION/`, and
 //! saves the output of [`transcript`] beside it. Later releases must compile the copy, and give the same output.
 
 #[path = "bank.rs"]
 mod bank;
+#[path = "old_shop.rs"]
+mod old_shop;
+#[path = "shop.rs"]
+mod shop;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -16,6 +20,8 @@ use quorate_guest::{Sender, User};
 use quorate_sim::{Services, Sim};
 
 use self::bank::*;
+use self::old_shop::OldShop;
+use self::shop::Shop;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Parcel {
@@ -176,9 +182,9 @@ fn log_event(cx: &mut Context<Depot>, event: &str) -> Result<()> {
     EVENTS.insert(cx, event).map(drop)
 }
 
-/// Runs both modules. Returns the result of each step, and the keys and timers that it has changed.
+/// Runs all modules. Returns the result of each step, and the keys and timers that it has changed.
 pub fn transcript() -> String {
-    depot_transcript() + &bank_transcript()
+    depot_transcript() + &bank_transcript() + &shop_transcript()
 }
 
 #[derive(Default)]
@@ -386,5 +392,53 @@ fn bank_transcript() -> String {
     writeln!(transcript.text, "{query} -> {}", shown(&again)).unwrap();
     // The second round has opened the account again with 100. It has then received 1, and sent 4.
     assert_eq!(services.partition(&bank, 2).as_visitor().balance("ann"), Ok(97));
+    transcript.text
+}
+
+/// Upgrades the rows of a shop, corrects them, and then splits the service.
+///
+/// The customer `bob` belongs to partition 1, and `ann` to partition 2.
+fn shop_transcript() -> String {
+    let mut transcript = Transcript::default();
+    let mut record = |sim: &mut Sim<Shop>, step: &str| {
+        let stored = stored_lines(sim).iter().map(|line| masked(line)).collect();
+        transcript.record(&masked(step), stored);
+    };
+    let call = |sim: &mut Sim<Shop>, command: &str| {
+        let response = sim.machine().command_without_session(command.as_bytes()).unwrap().unwrap();
+        format!("{command} -> {}", shown(&response))
+    };
+
+    let mut old = Sim::native::<OldShop>();
+    old.machine().command_without_session(br#""fill""#).unwrap().unwrap();
+    let mut sim = old.upgrade_to::<Shop>(&[]).unwrap();
+    record(&mut sim, "the second version is active");
+    sim.advance(Duration::from_secs(1));
+    record(&mut sim, "the rows are converted, and the staged index is full");
+    for command in [
+        r#"{"place":{"customer":"ann","cents":250}}"#,
+        r#"{"place":{"customer":"bob","cents":50}}"#,
+        r#"{"announce":{"text":"tea"}}"#,
+    ] {
+        let step = call(&mut sim, command);
+        record(&mut sim, &step);
+    }
+    sim.as_operator().patch("orders", &1_u64, r#"{"note":"İstanbul çay"}"#).unwrap();
+    sim.as_operator().set("prices", &"coffee".to_owned(), "3").unwrap();
+    sim.as_operator().delete("prices", &"tea".to_owned()).unwrap();
+    record(&mut sim, "an operator corrects rows");
+
+    let mut services = Services::new(1);
+    let mut only = Some(sim);
+    let mut shop = services.add("shop", 1, || only.take().unwrap());
+    services.split(&mut shop, Sim::native::<Shop>).unwrap();
+    for partition in [1, 2] {
+        let sim = services.partition(&shop, partition);
+        record(sim, &format!("partition {partition} after a split"));
+        for query in [r#""figures""#, r#"{"search":{"text":"MÜ"}}"#] {
+            let answer = shown(&sim.query_bytes(query.as_bytes()).unwrap());
+            record(sim, &format!("{query} -> {answer}"));
+        }
+    }
     transcript.text
 }

@@ -48,4 +48,6 @@ frozen! {
     released_seats_list_of_clients_and_encrypted_archive_are_whole: "seats.jsonl";
     #[ignore = "tools"]
     released_partitions_keep_their_messages_and_jobs: "services.jsonl";
+    #[ignore = "tools"]
+    released_split_service_is_whole_and_splits_again: "split.jsonl";
 }

@@ -134,6 +134,17 @@ export default defineModule({
   stateVersion: 2,
   dropped: ["drafts"],
   relay: "courier",
+  perPartition: [
+    "command send-parcel",
+    "command complain",
+    "query parcels",
+    "message complaint",
+    "item name",
+    "index codes",
+    "jobs deliveries",
+    "schedule inventory",
+    "init",
+  ],
   init(cx, argument) {
     name.set(cx, `dépôt ${byteLength(argument)}`);
     tickets.continueAfter(cx, 2n ** 60n);

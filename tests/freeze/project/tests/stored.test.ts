@@ -20,6 +20,8 @@ import {
   Trap,
 } from "quorate/test";
 import depot, { deliveries, NoParcel, news, prints } from "../src/module.ts";
+import oldShop from "./modules/old-shop.ts";
+import shop from "./modules/shop.ts";
 
 /** The time at which each simulation starts: 2025-01-01, in milliseconds since the Unix epoch. */
 const TIME = 1_735_689_600_000;
@@ -172,6 +174,46 @@ async function partitions(first: ModuleOptions, second?: ModuleOptions): Promise
   const page = JSON.stringify({ labels: { until: next } });
   return [...written.lines, `${page} -> ${await sim.send("query", page)}`];
 }
+
+/** Upgrades the rows of a shop, corrects them, and splits the service. "bob" is in partition 1, and "ann" in 2. */
+async function split(): Promise<string[]> {
+  const written = new Transcript();
+  const record = async (step: string, sim: Parameters<typeof stored>[0]) =>
+    written.record(masked(shown(step)), (await stored(sim)).map(masked));
+
+  const old = await simulate(oldShop, { module: "old-shop", seed: 1, time: TIME });
+  await old.call.fill();
+  const sim = await old.upgrade(shop, { module: "shop" });
+  await record("the second version is active", sim);
+  await sim.advance(1000);
+  await record("the rows are converted, and the staged index is full", sim);
+  await sim.operator.patch("orders", "1", '{"note":"İstanbul çay"}');
+  await sim.operator.set("prices", "coffee", "3");
+  await sim.operator.delete("orders", "2");
+  await record("an operator corrects rows", sim);
+
+  const services = new Services(1);
+  const shops = await services.add("shop", shop, { module: "shop", time: TIME });
+  const first = await shops.call.place({ customer: "ann", cents: 250 });
+  await shops.call.place({ customer: "bob", cents: 50 });
+  await shops.partition(1).call.announce({ text: "tea" });
+  await record("a service is filled", shops.partition(1));
+  await services.split(shops);
+  assert.equal(await shops.query.cents({ id: first }), 250);
+  for (const [index, partition] of shops.partitions.entries()) {
+    await record(`partition ${index + 1} after a split`, partition);
+    for (const query of ['"figures"', '{"search":{"text":"MÜ"}}']) {
+      await record(`${query} -> ${await partition.send("query", query)}`, partition);
+    }
+  }
+  return written.lines;
+}
+
+test("row upgrades, totals, corrections and splits store the bytes of their release", async () => {
+  const lines = await split();
+  if (process.env.QUORATE_FREEZE) writeFileSync("split.txt", lines.join("\n"));
+  assert.deepEqual(lines, readFileSync("split.txt", "utf8").split("\n"));
+});
 
 const released = () => readFileSync("stored.txt", "utf8").split("\n");
 

@@ -1,6 +1,6 @@
 //! Records what the module libraries of a release store, for `cargo xtask freeze`. Later releases are compared with it.
 //!
-//! The modules that do the storing are in `tests/freeze/`: `stored.rs` and `bank.rs` in Rust, and `project/` in
+//! The modules that do the storing are in `tests/freeze/`: `stored.rs` and [`MODULES`] in Rust, and `project/` in
 //! TypeScript. They are copied into the frozen release, together with their results. So are the release's list of
 //! TypeScript exports, and the clients that it generates.
 //!
@@ -14,12 +14,18 @@ use anyhow::Result;
 
 use crate::{Release, copy_directory, input, output};
 
+/// The modules that `stored.rs` includes, and that the recordings deploy. The source of `NAME` is `NAME.rs`.
+const MODULES: [&str; 3] = ["bank", "old_shop", "shop"];
+
 /// Runs `stored.rs` as an example of the released `quorate-guest`. Its output lists what the modules have stored.
 pub(crate) fn freeze_rust(release: &Release) -> Result<()> {
     let source = fs::read_to_string(input("stored.rs"))?;
     let example = release.sources.join("guest-sdk/examples/stored");
     fs::create_dir_all(&example)?;
-    fs::copy(input("bank.rs"), example.join("bank.rs"))?;
+    for module in MODULES {
+        let file = format!("{module}.rs");
+        fs::copy(input(&file), example.join(&file))?;
+    }
     // `stored.rs` has no `main`. Its function `transcript` returns the list as text.
     let main = "fn main() { print!(\"{}\", transcript()); }\n";
     fs::write(example.join("main.rs"), format!("{source}{main}"))?;
@@ -29,20 +35,25 @@ pub(crate) fn freeze_rust(release: &Release) -> Result<()> {
     release.write("stored.txt", transcript)
 }
 
-/// Builds `bank.rs` with the CLI and the library of the release, for the steps in `tests/freeze/recordings/`.
-pub(crate) fn freeze_bank(release: &Release) -> Result<()> {
+/// Builds [`MODULES`] with the CLI and the library of the release, for the steps in `tests/freeze/recordings/`.
+pub(crate) fn freeze_modules(release: &Release) -> Result<()> {
     // The project is kept beside the release's sources, so that another attempt need not compile its dependencies.
     let project = release.sources.with_extension("bank");
     if !project.exists() {
         output(release.quorate(&["new", "--name", "bank"]).arg(&project))?;
     }
-    let source = fs::read(input("bank.rs"))?;
-    fs::write(project.join("src/lib.rs"), &source)?;
-    // Without `CARGO_TARGET_DIR`, the build stays inside the project.
-    let mut build = release.quorate(&["module", "build"]);
-    output(build.env_remove("CARGO_TARGET_DIR").current_dir(&project))?;
-    release.write("bank.rs", source)?;
-    release.write("modules/bank.wasm", fs::read(project.join("target/bank.wasm"))?)
+    for module in MODULES {
+        let file = format!("{module}.rs");
+        let source = fs::read(input(&file))?;
+        fs::write(project.join("src/lib.rs"), &source)?;
+        // Without `CARGO_TARGET_DIR`, the build stays inside the project.
+        let mut build = release.quorate(&["module", "build"]);
+        output(build.env_remove("CARGO_TARGET_DIR").current_dir(&project))?;
+        release.write(&file, source)?;
+        let code = fs::read(project.join("target/bank.wasm"))?;
+        release.write(&format!("modules/{module}.wasm"), code)?;
+    }
+    Ok(())
 }
 
 /// Creates a project with the CLI of the release, runs its test, and generates its clients.

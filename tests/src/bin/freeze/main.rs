@@ -87,7 +87,7 @@ async fn main() -> Result<()> {
     release.write("metrics.txt", metrics(&release)?)?;
     command_line::freeze(&release)?;
     freeze_modules(&release)?;
-    libraries::freeze_bank(&release)?;
+    libraries::freeze_modules(&release)?;
     recordings::freeze(&release).await?;
     release.write("api.rs", api::program(&release, version)?)?;
     libraries::freeze_rust(&release)?;
