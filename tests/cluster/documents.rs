@@ -204,7 +204,7 @@ fn italics_are_found_only_outside_code() {
 #[test]
 fn only_the_pages_about_releases_name_older_ones() {
     // 0.1.0 is missing here, because it is also the version of a module in examples.
-    let older_releases = ["0.1.1", "0.1.2", "0.1.3"];
+    let older_releases = ["0.1.1", "0.1.2", "0.1.3", "0.1.4"];
     let exempt = ["CHANGELOG.md", "compatibility.md", "releasing.md"];
     for (document, text) in manual() {
         if is_one_of(&document, &exempt) || is_one_of(&document, &GENERATED_PAGES) {
