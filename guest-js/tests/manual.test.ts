@@ -1,5 +1,5 @@
 // Follows the tutorial docs/start/typescript.md as a reader would, and runs the tests that it contains. Each block of
-// code goes into the file that its first line names. The examples of the README and of docs/build/ are built too.
+// code goes into the file that its first line names. The examples of docs/build/ are built too.
 
 import assert from "node:assert/strict";
 import { appendFileSync, cpSync, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
@@ -47,7 +47,7 @@ function followTutorial(manual: string, module: string) {
 function writeExamples() {
   const topics = ["data", "jobs", "messages", "migrations", "partitions", "totals-and-search", "users"];
   const pages = topics.map((topic) => `docs/build/${topic}.md`);
-  const text = ["README.md", ...pages].map((page) => readFileSync(inRepository(page), "utf8")).join("");
+  const text = pages.map((page) => readFileSync(inRepository(page), "utf8")).join("");
   for (const { 1: code = "", index } of text.matchAll(/^```ts\n(import .*?)^```/gms)) {
     writeFileSync(join(project, `tests/modules/example-${index}.ts`), code);
   }
@@ -70,12 +70,4 @@ test("the code of the manual compiles, and passes its tests", () => {
     new RegExp(`^# pass ${tests}$`, "m"),
   );
   assert.equal(manual.match(/^```ts\n(?!\/\/ )/m), null, "a block names no file");
-});
-
-test("the README shows the module that its command runs", () => {
-  const readme = readFileSync(inRepository("README.md"), "utf8");
-  const template = readme.match(/^quorate new .*--template (\w+)/m)?.[1];
-  const source = readFileSync(inRepository(`guest-js/templates/${template}/src/module.ts`), "utf8");
-  const withoutTopComment = source.slice(source.indexOf("import "));
-  assert.equal(readme.match(/^```ts\n(.*?)^```/ms)?.[1], withoutTopComment);
 });

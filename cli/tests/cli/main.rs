@@ -15,6 +15,7 @@ mod lines;
 mod messages;
 mod modules;
 mod partitions;
+mod readme;
 mod s3;
 mod services;
 mod templates;

@@ -121,7 +121,9 @@ fn document(path: &str) -> String {
 fn first_call(page: &str, dev: &str, check: &str) -> String {
     let text = document(page);
     let mut console = text.split_once("```console\n$ ").unwrap().1.lines();
-    let (call, answer) = (console.next().unwrap(), console.next().unwrap());
+    // The README calls the program of a clone.
+    let call = console.next().unwrap().replace("cargo run -q --", "quorate");
+    let answer = console.next().unwrap();
     format!("start_dev {dev}\n[ \"$({call})\" = '{answer}' ]\n{check}\ninterrupt_dev\n")
 }
 

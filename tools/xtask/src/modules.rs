@@ -19,7 +19,7 @@ use sha2::{Digest, Sha256};
 use crate::{comments, module_c, workspace};
 
 /// The prebuilt modules in Rust. The package of `NAME` is `quorate-module-NAME`.
-const MODULES: [&str; 4] = ["counter", "kv", "probe", "work-queue"];
+const MODULES: [&str; 6] = ["counter", "hotel", "hotel-2", "kv", "probe", "work-queue"];
 
 /// File in `modules/prebuilt` with a digest of the sources that were built or compared last.
 const SOURCES: &str = "SOURCES";
@@ -178,9 +178,13 @@ pub(crate) fn compare(module: &str, script_owner: &str, built: &Path) -> Result<
     Ok(())
 }
 
-/// Returns the crate of a module. `probe` is only for tests, so it is not among the built-in modules.
+/// Returns the crate of a module.
 fn sources_dir(module: &str) -> PathBuf {
-    let parent = if module == "probe" { "modules" } else { "modules/built-in" };
+    let parent = match module {
+        "probe" => "modules",
+        "hotel" | "hotel-2" => "modules/examples",
+        _ => "modules/built-in",
+    };
     workspace::root().join(parent).join(module)
 }
 
