@@ -5,6 +5,7 @@ mod memory;
 
 mod backpressure;
 mod backups;
+mod bad_modules;
 mod callers;
 mod checks;
 mod clusters;

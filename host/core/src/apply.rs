@@ -99,11 +99,15 @@ pub enum ApplyEvent {
     },
 }
 
-/// Counters for the metrics of this node. They are not replicated.
+/// Counters for the metrics of this node, and for the leader's choice of what runs next. They are not replicated.
 #[derive(Debug, Clone, Default)]
 pub struct ApplyStats {
     /// Fuel that the module used.
     pub fuel: u64,
+    /// The part of `fuel` that each operation used.
+    pub fuel_by_operation: Vec<u64>,
+    /// The limit of fuel for one call of the module in this entry.
+    pub fuel_per_command: u64,
     /// Number of module calls.
     pub calls: u32,
     /// Traps of the module. A trap counts even if the repeated call succeeded.
@@ -158,6 +162,7 @@ pub fn apply_skipping(
     for (position, operation) in (0..).zip(operations) {
         let id = OperationId { index, position };
         executor.operation = CurrentOperation::new(id, skip::scope(skips, position));
+        let fuel_before = executor.module.budget.fuel;
         // Some operations, such as an activation, must be alone in their entry. The leader has based such an operation
         // on the state before the entry, and other operations might change that state.
         let result = if operation.must_be_alone() && operations.len() > 1 {
@@ -166,6 +171,7 @@ pub fn apply_skipping(
             executor.execute(operation, bytes)?
         };
         results.push(result);
+        executor.stats.fuel_by_operation.push(executor.module.budget.fuel - fuel_before);
     }
     executor.finish(bytes, results, skips)
 }
@@ -531,6 +537,7 @@ impl<'a> EntryExecutor<'a> {
             migration_step: self.migration.map(|migration| migration.number),
             stats: ApplyStats {
                 fuel: self.module.budget.fuel,
+                fuel_per_command: self.limits.module.fuel_per_command,
                 calls: self.module.calls,
                 traps: self.module.traps,
                 ..self.stats

@@ -1,7 +1,10 @@
 //! Packs operations into log entries.
 //!
-//! Each client connection has a queue, and the queues take turns. The *internal* queue, for the operations of the
-//! leader itself and of administrators, goes first.
+//! Each [`Source`] of work has a queue, and the queues take turns. A turn ends after some bytes, or after some fuel. An
+//! entry gets about as much fuel as one operation may use, and no further entry is proposed while that much is in flight.
+//! So a cheap operation waits for one operation of each costly source, however long their queues are.
+//!
+//! The *internal* queue, for the operations of the leader itself and of administrators, goes first. A module cannot fill it.
 //!
 //! No timer is needed to form batches: while earlier entries are being replicated, operations gather for the next one.
 //!
@@ -9,12 +12,16 @@
 //! if no other one is being replicated. A second entry waits until it has as many operations as the first, or is
 //! *large*: it has 128 operations, or 128 KiB. Further entries wait until they are large.
 
+mod forecast;
+
 use std::collections::{BTreeMap, VecDeque};
 
+use quorate_core::apply::ApplyStats;
 use quorate_core::entry::Operation;
 use quorate_protocol::{Nonce, SessionId, SessionSecret};
 use quorate_runtime::drive::Instant;
 
+use self::forecast::FuelForecast;
 use super::client_socket::ConnectionId;
 use super::connections::CommandId;
 use super::handle::{CloseReply, ProposalReply};
@@ -29,11 +36,22 @@ const ENTRY_BYTES_MAX: usize = 1 << 20;
 /// are still in flight.
 const LARGE_ENTRY_OPERATIONS: usize = 128;
 const LARGE_ENTRY_BYTES: usize = 128 << 10;
-/// A connection adds about this much to an entry before the next connection gets its turn.
+/// A source adds about this much to an entry before the next source gets its turn.
 const TURN_BYTES: usize = 64 << 10;
-/// Limit of queued internal operations. While it is reached, requests of administrators are refused, and timers and
-/// expiries wait.
+/// The fuel of an entry lasts for this many turns.
+const TURNS_PER_ENTRY: u64 = 4;
+/// Limit of queued internal operations. While it is reached, requests of administrators are refused, and expiries wait.
 pub(super) const INTERNAL_MAX: usize = 256;
+/// While this many timers are queued, further ones stay in the state.
+pub(super) const TIMERS_MAX: usize = 256;
+
+/// Something that takes turns with others to have the module run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Source {
+    Connection(ConnectionId),
+    /// The due timers of the module.
+    Timers,
+}
 
 /// An operation, and the recipient of its result.
 #[derive(Debug)]
@@ -98,12 +116,15 @@ pub(super) enum Requester {
 pub(super) struct Batcher {
     /// Operations of the leader and of administrators. They go first.
     internal: VecDeque<QueuedOperation>,
-    queues: BTreeMap<ConnectionId, VecDeque<QueuedOperation>>,
-    /// Connections with queued operations, in the order of their turns. Some may be closed.
-    run_queue: VecDeque<ConnectionId>,
+    queues: BTreeMap<Source, VecDeque<QueuedOperation>>,
+    /// Sources with queued operations, in the order of their turns. Some may be closed connections.
+    run_queue: VecDeque<Source>,
+    forecast: FuelForecast,
     entries_in_flight: usize,
     /// Operations in those entries.
     operations_in_flight: usize,
+    /// The fuel that they are expected to use.
+    fuel_in_flight: u64,
     /// True while the disk is nearly full. Only one operation may be in flight then, so that the disk space which it
     /// uses is known before the next one is proposed.
     pub(super) is_serial: bool,
@@ -112,9 +133,21 @@ pub(super) struct Batcher {
 impl Batcher {
     /// Queues an operation of a client. Call [`Batcher::remove`] when the connection closes.
     pub(super) fn push(&mut self, connection: ConnectionId, operation: QueuedOperation) {
-        let queue = self.queues.entry(connection).or_default();
+        self.push_from(Source::Connection(connection), operation);
+    }
+
+    pub(super) fn push_timer(&mut self, operation: QueuedOperation) {
+        self.push_from(Source::Timers, operation);
+    }
+
+    pub(super) fn has_room_for_timers(&self) -> bool {
+        self.queues.get(&Source::Timers).is_none_or(|queue| queue.len() < TIMERS_MAX)
+    }
+
+    fn push_from(&mut self, source: Source, operation: QueuedOperation) {
+        let queue = self.queues.entry(source).or_default();
         if queue.is_empty() {
-            self.run_queue.push_back(connection);
+            self.run_queue.push_back(source);
         }
         queue.push_back(operation);
     }
@@ -134,7 +167,9 @@ impl Batcher {
 
     /// Removes and returns the queue of a connection.
     pub(super) fn remove(&mut self, connection: ConnectionId) -> VecDeque<QueuedOperation> {
-        self.queues.remove(&connection).unwrap_or_default()
+        let source = Source::Connection(connection);
+        self.forecast.forget(source);
+        self.queues.remove(&source).unwrap_or_default()
     }
 
     /// Drops all queued operations, and returns their requesters.
@@ -156,6 +191,7 @@ impl Batcher {
         match self.entries_in_flight {
             0 => self.has_queued(1),
             _ if self.is_serial => false,
+            _ if self.fuel_in_flight >= self.forecast.fuel_per_command => false,
             1 => self.has_queued(self.operations_in_flight.min(LARGE_ENTRY_OPERATIONS)),
             2..ENTRIES_IN_FLIGHT_MAX => self.has_queued(LARGE_ENTRY_OPERATIONS),
             _ => false,
@@ -164,7 +200,7 @@ impl Batcher {
 
     /// Returns true if this many operations are queued, or [`LARGE_ENTRY_BYTES`] of them.
     fn has_queued(&self, operations: usize) -> bool {
-        let queues = self.run_queue.iter().filter_map(|id| self.queues.get(id));
+        let queues = self.run_queue.iter().filter_map(|source| self.queues.get(source));
         let mut found = 0;
         let mut bytes = 0;
         for queued in self.internal.iter().chain(queues.flatten()) {
@@ -189,25 +225,30 @@ impl Batcher {
         }
         self.entries_in_flight += 1;
         self.operations_in_flight += batch.operations.len();
+        self.fuel_in_flight += batch.turns.expected_fuel;
         Some(batch)
     }
 
-    /// Takes the internal operations, and then those of the connections in turn, until the entry is full.
+    /// Takes the internal operations, and then those of the sources in turn, until the entry is full.
     fn fill_batch(&mut self) -> Batch {
-        let mut batch = Batch { is_single: self.is_serial, ..Batch::default() };
-        if batch.take(&mut self.internal, ENTRY_BYTES_MAX) == Stop::EntryFull {
+        let fuel_max = self.forecast.fuel_per_command;
+        let mut batch = Batch { is_single: self.is_serial, fuel_max, ..Batch::default() };
+        let internal = Turn { source: None, bytes_max: ENTRY_BYTES_MAX, fuel_per_operation: 0 };
+        if batch.take(&mut self.internal, &internal) == Stop::EntryFull {
             return batch;
         }
-        while let Some(id) = self.run_queue.pop_front() {
-            // The connection may have closed while it waited for its turn.
-            let Some(queue) = self.queues.get_mut(&id) else {
+        while let Some(source) = self.run_queue.pop_front() {
+            // A connection may have closed while it waited for its turn.
+            let Some(queue) = self.queues.get_mut(&source) else {
                 continue;
             };
-            match batch.take(queue, TURN_BYTES) {
+            let fuel_per_operation = self.forecast.of(source);
+            let turn = Turn { source: Some(source), bytes_max: TURN_BYTES, fuel_per_operation };
+            match batch.take(queue, &turn) {
                 Stop::QueueEmpty => {}
-                Stop::TurnOver => self.run_queue.push_back(id),
+                Stop::TurnOver => self.run_queue.push_back(source),
                 Stop::EntryFull => {
-                    self.run_queue.push_front(id);
+                    self.run_queue.push_front(source);
                     break;
                 }
             }
@@ -215,11 +256,33 @@ impl Batcher {
         batch
     }
 
-    /// Notes that an entry with this many operations is no longer in flight, whether it was applied or not.
-    pub(super) fn completed(&mut self, operations: usize) {
+    /// Notes that an entry is no longer in flight. `stats` is `None` if it was not applied.
+    pub(super) fn completed(&mut self, turns: &TakenTurns, stats: Option<&ApplyStats>) {
         self.entries_in_flight -= 1;
-        self.operations_in_flight -= operations;
+        self.operations_in_flight -= turns.sources.len();
+        self.fuel_in_flight -= turns.expected_fuel;
+        if let Some(stats) = stats {
+            // A closed connection must get no new forecast, because nothing would remove it.
+            let is_open = |source: &Source| self.queues.contains_key(source);
+            self.forecast.learn(turns.sources.iter().map(|source| source.filter(is_open)), stats);
+        }
     }
+}
+
+/// What [`Batcher::completed`] must know about an entry.
+#[derive(Debug, Default)]
+pub(super) struct TakenTurns {
+    /// The source of each operation. An internal one has none.
+    sources: Vec<Option<Source>>,
+    expected_fuel: u64,
+}
+
+/// One queue's opportunity to add operations to an entry.
+struct Turn {
+    source: Option<Source>,
+    bytes_max: usize,
+    /// A forecast.
+    fuel_per_operation: u64,
 }
 
 /// The operations of one entry, and the requester of each.
@@ -227,6 +290,8 @@ impl Batcher {
 pub(super) struct Batch {
     pub(super) operations: Vec<Operation>,
     pub(super) requesters: Vec<Requester>,
+    pub(super) turns: TakenTurns,
+    fuel_max: u64,
     /// True if the entry may have only one operation. See [`Batcher::is_serial`].
     is_single: bool,
     bytes: usize,
@@ -243,22 +308,29 @@ enum Stop {
 }
 
 impl Batch {
-    /// Takes operations from `queue`, up to `turn_bytes`. The first one may exceed that.
-    fn take(&mut self, queue: &mut VecDeque<QueuedOperation>, turn_bytes: usize) -> Stop {
+    /// Takes operations from `queue`, until its turn is over. The first one may exceed the turn.
+    fn take(&mut self, queue: &mut VecDeque<QueuedOperation>, turn: &Turn) -> Stop {
+        let fuel = turn.fuel_per_operation;
         let mut taken_bytes = 0;
+        let mut taken_fuel = 0;
         while let Some(next) = queue.front() {
             let bytes = next.operation.bytes_bound();
             // Check the turn before the room in the entry. `EntryFull` keeps a queue at the front of the line, so with
             // the opposite order, a queue of large operations would go first in every entry.
-            let exceeds_turn = self.is_single || taken_bytes + bytes > turn_bytes;
+            let exceeds_turn = self.is_single
+                || taken_bytes + bytes > turn.bytes_max
+                || taken_fuel + fuel > self.fuel_max / TURNS_PER_ENTRY;
             if taken_bytes > 0 && exceeds_turn {
                 return Stop::TurnOver;
             }
-            if !self.has_room(&next.operation, bytes) {
+            if !self.has_room(&next.operation, bytes, fuel) {
                 return Stop::EntryFull;
             }
             taken_bytes += bytes;
+            taken_fuel += fuel;
             self.bytes += bytes;
+            self.turns.expected_fuel += fuel;
+            self.turns.sources.push(turn.source);
             if let Some(QueuedOperation { operation, requester }) = queue.pop_front() {
                 self.operations.push(operation);
                 self.requesters.push(requester);
@@ -267,9 +339,9 @@ impl Batch {
         Stop::QueueEmpty
     }
 
-    /// Returns true if the entry may take `next`, whose size is `bytes`. An empty entry takes any operation. Some
+    /// Returns true if the entry may take `next`, with its `bytes` and `fuel`. An empty entry takes any operation. Some
     /// operations, such as an activation, must be alone in their entry.
-    fn has_room(&self, next: &Operation, bytes: usize) -> bool {
+    fn has_room(&self, next: &Operation, bytes: usize, fuel: u64) -> bool {
         let Some(first) = self.operations.first() else {
             return true;
         };
@@ -278,6 +350,7 @@ impl Batch {
             && !next.must_be_alone()
             && self.operations.len() < ENTRY_OPERATIONS_MAX
             && self.bytes + bytes <= ENTRY_BYTES_MAX
+            && self.turns.expected_fuel + fuel <= self.fuel_max
     }
 
     /// Puts [`Operation::RefuseGrowth`] first, which keeps the entry's commands from making the data larger. An
@@ -286,6 +359,7 @@ impl Batch {
         if self.operations.first().is_some_and(|first| !first.must_be_alone()) {
             self.operations.insert(0, Operation::RefuseGrowth);
             self.requesters.insert(0, Requester::Nobody);
+            self.turns.sources.insert(0, None);
         }
     }
 }
@@ -329,9 +403,9 @@ mod tests {
     /// The number of operations in each entry, if one entry is proposed after the other.
     fn entries(batcher: &mut Batcher) -> Vec<usize> {
         let next = || {
-            let operations = batcher.next_entry(false)?.operations.len();
-            batcher.completed(operations);
-            Some(operations)
+            let batch = batcher.next_entry(false)?;
+            batcher.completed(&batch.turns, None);
+            Some(batch.operations.len())
         };
         std::iter::from_fn(next).collect()
     }
@@ -362,16 +436,53 @@ mod tests {
         assert_eq!(first_short, Some(6));
     }
 
+    /// Completes the next entry as if each of its operations had used `fuel`, of a limit of 1000. Returns their sources.
+    fn apply_next(batcher: &mut Batcher, fuel: u64) -> Vec<Source> {
+        let turns = batcher.next_entry(false).unwrap().turns;
+        let fuel_by_operation = vec![fuel; turns.sources.len()];
+        let stats = ApplyStats { fuel_by_operation, fuel_per_command: 1000, ..Default::default() };
+        batcher.completed(&turns, Some(&stats));
+        turns.sources.into_iter().flatten().collect()
+    }
+
+    #[test]
+    fn sources_take_turns_by_fuel() {
+        let cheap = Source::Connection(ConnectionId::Socket(1));
+        let mut batcher = Batcher::default();
+        batcher.push_timer(command(1));
+        apply_next(&mut batcher, 1000);
+        (0..TIMERS_MAX).for_each(|_| batcher.push_timer(command(1)));
+        assert!(!batcher.has_room_for_timers() && batcher.has_internal_room());
+        (0..3).for_each(|_| batcher.push_from(cheap, command(1)));
+        assert_eq!(apply_next(&mut batcher, 1000), [Source::Timers, cheap, cheap, cheap]);
+
+        // The fuel of one entry is in flight, so a large second one must wait.
+        let in_flight = batcher.next_entry(false).unwrap();
+        assert_eq!(in_flight.operations.len(), 1);
+        assert!(!batcher.is_ready());
+        batcher.completed(&in_flight.turns, None);
+        assert!(batcher.is_ready());
+    }
+
+    #[test]
+    fn entries_grow_again_when_a_source_becomes_cheap() {
+        let mut batcher = batcher([(1, command(1))]);
+        apply_next(&mut batcher, 1000);
+        (0..100).for_each(|_| batcher.push(ConnectionId::Socket(1), command(1)));
+        let sizes = [(); 5].map(|()| apply_next(&mut batcher, 1).len());
+        assert_eq!(sizes, [1, 2, 4, 8, 16]);
+    }
+
     #[test]
     fn serial_operations_wait_for_each_other_and_take_turns() {
         let mut batcher = batcher([(1, command(1)), (1, command(1)), (2, command(900))]);
         batcher.is_serial = true;
         // The long command of connection 2 comes between the two short ones of connection 1.
         for is_long in [false, true, false] {
-            let operations = batcher.next_entry(false).unwrap().operations;
+            let Batch { operations, turns, .. } = batcher.next_entry(false).unwrap();
             assert_eq!((operations.len(), operations[0].bytes_bound() >= 900), (1, is_long));
             assert!(!batcher.is_ready());
-            batcher.completed(1);
+            batcher.completed(&turns, None);
         }
     }
 

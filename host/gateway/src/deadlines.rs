@@ -14,7 +14,7 @@ use quorate_core::entry::Operation;
 use quorate_core::query::DueTimer;
 use quorate_runtime::drive::Instant;
 
-use super::batcher::{INTERNAL_MAX, Requester};
+use super::batcher::{INTERNAL_MAX, QueuedOperation, Requester, TIMERS_MAX};
 use super::leader::Leader;
 use super::reads::PendingRead;
 use super::{Gateway, Role};
@@ -103,19 +103,20 @@ impl Leader<'_> {
     pub(super) fn fire_timers(&mut self) {
         let now = self.deps.driver.now();
         let now_us = self.state.clock.now_us(now);
-        if !self.batcher.has_internal_room() || !self.state.timers.are_due(now_us) {
+        if !self.batcher.has_room_for_timers() || !self.state.timers.are_due(now_us) {
             return;
         }
         let view = self.deps.state.view();
         let has_space = !self.lacks_space;
         let timers =
-            match self.state.timers.start_firing(&*view, now, now_us, INTERNAL_MAX, has_space) {
+            match self.state.timers.start_firing(&*view, now, now_us, TIMERS_MAX, has_space) {
                 Ok(timers) => timers,
                 Err(fault) => return self.deps.consensus.fail(fault),
             };
         for DueTimer { due_us, name } in timers {
             let requester = Requester::Timer { due_us, name: name.clone() };
-            self.batcher.push_internal(Operation::FireTimer { name, due_us }, requester);
+            let operation = Operation::FireTimer { name, due_us };
+            self.batcher.push_timer(QueuedOperation { operation, requester });
         }
     }
 

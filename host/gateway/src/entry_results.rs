@@ -22,7 +22,7 @@ use quorate_runtime::metrics::{Reason, RequestKind, Slug, Stage, observe};
 
 use super::Gateway;
 use super::admin_requests::close_result;
-use super::batcher::Requester;
+use super::batcher::{Requester, TakenTurns};
 use super::client_socket::ConnectionId;
 use super::clients::{Clients, DISK_FULL, OVERLOADED};
 use super::connections::{CommandId, SessionBinding};
@@ -39,14 +39,15 @@ pub(super) struct CompletedEntry {
     pub(super) submitted_at: Instant,
     /// A requester for each operation.
     pub(super) requesters: Vec<Requester>,
+    pub(super) turns: TakenTurns,
     pub(super) result: Result<AppliedEntry, ProposeError>,
 }
 
 impl Gateway {
     pub(super) fn entry_completed(&mut self, entry: CompletedEntry) {
-        let CompletedEntry { term, submitted_at, requesters, result } = entry;
+        let CompletedEntry { term, submitted_at, requesters, turns, result } = entry;
         self.deps.metrics.proposals_pending.dec();
-        self.batcher.completed(requesters.len());
+        self.batcher.completed(&turns, result.as_ref().ok().map(|entry| &entry.applied.stats));
         match &result {
             Ok(_) => self.deps.metrics.proposals_committed.inc(),
             Err(error) => {

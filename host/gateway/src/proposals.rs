@@ -22,7 +22,7 @@ impl Gateway {
             let term = leader.term;
             let time_us = leader.clock.now_us(self.deps.driver.now());
             // Each operation has a *requester*, such as a client, who waits for its result.
-            let Batch { operations, requesters, .. } = batch;
+            let Batch { operations, requesters, turns, .. } = batch;
             let entry = Entry { time_us, seed: self.deps.driver.random(), operations };
             let proposal = self.encode(&entry, &requesters);
             let submitted_at = self.deps.driver.now();
@@ -34,7 +34,7 @@ impl Gateway {
                     if let Ok(applied) = &result {
                         function_metrics.count_commands(&state, &entry.operations, applied).await;
                     }
-                    CompletedEntry { term, submitted_at, requesters, result }
+                    CompletedEntry { term, submitted_at, requesters, turns, result }
                 })),
                 // Raft has not taken the entry. Tell its requesters, and propose nothing more for now.
                 Err(error) => {
@@ -43,6 +43,7 @@ impl Gateway {
                         term,
                         submitted_at,
                         requesters,
+                        turns,
                         result,
                     });
                 }
