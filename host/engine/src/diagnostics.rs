@@ -6,10 +6,11 @@ use std::io::Write as _;
 use quorate_core::context::OperationId;
 use quorate_core::module::{Export, ModuleHash, ModuleReturn, Trap};
 use quorate_core::module_input::{self, tag};
+use tracing::Level;
 
 /// Longest text from a module, in bytes. The rest is cut.
 pub(crate) const TEXT_BYTES_MAX: usize = 4 << 10;
-/// Maximum number of log lines of one instance. Further lines are counted and dropped.
+/// Maximum number of log lines of one instance, for each level. Further lines are counted and dropped.
 pub const LOG_LINES_MAX: u32 = 100;
 
 /// Severity of a log line.
@@ -23,6 +24,9 @@ pub enum LogLevel {
 }
 
 impl LogLevel {
+    /// The number of levels. `level as usize` is below it.
+    pub const COUNT: usize = 5;
+
     /// Decodes the number that the import `log` gets.
     pub(crate) fn from_abi(level: i32) -> Option<Self> {
         Some(match level {
@@ -41,7 +45,7 @@ impl LogLevel {
 pub enum Diagnostic {
     /// The module logged a line.
     Logged { level: LogLevel, text: String },
-    /// An instance logged more than [`LOG_LINES_MAX`] lines.
+    /// An instance logged more than [`LOG_LINES_MAX`] lines of a level.
     LogLinesDropped {
         /// Number of dropped lines.
         lines: u64,
@@ -151,11 +155,16 @@ impl From<ModuleHash> for DiagnosticOrigin {
 
 /// Receives diagnostics.
 ///
-/// An instance sends at most [`LOG_LINES_MAX`] lines and one trap, but clients can cause many
+/// An instance sends at most [`LOG_LINES_MAX`] lines of each level and one trap, but clients can cause many
 /// instances per second. So a sink should limit the rate.
 pub trait DiagnosticSink: fmt::Debug + Send + Sync {
     /// Called while a module runs. It must return quickly, and must not panic.
     fn report(&self, origin: DiagnosticOrigin, diagnostic: Diagnostic);
+
+    /// Returns false if the sink would discard lines of this level.
+    fn shows(&self, _level: LogLevel) -> bool {
+        true
+    }
 }
 
 /// Logs diagnostics with `tracing`.
@@ -163,6 +172,16 @@ pub trait DiagnosticSink: fmt::Debug + Send + Sync {
 pub struct TracingDiagnostics;
 
 impl DiagnosticSink for TracingDiagnostics {
+    fn shows(&self, level: LogLevel) -> bool {
+        match level {
+            LogLevel::Error => tracing::enabled!(target: "guest", Level::ERROR),
+            LogLevel::Warn => tracing::enabled!(target: "guest", Level::WARN),
+            LogLevel::Info => tracing::enabled!(target: "guest", Level::INFO),
+            LogLevel::Debug => tracing::enabled!(target: "guest", Level::DEBUG),
+            LogLevel::Trace => tracing::enabled!(target: "guest", Level::TRACE),
+        }
+    }
+
     fn report(&self, origin: DiagnosticOrigin, diagnostic: Diagnostic) {
         let module = origin.module;
         let index = origin.operation.map(|operation| operation.index);

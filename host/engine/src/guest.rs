@@ -9,7 +9,7 @@ use quorate_core::state::Fault;
 use wasmtime::{Memory, ResourceLimiter};
 
 use crate::config::{MEMORY_BYTES_CEILING, TABLE_ELEMENTS_MAX};
-use crate::diagnostics::{Diagnostic, DiagnosticOrigin, DiagnosticSink, LOG_LINES_MAX};
+use crate::diagnostics::{Diagnostic, DiagnosticOrigin, DiagnosticSink, LOG_LINES_MAX, LogLevel};
 
 /// Data of a wasmtime store, which has exactly one instance.
 #[derive(Debug)]
@@ -22,7 +22,8 @@ pub(crate) struct Guest {
     pub(crate) module: ModuleHash,
     pub(crate) diagnostics: Arc<dyn DiagnosticSink>,
     memory_bytes_max: u64,
-    log_lines: u64,
+    /// For each level, so that chatter cannot push out an error.
+    log_lines: [u64; LogLevel::COUNT],
 }
 
 impl Guest {
@@ -37,7 +38,7 @@ impl Guest {
             module,
             diagnostics,
             memory_bytes_max: memory_bytes_max.min(MEMORY_BYTES_CEILING),
-            log_lines: 0,
+            log_lines: [0; LogLevel::COUNT],
         }
     }
 
@@ -52,16 +53,18 @@ impl Guest {
         self.diagnostics.report(origin, diagnostic);
     }
 
-    /// Counts a log line. Returns false if the instance has logged too many.
-    pub(crate) fn admit_log_line(&mut self) -> bool {
-        self.log_lines += 1;
-        self.log_lines <= u64::from(LOG_LINES_MAX)
+    /// Counts a log line. Returns false if the instance has logged too many of this level.
+    pub(crate) fn admit_log_line(&mut self, level: LogLevel) -> bool {
+        let lines = &mut self.log_lines[level as usize];
+        *lines += 1;
+        *lines <= u64::from(LOG_LINES_MAX)
     }
 }
 
 impl Drop for Guest {
     fn drop(&mut self) {
-        let lines = self.log_lines.saturating_sub(u64::from(LOG_LINES_MAX));
+        let dropped = self.log_lines.map(|lines| lines.saturating_sub(u64::from(LOG_LINES_MAX)));
+        let lines = dropped.iter().sum();
         if lines > 0 {
             self.diagnostics.report(self.module.into(), Diagnostic::LogLinesDropped { lines });
         }

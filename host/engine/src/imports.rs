@@ -286,7 +286,7 @@ fn log(mut caller: Caller<'_, Guest>, level: i32, text: i32, text_len: i32) -> R
     let text = range(memory, text, text_len)?;
     pay(&mut caller, cost::LOG + fuel_for_bytes(text.len().min(TEXT_BYTES_MAX)))?;
     let (memory, guest) = memory_and_guest(&mut caller)?;
-    if guest.admit_log_line() {
+    if guest.admit_log_line(level) {
         guest.report(Diagnostic::Logged { level, text: printable(&memory[text]) });
     }
     Ok(())

@@ -372,10 +372,15 @@ fn log_lines_are_escaped_and_limited() {
     for _ in 0..LOG_LINES_MAX + 3 {
         instance.call(Export::Apply, &input, FUEL, &mut writes()).unwrap();
     }
+    // The level 1 is `Error`, which has a limit of its own.
+    let error = probe::input(LOG, &[1, DATA, 4], 0, b"lost");
+    instance.call(Export::Apply, &error, FUEL, &mut writes()).unwrap();
     drop(instance);
     let found = recorded.0.lock().unwrap();
+    let error = Diagnostic::Logged { level: LogLevel::Error, text: "lost".into() };
+    assert_eq!(found[LOG_LINES_MAX as usize], error);
     let line = Diagnostic::Logged { level: LogLevel::Warn, text: "\\u{1b}[31m".into() };
-    assert_eq!(found.len(), LOG_LINES_MAX as usize + 1);
+    assert_eq!(found.len(), LOG_LINES_MAX as usize + 2);
     assert_eq!(found[0], line);
     assert_eq!(found.last(), Some(&Diagnostic::LogLinesDropped { lines: 3 }));
 }

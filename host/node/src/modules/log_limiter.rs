@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use quorate_engine::{Diagnostic, DiagnosticOrigin, DiagnosticSink};
+use quorate_engine::{Diagnostic, DiagnosticOrigin, DiagnosticSink, LogLevel};
 use quorate_runtime::drive::Driver;
 use quorate_zmtp::RateLimit;
 
@@ -17,31 +17,46 @@ const BYTES_PER_SECOND: u64 = 64 << 10;
 const BURST: Duration = Duration::from_secs(10);
 
 /// Passes diagnostics of modules to `sink` at a limited rate, and counts the dropped ones.
+///
+/// Failures and each level of lines have a limit of their own, so that chatter cannot push out an error.
 #[derive(Debug)]
 pub(crate) struct ModuleLogLimiter<D> {
     driver: Driver,
     sink: D,
     /// Gets all diagnostics, even the dropped ones, because it limits its own size.
     module_log: ModuleLog,
-    limit: RateLimit,
+    lines: [RateLimit; LogLevel::COUNT],
+    /// For panics, traps and failed hooks.
+    failures: RateLimit,
 }
 
 impl<D: DiagnosticSink> ModuleLogLimiter<D> {
     pub(crate) fn new(driver: Driver, sink: D, module_log: ModuleLog) -> Self {
-        let limit = RateLimit::with_burst(LINES_PER_SECOND, BURST, driver.now());
-        Self { driver, sink, module_log, limit }
+        let limit = || RateLimit::with_burst(LINES_PER_SECOND, BURST, driver.now());
+        let lines = std::array::from_fn(|_| limit());
+        let failures = limit();
+        Self { driver, sink, module_log, lines, failures }
     }
 }
 
 impl<D: DiagnosticSink> DiagnosticSink for ModuleLogLimiter<D> {
     fn report(&self, origin: DiagnosticOrigin, diagnostic: Diagnostic) {
         self.module_log.report(origin, diagnostic.clone());
+        let limit = match &diagnostic {
+            Diagnostic::Logged { level, .. } if !self.sink.shows(*level) => return,
+            Diagnostic::Logged { level, .. } => &self.lines[*level as usize],
+            // Chatter causes these, so they must not use up a limit for warnings or errors.
+            Diagnostic::LogLinesDropped { .. } => &self.lines[LogLevel::Info as usize],
+            Diagnostic::Panicked { .. }
+            | Diagnostic::HookFailed { .. }
+            | Diagnostic::Trapped { .. } => &self.failures,
+        };
         // The budget of the limit is time: it holds `BURST`, and refills as time passes. So convert bytes to time. For
         // example, a line of 16 KiB costs a quarter of a second. A short line costs at least 1 / `LINES_PER_SECOND`.
         let cost =
             Duration::from_secs_f64(text_bytes(&diagnostic) as f64 / BYTES_PER_SECOND as f64);
         // `None` drops this line. Otherwise the result is the number of lines dropped since the last admitted one.
-        let Some(dropped) = self.limit.admit_with_cost(cost, self.driver.now()) else {
+        let Some(dropped) = limit.admit_with_cost(cost, self.driver.now()) else {
             return;
         };
         if dropped > 0 {
@@ -69,8 +84,7 @@ mod tests {
     }
 
     fn log_line(limiter: &ModuleLogLimiter<Passed>, bytes: usize) {
-        let line =
-            Diagnostic::Logged { level: quorate_engine::LogLevel::Info, text: "x".repeat(bytes) };
+        let line = Diagnostic::Logged { level: LogLevel::Info, text: "x".repeat(bytes) };
         limiter.report(ModuleHash([1; 32]).into(), line);
     }
 
@@ -87,7 +101,23 @@ mod tests {
         (0..10_000).for_each(|_| log_line(&limiter, 10));
         assert_eq!(count(), LINES_PER_SECOND * (BURST.as_secs() + 1));
         // The next admitted line learns how many lines were dropped since the last one: the rest of the second flood.
-        assert_eq!(limiter.limit.admit(driver.now() + BURST), Some(10_000 - LINES_PER_SECOND));
+        let limit = &limiter.lines[LogLevel::Info as usize];
+        assert_eq!(limit.admit(driver.now() + BURST), Some(10_000 - LINES_PER_SECOND));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn flood_of_lines_pushes_out_no_error_and_no_panic() {
+        let driver = Driver::simulation(1, 0);
+        let passed = Passed::default();
+        let module_log = ModuleLog::new(driver.clone());
+        let limiter = ModuleLogLimiter::new(driver, passed.clone(), module_log);
+        (0..10_000).for_each(|_| log_line(&limiter, 10));
+        let error = Diagnostic::Logged { level: LogLevel::Error, text: "lost".to_owned() };
+        let panic = Diagnostic::Panicked { message: "no".to_owned(), file: String::new(), line: 1 };
+        for important in [error, panic] {
+            limiter.report(ModuleHash([1; 32]).into(), important.clone());
+            assert_eq!(passed.0.lock().unwrap().last(), Some(&important));
+        }
     }
 
     #[tokio::test(start_paused = true)]
