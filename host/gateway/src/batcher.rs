@@ -2,7 +2,8 @@
 //!
 //! Each [`Source`] of work has a queue, and the queues take turns. A turn ends after some bytes, or after some fuel. An
 //! entry gets about as much fuel as one operation may use, and no further entry is proposed while that much is in flight.
-//! So a cheap operation waits for one operation of each costly source, however long their queues are.
+//! So a cheap operation waits for one operation of each costly source, however long their queues are. But a source
+//! is known to be costly only after its first such entry, in which `core` refuses what exceeds the budget.
 //!
 //! The *internal* queue, for the operations of the leader itself and of administrators, goes first. A module cannot fill it.
 //!
@@ -462,6 +463,16 @@ mod tests {
         assert!(!batcher.is_ready());
         batcher.completed(&in_flight.turns, None);
         assert!(batcher.is_ready());
+    }
+
+    #[test]
+    fn internal_operations_do_not_starve_a_source_that_has_exceeded_the_limit() {
+        let mut batcher = Batcher::default();
+        batcher.push_timer(command(1));
+        apply_next(&mut batcher, 2000);
+        batcher.push_timer(command(1));
+        batcher.push_internal(command(1).operation, Requester::Nobody);
+        assert_eq!(apply_next(&mut batcher, 1), [Source::Timers]);
     }
 
     #[test]

@@ -23,8 +23,10 @@ impl Default for FuelForecast {
 }
 
 impl FuelForecast {
+    /// The result is at most the limit, so that the operation fits into an entry behind the leader's own ones. An
+    /// operation can use more: its call is repeated after a trap, or the limit has been lowered since.
     pub(super) fn of(&self, source: Source) -> u64 {
-        self.per_operation.get(&source).copied().unwrap_or(0)
+        self.per_operation.get(&source).map_or(0, |fuel| self.fuel_per_command.min(*fuel))
     }
 
     /// Learns from an applied entry. `sources` has the source of each operation, or `None` if there is nothing to learn.
