@@ -1,4 +1,4 @@
-//! Tests that a module which uses up its fuel holds up neither other clients nor an operator.
+//! Tests that a module that uses up its fuel holds up neither other clients nor an operator.
 //!
 //! The module's command `t` sets a thousand timers that are due at once. These timers and the command `b` make the
 //! module's mistake. Any other command does nothing.

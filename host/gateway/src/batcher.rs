@@ -46,7 +46,7 @@ pub(super) const INTERNAL_MAX: usize = 256;
 /// While this many timers are queued, further ones stay in the state.
 pub(super) const TIMERS_MAX: usize = 256;
 
-/// Something that takes turns with others to have the module run.
+/// An origin of operations. Sources take turns to run the module.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Source {
     Connection(ConnectionId),
@@ -270,7 +270,7 @@ impl Batcher {
     }
 }
 
-/// What [`Batcher::completed`] must know about an entry.
+/// The sources and the expected fuel of an entry in flight, for [`Batcher::completed`].
 #[derive(Debug, Default)]
 pub(super) struct TakenTurns {
     /// The source of each operation. An internal one has none.
@@ -278,11 +278,11 @@ pub(super) struct TakenTurns {
     expected_fuel: u64,
 }
 
-/// One queue's opportunity to add operations to an entry.
+/// The limits within which a queue adds operations to an entry.
 struct Turn {
     source: Option<Source>,
     bytes_max: usize,
-    /// A forecast.
+    /// From the [`FuelForecast`].
     fuel_per_operation: u64,
 }
 

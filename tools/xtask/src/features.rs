@@ -1,6 +1,6 @@
 //! Checks that `cargo run` and `cargo test -p CRATE` compile nothing that `cargo test` has compiled already.
 //!
-//! That holds if each crate gets the same features in all these builds. `tools/features/Cargo.toml` turns them on.
+//! Builds share a crate only if they give it the same features. `tools/features/Cargo.toml` turns them on.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +19,7 @@ struct UnitGraph {
     roots: Vec<usize>,
 }
 
-/// One run of the compiler, or of a build script.
+/// A run of the compiler, or of a build script.
 #[derive(Deserialize)]
 struct Unit {
     pkg_id: String,
