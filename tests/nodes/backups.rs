@@ -796,7 +796,8 @@ async fn purged_log_leaves_a_gap_and_later_entries_can_be_extracted() {
     assert!(matches!(archive.entry_at(&(in_gap..=in_gap)).await, Err(Error::Incomplete(_))));
     assert!(matches!(backup.verify(false).await, Err(Error::Lost(_))));
     for since in [SINCE_START, in_gap] {
-        let searched = history(&archive, &backup, &[], since, |_| Ok::<(), Error>(())).await;
+        let search = history(&archive, &backup, &[], since, |_| Ok::<(), Error>(())).await;
+        let searched = search.map(|search| search.ranges);
         // `history` returns the ranges that it has searched: here, one on each side of the gap.
         assert_eq!(searched.unwrap().len(), 2, "the caller must learn of the gap");
     }

@@ -117,6 +117,18 @@ fn start_tally(folder: &Path) -> Dev {
 }
 
 #[test]
+fn history_without_a_key_does_not_call_a_changed_collection_unchanged() {
+    let dev = start(1);
+    dev.json(&["call", "set", "key=color", "value=red"]);
+    let without_key = dev.run(&["backup", "history", "values"]);
+    assert_eq!(without_key.status.code(), Some(2), "{without_key:?}");
+    for unchanged in [&["values", "col"][..], &["value"]] {
+        let output = dev.run(&[&["backup", "history"], unchanged].concat());
+        assert!(output.status.success(), "{output:?}");
+    }
+}
+
+#[test]
 fn history_of_dev_has_a_command_at_once() {
     let folder = tempfile::tempdir().unwrap();
     let dev = start_tally(folder.path());

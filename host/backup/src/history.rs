@@ -4,6 +4,7 @@
 //! wrote a key, the entry is applied once more, and the key is read before and after each call of the module.
 
 use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Unbounded};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -39,8 +40,15 @@ pub struct Change {
     pub value: Option<Value>,
 }
 
-/// Calls `show` for each change of the module's `keys` after `since_us`, oldest first. Returns the ranges of entries
-/// that were searched. There are several if the archive has gaps.
+#[derive(Debug, Default)]
+pub struct HistorySearch {
+    /// The entries that were searched. There are several ranges if the archive has gaps.
+    pub ranges: Vec<RangeInclusive<u64>>,
+    /// True if an entry wrote a longer key that begins with a searched one, such as a row of a searched collection.
+    pub has_longer_key_changed: bool,
+}
+
+/// Calls `show` for each change of the module's `keys` after `since_us`, oldest first.
 ///
 /// # Errors
 /// If an object is damaged or missing, or if `show` fails.
@@ -50,14 +58,19 @@ pub async fn history<E: From<Error>>(
     keys: &[Vec<u8>],
     since_us: u64,
     mut show: impl FnMut(Change) -> Result<(), E>,
-) -> Result<Vec<RangeInclusive<u64>>, E> {
+) -> Result<HistorySearch, E> {
     let state_keys: Vec<_> = keys.iter().map(|key| [&[MODULE_DATA], &key[..]].concat()).collect();
-    let mut searched = Vec::new();
+    let mut search = HistorySearch::default();
     for range in archive.ranges_since(since_us).await? {
         // Rebuild the state from just before the range. `follow_to` then applies each entry of the range, and passes it
         // to `observe` as a `Step`, with the state before it and its result.
         let mut replay = Replay::up_to(archive, host, range.after).await?;
         let observe = async |step: Step<'_>| {
+            for key in &state_keys {
+                let mut later = step.result.writes.range::<Vec<u8>, _>((Excluded(key), Unbounded));
+                search.has_longer_key_changed |=
+                    later.next().is_some_and(|(next, _)| next.starts_with(key));
+            }
             for key in state_keys.iter().filter(|key| step.result.writes.contains_key(*key)) {
                 for change in changes(&step, key, host.engine())? {
                     show(change)?;
@@ -66,9 +79,9 @@ pub async fn history<E: From<Error>>(
             Ok::<(), E>(())
         };
         replay.follow_to(range.last, observe).await?;
-        searched.push(range.entries());
+        search.ranges.push(range.entries());
     }
-    Ok(searched)
+    Ok(search)
 }
 
 /// Returns the changes of a key that the replayed entry in `step` has written. `state_key` begins with [`MODULE_DATA`].

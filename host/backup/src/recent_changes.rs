@@ -79,7 +79,7 @@ pub async fn recent_changes(
     };
     let keys = std::slice::from_ref(&selection.key);
     // `history` returns one range of log indexes for each unbroken part of the log. So two ranges mean a gap.
-    let searched_ranges = history(archive, host, keys, since_us, keep_newest).await?;
+    let searched_ranges = history(archive, host, keys, since_us, keep_newest).await?.ranges;
 
     // A span is such an unbroken part, with its times.
     let spans = archive.catalog.spans();

@@ -68,7 +68,7 @@ pub(crate) async fn run(args: &BackupHistoryArgs, options: &GlobalArgs) -> Resul
         if archives.len() > 1 && options.output == Format::Text {
             eprintln!("timeline {}:", archive.timeline);
         }
-        match search(archive, &keys, since_us, options).await {
+        match search(archive, args, &keys, since_us, options).await {
             Ok(_) => {}
             // A gap (missing entries) gives this exit code. It must not hide the changes in the next timeline, so the
             // error is returned only at the end.
@@ -102,6 +102,7 @@ fn timelines_since<'a>(reader: &'a Reader<'_>, since_us: u64) -> Result<Vec<Arch
 /// Replays one timeline, and prints each change of one of the `keys`.
 async fn search(
     archive: &Archive<'_>,
+    args: &BackupHistoryArgs,
     keys: &[Vec<u8>],
     since_us: u64,
     options: &GlobalArgs,
@@ -124,9 +125,17 @@ async fn search(
             Format::Text => print(&change.row()),
         })
     };
-    let searched = history(archive, &host, keys, since_us, print_change).await?;
+    let found = history(archive, &host, keys, since_us, print_change).await?;
     host.progress.end();
     warn_of_damage(archive);
+    // Without a key, only an item is searched. "No changes" would be untrue of a collection whose rows have changed.
+    if args.key.is_none() && count == 0 && found.has_longer_key_changed {
+        return Err(CliError::input(
+            "rows of this collection have changed, so name the key of one",
+        )
+        .hint("`quorate data list COLLECTION` shows the keys"));
+    }
+    let searched = found.ranges;
     if options.output == Format::Text {
         let advice =
             if count == 0 { "; check the key with `quorate data list`, and --since" } else { "" };
