@@ -316,6 +316,8 @@ metrics! {
         "Time to write log entries to disk, with the fsync";
     db_size: Family<File, Gauge> = Family::default(), "disk_db_size_bytes",
         "Size of a database file";
+    db_used: Family<File, Gauge> = Family::default(), "disk_db_used_bytes",
+        "Size of the live data in a database file. The rest is free pages, gaps in pages, and the inner pages of the B-tree";
     disk_free: Family<NoLabels, Gauge> = Family::default(), "disk_free_bytes",
         "Free space on the disk of the data directory";
     disk_low: Gauge = Gauge::default(), "disk_low",

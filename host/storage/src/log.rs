@@ -22,6 +22,7 @@ use std::fmt;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::{Mutex, MutexGuard};
 use quorate_runtime::drive::{Driver, TaskHandle};
@@ -131,6 +132,8 @@ struct LogShared {
     appended: Notify,
     progress: watch::Sender<LogProgress>,
     stats: LogStats,
+    /// See [`LogStore::used_bytes`].
+    frame_bytes: AtomicU64,
     config: Config,
 }
 
@@ -203,6 +206,7 @@ impl LogStore {
         let (database, recovered) = file::open(disk, expected, config.cache_bytes)?;
         let end_marker = end_marker::EndMarker::open(disk, &recovered)?;
         let shared = Arc::new(LogShared {
+            frame_bytes: AtomicU64::new(recovered.frame_bytes),
             in_memory: Mutex::new(InMemoryLog::new(recovered)),
             database: Mutex::new(Some(Arc::new(database))),
             work: Notify::new(),
@@ -265,6 +269,11 @@ impl LogStore {
     /// Returns the last committed position that was saved. It may not be durable yet.
     pub fn committed(&self) -> Option<LogPosition> {
         self.shared().in_memory().committed
+    }
+
+    /// Returns the size of the entries in the file, without reading it. The newest entries count once they fill a page.
+    pub fn used_bytes(&self) -> u64 {
+        self.shared().frame_bytes.load(Ordering::Relaxed)
     }
 
     pub fn stats(&self) -> &LogStats {

@@ -247,6 +247,12 @@ impl StateStore {
         self.shared.inner().layers.base.progress().applied
     }
 
+    /// Returns the size of the live data in the file, as of the last flush. It comes from the file header, because
+    /// redb reports its free pages only after reading the whole file under the write lock.
+    pub fn used_bytes(&self) -> u64 {
+        self.shared.inner().layers.base.contents.stored_bytes()
+    }
+
     /// Returns a view of the state as of the last flush.
     pub fn flushed(&self) -> Arc<FlushedView> {
         Arc::new(FlushedView(self.shared.base()))

@@ -146,6 +146,9 @@ async fn measure_messages(node: &NodeContext) {
 }
 
 async fn measure_files(node: &NodeContext) {
+    for (label, used) in [("raft", node.log.used_bytes()), ("state", node.state.used_bytes())] {
+        node.metrics.db_used.get_or_create(&File { file: Slug(label) }).set(gauge_value(used));
+    }
     let disk = Arc::clone(&node.disk);
     if let Ok(free) = node.driver.blocking(move || disk.free_bytes()).await {
         let free = i64::try_from(free).unwrap_or(i64::MAX);

@@ -15,8 +15,8 @@ use std::sync::Arc;
 
 use quorate_core::codec::{DecodeError, RecordReader, RecordWriter};
 use redb::{
-    ReadTransaction, ReadableDatabase, ReadableTable, Table, TableDefinition, TableError,
-    WriteTransaction,
+    ReadTransaction, ReadableDatabase, ReadableTable, ReadableTableMetadata, Table,
+    TableDefinition, TableError, WriteTransaction,
 };
 
 use super::entry::{LogEntry, Vote};
@@ -77,6 +77,8 @@ pub(super) struct RecoveredLog {
     pub(super) end: u64,
     /// The last entry, or the last purged entry if the log is empty.
     pub(super) last: Option<LogPosition>,
+    /// Size of the keys and values in the table `frames`.
+    pub(super) frame_bytes: u64,
 }
 
 /// Opens the file, or creates it, and checks all of it.
@@ -146,7 +148,8 @@ fn recover(database: &redb::Database, expected: &ExpectedIdentity) -> Result<Rec
     let committed = get_meta(&meta, "committed", LogPosition::decode)?;
     let LogExtent { begin, end, last } = check_frames(&transaction, purged)?;
     let last = last.or(purged);
-    Ok(RecoveredLog { identity, vote, purged, committed, first: begin, end, last })
+    let frame_bytes = transaction.open_table(FRAMES)?.stats()?.stored_bytes();
+    Ok(RecoveredLog { identity, vote, purged, committed, first: begin, end, last, frame_bytes })
 }
 
 /// The log has the entries `begin..end`.
@@ -210,12 +213,27 @@ fn consecutive_frames(
     Ok(Some(StoredFrames { first, last_frame }))
 }
 
-/// Writes one durable transaction. Returns the size of its new entries in bytes.
+/// The sizes of the changes in one transaction.
+#[derive(Default)]
+pub(super) struct WrittenBytes {
+    /// The new entries.
+    pub(super) appended: u64,
+    /// The keys and values that the table `frames` has gained.
+    pub(super) frames_added: u64,
+    pub(super) frames_removed: u64,
+}
+
+/// Returns the size of a frame with its key.
+fn stored_bytes(frame: &[u8]) -> u64 {
+    (size_of::<u64>() + frame.len()) as u64
+}
+
+/// Writes one durable transaction.
 pub(super) fn commit<'a>(
     database: &Database,
     writes: impl Iterator<Item = &'a LogWrite>,
     committed: Option<LogPosition>,
-) -> Result<u64, Error> {
+) -> Result<WrittenBytes, Error> {
     guarded(|| write_transaction(database, writes, committed))
 }
 
@@ -223,7 +241,7 @@ fn write_transaction<'a>(
     database: &redb::Database,
     writes: impl Iterator<Item = &'a LogWrite>,
     committed: Option<LogPosition>,
-) -> Result<u64, Error> {
+) -> Result<WrittenBytes, Error> {
     let mut transaction = database.begin_write()?;
     let mut has_new_vote = false;
     let mut has_purge = false;
@@ -233,8 +251,7 @@ fn write_transaction<'a>(
         has_purge |= matches!(write, LogWrite::Purge(_));
         tables.write(write)?;
     }
-    let bytes = tables.appended_bytes;
-    tables.finish(committed)?;
+    let bytes = tables.finish(committed)?;
     // This unused read transaction saves a sixth of the time of a commit. Without it, redb frees the replaced pages in
     // a second transaction. With it, redb leaves them to the next commit. A purge must free its pages at once, though.
     let _reader = if has_purge { None } else { Some(database.begin_read()?) };
@@ -251,7 +268,7 @@ struct Tables<'t> {
     meta: Table<'t, &'static str, &'static [u8]>,
     /// The entries after those in `frames`. `open` loads them from `meta`, and `finish` stores them again.
     newest: FrameBuilder,
-    appended_bytes: u64,
+    bytes: WrittenBytes,
 }
 
 impl<'t> Tables<'t> {
@@ -262,7 +279,12 @@ impl<'t> Tables<'t> {
             // Copy all entries of the frame, up to its end.
             newest.push_from(&frame, frame.end())?;
         }
-        Ok(Self { frames: transaction.open_table(FRAMES)?, meta, newest, appended_bytes: 0 })
+        Ok(Self {
+            frames: transaction.open_table(FRAMES)?,
+            meta,
+            newest,
+            bytes: WrittenBytes::default(),
+        })
     }
 
     /// Returns true for a vote with another term or node than the stored one. openraft saves each vote a second time
@@ -288,7 +310,7 @@ impl<'t> Tables<'t> {
 
     fn append(&mut self, entries: &[LogEntry]) -> Result<(), Error> {
         for entry in entries {
-            self.appended_bytes += entry.encoded_bytes() as u64;
+            self.bytes.appended += entry.encoded_bytes() as u64;
             self.newest.push(entry);
             // A frame is full at 1 MiB. `finish` checks the much lower limit for a frame that stays in `meta`.
             if self.newest.is_full() {
@@ -299,7 +321,7 @@ impl<'t> Tables<'t> {
     }
 
     /// Writes the entries that are not in `frames`, the format, and the committed position.
-    fn finish(mut self, committed: Option<LogPosition>) -> Result<(), Error> {
+    fn finish(mut self, committed: Option<LogPosition>) -> Result<WrittenBytes, Error> {
         if self.newest.bytes() > NEWEST_FRAME_BYTES_MAX {
             self.move_newest_to_frames()?;
         }
@@ -310,20 +332,34 @@ impl<'t> Tables<'t> {
             None => drop(self.meta.remove("newest")?),
         }
         put_format(&mut self.meta)?;
-        let Some(committed) = committed else { return Ok(()) };
-        put_meta(&mut self.meta, "committed", |out| committed.encode(out))
+        if let Some(committed) = committed {
+            put_meta(&mut self.meta, "committed", |out| committed.encode(out))?;
+        }
+        Ok(self.bytes)
     }
 
     fn move_newest_to_frames(&mut self) -> Result<(), Error> {
         if let Some((first, value)) = self.newest.take() {
-            self.frames.insert(first, value)?;
+            self.bytes.frames_added += stored_bytes(value);
+            if let Some(replaced) = self.frames.insert(first, value)? {
+                self.bytes.frames_removed += stored_bytes(replaced.value());
+            }
         }
+        Ok(())
+    }
+
+    /// Removes the frames whose first entry is in `range`.
+    fn remove_frames(&mut self, range: Range<u64>) -> Result<(), Error> {
+        self.frames.retain_in(range, |_, frame| {
+            self.bytes.frames_removed += stored_bytes(frame);
+            false
+        })?;
         Ok(())
     }
 
     fn truncate(&mut self, from: u64) -> Result<(), Error> {
         self.move_newest_to_frames()?;
-        self.frames.retain_in(from.., |_, _| false)?;
+        self.remove_frames(from..u64::MAX)?;
         let Some(frame) = last_frame_up_to(&self.frames, from)? else { return Ok(()) };
         if frame.end() > from {
             // The cut is inside this frame. Write it again with only the entries before the cut.
@@ -341,7 +377,7 @@ impl<'t> Tables<'t> {
             Some(frame) if frame.end() > begin => frame.first(),
             _ => begin,
         };
-        self.frames.retain_in(..first_kept, |_, _| false)?;
+        self.remove_frames(0..first_kept)?;
         put_meta(&mut self.meta, "purged", |out| last.encode(out))
     }
 }

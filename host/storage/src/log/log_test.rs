@@ -504,3 +504,20 @@ fn each_cause_of_an_error_is_shown_once() {
     let shown = quorate_runtime::error_chain::ErrorChain(&error).to_string();
     assert_eq!(shown, "raft.redb cannot be opened: the cable is out");
 }
+
+#[tokio::test(start_paused = true)]
+async fn used_bytes_follow_appends_truncations_and_purges() {
+    let disk = MemoryDisk::new();
+    let log = open(&disk);
+    for index in [0, 2, 4, 6] {
+        append_and_wait(&log, vec![entry(1, index, 10_000), entry(1, index + 1, 10_000)]).await;
+    }
+    assert_eq!(log.used_bytes() / 10_000, 8);
+    // The entries 2 to 4 stay, so the truncation cuts a frame.
+    log.truncate_after(Some(id(1, 4))).unwrap();
+    log.set_purge_floor(1).await.unwrap();
+    log.purge(id(1, 1)).await.unwrap();
+    log.close().await.unwrap();
+    assert_eq!(log.used_bytes() / 10_000, 3);
+    assert_eq!(open(&disk).used_bytes(), log.used_bytes());
+}

@@ -116,10 +116,14 @@ impl LogWriter {
         // The marker must never be ahead of the log. So it is cleared before a commit that truncates the log, and moves
         // past new entries only once they are durable.
         self.end_marker.prepare(writes.clone())?;
-        let bytes = file::commit(database, writes.clone(), batch.committed)?;
+        let written = file::commit(database, writes.clone(), batch.committed)?;
         self.end_marker.advance(writes)?;
         let took = self.driver.now().duration_since(begin);
         let entries = batch.writes.iter().map(entry_count).sum();
+        let frame_bytes = &self.guard.shared.frame_bytes;
+        frame_bytes.fetch_add(written.frames_added, Ordering::Relaxed);
+        frame_bytes.fetch_sub(written.frames_removed, Ordering::Relaxed);
+        let bytes = written.appended;
         let stats = &self.guard.shared.stats;
         stats.commits.fetch_add(1, Ordering::Relaxed);
         stats.entries.fetch_add(entries, Ordering::Relaxed);

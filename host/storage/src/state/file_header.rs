@@ -66,6 +66,13 @@ impl ContentSummary {
         }
     }
 
+    /// Returns the bytes that these contents take in the leaves of the B-tree.
+    pub(super) fn stored_bytes(&self) -> u64 {
+        /// The checksum of the value, and redb's offsets of the key and the value.
+        const PAIR_OVERHEAD_BYTES: u64 = 16;
+        self.keys.saturating_mul(PAIR_OVERHEAD_BYTES).saturating_add(self.bytes)
+    }
+
     /// Returns a size that is enough for a file with these contents. redb's pages may be only a third full, so this is
     /// three times the size of the data.
     pub(super) fn file_bytes_bound(&self) -> u64 {

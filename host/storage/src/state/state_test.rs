@@ -601,3 +601,17 @@ fn compaction_gives_the_space_of_deleted_data_back() {
         assert!(crate::compact(&disk, FILE).is_err());
     });
 }
+
+#[test]
+fn used_bytes_fall_when_data_is_deleted() {
+    simulate(async {
+        let disk = MemoryDisk::new();
+        let store = store_with_full_pages(&disk).await;
+        let before = store.used_bytes();
+        assert!((2000 * 3000..allocated(&disk)).contains(&before), "{before}");
+        let half = (0..1000).map(|key| (format!("{key:04}").into_bytes(), None));
+        store.commit(at(2), half.collect(), None);
+        store.flush_memtable().await.unwrap();
+        assert_eq!(store.used_bytes(), before / 2);
+    });
+}
