@@ -1,10 +1,11 @@
 //! The result of a command, and the report of its error.
 
-use std::io::{self, Write as _};
+use std::io::Write as _;
 
 pub(crate) use quorate_operator::{CliError, Exit, Slug};
 
 use crate::options::{Format, GlobalArgs};
+use crate::terminal::journal::LogStream;
 
 /// Result of a command, or of a part of one. By default, it has the exit code.
 pub(crate) type Result<T = Exit, E = CliError> = std::result::Result<T, E>;
@@ -20,5 +21,5 @@ pub(crate) fn report(error: &CliError, options: &GlobalArgs) {
         Format::Json => error.json() + "\n",
     };
     // If this fails, only the exit code reports the error.
-    let _ = io::stderr().write_all(text.as_bytes());
+    let _ = LogStream::detect().writer(tracing::Level::ERROR).write_all(text.as_bytes());
 }

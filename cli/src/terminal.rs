@@ -3,6 +3,7 @@
 pub(crate) mod confirm;
 pub(crate) mod dialog;
 pub(crate) mod input;
+pub(crate) mod journal;
 pub(crate) mod log_line;
 pub(crate) mod output;
 pub(crate) mod progress;

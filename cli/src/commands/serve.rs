@@ -1,7 +1,5 @@
 //! `quorate serve`: runs a node until it is told to stop or fails.
 
-use std::io;
-
 use clap::Args;
 use quorate_node::Node;
 use quorate_node::config::{self, Config, JoinToken, LogFormat};
@@ -12,6 +10,7 @@ use crate::local_node::config::{ConfigSourceArgs, parse_log_filter, read_config}
 use crate::local_node::errors::{node_error, start_error};
 use crate::local_node::runtime::{compiler, driver, run_nodes};
 use crate::options::GlobalArgs;
+use crate::terminal::journal::LogStream;
 use crate::terminal::signals::Signals;
 
 pub(crate) const HELP: &str = "\
@@ -121,7 +120,7 @@ fn start_log(log: &config::Log, options: &GlobalArgs) -> Result<()> {
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_ansi(options.is_colored())
-        .with_writer(io::stderr);
+        .with_writer(LogStream::detect());
     // Fails if this process has a subscriber already, which then stays.
     let _ = match log.format {
         LogFormat::Text => builder.try_init(),

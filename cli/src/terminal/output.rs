@@ -12,6 +12,7 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 
 use crate::error::{CliError, Exit, Result};
 use crate::options::{Format, GlobalArgs};
+use crate::terminal::journal::LogStream;
 use quorate_operator::escape::escape_controls;
 
 /// Writes `text` and a newline to standard output, with control characters escaped. If the pipe is closed, the
@@ -130,7 +131,7 @@ pub(crate) fn log_to_stderr_with(options: &GlobalArgs, directives: &str) {
     let _ = tracing_subscriber::fmt()
         .with_env_filter(EnvFilter::new(format!("{filter},{directives}").trim_end_matches(',')))
         .with_ansi(options.is_colored())
-        .with_writer(io::stderr)
+        .with_writer(LogStream::detect())
         .finish()
         .with(dynamic_filter_fn(|metadata, _| is_target_shown(metadata.target())))
         .try_init();

@@ -10,6 +10,7 @@ mod generate;
 mod http;
 mod identity;
 mod install;
+mod journal;
 mod library;
 mod lines;
 mod messages;

@@ -12,6 +12,8 @@ systemd-analyze verify quorate@a.service quorate-backup@a.service quorate-backup
 # The package has checksums, without which `dpkg --verify` would check nothing.
 grep -q usr/bin/quorate /var/lib/dpkg/info/quorate.md5sums
 [ -z "$(dpkg --verify quorate)" ]
+# It has no conffile, about which dpkg could ask during an upgrade.
+[ ! -e /var/lib/dpkg/info/quorate.conffiles ]
 
 # The package has each page that the CLI, the unit or the configuration names.
 doc=/usr/share/doc/quorate
@@ -54,6 +56,8 @@ node=$(cat /run/quorate.pid)
 dpkg --purge quorate
 [ ! -e "/proc/$node" ]
 [ ! -e /usr/bin/quorate ]
+[ ! -e /etc/quorate ]
+grep -x quorate-relay /run/disabled-units
 dpkg -i quorate_0.2.0_amd64.deb
 systemctl enable --now quorate
 quorate cluster status
