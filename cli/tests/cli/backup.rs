@@ -18,7 +18,7 @@ use std::process::{Command, Output};
 use std::time::Instant;
 
 use age::secrecy::ExposeSecret as _;
-use quorate_tests::tally::Tally;
+use quorate_tests::tally::{PANICS, Tally};
 use quorate_tests::{Cluster, DEADLINE, Process, Settings, free_ports, succeed};
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -126,6 +126,18 @@ fn history_without_a_key_does_not_call_a_changed_collection_unchanged() {
         let output = dev.run(&[&["backup", "history"], unchanged].concat());
         assert!(output.status.success(), "{output:?}");
     }
+}
+
+#[test]
+fn history_does_not_log_old_errors_of_the_module() {
+    let folder = tempfile::tempdir().unwrap();
+    let module = folder.path().join("tally.wasm");
+    fs::write(&module, Tally { decode: PANICS, ..Tally::new(1, 1) }.wasm()).unwrap();
+    let dev = start_with(Command::new(QUORATE), 1, &["--module", module.to_str().unwrap()]);
+    assert_fails(&dev.run(&["call", "--hex", "61"]), 1, "module-trapped");
+    let history = dev.run(&["backup", "history", "-", "aa"]);
+    let log = String::from_utf8_lossy(&history.stderr);
+    assert!(history.status.success() && !log.contains("it does not fit"), "{history:?}");
 }
 
 #[test]

@@ -63,7 +63,7 @@ pub(crate) async fn run(args: &BackupCompareArgs, options: &GlobalArgs) -> Resul
     // An archive may have several timelines (histories of the data). Only the current one is compared.
     let archive = reader.current()?;
     // The host gives the replay an engine, temporary files and a progress bar.
-    let host = ThisHost::new(options)?;
+    let host = ThisHost::with_module_log(options)?;
     let print_difference = |Difference { origin, was, would }| {
         let difference = DifferenceOutput { origin: origin.into(), was, would };
         host.progress.suspend(|| match options.output {

@@ -6,7 +6,7 @@ use std::io;
 use std::sync::Arc;
 
 use quorate_backup::{Archive, Host, Stage};
-use quorate_engine::Engine;
+use quorate_engine::{Diagnostic, DiagnosticOrigin, DiagnosticSink, Engine};
 use quorate_node::THREAD_STACK_BYTES;
 use quorate_operator::Progress as _;
 use quorate_runtime::drive::Driver;
@@ -62,14 +62,31 @@ struct ShownStage {
 
 impl ThisHost {
     pub(crate) fn new(options: &GlobalArgs) -> Result<Self> {
+        Self::with_engine(engine()?.with_diagnostics(Arc::new(NoDiagnostics)), options)
+    }
+
+    /// Like [`Self::new`], but logs the lines and traps of modules, for a replay that tries a new module.
+    pub(super) fn with_module_log(options: &GlobalArgs) -> Result<Self> {
+        Self::with_engine(engine()?, options)
+    }
+
+    fn with_engine(engine: Engine, options: &GlobalArgs) -> Result<Self> {
         Ok(Self {
             directory: temporary_directory()?,
             driver: driver()?,
-            engine: engine()?,
+            engine,
             progress: ProgressBar::new(options),
             shown_stage: Cell::default(),
         })
     }
+}
+
+/// Drops the log lines and traps of replayed calls. In the log of this process, they would seem to happen now.
+#[derive(Debug)]
+struct NoDiagnostics;
+
+impl DiagnosticSink for NoDiagnostics {
+    fn report(&self, _origin: DiagnosticOrigin, _diagnostic: Diagnostic) {}
 }
 
 pub(super) fn temporary_directory() -> Result<TempDir> {
