@@ -30,7 +30,7 @@ use quorate_runtime::build::BuildInfo;
 use crate::command_line::{Cli, Command};
 use crate::commands::*;
 use crate::error::Result;
-use crate::online::online;
+use crate::online::{online, online_as_server};
 use crate::options::GlobalArgs;
 
 /// Nodes often free memory on a different thread from the one that allocated it. mimalloc is made for that.
@@ -73,7 +73,7 @@ fn run(command: &Command, options: &GlobalArgs) -> Result {
         Command::Cluster(command) => cluster::run(command, options),
         Command::Service(command) => service::run(command, options),
         Command::Pair(command) => pair::run(command, options),
-        Command::Relay(args) => online(relay::run(args, options), options),
+        Command::Relay(args) => online_as_server(relay::run(args, options), options),
         Command::Identity(command) => identity::run(command, options),
         Command::Access(command) => access::run(command, options),
         Command::Limits(command) => limits::run(command, options),

@@ -1,11 +1,28 @@
 //! Runs the commands that are asynchronous, most of which talk to a cluster.
 
-use crate::error::{CliError, Result};
-use crate::options::GlobalArgs;
-use crate::terminal::output::log_to_stderr;
+use quorate_operator::report_waits;
 
-/// Runs a command to its end, with the log on standard error.
+use crate::error::{CliError, Result};
+use crate::options::{Format, GlobalArgs};
+use crate::terminal::output::log_to_stderr;
+use crate::terminal::progress::print_above_bar;
+
+/// Runs a command to its end, with the log on standard error. If the command waits, a line there says for what.
 pub(crate) fn online(command: impl Future<Output = Result>, options: &GlobalArgs) -> Result {
+    let show = |line: &str| {
+        // With JSON, scripts parse the error on standard error.
+        if options.output == Format::Text {
+            print_above_bar(line);
+        }
+    };
+    online_as_server(report_waits(Box::pin(command), show), options)
+}
+
+/// Like [`online`], but reports no waits. A server has many at once, and reports its problems itself.
+pub(crate) fn online_as_server(
+    command: impl Future<Output = Result>,
+    options: &GlobalArgs,
+) -> Result {
     log_to_stderr(options);
     block_on(command)
 }

@@ -24,6 +24,7 @@ use tokio::time::Instant;
 
 use crate::compat::is_too_old;
 use crate::http::{Connector, RequestError};
+use crate::waiting::Wait;
 
 type Result<T> = std::result::Result<T, RequestError>;
 
@@ -259,7 +260,10 @@ impl AdminClient {
         if let Some(hash) = &filter.module {
             path += &format!("&module={hash}");
         }
-        self.get(&path).await
+        // The node holds this request on purpose, so it is not reported as a wait.
+        let request =
+            self.connector.request(&self.address, Method::GET, &path, Bytes::new(), self.deadline);
+        from_json(&request.await?)
     }
 
     /// Lets the node write a snapshot in the background. Poll it with [`Self::snapshot`], download its chunks, and then
@@ -302,6 +306,7 @@ impl AdminClient {
 
     /// Sends any request. The console uses this to forward the requests of its page.
     pub async fn request(&self, method: Method, path: &str, body: Bytes) -> Result<Bytes> {
+        let _wait = Wait::for_answer(format!("the node at {}", self.address));
         self.connector.request(&self.address, method, path, body, self.deadline).await
     }
 

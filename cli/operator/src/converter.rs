@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use self::for_client::ClientConverter;
 use crate::any_node::{ADMIN_HINT, NodeError};
 use crate::compat::is_too_old;
+use crate::waiting::Wait;
 use crate::{
     AdminClient, CliError, Cluster, Discovery, Exit, RequestError, Result, Slug, UserPayload,
 };
@@ -118,6 +119,7 @@ impl PayloadConverter {
         deadline: Instant,
     ) -> Result<ConversionResponse> {
         let hint = format!("{ADMIN_HINT}; --hex and --file work without them");
+        let wait = Wait::for_answer("a node to convert the JSON");
         loop {
             // Atomic, because the closure that sets it must be `Fn`.
             let is_any_node_starting = AtomicBool::new(false);
@@ -140,6 +142,7 @@ impl PayloadConverter {
                 let text = "no module is active yet";
                 return Err(CliError::new(Exit::REFUSED, Slug::NoModule, text));
             }
+            wait.set_failure("no module is active yet");
             tokio::time::sleep(RETRY_PAUSE).await;
         }
     }

@@ -20,6 +20,7 @@ use crate::cluster::tunnel_not_allowed;
 use crate::http::TIMED_OUT;
 use crate::identity::NEEDS_IDENTITY;
 use crate::survey::members_in;
+use crate::waiting::Wait;
 use crate::{AdminClient, CliError, Cluster, Exit, Identity, RequestError, Result, Slug};
 
 /// Time that the other endpoints still get to answer, once one endpoint has named the members.
@@ -185,6 +186,7 @@ impl Cluster {
         tunnelled: Option<&Member>,
         deadline: Instant,
     ) -> EndpointAnswer {
+        let _wait = Wait::for_answer(format!("an answer from {endpoint}"));
         let result = match tunnelled {
             Some(member) => {
                 let answer = ask_admin_api(self.node(&member.admin, deadline)).await;

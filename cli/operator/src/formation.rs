@@ -9,6 +9,7 @@ use quorate_admin_api::{ErrorBody, Formed};
 use tokio::time::{Instant, sleep};
 
 use crate::any_node::share_of_time;
+use crate::waiting::Wait;
 use crate::{CliError, Cluster, Exit, RequestError, Result, Slug};
 
 /// Pause before the next round of attempts, while nodes are starting.
@@ -19,6 +20,7 @@ impl Cluster {
     /// is up.
     pub async fn form(&self, admins: &[String]) -> Result<Formed> {
         let deadline = self.deadline();
+        let wait = Wait::for_work("the nodes to form the cluster");
         let mut failures = Failures::default();
         loop {
             failures.silent_nodes.clear();
@@ -32,6 +34,10 @@ impl Cluster {
                     }
                     Err(error) => failures.add(admin, error),
                 }
+            }
+            match &failures.refusal {
+                Some(refusal) => wait.set_failure(&refusal.message),
+                None => wait.set_failure(&failures.silent_nodes.join("\n")),
             }
             // Another round needs time for the pause, and some for itself.
             if Instant::now() + 2 * RETRY_PAUSE >= deadline {

@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::call_errors::{application_error, trap_error};
 use crate::place::wrong_place;
 use crate::session::attempt_timeout;
+use crate::waiting::Wait;
 use crate::{CliError, Cluster, Exit, PayloadConverter, Result, Slug, UserPayload};
 
 /// Time for which a command can be repeated safely. The cluster remembers an idempotency key for an hour, which leaves
@@ -65,6 +66,7 @@ impl KeyedSender {
         mut before_sending: impl FnMut() -> Result<()>,
     ) -> Result<KeyedOutcome> {
         let deadline = self.cluster.deadline();
+        let wait = Wait::for_answer("the cluster to run the command");
         let mut failures = 0;
         loop {
             // The attempt takes the connection, and puts it back only after a success. So a retry connects again.
@@ -90,6 +92,7 @@ impl KeyedSender {
             if !is_temporary || Instant::now() + RETRY_PAUSE >= deadline {
                 return Err(error);
             }
+            wait.set_failure(&error.message());
             failures += 1;
             sleep(RETRY_PAUSE).await;
         }

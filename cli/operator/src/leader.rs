@@ -4,6 +4,7 @@ use quorate_admin_api::{ErrorBody, ErrorCode};
 use tokio::sync::watch;
 use tokio::time::{Duration, Instant, sleep};
 
+use crate::waiting::Wait;
 use crate::{AdminClient, CliError, Cluster, Exit, RequestError, Result, Slug};
 
 /// Backoff after the first attempt. It doubles, because a request can contain a whole module.
@@ -39,11 +40,13 @@ struct Retries {
     unknown_outcome: Option<CliError>,
     /// The backoff before the next attempt.
     pause: Duration,
+    wait: Wait,
 }
 
 impl Retries {
     /// Takes the error of an attempt that may be repeated. Fails if no time is left for that.
     fn note_failure(&mut self, error: CliError, deadline: &MovableDeadline) -> Result<()> {
+        self.wait.set_failure(&error.message());
         if error.slug() == Slug::OutcomeUnknown {
             self.unknown_outcome = Some(error.clone());
         }
@@ -143,7 +146,8 @@ impl LeaderClient {
         unconfirmed: UnconfirmedPolicy,
         send: impl AsyncFn(AdminClient) -> Result<T, RequestError>,
     ) -> Result<T> {
-        let mut retries = Retries { unknown_outcome: None, pause: RETRY_PAUSE };
+        let wait = Wait::for_answer("the leader");
+        let mut retries = Retries { unknown_outcome: None, pause: RETRY_PAUSE, wait };
         let mut failed_admin = None;
         loop {
             let admin = match self.take_or_find_leader(failed_admin.as_deref()).await {

@@ -9,7 +9,8 @@
 //! ```
 //!
 //! This crate chooses the node, retries, and recognises nodes of older releases (`compat.rs`). It parses no
-//! flags and prints nothing. Long tasks report to a [`Progress`].
+//! flags and prints nothing. Long tasks report to a [`Progress`], and [`report_waits`] tells what a command
+//! is waiting for.
 
 pub mod access;
 mod admin_api;
@@ -51,6 +52,7 @@ pub mod snapshot;
 pub mod split;
 mod survey;
 mod tunnel;
+mod waiting;
 
 pub use admin_api::{AdminClient, LogFilter};
 pub use call::{CallKind, Reply, UserPayload};
@@ -70,3 +72,4 @@ pub use progress::Progress;
 pub use quorate_admin_api::SuspectTime;
 pub use session::Session;
 pub use slug::{Slug, page_of, page_of_rule};
+pub use waiting::report_waits;

@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::call_errors::{call_error, connect_error};
 use crate::compat::knows_no_partitions;
+use crate::waiting::Wait;
 use crate::{
     CallKind, CliError, Cluster, Discovery, PayloadConverter, Reply, Result, SessionCredentials,
     Slug, UserPayload,
@@ -73,6 +74,7 @@ impl Discovery {
 
     /// Returns when the cluster accepts commands again.
     async fn wait_for_thaw(&self, deadline: Instant) {
+        let _wait = Wait::for_work("a split, which holds commands");
         loop {
             sleep(THAW_POLL_INTERVAL).await;
             let answer = Box::pin(self.cluster.describe(self.session_endpoints(), deadline)).await;
@@ -93,6 +95,7 @@ impl Discovery {
         let bytes = self.converter().to_bytes(kind.payload_kind(), payload, deadline).await?;
         let session = self.session(credentials, deadline).await?;
         let client = session.client_until(deadline);
+        let wait = Wait::for_answer(format!("the cluster to run the {}", kind.noun()));
         let result = match kind {
             CallKind::Command => client
                 .call_bytes(bytes)
@@ -103,6 +106,7 @@ impl Discovery {
                 .await
                 .map(|answer| (PayloadKind::Answer, answer.applied_index, answer.answer)),
         };
+        drop(wait);
         let (reply_kind, index, bytes) = match result {
             Ok(reply) => reply,
             Err(error) => return Err(session.close_after(error, deadline).await),
@@ -121,6 +125,7 @@ impl Discovery {
         let bytes = converter.to_bytes(PayloadKind::Query, payload, deadline).await?;
         let client = self.cluster.client(self.all_endpoints());
         let query = client.attempt_timeout(attempt_timeout(deadline)).query_stale_bytes(bytes);
+        let _wait = Wait::for_answer("a node to run the query");
         let answer = match timeout_at(deadline, query).await {
             Ok(Ok(answer)) => answer,
             Ok(Err(StaleQueryError::Refused(error))) => {
@@ -182,6 +187,10 @@ impl Discovery {
         };
         let place = self.cluster.expected_place();
         let is_only_partition = place.is_some_and(|place| place.count == 1);
+        let wait = Wait::for_answer("the leader to open a session");
+        if self.leader().is_none() {
+            wait.set_failure("no node leads");
+        }
         let connected = match connect(place).await {
             // An old node refuses any place. With only one partition, the check is not needed.
             Err(error) if is_only_partition && knows_no_partitions(&error) => connect(None).await,

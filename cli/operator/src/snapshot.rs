@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep};
 
 pub use self::save::SavedSnapshot;
 pub use self::writer::{FinishError, SnapshotWriter, WrittenSnapshot};
+use crate::waiting::Wait;
 use crate::{AdminClient, RequestError};
 
 /// A snapshot that one node has begun to write. The whole download has no time limit, but each request has one.
@@ -44,6 +45,7 @@ impl NodeSnapshot {
 
     /// Polls the node until the snapshot is written. Returns the number of chunks.
     pub(crate) async fn wait_until_written(&self, pause: Duration) -> Result<u64, RequestError> {
+        let _wait = Wait::for_work("the node to write the snapshot");
         loop {
             let current = self.client().snapshot(&self.info).await?;
             if let Some(chunks) = current.chunks {

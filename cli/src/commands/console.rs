@@ -23,7 +23,7 @@ use crate::commands::backup::location::ArchiveArgs;
 use crate::commands::backup::row_history::RowHistories;
 use crate::error::{CliError, Exit, Result, Slug};
 use crate::local_node::runtime::driver;
-use crate::online::online;
+use crate::online::online_as_server;
 use crate::options::GlobalArgs;
 use crate::terminal::output::print;
 use crate::terminal::signals::Signals;
@@ -44,7 +44,7 @@ pub(crate) struct ConsoleArgs {
 }
 
 pub(crate) fn run(args: &ConsoleArgs, options: &GlobalArgs) -> Result {
-    online(serve(args, options), options)
+    online_as_server(serve(args, options), options)
 }
 
 /// Returns the chosen cluster, or the partitions of the chosen service.

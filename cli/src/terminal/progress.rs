@@ -1,15 +1,32 @@
 //! Progress bar on standard error.
 
-use std::io::IsTerminal as _;
+use std::cell::RefCell;
+use std::io::{IsTerminal as _, Write as _};
 use std::time::Duration;
 
-use indicatif::ProgressStyle;
+use indicatif::{ProgressStyle, WeakProgressBar};
 use quorate_operator::Progress;
+use quorate_operator::escape::one_line;
 
 use crate::options::{Format, GlobalArgs};
 
 /// The interval at which the spinner is redrawn.
 const TICK: Duration = Duration::from_millis(200);
+
+thread_local! {
+    /// The bar that has begun a task most recently.
+    static CURRENT_BAR: RefCell<WeakProgressBar> = RefCell::default();
+}
+
+/// Writes a line to standard error, without garbling a progress bar of this thread.
+pub(crate) fn print_above_bar(line: &str) {
+    // Standard error may be closed, as after `2>&1 | head`.
+    let print = || drop(writeln!(std::io::stderr(), "{}", one_line(line)));
+    match CURRENT_BAR.with_borrow(WeakProgressBar::upgrade) {
+        Some(bar) => bar.suspend(print),
+        None => print(),
+    }
+}
 
 /// Shows nothing if standard error is not a terminal, or if the output is JSON.
 #[derive(Debug)]
@@ -49,6 +66,7 @@ impl Progress for ProgressBar {
         self.bar.set_length(length);
         self.bar.set_message(task);
         if self.is_shown() {
+            CURRENT_BAR.set(self.bar.downgrade());
             self.bar.enable_steady_tick(TICK);
         }
     }

@@ -11,6 +11,7 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
 use crate::http::TIMED_OUT;
+use crate::waiting::Wait;
 use crate::{CliError, Cluster, Exit, Result, Slug};
 
 const POLL_PAUSE: Duration = Duration::from_millis(100);
@@ -67,6 +68,7 @@ impl Cluster {
         list: &AccessInfo,
         deadline: Instant,
     ) -> Result<(), String> {
+        let _wait = Wait::for_answer(format!("the node at {} to confirm the list", node.admin));
         let mut last_reason = TIMED_OUT.to_owned();
         while Instant::now() < deadline {
             match self.node(&node.admin, deadline).status().await {

@@ -22,6 +22,7 @@ use super::verdicts::{describe_pause, judge_check};
 use super::watch::ProgressWatch;
 use super::{ActivationSettings, DeployedModule, Deployment, dry_run};
 use crate::leader::LeaderClient;
+use crate::waiting::Wait;
 use crate::{
     AdminClient, CliError, Cluster, Exit, Progress, RequestError, Result, Slug, UnconfirmedPolicy,
 };
@@ -150,6 +151,7 @@ impl<'a> Deployer<'a> {
 
     /// Lets the leader try the module on a copy of the data. This needs no upload, and changes nothing.
     pub(super) async fn dry_run(&mut self, deployment: &Deployment<'_>) -> Result<DryRunReport> {
+        let _wait = Wait::for_work("the dry run");
         dry_run::request(&mut self.leader, deployment, &self.argument).await
     }
 
@@ -202,6 +204,7 @@ impl<'a> Deployer<'a> {
         let dialog = self.dialog;
         let progress = dialog.progress();
         progress.begin(chunks(code).len() as u64, "uploading the module");
+        let _wait = Wait::for_work("the leader to admit and store the module");
         let upload = async |node: AdminClient| {
             tokio::select! {
                 uploaded = node.upload_module(code.clone()) => uploaded,
@@ -330,6 +333,7 @@ impl<'a> Deployer<'a> {
         // Each time the leader's check or migration advances, the watch moves the deadline to `patience` from then.
         let watch = ProgressWatch {
             dialog,
+            wait: Wait::for_work("the leader to accept the module"),
             deadline: self.leader.deadline.clone(),
             patience: self.cluster.timeout() + self.settings.wait,
         };
@@ -347,7 +351,9 @@ impl<'a> Deployer<'a> {
             };
             match Box::pin(self.leader.request(unconfirmed, send_and_watch)).await {
                 Err(error) if error.slug() == Slug::ModuleNotReady && Instant::now() < ready_by => {
-                    progress.set_message(error.message().replace('\n', " "));
+                    let message = error.message().replace('\n', " ");
+                    watch.wait.set_subject(format!("the nodes to compile the module ({message})"));
+                    progress.set_message(message);
                 }
                 answer => break answer,
             }

@@ -9,6 +9,7 @@ use quorate_admin_api::{MemberInfo, Status};
 use tokio::time::{Instant, sleep};
 
 use crate::leader::LeaderClient;
+use crate::waiting::Wait;
 use crate::{AdminClient, CliError, Cluster, Exit, Progress, Result, Slug, UnconfirmedPolicy};
 
 /// The backoff between two polls starts short, because nodes are usually quick. It doubles after each poll.
@@ -49,6 +50,7 @@ impl NodeWait<'_> {
         let get_status = async |node: AdminClient| node.status().await;
         let mut newest = Box::pin(leader.request(UnconfirmedPolicy::Retry, get_status)).await?;
         self.progress.begin(newest.members.len() as u64, "waiting for the nodes to apply it");
+        let wait = Wait::for_work("the nodes to apply the activation");
         let mut backoff = BACKOFF_MIN;
         loop {
             let polled = self.poll(&mut newest).await;
@@ -61,6 +63,7 @@ impl NodeWait<'_> {
                 self.progress.end();
                 return Err(self.not_everywhere(&polled.behind));
             }
+            wait.set_failure(&polled.behind.join("\n"));
             sleep(backoff).await;
             backoff = (2 * backoff).min(BACKOFF_MAX);
         }

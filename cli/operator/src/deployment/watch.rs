@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep};
 use super::dialog::Dialog;
 use crate::http::TIMED_OUT;
 use crate::leader::MovableDeadline;
+use crate::waiting::Wait;
 use crate::{AdminClient, RequestError};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -21,6 +22,7 @@ const ENDLESS: Duration = Duration::from_secs(365 * 24 * 3600);
 
 pub(super) struct ProgressWatch<'a> {
     pub(super) dialog: &'a dyn Dialog,
+    pub(super) wait: Wait,
     pub(super) deadline: MovableDeadline,
     /// The time to wait for the next sign of progress.
     pub(super) patience: Duration,
@@ -60,6 +62,11 @@ impl ProgressWatch<'_> {
             }
 
             let Some(text) = describe_work(&overview) else { continue };
+            self.wait.set_subject(if step.is_some() {
+                "the migration"
+            } else {
+                "the check of the data"
+            });
             if progress.is_shown() {
                 progress.set_message(text);
             } else if Instant::now() >= next_line_at {

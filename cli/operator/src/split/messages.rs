@@ -15,6 +15,7 @@ use super::member::Member;
 use super::unfinished;
 use crate::Result;
 use crate::pairs::{Pair, receiver_of, show_receiver};
+use crate::waiting::Wait;
 
 /// Each pair must *move* within this time: its first waiting message must leave. The time is longer than the backoff of
 /// a relay.
@@ -46,6 +47,7 @@ async fn wait_for_movement(source: &Member, doubling: Doubling) -> Result<u64> {
 
     let mut pairs = Box::pin(cluster.pairs()).await?;
     let mut unmoved: Vec<Pair> = pairs.iter().filter(|pair| pair.waiting > 0).cloned().collect();
+    let _wait = Wait::for_work("the relay to deliver messages");
     while let Some(pair) = unmoved.first() {
         if Instant::now() >= deadline {
             let receiver = show_receiver(&receiver_of(pair));
