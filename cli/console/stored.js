@@ -5,7 +5,7 @@
 
 /** @import { Cluster } from "./cluster.js" */
 /** @import { Fields } from "./json-text.js" */
-/** @import { Catalog, Collections, DataSource, Entries, Entry } from "./types.js" */
+/** @import { Catalog, CollectionSize, Collections, DataSource, Entries, Entry, SizePage } from "./types.js" */
 import { showError } from "./actions.js";
 import { getFromNode, hasCode, queryText } from "./api.js";
 import { create, notice, panel, placeholder } from "./elements.js";
@@ -52,6 +52,33 @@ async function readCatalogOfOldNode(cluster) {
   const unknown = { kind: "unknown", key: null, codec: "", version: 1, editable: false };
   const collections = answer.collections.map((named) => ({ ...named, ...unknown, columns: [], indexes: [] }));
   return { ...answer, described: "old-node", collections };
+}
+
+/**
+ * Counts the rows and bytes of each collection and index that has data. Returns null if the node is too old, or if the
+ * result is no longer wanted.
+ * @param {Cluster} cluster
+ * @param {() => boolean} isWanted
+ */
+export async function readSizes(cluster, isWanted) {
+  /** @type {Map<string, CollectionSize>} */
+  const totals = new Map();
+  /** @type {string | undefined} */
+  let from;
+  do {
+    /** @type {SizePage | null} */
+    const page = await readData(cluster, "/v1/data/sizes", { rows: "true", from }).catch((error) => {
+      if (hasCode(error, "not-found")) return null;
+      throw error;
+    });
+    if (!page || !isWanted()) return null;
+    for (const [name, size] of Object.entries(page.sizes)) {
+      const total = totals.get(name) ?? { keys: 0, bytes: 0 };
+      totals.set(name, { keys: total.keys + size.keys, bytes: total.bytes + size.bytes });
+    }
+    from = page.next;
+  } while (from !== undefined);
+  return totals;
 }
 
 /**

@@ -48,6 +48,17 @@ export interface Status {
   commit?: string;
   /** A warning about the disk. */
   disk?: string;
+  /** The module cannot keep up. `message` names the function and the caller that take the most time. */
+  busy?: { message: string; kind: string; function: string; caller: string };
+  paused?: Pause[];
+}
+
+/** A function that the operator `by` has paused. */
+export interface Pause {
+  kind: string;
+  name: string;
+  by?: string;
+  since: string;
 }
 
 /** A node and its three addresses. */
@@ -71,6 +82,8 @@ export interface Activation extends ModuleName {
   "state-version": number;
   /** The code is still stored, so the module can be activated again. */
   kept: boolean;
+  /** The operator who deployed the module. */
+  by?: string;
 }
 
 /** The modules of the cluster. `active` and `previous` are hashes. */
@@ -276,6 +289,17 @@ export interface Entry {
 export interface Entries extends DataSource {
   entries: Entry[];
   /** The parameter `after` for the next page. Absent on the last page. */
+  next?: string;
+}
+
+export interface CollectionSize {
+  keys: number;
+  bytes: number;
+}
+
+/** The part of the data that a node has counted in one request. */
+export interface SizePage extends DataSource {
+  sizes: Record<string, CollectionSize>;
   next?: string;
 }
 

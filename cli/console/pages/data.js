@@ -4,15 +4,16 @@
 // only when the user asks for it, so a refresh never disturbs the user's input.
 //
 // The *catalog* is a node's list of the collections, with their kinds, columns and indexes. In a collection, `keys` is
-// the number of its rows, and `more` says that the node has not counted all of them.
+// the number of its rows, and `more` says that the node has not counted all of them. The page shows these numbers
+// until it has the exact *sizes*, for which the node reads all data.
 
 /** @import { Cluster } from "../cluster.js" */
-/** @import { Catalog, Collection } from "../types.js" */
-import { button, needsLeader } from "../actions.js";
+/** @import { Catalog, Collection, CollectionSize } from "../types.js" */
+import { button, needsLeader, showError } from "../actions.js";
 import { create, detail, heading, notice, panel, placeholder, prose, soft } from "../elements.js";
-import { count, plural } from "../format.js";
+import { bytes, count, plural } from "../format.js";
 import { Pager } from "../pager.js";
-import { readCatalog, readOnce, SourceView, showCatalogError } from "../stored.js";
+import { readCatalog, readOnce, readSizes, SourceView, showCatalogError } from "../stored.js";
 import { addRow, canStoreRows } from "./data-edit.js";
 import { createFilter } from "./data-filter.js";
 import { showRow } from "./data-row.js";
@@ -71,6 +72,11 @@ class DataPage {
   #catalog = null;
   /** @type {Collection | undefined} The collection that is shown. */
   #chosen;
+  /** @type {Map<string, CollectionSize> | null} Null until all data is counted. */
+  #sizes = null;
+  /** @type {Map<Collection, HTMLElement>} The size beside each name in the menu. */
+  #menuSizes = new Map();
+  #description = soft("");
 
   /**
    * @param {HTMLElement} main
@@ -98,6 +104,8 @@ class DataPage {
       return showCatalogError(this.#output, error);
     }
     this.#source.show(this.#catalog);
+    // The rows do not wait for the count.
+    this.#count().catch((error) => showError(this.#output, error));
     const collections = this.#collections();
     const name = this.#chosen?.name ?? nameInAddress();
     const collection = collections.find((other) => other.name === name) ?? mostInteresting(collections);
@@ -110,6 +118,27 @@ class DataPage {
     if (!canKeepFilter) return this.#open(collection);
     this.#choose(collection);
     await this.#pager.reload();
+  }
+
+  /** Counts all data. Stops if the user reloads or leaves the page. */
+  async #count() {
+    const catalog = this.#catalog;
+    this.#sizes = null;
+    const sizes = await readSizes(this.#cluster, () => this.#catalog === catalog && this.#menu.isConnected);
+    if (!sizes) return;
+    this.#sizes = sizes;
+    this.#drawSizes();
+  }
+
+  /** Changes only texts, so that the focus stays where it is. */
+  #drawSizes() {
+    for (const [{ name, keys, more }, label] of this.#menuSizes) {
+      const size = this.#sizes && sizeOf(this.#sizes, name);
+      label.textContent = size
+        ? `${count(size.keys)} · ${bytes(size.bytes)}`
+        : `${count(keys)}${more ? "+" : ""}`;
+    }
+    if (this.#chosen) this.#description.textContent = describe(this.#chosen, this.#sizes);
   }
 
   /** Returns the collections for the menu. It leaves out jobs, which have a page of their own. */
@@ -144,9 +173,11 @@ class DataPage {
     this.#chosen = collection;
     this.#drawMenu();
     this.#drawTitle(collection);
+    this.#drawSizes();
   }
 
   #drawMenu() {
+    this.#menuSizes.clear();
     const collections = this.#collections();
     const tables = collections.filter(isTable);
     const others = collections.filter((other) => !isTable(other));
@@ -168,7 +199,7 @@ class DataPage {
     const canAdd = canStoreRows(collection) && !isFullItem;
     this.#title.replaceChildren(
       create("h3", {}, collectionTitle(collection.name)),
-      soft(describe(collection)),
+      this.#description,
       canAdd ? needsLeader(this.#cluster, button("Add a row", this.#output, add)) : "",
     );
   }
@@ -188,7 +219,9 @@ class DataPage {
       const item = button(collectionTitle(collection.name), this.#output, open, {
         "aria-pressed": String(isChosen),
       });
-      item.append(" ", soft(`${count(collection.keys)}${collection.more ? "+" : ""}`));
+      const size = soft("");
+      this.#menuSizes.set(collection, size);
+      item.append(" ", size);
       return item;
     });
     return items.length > 0 ? [detail(title), ...items] : [];
@@ -211,15 +244,28 @@ function isSameExceptForCount(one, other) {
 }
 
 /**
- * Returns a line such as `120 rows · 2 indexes · read-only`.
- * @param {Collection} collection
+ * @param {Map<string, CollectionSize>} sizes
+ * @param {string} name
  */
-function describe(collection) {
+function sizeOf(sizes, name) {
+  return sizes.get(name) ?? { keys: 0, bytes: 0 };
+}
+
+/**
+ * Returns a line such as `120 rows · 14 KiB · 2 indexes of 6 KiB · read-only`.
+ * @param {Collection} collection
+ * @param {Map<string, CollectionSize> | null} sizes
+ */
+function describe(collection, sizes) {
   const { kind, keys, more, indexes, version, editable } = collection;
+  const size = sizes && sizeOf(sizes, collection.name);
+  const indexBytes = sizes && indexes.reduce((sum, { name }) => sum + sizeOf(sizes, name).bytes, 0);
+  const indexSize = indexBytes ? ` of ${bytes(indexBytes)}` : "";
   const parts = [
     !isTable(collection) && kind !== "unknown" && kind,
-    `${more ? "more than " : ""}${plural(keys, "row")}`,
-    indexes.length > 0 && plural(indexes.length, "index", "indexes"),
+    size ? plural(size.keys, "row") : `${more ? "more than " : ""}${plural(keys, "row")}`,
+    size && bytes(size.bytes),
+    indexes.length > 0 && plural(indexes.length, "index", "indexes") + indexSize,
     version > 1 && `version ${version}`,
     !editable && "read-only",
   ];

@@ -12,8 +12,8 @@ use quorate_admin_api::{
     CheckReport, ClosedSession, Collections, ConversionRequest, ConversionResponse, Corrected,
     CorrectionRequest, DataAt, Done, Drain, DryRunReport, Entries, EntrySelection, Formed, HashAt,
     Invitation, LimitChanges, LimitsInfo, MemberStatus, Mode, ModuleLines, ModuleOverview,
-    NewMember, OpenSeat, PlanInfo, ServiceInfo, SessionInfo, SessionPage, SnapshotInfo, SplitInfo,
-    SplitReply, SplitRequest, Status, UploadedModuleInfo,
+    NewMember, OpenSeat, PlanInfo, ServiceInfo, SessionInfo, SessionPage, SizePage, SizeSelection,
+    SnapshotInfo, SplitInfo, SplitReply, SplitRequest, Status, UploadedModuleInfo,
 };
 use quorate_backup::ClusterId;
 use quorate_core::split::SplitId;
@@ -97,6 +97,11 @@ impl AdminClient {
 
     pub async fn collections(&self, stale: bool) -> Result<DataAt<Collections>> {
         self.get(&format!("/v1/data?stale={stale}")).await
+    }
+
+    pub(crate) async fn sizes(&self, selection: &SizeSelection) -> Result<DataAt<SizePage>> {
+        let query = serde_urlencoded::to_string(selection).expect("the selection is flat");
+        self.get(&format!("/v1/data/sizes?{query}")).await
     }
 
     /// Gets keys and values of the module's data.

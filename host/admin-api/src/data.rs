@@ -27,7 +27,7 @@ use serde::de::IgnoredAny;
 use crate::{Entry, ValueFormat};
 pub use application::{Application, ReadError};
 pub use key_types::KeyTypes;
-pub use reading::{ModuleData, collections, entries};
+pub use reading::{COLLECTIONS_MAX, ModuleData, collections, entries, sizes};
 
 /// The name under which keys are listed that belong to no collection. A module without the SDK may write any key.
 pub const NO_COLLECTION: &str = "-";

@@ -13,8 +13,13 @@
 //! `after` until it is absent, because a page before the last can be short or empty. The pages can come from different
 //! log entries.
 //!
+//! `/v1/data` stops counting in a large collection. `GET /v1/data/sizes` counts everything: it takes the parameters of
+//! a [`SizeSelection`], and returns a [`SizePage`].
+//!
 //! Without `stale=true`, an answer includes every command that was acknowledged before the request. `snapshots.rs`
 //! lists the errors of a node that cannot confirm this.
+
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
@@ -51,6 +56,36 @@ pub struct CollectionInfo {
     pub keys: u64,
     /// True if the collection has more keys than were counted.
     pub more: bool,
+    /// Size of the counted keys and their values. Absent if the node is too old.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bytes: Option<u64>,
+}
+
+/// The parameters of `GET /v1/data/sizes`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct SizeSelection {
+    /// [`SizePage::next`] of the previous page.
+    pub from: Option<String>,
+    /// Counts only the keys that the module declares as rows, as the catalog does. The bytes are still of all keys.
+    pub rows: bool,
+    pub stale: bool,
+}
+
+/// The part of the data that a node has counted in one request. The size of a collection is the sum over all pages.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SizePage {
+    pub sizes: BTreeMap<String, CollectionSize>,
+    /// The `from` of the next page. Absent on the last one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CollectionSize {
+    pub keys: u64,
+    /// Size of the stored keys and values.
+    pub bytes: u64,
 }
 
 /// The parameters of `GET /v1/data/entries`.

@@ -76,6 +76,7 @@ pub(crate) fn router(state: Arc<AdminState>) -> Router {
         .route("/v1/sessions/{id}", get(sessions::show))
         .route("/v1/sessions/{id}/close", post(sessions::close))
         .route("/v1/data", get(data::collections))
+        .route("/v1/data/sizes", get(data::sizes))
         .route("/v1/data/entries", get(data::entries))
         .route("/v1/data/catalog", get(application::catalog))
         .route("/v1/data/rows", get(application::rows))
@@ -122,7 +123,7 @@ async fn unknown_path() -> HttpError {
                 /v1/seats/SEAT/open, /v1/form, /v1/service, /v1/data/corrections, \
                 /v1/split, /v1/split/check, /v1/split/parcel, /v1/modules/HASH/code, \
                 /v1/modules, /v1/modules/dry-run, /v1/modules/log, /v1/data, /v1/data/entries, \
-                /v1/data/catalog, /v1/data/rows, /v1/data/jobs, /v1/data/timers, \
+                /v1/data/catalog, /v1/data/rows, /v1/data/jobs, /v1/data/timers, /v1/data/sizes, \
                 /v1/modules/HASH/check, /v1/modules/HASH/activate, \
                 /v1/modules/HASH/schema, /v1/snapshots, /v1/snapshots/ID, \
                 /v1/snapshots/ID/CHUNK, /v1/log, /v1/archive, /v1/backup";

@@ -35,7 +35,9 @@ async fn cluster_and_its_snapshot_show_the_same_data() {
     let mut export = export.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     drop(export.stdout.take());
     let closed = export.wait_with_output().unwrap();
-    assert!(closed.status.success() && closed.stderr.is_empty(), "{closed:?}");
+    assert!(closed.status.success(), "{closed:?}");
+    let remarks = String::from_utf8_lossy(&closed.stderr);
+    assert!(remarks.lines().all(|line| line.starts_with("waiting for ")), "{remarks}");
 
     // The examples in the help work, and the admin API refuses invalid parameters.
     for verb in [["data", "list"], ["data", "get"], ["data", "export"], ["snapshot", "inspect"]] {
@@ -51,7 +53,7 @@ async fn cluster_and_its_snapshot_show_the_same_data() {
 /// `long` is the value of the last key.
 fn check_data(cluster: &Cluster, source: &[&str], long: &str) {
     let data = |arguments: &[&str]| run(cluster, &[&["data"], arguments, source].concat());
-    assert_eq!(stdout(&data(&["list"])), "COLLECTION  KEYS\nvalues      4\n");
+    assert_eq!(stdout(&data(&["list"])), "COLLECTION  KEYS  BYTES\nvalues      4     200073\n");
     // The table quotes the key that looks like a number, shows the terminal escape in hexadecimal, and writes the line
     // break as `\n`.
     let first = data(&["list", "values", "--limit", "3"]);

@@ -204,7 +204,7 @@ async function editItem(page) {
 async function openReadOnlyCollection(page) {
   const { press, row, see, named, openCollection } = dataHelpers(page);
   await openCollection("receipts");
-  await see("1 row · read-only");
+  await see(/^1 row · \d+ B · read-only$/);
   await press("1", row("250"));
   await named("receipts 1").locator(".record").waitFor();
   assert.equal(await page.getByRole("button", { name: /^(Add a row|Edit|Replace|Delete)$/ }).count(), 0);

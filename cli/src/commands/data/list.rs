@@ -2,6 +2,7 @@
 
 use clap::Args;
 use clap::builder::RangedU64ValueParser;
+use quorate_admin_api::data::NO_COLLECTION;
 use quorate_admin_api::{Collections, Entries, EntrySelection, PAGE_ENTRIES_MAX};
 use quorate_operator::escape::one_line;
 
@@ -57,11 +58,16 @@ pub(super) async fn run(args: &DataListArgs, options: &GlobalArgs) -> Result {
             return Err(no_collection(name, page.index));
         }
         print_result(&page, |page| entries_text(&page.data), options)?;
-        page.index
+        page.index.to_string()
     } else {
         let list = args.source.collections(options).await?;
-        print_result(&list, |list| collections_text(&list.data), options)?;
-        list.index
+        print_result(&list, |list| collections_text(&list.data.list), options)?;
+        match list.data.last_index {
+            Some(last) => {
+                format!("{}; the changes up to entry {last} are partly counted", list.index)
+            }
+            None => list.index.to_string(),
+        }
     };
     note_index(index, options);
     Ok(Exit::OK)
@@ -72,11 +78,14 @@ pub(crate) fn collections_text(list: &Collections) -> String {
         return "the module has stored no data".to_owned();
     }
     let rows = list.collections.iter().map(|collection| {
-        // A node stops counting in a large collection. The `+` says that there are more keys.
-        let more = if collection.more { "+" } else { "" };
-        vec![one_line(&collection.name), format!("{}{more}", collection.keys)]
+        // The `+` marks a count that has stopped early. Keys without a collection may follow the end of the list.
+        let is_partial = collection.more || (!list.complete && collection.name == NO_COLLECTION);
+        let more = if is_partial { "+" } else { "" };
+        let bytes =
+            collection.bytes.map_or_else(|| "?".to_owned(), |bytes| format!("{bytes}{more}"));
+        vec![one_line(&collection.name), format!("{}{more}", collection.keys), bytes]
     });
-    let table = format_table(&["COLLECTION", "KEYS"], rows);
+    let table = format_table(&["COLLECTION", "KEYS", "BYTES"], rows);
     if list.complete {
         return table;
     }

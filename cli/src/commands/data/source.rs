@@ -1,11 +1,12 @@
 //! The source from which `quorate data` reads: a cluster, or a snapshot file.
 
+use std::fmt::Display;
 use std::io::{self, Write as _};
 use std::path::PathBuf;
 
 use clap::Args;
-use quorate_admin_api::{Collections, DataAt, Entries, EntrySelection, data};
-use quorate_operator::{AdminClient, RequestError, UnconfirmedPolicy};
+use quorate_admin_api::{DataAt, Entries, EntrySelection, data};
+use quorate_operator::{AdminClient, CountedCollections, RequestError, UnconfirmedPolicy};
 
 use crate::error::{Result, Slug};
 use crate::options::{Format, GlobalArgs};
@@ -24,11 +25,15 @@ pub(super) struct SourceArgs {
 
 /// A command calls exactly one of these methods. With `--snapshot`, it needs no cluster.
 impl SourceArgs {
-    pub(super) async fn collections(&self, options: &GlobalArgs) -> Result<DataAt<Collections>> {
-        let ask = async |node: AdminClient| node.collections(self.stale).await;
+    pub(super) async fn collections(
+        &self,
+        options: &GlobalArgs,
+    ) -> Result<DataAt<CountedCollections>> {
+        let ask =
+            async |node: AdminClient| node.count_collections(self.stale, options.timeout).await;
         // In a file, all keys are counted.
         let effort_max = u64::MAX;
-        self.read(options, |file| data::collections(file, effort_max), ask).await
+        self.read(options, |file| Ok(data::collections(file, effort_max)?.into()), ask).await
     }
 
     pub(super) async fn entries(
@@ -87,7 +92,7 @@ fn warn_of_stale_data() {
 }
 
 /// Tells people on standard error how new the data is. JSON has the index as a field.
-pub(super) fn note_index(index: u64, options: &GlobalArgs) {
+pub(super) fn note_index(index: impl Display, options: &GlobalArgs) {
     if options.output == Format::Text {
         // Standard error may be closed, as after `2>&1 | head`.
         let _ = writeln!(io::stderr(), "as of entry {index}");

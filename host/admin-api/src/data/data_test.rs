@@ -12,9 +12,10 @@ use proptest::prelude::*;
 use quorate_core::context::MODULE_DATA;
 use quorate_core::memory::InMemoryState;
 use quorate_core::state::StateView;
+use quorate_upgrade::declared::Declared;
 
 use super::*;
-use crate::EntrySelection;
+use crate::{CollectionSize, EntrySelection};
 
 /// Returns the stored key that this text means literally: `42` is a `u64`, although a search also tries other types.
 fn stored(collection: &str, key: &str) -> Vec<u8> {
@@ -157,4 +158,33 @@ fn list_of_collections_says_where_it_stopped_counting() {
     // The scan cannot skip keys without a collection. So it ends at their limit, and never finds `d`.
     let keys = [("-", "a"), ("-", "b"), ("-", "c"), ("d", "")];
     assert_eq!(list(&keys), (vec![("-".into(), 2, true)], false));
+}
+
+#[test]
+fn pages_of_sizes_count_each_key_once() {
+    let mut state = state(&[("a", "1"), ("a", "2"), ("-", "b"), ("c", ""), ("-", "d")]);
+    let mut counted = Vec::new();
+    let mut next = Some(String::new());
+    while let Some(from) = next {
+        // The time is always up, so each page has one key.
+        let page = sizes(&mut state, &hex::decode(from).unwrap(), &[], || true).unwrap();
+        counted.extend(page.sizes.iter().map(|(name, size)| format!("{name} {}", size.bytes)));
+        next = page.next;
+    }
+    assert_eq!(counted, ["a 11", "a 11", "- 2", "c 3", "- 2"]);
+
+    let whole = sizes(&mut state, b"", &[], || false).unwrap();
+    assert_eq!(whole.next, None);
+    for info in collections(&mut state, u64::MAX).unwrap().collections {
+        let listed = CollectionSize { keys: info.keys, bytes: info.bytes.unwrap() };
+        assert_eq!(whole.sizes[&info.name], listed);
+    }
+}
+
+#[test]
+fn bookkeeping_counts_as_bytes_but_not_as_rows() {
+    let mut state = state(&[("a", "0u8,7"), ("a", "1u8,7")]);
+    let declared = [Declared { name: "a".into(), row_marker: vec![0], ..Declared::default() }];
+    let page = sizes(&mut state, b"", &declared, || false).unwrap();
+    assert_eq!(page.sizes["a"], CollectionSize { keys: 1, bytes: 24 });
 }

@@ -9,11 +9,13 @@ use std::sync::Arc;
 use quorate_core::context::MODULE_DATA;
 use quorate_core::keys;
 use quorate_core::state::{Fault, Order, StateView, Visit};
+use quorate_upgrade::declared::Declared;
 
 use super::{NO_COLLECTION, collection_of, key_text, stored_keys, stored_prefixes};
-use crate::{CollectionInfo, Collections, Entries, Entry, EntrySelection};
+use crate::{CollectionInfo, Collections, Entries, Entry, EntrySelection, SizePage};
 
-const COLLECTIONS_MAX: usize = 1000;
+/// A list has at most this many collections. Without the SDK, each key of a module may look like another collection.
+pub const COLLECTIONS_MAX: usize = 1000;
 /// Entries are listed in pages. A page ends after this much [`effort`], even if it has fewer entries than requested.
 const PAGE_EFFORT_MAX: u64 = 50_000;
 
@@ -61,7 +63,7 @@ struct Counted {
 
 impl Counted {
     fn new(name: &str) -> Self {
-        let info = CollectionInfo { name: name.to_owned(), keys: 0, more: false };
+        let info = CollectionInfo { name: name.to_owned(), keys: 0, more: false, bytes: None };
         Self { info, effort_spent: 0 }
     }
 }
@@ -75,10 +77,11 @@ enum AfterEntry {
     GiveUp,
 }
 
-/// Counts an entry with this value for the collection `name`, unless a limit is reached.
+/// Counts an entry for the collection `name`, unless a limit is reached.
 fn count_entry(
     found: &mut BTreeMap<String, Counted>,
     name: &str,
+    stored: &[u8],
     value: &[u8],
     effort_max: u64,
 ) -> AfterEntry {
@@ -88,6 +91,7 @@ fn count_entry(
     let counted = found.entry(name.to_owned()).or_insert_with(|| Counted::new(name));
     if counted.effort_spent < effort_max {
         counted.info.keys += 1;
+        *counted.info.bytes.get_or_insert(0) += (stored.len() + value.len()) as u64;
         counted.effort_spent += effort(value);
         return AfterEntry::Continue;
     }
@@ -106,7 +110,7 @@ pub fn collections<D: ModuleData>(data: &mut D, effort_max: u64) -> Result<Colle
     while let Some(start) = next_scan.take() {
         data.scan(&start, &mut |stored, value| {
             let name = collection_of(stored);
-            match count_entry(&mut found, name, value, effort_max) {
+            match count_entry(&mut found, name, stored, value, effort_max) {
                 AfterEntry::Continue => return Visit::More,
                 // The next scan starts after all keys that begin with this name and a zero byte.
                 AfterEntry::SkipCollection => next_scan = Some([name.as_bytes(), &[1]].concat()),
@@ -117,6 +121,36 @@ pub fn collections<D: ModuleData>(data: &mut D, effort_max: u64) -> Result<Colle
     }
     let collections = found.into_values().map(|counted| counted.info).collect();
     Ok(Collections { collections, complete })
+}
+
+/// Counts keys and bytes from the stored key `start` on, until `is_time_up`, but at least one key. `next` is the first
+/// stored key that is left, in hexadecimal. In the collections that are `declared`, only rows count as keys.
+pub fn sizes<D: ModuleData>(
+    data: &mut D,
+    start: &[u8],
+    declared: &[Declared],
+    is_time_up: impl Fn() -> bool,
+) -> Result<SizePage, D::Error> {
+    let row_markers: BTreeMap<&str, &[u8]> = declared
+        .iter()
+        .filter(|declared| !declared.row_marker.is_empty() && declared.name != NO_COLLECTION)
+        .map(|declared| (declared.name.as_str(), declared.row_marker.as_slice()))
+        .collect();
+    let mut page = SizePage::default();
+    data.scan(start, &mut |stored, value| {
+        if page.sizes.len() == COLLECTIONS_MAX || (!page.sizes.is_empty() && is_time_up()) {
+            page.next = Some(hex::encode(stored));
+            return Visit::Stop;
+        }
+        let name = collection_of(stored);
+        let size = page.sizes.entry(name.to_owned()).or_default();
+        if row_markers.get(name).is_none_or(|marker| stored[name.len() + 1..].starts_with(marker)) {
+            size.keys += 1;
+        }
+        size.bytes += (stored.len() + value.len()) as u64;
+        Visit::More
+    })?;
+    Ok(page)
 }
 
 /// Returns the entry with the selection's key, or a page of entries if the selection has no key. A collection with an

@@ -1,9 +1,12 @@
 //! `/v1/data`: shows the data of the module, as queries see it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Json;
-use quorate_admin_api::{Collections, DataAt, Entries, EntrySelection, PAGE_ENTRIES_MAX, data};
+use quorate_admin_api::{
+    Collections, DataAt, Entries, EntrySelection, PAGE_ENTRIES_MAX, SizePage, SizeSelection, data,
+};
 use quorate_core::query;
 use quorate_core::state::{Fault, StateView};
 
@@ -13,12 +16,32 @@ use super::state::{Admin, AdminState};
 
 /// The keys of a collection (a map or table of the module) are counted only up to this number, to avoid a full scan.
 const COUNTED_KEYS_MAX: u64 = 1000;
+/// One request counts for this long. A longer count could exceed the caller's time limit, and its view would keep old
+/// pages of the file from being reused.
+const SIZE_PAGE_TIME: Duration = Duration::from_millis(500);
 
 pub(super) async fn collections(
     admin: Admin,
     Params(Freshness { stale }): Params<Freshness>,
 ) -> Reply<DataAt<Collections>> {
     read(&admin, stale, |state| data::collections(state, COUNTED_KEYS_MAX)).await
+}
+
+pub(super) async fn sizes(
+    admin: Admin,
+    Params(selection): Params<SizeSelection>,
+) -> Reply<DataAt<SizePage>> {
+    let SizeSelection { from, rows, stale } = selection;
+    let start = hex::decode(from.unwrap_or_default())
+        .map_err(|_| HttpError::invalid("from must be the `next` of the previous page"))?;
+    let manager = admin.group()?.modules().clone();
+    let driver = admin.driver.clone();
+    read(&admin, stale, move |state| {
+        let declared = if rows { manager.declared_collections(&**state)? } else { None };
+        let end = driver.now() + SIZE_PAGE_TIME;
+        data::sizes(state, &start, &declared.unwrap_or_default(), || driver.now() >= end)
+    })
+    .await
 }
 
 pub(super) async fn entries(
