@@ -53,6 +53,7 @@
 //! 13  UserQuery         correlation u64, user text, payload
 //! 14  SequencePosition  flags u8 (1: ordered, 2: has_key), sequence 16 bytes, number u64, lowest_pending u64,
 //!                       after u64, the whole frame of a KeyedCommand or UserCommand
+//! 15  TraceId           id: length u8 and ASCII, and then the whole frame of a call
 //! ```
 //!
 //! A node sends these messages to a client. [`ServerMessage`] explains them, and [`RejectReason`] and
@@ -99,6 +100,7 @@ mod outcome;
 mod revision;
 mod sequence;
 mod server;
+mod trace;
 mod user;
 
 pub use client::{ClientMessage, Consistency, KeyLifetime, ReceivedRequest, SessionClaim};
@@ -106,6 +108,7 @@ pub use outcome::Outcome;
 pub use revision::Revision;
 pub use sequence::SequencePosition;
 pub use server::{RejectReason, ServerMessage, SessionCloseReason};
+pub use trace::TraceId;
 pub use user::UserMessage;
 
 use crate::{
