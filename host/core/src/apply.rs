@@ -43,6 +43,7 @@ mod keyed_commands;
 mod migration;
 mod module_calls;
 mod outbox;
+mod pauses;
 mod reinstall;
 mod responses;
 mod sequence_memory;
@@ -218,6 +219,8 @@ struct EntryExecutor<'a> {
     /// Set by [`Operation::RefuseGrowth`]: the disks are nearly full, so the later commands of this entry must not make
     /// the data larger.
     refuses_growth: bool,
+    /// The position after the last [`Operation::RefuseAsPaused`].
+    paused_position: Option<u32>,
     /// Saves repeated scans for expired responses, which a command with an idempotency key deletes on the side. If a
     /// scan finds none from before a certain period of time, it adds the period here, and later commands skip the scan.
     no_records_before: Vec<KeyPeriod>,
@@ -326,6 +329,7 @@ impl<'a> EntryExecutor<'a> {
             migration: read(state, keys::MIGRATION)?,
             split: before.split.clone(),
             refuses_growth: false,
+            paused_position: None,
             no_records_before: Vec::new(),
             operation: CurrentOperation::new(OperationId { index, position: 0 }, None),
             records: SystemRecords::new(state),
@@ -413,6 +417,13 @@ impl<'a> EntryExecutor<'a> {
             Operation::SetMembershipPlan(plan) => self.set_membership_plan(plan),
             Operation::ChangeAccess(change) => self.change_access(change),
             Operation::Split(split) => self.split_operation(split),
+            Operation::Pause { function, operator } => self.pause(function, operator),
+            Operation::Resume { function } => self.resume(function),
+            Operation::RefuseAsPaused => {
+                self.paused_position = Some(self.operation.id.position + 1);
+                Ok(OperationResult::Done)
+            }
+            Operation::NameDeployer { hash, operator } => self.name_deployer(*hash, operator),
             Operation::RefuseGrowth => {
                 self.refuses_growth = true;
                 Ok(OperationResult::Done)

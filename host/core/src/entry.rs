@@ -21,6 +21,7 @@ use quorate_protocol::{CreationKey, Generation, RequestId, SessionId};
 
 use crate::access::AccessChange;
 use crate::codec::{DecodeError, Record, RecordReader, RecordWriter, enum_records, struct_records};
+use crate::function::FunctionName;
 use crate::limits::Limits;
 use crate::module::ModuleHash;
 use crate::records::{FeatureLevels, MembershipPlan};
@@ -47,25 +48,50 @@ pub enum Operation {
     /// Creates a session. If an earlier attempt with the same creation key has created one, the client gets that one.
     CreateSession(NewSession),
     /// Continues a session over a new connection of its client.
-    ContinueSession { session: SessionId },
+    ContinueSession {
+        session: SessionId,
+    },
     /// Closes a session, because its client asked for it.
-    CloseSession { session: SessionId, generation: Generation },
+    CloseSession {
+        session: SessionId,
+        generation: Generation,
+    },
     /// Closes a session that was silent for its timeout. Does nothing if the client has continued
     /// the session since `generation`.
-    ExpireSession { session: SessionId, generation: Generation },
+    ExpireSession {
+        session: SessionId,
+        generation: Generation,
+    },
     /// Runs a command of a client.
-    Command { header: CommandHeader, payload: Vec<u8> },
+    Command {
+        header: CommandHeader,
+        payload: Vec<u8>,
+    },
     /// Runs a command that has an idempotency key, unless the key has a response already.
-    KeyedCommand { header: KeyedCommandHeader, payload: Vec<u8> },
+    KeyedCommand {
+        header: KeyedCommandHeader,
+        payload: Vec<u8>,
+    },
     /// Runs a command of a [user](crate::user), like `KeyedCommand`, but in the module's export for users.
     /// The header has no session and no client.
-    UserCommand { header: KeyedCommandHeader, user: String, payload: Vec<u8> },
+    UserCommand {
+        header: KeyedCommandHeader,
+        user: String,
+        payload: Vec<u8>,
+    },
     /// Runs a [correction](crate::correction), like `KeyedCommand`. Only the admin API proposes this operation. The
     /// header's client is the name of the operator, and it has no session and no position.
-    OperatorCommand { header: KeyedCommandHeader, payload: Vec<u8> },
+    OperatorCommand {
+        header: KeyedCommandHeader,
+        payload: Vec<u8>,
+    },
     /// Confirms that the client has received the requests that the module has sent to it, up to the number `up_to`.
     /// This removes them from the session's *outbox*, where they have waited.
-    Acknowledge { session: SessionId, generation: Generation, up_to: RequestId },
+    Acknowledge {
+        session: SessionId,
+        generation: Generation,
+        up_to: RequestId,
+    },
     /// Abandons a command. If it was executed already, the client gets the response. If not, the
     /// command will never be executed.
     Void(CommandHeader),
@@ -94,7 +120,9 @@ pub enum Operation {
         argument: Vec<u8>,
     },
     /// Continues a migration. Does nothing if this is not the number of the next step.
-    MigrationStep { number: u32 },
+    MigrationStep {
+        number: u32,
+    },
     /// Activates a module with a different name, without the data of the active one.
     Reinstall {
         /// Module that the new one replaces. If a different one is active, nothing happens.
@@ -110,14 +138,19 @@ pub enum Operation {
     RaiseLevels(FeatureLevels),
     /// Makes the nodes compare what they have stored in a range of keys. With an empty `end`, the range has no upper
     /// bound.
-    ConsistencyCheck { start: Vec<u8>, end: Vec<u8> },
+    ConsistencyCheck {
+        start: Vec<u8>,
+        end: Vec<u8>,
+    },
     /// Ends genesis, the first entries of a cluster. Clients are served from now on.
     GenesisMark {
         /// Hash of the genesis configuration, which is the same on every node.
         genesis: [u8; 32],
     },
     /// Deletes the code of a module that is not active.
-    RemoveModule { hash: ModuleHash },
+    RemoveModule {
+        hash: ModuleHash,
+    },
     /// Replaces the membership plan. Its version must be one greater than that of the current plan.
     SetMembershipPlan(MembershipPlan),
     /// Adds keys to the list of clients, and revokes others.
@@ -127,9 +160,26 @@ pub enum Operation {
     RefuseGrowth,
     /// Advances the [key clock](crate::idempotency), by which idempotency keys age, and deletes some responses whose
     /// keys have expired.
-    ExpireKeys { minutes: u32 },
+    ExpireKeys {
+        minutes: u32,
+    },
     /// Advances the [split](crate::split) of a partition.
     Split(SplitOperation),
+    /// Adds a function to the [pauses](crate::pauses).
+    Pause {
+        function: FunctionName,
+        operator: String,
+    },
+    Resume {
+        function: FunctionName,
+    },
+    /// Says that the next operation is a command whose function is paused.
+    RefuseAsPaused,
+    /// Records who has made the newest activation, unless that was of a different module, or has a name already.
+    NameDeployer {
+        hash: ModuleHash,
+        operator: String,
+    },
 }
 
 /// A command without its payload.
@@ -236,18 +286,23 @@ impl Entry {
         /// Format, time, seed and number of operations.
         const HEADER_BYTES: usize = 1 + 8 + 16 + 4;
         let operations = bytes.get(HEADER_BYTES..).unwrap_or_default();
-        // `Expect` makes an empty cluster the target of a split, which activates the module of the split's source.
-        matches!(
-            Operation::decode(&mut RecordReader::new(operations)),
-            Ok(Operation::Activate { .. }
-                | Operation::MigrationStep { .. }
-                | Operation::Reinstall { .. }
-                | Operation::Split(SplitOperation { action: SplitAction::Expect(_), .. }))
-        )
+        Operation::decode(&mut RecordReader::new(operations))
+            .is_ok_and(|first| first.may_activate_module())
     }
 }
 
 impl Operation {
+    pub fn may_activate_module(&self) -> bool {
+        // `Expect` makes an empty cluster the target of a split, which activates the module of the split's source.
+        matches!(
+            self,
+            Self::Activate { .. }
+                | Self::MigrationStep { .. }
+                | Self::Reinstall { .. }
+                | Self::Split(SplitOperation { action: SplitAction::Expect(_), .. })
+        )
+    }
+
     /// Returns the core level that introduced the operation. A node that does not support this level
     /// stops when it finds the operation in its log.
     pub fn level(&self) -> u32 {
@@ -278,6 +333,10 @@ impl Operation {
             Self::UserCommand { .. } => crate::levels::USERS,
             Self::OperatorCommand { .. } => crate::levels::CORRECTIONS,
             Self::Split(_) => crate::levels::SPLITS,
+            Self::Pause { .. } | Self::Resume { .. } | Self::RefuseAsPaused => {
+                crate::levels::PAUSES
+            }
+            Self::NameDeployer { .. } => crate::levels::DEPLOYERS,
         }
     }
 
@@ -330,6 +389,9 @@ impl Operation {
                 Self::SetMembershipPlan(plan) => plan.members.len() * PLANNED_MEMBER_BYTES,
                 Self::ChangeAccess(change) => change.to_bytes().len(),
                 Self::Split(split) => split.to_bytes().len(),
+                Self::Pause { function, operator } => function.name.len() + operator.len(),
+                Self::Resume { function } => function.name.len(),
+                Self::NameDeployer { operator, .. } => operator.len(),
                 _ => 0,
             }
     }
@@ -420,6 +482,10 @@ operation_records! {
     26 ChangeAccess(change)
     27 OperatorCommand { header, payload }
     28 Split(split)
+    29 Pause { function, operator }
+    30 Resume { function }
+    31 RefuseAsPaused
+    32 NameDeployer { hash, operator }
 }
 
 // Each struct is encoded as its listed fields, in order. A field after a semicolon is left out: `Operation` encodes

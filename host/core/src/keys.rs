@@ -36,6 +36,8 @@
 //! 30 module hash[32]                 module: number of chunks, and how many are stored
 //! 31 module hash[32] number u32      chunk of a module
 //! 32 index u64                       activation of a module by the entry with this index
+//! 33 index u64                       name of the operator who has made this activation
+//! 34                                 paused functions
 //! 40 key                             data of the module
 //! 50 key                             undo value: data of the module before the current migration
 //! 51 index u64 position u32 n u32    event that the module gets after the current migration
@@ -100,6 +102,8 @@ pub const MIGRATION_EFFECTS: &[u8] = &[0x0e];
 pub const ACCESS_LIST: &[u8] = &[0x0f];
 /// Absent until the cluster first deletes the record of a sequence whose numbers are timestamps.
 pub const SEQUENCE_HORIZON: &[u8] = &[0x1b];
+/// Absent until the first pause.
+pub const PAUSES: &[u8] = &[0x34];
 
 const PROFILE: u8 = 0x10;
 const PROGRESS: u8 = 0x11;
@@ -117,6 +121,7 @@ const TIMER: u8 = 0x21;
 const MODULE: u8 = 0x30;
 const MODULE_CHUNK: u8 = 0x31;
 const ACTIVATION: u8 = 0x32;
+const DEPLOYER: u8 = 0x33;
 const UNDO: u8 = 0x50;
 const DEFERRED_EVENT: u8 = 0x51;
 const DEFERRED_ACKNOWLEDGEMENT: u8 = 0x52;
@@ -374,6 +379,10 @@ pub fn module_chunk(hash: ModuleHash, number: u32) -> Vec<u8> {
 
 pub fn activation(index: u64) -> Vec<u8> {
     concat(ACTIVATION, &[&index.to_be_bytes()])
+}
+
+pub fn deployer(activation_index: u64) -> Vec<u8> {
+    concat(DEPLOYER, &[&activation_index.to_be_bytes()])
 }
 
 pub fn activations() -> KeyRange {

@@ -19,6 +19,9 @@
 //! | | a repeat whose response has expired is refused; see [`SEQUENCE_MEMORY`] |
 //! | | corrections by operators; see [`CORRECTIONS`] |
 //! | | splits of a partition; see [`SPLITS`] |
+//! | 9 | paused functions; see [`PAUSES`] |
+//! | | the names of those who deploy; see [`DEPLOYERS`] |
+//! | | request ids between nodes; see [`TRACE_IDS`] |
 
 /// Level of release 0.1.0. It differs from the next level in these rules:
 ///
@@ -87,5 +90,14 @@ pub const CORRECTIONS: u32 = 8;
 /// Level that adds the operation `Split`.
 pub const SPLITS: u32 = 8;
 
+/// Level that adds the operations `Pause`, `Resume` and `RefuseAsPaused`.
+pub const PAUSES: u32 = 9;
+
+/// Level that adds the operation `NameDeployer`.
+pub const DEPLOYERS: u32 = 9;
+
+/// Level from which all members accept a forwarded call with its [`TraceId`](quorate_protocol::v2::TraceId).
+pub const TRACE_IDS: u32 = 9;
+
 /// Newest level that this release supports.
-pub const NEWEST: u32 = 8;
+pub const NEWEST: u32 = 9;

@@ -267,7 +267,7 @@ pub fn outbox(
 }
 
 /// A timer that the leader must fire.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct DueTimer {
     /// Replicated time, in microseconds since the Unix epoch.
     pub due_us: u64,

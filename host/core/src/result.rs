@@ -166,6 +166,8 @@ pub enum OperationResult {
     NoRoom(Shortage),
     /// A numbered command was refused, because it may be a repeat whose response has expired. The state is unchanged.
     Forgotten,
+    /// A command with an idempotency key was refused, because its function is paused. No response is stored.
+    Paused,
     /// A session was created, now or by an earlier attempt of the same client.
     Created {
         session: SessionId,
@@ -265,6 +267,9 @@ impl OperationResult {
                 out.u8(13);
             }
             Self::SplitFailed(failure) => failure.encode(out.u8(14)),
+            Self::Paused => {
+                out.u8(15);
+            }
             Self::Stepped { next } => {
                 out.u8(20).u8(u8::from(next.is_some()));
                 out.u32(next.unwrap_or_default());

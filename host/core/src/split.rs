@@ -296,6 +296,8 @@ pub enum SplitFailure {
     /// A row belongs to one half, but data that must stay with it, such as the timer of an order, has gone to the other
     /// half (`split/followers.rs`). The string names the row's collection.
     SeparatedRow(String),
+    /// An operator has paused a function.
+    Paused,
 }
 
 /// A *summed item* whose value differs from the sum over its rows. Such an item is a single number, such as a total
@@ -347,6 +349,9 @@ impl fmt::Display for SplitFailure {
             }
             Self::TooLarge => "the keys of one step are too large for a parcel",
             Self::HookFails => "the module keeps failing at the end of a session",
+            Self::Paused => {
+                "a function is paused, and the new partition would run it: resume it first"
+            }
             Self::Damaged => "the parcel is damaged, or does not follow the previous one",
             Self::WrongSum(wrong) => return write!(f, "{wrong}"),
             Self::SeparatedRow(collection) => {

@@ -40,6 +40,11 @@ pub fn activations(state: &dyn StateView) -> Result<Vec<(u64, Activation)>, Faul
     list(state, keys::activations(), keys::index_of_activation)
 }
 
+/// Returns the name of the operator who has made an activation, if it is known.
+pub fn deployer(state: &dyn StateView, activation_index: u64) -> Result<Option<String>, Fault> {
+    read(state, &keys::deployer(activation_index))
+}
+
 fn list<K, R: Record>(
     state: &dyn StateView,
     range: KeyRange,

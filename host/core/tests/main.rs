@@ -13,6 +13,7 @@ mod model;
 mod modules;
 mod outbox;
 mod overlay;
+mod pauses;
 mod poison;
 mod preparation;
 mod properties;

@@ -495,3 +495,22 @@ fn encoding_of_an_operation_is_stable() {
     let expected = [&[28][..], &ID, &[1], &ID, place, &plan.module.0, urls].concat();
     assert_eq!(operation(SplitAction::Begin(plan)).to_bytes(), expected);
 }
+
+#[test]
+fn split_does_not_finish_while_a_function_is_paused() {
+    use crate::pauses::{pause, resume};
+
+    let paused = failed(SplitFailure::Paused);
+    let mut source = Machine::new();
+    source.one(pause("t", ""));
+    assert_no_effect(&mut source, operation(SplitAction::Begin(plan(1, 1))), &paused);
+    source.one(resume("t"));
+
+    let mut pair = Pair::of(source, Machine::new(), &plan(1, 1));
+    pair.advance_to(Phase::Frozen);
+    assert_no_effect(&mut pair.source, pause("t", ""), &WAITS);
+    assert_eq!(act(&mut pair.source, SplitAction::Thaw { attempt: 1 }), DONE);
+    assert_eq!(pair.source.one(pause("t", "")), DONE);
+    let freeze = SplitAction::Freeze { attempt: 2, milliseconds: 1000 };
+    assert_no_effect(&mut pair.source, operation(freeze), &paused);
+}

@@ -10,6 +10,7 @@
 //! The state has each timer under its *event*, which is what the module gets when the timer fires: usually these bytes,
 //! and otherwise the end of a session. If the module fails at an event, the timer is *failing*, and fires again later.
 
+use quorate_core::function::SCHEDULE_PREFIX;
 use quorate_core::keys::{self, TimerEvent};
 use quorate_core::records::{self, Timer};
 use quorate_core::state::{Fault, Order};
@@ -19,9 +20,6 @@ use super::application::{is_library_name, key_types};
 use super::pages::{PageRequest, Span};
 use super::{Application, NO_COLLECTION, ReadError, collection_of, key_text, show_key};
 use crate::{TimerFilter, TimerInfo, TimerKind, TimerPage, TimerSelection, rfc3339};
-
-/// The bytes of a schedule's timer begin with this. Its name, a space and the due minute follow.
-const SCHEDULE_PREFIX: &str = "quorate:schedule ";
 
 /// The purpose of a timer, as its event shows it.
 struct Purpose {

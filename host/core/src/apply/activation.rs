@@ -145,6 +145,9 @@ impl EntryExecutor<'_> {
         let excess = (known.len() + 1).saturating_sub(ACTIVATIONS_MAX);
         for (index, _) in &known[..excess] {
             self.records.delete(keys::activation(*index));
+            if self.level >= crate::levels::DEPLOYERS {
+                self.records.delete(keys::deployer(*index));
+            }
         }
         let activation = Activation {
             hash,
@@ -158,6 +161,20 @@ impl EntryExecutor<'_> {
         self.active = Some(next);
         self.commit_call(changes)?;
         Ok(OperationResult::Activated { hash })
+    }
+
+    pub(super) fn name_deployer(
+        &mut self,
+        hash: ModuleHash,
+        operator: &str,
+    ) -> Result<OperationResult, EarlyExit> {
+        let (index, newest) =
+            stored_modules::activations(&self.records)?.pop().ok_or(Refusal::Superseded)?;
+        if newest.hash != hash || stored_modules::deployer(&self.records, index)?.is_some() {
+            return Err(Refusal::Superseded.into());
+        }
+        self.records.put(keys::deployer(index), &operator.to_owned());
+        Ok(OperationResult::Done)
     }
 }
 

@@ -131,6 +131,7 @@ impl EntryExecutor<'_> {
     /// Asks the module to describe its data for the split, and begins the staying half with its new place.
     fn become_source(&mut self, id: SplitId, plan: &SplitPlan) -> Result<(), EarlyExit> {
         self.check_new_split(id, plan)?;
+        self.require_no_pauses()?;
         // The plan was made for one module. If a different one is active now, the failure is `Busy` too.
         if self.active.as_ref().is_none_or(|active| active.hash != plan.module) {
             return Err(SplitFailure::Busy.into());
@@ -200,6 +201,7 @@ impl EntryExecutor<'_> {
     fn freeze(&mut self, split: Split, attempt: u32, milliseconds: u32) -> Result<(), EarlyExit> {
         require(split.role == Role::Source && !split.is_tidying())?;
         require(split.is_pass_complete && attempt > split.attempt)?;
+        self.require_no_pauses()?;
         let now_us = self.meta.time_us;
         // `frozen_us` says since when commands have been waiting, so keep it if an earlier attempt has not ended.
         let frozen_us = if split.is_in_attempt() { split.frozen_us } else { now_us };

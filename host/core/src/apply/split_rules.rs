@@ -35,7 +35,7 @@ impl EntryExecutor<'_> {
             Operation::Activate { .. } | Operation::Reinstall { .. } | Operation::SetLimits(_) => {
                 true
             }
-            Operation::FireTimer { .. } => split.holds_commands(),
+            Operation::FireTimer { .. } | Operation::Pause { .. } => split.holds_commands(),
             // A closed cluster refuses even the retry of a finished command, because it can write a record that the
             // target would miss. A frozen source lets these operations pass here, so that retries get their responses.
             Operation::CreateSession(_)

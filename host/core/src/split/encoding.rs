@@ -79,6 +79,7 @@ impl SplitFailure {
             Self::Damaged => out.u8(8),
             Self::WrongSum(_) => out.u8(9),
             Self::SeparatedRow(_) => out.u8(10),
+            Self::Paused => out.u8(11),
         };
     }
 }
