@@ -58,6 +58,8 @@ pub enum Diagnostic {
         /// The module's key of the timer, if the event is one.
         timer: Option<Vec<u8>>,
     },
+    /// The node's own line about a call that has failed, was refused, or was slow.
+    Call { level: LogLevel, text: String },
     /// A call ended with a trap.
     Trapped {
         trap: Trap,
@@ -187,12 +189,22 @@ impl DiagnosticSink for TracingDiagnostics {
         let index = origin.operation.map(|operation| operation.index);
         let position = origin.operation.map(|operation| operation.position);
         match diagnostic {
-            Diagnostic::Logged { level, text } => match level {
-                LogLevel::Error => tracing::error!(target: "guest", %module, "{text}"),
-                LogLevel::Warn => tracing::warn!(target: "guest", %module, "{text}"),
-                LogLevel::Info => tracing::info!(target: "guest", %module, "{text}"),
-                LogLevel::Debug => tracing::debug!(target: "guest", %module, "{text}"),
-                LogLevel::Trace => tracing::trace!(target: "guest", %module, "{text}"),
+            Diagnostic::Logged { level, text } | Diagnostic::Call { level, text } => match level {
+                LogLevel::Error => {
+                    tracing::error!(target: "guest", %module, index, position, "{text}")
+                }
+                LogLevel::Warn => {
+                    tracing::warn!(target: "guest", %module, index, position, "{text}")
+                }
+                LogLevel::Info => {
+                    tracing::info!(target: "guest", %module, index, position, "{text}")
+                }
+                LogLevel::Debug => {
+                    tracing::debug!(target: "guest", %module, index, position, "{text}")
+                }
+                LogLevel::Trace => {
+                    tracing::trace!(target: "guest", %module, index, position, "{text}")
+                }
             },
             Diagnostic::LogLinesDropped { lines } => {
                 tracing::warn!(target: "guest", %module, lines, "module logs too much; lines dropped");
@@ -220,7 +232,7 @@ impl DiagnosticSink for TracingDiagnostics {
 
 /// Converts text from a module to one line that is safe in terminals and log files. Escapes control
 /// characters, and cuts the text after [`TEXT_BYTES_MAX`] bytes.
-pub(crate) fn printable(bytes: &[u8]) -> String {
+pub fn printable(bytes: &[u8]) -> String {
     let cut = &bytes[..bytes.len().min(TEXT_BYTES_MAX)];
     let mut text = String::with_capacity(cut.len());
     for character in String::from_utf8_lossy(cut).chars() {

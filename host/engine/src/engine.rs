@@ -154,6 +154,10 @@ impl Engine {
         self
     }
 
+    pub fn diagnostics(&self) -> &dyn DiagnosticSink {
+        &*self.diagnostics
+    }
+
     /// Sends diagnostics to `diagnostics`.
     #[must_use]
     pub fn with_diagnostics(mut self, diagnostics: Arc<dyn DiagnosticSink>) -> Self {

@@ -42,7 +42,7 @@ pub use config::{
 pub use conversion::Conversion;
 pub use diagnostics::{
     Diagnostic, DiagnosticOrigin, DiagnosticSink, FuelUsage, LOG_LINES_MAX, LogLevel,
-    TracingDiagnostics,
+    TracingDiagnostics, printable,
 };
 pub use engine::{Config, Engine, QueryError};
 pub use query_runner::QueryRunner;

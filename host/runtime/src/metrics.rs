@@ -9,6 +9,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use prometheus_client::encoding::text::encode;
@@ -176,18 +177,31 @@ pub struct ModuleInfo {
     pub state_version: u32,
 }
 
-/// The labels that identify one *function* of the module, which is a command or a query. Each function adds 25 time
+/// The labels that identify one function of the module. Each function adds 25 time
 /// series to a node: three counters for the outcomes, and 22 series for the histogram of its duration.
 ///
 /// A call under an alias counts for the function's current name. A command is not counted if its leader fails before it
 /// has applied the command.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct Function {
-    /// `command` or `query`.
+    /// `command`, `query`, `timer`, `hook` or `background`.
     pub kind: Slug,
-    /// A name from the module's schema. It is never a string that a caller has chosen.
+    /// A name from the module. It is never a string that a caller has chosen.
     pub function: String,
 }
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, EncodeLabelSet)]
+pub struct ClientName {
+    pub client: String,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, EncodeLabelSet)]
+pub struct LineClass {
+    pub level: Slug,
+}
+
+/// A counter with fractions.
+pub type Seconds = Counter<f64, AtomicU64>;
 
 /// The labels of [`Function`], and one for the outcome of a call.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -198,7 +212,7 @@ pub struct FunctionOutcome {
     pub outcome: Slug,
 }
 
-/// The way in which a call of a command or query ended.
+/// The way in which a call of a function ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CallOutcome {
     Success,
@@ -217,7 +231,7 @@ impl Function {
     }
 }
 
-/// The time series of one command or query. They are looked up once, so that counting a call needs no lookup.
+/// The time series of one function. They are looked up once, so that counting a call needs no lookup.
 #[derive(Debug)]
 pub struct FunctionSeries {
     pub label: Function,
@@ -278,6 +292,8 @@ metrics! {
         "1 while another cluster uses addresses of this one, else 0";
     refuses_clients: Gauge = Gauge::default(), "server_refuses_clients",
         "1 while this node refuses new clients at a limit, else 0";
+    busy: Gauge = Gauge::default(), "server_busy",
+        "1 while the module takes so much time that calls wait for over a second, else 0";
     is_learner: Gauge = Gauge::default(), "server_is_learner",
         "1 if this node is a learner, which has no vote, else 0";
     leader_changes_seen: Counter = Counter::default(), "server_leader_changes_seen",
@@ -413,13 +429,22 @@ metrics! {
     module: Family<ModuleInfo, Gauge> = Family::default(), "module_info",
         "1 for the active module";
     function_calls: Family<FunctionOutcome, Counter> = Family::default(), "function_calls",
-        "Calls of one command or query of the module, with the outcome `success`, `application-error` or `trapped`. \
-         Only one node counts each call, and each run of a live query counts. Repeats, dry runs, hooks and calls that \
+        "Calls of one function of the module, with the outcome `success`, `application-error` or `trapped`. The kind is \
+         `command`, `query`, `timer`, `hook` or `background`. \
+         Only one node counts each call, and each run of a live query counts. Repeats, dry runs and calls that \
          are refused before the module runs do not count. The function `quorate.jobs.NAME` has the reports of workers, \
-         and `(other)` has the payloads that name no function of the schema";
+         `quorate.deliver` has the messages of other services, and `(other)` has all calls without a known name";
     function_duration: Histograms<Function> = Family::new_with_constructor(call_seconds as _),
         "function_duration_seconds",
-        "Time for which the module ran in a command or query, with its reads and writes, but without the wait for the log";
+        "Time for which the module ran in a function, with its reads and writes, but without the wait for the log";
+    function_paused: Family<Function, Gauge> = Family::default(), "function_paused",
+        "1 for each function that an operator has paused";
+    client_module_time: Family<ClientName, Seconds> = Family::default(), "client_module_seconds",
+        "Time for which the module ran for a client. `(users)`, `(visitors)` and `(anonymous)` have all callers of their \
+         kind, `(module)` has the calls that no client has sent, and `(other)` has the clients beyond the first 256";
+    module_log_dropped: Family<LineClass, Counter> = Family::default(), "module_log_dropped",
+        "Lines about the module that were too many for the node's log. The level `failure` has traps, panics and failed \
+         calls, and `call` has slow and refused calls";
     module_apply_duration: Histograms<Entry> = Family::new_with_constructor(seconds as _),
         "module_apply_duration_seconds",
         "Time to apply one entry, including calls of the module";
@@ -489,7 +514,7 @@ impl Metrics {
         observe(&self.module_activation_duration, took);
     }
 
-    /// Returns the series of a command or query. New ones begin at zero.
+    /// Returns the series of a function. New ones begin at zero.
     pub fn function(&self, kind: &'static str, name: &str) -> FunctionSeries {
         let label = Function { kind: Slug(kind), function: name.to_owned() };
         let calls =
@@ -498,7 +523,7 @@ impl Metrics {
         FunctionSeries { label, calls, duration }
     }
 
-    /// Removes the series of a command or query from the output.
+    /// Removes the series of a function from the output.
     pub fn remove_function(&self, series: &FunctionSeries) {
         for label in series.label.with_outcomes() {
             self.function_calls.remove(&label);

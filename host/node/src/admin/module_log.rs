@@ -27,6 +27,8 @@ pub(super) struct LogParams {
     since_us: u64,
     /// Only the lines of the module with this hash.
     module: Option<String>,
+    /// Only the lines with this text, and the other lines of their operations.
+    search: Option<String>,
     /// Time to wait if there is no line yet.
     #[serde(default)]
     wait_ms: u64,
@@ -44,6 +46,7 @@ pub(super) async fn show(admin: Admin, Params(params): Params<LogParams>) -> Rep
         after: if has_restarted { 0 } else { params.after },
         since_us: params.since_us,
         module: params.module.as_deref().map(module_hash).transpose()?,
+        search: params.search.as_deref(),
         limit,
     };
     let timeout = admin.driver.sleep(wait_time(params.wait_ms));
@@ -87,7 +90,7 @@ pub(super) fn log_line(line: LogLine) -> ModuleLine {
         ..ModuleLine::default()
     };
     match line.event {
-        Diagnostic::Logged { level, text } => {
+        Diagnostic::Logged { level, text } | Diagnostic::Call { level, text } => {
             ModuleLine { kind: LineKind::Log, level: Some(line_level(level)), text, ..common }
         }
         Diagnostic::HookFailed { text, .. } => {

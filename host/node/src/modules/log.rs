@@ -3,25 +3,64 @@
 //!
 //! The log also finds the lines that explain why an activation or a timer has failed.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Bound;
 use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
 use quorate_core::context::OperationId;
 use quorate_core::module::{Export, ModuleHash};
-use quorate_engine::{Diagnostic, DiagnosticOrigin, DiagnosticSink};
+use quorate_engine::{Diagnostic, DiagnosticOrigin, DiagnosticSink, LogLevel};
 use quorate_runtime::drive::Driver;
+use quorate_runtime::metrics::{self, Metrics, Slug};
 use tokio::sync::watch;
 
-/// Beyond either of these two limits, the oldest lines are dropped.
+/// Beyond either of these two limits, the oldest lines of a [`LineClass`] are dropped.
 const LINES_MAX: usize = 4096;
-const BYTES_MAX: usize = 4 << 20;
+const BYTES_MAX: usize = 2 << 20;
 /// Estimated memory of a line without its strings.
 const LINE_OVERHEAD_BYTES: usize = 128;
 /// Failed activations that are kept.
 const FAILED_ACTIVATIONS_MAX: usize = 64;
 /// Lines that are kept with a failed activation. A single trap needs fewer.
 const FAILED_ACTIVATION_LINES_MAX: usize = 16;
+
+/// Lines compete for room only within their class, so that chatter cannot push out an error.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum LineClass {
+    /// Panics, traps, failed hooks, and the calls that have ended with a trap.
+    Failure,
+    /// Calls that were slow or refused.
+    Call,
+    Logged(LogLevel),
+}
+
+impl LineClass {
+    pub(super) fn of(event: &Diagnostic) -> Self {
+        match event {
+            Diagnostic::Panicked { .. }
+            | Diagnostic::HookFailed { .. }
+            | Diagnostic::Trapped { .. }
+            | Diagnostic::Call { level: LogLevel::Error, .. } => Self::Failure,
+            Diagnostic::Call { .. } => Self::Call,
+            Diagnostic::Logged { level, .. } => Self::Logged(*level),
+            // Chatter causes these, so they must not take the room of warnings or errors.
+            Diagnostic::LogLinesDropped { .. } => Self::Logged(LogLevel::Info),
+        }
+    }
+
+    fn slug(self) -> &'static str {
+        match self {
+            Self::Failure => "failure",
+            Self::Call => "call",
+            Self::Logged(LogLevel::Error) => "error",
+            Self::Logged(LogLevel::Warn) => "warn",
+            Self::Logged(LogLevel::Info) => "info",
+            Self::Logged(LogLevel::Debug) => "debug",
+            Self::Logged(LogLevel::Trace) => "trace",
+        }
+    }
+}
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogLine {
@@ -50,14 +89,16 @@ pub struct FailedActivation {
 
 /// A filter for log lines.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct LogSelection {
+pub struct LogSelection<'a> {
     /// Selects lines with a greater number.
     pub after: u64,
     /// Selects lines from this time on.
     pub since_us: u64,
     pub module: Option<ModuleHash>,
-    /// Maximum number of lines. If `after` is 0, the newest lines are selected. Otherwise the oldest are, so that a
-    /// client that polls misses none.
+    /// Selects the lines that contain this text, and the other lines of their operations.
+    pub search: Option<&'a str>,
+    /// Maximum number of lines. If `after` is 0, the classes share it, and each has its newest lines. Otherwise the
+    /// oldest lines are selected, so that a client that polls misses none.
     pub limit: usize,
 }
 
@@ -75,9 +116,37 @@ struct ModuleLogState {
 
 #[derive(Debug, Default)]
 struct Kept {
-    lines: VecDeque<LogLine>,
-    bytes: usize,
+    /// By number.
+    lines: BTreeMap<u64, LogLine>,
+    classes: BTreeMap<LineClass, KeptClass>,
     failed_activations: VecDeque<FailedActivation>,
+}
+
+#[derive(Debug, Default)]
+struct KeptClass {
+    numbers: VecDeque<u64>,
+    bytes: usize,
+    /// Lines that the node's log has dropped, and that the metric does not have yet.
+    dropped: u64,
+}
+
+impl Kept {
+    fn after(&self, number: u64) -> impl DoubleEndedIterator<Item = &LogLine> {
+        self.lines.range((Bound::Excluded(number), Bound::Unbounded)).map(|(_, line)| line)
+    }
+
+    fn add(&mut self, line: LogLine) {
+        let class = self.classes.entry(LineClass::of(&line.event)).or_default();
+        class.bytes += LINE_OVERHEAD_BYTES + text_bytes(&line.event);
+        class.numbers.push_back(line.number);
+        self.lines.insert(line.number, line);
+        while (class.numbers.len() > LINES_MAX || class.bytes > BYTES_MAX)
+            && let Some(oldest) =
+                class.numbers.pop_front().and_then(|number| self.lines.remove(&number))
+        {
+            class.bytes -= LINE_OVERHEAD_BYTES + text_bytes(&oldest.event);
+        }
+    }
 }
 
 impl ModuleLog {
@@ -95,7 +164,7 @@ impl ModuleLog {
         let kept = self.kept();
         let is_of_entry =
             |line: &&LogLine| line.operation.is_some_and(|operation| operation.index == index);
-        match kept.lines.iter().find(is_of_entry) {
+        match kept.lines.values().find(is_of_entry) {
             Some(first) => first.number - 1,
             None => *self.0.newest.borrow(),
         }
@@ -109,24 +178,39 @@ impl ModuleLog {
     /// Returns the selected lines, oldest first.
     pub fn select(&self, selection: &LogSelection) -> Vec<LogLine> {
         let kept = self.kept();
-        let first = kept.lines.partition_point(|line| line.number <= selection.after);
         let is_selected = |line: &&LogLine| {
             line.time_us >= selection.since_us
                 && selection.module.is_none_or(|module| module == line.module)
         };
-        let selected = kept.lines.range(first..).filter(is_selected);
-        if selection.after > 0 {
-            return selected.take(selection.limit).cloned().collect();
+        let mut lines: Vec<&LogLine> = kept.after(selection.after).filter(is_selected).collect();
+        if let Some(text) = selection.search {
+            search(&mut lines, text);
         }
-        let mut newest: Vec<_> = selected.rev().take(selection.limit).cloned().collect();
-        newest.reverse();
-        newest
+        if selection.after == 0 {
+            keep_newest_of_each_class(&mut lines, selection.limit);
+        }
+        lines.into_iter().take(selection.limit).cloned().collect()
+    }
+
+    /// Counts a line that was too many for the node's log.
+    pub(super) fn count_dropped(&self, class: LineClass) {
+        self.kept().classes.entry(class).or_default().dropped += 1;
+    }
+
+    pub(crate) fn measure(&self, metrics: &Metrics) {
+        for (class, kept) in &mut self.kept().classes {
+            let label = metrics::LineClass { level: Slug(class.slug()) };
+            metrics
+                .module_log_dropped
+                .get_or_create(&label)
+                .inc_by(std::mem::take(&mut kept.dropped));
+        }
     }
 
     /// Returns why the last run of the timer with this key has failed, if the log still has that line.
     pub fn failure_of_timer(&self, key: &[u8]) -> Option<String> {
         let kept = self.kept();
-        let mut newest_first = kept.lines.iter().rev();
+        let mut newest_first = kept.lines.values().rev();
         let (operation, text) = newest_first.find_map(|line| match &line.event {
             Diagnostic::HookFailed { text, timer: Some(timer) } if timer == key => {
                 Some((line.operation, text))
@@ -169,11 +253,10 @@ impl ModuleLog {
         after_line: u64,
     ) -> FailedActivation {
         let kept = self.kept();
-        let first = kept.lines.partition_point(|line| line.number <= after_line);
         // A panic logs two lines: `Panicked`, and then `Trapped`. Only the second says which export was running. So
         // remember the first until the second shows whether both belong to the activation.
         let mut last_panic = None;
-        for line in kept.lines.range(first..) {
+        for line in kept.after(after_line) {
             let is_involved = line.module == failed.module || Some(line.module) == active;
             if !is_involved {
                 continue;
@@ -222,17 +305,41 @@ impl DiagnosticSink for ModuleLog {
         let number = *self.0.newest.borrow() + 1;
         let line =
             LogLine { number, time_us, module: origin.module, operation: origin.operation, event };
-        kept.bytes += LINE_OVERHEAD_BYTES + text_bytes(&line.event);
-        kept.lines.push_back(line);
-        while kept.lines.len() > LINES_MAX || kept.bytes > BYTES_MAX {
-            let Some(oldest) = kept.lines.pop_front() else {
-                break;
-            };
-            kept.bytes -= LINE_OVERHEAD_BYTES + text_bytes(&oldest.event);
-        }
+        kept.add(line);
         // The lock is still held, so that numbers are announced in order.
         self.0.newest.send_replace(number);
     }
+}
+
+/// Keeps the lines that contain `text`, and the other lines of their operations.
+fn search(lines: &mut Vec<&LogLine>, text: &str) {
+    let has_text = |line: &LogLine| match &line.event {
+        Diagnostic::Logged { text: own, .. }
+        | Diagnostic::Call { text: own, .. }
+        | Diagnostic::HookFailed { text: own, .. }
+        | Diagnostic::Panicked { message: own, .. } => own.contains(text),
+        Diagnostic::Trapped { trap, .. } => trap.slug().contains(text),
+        Diagnostic::LogLinesDropped { .. } => false,
+    };
+    let operation_of = |line: &LogLine| line.operation.map(|id| (id.index, id.position));
+    let found: BTreeSet<_> =
+        lines.iter().filter(|line| has_text(line)).filter_map(|line| operation_of(line)).collect();
+    lines
+        .retain(|line| operation_of(line).map_or_else(|| has_text(line), |id| found.contains(&id)));
+}
+
+/// Keeps `limit` lines: the newest of each class, then the second newest of each, and so on.
+fn keep_newest_of_each_class(lines: &mut Vec<&LogLine>, limit: usize) {
+    let mut counts: BTreeMap<LineClass, usize> = BTreeMap::new();
+    let mut ranked = Vec::new();
+    for line in lines.drain(..).rev() {
+        let count = counts.entry(LineClass::of(&line.event)).or_default();
+        *count += 1;
+        ranked.push((*count, line));
+    }
+    ranked.sort_by_key(|(rank, _)| *rank);
+    lines.extend(ranked.into_iter().take(limit).map(|(_, line)| line));
+    lines.sort_by_key(|line| line.number);
 }
 
 fn panic_message(line: &LogLine) -> Option<&str> {
@@ -245,7 +352,9 @@ fn panic_message(line: &LogLine) -> Option<&str> {
 /// Returns the length of the strings in a line.
 pub(super) fn text_bytes(event: &Diagnostic) -> usize {
     match event {
-        Diagnostic::Logged { text, .. } | Diagnostic::HookFailed { text, .. } => text.len(),
+        Diagnostic::Logged { text, .. }
+        | Diagnostic::Call { text, .. }
+        | Diagnostic::HookFailed { text, .. } => text.len(),
         Diagnostic::LogLinesDropped { .. } => 0,
         Diagnostic::Panicked { message, file, .. } => message.len() + file.len(),
         Diagnostic::Trapped { backtrace, .. } => backtrace.iter().map(String::len).sum(),
@@ -255,7 +364,6 @@ pub(super) fn text_bytes(event: &Diagnostic) -> usize {
 #[cfg(test)]
 mod tests {
     use quorate_core::module::Trap;
-    use quorate_engine::LogLevel;
 
     use super::*;
 
@@ -322,7 +430,20 @@ mod tests {
         let long = "x".repeat(BYTES_MAX / 4 - LINE_OVERHEAD_BYTES);
         (0..9).for_each(|_| say(&log, 1, &long));
         assert_eq!(numbers(&log, all).len(), 4);
-        assert_eq!(log.kept().bytes, BYTES_MAX);
+        assert_eq!(log.kept().classes[&LineClass::Logged(LogLevel::Info)].bytes, BYTES_MAX);
+    }
+
+    #[test]
+    fn chatter_neither_pushes_out_a_failure_nor_hides_it_and_a_search_finds_its_operation() {
+        let log = log();
+        let operation = Some(OperationId { index: 7, position: 0 });
+        let origin = DiagnosticOrigin { module: ModuleHash([1; 32]), operation };
+        log.report(origin, panicked("a bug"));
+        log.report(origin, Diagnostic::Call { level: LogLevel::Error, text: "request=r1".into() });
+        (0..10_000).for_each(|_| say(&log, 1, "x"));
+        let newest = LogSelection { limit: 5, ..LogSelection::default() };
+        assert_eq!(numbers(&log, newest), [1, 2, 10_000, 10_001, 10_002]);
+        assert_eq!(numbers(&log, LogSelection { search: Some("r1"), ..newest }), [1, 2]);
     }
 
     fn panicked(message: &str) -> Diagnostic {

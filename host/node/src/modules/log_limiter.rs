@@ -9,7 +9,7 @@ use quorate_engine::{Diagnostic, DiagnosticOrigin, DiagnosticSink, LogLevel};
 use quorate_runtime::drive::Driver;
 use quorate_zmtp::RateLimit;
 
-use super::log::{ModuleLog, text_bytes};
+use super::log::{LineClass, ModuleLog, text_bytes};
 
 const LINES_PER_SECOND: u64 = 50;
 const BYTES_PER_SECOND: u64 = 64 << 10;
@@ -18,7 +18,7 @@ const BURST: Duration = Duration::from_secs(10);
 
 /// Passes diagnostics of modules to `sink` at a limited rate, and counts the dropped ones.
 ///
-/// Failures and each level of lines have a limit of their own, so that chatter cannot push out an error.
+/// Each [`LineClass`] has a limit of its own.
 #[derive(Debug)]
 pub(crate) struct ModuleLogLimiter<D> {
     driver: Driver,
@@ -26,30 +26,31 @@ pub(crate) struct ModuleLogLimiter<D> {
     /// Gets all diagnostics, even the dropped ones, because it limits its own size.
     module_log: ModuleLog,
     lines: [RateLimit; LogLevel::COUNT],
-    /// For panics, traps and failed hooks.
     failures: RateLimit,
+    calls: RateLimit,
 }
 
 impl<D: DiagnosticSink> ModuleLogLimiter<D> {
     pub(crate) fn new(driver: Driver, sink: D, module_log: ModuleLog) -> Self {
         let limit = || RateLimit::with_burst(LINES_PER_SECOND, BURST, driver.now());
         let lines = std::array::from_fn(|_| limit());
-        let failures = limit();
-        Self { driver, sink, module_log, lines, failures }
+        Self { lines, failures: limit(), calls: limit(), driver, sink, module_log }
     }
 }
 
 impl<D: DiagnosticSink> DiagnosticSink for ModuleLogLimiter<D> {
     fn report(&self, origin: DiagnosticOrigin, diagnostic: Diagnostic) {
         self.module_log.report(origin, diagnostic.clone());
-        let limit = match &diagnostic {
-            Diagnostic::Logged { level, .. } if !self.sink.shows(*level) => return,
-            Diagnostic::Logged { level, .. } => &self.lines[*level as usize],
-            // Chatter causes these, so they must not use up a limit for warnings or errors.
-            Diagnostic::LogLinesDropped { .. } => &self.lines[LogLevel::Info as usize],
-            Diagnostic::Panicked { .. }
-            | Diagnostic::HookFailed { .. }
-            | Diagnostic::Trapped { .. } => &self.failures,
+        if let Diagnostic::Logged { level, .. } | Diagnostic::Call { level, .. } = &diagnostic
+            && !self.sink.shows(*level)
+        {
+            return;
+        }
+        let class = LineClass::of(&diagnostic);
+        let limit = match class {
+            LineClass::Failure => &self.failures,
+            LineClass::Call => &self.calls,
+            LineClass::Logged(level) => &self.lines[level as usize],
         };
         // The budget of the limit is time: it holds `BURST`, and refills as time passes. So convert bytes to time. For
         // example, a line of 16 KiB costs a quarter of a second. A short line costs at least 1 / `LINES_PER_SECOND`.
@@ -57,7 +58,7 @@ impl<D: DiagnosticSink> DiagnosticSink for ModuleLogLimiter<D> {
             Duration::from_secs_f64(text_bytes(&diagnostic) as f64 / BYTES_PER_SECOND as f64);
         // `None` drops this line. Otherwise the result is the number of lines dropped since the last admitted one.
         let Some(dropped) = limit.admit_with_cost(cost, self.driver.now()) else {
-            return;
+            return self.module_log.count_dropped(class);
         };
         if dropped > 0 {
             tracing::warn!(target: "guest", dropped, "modules log too much; lines were dropped");
@@ -100,6 +101,12 @@ mod tests {
         driver.sleep(Duration::from_secs(1)).await;
         (0..10_000).for_each(|_| log_line(&limiter, 10));
         assert_eq!(count(), LINES_PER_SECOND * (BURST.as_secs() + 1));
+        let metrics = quorate_runtime::metrics::Metrics::new();
+        limiter.module_log.measure(&metrics);
+        let dropped = 20_000 - count();
+        assert!(
+            metrics.encode().contains(&format!("log_dropped_total{{level=\"info\"}} {dropped}\n"))
+        );
         // The next admitted line learns how many lines were dropped since the last one: the rest of the second flood.
         let limit = &limiter.lines[LogLevel::Info as usize];
         assert_eq!(limit.admit(driver.now() + BURST), Some(10_000 - LINES_PER_SECOND));
