@@ -17,8 +17,8 @@ use crate::live::open;
 
 const CALLS: &str = "quorate_function_calls_total";
 
-/// Returns each series of a metric, summed over all nodes. The key has the values of the labels, such as `command
-/// set success`.
+/// Returns each series of a metric for commands and queries, summed over all nodes. The key has the values of the
+/// labels, such as `command set success`.
 async fn totals(cluster: &Cluster, metric: &str) -> BTreeMap<String, f64> {
     let mut totals = BTreeMap::new();
     for node in cluster.ids() {
@@ -30,6 +30,7 @@ async fn totals(cluster: &Cluster, metric: &str) -> BTreeMap<String, f64> {
             *totals.entry(labels.join(" ")).or_default() += value.parse::<f64>().unwrap();
         }
     }
+    totals.retain(|labels, _| labels.starts_with("command") || labels.starts_with("query"));
     totals
 }
 

@@ -88,7 +88,11 @@ impl Leader<'_> {
         if !self.batcher.has_internal_room() || (needs_space(&operation) && self.lacks_space) {
             return send_reply(reply, Err(ProposalRefused::Busy));
         }
-        self.batcher.push_internal(operation, Requester::AdminProposal { reply });
+        self.batcher.push_internal(
+            operation,
+            Requester::AdminProposal { reply },
+            self.deps.driver.now(),
+        );
     }
 
     /// Closes a session. For a session that this node does not know, the reply says that there is none. So call this
@@ -103,7 +107,11 @@ impl Leader<'_> {
         // If the client continues the session first, the generation is outdated, and the session
         // stays open.
         let operation = Operation::CloseSession { session, generation: live.generation };
-        self.batcher.push_internal(operation, Requester::AdminClose { session, reply });
+        self.batcher.push_internal(
+            operation,
+            Requester::AdminClose { session, reply },
+            self.deps.driver.now(),
+        );
     }
 }
 

@@ -1,9 +1,8 @@
 //! Packs operations into log entries.
 //!
-//! Each [`Source`] of work has a queue, and the queues take turns. A turn ends after some bytes, or after some fuel. An
-//! entry gets about as much fuel as one operation may use, and no further entry is proposed while that much is in flight.
-//! So a cheap operation waits for one operation of each costly source, however long their queues are. But a source
-//! is known to be costly only after its first such entry, in which `core` refuses what exceeds the budget.
+//! The sources of operations [take turns](crate::turns) by their fuel and their bytes. A *costly* operation, which is
+//! expected to need more fuel than an entry has, is alone in its entry, and nothing is proposed behind it. If a function
+//! becomes costly without warning, `core` refuses the operations that exceed the budget of their entry.
 //!
 //! The *internal* queue, for the operations of the leader itself and of administrators, goes first. A module cannot fill it.
 //!
@@ -13,20 +12,26 @@
 //! if no other one is being replicated. A second entry waits until it has as many operations as the first, or is
 //! *large*: it has 128 operations, or 128 KiB. Further entries wait until they are large.
 
-mod forecast;
+#[cfg(test)]
+mod batcher_test;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
+use std::time::Duration;
 
-use quorate_core::apply::ApplyStats;
 use quorate_core::entry::Operation;
+use quorate_core::module::Trap;
+use quorate_core::query::DueTimer;
 use quorate_protocol::{Nonce, SessionId, SessionSecret};
+use quorate_raft::machine::{CallFailure, OperationRun};
 use quorate_runtime::drive::Instant;
 
-use self::forecast::FuelForecast;
 use super::client_socket::ConnectionId;
 use super::connections::CommandId;
 use super::handle::{CloseReply, ProposalReply};
+use super::monitor::{CallOrigin, FunctionId};
 use super::place::ExpectedPlace;
+use super::source::Source;
+use super::turns::{Cost, Forecast, Turns, WHOLE, share};
 
 /// Maximum number of entries *in flight*: proposed, but not applied yet. Further commands wait.
 const ENTRIES_IN_FLIGHT_MAX: usize = 4;
@@ -37,28 +42,30 @@ const ENTRY_BYTES_MAX: usize = 1 << 20;
 /// are still in flight.
 const LARGE_ENTRY_OPERATIONS: usize = 128;
 const LARGE_ENTRY_BYTES: usize = 128 << 10;
-/// A source adds about this much to an entry before the next source gets its turn.
-const TURN_BYTES: usize = 64 << 10;
-/// The fuel of an entry lasts for this many turns.
-const TURNS_PER_ENTRY: u64 = 4;
-/// Limit of queued internal operations. While it is reached, requests of administrators are refused, and expiries wait.
-pub(super) const INTERNAL_MAX: usize = 256;
-/// While this many timers are queued, further ones stay in the state.
-pub(super) const TIMERS_MAX: usize = 256;
-
-/// An origin of operations. Sources take turns to run the module.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Source {
-    Connection(ConnectionId),
-    /// The due timers of the module.
-    Timers,
-}
+/// An entry is also full with this much fuel, which takes some tens of milliseconds.
+const ENTRY_FUEL_MAX: u64 = 64_000_000;
+/// Limits the rest of costly operations; see [`Batcher::rest_until`].
+const REST_MAX: Duration = Duration::from_secs(2);
+/// Limit for the internal queue, and for each source that the leader fills itself. At the limit, requests of
+/// administrators are refused, and timers and expiries wait.
+const QUEUE_MAX: usize = 256;
 
 /// An operation, and the recipient of its result.
 #[derive(Debug)]
 pub(super) struct QueuedOperation {
     pub(super) operation: Operation,
     pub(super) requester: Requester,
+    /// The function by which the operation's fuel is predicted. `None` if it needs no prediction.
+    pub(super) function: Option<FunctionId>,
+    pub(super) origin: CallOrigin,
+}
+
+impl QueuedOperation {
+    /// Returns an operation that no client has sent.
+    pub(super) fn internal(operation: Operation, requester: Requester, now: Instant) -> Self {
+        let origin = CallOrigin { asker: None, request: None, arrived_at: now };
+        Self { operation, requester, function: None, origin }
+    }
 }
 
 /// The party that waits for the result of an operation.
@@ -103,81 +110,137 @@ pub(super) enum Requester {
         session: SessionId,
     },
     /// The leader fires a timer of the module.
-    Timer {
-        due_us: u64,
-        name: Vec<u8>,
-    },
+    Timer(DueTimer),
     /// The leader expires idempotency keys.
     KeyExpiry,
     /// The result is dropped.
     Nobody,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Batcher {
-    /// Operations of the leader and of administrators. They go first.
     internal: VecDeque<QueuedOperation>,
-    queues: BTreeMap<Source, VecDeque<QueuedOperation>>,
-    /// Sources with queued operations, in the order of their turns. Some may be closed connections.
-    run_queue: VecDeque<Source>,
-    forecast: FuelForecast,
+    turns: Turns<Source, QueuedOperation>,
+    forecast: Forecast<Source>,
+    /// The fuel of a full entry. An operation at the cluster's limit always exceeds it.
+    entry_fuel: u64,
+    /// After an operation has run out of fuel, costly ones wait for as long as it took. So an endless loop leaves half
+    /// of the time to cheap calls, to the compiler and to slower followers.
+    rest_until: Option<Instant>,
     entries_in_flight: usize,
     /// Operations in those entries.
     operations_in_flight: usize,
     /// The fuel that they are expected to use.
     fuel_in_flight: u64,
+    /// Set while an entry that [changes the functions](EntryLoad::changes_functions) is in flight.
+    is_changing_functions: bool,
     /// True while the disk is nearly full. Only one operation may be in flight then, so that the disk space which it
     /// uses is known before the next one is proposed.
     pub(super) is_serial: bool,
 }
 
-impl Batcher {
-    /// Queues an operation of a client. Call [`Batcher::remove`] when the connection closes.
-    pub(super) fn push(&mut self, connection: ConnectionId, operation: QueuedOperation) {
-        self.push_from(Source::Connection(connection), operation);
-    }
+/// The conditions under which an entry is filled.
+pub(super) struct EntryRules<'a> {
+    pub(super) now: Instant,
+    /// Makes `core` refuse the commands that would make the data larger.
+    pub(super) refuses_growth: bool,
+    /// Says whether an operation is a paused command. `None` if that is not known yet, so that the operation must wait.
+    pub(super) is_paused: &'a dyn Fn(&Operation) -> Option<bool>,
+}
 
-    pub(super) fn push_timer(&mut self, operation: QueuedOperation) {
-        self.push_from(Source::Timers, operation);
-    }
+/// The operations of one entry, with the requester and the origin of each.
+#[derive(Debug, Default)]
+pub(super) struct Batch {
+    pub(super) operations: Vec<Operation>,
+    pub(super) requesters: Vec<Requester>,
+    pub(super) origins: Vec<CallOrigin>,
+    pub(super) load: EntryLoad,
+}
 
-    pub(super) fn has_room_for_timers(&self) -> bool {
-        self.queues.get(&Source::Timers).is_none_or(|queue| queue.len() < TIMERS_MAX)
-    }
+/// The batcher's record of an entry in flight.
+#[derive(Debug, Default)]
+pub(super) struct EntryLoad {
+    operations: usize,
+    calls: Vec<ExpectedCall>,
+    /// The entry may change the module, or pause or resume a function. Nothing is proposed behind such an entry, because
+    /// the leader could not tell which commands are paused, or what they cost.
+    pub(super) changes_functions: bool,
+}
 
-    fn push_from(&mut self, source: Source, operation: QueuedOperation) {
-        let queue = self.queues.entry(source).or_default();
-        if queue.is_empty() {
-            self.run_queue.push_back(source);
+#[derive(Debug)]
+struct ExpectedCall {
+    position: u32,
+    source: Source,
+    function: FunctionId,
+    fuel: u64,
+}
+
+impl EntryLoad {
+    fn fuel(&self) -> u64 {
+        self.calls.iter().map(|call| call.fuel).sum()
+    }
+}
+
+impl Default for Batcher {
+    fn default() -> Self {
+        Self {
+            internal: VecDeque::new(),
+            turns: Turns::default(),
+            forecast: Forecast::default(),
+            entry_fuel: ENTRY_FUEL_MAX,
+            rest_until: None,
+            entries_in_flight: 0,
+            operations_in_flight: 0,
+            fuel_in_flight: 0,
+            is_changing_functions: false,
+            is_serial: false,
         }
-        queue.push_back(operation);
+    }
+}
+
+impl Batcher {
+    pub(super) fn push(&mut self, source: Source, operation: QueuedOperation) {
+        self.turns.push(source, operation);
     }
 
-    pub(super) fn push_internal(&mut self, operation: Operation, requester: Requester) {
-        self.internal.push_back(QueuedOperation { operation, requester });
+    /// Returns the number of operations that the leader may add to a source of its own.
+    pub(super) fn room_in(&self, source: Source) -> usize {
+        QUEUE_MAX.saturating_sub(self.turns.len_of(source))
+    }
+
+    pub(super) fn push_internal(
+        &mut self,
+        operation: Operation,
+        requester: Requester,
+        now: Instant,
+    ) {
+        self.internal.push_back(QueuedOperation::internal(operation, requester, now));
     }
 
     /// Queues an operation before all others.
-    pub(super) fn push_first(&mut self, operation: Operation, requester: Requester) {
-        self.internal.push_front(QueuedOperation { operation, requester });
+    pub(super) fn push_first(&mut self, operation: Operation, requester: Requester, now: Instant) {
+        self.internal.push_front(QueuedOperation::internal(operation, requester, now));
     }
 
     pub(super) fn has_internal_room(&self) -> bool {
-        self.internal.len() < INTERNAL_MAX
+        self.internal.len() < QUEUE_MAX
     }
 
-    /// Removes and returns the queue of a connection.
-    pub(super) fn remove(&mut self, connection: ConnectionId) -> VecDeque<QueuedOperation> {
-        let source = Source::Connection(connection);
-        self.forecast.forget(source);
-        self.queues.remove(&source).unwrap_or_default()
+    /// Removes and returns the operations of the selected sources.
+    pub(super) fn remove(&mut self, is_selected: impl Fn(Source) -> bool) -> Vec<QueuedOperation> {
+        self.turns.remove(is_selected)
     }
 
     /// Drops all queued operations, and returns their requesters.
     pub(super) fn clear(&mut self) -> Vec<Requester> {
-        self.run_queue.clear();
-        let queued = self.queues.values_mut().flat_map(|queue| queue.drain(..));
+        self.forget_costs();
+        let queued = self.turns.remove(|_| true);
         self.internal.drain(..).chain(queued).map(|queued| queued.requester).collect()
+    }
+
+    pub(super) fn forget_costs(&mut self) {
+        self.forecast = Forecast::default();
+        self.rest_until = None;
     }
 
     /// Returns true if another entry should be proposed now.
@@ -191,8 +254,8 @@ impl Batcher {
     pub(super) fn is_ready(&self) -> bool {
         match self.entries_in_flight {
             0 => self.has_queued(1),
-            _ if self.is_serial => false,
-            _ if self.fuel_in_flight >= self.forecast.fuel_per_command => false,
+            _ if self.is_serial || self.is_changing_functions => false,
+            _ if self.fuel_in_flight > self.entry_fuel => false,
             1 => self.has_queued(self.operations_in_flight.min(LARGE_ENTRY_OPERATIONS)),
             2..ENTRIES_IN_FLIGHT_MAX => self.has_queued(LARGE_ENTRY_OPERATIONS),
             _ => false,
@@ -201,10 +264,9 @@ impl Batcher {
 
     /// Returns true if this many operations are queued, or [`LARGE_ENTRY_BYTES`] of them.
     fn has_queued(&self, operations: usize) -> bool {
-        let queues = self.run_queue.iter().filter_map(|source| self.queues.get(source));
         let mut found = 0;
         let mut bytes = 0;
-        for queued in self.internal.iter().chain(queues.flatten()) {
+        for queued in self.internal.iter().chain(self.turns.iter()) {
             found += 1;
             bytes += queued.operation.bytes_bound();
             if found >= operations || bytes >= LARGE_ENTRY_BYTES {
@@ -214,310 +276,116 @@ impl Batcher {
         false
     }
 
-    /// Returns the next entry, or `None` if it should wait. With `refuses_growth`, `core` refuses
-    /// those commands of this entry that would make the data larger.
-    pub(super) fn next_entry(&mut self, refuses_growth: bool) -> Option<Batch> {
+    /// Returns the next entry, or `None` if it should wait.
+    pub(super) fn next_entry(&mut self, rules: &EntryRules<'_>) -> Option<Batch> {
         if !self.is_ready() {
             return None;
         }
-        let mut batch = self.fill_batch();
-        if refuses_growth {
-            batch.refuse_growth();
+        let mut batch = Batch::default();
+        match self.internal.pop_front() {
+            Some(queued) => batch.push(queued, rules),
+            None => self.take_turns(&mut batch, rules),
+        }
+        if batch.operations.is_empty() {
+            return None;
         }
         self.entries_in_flight += 1;
-        self.operations_in_flight += batch.operations.len();
-        self.fuel_in_flight += batch.turns.expected_fuel;
+        self.operations_in_flight += batch.load.operations;
+        self.fuel_in_flight += batch.load.fuel();
+        self.is_changing_functions = batch.load.changes_functions;
         Some(batch)
     }
 
-    /// Takes the internal operations, and then those of the sources in turn, until the entry is full.
-    fn fill_batch(&mut self) -> Batch {
-        let fuel_max = self.forecast.fuel_per_command;
-        let mut batch = Batch { is_single: self.is_serial, fuel_max, ..Batch::default() };
-        let internal = Turn { source: None, bytes_max: ENTRY_BYTES_MAX, fuel_per_operation: 0 };
-        if batch.take(&mut self.internal, &internal) == Stop::EntryFull {
-            return batch;
-        }
-        while let Some(source) = self.run_queue.pop_front() {
-            // A connection may have closed while it waited for its turn.
-            let Some(queue) = self.queues.get_mut(&source) else {
-                continue;
+    fn take_turns(&mut self, batch: &mut Batch, rules: &EntryRules<'_>) {
+        let is_resting = self.rest_until.is_some_and(|until| rules.now < until);
+        let share_min = if self.is_serial { WHOLE } else { share(1, ENTRY_OPERATIONS_MAX as u64) };
+        let taken = self.turns.take(|source, queued| {
+            let is_paused = (rules.is_paused)(&queued.operation)?;
+            let fuel = match queued.function {
+                Some(function) if !is_paused => self.forecast.of(source, function),
+                _ => Some(0),
             };
-            let fuel_per_operation = self.forecast.of(source);
-            let turn = Turn { source: Some(source), bytes_max: TURN_BYTES, fuel_per_operation };
-            match batch.take(queue, &turn) {
-                Stop::QueueEmpty => {}
-                Stop::TurnOver => self.run_queue.push_back(source),
-                Stop::EntryFull => {
-                    self.run_queue.push_front(source);
-                    break;
-                }
+            let Some(fuel) = fuel else { return Some(Cost::Unknown) };
+            if is_resting && fuel > self.entry_fuel {
+                return None;
+            }
+            let by_bytes = share(queued.operation.bytes_bound() as u64, ENTRY_BYTES_MAX as u64);
+            Some(Cost::Share(share(fuel, self.entry_fuel).max(by_bytes).max(share_min)))
+        });
+        for (source, queued) in taken {
+            if (rules.is_paused)(&queued.operation) == Some(true) {
+                batch.push_marker(Operation::RefuseAsPaused, rules);
+                batch.push(queued, rules);
+                continue;
+            }
+            let function = queued.function;
+            batch.push(queued, rules);
+            if let Some(function) = function {
+                let fuel = self.forecast.of(source, function).unwrap_or(self.entry_fuel);
+                let position = batch.operations.len() as u32 - 1;
+                batch.load.calls.push(ExpectedCall { position, source, function, fuel });
             }
         }
-        batch
     }
 
-    /// Notes that an entry is no longer in flight. `stats` is `None` if it was not applied.
-    pub(super) fn completed(&mut self, turns: &TakenTurns, stats: Option<&ApplyStats>) {
+    /// Notes that an entry is no longer in flight.
+    pub(super) fn completed(&mut self, load: &EntryLoad) {
         self.entries_in_flight -= 1;
-        self.operations_in_flight -= turns.sources.len();
-        self.fuel_in_flight -= turns.expected_fuel;
-        if let Some(stats) = stats {
-            // A closed connection must get no new forecast, because nothing would remove it.
-            let is_open = |source: &Source| self.queues.contains_key(source);
-            self.forecast.learn(turns.sources.iter().map(|source| source.filter(is_open)), stats);
+        self.operations_in_flight -= load.operations;
+        self.fuel_in_flight -= load.fuel();
+        if load.changes_functions {
+            self.is_changing_functions = false;
         }
     }
-}
 
-/// The sources and the expected fuel of an entry in flight, for [`Batcher::completed`].
-#[derive(Debug, Default)]
-pub(super) struct TakenTurns {
-    /// The source of each operation. An internal one has none.
-    sources: Vec<Option<Source>>,
-    expected_fuel: u64,
-}
-
-/// The limits within which a queue adds operations to an entry.
-struct Turn {
-    source: Option<Source>,
-    bytes_max: usize,
-    /// From the [`FuelForecast`].
-    fuel_per_operation: u64,
-}
-
-/// The operations of one entry, and the requester of each.
-#[derive(Debug, Default)]
-pub(super) struct Batch {
-    pub(super) operations: Vec<Operation>,
-    pub(super) requesters: Vec<Requester>,
-    pub(super) turns: TakenTurns,
-    fuel_max: u64,
-    /// True if the entry may have only one operation. See [`Batcher::is_serial`].
-    is_single: bool,
-    bytes: usize,
-}
-
-/// Reason for [`Batch::take`] to stop.
-#[derive(Debug, PartialEq, Eq)]
-enum Stop {
-    QueueEmpty,
-    /// The queue has added its share, and goes to the back of the line.
-    TurnOver,
-    /// The next operation does not fit into the entry. The queue goes first in the next entry.
-    EntryFull,
+    /// Learns the costs of an applied entry. `fuel_per_command` is the cluster's limit for one operation.
+    pub(super) fn learn(
+        &mut self,
+        load: &EntryLoad,
+        runs: &[OperationRun],
+        fuel_per_command: u64,
+        now: Instant,
+    ) {
+        self.entry_fuel = ENTRY_FUEL_MAX.min(fuel_per_command / 2);
+        let mut costs = Vec::with_capacity(load.calls.len());
+        for call in &load.calls {
+            if let Ok(found) = runs.binary_search_by_key(&call.position, |run| run.position) {
+                let run = runs[found];
+                costs.push((call.source, call.function, run.fuel));
+                if run.failure == Some(CallFailure::Trapped(Trap::OutOfFuel)) {
+                    self.rest_until = Some(now + run.took.min(REST_MAX));
+                }
+            } else if runs.is_empty() {
+                // The entry had only repeats and refusals. Let further ones share an entry, but only step by step.
+                costs.push((call.source, call.function, call.fuel / 2));
+            }
+        }
+        self.forecast.learn(&costs);
+    }
 }
 
 impl Batch {
-    /// Takes operations from `queue`, until its turn is over. The first one may exceed the turn.
-    fn take(&mut self, queue: &mut VecDeque<QueuedOperation>, turn: &Turn) -> Stop {
-        let fuel = turn.fuel_per_operation;
-        let mut taken_bytes = 0;
-        let mut taken_fuel = 0;
-        while let Some(next) = queue.front() {
-            let bytes = next.operation.bytes_bound();
-            // Check the turn before the room in the entry. `EntryFull` keeps a queue at the front of the line, so with
-            // the opposite order, a queue of large operations would go first in every entry.
-            let exceeds_turn = self.is_single
-                || taken_bytes + bytes > turn.bytes_max
-                || taken_fuel + fuel > self.fuel_max / TURNS_PER_ENTRY;
-            if taken_bytes > 0 && exceeds_turn {
-                return Stop::TurnOver;
-            }
-            if !self.has_room(&next.operation, bytes, fuel) {
-                return Stop::EntryFull;
-            }
-            taken_bytes += bytes;
-            taken_fuel += fuel;
-            self.bytes += bytes;
-            self.turns.expected_fuel += fuel;
-            self.turns.sources.push(turn.source);
-            if let Some(QueuedOperation { operation, requester }) = queue.pop_front() {
-                self.operations.push(operation);
-                self.requesters.push(requester);
-            }
+    fn push(&mut self, queued: QueuedOperation, rules: &EntryRules<'_>) {
+        if rules.refuses_growth && self.operations.is_empty() && !queued.operation.must_be_alone() {
+            self.push_marker(
+                Operation::RefuseGrowth,
+                &EntryRules { refuses_growth: false, ..*rules },
+            );
         }
-        Stop::QueueEmpty
+        self.load.operations += 1;
+        self.load.changes_functions |= changes_functions(&queued.operation);
+        self.operations.push(queued.operation);
+        self.requesters.push(queued.requester);
+        self.origins.push(queued.origin);
     }
 
-    /// Returns true if the entry may take `next`, with its `bytes` and `fuel`. An empty entry takes any operation. Some
-    /// operations, such as an activation, must be alone in their entry.
-    fn has_room(&self, next: &Operation, bytes: usize, fuel: u64) -> bool {
-        let Some(first) = self.operations.first() else {
-            return true;
-        };
-        !self.is_single
-            && !first.must_be_alone()
-            && !next.must_be_alone()
-            && self.operations.len() < ENTRY_OPERATIONS_MAX
-            && self.bytes + bytes <= ENTRY_BYTES_MAX
-            && self.turns.expected_fuel + fuel <= self.fuel_max
-    }
-
-    /// Puts [`Operation::RefuseGrowth`] first, which keeps the entry's commands from making the data larger. An
-    /// operation that must be alone in its entry gets none.
-    fn refuse_growth(&mut self) {
-        if self.operations.first().is_some_and(|first| !first.must_be_alone()) {
-            self.operations.insert(0, Operation::RefuseGrowth);
-            self.requesters.insert(0, Requester::Nobody);
-            self.turns.sources.insert(0, None);
-        }
+    /// Adds an operation that tells `core` how to treat later ones.
+    fn push_marker(&mut self, marker: Operation, rules: &EntryRules<'_>) {
+        self.push(QueuedOperation::internal(marker, Requester::Nobody, rules.now), rules);
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use quorate_core::entry::CommandHeader;
-    use quorate_protocol::{Generation, RequestId};
-
-    /// Returns a command whose payload has this many bytes.
-    fn command(bytes: usize) -> QueuedOperation {
-        let session = SessionId([1; 16]);
-        let operation = Operation::Command {
-            header: CommandHeader {
-                session,
-                generation: Generation(1),
-                request: RequestId(1),
-                lowest_pending: RequestId(1),
-            },
-            payload: vec![0; bytes],
-        };
-        QueuedOperation { operation, requester: Requester::Acknowledgement { session } }
-    }
-
-    /// Returns an operation that must be alone in its entry.
-    fn consistency_check() -> QueuedOperation {
-        let operation = Operation::ConsistencyCheck { start: Vec::new(), end: Vec::new() };
-        QueuedOperation { operation, requester: Requester::Nobody }
-    }
-
-    /// Returns a batcher with these operations, each with the number of its connection.
-    fn batcher(queues: impl IntoIterator<Item = (u64, QueuedOperation)>) -> Batcher {
-        let mut batcher = Batcher::default();
-        for (connection, operation) in queues {
-            batcher.push(ConnectionId::Socket(connection), operation);
-        }
-        batcher
-    }
-
-    /// The number of operations in each entry, if one entry is proposed after the other.
-    fn entries(batcher: &mut Batcher) -> Vec<usize> {
-        let next = || {
-            let batch = batcher.next_entry(false)?;
-            batcher.completed(&batch.turns, None);
-            Some(batch.operations.len())
-        };
-        std::iter::from_fn(next).collect()
-    }
-
-    #[test]
-    fn a_large_command_ends_the_turn_of_its_connection() {
-        let large = || command(600 << 10);
-        let mut batcher = batcher([(1, large()), (1, command(1)), (2, command(1)), (2, large())]);
-        // The first large command and both short ones share an entry. The second large one does not fit into it.
-        assert_eq!(entries(&mut batcher), [3, 1]);
-    }
-
-    #[test]
-    fn some_operations_are_alone_in_their_entry() {
-        let operations = [command(1), consistency_check(), consistency_check(), command(1)];
-        let mut batcher = batcher(operations.map(|operation| (1, operation)));
-        assert_eq!(entries(&mut batcher), [1, 1, 1, 1]);
-    }
-
-    #[test]
-    fn connections_take_turns_by_bytes() {
-        let mut batcher = batcher((0..100).map(|_| (1, command(10_000))));
-        batcher.push(ConnectionId::Socket(2), command(1));
-        let batch = batcher.next_entry(false).unwrap();
-        let first_short =
-            batch.operations.iter().position(|operation| operation.bytes_bound() < 10_000);
-        // Six of the long commands fit into a turn of 64 KiB.
-        assert_eq!(first_short, Some(6));
-    }
-
-    /// Completes the next entry as if each of its operations had used `fuel`, of a limit of 1000. Returns their sources.
-    fn apply_next(batcher: &mut Batcher, fuel: u64) -> Vec<Source> {
-        let turns = batcher.next_entry(false).unwrap().turns;
-        let fuel_by_operation = vec![fuel; turns.sources.len()];
-        let stats = ApplyStats { fuel_by_operation, fuel_per_command: 1000, ..Default::default() };
-        batcher.completed(&turns, Some(&stats));
-        turns.sources.into_iter().flatten().collect()
-    }
-
-    #[test]
-    fn sources_take_turns_by_fuel() {
-        let cheap = Source::Connection(ConnectionId::Socket(1));
-        let mut batcher = Batcher::default();
-        batcher.push_timer(command(1));
-        apply_next(&mut batcher, 1000);
-        (0..TIMERS_MAX).for_each(|_| batcher.push_timer(command(1)));
-        assert!(!batcher.has_room_for_timers() && batcher.has_internal_room());
-        (0..3).for_each(|_| batcher.push_from(cheap, command(1)));
-        assert_eq!(apply_next(&mut batcher, 1000), [Source::Timers, cheap, cheap, cheap]);
-
-        // The fuel of one entry is in flight, so a large second one must wait.
-        let in_flight = batcher.next_entry(false).unwrap();
-        assert_eq!(in_flight.operations.len(), 1);
-        assert!(!batcher.is_ready());
-        batcher.completed(&in_flight.turns, None);
-        assert!(batcher.is_ready());
-    }
-
-    #[test]
-    fn internal_operations_do_not_starve_a_source_that_has_exceeded_the_limit() {
-        let mut batcher = Batcher::default();
-        batcher.push_timer(command(1));
-        apply_next(&mut batcher, 2000);
-        batcher.push_timer(command(1));
-        batcher.push_internal(command(1).operation, Requester::Nobody);
-        assert_eq!(apply_next(&mut batcher, 1), [Source::Timers]);
-    }
-
-    #[test]
-    fn entries_grow_again_when_a_source_becomes_cheap() {
-        let mut batcher = batcher([(1, command(1))]);
-        apply_next(&mut batcher, 1000);
-        (0..100).for_each(|_| batcher.push(ConnectionId::Socket(1), command(1)));
-        let sizes = [(); 5].map(|()| apply_next(&mut batcher, 1).len());
-        assert_eq!(sizes, [1, 2, 4, 8, 16]);
-    }
-
-    #[test]
-    fn serial_operations_wait_for_each_other_and_take_turns() {
-        let mut batcher = batcher([(1, command(1)), (1, command(1)), (2, command(900))]);
-        batcher.is_serial = true;
-        // The long command of connection 2 comes between the two short ones of connection 1.
-        for is_long in [false, true, false] {
-            let Batch { operations, turns, .. } = batcher.next_entry(false).unwrap();
-            assert_eq!((operations.len(), operations[0].bytes_bound() >= 900), (1, is_long));
-            assert!(!batcher.is_ready());
-            batcher.completed(&turns, None);
-        }
-    }
-
-    #[test]
-    fn an_entry_is_limited_in_operations() {
-        let mut batcher = batcher((0..2000).map(|_| (1, command(1))));
-        assert_eq!(entries(&mut batcher), [ENTRY_OPERATIONS_MAX, 2000 - ENTRY_OPERATIONS_MAX]);
-    }
-
-    #[test]
-    fn the_second_entry_waits_until_it_is_as_large_as_the_first() {
-        let mut batcher = batcher((0..3).map(|_| (1, command(1))));
-        assert_eq!(batcher.next_entry(false).unwrap().operations.len(), 3);
-        (0..2).for_each(|_| batcher.push(ConnectionId::Socket(2), command(1)));
-        assert!(batcher.next_entry(false).is_none());
-        batcher.push(ConnectionId::Socket(3), command(1));
-        assert_eq!(batcher.next_entry(false).unwrap().operations.len(), 3);
-    }
-
-    #[test]
-    fn operations_of_a_closed_connection_are_not_proposed() {
-        let mut batcher = batcher([(1, command(1)), (2, command(1))]);
-        assert_eq!(batcher.remove(ConnectionId::Socket(1)).len(), 1);
-        assert_eq!(entries(&mut batcher), [1]);
-        assert!(!batcher.is_ready());
-    }
+fn changes_functions(operation: &Operation) -> bool {
+    operation.may_activate_module()
+        || matches!(operation, Operation::Pause { .. } | Operation::Resume { .. })
 }

@@ -8,13 +8,13 @@
 use bytes::Bytes;
 use quorate_protocol::limits::COMMAND_BYTES_MAX;
 use quorate_protocol::v2::{
-    ClientMessage, Consistency, Outcome, SequencePosition, SessionCloseReason, UserMessage,
+    ClientMessage, Consistency, Outcome, SessionCloseReason, TraceId, UserMessage,
 };
 use quorate_protocol::{DecodeError, RequestId, Version};
 use quorate_runtime::metrics::{Reason, Slug};
 
 use super::Gateway;
-use super::batcher::{QueuedOperation, Requester};
+use super::batcher::Requester;
 use super::client_socket::{Caller, ConnectionId};
 use super::clients::{OVERLOADED, TOO_LARGE};
 use super::connections::CommandId;
@@ -23,7 +23,8 @@ use super::module_queries::Asker;
 use super::query_scheduler::PendingQuery;
 use super::reads::PendingRead;
 use super::session_opening::{Continuation, Creation, Opening};
-use super::wire::{self, Correlation, Request};
+use super::source::Source;
+use super::wire::{self, Correlation, Envelope, Request};
 
 impl Gateway {
     pub(super) fn handle_message(&mut self, id: ConnectionId, frame: &Bytes) {
@@ -45,11 +46,11 @@ impl Gateway {
         }
         connection.version = Some(version);
         match wire::decode(version, frame) {
-            Ok(Some(Request::Message { message, position })) => {
-                self.handle_request(id, message, position)
+            Ok(Some(Request::Message { message, envelope })) => {
+                self.handle_request(id, message, envelope)
             }
-            Ok(Some(Request::ForUser { message, position })) => {
-                self.handle_for_user(id, message, position)
+            Ok(Some(Request::ForUser { message, envelope })) => {
+                self.handle_for_user(id, message, envelope)
             }
             Ok(Some(Request::QueryV1 { correlation, payload })) => {
                 let correlation = Correlation::V1(correlation);
@@ -58,7 +59,7 @@ impl Gateway {
                 // client if there is none.
                 let has_session = leader.binding(id).is_some();
                 if has_session {
-                    self.query(id, correlation, Consistency::Linearizable, None, payload);
+                    self.query(id, correlation, Consistency::Linearizable, None, None, payload);
                 }
             }
             // Version 1 has a message that requests nothing.
@@ -91,13 +92,12 @@ impl Gateway {
         }
     }
 
-    /// Passes a message to its handler. `position` is set only for a *numbered* command, a command without a session
-    /// that must run in the order of its client's sequence.
+    /// Passes a message to its handler.
     fn handle_request(
         &mut self,
         id: ConnectionId,
         message: ClientMessage,
-        position: Option<SequencePosition>,
+        Envelope { trace, position }: Envelope,
     ) {
         use ClientMessage as M;
         match message {
@@ -112,7 +112,7 @@ impl Gateway {
                 self.open_session(id, nonce, Opening::Continue(continuation));
             }
             M::Query { correlation, consistency, payload } => {
-                self.query(id, Correlation::V2(correlation), consistency, None, payload);
+                self.query(id, Correlation::V2(correlation), consistency, None, trace, payload);
             }
             M::KeyedCommand {
                 correlation,
@@ -126,7 +126,7 @@ impl Gateway {
                 let sender = KeyedSender::Client(session);
                 let command =
                     KeyedCommand { key, lifetime, fingerprint, module, position, sender, payload };
-                self.keyed_command(id, correlation, command);
+                self.keyed_command(id, correlation, command, trace);
             }
             M::KeepAlive { timestamp } => match self.leader() {
                 Some(mut leader) => leader.keep_alive(id, timestamp),
@@ -160,7 +160,7 @@ impl Gateway {
         &mut self,
         id: ConnectionId,
         message: UserMessage,
-        position: Option<SequencePosition>,
+        Envelope { trace, position }: Envelope,
     ) {
         let connection = self.clients.connections.get(id);
         let may_name_users = match connection.and_then(|connection| connection.caller.as_ref()) {
@@ -185,11 +185,11 @@ impl Gateway {
                 let sender = KeyedSender::User(user);
                 let command =
                     KeyedCommand { key, lifetime, fingerprint, module, position, sender, payload };
-                self.keyed_command(id, correlation, command);
+                self.keyed_command(id, correlation, command, trace);
             }
             UserMessage::Query { correlation, user, payload } => {
                 let correlation = Correlation::V2(correlation);
-                self.query(id, correlation, Consistency::Linearizable, Some(user), payload);
+                self.query(id, correlation, Consistency::Linearizable, Some(user), trace, payload);
             }
             // `UserMessage` is not exhaustive, so this arm is for a kind that the gateway does not handle.
             _ => self.close_for_protocol_error(id),
@@ -235,6 +235,7 @@ impl Gateway {
         correlation: Correlation,
         consistency: Consistency,
         user: Option<String>,
+        trace: Option<TraceId>,
         payload: Vec<u8>,
     ) {
         if let Err(refusal) = self.admit_query(id, consistency, payload.len()) {
@@ -250,8 +251,18 @@ impl Gateway {
             Some(user) => Asker::User(user.into()),
             None => Asker::Client(self.clients.client_name(id)),
         };
-        let query =
-            PendingQuery { connection: id, session, asker, correlation, payload, arrived_at };
+        let function =
+            self.deps.monitor.functions.newest().map(|known| known.of_query(&payload).id);
+        let query = PendingQuery {
+            connection: id,
+            session,
+            asker,
+            function,
+            trace,
+            correlation,
+            payload,
+            arrived_at,
+        };
         if consistency == Consistency::Stale {
             self.accept_query(query);
         } else {
@@ -290,18 +301,18 @@ impl Gateway {
         if connection.opening.is_some() {
             self.reads.remove_opening(id);
         }
-        for QueuedOperation { operation, requester } in self.batcher.remove(id) {
-            match requester {
+        for queued in self.batcher.remove(|source| source.connection() == Some(id)) {
+            match queued.requester {
                 Requester::Command { bytes, .. } => {
                     self.clients.connections.command_done(id, bytes)
                 }
                 // A client may disconnect right after it closed its session or acknowledged a
-                // request. Propose these operations anyway, through the internal queue. If that is full, dropping them
+                // request. Propose these operations anyway. If their queue is full, dropping them
                 // is harmless: an unclosed session expires, and an unacknowledged request is sent again.
                 Requester::CloseSession { .. } | Requester::Acknowledgement { .. }
-                    if self.batcher.has_internal_room() =>
+                    if self.batcher.room_in(Source::AbandonedSessions) > 0 =>
                 {
-                    self.batcher.push_internal(operation, requester);
+                    self.batcher.push(Source::AbandonedSessions, queued);
                 }
                 _ => {}
             }

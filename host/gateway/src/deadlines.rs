@@ -11,16 +11,19 @@
 use std::time::Duration;
 
 use quorate_core::entry::Operation;
-use quorate_core::query::DueTimer;
 use quorate_runtime::drive::Instant;
 
-use super::batcher::{INTERNAL_MAX, QueuedOperation, Requester, TIMERS_MAX};
+use super::batcher::Requester;
 use super::leader::Leader;
 use super::reads::PendingRead;
+use super::source::Source;
+use super::timers::Firing;
 use super::{Gateway, Role};
 
 /// Interval at which the gateway looks for deadlines and timers.
 pub(super) const TICK: Duration = Duration::from_millis(100);
+/// Pause between two reads of a long list of timers.
+const SEARCH_PAUSE: Duration = Duration::from_millis(2);
 
 impl Gateway {
     pub(super) fn tick(&mut self) {
@@ -44,18 +47,17 @@ impl Gateway {
         }
     }
 
-    /// Returns the time at which the next step of the module's [background work](crate::background_pace) may begin.
-    pub(super) fn background_pause_end(&self) -> Option<Instant> {
+    /// Returns the time at which the leader looks for timers between two ticks: for the next step of the module's
+    /// [background work](crate::background_pace), or to go on reading a long list.
+    pub(super) fn next_look_for_timers(&self) -> Option<Instant> {
         let Role::Leader(leader) = &self.role else { return None };
-        leader.timers.background.paused_until
+        leader.timers.background.paused_until.into_iter().chain(leader.search_timers_at).min()
     }
 
-    /// Fires the next step of a module's background work without waiting for the tick.
-    pub(super) fn continue_background_work(&mut self) {
-        if self.background_pause_end().is_some_and(|end| self.deps.driver.now() >= end)
+    pub(super) fn look_for_timers(&mut self) {
+        if self.next_look_for_timers().is_some_and(|time| self.deps.driver.now() >= time)
             && let Some(mut leader) = self.leader()
         {
-            leader.state.timers.background.paused_until = None;
             leader.fire_timers();
         }
     }
@@ -74,13 +76,16 @@ impl Leader<'_> {
         }
         // The replicated time follows the wall clocks of a quorum.
         self.state.clock.adjust(now, self.deps.quorum_clocks_us());
-        if self.batcher.has_internal_room()
+        if self.batcher.room_in(Source::AbandonedSessions) > 0
             && !self.state.is_confirming_expiry
             && self.state.sessions.has_overdue(now)
         {
             // A deposed leader must not expire sessions. So a ReadIndex comes first, and then `expire_sessions`.
             self.state.is_confirming_expiry = true;
             self.reads.push(PendingRead::Expiry);
+        }
+        if !self.state.functions.has_names {
+            self.state.functions = self.deps.monitor.functions.known(self.state.functions.module);
         }
         self.fire_timers();
         self.expire_keys(now);
@@ -90,33 +95,49 @@ impl Leader<'_> {
     /// Proposes the expiry of overdue sessions, after a quorum has confirmed that this node leads.
     pub(super) fn expire_sessions(&mut self) {
         self.state.is_confirming_expiry = false;
-        // `INTERNAL_MAX` is the limit of the batcher's queue for the leader's own operations. Further sessions expire
-        // later.
-        let overdue = self.state.sessions.start_expiry(self.deps.driver.now(), INTERNAL_MAX);
+        // Further sessions expire later.
+        let room = self.batcher.room_in(Source::AbandonedSessions);
+        let overdue = self.state.sessions.start_expiry(self.deps.driver.now(), room);
         for (session, generation) in overdue {
             let operation = Operation::ExpireSession { session, generation };
-            self.batcher.push_internal(operation, Requester::Expiry { session });
+            self.push_for_module(
+                Source::AbandonedSessions,
+                operation,
+                Requester::Expiry { session },
+            );
         }
     }
 
     /// Proposes an operation for each timer of the module that is due.
     pub(super) fn fire_timers(&mut self) {
         let now = self.deps.driver.now();
-        let now_us = self.state.clock.now_us(now);
-        if !self.batcher.has_room_for_timers() || !self.state.timers.are_due(now_us) {
-            return;
+        let timers = &mut self.state.timers;
+        timers.background.paused_until.take_if(|end| now >= *end);
+        let started = timers.start_firing(&Firing {
+            state: &*self.deps.state.view(),
+            now,
+            now_us: self.state.clock.now_us(now),
+            has_space: !self.lacks_space,
+            room_in: &|source| self.batcher.room_in(source),
+        });
+        self.state.search_timers_at =
+            if timers.is_searching() { Some(self.deps.driver.now() + SEARCH_PAUSE) } else { None };
+        let started = match started {
+            Ok(started) => started,
+            Err(fault) => return self.deps.consensus.fail(fault),
+        };
+        for (source, timer) in started {
+            let operation = Operation::FireTimer { name: timer.name.clone(), due_us: timer.due_us };
+            self.push_for_module(source, operation, Requester::Timer(timer));
         }
-        let view = self.deps.state.view();
-        let has_space = !self.lacks_space;
-        let timers =
-            match self.state.timers.start_firing(&*view, now, now_us, TIMERS_MAX, has_space) {
-                Ok(timers) => timers,
-                Err(fault) => return self.deps.consensus.fail(fault),
-            };
-        for DueTimer { due_us, name } in timers {
-            let requester = Requester::Timer { due_us, name: name.clone() };
-            let operation = Operation::FireTimer { name, due_us };
-            self.batcher.push_timer(QueuedOperation { operation, requester });
+    }
+
+    /// Takes the timers of the selected sources out of the batcher. They stay in the state.
+    pub(super) fn withdraw_timers(&mut self, is_selected: impl Fn(Source) -> bool) {
+        for queued in self.batcher.remove(is_selected) {
+            if let Requester::Timer(timer) = queued.requester {
+                self.state.timers.not_fired(&timer, self.deps.driver.now());
+            }
         }
     }
 

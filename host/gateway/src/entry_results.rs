@@ -12,7 +12,9 @@ use std::time::Duration;
 use quorate_core::apply::{ApplyEvent, EntryResult};
 use quorate_core::entry::Operation;
 use quorate_core::module::Trap;
+use quorate_core::pauses::Pauses;
 use quorate_core::result::{EndReason, OperationResult, Refusal, Response, Shortage};
+use quorate_core::state::Fault;
 use quorate_protocol::v2::{Outcome, RejectReason, ServerMessage, SessionCloseReason};
 use quorate_protocol::{Generation, LogIndex, Nonce, SessionId, SessionSecret};
 use quorate_raft::ProposeError;
@@ -22,13 +24,16 @@ use quorate_runtime::metrics::{Reason, RequestKind, Slug, Stage, observe};
 
 use super::Gateway;
 use super::admin_requests::close_result;
-use super::batcher::{Requester, TakenTurns};
+use super::batcher::{EntryLoad, Requester};
 use super::client_socket::ConnectionId;
 use super::clients::{Clients, DISK_FULL, OVERLOADED};
 use super::connections::{CommandId, SessionBinding};
 use super::handle::{CloseRefused, ProposalRefused, Proposed, send_reply};
 use super::leader::Leader;
+use super::leader_state::active_module;
+use super::module_queries::paused_outcome;
 use super::place::{self, PlaceRefusal};
+use super::source::Source;
 
 /// Longest text of the module that goes into the rejection of a session, in characters.
 const REJECTION_CHARS_MAX: usize = 256;
@@ -39,15 +44,15 @@ pub(super) struct CompletedEntry {
     pub(super) submitted_at: Instant,
     /// A requester for each operation.
     pub(super) requesters: Vec<Requester>,
-    pub(super) turns: TakenTurns,
+    pub(super) load: EntryLoad,
     pub(super) result: Result<AppliedEntry, ProposeError>,
 }
 
 impl Gateway {
     pub(super) fn entry_completed(&mut self, entry: CompletedEntry) {
-        let CompletedEntry { term, submitted_at, requesters, turns, result } = entry;
+        let CompletedEntry { term, submitted_at, requesters, load, result } = entry;
         self.deps.metrics.proposals_pending.dec();
-        self.batcher.completed(&turns, result.as_ref().ok().map(|entry| &entry.applied.stats));
+        self.batcher.completed(&load);
         match &result {
             Ok(_) => self.deps.metrics.proposals_committed.inc(),
             Err(error) => {
@@ -58,7 +63,7 @@ impl Gateway {
         // Update the leader's state only in the entry's own term. In a later term, this node has loaded that state anew
         // from the data, which already includes this entry.
         match (&result, self.leader_in(term)) {
-            (Ok(entry), Some(mut leader)) => leader.entry_applied(requesters, &entry.applied),
+            (Ok(entry), Some(mut leader)) => leader.entry_applied(requesters, &load, entry),
             (Ok(AppliedEntry { applied, .. }), None) => {
                 for (requester, result) in requesters.into_iter().zip(&applied.results) {
                     self.clients.operation_completed(requester, applied.index, result);
@@ -107,7 +112,7 @@ impl Clients {
             // No client waits for an answer to these operations.
             Requester::Acknowledgement { .. }
             | Requester::Expiry { .. }
-            | Requester::Timer { .. }
+            | Requester::Timer(_)
             | Requester::KeyExpiry
             | Requester::Nobody => {}
         }
@@ -156,7 +161,7 @@ impl Clients {
             // No client waits for an answer to these operations.
             Requester::Acknowledgement { .. }
             | Requester::Expiry { .. }
-            | Requester::Timer { .. }
+            | Requester::Timer(_)
             | Requester::KeyExpiry
             | Requester::Nobody => {}
         }
@@ -179,14 +184,27 @@ impl Clients {
 
 impl Leader<'_> {
     /// Answers the requesters of an entry, and then handles its events, such as the end of a session.
-    fn entry_applied(&mut self, requesters: Vec<Requester>, applied: &EntryResult) {
+    fn entry_applied(
+        &mut self,
+        requesters: Vec<Requester>,
+        load: &EntryLoad,
+        entry: &AppliedEntry,
+    ) {
+        let applied = &*entry.applied;
+        let runs = &entry.module_times.operations;
+        self.batcher.learn(load, runs, applied.stats.fuel_per_command, self.deps.driver.now());
+        if load.changes_functions
+            && let Err(fault) = self.reload_functions()
+        {
+            self.deps.consensus.fail(fault);
+        }
         if requesters.iter().any(|requester| matches!(requester, Requester::Command { .. })) {
             // The module's background work slows down while there are commands (`background_pace.rs`).
             self.state.timers.background.has_commands = true;
         }
         let is_admin_proposal = matches!(requesters[..], [Requester::AdminProposal { .. }]);
-        for (requester, result) in requesters.into_iter().zip(&applied.results) {
-            self.operation_completed(requester, applied.index, result);
+        for (position, requester) in requesters.into_iter().enumerate() {
+            self.operation_completed(requester, applied, position);
         }
         for event in &applied.events {
             match *event {
@@ -201,12 +219,31 @@ impl Leader<'_> {
             }
         }
         // More timers were due than could be proposed at once, so propose the next ones without waiting for the tick.
-        if self.state.timers.has_backlog {
+        if self.state.timers.has_backlog() {
             self.fire_timers();
         }
     }
 
-    fn operation_completed(&mut self, requester: Requester, index: u64, result: &OperationResult) {
+    /// Follows a deployment, a pause or a resume.
+    fn reload_functions(&mut self) -> Result<(), Fault> {
+        let view = self.deps.state.view();
+        self.state.functions = self.deps.monitor.functions.known(active_module(&*view)?);
+        self.state.pauses = Pauses::read(&*view)?;
+        self.state.timers.set_pauses(&self.state.pauses);
+        self.withdraw_timers(Source::has_timers);
+        self.batcher.forget_costs();
+        self.deps.monitor.forget_recent();
+        Ok(())
+    }
+
+    fn operation_completed(
+        &mut self,
+        requester: Requester,
+        applied: &EntryResult,
+        position: usize,
+    ) {
+        let index = applied.index;
+        let result = &applied.results[position];
         match requester {
             Requester::AdminClose { session, reply } => {
                 // `session_ended` runs after all results of this entry. It reads the flag below, to tell the client
@@ -240,9 +277,14 @@ impl Leader<'_> {
             // If the session has expired, an event of this entry removes it. If not, it goes on, and its expiry is
             // proposed again once it is overdue.
             Requester::Expiry { session } => self.state.sessions.expiry_ended(session),
-            Requester::Timer { due_us, name } => {
-                self.state.timers.completed(due_us, name, self.deps.driver.now())
+            Requester::Timer(timer) if *result == OperationResult::Fired => {
+                let fuel = applied.stats.fuel_by_operation[position];
+                let fuel_max = applied.stats.fuel_per_command;
+                if self.state.timers.fired(&timer, fuel, fuel_max, self.deps.driver.now()) {
+                    self.withdraw_timers(|source| source == Source::Timers);
+                }
             }
+            Requester::Timer(timer) => self.state.timers.not_fired(&timer, self.deps.driver.now()),
             // These results do not change the leader's state.
             Requester::Command { .. } | Requester::AdminProposal { .. } | Requester::Nobody => {
                 self.clients.operation_completed(requester, index, result);
@@ -272,9 +314,7 @@ impl Leader<'_> {
                 self.state.sessions.acknowledgement_lost(session);
             }
             Requester::Expiry { session } => self.state.sessions.expiry_ended(session),
-            Requester::Timer { due_us, name } => {
-                self.state.timers.completed(due_us, name, self.deps.driver.now())
-            }
+            Requester::Timer(timer) => self.state.timers.not_fired(&timer, self.deps.driver.now()),
             requester => self.clients.refuse(requester, error),
         }
     }
@@ -351,7 +391,7 @@ impl Leader<'_> {
         let timeout = Duration::from_millis(timeout_ms.into());
         self.state.sessions.bind(session, generation, timeout, None, self.deps.driver.now());
         let close = Operation::CloseSession { session, generation };
-        self.batcher.push_internal(close, Requester::Nobody);
+        self.push_for_module(Source::AbandonedSessions, close, Requester::Nobody);
     }
 
     /// Answers a client that has reconnected, and wants to continue its session.
@@ -488,6 +528,7 @@ fn command_outcome(result: &OperationResult) -> (Option<LogIndex>, Outcome) {
         }
         // The command may be a repeat whose response has expired.
         OperationResult::Forgotten => (None, Outcome::Forgotten),
+        OperationResult::Paused => (None, paused_outcome()),
         other => {
             tracing::error!(?other, "a command has the result of another operation");
             (None, Outcome::Unknown)

@@ -96,7 +96,11 @@ impl Gateway {
         reply: ProposalReply,
     ) {
         if self.holds.release(number) {
-            self.batcher.push_first(operation, Requester::AdminProposal { reply });
+            self.batcher.push_first(
+                operation,
+                Requester::AdminProposal { reply },
+                self.deps.driver.now(),
+            );
         } else {
             send_reply(reply, Err(ProposalRefused::Busy));
         }

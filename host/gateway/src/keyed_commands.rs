@@ -10,7 +10,7 @@ use quorate_core::idempotency::StoredKeys;
 use quorate_core::module::ModuleHash;
 use quorate_core::query;
 use quorate_core::state::{Fault, StateView};
-use quorate_protocol::v2::{KeyLifetime, Outcome, SequencePosition, SessionClaim};
+use quorate_protocol::v2::{KeyLifetime, Outcome, SequencePosition, SessionClaim, TraceId};
 use quorate_runtime::drive::Instant;
 
 use super::Gateway;
@@ -54,6 +54,7 @@ impl Gateway {
         id: ConnectionId,
         correlation: u64,
         keyed: KeyedCommand,
+        trace: Option<TraceId>,
     ) {
         let command = CommandId::Keyed(correlation);
         let bytes = keyed.payload.len();
@@ -61,7 +62,7 @@ impl Gateway {
             return self.clients.respond(id, command, None, self.clients.not_leader());
         };
         match leader.keyed_operation(id, keyed) {
-            Ok(operation) => leader.push_command(id, command, bytes, operation),
+            Ok(operation) => leader.push_command(id, command, bytes, operation, trace),
             Err(outcome) => leader.clients.refuse_command(id, command, outcome),
         }
     }
@@ -150,7 +151,7 @@ impl Leader<'_> {
             return;
         }
         match self.state.key_expiry.next_operation(&*self.deps.state.view(), now) {
-            Ok(Some(operation)) => self.batcher.push_internal(operation, Requester::KeyExpiry),
+            Ok(Some(operation)) => self.batcher.push_internal(operation, Requester::KeyExpiry, now),
             Ok(None) => {}
             Err(fault) => self.deps.consensus.fail(fault),
         }

@@ -1,20 +1,24 @@
 //! The gateway while this node leads. [`Gateway::leader`](crate::Gateway::leader) checks the role once for each event,
-//! and the methods of [`Leader`] rely on it. Other files add most of these methods. This one sends the module's
-//! requests to clients, and handles the end of a session's connection.
+//! and the methods of [`Leader`] rely on it. Other files add most of these methods. This one queues operations,
+//! sends the module's requests to clients, and handles the end of a session's connection.
 
 use std::time::Duration;
 
+use quorate_core::entry::Operation;
 use quorate_core::query;
 use quorate_protocol::SessionId;
-use quorate_protocol::v2::{Member, ServerMessage, SessionCloseReason};
+use quorate_protocol::v2::{Member, ServerMessage, SessionCloseReason, TraceId};
 
 use super::GatewayDeps;
-use super::batcher::Batcher;
+use super::batcher::{Batcher, QueuedOperation, Requester};
 use super::client_socket::ConnectionId;
 use super::clients::Clients;
 use super::leader_state::LeaderState;
+use super::module_queries::Asker;
+use super::monitor::{CallOrigin, RequestName};
 use super::reads::Reads;
 use super::reserved::WORKER_CAPABILITY;
+use super::source::Source;
 
 /// Time in which a *worker*, a client that runs jobs for the module, must reconnect after it has closed its connection.
 const WORKER_RETURN_TIME: Duration = Duration::from_secs(4);
@@ -35,6 +39,41 @@ impl Leader<'_> {
     /// knowing it.
     pub(super) fn hears_quorum(&self) -> bool {
         self.deps.consensus.is_quorum_fresh(self.deps.options.quorum_age_max)
+    }
+
+    pub(super) fn push_for_client(
+        &mut self,
+        id: ConnectionId,
+        operation: Operation,
+        requester: Requester,
+        trace: Option<TraceId>,
+    ) {
+        let asker = match &operation {
+            Operation::UserCommand { user, .. } => Asker::User(user.as_str().into()),
+            _ => Asker::Client(self.clients.client_name(id)),
+        };
+        let request = match &operation {
+            Operation::Command { header, .. } => {
+                Some(RequestName::Command(header.session, header.request))
+            }
+            _ => trace.map(RequestName::Http),
+        };
+        let function = self.state.functions.of_operation(&operation).map(|function| function.id);
+        let source = Source::of_operation(id, &asker, function, &operation);
+        let origin = CallOrigin { asker: Some(asker), request, arrived_at: self.deps.driver.now() };
+        self.batcher.push(source, QueuedOperation { operation, requester, function, origin });
+    }
+
+    /// Queues an operation that no client has sent, but that runs the module, and so must take turns.
+    pub(super) fn push_for_module(
+        &mut self,
+        source: Source,
+        operation: Operation,
+        requester: Requester,
+    ) {
+        let function = self.state.functions.of_operation(&operation).map(|function| function.id);
+        let queued = QueuedOperation::internal(operation, requester, self.deps.driver.now());
+        self.batcher.push(source, QueuedOperation { function, ..queued });
     }
 
     /// Sends the module's queued requests to the client of a session, up to the limit of unacknowledged ones.

@@ -24,9 +24,9 @@ use quorate_storage::state::StateStore;
 use quorate_zmtp::RateLimit;
 use tokio::sync::{mpsc, watch};
 
-use crate::function_metrics::FunctionMetrics;
 use crate::genesis::Genesis;
 use crate::module_queries::Queries;
+use crate::monitor::CallMonitor;
 
 pub mod acting_for;
 mod admin_requests;
@@ -42,7 +42,6 @@ pub mod converter;
 mod deadlines;
 pub mod description;
 mod entry_results;
-pub mod function_metrics;
 pub mod genesis;
 mod handle;
 mod hold;
@@ -52,6 +51,7 @@ mod leader_state;
 pub mod live_queries;
 pub mod local_connections;
 pub mod module_queries;
+pub mod monitor;
 pub mod negotiation;
 pub mod place;
 mod proposals;
@@ -64,8 +64,11 @@ mod role_changes;
 mod session_messages;
 mod session_opening;
 mod sessions;
+mod source;
 mod takeover;
+mod timers;
 mod topology;
+mod turns;
 mod waiting_queries;
 mod wire;
 pub mod zmtp_client_socket;
@@ -141,7 +144,7 @@ pub struct GatewayDeps {
     pub consensus: Consensus,
     pub state: StateStore,
     pub queries: Queries,
-    pub function_metrics: FunctionMetrics,
+    pub monitor: CallMonitor,
     pub client_socket: Arc<dyn ClientSocket>,
     /// The limits and the first module of a new cluster.
     pub genesis: Arc<Genesis>,
@@ -319,7 +322,7 @@ impl Gateway {
                 self.handle_events(&mut events);
                 self.tick();
             }
-            self.continue_background_work();
+            self.look_for_timers();
             self.confirm_or_expire_hold();
             self.answer_waiting_queries();
             self.start_reads();
@@ -329,12 +332,9 @@ impl Gateway {
         self.clients.redirect_all(self.clients.other_leader());
     }
 
-    /// Returns the time of the next tick, or of the next step of the module's background work if that is earlier.
+    /// Returns the time of the next tick, or of the next look for timers if that is earlier.
     fn next_wake_time(&self) -> Instant {
-        match self.background_pause_end() {
-            Some(pause_end) => pause_end.min(self.next_tick),
-            None => self.next_tick,
-        }
+        self.next_look_for_timers().map_or(self.next_tick, |time| time.min(self.next_tick))
     }
 
     /// Returns the parts that serve clients, if this node leads.

@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_core::context::{Access, CallContext};
-use quorate_core::module::{Export, ModuleHash, ModuleReturn, Modules, Trap};
+use quorate_core::module::{CallResult, Export, ModuleHash, ModuleReturn, Modules, Trap};
+use quorate_core::pauses::{PAUSED, PAUSED_MESSAGE, Pauses};
 use quorate_core::query::{self, QueryTarget};
 use quorate_core::read_set::{ReadSet, RecordingView};
 use quorate_core::split::{self, Role};
@@ -19,14 +20,17 @@ use quorate_core::state::{Fault, StateView};
 use quorate_core::user::VISITOR;
 use quorate_engine::{Engine, QueryError};
 use quorate_protocol::SessionId;
-use quorate_protocol::v2::Outcome;
-
+use quorate_protocol::v2::{Outcome, TraceId};
 use quorate_raft::NodeFailure;
 use quorate_raft::local_node::LocalNode;
+use quorate_raft::machine::CallFailure;
+use quorate_runtime::drive::Instant;
 
 use crate::conversion_query::ConversionQuery;
 use crate::description::Description;
-use crate::function_metrics::{FunctionMetrics, ModuleSeries};
+use crate::monitor::{
+    CallEnd, CallEntry, CallMonitor, CallOrigin, EndedCall, ModuleFunctions, RequestName,
+};
 use crate::reserved::{DESCRIBE_QUERY, is_reserved_query};
 
 /// The node advances wasmtime's *epoch*, the clock for the deadlines of queries, at this interval.
@@ -42,8 +46,8 @@ const RECENT_BYTES_MAX: usize = 4096;
 /// A sample is enough, so a batch adds only its first queries to the recent ones.
 const RECENT_PER_BATCH: usize = 4;
 
-/// The sender of a query, as the module sees it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// The sender of a call, as the module sees it.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Asker {
     /// A client, with its name if it has one.
     Client(Option<String>),
@@ -52,6 +56,36 @@ pub enum Asker {
     /// A person who has not signed in. Use this only for a query that the schema of the answering module marks as
     /// public: a module without public queries does not know about visitors.
     Visitor,
+}
+
+impl Asker {
+    /// Returns the name of a client, or else the kind of sender. So the list of clients bounds the number of labels.
+    pub fn label(&self) -> &str {
+        match self {
+            Self::Client(Some(name)) => name,
+            Self::Client(None) => "(anonymous)",
+            Self::User(_) => "(users)",
+            Self::Visitor => "(visitors)",
+        }
+    }
+
+    /// Returns the id of a user in quotes, without the claims.
+    pub(crate) fn user_id(&self) -> Option<String> {
+        let Self::User(json) = self else { return None };
+        Some(serde_json::from_str::<serde_json::Value>(json).ok()?.get("id")?.to_string())
+    }
+}
+
+/// The request that a query belongs to. A run of a live query has none of these fields.
+#[derive(Debug, Default)]
+pub struct QueryRequest {
+    pub session: Option<SessionId>,
+    pub trace: Option<TraceId>,
+    pub arrived_at: Option<Instant>,
+}
+
+pub(crate) fn paused_outcome() -> Outcome {
+    Outcome::ApplicationError { code: PAUSED, payload: PAUSED_MESSAGE.into() }
 }
 
 /// Says whether a batch records the keys that its queries read.
@@ -69,14 +103,14 @@ pub struct Queries {
     recent: Arc<Mutex<VecDeque<Vec<u8>>>>,
     /// Has the id of the cluster. Without it, as in a dry run, the two queries of Quorate's tools go to the module.
     node: Option<LocalNode>,
-    /// `None` in a dry run.
-    function_metrics: Option<FunctionMetrics>,
+    /// `None` in a dry run, which counts nothing and ignores pauses.
+    monitor: Option<CallMonitor>,
 }
 
 impl Queries {
     /// Runs queries in `engine`. A fault goes to `failure` and stops the node.
     pub fn new(engine: Arc<Engine>, failure: Arc<NodeFailure>) -> Self {
-        Self { engine, failure, recent: Arc::default(), node: None, function_metrics: None }
+        Self { engine, failure, recent: Arc::default(), node: None, monitor: None }
     }
 
     /// Lets the node answer the two queries of Quorate's tools itself: [`DESCRIBE_QUERY`] and [`ConversionQuery`].
@@ -87,8 +121,12 @@ impl Queries {
 
     /// Counts each query that runs in the metrics of its function.
     #[must_use]
-    pub fn counted_in(self, metrics: FunctionMetrics) -> Self {
-        Self { function_metrics: Some(metrics), ..self }
+    pub fn counted_in(self, monitor: CallMonitor) -> Self {
+        Self { monitor: Some(monitor), ..self }
+    }
+
+    pub fn monitor(&self) -> Option<&CallMonitor> {
+        self.monitor.as_ref()
     }
 
     /// Returns the payloads of recent queries, without duplicates.
@@ -157,8 +195,14 @@ impl Queries {
         let active =
             self.load_active(&**view, index, time_us).map_err(|fault| self.stop_node(fault))?;
         let active = active.ok_or(Outcome::NoModule)?;
-        let metrics =
-            self.function_metrics.as_ref().map(|metrics| metrics.load(&**view, active.module));
+        let functions =
+            self.monitor().map(|monitor| monitor.functions.load(&**view, active.module));
+        let pauses = Pauses::read(&**view).map_err(|fault| self.stop_node(fault))?;
+        if !pauses.0.is_empty() && functions.as_ref().is_some_and(|functions| !functions.has_names)
+        {
+            // Any query might be a paused one.
+            return Err(Outcome::Overloaded { retry_after_ms: RETRY_AFTER_MS });
+        }
         let runner = self.engine.query_runner(active.module, &active.limits.module);
         let runner = runner.map_err(|error| match error {
             QueryError::Fault(fault) => self.stop_node(fault),
@@ -190,7 +234,8 @@ impl Queries {
             recorder,
             active,
             runner,
-            metrics,
+            functions,
+            pauses,
         })
     }
 }
@@ -218,13 +263,14 @@ struct QueryInstance<'a> {
     /// The active module and its limits. It also builds the input of a call.
     active: QueryTarget,
     runner: quorate_engine::QueryRunner<'a>,
-    /// The metrics of the module's functions.
-    metrics: Option<Arc<ModuleSeries>>,
+    /// `None` without a monitor.
+    functions: Option<Arc<ModuleFunctions>>,
+    pauses: Pauses,
 }
 
 impl QueryBatch<'_> {
     /// Runs one query. Blocks.
-    pub fn answer(&mut self, session: Option<SessionId>, asker: &Asker, payload: &[u8]) -> Outcome {
+    pub fn answer(&mut self, request: QueryRequest, asker: &Asker, payload: &[u8]) -> Outcome {
         let queries = self.queries;
         let is_from_client = matches!(asker, Asker::Client(_));
         // Keep only the queries of clients, and not those of users or visitors. A dry run repeats queries without their
@@ -244,7 +290,9 @@ impl QueryBatch<'_> {
             // As during a migration, the client should try again later.
             return Outcome::Migrating;
         }
-        instance.answer(session, asker, payload).unwrap_or_else(|fault| queries.stop_node(fault))
+        instance
+            .answer(queries, request, asker, payload)
+            .unwrap_or_else(|fault| queries.stop_node(fault))
     }
 
     /// Returns the module that answers. `None` if no query can run now.
@@ -276,13 +324,53 @@ impl QueryInstance<'_> {
         Some(conversion.answer(&queries.engine, &*self.view, self.applied_index, &self.active))
     }
 
+    /// Runs a query unless it is paused, and records the call.
     fn answer(
+        &mut self,
+        queries: &Queries,
+        request: QueryRequest,
+        asker: &Asker,
+        payload: &[u8],
+    ) -> Result<Outcome, Fault> {
+        let Some((monitor, functions)) = queries.monitor().zip(self.functions.as_ref()) else {
+            return self.run(request.session, asker, payload).map(outcome_of);
+        };
+        let function = functions.of_query(payload);
+        let began = monitor.now();
+        let ran = if self.pauses.contains(&function.name) {
+            None
+        } else {
+            Some(self.run(request.session, asker, payload)?)
+        };
+        let now = monitor.now();
+        let end = match &ran {
+            Some(ran) => CallEnd::Ran {
+                took: now - began,
+                fuel: ran.fuel,
+                failure: CallFailure::of(&ran.outcome),
+            },
+            None => CallEnd::PAUSED,
+        };
+        let in_session = request.session.map(RequestName::Session);
+        let origin = &CallOrigin {
+            asker: Some(asker.clone()),
+            request: request.trace.map(RequestName::Http).or(in_session),
+            arrived_at: request.arrived_at.unwrap_or(began),
+        };
+        let entry = CallEntry::Read(self.applied_index);
+        monitor.record(
+            &EndedCall { module: self.active.module, function: &function, origin, entry, end },
+            now,
+        );
+        Ok(ran.map_or_else(paused_outcome, outcome_of))
+    }
+
+    fn run(
         &mut self,
         session: Option<SessionId>,
         asker: &Asker,
         payload: &[u8],
-    ) -> Result<Outcome, Fault> {
-        let began = self.metrics.as_ref().map(|metrics| metrics.now());
+    ) -> Result<CallResult, Fault> {
         let (export, client, input) = match asker {
             Asker::Client(name) => {
                 (Export::Query, name.clone(), self.active.input(session, payload))
@@ -293,21 +381,18 @@ impl QueryInstance<'_> {
         // A query writes nothing, so this only resets the counters of the previous query.
         self.context.roll_back();
         self.context.set_client(client);
-        let ran = self.runner.call_export(export, &input, &mut self.context, DEADLINE_TICKS)?;
-        let outcome = match ran.outcome {
-            Ok(ModuleReturn::Success(payload)) => Outcome::Success { payload },
-            Ok(ModuleReturn::ApplicationError { code, payload }) => {
-                Outcome::ApplicationError { code, payload }
-            }
-            // Only a migration may ask for another step.
-            Ok(ModuleReturn::NextStep(_)) => Outcome::Trapped { code: Trap::BadOutcome as u8 },
-            Err(trap) => Outcome::Trapped { code: trap as u8 },
-        };
-        if let Some(metrics) = &self.metrics
-            && let Some(began) = began
-        {
-            metrics.count_query(payload, &outcome, began);
+        self.runner.call_export(export, &input, &mut self.context, DEADLINE_TICKS)
+    }
+}
+
+fn outcome_of(ran: CallResult) -> Outcome {
+    match ran.outcome {
+        Ok(ModuleReturn::Success(payload)) => Outcome::Success { payload },
+        Ok(ModuleReturn::ApplicationError { code, payload }) => {
+            Outcome::ApplicationError { code, payload }
         }
-        Ok(outcome)
+        // Only a migration may ask for another step.
+        Ok(ModuleReturn::NextStep(_)) => Outcome::Trapped { code: Trap::BadOutcome as u8 },
+        Err(trap) => Outcome::Trapped { code: trap as u8 },
     }
 }

@@ -4,7 +4,7 @@ use quorate_core::entry::Entry;
 use quorate_raft::Proposal;
 use quorate_runtime::metrics::Stage;
 
-use super::batcher::{Batch, Requester};
+use super::batcher::{Batch, EntryRules, Requester};
 use super::entry_results::CompletedEntry;
 use super::{Gateway, Role};
 
@@ -12,29 +12,32 @@ impl Gateway {
     /// Proposes queued operations, unless a deployment has paused proposals (`hold.rs`), the memtable is full, or
     /// enough entries are in flight. For each entry, `self.entries` gets a future that ends with its result.
     pub(super) async fn propose(&mut self) {
-        while let Role::Leader(leader) = &self.role
-            && !self.holds.is_held()
-            && !self.deps.state.is_at_capacity()
-            // While disks are nearly full, the entry tells `core` to refuse commands that would make the data larger.
-            && let Some(batch) = self.batcher.next_entry(self.lacks_space)
+        while let Some(batch) = self.next_batch()
+            && let Role::Leader(leader) = &self.role
         {
             self.deps.metrics.proposals_pending.inc();
             let term = leader.term;
             let time_us = leader.clock.now_us(self.deps.driver.now());
             // Each operation has a *requester*, such as a client, who waits for its result.
-            let Batch { operations, requesters, turns, .. } = batch;
+            let Batch { operations, requesters, origins, load } = batch;
             let entry = Entry { time_us, seed: self.deps.driver.random(), operations };
             let proposal = self.encode(&entry, &requesters);
             let submitted_at = self.deps.driver.now();
-            let function_metrics = self.deps.function_metrics.clone();
+            let monitor = self.deps.monitor.clone();
+            let active = leader.functions.module;
             let state = self.deps.state.clone();
             match self.deps.consensus.submit(proposal).await {
                 Ok(applied) => self.entries.push_back(Box::pin(async move {
                     let result = applied.await;
                     if let Ok(applied) = &result {
-                        function_metrics.count_commands(&state, &entry.operations, applied).await;
+                        // After an activation, this also loads the names of the new module for `entry_completed`.
+                        let functions = match applied.module_times.module {
+                            Some(module) => monitor.functions.load_on_thread(&state, module).await,
+                            None => monitor.functions.known(active),
+                        };
+                        monitor.record_entry(&functions, &entry.operations, &origins, applied);
                     }
-                    CompletedEntry { term, submitted_at, requesters, turns, result }
+                    CompletedEntry { term, submitted_at, requesters, load, result }
                 })),
                 // Raft has not taken the entry. Tell its requesters, and propose nothing more for now.
                 Err(error) => {
@@ -43,12 +46,24 @@ impl Gateway {
                         term,
                         submitted_at,
                         requesters,
-                        turns,
+                        load,
                         result,
                     });
                 }
             }
         }
+    }
+
+    fn next_batch(&mut self) -> Option<Batch> {
+        let Role::Leader(leader) = &self.role else { return None };
+        if self.holds.is_held() || self.deps.state.is_at_capacity() {
+            return None;
+        }
+        self.batcher.next_entry(&EntryRules {
+            now: self.deps.driver.now(),
+            refuses_growth: self.lacks_space,
+            is_paused: &|operation| leader.is_paused(operation),
+        })
     }
 
     /// Encodes an entry. Records in the metrics how long that takes, and how long its oldest command has waited.

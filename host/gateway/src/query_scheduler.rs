@@ -1,12 +1,11 @@
-//! Runs queries on a few threads, in batches. Connections take turns, so that a client with slow
-//! queries delays others only a little.
+//! Runs queries on a few threads, in batches. Their sources [take turns](crate::turns) by their time. A running query
+//! cannot be interrupted, so the last free threads are kept for others.
 //!
 //! The queries of a batch share one instance of the module and one view of the data, which is much faster. In return,
 //! a query can see what an earlier one left in the memory of the module, and the first slow query after many quick
 //! ones delays the rest of its batch.
 
-use std::collections::hash_map::Entry;
-use std::collections::{HashMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,17 +14,23 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use quorate_core::state::StateView;
 use quorate_protocol::SessionId;
-use quorate_protocol::v2::Outcome;
+use quorate_protocol::v2::{Outcome, TraceId};
 use quorate_runtime::drive::Instant;
 use quorate_runtime::metrics::{RequestKind, Slug, observe};
 
 use super::GatewayDeps;
 use super::client_socket::ConnectionId;
-use super::module_queries::Asker;
+use super::module_queries::{Asker, QueryRequest};
+use super::monitor::FunctionId;
+use super::source::Source;
+use super::turns::{Cost, Forecast, Turns, share};
 use super::wire::Correlation;
 
 /// Maximum number of threads that run queries at the same time.
 const THREADS_MAX: usize = 8;
+/// This many threads are kept for sources without a running query. The last one also runs no query that is known to
+/// be slow.
+const THREADS_KEPT: usize = 2;
 /// Maximum number of queries in one batch. A thread runs them one after the other.
 const BATCH_QUERIES_MAX: usize = 64;
 /// After this time a thread begins no further query of its batch.
@@ -42,6 +47,9 @@ pub(super) struct PendingQuery {
     pub(super) session: Option<SessionId>,
     /// The sender, as the module sees it.
     pub(super) asker: Asker,
+    /// `None` while the node knows no functions.
+    pub(super) function: Option<FunctionId>,
+    pub(super) trace: Option<TraceId>,
     /// The id by which the client recognises the answer.
     pub(super) correlation: Correlation,
     pub(super) payload: Vec<u8>,
@@ -51,7 +59,11 @@ pub(super) struct PendingQuery {
 pub(super) struct QueryScheduler {
     /// Expected time of a query. Rises at once after a slow batch, and falls slowly.
     query_time: Duration,
-    ready: QueryQueue,
+    ready: Turns<Source, PendingQuery>,
+    /// In microseconds.
+    forecast: Forecast<Source>,
+    /// The number of queries that each source has in the running batches.
+    running_by_source: BTreeMap<Source, usize>,
     running: FuturesUnordered<BoxFuture<'static, CompletedBatch>>,
 }
 
@@ -59,7 +71,11 @@ pub(super) struct CompletedBatch {
     /// The connection of each query that was answered, and the size of its payload.
     answered: Vec<(ConnectionId, usize)>,
     /// Queries for which there was no time.
-    not_run: Vec<PendingQuery>,
+    not_run: Vec<(Source, PendingQuery)>,
+    /// The source of each query in the batch.
+    sources: Vec<Source>,
+    /// The microseconds of the answered queries.
+    costs: Vec<(Source, FunctionId, u64)>,
     /// Mean time of the answered queries.
     query_time: Duration,
 }
@@ -69,7 +85,9 @@ impl Default for QueryScheduler {
         Self {
             // Until a batch has been measured, assume that one query is enough work for a thread.
             query_time: BATCH_WORK_MIN,
-            ready: QueryQueue::default(),
+            ready: Turns::default(),
+            forecast: Forecast::default(),
+            running_by_source: BTreeMap::new(),
             running: FuturesUnordered::new(),
         }
     }
@@ -78,20 +96,43 @@ impl Default for QueryScheduler {
 impl QueryScheduler {
     /// Queues a query that may run now.
     pub(super) fn push(&mut self, query: PendingQuery) {
-        self.ready.push(query);
+        self.ready.push(Source::of_calls(query.connection, &query.asker, query.function), query);
     }
 
     /// Distributes queued queries over free threads. `time_us` is the current replicated time.
     pub(super) fn start(&mut self, deps: &GatewayDeps, time_us: u64) {
-        while self.ready.len > 0 && self.running.len() < THREADS_MAX {
-            let free = THREADS_MAX - self.running.len();
-            let batch = self.ready.take(batch_size(self.ready.len, free, self.query_time));
+        while self.ready.len() > 0 && self.running.len() < THREADS_MAX {
+            let batch = self.next_batch(THREADS_MAX - self.running.len());
+            if batch.is_empty() {
+                return;
+            }
             let driver = deps.driver.clone();
             let deps = deps.clone();
             self.running.push(Box::pin(async move {
                 driver.blocking(move || run_batch(&deps, batch, time_us)).await
             }));
         }
+    }
+
+    fn next_batch(&mut self, free_threads: usize) -> Vec<(Source, PendingQuery)> {
+        let size = batch_size(self.ready.len(), free_threads, self.query_time);
+        let batch_us = BATCH_TIME.as_micros() as u64;
+        let batch = self.ready.take(|source, query| {
+            if free_threads <= THREADS_KEPT && self.running_by_source.contains_key(&source) {
+                return None;
+            }
+            match query.function.and_then(|function| self.forecast.of(source, function)) {
+                Some(time_us) if time_us > batch_us && free_threads == 1 => None,
+                Some(time_us) => {
+                    Some(Cost::Share(share(time_us, batch_us).max(share(1, size as u64))))
+                }
+                None => Some(Cost::Unknown),
+            }
+        });
+        for (source, _) in &batch {
+            *self.running_by_source.entry(*source).or_default() += 1;
+        }
+        batch
     }
 
     /// Waits for the end of a batch. Returns `None` if none runs. Cancel-safe.
@@ -102,7 +143,14 @@ impl QueryScheduler {
     /// Requeues the queries of a batch that were not run. Returns the connection and the size of each query that was
     /// answered, so that the caller can release its quota.
     pub(super) fn completed(&mut self, batch: CompletedBatch) -> Vec<(ConnectionId, usize)> {
-        self.ready.put_back(batch.not_run);
+        for source in batch.sources {
+            self.running_by_source.entry(source).and_modify(|count| *count -= 1);
+        }
+        self.running_by_source.retain(|_, count| *count > 0);
+        for (source, query) in batch.not_run.into_iter().rev() {
+            self.ready.put_back(source, query);
+        }
+        self.forecast.learn(&batch.costs);
         // The estimate falls by at most an eighth with each batch.
         self.query_time = batch.query_time.max(self.query_time * 7 / 8);
         batch.answered
@@ -117,12 +165,18 @@ fn batch_size(ready: usize, free_threads: usize, query_time: Duration) -> usize 
 }
 
 /// Runs queries over one view for up to [`BATCH_TIME`], and sends their answers. Blocks.
-fn run_batch(deps: &GatewayDeps, batch: Vec<PendingQuery>, time_us: u64) -> CompletedBatch {
+fn run_batch(
+    deps: &GatewayDeps,
+    batch: Vec<(Source, PendingQuery)>,
+    time_us: u64,
+) -> CompletedBatch {
     let view = deps.state.view();
     let index = view.applied_index();
     let view: Arc<dyn StateView> = view;
     let mut runner = deps.queries.over(&view, index, time_us);
     let mut answered = Vec::with_capacity(batch.len());
+    let sources = batch.iter().map(|(source, _)| *source).collect();
+    let mut costs = Vec::with_capacity(batch.len());
     let kind = RequestKind { kind: Slug("query") };
     let durations = deps.metrics.client_request_duration.get_or_create(&kind).clone();
     // Hold the answers back. Sent one by one, each would wake the task of its connection, and take a system call.
@@ -134,10 +188,18 @@ fn run_batch(deps: &GatewayDeps, batch: Vec<PendingQuery>, time_us: u64) -> Comp
     let mut now = began;
     let mut remaining = batch.into_iter();
     while now < began + BATCH_TIME
-        && let Some(query) = remaining.next()
+        && let Some((source, query)) = remaining.next()
     {
-        let outcome = runner.answer(query.session, &query.asker, &query.payload);
-        now = deps.driver.now();
+        let request = QueryRequest {
+            session: query.session,
+            trace: query.trace,
+            arrived_at: Some(query.arrived_at),
+        };
+        let outcome = runner.answer(request, &query.asker, &query.payload);
+        let query_began = std::mem::replace(&mut now, deps.driver.now());
+        if let Some(function) = query.function {
+            costs.push((source, function, (now - query_began).as_micros() as u64));
+        }
         observe(&durations, now.saturating_duration_since(query.arrived_at));
         if let Outcome::Success { payload } | Outcome::ApplicationError { payload, .. } = &outcome {
             held_bytes += payload.len();
@@ -151,77 +213,36 @@ fn run_batch(deps: &GatewayDeps, batch: Vec<PendingQuery>, time_us: u64) -> Comp
     }
     held.into_iter().for_each(respond);
     let query_time = (now - began) / answered.len().max(1) as u32;
-    CompletedBatch { answered, not_run: remaining.collect(), query_time }
-}
-
-/// Queued queries. Connections take turns.
-#[derive(Debug, Default)]
-struct QueryQueue {
-    queries: HashMap<ConnectionId, VecDeque<PendingQuery>>,
-    /// Connections with queued queries, in the order of their turns.
-    turns: VecDeque<ConnectionId>,
-    /// Queries of all connections.
-    len: usize,
-}
-
-impl QueryQueue {
-    fn push(&mut self, query: PendingQuery) {
-        let queue = self.queries.entry(query.connection).or_default();
-        if queue.is_empty() {
-            self.turns.push_back(query.connection);
-        }
-        queue.push_back(query);
-        self.len += 1;
-    }
-
-    /// Takes at most `count` queries, one of each connection in turn.
-    fn take(&mut self, count: usize) -> Vec<PendingQuery> {
-        let mut taken = Vec::new();
-        while taken.len() < count
-            && let Some(connection) = self.turns.pop_front()
-        {
-            let Entry::Occupied(mut queue) = self.queries.entry(connection) else { continue };
-            taken.extend(queue.get_mut().pop_front());
-            if queue.get().is_empty() {
-                queue.remove();
-            } else {
-                self.turns.push_back(connection);
-            }
-        }
-        self.len -= taken.len();
-        taken
-    }
-
-    /// Puts queries back that were taken and not run. Their connections get the first turns, in
-    /// this order. Otherwise a connection with slow queries would be first each time.
-    fn put_back(&mut self, queries: Vec<PendingQuery>) {
-        self.len += queries.len();
-        for query in queries.into_iter().rev() {
-            let connection = query.connection;
-            self.queries.entry(connection).or_default().push_front(query);
-            self.turns.retain(|other| *other != connection);
-            self.turns.push_front(connection);
-        }
-    }
+    CompletedBatch { answered, not_run: remaining.collect(), sources, costs, query_time }
 }
 
 #[cfg(test)]
 mod tests {
+    use quorate_core::function::{FunctionKind, FunctionName};
+
     use super::*;
 
-    fn query(connection: u64, arrived_at: Instant) -> PendingQuery {
+    fn function(name: &str) -> FunctionId {
+        FunctionId::of(&FunctionName::new(FunctionKind::Query, name))
+    }
+
+    /// All users share one connection, as they do behind the HTTP API.
+    fn query(user: u32, name: &str) -> PendingQuery {
         PendingQuery {
-            connection: ConnectionId::Socket(connection),
+            connection: ConnectionId::Socket(1),
             session: None,
-            asker: Asker::Client(None),
+            asker: Asker::User(user.to_string().into()),
+            function: Some(function(name)),
+            trace: None,
             correlation: Correlation::V2(1),
-            payload: Vec::new(),
-            arrived_at,
+            payload: name.into(),
+            arrived_at: quorate_runtime::drive::Driver::simulation(0, 0).now(),
         }
     }
 
-    fn connections(queries: &[PendingQuery]) -> Vec<u64> {
-        queries.iter().map(|query| query.connection.number()).collect()
+    /// Starts all batches that may start, and returns the number of threads that stay free.
+    fn fill_threads(scheduler: &mut QueryScheduler) -> usize {
+        (1..=THREADS_MAX).rev().find(|free| scheduler.next_batch(*free).is_empty()).unwrap_or(0)
     }
 
     #[test]
@@ -235,18 +256,21 @@ mod tests {
     }
 
     #[test]
-    fn connections_take_turns_however_many_queries_one_has() {
-        let now = quorate_runtime::drive::Driver::simulation(0, 0).now();
-        let mut queue = QueryQueue::default();
-        [1, 1, 1, 1, 2, 3, 3].into_iter().for_each(|id| queue.push(query(id, now)));
-        let mut taken = queue.take(4);
-        assert_eq!(connections(&taken), [1, 2, 3, 1]);
-        // The first query was slow, and there was no time for the others.
-        taken.remove(0);
-        queue.put_back(taken);
-        assert_eq!(queue.len, 6);
-        // The three queries that were put back come first, in their old order.
-        assert_eq!(connections(&queue.take(100)), [2, 3, 1, 3, 1, 1]);
-        assert_eq!((queue.len, queue.take(1).len()), (0, 0));
+    fn flood_of_one_caller_leaves_threads_for_another() {
+        let mut scheduler = QueryScheduler::default();
+        (0..1000).for_each(|_| scheduler.push(query(1, "scan")));
+        assert_eq!(fill_threads(&mut scheduler), THREADS_KEPT);
+        scheduler.push(query(2, "scan"));
+        assert_eq!(scheduler.next_batch(THREADS_KEPT)[0].1.asker, query(2, "scan").asker);
+    }
+
+    #[test]
+    fn slow_query_of_many_callers_leaves_a_thread_for_other_queries() {
+        let mut scheduler = QueryScheduler::default();
+        scheduler.forecast.learn(&[(Source::Timers, function("scan"), 2_000_000)]);
+        (0..1000).for_each(|user| scheduler.push(query(user, "scan")));
+        assert_eq!(fill_threads(&mut scheduler), 1);
+        scheduler.push(query(1, "get"));
+        assert_eq!(scheduler.next_batch(1)[0].1.payload, b"get");
     }
 }

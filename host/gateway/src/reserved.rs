@@ -41,6 +41,13 @@ pub(crate) fn is_reserved_query(payload: &[u8]) -> bool {
     payload.starts_with(RESERVED_QUERY_PREFIX)
 }
 
+/// Returns the name of the library's function that a relay calls with this payload.
+pub(crate) fn relay_function(payload: &[u8]) -> Option<&'static str> {
+    let rest = payload.strip_prefix(b"{\"")?;
+    let names = ["quorate.batch", "quorate.deliver", "quorate.acknowledge", "quorate.route"];
+    names.into_iter().find(|name| rest.starts_with(name.as_bytes()))
+}
+
 /// Returns the log index in the query `{"quorate.after":INDEX}`, or `None` for any other payload.
 pub(crate) fn index_in_after_query(payload: &[u8]) -> Option<u64> {
     let digits = payload.strip_prefix(AFTER_QUERY_PREFIX)?.strip_suffix(b"}")?;

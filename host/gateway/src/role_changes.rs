@@ -64,7 +64,7 @@ impl Gateway {
             Err(TakeoverError::Fault(fault)) => return self.deps.consensus.fail(fault),
         };
         let now = self.deps.driver.now();
-        let mut leader = LeaderState::new(takeover.term, loaded, now);
+        let mut leader = LeaderState::new(takeover.term, loaded, &self.deps.monitor.functions, now);
         // The old leader may not know of the election yet, and may answer keep-alives for up to `quorum_age_max`. Its
         // clients then count on a full timeout from that answer, so extend all sessions by this time.
         leader.sessions.postpone(self.deps.options.quorum_age_max);

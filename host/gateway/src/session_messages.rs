@@ -5,10 +5,10 @@
 
 use quorate_core::entry::{CommandHeader, Operation};
 use quorate_protocol::limits::COMMAND_BYTES_MAX;
-use quorate_protocol::v2::{Outcome, ServerMessage, SessionCloseReason};
+use quorate_protocol::v2::{Outcome, ServerMessage, SessionCloseReason, TraceId};
 use quorate_protocol::{RequestId, Version};
 
-use super::batcher::{QueuedOperation, Requester};
+use super::batcher::Requester;
 use super::client_socket::ConnectionId;
 use super::clients::{DISK_FULL, OVERLOADED, TOO_LARGE};
 use super::connections::{CommandId, SessionBinding};
@@ -69,7 +69,7 @@ impl Leader<'_> {
             header: CommandHeader { session, generation, request, lowest_pending },
             payload,
         };
-        self.push_command(id, command, bytes, operation);
+        self.push_command(id, command, bytes, operation, None);
     }
 
     /// Checks that a client may send a command of this size, with a session or an idempotency key.
@@ -86,7 +86,7 @@ impl Leader<'_> {
         let SessionBinding { session, generation } = binding;
         let operation =
             Operation::Void(CommandHeader { session, generation, request, lowest_pending });
-        self.push_command(id, CommandId::InSession(request), 0, operation);
+        self.push_command(id, CommandId::InSession(request), 0, operation, None);
     }
 
     /// Like [`Self::binding`]. Also notes that the client will repeat no command before `lowest_pending`, so that a
@@ -114,6 +114,7 @@ impl Leader<'_> {
         command: CommandId,
         bytes: usize,
         operation: Operation,
+        trace: Option<TraceId>,
     ) {
         // A session's commands must run in order. So after `refuse_command`, its later commands are refused too, until
         // the client has sent this one again.
@@ -126,7 +127,7 @@ impl Leader<'_> {
         }
         let arrived_at = self.deps.driver.now();
         let requester = Requester::Command { connection: id, command, bytes, arrived_at };
-        self.batcher.push(id, QueuedOperation { operation, requester });
+        self.push_for_client(id, operation, requester, trace);
     }
 
     /// Handles a client's acknowledgement of the module's requests up to `up_to`.
@@ -136,7 +137,7 @@ impl Leader<'_> {
         if self.state.sessions.admit_acknowledgement(session, id, up_to) {
             let operation = Operation::Acknowledge { session, generation, up_to };
             let requester = Requester::Acknowledgement { session };
-            self.batcher.push(id, QueuedOperation { operation, requester });
+            self.push_for_client(id, operation, requester, None);
             // The client has room for more requests now, even before the acknowledgement is applied.
             self.send_requests(session);
         }
@@ -151,7 +152,7 @@ impl Leader<'_> {
             connection.is_closing = true;
             let operation = Operation::CloseSession { session, generation };
             let requester = Requester::CloseSession { connection: id };
-            self.batcher.push(id, QueuedOperation { operation, requester });
+            self.push_for_client(id, operation, requester, None);
         }
     }
 }

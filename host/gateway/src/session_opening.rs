@@ -13,7 +13,7 @@ use quorate_core::state::{Fault, StateView};
 use quorate_protocol::v2::{ReceivedRequest, RejectReason};
 use quorate_protocol::{Capabilities, CreationKey, Nonce, SessionId, SessionSecret, Version};
 
-use super::batcher::{QueuedOperation, Requester};
+use super::batcher::Requester;
 use super::client_socket::ConnectionId;
 use super::clients::Clients;
 use super::leader::Leader;
@@ -258,7 +258,7 @@ impl Leader<'_> {
     ) {
         if let Some(connection) = self.clients.connections.get_mut(id) {
             connection.opening = Some(nonce);
-            self.batcher.push(id, QueuedOperation { operation, requester });
+            self.push_for_client(id, operation, requester, None);
         }
     }
 

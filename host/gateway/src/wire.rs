@@ -5,26 +5,31 @@
 
 use quorate_protocol::v2::{
     ClientMessage, Outcome, RejectReason, SequencePosition, ServerMessage, SessionCloseReason,
-    UserMessage,
+    TraceId, UserMessage,
 };
 use quorate_protocol::{
     CreationKey, DecodeError, NodeId, SessionId, SessionSecret, Version, v1, v2,
 };
 
+/// The fields that a node puts before a call that it forwards.
+#[derive(Debug, Default)]
+pub(super) struct Envelope {
+    pub(super) trace: Option<TraceId>,
+    /// Set only for a numbered command.
+    pub(super) position: Option<SequencePosition>,
+}
+
 /// A message from a client.
-///
-/// `position` is set only for a *numbered* command, a command without a session that must run in the order of its
-/// client's sequence. In the frame, the position comes before the command.
 #[derive(Debug)]
 pub(super) enum Request {
     Message {
         message: ClientMessage,
-        position: Option<SequencePosition>,
+        envelope: Envelope,
     },
     /// A node sends this on behalf of a user.
     ForUser {
         message: UserMessage,
-        position: Option<SequencePosition>,
+        envelope: Envelope,
     },
     /// A query of version 1 has no counterpart in version 2, because its *correlation*, the id that the response
     /// repeats, is a string.
@@ -49,24 +54,30 @@ pub(super) fn decode(version: Version, frame: &[u8]) -> Result<Option<Request>, 
     }
 }
 
-fn decode_v2(frame: &[u8]) -> Result<Request, DecodeError> {
-    match SequencePosition::decode(frame) {
-        Ok((position, command)) => decode_v2_message(command, Some(position)),
-        // The frame does not begin with a position.
-        Err(DecodeError::UnknownTag { .. }) => decode_v2_message(frame, None),
+/// Takes an optional field from the start of `frame`.
+fn take_prefix<'a, T>(
+    frame: &mut &'a [u8],
+    decode: impl Fn(&'a [u8]) -> Result<(T, &'a [u8]), DecodeError>,
+) -> Result<Option<T>, DecodeError> {
+    match decode(frame) {
+        Ok((field, rest)) => {
+            *frame = rest;
+            Ok(Some(field))
+        }
+        Err(DecodeError::UnknownTag { .. }) => Ok(None),
         Err(error) => Err(error),
     }
 }
 
-fn decode_v2_message(
-    frame: &[u8],
-    position: Option<SequencePosition>,
-) -> Result<Request, DecodeError> {
+fn decode_v2(mut frame: &[u8]) -> Result<Request, DecodeError> {
+    let trace = take_prefix(&mut frame, TraceId::decode)?;
+    let position = take_prefix(&mut frame, SequencePosition::decode)?;
+    let envelope = Envelope { trace, position };
     match ClientMessage::decode(frame) {
-        Ok(message) => Ok(Request::Message { message, position }),
+        Ok(message) => Ok(Request::Message { message, envelope }),
         // The messages for users have tags of their own.
         Err(DecodeError::UnknownTag { .. }) => {
-            Ok(Request::ForUser { message: UserMessage::decode(frame)?, position })
+            Ok(Request::ForUser { message: UserMessage::decode(frame)?, envelope })
         }
         Err(error) => Err(error),
     }
@@ -100,7 +111,7 @@ fn from_v1(message: v1::ClientMessage) -> Option<Request> {
             return Some(Request::QueryV1 { correlation, payload });
         }
     };
-    Some(Request::Message { message, position: None })
+    Some(Request::Message { message, envelope: Envelope::default() })
 }
 
 /// Encodes a message in the client's version. Returns `None` if version 1 has no such message, so that nothing is sent.

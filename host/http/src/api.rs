@@ -4,7 +4,7 @@
 //! exist from the beginning. [`Api::set_started`] adds those that need the running node.
 
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -26,6 +26,7 @@ use crate::routes::{Route, metrics_label};
 use crate::sender::ApiClient;
 use crate::sequences::Turns;
 use crate::server;
+use crate::stale_queries::StaleQueries;
 use crate::streams::Streams;
 use crate::users::{UserOptions, Users};
 use crate::visitors::Visitors;
@@ -39,9 +40,6 @@ pub(crate) const CUT_OFF: &str =
     "no leader confirms that this node has the newest data; use another node";
 /// Limit for the bodies of all running requests together.
 const BODY_BYTES_TOTAL: usize = 128 << 20;
-/// Maximum number of stale queries that run at the same time, each on a thread. A *stale* query reads the data that
-/// this node has, without asking the leader. Further ones wait.
-const STALE_QUERIES_MAX: usize = 8;
 
 /// Looks up the token of a request, if it has one, in the list of clients. Returns `Ok(None)` for a client without a
 /// name, which may do everything. The error says why the request is refused.
@@ -94,8 +92,8 @@ pub struct Api {
     pub(crate) batched_calls: Semaphore,
     /// Keeps the numbered commands of a client in order on their way to the leader.
     pub(crate) turns: Arc<Turns>,
-    /// Caches a positive result of [`Api::has_sequences`]. The feature levels of a cluster never fall.
-    has_sequences: AtomicBool,
+    /// The cluster's core level when it was last read. It never falls.
+    known_level: AtomicU32,
     /// People with a token of the login provider.
     pub(crate) users: Users,
     /// People who have not signed in.
@@ -109,8 +107,7 @@ pub(crate) struct StartedApi {
     pub(crate) cluster: Cluster,
     pub(crate) link: Arc<LeaderLink>,
     pub(crate) streams: Streams,
-    /// One permit for each running stale query.
-    pub(crate) stale_queries: Arc<Semaphore>,
+    pub(crate) stale_queries: StaleQueries,
     /// One permit for each live query of clients and users.
     pub(crate) live_query_permits: Arc<Semaphore>,
 }
@@ -123,7 +120,7 @@ impl Api {
             body_bytes: Arc::new(Semaphore::new(BODY_BYTES_TOTAL)),
             batched_calls: Semaphore::new(RUNNING_CALLS_MAX),
             turns: Arc::default(),
-            has_sequences: AtomicBool::new(false),
+            known_level: AtomicU32::new(0),
             users: Users::start(&options.users, options.limits, &options.metrics, &driver),
             visitors: Arc::new(Visitors::new(options.limits)),
             started: OnceLock::new(),
@@ -137,7 +134,7 @@ impl Api {
         let started = StartedApi {
             link: LeaderLink::new(&cluster, self.options.limits.to_nodes),
             streams: Streams::new(self.options.limits),
-            stale_queries: Arc::new(Semaphore::new(STALE_QUERIES_MAX)),
+            stale_queries: StaleQueries::new(),
             live_query_permits: Arc::new(Semaphore::new(self.options.live_queries_max)),
             cluster,
         };
@@ -152,16 +149,17 @@ impl Api {
 
     /// Returns true if all members support [numbered commands](crate::sequences).
     pub(crate) fn has_sequences(&self) -> bool {
-        if self.has_sequences.load(Relaxed) {
+        self.has_level(levels::SEQUENCES)
+    }
+
+    pub(crate) fn has_level(&self, level: u32) -> bool {
+        if self.known_level.load(Relaxed) >= level {
             return true;
         }
         let Some(started) = self.started.get() else { return false };
         let Ok(current) = query::levels(&*started.cluster.state.view()) else { return false };
-        if current.core < levels::SEQUENCES {
-            return false;
-        }
-        self.has_sequences.store(true, Relaxed);
-        true
+        self.known_level.fetch_max(current.core, Relaxed);
+        current.core >= level
     }
 
     /// Waits until this node has applied every command that was acknowledged before. Fails if no leader confirms that
@@ -343,7 +341,7 @@ mod tests {
         let (server, api, _stop) = start(ApiLimits::new(1)).await;
         // Pretend that the cluster supports numbered commands. Until a node knows that, it refuses a batch with
         // commands as a whole.
-        api.has_sequences.store(true, Relaxed);
+        api.known_level.store(levels::SEQUENCES, Relaxed);
         let batch = async |headers: &str, calls: &str| post_calls(&server, headers, calls).await;
         let calls =
             r#"[{"path":"/v1/call/a","key":"k"},{"path":"/v1/call/a"},{"path":"/v1/close"}]"#;

@@ -13,6 +13,7 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
+use quorate_core::levels;
 use quorate_core::module::{ModuleHash, PayloadKind};
 use quorate_gateway::acting_for::ActingFor;
 use quorate_protocol::v2::Outcome;
@@ -24,6 +25,7 @@ use crate::place::{NamedPlace, SPLITTING};
 use crate::problem::Problem;
 use crate::sender::Sender;
 use crate::sequences::Turn;
+use crate::trace::Trace;
 
 /// The backoff between attempts doubles from the first value to the second.
 const BACKOFF_MIN: Duration = Duration::from_millis(10);
@@ -83,9 +85,15 @@ impl<'a> Attempts<'a> {
     pub(crate) async fn run(
         &mut self,
         api: &Api,
+        trace: &Trace,
         request: &RequestJson,
         make_message: impl Fn(u64, ModuleHash, Vec<u8>) -> Frame + Send + Sync,
     ) -> Result<LeaderAnswer, RequestError> {
+        let is_traced = api.has_level(levels::TRACE_IDS);
+        let make_message = |correlation, module, payload| {
+            let call = make_message(correlation, module, payload)?;
+            if is_traced { trace.id.encode(&call) } else { Ok(call) }
+        };
         tokio::select! {
             biased;
             result = self.repeat(request, &make_message) => result,

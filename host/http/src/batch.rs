@@ -39,6 +39,7 @@ use crate::sender::Sender;
 use crate::sequences::{self, SequenceParams, Turn};
 use crate::server::REQUEST_TIME_MAX;
 use crate::session_header::SESSION_HEADER;
+use crate::trace::Trace;
 
 /// Maximum number of calls in one batch.
 pub(crate) const CALLS_MAX: usize = 256;
@@ -85,6 +86,7 @@ struct QueuedCall {
 struct Batch {
     api: Arc<Api>,
     sender: Sender,
+    trace: Trace,
     /// The header `Quorate-Session`, which names the session in which the commands run.
     session: Option<HeaderValue>,
     /// The partition that the sender expects this cluster to be.
@@ -107,6 +109,7 @@ pub(crate) async fn run(
     let batch = Arc::new(Batch {
         api: Arc::clone(api),
         sender: request.sender.clone(),
+        trace: request.trace.clone(),
         session: request.headers.get(SESSION_HEADER).cloned(),
         place: request.place,
         earlier_sender: EarlierSender::of(request.headers),
@@ -240,6 +243,7 @@ impl BatchedCall {
         let body = self.body.as_deref().map(RawValue::get).unwrap_or_default();
         Ok(Call {
             sender: &batch.sender,
+            trace: &batch.trace,
             name: path.decoded_name()?,
             body: body.as_bytes(),
             place: batch.place,
@@ -257,8 +261,14 @@ impl Batch {
         let (status, line) = match self.run_call(&call, turn).await {
             Ok(answer) => (StatusCode::OK, answer_line(position, &answer)),
             Err(problem) => {
+                self.trace.log_failure(
+                    &self.api,
+                    &self.sender,
+                    call.path_without_params(),
+                    &problem,
+                );
                 // Users and visitors must not see internal details.
-                let mut problem = self.sender.visible(problem);
+                let mut problem = self.sender.visible(problem).in_request(&self.trace.id);
                 let may_be_repeat = call.key.is_some() || call.number.is_some();
                 if route == Some(Route::Call) && may_be_repeat {
                     // This attempt may have had no effect, but an earlier request may have applied the command.

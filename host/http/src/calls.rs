@@ -30,11 +30,14 @@ use crate::problem::{Applied, EarlierSender, Problem};
 use crate::sender::Sender;
 use crate::sequences::Turn;
 use crate::session_header::read_session;
+use crate::stale_queries::StaleCaller;
+use crate::trace::Trace;
 
 /// A command or query as its sender has written it. Its parts are validated only after the sender's rights have been
 /// checked.
 pub(crate) struct Call<'a> {
     pub(crate) sender: &'a Sender,
+    pub(crate) trace: &'a Trace,
     /// The name of the command or query, if the path has it. Otherwise the body has it.
     pub(crate) name: Option<Cow<'a, str>>,
     /// JSON, or empty.
@@ -74,10 +77,11 @@ impl Call<'_> {
         let name = self.name.as_deref();
         match self.kind {
             CallKind::Command(options) => {
-                run_command(api, self.sender, name, self.body, self.place, options).await
+                run_command(api, self.sender, self.trace, name, self.body, self.place, options)
+                    .await
             }
             CallKind::Query { params } => {
-                run_query(api, self.sender, name, self.body, self.place, params).await
+                run_query(api, self.sender, self.trace, name, self.body, self.place, params).await
             }
         }
     }
@@ -87,6 +91,7 @@ impl Call<'_> {
 async fn run_command(
     api: &Api,
     sender: &Sender,
+    trace: &Trace,
     name: Option<&str>,
     body: &[u8],
     place: NamedPlace,
@@ -120,7 +125,7 @@ async fn run_command(
     let mut attempts = Attempts::new(link, sender, place).in_turn(options.turn);
     // `correlation` is the id by which this node recognises the leader's answer to an attempt.
     let make_message = |correlation, module, payload| envelope.encode(correlation, module, payload);
-    let result = match attempts.run(api, &request, make_message).await {
+    let result = match attempts.run(api, trace, &request, make_message).await {
         Ok(answer) => read_leader_answer(api, cluster, sender, place, answer).await,
         // An attempt is *lost* if it was sent, but got no answer. The command may then have been applied.
         Err(RequestError::NotNow(reason)) if attempts.has_lost_one => Err(outcome_unknown(&reason)),
@@ -251,6 +256,7 @@ fn outcome_unknown(reason: &str) -> Problem {
 async fn run_query(
     api: &Api,
     sender: &Sender,
+    trace: &Trace,
     name: Option<&str>,
     body: &[u8],
     place: NamedPlace,
@@ -267,13 +273,13 @@ async fn run_query(
     };
     // The rarer cases are boxed, so that this future stays small.
     let answered = if let Sender::Visitor(visitors) = sender {
-        Box::pin(visitors.query(api, &request, consistency)).await
+        Box::pin(visitors.query(api, trace, &request, consistency)).await
     } else if consistency == Consistency::Stale {
-        Box::pin(run_stale_query(started, sender, &request)).await
+        Box::pin(run_stale_query(started, sender, trace, &request)).await
     } else {
         let make_message =
             |correlation, _module, payload| query_message(sender, correlation, payload);
-        Attempts::new(&started.link, sender, place).run(api, &request, make_message).await
+        Attempts::new(&started.link, sender, place).run(api, trace, &request, make_message).await
     };
     let LeaderAnswer { index, outcome } = answered.map_err(|error| error.into_problem(api))?;
     // After a split, the answer may cover only a part of the data that the sender has meant.
@@ -311,23 +317,27 @@ fn query_message(sender: &Sender, correlation: u64, payload: Vec<u8>) -> Frame {
 async fn run_stale_query(
     started: &StartedApi,
     sender: &Sender,
+    trace: &Trace,
     request: &RequestJson,
 ) -> Result<LeaderAnswer, RequestError> {
     let cluster = &started.cluster;
     let payload = cluster.encode(request).await?.payload;
-    let thread_permit = Arc::clone(&started.stale_queries).acquire_owned().await;
+    let asker = sender.asker();
+    let functions = cluster.queries.monitor().and_then(|monitor| monitor.functions.newest());
+    let function = functions.map(|functions| functions.of_query(&payload).id);
+    let caller = StaleCaller { label: asker.label().to_owned(), function };
+    let thread_permit = started.stale_queries.wait_for_thread(caller).await;
     let view = cluster.state.view();
     let index = view.applied_index();
     let view: Arc<dyn StateView> = view;
     let queries = cluster.queries.clone();
-    let asker = sender.asker();
+    let request = trace.of_query();
     let run = move || {
         // The thread keeps the permit, even if the request is cancelled.
         let _thread_permit = thread_permit;
         // A time of 0 makes the query see the time of the last log entry.
         let time_us = 0;
-        let session = None;
-        queries.over(&view, index, time_us).answer(session, &asker, &payload)
+        queries.over(&view, index, time_us).answer(request, &asker, &payload)
     };
     Ok(LeaderAnswer { index, outcome: cluster.driver.blocking(run).await })
 }

@@ -18,10 +18,11 @@ use crate::problem::Problem;
 
 /// Headers that pages of other origins may send.
 const SENT_HEADERS: &str = "authorization, content-type, idempotency-key, last-event-id, \
-                            quorate-capability, quorate-place, quorate-session";
+                            quorate-capability, quorate-place, quorate-session, traceparent, tracestate, \
+                            x-request-id";
 /// Headers that pages of other origins may read.
 const READ_HEADERS: &str =
-    "quorate-index, quorate-module, quorate-sequences, quorate-session, retry-after";
+    "quorate-index, quorate-module, quorate-sequences, quorate-session, retry-after, x-request-id";
 
 /// The page that a request came from may not use this node.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

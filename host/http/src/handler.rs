@@ -24,6 +24,7 @@ use crate::problem::{Applied, EarlierSender, Problem};
 use crate::routes::{self, Route};
 use crate::sender::Sender;
 use crate::server::{ConnectionPermit, Handler, REQUEST_TIME_MAX};
+use crate::trace::{REQUEST_ID_HEADER, Trace};
 use crate::users::Use;
 use crate::{cors, sequences};
 
@@ -38,22 +39,30 @@ impl<Peer: Sync> Handler<Peer> for Arc<Api> {
         connection: &ConnectionPermit,
     ) -> Response {
         // `check_and_serve` runs steps 1 to 4, and the rest of this function is step 5.
-        let began = self.driver.now();
         let (head, body) = request.into_parts();
+        let trace = Trace::begin(&head.headers, &self.driver);
         let mut body = Body::new(body).into_data_stream();
         let route = Route::named_by(head.uri.path());
-        let mut response = check_and_serve(self, &head, &mut body, connection).await;
+        let mut response = check_and_serve(self, &head, &trace, &mut body, connection).await;
         // The sender of a refused request may still be sending the body. Read it to its end, because a proxy would
         // close its connection if the response came earlier.
         if !response.status().is_success() {
             Box::pin(discard_body(self, body)).await;
         }
-        consider_earlier_attempts(route, &head.headers, &mut response);
+        // An error response carries its `Problem` as an extension.
+        if let Some(problem) = response.extensions_mut().remove::<Problem>() {
+            let problem =
+                consider_earlier_attempts(route, &head.headers, problem).in_request(&trace.id);
+            *response.body_mut() = problem.into_response().into_body();
+            response.headers_mut().remove(header::CONTENT_LENGTH);
+        }
+        let id = HeaderValue::from_str(trace.id.as_str()).expect("an id is visible ASCII");
+        response.headers_mut().insert(REQUEST_ID_HEADER, id);
         // If the cluster supports numbered commands (*sequences*), which run in order, offer them to the client.
         if matches!(route, Some(Route::Call | Route::Calls)) && self.has_sequences() {
             response.headers_mut().insert(sequences::OFFER_HEADER, HeaderValue::from_static("1"));
         }
-        self.count_request(route, response.status(), began);
+        self.count_request(route, response.status(), trace.began);
         response
     }
 }
@@ -62,6 +71,7 @@ impl<Peer: Sync> Handler<Peer> for Arc<Api> {
 async fn check_and_serve(
     api: &Arc<Api>,
     head: &Parts,
+    trace: &Trace,
     body: &mut BodyDataStream,
     connection: &ConnectionPermit,
 ) -> Response {
@@ -82,7 +92,7 @@ async fn check_and_serve(
     let mut response = if is_preflight {
         cors::preflight()
     } else {
-        identify_and_serve(api, credentials, head, body, connection).await
+        identify_and_serve(api, credentials, head, trace, body, connection).await
     };
     if has_renewable_token && response.status() == StatusCode::UNAUTHORIZED {
         ask_for_new_token(&mut response);
@@ -98,6 +108,7 @@ async fn identify_and_serve(
     api: &Arc<Api>,
     credentials: Credentials<'_>,
     head: &Parts,
+    trace: &Trace,
     body: &mut BodyDataStream,
     connection: &ConnectionPermit,
 ) -> Response {
@@ -107,10 +118,13 @@ async fn identify_and_serve(
     };
     let result = tokio::select! {
         biased;
-        result = admit_and_dispatch(api, &sender, head, body, connection) => result,
+        result = admit_and_dispatch(api, &sender, head, trace, body, connection) => result,
         // The time is up after `REQUEST_TIME_MAX`, or sooner if the node stops.
         () = api.after(REQUEST_TIME_MAX, STOP_TIME_MAX) => Err(took_too_long()),
     };
+    if let Err(problem) = &result {
+        trace.log_failure(api, &sender, head.uri.path(), problem);
+    }
     // Users and visitors must not see internal details.
     result.map_err(|problem| sender.visible(problem)).into_response()
 }
@@ -126,6 +140,7 @@ async fn admit_and_dispatch(
     api: &Arc<Api>,
     sender: &Sender,
     head: &Parts,
+    trace: &Trace,
     body: &mut BodyDataStream,
     connection: &ConnectionPermit,
 ) -> Result<Response, Problem> {
@@ -139,7 +154,7 @@ async fn admit_and_dispatch(
         let detail = format!("this node has {} busy connections already", api.limits().busy());
         return Err(api.refuse_at_limit("too-many-connections", title, &detail));
     }
-    routes::dispatch(api, sender, head, &body, permits).await
+    routes::dispatch(api, sender, head, trace, &body, permits).await
 }
 
 /// Counts a request among the running ones of its user, or of all visitors. Clients have no such limit.
@@ -164,9 +179,11 @@ fn took_too_long() -> Problem {
 ///
 /// For example, a client sends a command, gets no response, and repeats it with the same idempotency key. This node
 /// refuses the repeat. The first request may still have taken effect, so `applied` must be `unknown` instead of `no`.
-fn consider_earlier_attempts(route: Option<Route>, headers: &HeaderMap, response: &mut Response) {
-    // An error response carries its `Problem` as an extension.
-    let Some(problem) = response.extensions_mut().remove::<Problem>() else { return };
+fn consider_earlier_attempts(
+    route: Option<Route>,
+    headers: &HeaderMap,
+    problem: Problem,
+) -> Problem {
     let earlier_sender = EarlierSender::of(headers);
     let may_be_repeat = match route {
         Some(Route::Call) => headers.contains_key(KEY_HEADER),
@@ -178,9 +195,5 @@ fn consider_earlier_attempts(route: Option<Route>, headers: &HeaderMap, response
         }
         _ => false,
     };
-    if may_be_repeat {
-        let problem = problem.after_earlier_attempts(earlier_sender);
-        *response.body_mut() = problem.into_response().into_body();
-        response.headers_mut().remove(header::CONTENT_LENGTH);
-    }
+    if may_be_repeat { problem.after_earlier_attempts(earlier_sender) } else { problem }
 }

@@ -36,7 +36,9 @@ mod sequences;
 pub mod server;
 mod session_header;
 mod single_call;
+mod stale_queries;
 mod streams;
+mod trace;
 pub mod users;
 mod visitors;
 

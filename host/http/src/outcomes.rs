@@ -3,12 +3,13 @@
 
 use axum::http::StatusCode;
 use quorate_core::module::{PayloadKind, Trap};
+use quorate_core::pauses::{PAUSED, PAUSED_MESSAGE};
 use quorate_core::user;
 use quorate_protocol::v2::Outcome;
 
 use crate::cluster::Cluster;
 use crate::place::SPLITTING;
-use crate::problem::{Applied, Problem};
+use crate::problem::{Applied, MODULE_TRAPPED, Problem};
 use crate::sender::Sender;
 use crate::sequences;
 
@@ -49,6 +50,11 @@ pub(crate) async fn payload_for(
 pub(crate) async fn payload_of(cluster: &Cluster, outcome: Outcome) -> Result<Vec<u8>, Problem> {
     let problem = match outcome {
         Outcome::Success { payload } => return Ok(payload),
+        // Clients repeat a call after status 503, which would hold up their later commands for the whole pause.
+        Outcome::ApplicationError { code: PAUSED, .. } => {
+            Problem::new(StatusCode::LOCKED, "paused", "the function is paused", PAUSED_MESSAGE)
+                .module_error(PAUSED, PAUSED_MESSAGE)
+        }
         Outcome::ApplicationError { code, payload } => {
             Box::pin(application_error(cluster, code, payload)).await
         }
@@ -56,7 +62,7 @@ pub(crate) async fn payload_of(cluster: &Cluster, outcome: Outcome) -> Result<Ve
             let trap = Trap::from_code(code).map_or("unknown", Trap::slug);
             let detail = format!("{trap}; `quorate module logs` shows details");
             let status = StatusCode::INTERNAL_SERVER_ERROR;
-            Problem::new(status, "module-trapped", "the module failed", detail)
+            Problem::new(status, MODULE_TRAPPED, "the module failed", detail)
         }
         Outcome::Conflict => {
             let title = "the Idempotency-Key belongs to another command";

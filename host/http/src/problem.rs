@@ -14,9 +14,11 @@ use std::ops::RangeInclusive;
 use axum::Json;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use quorate_protocol::v2::TraceId;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
+pub(crate) const MODULE_TRAPPED: &str = "module-trapped";
 const TYPE_PREFIX: &str = "urn:quorate:";
 /// The codes of the SDK's errors about the stored data. Their messages may contain keys and values.
 const DATA_ERRORS: RangeInclusive<u32> = 0xffff_0002..=0xffff_000b;
@@ -29,6 +31,12 @@ pub(crate) enum Applied {
     No,
     Yes,
     Unknown,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+enum AttemptEffect {
+    NotApplied,
 }
 
 /// The party that may have sent the same command before, with an unknown outcome.
@@ -64,7 +72,7 @@ pub(crate) struct Problem {
     applied: Applied,
     /// `not-applied` if this request had no effect, although `applied` is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
-    attempt: Option<&'static str>,
+    attempt: Option<AttemptEffect>,
     /// The cluster has looked the idempotency key up, so `applied` covers all attempts with it.
     #[serde(skip)]
     covers_all_attempts: bool,
@@ -77,6 +85,9 @@ pub(crate) struct Problem {
     /// Idempotency key with which the client can repeat the command.
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<Box<str>>,
+    /// The id by which an operator finds the request in the log.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    request: Option<Box<str>>,
     /// Set if the request is refused because this cluster has been split. Boxed, so that every result with a problem
     /// stays small.
     #[serde(flatten)]
@@ -131,6 +142,7 @@ impl Problem {
             code: None,
             named: None,
             key: None,
+            request: None,
             new_partitions: None,
         }
     }
@@ -223,6 +235,15 @@ impl Problem {
         Self { key: Some(key.into()), ..self }
     }
 
+    pub(crate) fn in_request(self, id: &TraceId) -> Self {
+        Self { request: Some(id.as_str().into()), ..self }
+    }
+
+    /// Returns true for a trap, an error of the module, or the refusal of a paused function.
+    pub(crate) fn is_answer_of_module(&self) -> bool {
+        self.code.is_some() || self.slug() == MODULE_TRAPPED
+    }
+
     /// Adds the field `splits`, unless the list is empty.
     pub(crate) fn with_new_partitions(self, splits: Vec<NewPartition>) -> Self {
         if splits.is_empty() {
@@ -253,14 +274,18 @@ impl Problem {
             // This node has sent the command for this very request, and got no answer.
             EarlierSender::Node => false,
         };
-        let attempt = if had_no_effect { Some("not-applied") } else { None };
+        let attempt = if had_no_effect { Some(AttemptEffect::NotApplied) } else { None };
         Self { applied: Applied::Unknown, attempt, ..self }
     }
 
     /// Returns true if another node, or this one a moment ago, may have accepted the same request.
     pub(crate) fn is_transient(&self) -> bool {
-        let statuses =
-            [StatusCode::CONFLICT, StatusCode::TOO_MANY_REQUESTS, StatusCode::SERVICE_UNAVAILABLE];
+        let statuses = [
+            StatusCode::CONFLICT,
+            StatusCode::LOCKED,
+            StatusCode::TOO_MANY_REQUESTS,
+            StatusCode::SERVICE_UNAVAILABLE,
+        ];
         // `new_partitions` means that this cluster has been split. Before that, it may have accepted the request.
         statuses.contains(&self.status) || self.new_partitions.is_some()
     }
@@ -315,7 +340,7 @@ mod tests {
             let problem = problem.with_new_partitions(splits);
             problem.after_earlier_attempts(EarlierSender::Intermediary).attempt
         };
-        assert_eq!(attempt(Vec::new()), Some("not-applied"));
+        assert_eq!(attempt(Vec::new()), Some(AttemptEffect::NotApplied));
         assert_eq!(attempt(vec![NewPartition { partition: 2, count: 2, http: Vec::new() }]), None);
     }
 

@@ -18,6 +18,7 @@ use crate::place::NamedPlace;
 use crate::problem::Problem;
 use crate::sender::Sender;
 use crate::session_header::SESSION_HEADER;
+use crate::trace::Trace;
 use crate::{batch, live, schema, single_call, streams};
 
 /// Headers that keep proxies from buffering a streamed response. `x-accel-buffering` is for nginx. The other two turn
@@ -31,6 +32,7 @@ pub(crate) const UNBUFFERED: [(&str, &str); 3] = [
 /// A request that has passed the checks of `handler.rs`.
 pub(crate) struct ApiRequest<'a> {
     pub(crate) sender: &'a Sender,
+    pub(crate) trace: &'a Trace,
     /// The name of a command or query in the path, if it has one.
     pub(crate) name: Option<&'a str>,
     /// The part of the URL after `?`.
@@ -159,6 +161,7 @@ pub(crate) async fn dispatch(
     api: &Arc<Api>,
     sender: &Sender,
     head: &Parts,
+    trace: &Trace,
     body: &[u8],
     permits: RequestPermits,
 ) -> Result<Response, Problem> {
@@ -172,6 +175,7 @@ pub(crate) async fn dispatch(
     let place = NamedPlace::read(&head.headers)?;
     let request = &ApiRequest {
         sender,
+        trace,
         name: name.as_deref(),
         params: head.uri.query(),
         headers: &head.headers,

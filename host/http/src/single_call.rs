@@ -40,6 +40,7 @@ impl<'a> ApiRequest<'a> {
     fn to_call(&self, kind: CallKind<'a>) -> Call<'a> {
         Call {
             sender: self.sender,
+            trace: self.trace,
             name: self.name.map(Cow::Borrowed),
             body: self.body,
             place: self.place,

@@ -24,6 +24,7 @@ use crate::limits::{ApiLimits, StreamPermit};
 use crate::link::LeaderAnswer;
 use crate::payloads::{Encoded, RequestError, RequestJson};
 use crate::problem::Problem;
+use crate::trace::Trace;
 
 /// The token with which a request asks to be treated as a visitor. Sending no token is not always enough, because a
 /// node without authentication treats such a request as a client's.
@@ -128,6 +129,7 @@ impl Visitors {
     pub(crate) async fn query(
         &self,
         api: &Api,
+        trace: &Trace,
         request: &RequestJson,
         consistency: Consistency,
     ) -> Result<LeaderAnswer, RequestError> {
@@ -152,11 +154,11 @@ impl Visitors {
             let view: Arc<dyn StateView> = view;
             let queries = cluster.queries.clone();
             let time_us = cluster.driver.wall_us();
+            let request = trace.of_query();
             let run = move || {
                 // The thread keeps the permit, even if the request is cancelled.
                 let _thread_permit = thread_permit;
-                let session = None;
-                queries.over(&view, index, time_us).answer(session, &Asker::Visitor, &payload)
+                queries.over(&view, index, time_us).answer(request, &Asker::Visitor, &payload)
             };
             return Ok(LeaderAnswer { index, outcome: cluster.driver.blocking(run).await });
         }

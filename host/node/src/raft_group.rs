@@ -14,10 +14,10 @@ use quorate_core::state::Fault;
 use quorate_engine::Engine;
 use quorate_gateway::client_socket::ClientSocket;
 use quorate_gateway::converter::Converter;
-use quorate_gateway::function_metrics::FunctionMetrics;
 use quorate_gateway::genesis::Genesis;
 use quorate_gateway::live_queries::{LiveQueries, LiveQueryDeps};
 use quorate_gateway::module_queries::Queries;
+use quorate_gateway::monitor::CallMonitor;
 use quorate_gateway::{Gateway, GatewayDeps, GatewayHandle};
 use quorate_raft::local_node::LocalNode;
 use quorate_raft::machine::{ApplyLoopHandle, ApplyStatus};
@@ -72,6 +72,7 @@ pub struct RaftGroup {
     /// The replicated list of clients.
     access: FollowedAccess,
     queries: Queries,
+    monitor: CallMonitor,
     live_queries: LiveQueries,
     gateway: GatewayHandle,
     module_manager: ModuleManager,
@@ -128,17 +129,16 @@ impl RaftGroup {
         let peer_service = peer_service(&members, formation.clone(), loader.clone(), peers.hurried);
 
         // The parts that serve clients.
-        let function_metrics =
-            FunctionMetrics::new(Arc::clone(&engine), driver.clone(), Arc::clone(&node.metrics));
+        let monitor =
+            CallMonitor::new(Arc::clone(&engine), driver.clone(), Arc::clone(&node.metrics));
         // With `describing`, the node also answers the built-in queries, such as the one that describes the cluster.
         let queries = Queries::new(Arc::clone(&engine), Arc::clone(&node.failure))
             .describing(node.local_node.clone())
-            .counted_in(function_metrics.clone());
+            .counted_in(monitor.clone());
         let (live_queries, live_query_task) = live_queries(&node, queries.clone());
         // The upgrader turns on the behaviour of a new release, its *feature level*, once all nodes support it.
         let upgrader = LevelUpgrader { node: node.clone(), announced: peers.announced.clone() };
-        let deps =
-            gateway_deps(&node, &upgrader, &queries, &function_metrics, client_socket, genesis);
+        let deps = gateway_deps(&node, &upgrader, &queries, &monitor, client_socket, genesis);
         let (gateway, gateway_handle, admin_requests) = Gateway::new(deps);
 
         // The part that serves deployments.
@@ -161,7 +161,7 @@ impl RaftGroup {
             driver.task(loader.run()),
             driver.task(gateway.run(client_events, admin_requests)),
             driver.task(live_query_task),
-            driver.task(function_metrics.follow_active_module(node.state.clone())),
+            driver.task(Arc::clone(&monitor.functions).follow_active_module(node.state.clone())),
             driver.task(migration_steps::propose_steps(node.clone(), gateway_handle.clone())),
             driver.task(split_steps::propose_steps(node.clone(), gateway_handle.clone())),
             driver.task(election_log::report_failed(node.clone(), peers.votes)),
@@ -185,6 +185,7 @@ impl RaftGroup {
             converter: Converter::new(engine, driver),
             access,
             queries,
+            monitor,
             live_queries,
             gateway: gateway_handle,
             module_manager,
@@ -248,6 +249,15 @@ impl RaftGroup {
         health::catch_up(&self.node).await
     }
 
+    /// Returns true if a majority follows this leader, but it has committed entries left to apply. A ReadIndex that
+    /// takes long then waits for the module, and not for the network.
+    pub(crate) fn leads_and_is_applying(&self) -> bool {
+        let raft = self.consensus().status();
+        let is_applying =
+            raft.applied_index < raft.committed_index || self.monitor.busy().is_some();
+        is_applying && self.health().leader == Some(self.node.id())
+    }
+
     pub fn members(&self) -> &Members {
         &self.members
     }
@@ -271,6 +281,10 @@ impl RaftGroup {
 
     pub fn queries(&self) -> &Queries {
         &self.queries
+    }
+
+    pub fn monitor(&self) -> &CallMonitor {
+        &self.monitor
     }
 
     pub fn live_queries(&self) -> &LiveQueries {
@@ -417,7 +431,7 @@ fn gateway_deps(
     node: &NodeContext,
     upgrader: &LevelUpgrader,
     queries: &Queries,
-    function_metrics: &FunctionMetrics,
+    monitor: &CallMonitor,
     client_socket: Arc<dyn ClientSocket>,
     genesis: Arc<Genesis>,
 ) -> GatewayDeps {
@@ -427,7 +441,7 @@ fn gateway_deps(
         consensus: node.consensus.clone(),
         state: node.state.clone(),
         queries: queries.clone(),
-        function_metrics: function_metrics.clone(),
+        monitor: monitor.clone(),
         client_socket,
         genesis,
         member_levels: Arc::new(upgrader.clone()),

@@ -25,7 +25,7 @@ use early_run::EarlyRun;
 pub use instance_turnover::InstanceTurnover;
 use known_splits::KnownSplits;
 use module_times::ModuleTimer;
-pub use module_times::ModuleTimes;
+pub use module_times::{CallFailure, ModuleTimes, OperationRun};
 use quorate_runtime::drive::Driver;
 use quorate_runtime::metrics::{Metrics, observe};
 use quorate_storage::LogPosition;

@@ -23,7 +23,7 @@ use super::range_index::RangeIndex;
 use super::shares::TOO_SLOW_BACKOFF;
 use super::subscribers::{Query, Subscriber};
 use super::{Answer, End, Hash, LiveQueryDeps, Mailbox, Progress, Shared, Update};
-use crate::module_queries::QueryBatch;
+use crate::module_queries::{QueryBatch, QueryRequest};
 
 /// After this time a turn begins no further query, and counts as too slow.
 const TURN_TIME_MAX: Duration = Duration::from_secs(2);
@@ -168,8 +168,7 @@ impl Round<'_> {
             return Ok(run.clone());
         }
         self.deps.metrics.live_query_runs.inc();
-        let no_session = None;
-        let outcome = self.batch.answer(no_session, &subscriber.asker, &query.payload);
+        let outcome = self.batch.answer(QueryRequest::default(), &subscriber.asker, &query.payload);
         let reads = Arc::new(self.batch.take_reads());
         let content = AnswerContent::of(&outcome)?;
         let answer_hash = content.to_hash();

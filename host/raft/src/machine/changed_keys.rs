@@ -85,9 +85,10 @@ impl Collected {
     fn add<'a>(&mut self, written: impl Iterator<Item = &'a Vec<u8>>) {
         let Some(collected) = &mut self.keys else { return };
         for key in written {
-            // A new module, new limits, or the switch of a split can change the answer to any query.
+            // A new module, new limits, a pause, or the switch of a split can change the answer to any query.
             let changes_any_answer =
-                key == keys::ACTIVE_MODULE || key == keys::LIMITS || key == keys::PAST_SPLITS;
+                [keys::ACTIVE_MODULE, keys::LIMITS, keys::PAUSES, keys::PAST_SPLITS]
+                    .contains(&&key[..]);
             if changes_any_answer || self.bytes > BYTES_MAX {
                 self.keys = None;
                 return;

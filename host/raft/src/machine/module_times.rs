@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_core::context::CallContext;
-use quorate_core::module::{CallResult, Export, Instance, ModuleHash, Modules, WithInstances};
+use quorate_core::module::{
+    CallResult, Export, Instance, ModuleHash, ModuleReturn, Modules, Trap, WithInstances,
+};
 use quorate_core::state::Fault;
 use quorate_runtime::drive::Driver;
 
@@ -15,8 +17,38 @@ use quorate_runtime::drive::Driver;
 pub struct ModuleTimes {
     /// The module that ran last. An entry with commands runs only one.
     pub module: Option<ModuleHash>,
-    /// For each operation that called the module: its position in the entry, and the time of all its calls.
-    pub operations: Vec<(u32, Duration)>,
+    /// Has each operation that called the module, in the order of the entry.
+    pub operations: Vec<OperationRun>,
+}
+
+/// The calls of the module for one operation.
+#[derive(Debug, Clone, Copy)]
+pub struct OperationRun {
+    pub position: u32,
+    /// The time of all calls.
+    pub took: Duration,
+    /// The fuel of the costliest call. A call is repeated after a trap, so a sum could exceed the limit.
+    pub fuel: u64,
+    /// The failure of the last call.
+    pub failure: Option<CallFailure>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CallFailure {
+    ApplicationError { code: u32 },
+    Trapped(Trap),
+}
+
+impl CallFailure {
+    pub fn of(outcome: &Result<ModuleReturn, Trap>) -> Option<Self> {
+        match outcome {
+            Ok(ModuleReturn::Success(_) | ModuleReturn::NextStep(_)) => None,
+            Ok(ModuleReturn::ApplicationError { code, .. }) => {
+                Some(Self::ApplicationError { code: *code })
+            }
+            Err(trap) => Some(Self::Trapped(*trap)),
+        }
+    }
 }
 
 /// Collects the [`ModuleTimes`] of one entry.
@@ -62,15 +94,19 @@ impl Instance for TimedInstance {
     ) -> Result<CallResult, Fault> {
         let operation = context.operation();
         let began = self.driver.now();
-        let result = self.instance.call(export, input, fuel, context);
+        let result = self.instance.call(export, input, fuel, context)?;
         let took = self.driver.now().saturating_duration_since(began);
         if let Some(operation) = operation {
             let operations = &mut self.times.lock().operations;
-            match operations.last_mut() {
-                Some((position, total)) if *position == operation.position => *total += took,
-                _ => operations.push((operation.position, took)),
+            let failure = CallFailure::of(&result.outcome);
+            let mut run =
+                OperationRun { position: operation.position, took, fuel: result.fuel, failure };
+            if let Some(earlier) = operations.pop_if(|last| last.position == run.position) {
+                run.took += earlier.took;
+                run.fuel = run.fuel.max(earlier.fuel);
             }
+            operations.push(run);
         }
-        result
+        Ok(result)
     }
 }

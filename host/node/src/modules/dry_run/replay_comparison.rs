@@ -17,7 +17,7 @@ use quorate_core::records::{Record as _, SessionProfile, SessionProgress, half_h
 use quorate_core::result::{OperationResult, Response};
 use quorate_core::state::Fault;
 use quorate_core::{keys, query};
-use quorate_gateway::module_queries::{Asker, Queries};
+use quorate_gateway::module_queries::{Asker, Queries, QueryRequest};
 use quorate_protocol::v2::Outcome;
 use quorate_protocol::{CreationKey, RequestId, SessionId};
 use quorate_raft::NodeFailure;
@@ -212,7 +212,11 @@ impl<'a> ReplayComparison<'a> {
             let view = state.view();
             // `TRIAL_INDEX` is a log index that no real entry has, and the time 0 stands for that of the last entry.
             // The query has no session, and its client has no name.
-            queries.over(&view, TRIAL_INDEX, 0).answer(None, &Asker::Client(None), payload)
+            queries.over(&view, TRIAL_INDEX, 0).answer(
+                QueryRequest::default(),
+                &Asker::Client(None),
+                payload,
+            )
         };
         let was = answer_on(&self.old);
         // The active module lacks this query, for example after a rollback. The new module may add it.
