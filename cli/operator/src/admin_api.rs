@@ -12,8 +12,9 @@ use quorate_admin_api::{
     CheckReport, ClosedSession, Collections, ConversionRequest, ConversionResponse, Corrected,
     CorrectionRequest, DataAt, Done, Drain, DryRunReport, Entries, EntrySelection, Formed, HashAt,
     Invitation, LimitChanges, LimitsInfo, MemberStatus, Mode, ModuleLines, ModuleOverview,
-    NewMember, OpenSeat, PlanInfo, ServiceInfo, SessionInfo, SessionPage, SizePage, SizeSelection,
-    SnapshotInfo, SplitInfo, SplitReply, SplitRequest, Status, UploadedModuleInfo,
+    NewMember, OpenSeat, PauseChange, PauseList, PlanInfo, ServiceInfo, SessionInfo, SessionPage,
+    SizePage, SizeSelection, SnapshotInfo, SplitInfo, SplitReply, SplitRequest, Status,
+    UploadedModuleInfo,
 };
 use quorate_backup::ClusterId;
 use quorate_core::split::SplitId;
@@ -47,6 +48,7 @@ pub struct LogFilter {
     pub since_us: u64,
     /// Hash of the module. `None` for all modules.
     pub module: Option<String>,
+    pub search: Option<String>,
 }
 
 impl AdminClient {
@@ -165,6 +167,10 @@ impl AdminClient {
         self.post("/v1/limits", changes).await
     }
 
+    pub async fn change_pause(&self, change: &PauseChange) -> Result<PauseList> {
+        self.post("/v1/pauses", change).await
+    }
+
     pub async fn members(&self) -> Result<Vec<MemberStatus>> {
         self.get("/v1/members").await
     }
@@ -264,6 +270,11 @@ impl AdminClient {
             format!("/v1/modules/log?since-us={since_us}&after={after}&wait-ms={wait_ms}");
         if let Some(hash) = &filter.module {
             path += &format!("&module={hash}");
+        }
+        if let Some(text) = &filter.search {
+            let param =
+                serde_urlencoded::to_string([("search", text)]).expect("any text can be encoded");
+            path += &format!("&{param}");
         }
         // The node holds this request on purpose, so it is not reported as a wait.
         let request =

@@ -4,6 +4,7 @@ use quorate_client::{
     AttemptError, CallError, CallRejection, ConnectError, NotAppliedReason, SessionEndReason,
 };
 use quorate_core::module::{PayloadKind, Trap};
+use quorate_core::pauses::{PAUSED, PAUSED_MESSAGE};
 use quorate_core::split::{FROZEN, MOVED};
 use quorate_gateway::place::WRONG_PLACE;
 use quorate_protocol::v2::RejectReason;
@@ -95,6 +96,10 @@ pub(crate) async fn application_error(
     if code == FROZEN {
         let text = "the service is being split, and the command had no effect";
         return CliError::new(Exit::REFUSED, Slug::Splitting, text).hint("send it again");
+    }
+    if code == PAUSED {
+        return CliError::new(Exit::REFUSED, Slug::FunctionPaused, PAUSED_MESSAGE)
+            .hint("the call changed nothing; `quorate module resume` ends the pause");
     }
     let named = serde_json::from_slice::<NamedError>(&payload).ok();
     if code == MOVED

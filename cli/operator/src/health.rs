@@ -31,6 +31,8 @@ use crate::{AdminClient, Cluster, RequestError, Result, Slug, UnconfirmedPolicy}
 
 /// Time limit for each request to the leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
+/// The limit for a leader that is running the module. It answers only after the operations that already run.
+const BUSY_LEADER_TIMEOUT: Duration = Duration::from_secs(15);
 
 impl Cluster {
     /// Asks all nodes for their status until `deadline`, then asks the leader, and judges the answers.
@@ -46,7 +48,9 @@ impl Cluster {
         let Some(leader_admin) = admin_of_leader(&survey) else {
             return Ok(report_without_members(survey));
         };
-        let members = match Box::pin(self.list_members(&leader_admin)).await {
+        let timeout = if is_leader_working(&survey) { BUSY_LEADER_TIMEOUT } else { LEADER_TIMEOUT };
+        let leader = || self.leader(Instant::now() + timeout).at(leader_admin.clone());
+        let members = match Box::pin(list_members(leader())).await {
             Ok(members) => members,
             // An old leader lacks this request, and one of 0.1.2 refuses it to an identity with the role `backup`.
             Err(error) if matches!(error.slug(), Slug::NodeTooOld | Slug::NotAllowed) => {
@@ -54,23 +58,22 @@ impl Cluster {
             }
             Err(error) => return Ok(ClusterReport::new(survey, Err(error.message()))),
         };
-        let leader = self.leader_at(&leader_admin);
-        let verdict = Box::pin(service::verdict(leader, self.place())).await;
+        let verdict = Box::pin(service::verdict(leader(), self.place())).await;
         let mut report = ClusterReport::new(survey, Ok(members));
         report.service_problems = Some(verdict.problems);
         report.split = verdict.split;
         Ok(report)
     }
+}
 
-    async fn list_members(&self, leader_admin: &str) -> Result<Vec<MemberStatus>> {
-        let mut leader = self.leader_at(leader_admin);
-        let list = async |node: AdminClient| node.members().await;
-        leader.request(UnconfirmedPolicy::Retry, list).await
-    }
+async fn list_members(mut leader: LeaderClient) -> Result<Vec<MemberStatus>> {
+    let list = async |node: AdminClient| node.members().await;
+    leader.request(UnconfirmedPolicy::Retry, list).await
+}
 
-    fn leader_at(&self, admin: &str) -> LeaderClient {
-        self.leader(Instant::now() + LEADER_TIMEOUT).at(admin.to_owned())
-    }
+fn is_leader_working(survey: &Survey) -> bool {
+    let Some(leader) = find_leader(survey) else { return false };
+    leader.status.busy.is_some() || leader.status.applied_index < leader.status.committed_index
 }
 
 /// Judges the cluster by the statuses alone. The missing list of members does not count as a problem.

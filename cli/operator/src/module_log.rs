@@ -32,6 +32,8 @@ pub struct LogSelection<'a> {
     pub nodes: &'a [u64],
     /// The version or name of a module, or the first digits of its hash.
     pub module: Option<&'a str>,
+    /// A text that the lines must contain.
+    pub search: Option<&'a str>,
 }
 
 /// A line, and the id of the node that has written it.
@@ -67,7 +69,8 @@ impl ClusterLog {
         deadline: Instant,
     ) -> Result<Self> {
         let discovery = cluster.discover(deadline).await?;
-        let mut filter = LogFilter { since_us: 0, module: None };
+        let mut filter =
+            LogFilter { since_us: 0, module: None, search: selection.search.map(str::to_owned) };
         if let Some(age_max) = selection.age_max {
             filter.since_us = unix_micros_ago(age_max);
         }
@@ -174,7 +177,7 @@ impl NodeLog {
             cluster: cluster.clone(),
             admin,
             after: 0,
-            filter: LogFilter { since_us, module: None },
+            filter: LogFilter { since_us, module: None, search: None },
         }
     }
 

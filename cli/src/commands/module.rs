@@ -9,6 +9,7 @@ mod inspect;
 mod interactive;
 mod list;
 mod logs;
+mod pause;
 mod rollback;
 mod run;
 #[cfg(test)]
@@ -24,6 +25,7 @@ use self::check::ModuleCheckArgs;
 use self::deploy::ModuleDeployArgs;
 use self::inspect::ModuleInspectArgs;
 use self::logs::ModuleLogsArgs;
+use self::pause::FunctionArgs;
 use self::rollback::ModuleRollbackArgs;
 use self::run::ModuleRunArgs;
 use self::schema::ModuleSchemaArgs;
@@ -70,7 +72,13 @@ pub(crate) enum ModuleCommand {
     /// Activate the previous module again, or another earlier one
     #[command(after_help = rollback::HELP)]
     Rollback(ModuleRollbackArgs),
-    /// Show the log lines, panics and traps of modules on each node
+    /// Stop running one command, query or kind of timer
+    #[command(after_help = pause::PAUSE_HELP)]
+    Pause(FunctionArgs),
+    /// Run a paused function again
+    #[command(after_help = pause::RESUME_HELP)]
+    Resume(FunctionArgs),
+    /// Show the log lines of modules, and their failed and slow calls
     #[command(after_help = logs::HELP)]
     Logs(ModuleLogsArgs),
 }
@@ -89,6 +97,8 @@ pub(crate) fn run(command: &ModuleCommand, options: &GlobalArgs) -> Result {
         ModuleCommand::List => online(list::run(options), options),
         ModuleCommand::Show(args) => online(show::run(args, options), options),
         ModuleCommand::Rollback(args) => online(rollback::run(args, options), options),
+        ModuleCommand::Pause(args) => online(pause::pause(args, options), options),
+        ModuleCommand::Resume(args) => online(pause::resume(args, options), options),
         ModuleCommand::Logs(args) => online(logs::run(args, options), options),
     }
 }

@@ -154,6 +154,9 @@ pub struct ModuleActivation {
     pub replaced: Option<String>,
     /// True if the code is still stored, so that the module can be activated again.
     pub kept: bool,
+    /// The operator who has deployed the module. Absent if that is not known, as in a cluster that is not secure.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub by: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

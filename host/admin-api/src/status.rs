@@ -12,7 +12,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::ReceivedBackupReport;
+use super::{PausedFunction, ReceivedBackupReport};
 use crate::{compat, text};
 
 /// The node as it sees itself. Fields marked `with = "text"` are strings in the JSON, because many JSON readers round
@@ -98,6 +98,19 @@ pub struct Status {
     /// The newest reports of the backup since the node started.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub backup: Vec<ReceivedBackupReport>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub busy: Option<BusyStatus>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub paused: Vec<PausedFunction>,
+}
+
+/// The module takes so much time that calls wait. The fields name the function and the caller that take the most.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BusyStatus {
+    pub message: String,
+    pub kind: String,
+    pub function: String,
+    pub caller: String,
 }
 
 /// The result of a consistency check, which compares the stored data of all nodes.

@@ -19,6 +19,7 @@ mod members;
 mod module_log;
 mod module_overview;
 mod modules;
+mod pauses;
 mod payloads;
 mod readiness;
 mod request;
@@ -85,6 +86,7 @@ pub(crate) fn router(state: Arc<AdminState>) -> Router {
         .route("/v1/data/corrections", post(corrections::correct))
         .route("/v1/access", get(clients::show).post(clients::change))
         .route("/v1/limits", get(limits::show).post(limits::set))
+        .route("/v1/pauses", post(pauses::change))
         .route("/v1/members", get(members::list).post(members::invite))
         .route("/v1/members/{id}/remove", post(members::remove))
         .route("/v1/seats/{seat}/open", post(members::open_seat))
@@ -120,7 +122,7 @@ async fn unknown_path() -> HttpError {
     let hint = "the paths are /metrics, /livez, /readyz, /v1/status, /v1/hash, /v1/payloads/convert, \
                 /v1/sessions, /v1/sessions/ID, /v1/sessions/ID/close, /v1/access, /v1/limits, \
                 /v1/members, /v1/members/ID/remove, /v1/members/ID/lead, /v1/drain, \
-                /v1/seats/SEAT/open, /v1/form, /v1/service, /v1/data/corrections, \
+                /v1/seats/SEAT/open, /v1/form, /v1/service, /v1/pauses, /v1/data/corrections, \
                 /v1/split, /v1/split/check, /v1/split/parcel, /v1/modules/HASH/code, \
                 /v1/modules, /v1/modules/dry-run, /v1/modules/log, /v1/data, /v1/data/entries, \
                 /v1/data/catalog, /v1/data/rows, /v1/data/jobs, /v1/data/timers, /v1/data/sizes, \
@@ -161,6 +163,8 @@ async fn metrics(admin: Admin, headers: HeaderMap) -> impl IntoResponse {
     }
     metrics.identity_unusable.set(admin.identity_problem().is_some().into());
     backup::measure(&admin);
+    admin.module_log.measure(metrics);
+    status::measure(&admin);
     // A failed node may be waiting for this last scrape before it exits.
     admin.note_scrape();
     let accepted = headers.get(header::ACCEPT).and_then(|value| value.to_str().ok());

@@ -52,6 +52,7 @@ pub(super) mod tests {
     /// Each hash repeats one byte, such as `abab…` for 0.2.0.
     pub(crate) fn rolled_back() -> ModuleOverview {
         let activation = |index, hash_byte: &str, version: &str| ModuleActivation {
+            by: None,
             index,
             time: "2024-01-19T16:00:00.123Z".to_owned(),
             hash: hash_byte.repeat(32),

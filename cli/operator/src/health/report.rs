@@ -59,11 +59,15 @@ impl ClusterReport {
             problems.push(format!("the leader does not list the members: {why}"));
         }
         problems.extend(access_problems(&survey));
+        problems.extend(survey.statuses().filter_map(busy_problem));
 
         let members = members.unwrap_or_default();
         let backup = BackupVerdict::new(survey.statuses());
         let mut notes: Vec<String> = survey.statuses().flat_map(node_notes).collect();
         notes.extend(members.iter().filter_map(member_note));
+        if let Some(newest) = survey.statuses().max_by_key(|status| status.applied_index) {
+            notes.extend(newest.paused.iter().map(ToString::to_string));
+        }
         // These are sentences about endpoints that the user has given, but that belong to no member.
         notes.extend(survey.stray_endpoints);
 
@@ -100,6 +104,11 @@ impl ClusterReport {
             return Ok(());
         }
         let text = self.problems.join("\n  ");
+        let is_only_busy = self.statuses().filter_map(busy_problem).count() == self.problems.len();
+        if is_only_busy {
+            return Err(CliError::new(Exit::UNHEALTHY, Slug::ClusterBusy, text)
+                .hint("`quorate explain cluster-busy` says what to do"));
+        }
         Err(CliError::new(Exit::UNHEALTHY, Slug::ClusterUnhealthy, text)
             .hint("`quorate explain cluster-unhealthy` says what to do"))
     }
@@ -126,10 +135,14 @@ impl ClusterReport {
     }
 }
 
+fn busy_problem(status: &Status) -> Option<String> {
+    Some(format!("node {} is busy: {}", status.node_id, status.busy.as_ref()?.message))
+}
+
 /// A node that says that it leads.
 pub(super) struct Leader<'a> {
     pub(super) member: &'a Member,
-    status: &'a Status,
+    pub(super) status: &'a Status,
 }
 
 /// Returns the node that says that it leads. Of two such nodes, the one with the newer term is right.

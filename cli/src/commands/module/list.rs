@@ -58,7 +58,10 @@ fn format_modules(overview: &ModuleOverview) -> String {
             rows.push(never_active_row(stored));
         }
     }
-    format_table(&["", "HASH", "NAME", "VERSION", "STATE", "SINCE ENTRY", "TIME", "CODE"], rows)
+    format_table(
+        &["", "HASH", "NAME", "VERSION", "STATE", "SINCE ENTRY", "TIME", "CODE", "BY"],
+        rows,
+    )
 }
 
 /// Describes the conversion of a table's rows, the filling of its indexes, and rows that conflict in a unique index.
@@ -98,6 +101,7 @@ fn activation_row(overview: &ModuleOverview, activation: &ModuleActivation) -> V
         activation.index.to_string(),
         activation.time.clone(),
         if activation.kept { "stored" } else { "removed" }.to_owned(),
+        activation.by.as_deref().unwrap_or("-").to_owned(),
     ]
 }
 
@@ -108,7 +112,9 @@ fn never_active_row(stored: &KeptModule) -> Vec<String> {
     } else {
         format!("{} of {} chunks", stored.chunks, stored.chunks_total)
     };
-    ["", short_hash(&stored.hash), "-", "-", "-", "never", "-", &code].map(str::to_owned).to_vec()
+    ["", short_hash(&stored.hash), "-", "-", "-", "never", "-", &code, "-"]
+        .map(str::to_owned)
+        .to_vec()
 }
 
 #[cfg(test)]

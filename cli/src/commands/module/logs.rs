@@ -19,6 +19,7 @@ Each node keeps its newest lines in memory. All nodes run the same commands, so 
 Examples:
   quorate module logs
   quorate module logs --follow --since 10m
+  quorate module logs --search out-of-fuel
   quorate module logs --node 1 --module 3f2a09c1 -o json";
 
 #[derive(Debug, Args)]
@@ -35,6 +36,9 @@ pub(crate) struct ModuleLogsArgs {
     /// Only this module, by version or first digits of the hash
     #[arg(long, value_name = "VERSION|HASH")]
     module: Option<String>,
+    /// Only lines with this text, such as a request id, and the other lines of their commands
+    #[arg(long, value_name = "TEXT")]
+    search: Option<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -47,8 +51,12 @@ struct LineOutput<'a> {
 pub(crate) async fn run(args: &ModuleLogsArgs, options: &GlobalArgs) -> Result {
     let cluster = options.cluster()?;
     let deadline = cluster.deadline();
-    let selection =
-        LogSelection { age_max: args.since, nodes: &args.node, module: args.module.as_deref() };
+    let selection = LogSelection {
+        age_max: args.since,
+        nodes: &args.node,
+        module: args.module.as_deref(),
+        search: args.search.as_deref(),
+    };
     let log = Box::pin(ClusterLog::open(&cluster, &selection, deadline)).await?;
     if args.follow {
         return follow(&log, options).await;

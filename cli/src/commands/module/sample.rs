@@ -11,6 +11,7 @@ pub(super) fn overview() -> ModuleOverview {
     let hash = |byte: u8| format!("{byte:02x}").repeat(32);
     // The arguments are the byte of the hash, the log index, the version, and the byte of the replaced module.
     let activation = |byte: u8, index, version: &str, replaced: Option<u8>| ModuleActivation {
+        by: None,
         index,
         time: "2024-01-19T16:00:00.123Z".to_owned(),
         hash: hash(byte),

@@ -46,10 +46,7 @@ pub(super) async fn correct(
     if !group.gateway().is_serving() {
         return Err(group.consensus().not_leader().into());
     }
-    let level = query::levels(&*group.state().view())?.core;
-    if level < levels::CORRECTIONS {
-        return Err(level_missing(group).await);
-    }
+    require_level(group, levels::CORRECTIONS, "corrections").await?;
     let module = correcting_module(&admin, group).await?;
     // Timestamps are in microseconds. Refuse a new row or value with one that seems to be in a different unit.
     for collection in &module.collections {
@@ -156,13 +153,20 @@ fn check_confirmed(response: Response, action: CorrectionAction) -> Result<(), H
 }
 
 /// Explains why the cluster has not reached the feature level that corrections need.
-async fn level_missing(group: &RaftGroup) -> HttpError {
-    let reasons = older_members(&group.node, &group.members().announced, levels::CORRECTIONS).await;
-    if reasons.is_empty() {
-        return busy("the cluster has not raised its level after the upgrade yet");
+pub(super) async fn require_level(
+    group: &RaftGroup,
+    level: u32,
+    feature: &str,
+) -> Result<(), HttpError> {
+    if query::levels(&*group.state().view())?.core >= level {
+        return Ok(());
     }
-    let message = format!("all nodes must support corrections: {}", reasons.join("; "));
-    HttpError::conflict(ErrorCode::NodeTooOld, message).hint("upgrade and start all nodes")
+    let reasons = older_members(&group.node, &group.members().announced, level).await;
+    if reasons.is_empty() {
+        return Err(busy("the cluster has not raised its level after the upgrade yet"));
+    }
+    let message = format!("all nodes must support {feature}: {}", reasons.join("; "));
+    Err(HttpError::conflict(ErrorCode::NodeTooOld, message).hint("upgrade and start all nodes"))
 }
 
 fn refused(message: &str) -> HttpError {

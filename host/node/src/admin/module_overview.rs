@@ -46,7 +46,12 @@ fn read_overview(
         .map(|(hash, record)| kept_module(*hash, record, manifests.get(hash).copied(), manager));
     let history = activations.iter().map(|(index, activation)| {
         let is_stored = stored.iter().any(|(hash, _)| *hash == activation.hash);
-        module_activation(*index, activation, is_stored)
+        Ok(module_activation(
+            *index,
+            activation,
+            is_stored,
+            stored_modules::deployer(state, *index)?,
+        ))
     });
     let migration = query::migration(state)?;
     let active = query::active_module(state)?;
@@ -59,7 +64,7 @@ fn read_overview(
         migration: migration.map(|migration| module_migration(&migration, manager)),
         check: manager.check_progress(),
         background: manager.background_work(view)?,
-        history: history.collect(),
+        history: history.collect::<Result<_, Fault>>()?,
         kept: kept.collect(),
         refused: failed_activations.into_iter().map(failed_activation).collect(),
     })
@@ -105,7 +110,12 @@ fn module_migration(migration: &Migration, manager: &ModuleManager) -> ModuleMig
 }
 
 /// `index` is the log entry of the activation. `kept` says whether the cluster still stores the module's code.
-fn module_activation(index: u64, activation: &Activation, kept: bool) -> ModuleActivation {
+fn module_activation(
+    index: u64,
+    activation: &Activation,
+    kept: bool,
+    by: Option<String>,
+) -> ModuleActivation {
     let activation_kind = match activation.kind {
         ActivationKind::Install => ActivationKindInfo::Install,
         ActivationKind::Change => ActivationKindInfo::Change,
@@ -121,6 +131,7 @@ fn module_activation(index: u64, activation: &Activation, kept: bool) -> ModuleA
         activation_kind,
         replaced: activation.replaced.map(|hash| hash.to_string()),
         kept,
+        by,
     }
 }
 

@@ -4,15 +4,15 @@
 
 use std::time::Duration;
 
-use axum::Json;
 use axum::body::Body;
 use axum::extract::Path;
 use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
+use axum::{Extension, Json};
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use quorate_admin_api::{
-    ARGUMENT_BYTES_MAX, ActivatedModuleInfo, ActivationOptions, CheckReport, DryRunReport,
-    ErrorCode, Mode, UploadedModuleInfo,
+    ARGUMENT_BYTES_MAX, ActivatedModuleInfo, ActivationOptions, ActivationOutcome, CheckReport,
+    DryRunReport, ErrorCode, Mode, UploadedModuleInfo,
 };
 use quorate_core::module::ModuleHash;
 use quorate_core::query;
@@ -20,6 +20,7 @@ use quorate_schema::Schema;
 use serde::Deserialize;
 use tokio::sync::SemaphorePermit;
 
+use super::access::Operator;
 use super::error::{HttpError, Reply};
 use super::request::{JsonBody, Params, wait_time};
 use super::state::{Admin, AdminState};
@@ -134,6 +135,7 @@ fn activation_request(
 
 pub(super) async fn activate(
     admin: Admin,
+    Extension(operator): Extension<Operator>,
     Path(hash): Path<String>,
     JsonBody(options): JsonBody<ActivationOptions>,
 ) -> Reply<ActivatedModuleInfo> {
@@ -144,6 +146,11 @@ pub(super) async fn activate(
     } else {
         modules.check_and_activate(&request, &options.accept).await?
     };
+    if activated.outcome == ActivationOutcome::Activated
+        && let Some(name) = operator.authenticated_name()
+    {
+        modules.name_deployer(activated.hash, name).await;
+    }
     Ok(Json(ActivatedModuleInfo {
         hash: activated.hash.to_string(),
         index: activated.index,

@@ -7,7 +7,7 @@ use quorate_admin_api::{Health, Status};
 use quorate_core::{levels, query};
 
 use super::request::Params;
-use super::state::{Admin, AdminState};
+use super::state::{Admin, AdminState, STILL_APPLYING};
 use crate::health::{self, Problem, Verdict};
 use crate::raft_group::RaftGroup;
 
@@ -72,9 +72,12 @@ fn warning_lines(admin: &AdminState) -> String {
     let problem = admin.started().and_then(|group| health::verdict(&group.node).problem);
     let tolerated = problem.filter(|problem| still_answers_calls(admin, problem));
     let at_limit = tolerated.as_ref().map(Problem::to_string);
+    // This path needs no identity, so it names no caller.
+    let busy =
+        status.busy.map(|_| "the node is busy; `quorate cluster status` says why".to_owned());
     // Each field has the text of a warning, or `None`. For example, `certificate` warns that it expires soon.
     let warnings =
-        [at_limit, status.certificate, status.identity, status.users, status.other_cluster];
+        [at_limit, busy, status.certificate, status.identity, status.users, status.other_cluster];
     let mut text = String::new();
     for warning in warnings.into_iter().flatten() {
         text += &format!("[!]{}\n", warning.replace('\n', " "));
@@ -157,6 +160,7 @@ async fn linearizable_read_failure(group: &RaftGroup, status: &Status) -> Option
     }
     match group.catch_up().await {
         Ok(()) => None,
+        Err(_) if group.leads_and_is_applying() => Some(STILL_APPLYING),
         Err(_) if is_leader => Some(UNCONFIRMED),
         Err(_) => Some(BEHIND),
     }

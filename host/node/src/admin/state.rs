@@ -28,6 +28,9 @@ const UPLOADS_MAX: usize = 2;
 /// A failed node waits at most this long for a last scrape of its metrics. Prometheus's default interval is 1 min.
 const SCRAPE_INTERVAL_MAX: Duration = Duration::from_secs(70);
 
+pub(super) const STILL_APPLYING: &str =
+    "the leader is busy, and is still applying earlier commands";
+
 /// The first argument of a handler.
 pub(super) type Admin = State<Arc<AdminState>>;
 
@@ -162,6 +165,7 @@ impl AdminState {
             Health { leader: None, problem: Some(problem), .. } => may_be_old(&problem),
             // The error sends the client to the leader.
             _ if not_leader.leader.is_some() => not_leader.into(),
+            _ if group.leads_and_is_applying() => may_be_old(STILL_APPLYING),
             _ => may_be_old("no majority confirms the leader"),
         };
         Err(error.hint("ask another node, or accept old data with `?stale=true`"))

@@ -6,14 +6,17 @@ use std::collections::BTreeMap;
 
 use axum::Json;
 use quorate_admin_api::{
-    ConsistencyCheckStatus, ConsistencyOutcome, Health, MemberInfo, ModuleStatus, Role, Status,
+    BusyStatus, ConsistencyCheckStatus, ConsistencyOutcome, Health, MemberInfo, ModuleStatus, Role,
+    Status,
 };
+use quorate_core::pauses::Pauses;
 use quorate_core::query;
 use quorate_raft::machine::ApplyStatus;
 use quorate_raft::machine::consistency_checks::ConsistencyStatus;
 use quorate_raft::membership::Voters;
 use quorate_raft::{RaftRole, types};
 use quorate_runtime::build::BuildInfo;
+use quorate_runtime::metrics::{Function, Slug};
 
 use super::state::{Admin, AdminState};
 use crate::context::NO_CLUSTER;
@@ -22,6 +25,19 @@ use crate::raft_group::RaftGroup;
 
 pub(super) async fn status(admin: Admin) -> Json<Status> {
     Json(admin.status())
+}
+
+/// Sets the metrics for the verdict "busy" and for the pauses.
+pub(super) fn measure(admin: &AdminState) {
+    let Some(group) = admin.started() else { return };
+    admin.metrics.busy.set(group.monitor().busy().is_some().into());
+    let Ok(pauses) = Pauses::read(&*group.state().view()) else { return };
+    admin.metrics.function_paused.clear();
+    for pause in pauses.0 {
+        let label =
+            Function { kind: Slug(pause.function.kind.slug()), function: pause.function.name };
+        admin.metrics.function_paused.get_or_create(&label).set(1);
+    }
 }
 
 impl AdminState {
@@ -59,6 +75,8 @@ impl AdminState {
             certificate: self.certificate_warning(),
             consistency_check: consistency_check(&self.apply_status),
             backup: self.backup_reports.list(self.driver.now()),
+            busy: None,
+            paused: Vec::new(),
         };
         if let Some(group) = self.started() {
             add_started_node(&mut status, group);
@@ -113,7 +131,16 @@ fn add_started_node(status: &mut Status, group: &RaftGroup) {
     status.applied_index = raft.applied_index.unwrap_or(0);
     status.members = members(group.consensus().members(), &raft.voters);
     status.disk = group.reserve().problem().map(str::to_owned);
+    status.busy = group.monitor().busy().map(|busy| BusyStatus {
+        message: busy.to_string(),
+        kind: busy.function.kind.slug().to_owned(),
+        function: busy.function.name,
+        caller: busy.caller,
+    });
     let view = group.state().view();
+    if let Ok(pauses) = Pauses::read(&*view) {
+        status.paused = pauses.0.into_iter().map(Into::into).collect();
+    }
     if let Ok(meta) = query::meta(&*view) {
         status.sessions = meta.sessions;
         status.hash = hex::encode(meta.hash);

@@ -126,7 +126,16 @@ impl ModuleManager {
         self.deps.consensus.not_leader().into()
     }
 
-    pub(super) async fn propose(&self, operation: Operation) -> Result<Proposed, Error> {
+    /// Records who has just activated a module. A failure only leaves the name out, because the deployment has succeeded.
+    pub(crate) async fn name_deployer(&self, hash: ModuleHash, operator: &str) {
+        if let Err(error) =
+            self.propose(Operation::NameDeployer { hash, operator: operator.to_owned() }).await
+        {
+            tracing::debug!(%error, operator, "the name of the deployer was not recorded");
+        }
+    }
+
+    pub(crate) async fn propose(&self, operation: Operation) -> Result<Proposed, Error> {
         self.propose_during(None, operation).await
     }
 
