@@ -20,6 +20,7 @@ mod function_metrics;
 mod graceful_stop;
 mod health;
 mod http;
+mod incidents;
 mod interop;
 mod languages;
 mod live;

@@ -1,22 +1,51 @@
-//! Tests that a module that uses up its fuel holds up neither other clients nor an operator.
+//! Tests that a mistake in a module holds up neither other clients nor an operator.
 //!
-//! The module's command `t` sets a thousand timers that are due at once. These timers and the command `b` make the
-//! module's mistake. Any other command does nothing.
+//! The module makes its mistake in the command `b`, in all hooks, and in all timers except `sound`. Its command `t` sets a
+//! thousand timers `bad`, `s` sets the timer `sound`, `w` begins background work, and `r` sends a request to its caller.
+//! Any other command does nothing. Queries need real time for their deadline, so tests/cluster/incidents.rs has them.
+//!
+//! `QUORATE_SEED` chooses the number of clients, the speed of the nodes, and the moments of the calls.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use quorate_admin_api::PauseChange;
+use quorate_core::query;
 use quorate_core::stored_modules::hash_of;
 use quorate_gateway::genesis::Genesis;
-use quorate_protocol::v2::Outcome;
+use quorate_protocol::RequestId;
+use quorate_protocol::v2::{ClientMessage, Outcome};
+use rand_chacha::ChaCha12Rng;
+use rand_core::{Rng as _, SeedableRng as _};
+use tokio::time::sleep;
 
-use crate::memory::{self, ClientConnection, Cluster, Host, done, wait_until};
+use crate::memory::{self, ClientConnection, Cluster, Host, creation, done, wait_until};
 use crate::modules::{active_module, leader, request};
 
 const FUEL_PER_COMMAND: u64 = 2_000_000;
-const ENDLESS_LOOP: &str = "loop $again (br $again)";
+const ENDLESS_LOOP: &str = "(loop $again (br $again))";
 /// Uses more than half of the fuel, and succeeds.
-const LONG_LOOP: &str = "local $left i32) (local.set $left (i32.const 200000))
-    (loop $again (br_if $again (local.tee $left (i32.sub (local.get $left) (i32.const 1))))";
+const LONG_LOOP: &str = "(local.set $left (i32.const 200000))
+    (loop $again (br_if $again (local.tee $left (i32.sub (local.get $left) (i32.const 1)))))";
+const THROW: &str = "(unreachable)";
+const ENDLESS_LOG: &str =
+    "(loop $again (call $log (i32.const 3) (i32.const 16) (i32.const 3)) (br $again))";
+const SCHEDULE_AGAIN: &str = "(call $set_timers (i32.const 32) (i32.const 3))";
+
+/// A command or a rollback may wait for the entries in flight, and for one turn of other work.
+const COMMAND_ENTRIES_MAX: u64 = 8;
+const ROLLBACK_ENTRIES_MAX: u64 = 16;
+
+#[derive(Debug, Clone, Copy)]
+enum EntryPoint {
+    Command,
+    Timer,
+    BackgroundWork,
+    SessionStart,
+    SessionClose,
+    SessionExpiry,
+    Acknowledgement,
+}
 
 fn module(version: &str, mistake: &str) -> Vec<u8> {
     let text = include_str!("bad_modules.wat");
@@ -24,83 +53,174 @@ fn module(version: &str, mistake: &str) -> Vec<u8> {
 }
 
 fn good_module() -> Vec<u8> {
-    module("1.0.0", "nop")
+    module("1.0.0", "(nop)")
 }
 
-/// Starts a cluster with the good module, and deploys one with `mistake`.
-async fn cluster_with(mistake: &str) -> Cluster {
-    let cluster = Cluster::start_with(|_, setup| {
+async fn good_cluster() -> Cluster {
+    Cluster::start_with(|_, setup| {
         let mut limits = memory::limits();
         limits.module.fuel_per_command = FUEL_PER_COMMAND;
         setup.environment.genesis = Arc::new(Genesis::new(limits, good_module()));
     })
-    .await;
-    let modules = leader(&cluster).await.group.modules();
-    let uploaded = modules.upload(module("2.0.0", mistake)).await.unwrap();
-    modules.activate(&request(uploaded.hash)).await.unwrap();
-    cluster
+    .await
+}
+
+async fn deploy(host: &Host, mistake: &str) {
+    let uploaded = host.group.modules().upload(module("2.0.0", mistake)).await.unwrap();
+    host.group.modules().activate(&request(uploaded.hash)).await.unwrap();
 }
 
 /// Returns a client with a session. Each `number` gives a different session.
-async fn client(cluster: &Cluster, number: u8) -> ClientConnection {
+async fn client(cluster: &Cluster, number: u8, timeout_ms: u32) -> ClientConnection {
     let mut client = cluster.connect().await;
-    client.create_with([number; 16], 60_000).await;
+    client.create_with([number; 16], timeout_ms).await;
     client
 }
 
 /// Returns the fuel that the module has used on this node, as a multiple of the limit for one command.
 fn spent(host: &Host) -> u64 {
-    host.metrics.module_fuel_consumed.get().div_ceil(FUEL_PER_COMMAND)
+    host.metrics.module_fuel_consumed.get() / FUEL_PER_COMMAND
 }
 
-/// Checks that cheap commands and a rollback get through while the module has much costly work to do.
-async fn check_others_get_their_turn(cluster: &Cluster, mut other: ClientConnection) {
+fn timers(host: &Host) -> usize {
+    query::due_timers(&*host.group.state().view(), u64::MAX - 1, usize::MAX).unwrap().len()
+}
+
+fn has_sound_timer_fired(host: &Host) -> bool {
+    host.metrics.encode().contains(r#"{kind="timer",function="sound",outcome="success"} 1"#)
+}
+
+/// Deploys the mistake, and lets `count` clients cause many calls of the entry point. Returns their connections.
+async fn flood(
+    cluster: &Cluster,
+    point: EntryPoint,
+    mistake: &str,
+    count: u8,
+) -> Vec<ClientConnection> {
     let host = leader(cluster).await;
-    // The leader knows that the work is costly only after some of it has run.
-    wait_until("the costly work has begun", || spent(host) >= 8).await;
-    for request in 1..=10 {
-        let before = spent(host);
-        assert_eq!(other.call(request, b"c".to_vec()).await, done());
-        assert!(spent(host) - before <= 4, "the command has waited for {}", spent(host) - before);
+    let timeout_ms = if matches!(point, EntryPoint::SessionExpiry) { 2000 } else { 60_000 };
+    let connect = (1..=count).map(|number| client(cluster, number, timeout_ms));
+    let mut clients = futures::future::join_all(connect).await;
+    for client in &mut clients {
+        assert_eq!(client.call(1, b"r".to_vec()).await, done());
     }
+    deploy(host, mistake).await;
+    let calls_before = host.metrics.module_calls.get();
+    for number in 0..count {
+        let client = &clients[usize::from(number)];
+        match point {
+            EntryPoint::Command => {
+                for request in 2..6 {
+                    client.command(request, b"b".to_vec()).await;
+                }
+            }
+            EntryPoint::Timer if number == 0 => client.command(2, b"t".to_vec()).await,
+            EntryPoint::BackgroundWork if number == 0 => client.command(2, b"w".to_vec()).await,
+            EntryPoint::SessionStart => {
+                let new = host.connect().await;
+                new.send(creation([100 + number; 16], 60_000, &[])).await;
+                clients.push(new);
+            }
+            EntryPoint::SessionClose => client.send(ClientMessage::CloseSession).await,
+            EntryPoint::Acknowledgement => {
+                client.send(ClientMessage::Acknowledge { up_to: RequestId(1) }).await
+            }
+            EntryPoint::Timer | EntryPoint::BackgroundWork | EntryPoint::SessionExpiry => {}
+        }
+    }
+    wait_until("the mistake has run", || host.metrics.module_calls.get() > calls_before + 1).await;
+    clients
+}
 
-    let before = spent(host);
-    let good = hash_of(&good_module());
-    host.group.modules().activate(&request(good)).await.unwrap();
-    assert_eq!(active_module(host), good);
-    assert!(spent(host) - before <= 20, "the rollback has waited for {}", spent(host) - before);
-    assert!(before < 300, "most of the costly work must have been waiting");
-    cluster.wait_until_equal().await;
+async fn check_is_contained(point: EntryPoint) {
+    let seed = std::env::var("QUORATE_SEED").map_or(1, |seed| seed.parse().unwrap());
+    let mut random = ChaCha12Rng::seed_from_u64(seed);
+    for mistake in [ENDLESS_LOOP, LONG_LOOP, THROW, ENDLESS_LOG, SCHEDULE_AGAIN] {
+        let case = format!("QUORATE_SEED={seed}, {point:?}, {mistake}");
+        let cluster = good_cluster().await;
+        let host = leader(&cluster).await;
+        for host in cluster.hosts.values() {
+            host.driver.slow_apply(Duration::from_millis(10 + random.next_u64() % 10));
+        }
+        let mut other = client(&cluster, 255, 60_000).await;
+        let _clients = flood(&cluster, point, mistake, 40 + random.next_u32() as u8 % 20).await;
+
+        for request in 1..=4 {
+            sleep(Duration::from_millis(random.next_u64() % 30)).await;
+            let entry = host.last_entry();
+            let fuel = spent(host);
+            assert_eq!(other.call(request, b"c".to_vec()).await, done(), "{case}");
+            let entries = host.last_entry() - entry;
+            assert!(entries <= COMMAND_ENTRIES_MAX, "{case}: a command took {entries} entries");
+            assert!(spent(host) - fuel <= 3, "{case}: a command waited for {}", spent(host) - fuel);
+        }
+
+        let entry = host.last_entry();
+        let good = hash_of(&good_module());
+        let entries = host.group.modules().activate(&request(good)).await.unwrap().index - entry;
+        assert!(entries <= ROLLBACK_ENTRIES_MAX, "{case}: the rollback took {entries} entries");
+        assert_eq!(active_module(host), good);
+        wait_until("the good module has handled all timers", || timers(host) == 0).await;
+        cluster.wait_until_equal().await;
+    }
 }
 
 #[tokio::test(start_paused = true)]
-async fn costly_timers_hold_up_neither_a_command_nor_a_rollback() {
-    for mistake in [ENDLESS_LOOP, LONG_LOOP] {
-        let cluster = cluster_with(mistake).await;
-        let mut planner = client(&cluster, 1).await;
-        let other = client(&cluster, 2).await;
-        assert_eq!(planner.call(1, b"t".to_vec()).await, done());
-        check_others_get_their_turn(&cluster, other).await;
+async fn bad_command_holds_up_neither_another_client_nor_a_rollback() {
+    check_is_contained(EntryPoint::Command).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn bad_timers_hold_up_neither_a_client_nor_a_rollback() {
+    check_is_contained(EntryPoint::Timer).await;
+    check_is_contained(EntryPoint::BackgroundWork).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn bad_hooks_hold_up_neither_a_client_nor_a_rollback() {
+    use EntryPoint::{Acknowledgement, SessionClose, SessionExpiry, SessionStart};
+    for point in [SessionStart, SessionClose, SessionExpiry, Acknowledgement] {
+        check_is_contained(point).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn costly_commands_of_one_session_hold_up_neither_another_nor_a_rollback() {
-    let cluster = cluster_with(ENDLESS_LOOP).await;
-    let mut greedy = client(&cluster, 1).await;
-    let other = client(&cluster, 2).await;
-    assert!(matches!(greedy.call(1, b"b".to_vec()).await, Outcome::Trapped { .. }));
-    for request in 2..=500 {
+async fn costly_commands_wait_for_their_turns_and_none_is_refused() {
+    let cluster = good_cluster().await;
+    let mut greedy = client(&cluster, 1, 60_000).await;
+    deploy(leader(&cluster).await, ENDLESS_LOOP).await;
+    for request in 1..=200 {
         greedy.command(request, b"b".to_vec()).await;
     }
-    check_others_get_their_turn(&cluster, other).await;
-    // The costly commands have waited for their turns, and none was refused.
-    for request in 2..=500 {
+    for request in 1..=200 {
         let (id, outcome) = greedy.response().await;
         assert_eq!(id, request);
-        assert!(
-            matches!(outcome, Outcome::Trapped { .. } | Outcome::Success { .. }),
-            "{outcome:?}"
-        );
+        assert!(matches!(outcome, Outcome::Trapped { .. }), "{outcome:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn bad_timers_let_others_fire_and_their_pause_outlasts_the_leader_and_a_rollback() {
+    let cluster = good_cluster().await;
+    let mut other = client(&cluster, 255, 60_000).await;
+    let _planner = flood(&cluster, EntryPoint::Timer, ENDLESS_LOOP, 1).await;
+    let host = leader(&cluster).await;
+    assert_eq!(other.call(1, b"s".to_vec()).await, done());
+    wait_until("the sound timer has fired", || has_sound_timer_fired(host)).await;
+    assert!(spent(host) < 200, "the sound timer has waited for {}", spent(host));
+
+    let change = |paused| PauseChange { name: "bad".to_owned(), kind: None, paused };
+    host.group.change_pause(&change(true), "ann").await.unwrap();
+    let failures = host.metrics.module_hook_failures.get();
+    sleep(Duration::from_secs(2)).await;
+    cluster.make_leader(cluster.follower(cluster.leader().await)).await;
+    let next = leader(&cluster).await;
+    next.group.modules().activate(&request(hash_of(&good_module()))).await.unwrap();
+    sleep(Duration::from_secs(5)).await;
+    assert_eq!(host.metrics.module_hook_failures.get(), failures);
+    assert_eq!(timers(next), 1000);
+
+    next.group.change_pause(&change(false), "ann").await.unwrap();
+    wait_until("the kept timers have fired", || timers(next) == 0).await;
+    cluster.wait_until_equal().await;
 }

@@ -1,0 +1,151 @@
+//! Tests what an operator sees of a bad module, and the means to stop it, with real processes.
+
+use std::fs;
+use std::process::Output;
+
+use futures::future::join_all;
+use quorate_client::{CallError, CallRejection};
+use quorate_core::pauses::PAUSED;
+use quorate_protocol::NodeId;
+use quorate_tests::till::public_till;
+use quorate_tests::{Cluster, Settings, kv, wait_for};
+use serde_json::Value;
+use tempfile::NamedTempFile;
+
+use crate::clients::client;
+use crate::health::succeeds;
+
+fn run(cluster: &Cluster, arguments: &[&str]) -> String {
+    String::from_utf8(succeeds(&mut cluster.quorate_command(arguments))).unwrap()
+}
+
+/// Each `long_bytes` gives a different version of the module.
+fn till_file(long_bytes: usize) -> NamedTempFile {
+    let file = NamedTempFile::with_suffix(".wasm").unwrap();
+    fs::write(file.path(), public_till(long_bytes)).unwrap();
+    file
+}
+
+fn settings(module: &NamedTempFile) -> Settings {
+    Settings { module: module.path().display().to_string(), http: true, ..Settings::default() }
+}
+
+#[tokio::test]
+async fn failed_call_is_found_by_the_id_in_its_response() {
+    let module = till_file(100);
+    let mut cluster = Cluster::start_with(settings(&module)).await.unwrap();
+    let follower = cluster.follower().await.unwrap();
+    for (path, headers, expected) in [
+        ("/v1/call/p", "X-Request-Id: mine-1\r\n", "command p failed: outcome=wasm"),
+        ("/v1/call/f", "", "command f failed: outcome=application-error"),
+        ("/v1/query/p", "", "query p failed: outcome=wasm"),
+        ("/v1/query/p?stale", "", "query p failed: outcome=wasm"),
+        ("/v1/query/c?nonsense", "", "query c failed: outcome=invalid-request"),
+    ] {
+        let (_, problem) = cluster.post(follower, path, headers, "").await.unwrap();
+        let problem: Value = serde_json::from_str(&problem).unwrap();
+        let id = problem["request"].as_str().unwrap();
+        assert_eq!(id == "mine-1", !headers.is_empty());
+        let log = run(&cluster, &["module", "logs", "--search", id]);
+        let lines: Vec<_> = log.lines().filter(|line| line.contains(id)).collect();
+        assert!(lines.len() == 1 && lines[0].contains(expected), "{path}: {log}");
+        assert!(lines[0].contains("client=(anonymous)"), "{log}");
+    }
+}
+
+#[tokio::test]
+async fn paused_command_is_refused_on_each_way_in_also_by_the_next_leader() {
+    let mut cluster =
+        Cluster::start_with(Settings { http: true, ..Settings::default() }).await.unwrap();
+    let follower = cluster.follower().await.unwrap();
+    let set = async |cluster: &Cluster, key: &str| {
+        let header = format!("Idempotency-Key: {key}\r\n");
+        cluster
+            .post(follower, "/v1/call/set", &header, r#"{"key":"a","value":"1"}"#)
+            .await
+            .unwrap()
+            .0
+    };
+    assert_eq!(set(&cluster, "before").await, 200);
+    let typo = cluster.quorate_command(&["module", "pause", "ste"]).output().unwrap();
+    assert!(
+        !typo.status.success() && String::from_utf8_lossy(&typo.stderr).contains("command set")
+    );
+    run(&cluster, &["module", "pause", "set"]);
+    let status = run(&cluster, &["cluster", "status", "-o", "json"]);
+    assert!(status.contains("the command set is paused"), "{status}");
+    assert_eq!(set(&cluster, "during").await, 423);
+
+    let leader = cluster.wait_for_leader().await.unwrap();
+    cluster.kill_node(leader).unwrap();
+    let client = client(cluster.endpoints()).connect().await.unwrap();
+    let refused = client.call_bytes(kv::set("a", "2")).await.unwrap_err();
+    assert!(matches!(
+        refused,
+        CallError::Rejected { rejection: CallRejection::Application { code: PAUSED, .. }, .. }
+    ));
+    assert_eq!(set(&cluster, "before").await, 200);
+    assert_eq!(
+        cluster.post(follower, "/v1/call/delete", "", r#"{"key":"a"}"#).await.unwrap().0,
+        200
+    );
+    let (_, metrics) = cluster.get(follower, "/metrics").await.unwrap();
+    assert!(metrics.contains(r#"quorate_function_paused{kind="command",function="set"} 1"#));
+
+    run(&cluster, &["module", "resume", "set"]);
+    assert_eq!(set(&cluster, "during").await, 200);
+    client.call_bytes(kv::set("a", "2")).await.unwrap();
+}
+
+#[tokio::test]
+async fn endless_queries_let_others_through_and_are_named_until_they_are_paused() {
+    let module = till_file(100);
+    let cluster = Cluster::start_with(Settings { nodes: 1, ..settings(&module) }).await.unwrap();
+    let node = NodeId(1);
+    let greedy = client(cluster.endpoints()).connect().await.unwrap();
+    // These would occupy all threads for several minutes.
+    let flood = join_all((0..1000).map(|_| greedy.query_bytes(br#""s""#.to_vec())));
+    let operator = async {
+        let is_busy = async || {
+            let (_, metrics) = cluster.get(node, "/metrics").await.ok()?;
+            metrics.find("quorate_server_busy 1")
+        };
+        wait_for("the node is busy", is_busy).await.unwrap();
+        for path in ["/v1/query/c", "/v1/call/c"] {
+            assert_eq!(cluster.post(node, path, "", "").await.unwrap().0, 200);
+        }
+        let Output { stderr, .. } =
+            cluster.quorate_command(&["cluster", "status"]).output().unwrap();
+        let error = String::from_utf8_lossy(&stderr);
+        assert!(
+            error.contains("error[cluster-busy]") && error.contains("the query s takes"),
+            "{error}"
+        );
+        assert_eq!(cluster.get(node, "/readyz").await.unwrap().0, 200);
+        run(&cluster, &["module", "pause", "s", "--kind", "query"]);
+    };
+    tokio::join!(flood, operator);
+    assert_eq!(cluster.post(node, "/v1/query/s?stale", "", "").await.unwrap().0, 423);
+    let log = run(&cluster, &["module", "logs", "--search", "outcome=deadline"]);
+    assert!(log.contains("query s failed"), "{log}");
+}
+
+#[tokio::test]
+async fn secure_cluster_names_who_has_deployed_paused_and_called() {
+    let first = till_file(100);
+    let second = till_file(200);
+    let cluster =
+        Cluster::start_with(Settings { nodes: 1, secure: true, ..settings(&first) }).await.unwrap();
+    run(&cluster, &["--yes", "module", "deploy", second.path().to_str().unwrap()]);
+    let overview: Value =
+        serde_json::from_str(&run(&cluster, &["module", "list", "-o", "json"])).unwrap();
+    assert_eq!(overview["history"][0]["by"], Value::Null);
+    assert_eq!(overview["history"][1]["by"], "admin");
+    assert!(run(&cluster, &["module", "pause", "p", "--kind", "command"]).contains("by admin"));
+    run(&cluster, &["call", r#""c""#]);
+    let (_, metrics) = cluster.get(NodeId(1), "/metrics").await.unwrap();
+    assert!(
+        metrics.contains(r#"quorate_client_module_seconds_total{client="admin"}"#),
+        "{metrics}"
+    );
+}
