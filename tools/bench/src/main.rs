@@ -4,6 +4,7 @@
 
 mod apply;
 mod backup;
+mod bad_timers;
 mod bank_module;
 mod clients;
 mod closed_loop;
@@ -95,6 +96,8 @@ enum Command {
     Upgrade(upgrade::Arguments),
     /// Measure the state machine alone
     Apply(apply::Arguments),
+    /// Measure commands and a rollback beside timers that run out of fuel
+    BadTimers(bad_timers::Arguments),
     /// Measure migrations alone
     Migrate(migrate::Arguments),
 }
@@ -150,6 +153,7 @@ async fn measure() -> Result<()> {
         Command::Deploy(arguments) => deploy::run(binary, &arguments).await,
         Command::Upgrade(arguments) => upgrade::run(binary, &arguments).await,
         Command::Apply(arguments) => apply::run(&arguments).await,
+        Command::BadTimers(arguments) => bad_timers::run(binary, &arguments).await,
         Command::Migrate(arguments) => migrate::run(&arguments).await,
     }
 }
