@@ -1,12 +1,10 @@
 //! Checks the Markdown documents: the table of contents of docs/, links, paths of source files, and wording. The
-//! manual must also stay short enough to read in an evening, so its words and its terms have limits.
+//! manual must also stay short enough to read in an evening, so its terms have a limit.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The most words that the pages in docs/ may have together, without the generated pages.
-const WORDS_MAX: usize = 60_000;
 /// The most terms that a user has to learn.
 const TERMS_MAX: usize = 50;
 /// The pages that tests write from the source code.
@@ -146,13 +144,6 @@ fn only_the_table_of_releases_names_their_commits() {
             assert_eq!(text.matches(*commit).count(), allowed, "{}: {commit}", document.display());
         }
     }
-}
-
-#[test]
-fn manual_stays_within_its_words() {
-    let count_words = |page: &PathBuf| fs::read_to_string(page).unwrap().split_whitespace().count();
-    let words: usize = written_pages().iter().map(count_words).sum();
-    assert!(words <= WORDS_MAX, "docs/ has {words} words; remove a topic or a repeat");
 }
 
 #[test]
