@@ -7,6 +7,7 @@ mod faults;
 mod live;
 mod nginx;
 mod partitions;
+mod pauses;
 mod project;
 mod proxies;
 mod random;

@@ -127,6 +127,7 @@ class _Call:
     _attempt_began = 0.0
     #: Why the last attempt has failed. This is the message if the call times out.
     _last_reason = ""
+    _last_request_id: str | None = None
     _backoff = _BACKOFF_MIN
     #: The URLs whose TLS has failed.
     _unusable_urls: frozenset[str] = frozenset()
@@ -205,7 +206,7 @@ class _Call:
             message = f"a call has at most {_BODY_BYTES_MAX} bytes"
             raise QuorateError("too-large", message, self.applied)
         if self._attempts > 0 and time.time() > self._wall_deadline:
-            raise QuorateError("timeout", self._last_reason, self.applied)
+            raise self._error("timeout", self._last_reason)
         self._attempts += 1
         self._attempt_began = time.time()
 
@@ -267,6 +268,7 @@ class _Call:
             return 0.0
 
         refusal = _read_refusal(status, reply.body)
+        self._last_request_id = refusal.request_id or self._last_request_id
         self._note_possible_effect(refusal)
         # Do not repeat a call after `disk-full`. That would hold up later commands, which may free space.
         if self._is_node_unavailable(status) and refusal.slug != "disk-full":
@@ -295,8 +297,13 @@ class _Call:
             self.applied = "unknown"
             self._last_reason = refusal.message
 
+    def _error(self, slug: str, message: str) -> QuorateError:
+        error = QuorateError(slug, message, self.applied)
+        error.request_id = self._last_request_id
+        return error
+
     def _error_for(self, refusal: _Refusal, status: int) -> QuorateError:
-        error = QuorateError(refusal.slug, refusal.message, self.applied)
+        error = self._error(refusal.slug, refusal.message)
         error._split_off = refusal.split_off
         if not refusal.is_of_node:
             error._proxy_status = status
@@ -364,7 +371,7 @@ class _Call:
         if self.path in (_STREAM_PATH, _LIVE_PATH) and self.link.is_closed:
             raise QuorateError("aborted", "the session is closed", self.applied)
         if not self.is_repeated or time.monotonic() + self._backoff >= self.deadline:
-            raise QuorateError("timeout", reason, self.applied)
+            raise self._error("timeout", reason)
         return self._backoff * _random.uniform(0.5, 1.0)
 
 

@@ -23,7 +23,7 @@ _CONNECTION_ERRORS = (OSError, _builtins.EOFError, http.client.HTTPException)
 #: The `type` of a node's problem is this prefix and a stable name.
 _PROBLEM_PREFIX = "urn:quorate:"
 #: With these problems, the cluster has judged the command itself, so a repeat would fail too.
-_FINAL_REFUSALS = ("application-error", "module-trapped", "key-used")
+_FINAL_REFUSALS = ("application-error", "module-trapped", "key-used", "paused")
 #: The HTTP statuses of refusals that depend on the moment, such as a rate limit or an overload.
 _TEMPORARY_REFUSALS = (409, 429, 503)
 #: The module's error code for an id whose row is in a different partition.
@@ -40,6 +40,8 @@ class QuorateError(Exception):
 
     #: Seconds to wait, if the user was at a rate limit until the call timed out.
     retry_after: float | None = None
+    #: The id of the last request that a node has answered with an error. Its log lines have the same id.
+    request_id: str | None = None
     #: The status of a response that does not come from a node, but from a proxy.
     _proxy_status: int | None = None
     #: If the code is `_MOVED`, a hash that selects the partition to which the call must go instead.
@@ -77,9 +79,11 @@ def _error_of(problem: dict[str, Any]) -> QuorateError:
     advice = ADVICE if may_be_outdated_client else ""
     message = f"{problem.get('title')}: {problem.get('detail')}{advice}"
     applied = problem.get("applied", "unknown")
-    code = problem.get("code")
+    # Only the module's own errors keep their code. A pause is not the module's verdict on the call.
+    code = None if slug == "paused" else problem.get("code")
     if code not in _ERRORS:
         error = QuorateError(slug, message, applied, code)
+        error.request_id = problem.get("request")
         if code == _MOVED and applied == "no":
             error._forward_hash = problem.get("fields", {}).get("hash")
         error._split_off = {
@@ -87,6 +91,7 @@ def _error_of(problem: dict[str, Any]) -> QuorateError:
         }
         return error
     named = _ERRORS[code](slug, message, applied, code)
+    named.request_id = problem.get("request")
     # `_SHAPES` has the types of the error's fields. Old nodes send no fields.
     named.fields = _decode(problem.get("fields", {}), _SHAPES.get(f"error/{code}", "any"))
     return cast("QuorateError", named)
@@ -104,6 +109,8 @@ class _Refusal(_typing.NamedTuple):
     is_of_node: bool
     #: The URLs of the partitions that were split off the cluster, by their places.
     split_off: abc.Mapping[str, list[str]]
+    #: Proxies and old nodes send no id.
+    request_id: str | None = None
 
 
 def _read_refusal(status: int, body: bytes) -> _Refusal:
@@ -131,7 +138,12 @@ def _read_refusal(status: int, body: bytes) -> _Refusal:
     # only the second. So a temporary refusal does not prove that the attempt had no effect.
     had_no_effect = says_no_effect and status not in _TEMPORARY_REFUSALS
     return _Refusal(
-        error.type, str(error), had_no_effect, is_of_node=True, split_off=error._split_off
+        error.type,
+        str(error),
+        had_no_effect,
+        is_of_node=True,
+        split_off=error._split_off,
+        request_id=error.request_id,
     )
 
 

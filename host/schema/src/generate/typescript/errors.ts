@@ -17,7 +17,7 @@ const ADVICE = "; if the module has changed, run `quorate generate` again";
 /** The `type` of a node's problem is this prefix and a stable name. */
 const PROBLEM_PREFIX = "urn:quorate:";
 /** With these problems, the cluster has refused the command itself, so a repeat would fail too. */
-const FINAL_REFUSALS = ["application-error", "module-trapped", "key-used"];
+const FINAL_REFUSALS = ["application-error", "module-trapped", "key-used", "paused"];
 /** After these statuses, another attempt may succeed. */
 const RETRIED_STATUSES = [429, 502, 503, 504];
 /** With these statuses, a node refuses a request now that it may have accepted a moment ago. */
@@ -35,6 +35,8 @@ export class QuorateError extends Error {
   readonly code: number | undefined;
   /** Milliseconds to wait, if the user was at a rate limit until the call timed out. */
   readonly retryAfter?: number;
+  /** The id of the last request that a node has answered with an error. Its log lines have the same id. */
+  readonly requestId?: string;
 
   constructor(type: string, message: string, applied: "yes" | "no" | "unknown", code?: number) {
     super(message);
@@ -80,6 +82,8 @@ class AttemptFailure {
   retryAfter: number | undefined;
   /** The status of a response that does not come from a node, but from a proxy. */
   proxyStatus: number | undefined;
+  /** The id of the request, if a node has answered it. Old nodes send none. */
+  requestId: string | undefined;
   /** True if a new token may succeed. */
   needsToken = false;
   /** True if the client has stopped waiting for an answer. */
@@ -93,6 +97,11 @@ class AttemptFailure {
     this.scope = facts.scope;
     this.hadNoEffect = facts.hadNoEffect;
   }
+}
+
+/** Adds the id of a request to `error`, if the id is known. */
+function withRequestId<E extends QuorateError | AttemptFailure>(error: E, requestId: unknown): E {
+  return typeof requestId === "string" ? Object.assign(error, { requestId }) : error;
 }
 
 /** Returns the failure of an attempt that has certainly had no effect. */
@@ -114,7 +123,8 @@ function silenceFailure(url: string): AttemptFailure {
 
 /** Returns the error with which a query fails. A query has no effect, so a failure gets `applied: "no"`. */
 function queryError(error: QuorateError | AttemptFailure): QuorateError {
-  return error instanceof QuorateError ? error : new QuorateError(error.type, error.message, "no");
+  if (error instanceof QuorateError) return error;
+  return withRequestId(new QuorateError(error.type, error.message, "no"), error.requestId);
 }
 
 /**
@@ -128,7 +138,9 @@ function readErrorResponse(
 ): QuorateError | AttemptFailure {
   const problem = parseProblem(text);
   const failure =
-    problem === undefined ? proxyFailure(status, text) : readProblem(status, problem, text);
+    problem === undefined
+      ? proxyFailure(status, text)
+      : withRequestId(readProblem(status, problem, text), problem.request);
   if (failure instanceof QuorateError) return failure;
   failure.needsToken = status === 401;
   if (status === 429) failure.retryAfter = 1000 * (Number(retryAfter) || 1);
@@ -147,6 +159,7 @@ interface NodeProblem {
   /** `not-applied` if at least this attempt had no effect. */
   attempt?: unknown;
   code?: unknown;
+  request?: unknown;
   fields?: { hash?: unknown } | null;
   splits?: SplitOffPartition[];
 }
@@ -189,8 +202,8 @@ function readProblem(
   const mayBeOutdatedClient = type === "invalid-payload" || type.startsWith("unknown-");
   const message = `${title}: ${detail}${mayBeOutdatedClient ? ADVICE : ""}`;
 
-  // Only the module's own errors have a code.
-  const code = typeof problem.code === "number" ? problem.code : undefined;
+  // Only the module's own errors keep their code. A pause is not the module's verdict on the call.
+  const code = typeof problem.code === "number" && type !== "paused" ? problem.code : undefined;
   const isRefused = FINAL_REFUSALS.includes(type) || code !== undefined;
   const hash = problem.fields?.hash;
   if (code === MOVED && applied === "no" && typeof hash === "number") {
@@ -246,4 +259,5 @@ export {
   type SplitOffPartition,
   silenceFailure,
   timeoutFailure,
+  withRequestId,
 };

@@ -18,6 +18,7 @@ import {
   harmlessFailure,
   QuorateError,
   readErrorResponse,
+  withRequestId,
 } from "./errors.ts";
 import type { LiveConnection, LiveSubscription } from "./live.ts";
 import { reservePageConnection } from "./page-connections.ts";
@@ -185,12 +186,14 @@ class LiveRequest {
     const failure = harmlessFailure(refusal.type, refusal.message, isRetried ? "attempt" : "call");
     // If the cluster was split, `splitOff` tells the client about the new partitions.
     if (refusal instanceof AttemptFailure) failure.splitOff = refusal.splitOff;
-    return failure;
+    return withRequestId(failure, refusal.requestId);
   }
 
   private failureOf(error: unknown): AttemptFailure {
     if (error instanceof AttemptFailure) return error;
-    if (error instanceof QuorateError) return harmlessFailure(error.type, error.message, "call");
+    if (error instanceof QuorateError) {
+      return withRequestId(harmlessFailure(error.type, error.message, "call"), error.requestId);
+    }
     return connectionFailure(this.url, error);
   }
 }

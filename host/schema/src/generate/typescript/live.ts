@@ -15,6 +15,7 @@ import {
   QuorateError,
   queryError,
   readErrorResponse,
+  withRequestId,
 } from "./errors.ts";
 import type { ClusterLink } from "./link.ts";
 import { LiveStream, STREAM_QUERIES_MAX } from "./live-stream.ts";
@@ -126,7 +127,8 @@ class LiveSubscription {
     this.waitingSince = Date.now();
     // After this error, the next answer is news even if it has not changed.
     this.latestJson = "";
-    this.error = new QuorateError(isRefusal ? failure.type : "timeout", failure.message, "no");
+    const type = isRefusal ? failure.type : "timeout";
+    this.error = withRequestId(new QuorateError(type, failure.message, "no"), failure.requestId);
     this.unread = this.error;
     this.onChange();
   }

@@ -13,7 +13,13 @@
 // Commands and queries have their loop in `client-call.ts`. The requests of sessions use `tryEachNode`.
 
 import type { Options } from "./client.ts";
-import { AttemptFailure, connectionFailure, QuorateError, silenceFailure } from "./errors.ts";
+import {
+  AttemptFailure,
+  connectionFailure,
+  QuorateError,
+  silenceFailure,
+  withRequestId,
+} from "./errors.ts";
 import type { ClusterLink } from "./link.ts";
 import { sleep } from "./platform.ts";
 import { SILENCE_MAX } from "./streams.ts";
@@ -51,6 +57,7 @@ class CallRetries {
   private readonly unusableUrls: string[] = [];
   /** The message of the last failure, for the error of a timeout. */
   private lastMessage = "the time has passed";
+  private lastRequestId: string | undefined;
 
   constructor(link: ClusterLink, deadline: number, applied: "no" | "unknown") {
     this.link = link;
@@ -62,7 +69,7 @@ class CallRetries {
   /** Notes a failure. Returns the milliseconds before the next attempt, or throws if none follows. */
   failed(failure: AttemptFailure, signal: AbortSignal | undefined): number {
     this.noteFailure(failure);
-    if (this.isFinal(failure)) throw new QuorateError(failure.type, this.lastMessage, this.applied);
+    if (this.isFinal(failure)) throw this.lastError(failure.type);
     if (signal?.aborted) throw this.cancelled();
     const backoff = this.prepareRetry(failure);
     if (Date.now() + backoff < this.deadline) return backoff;
@@ -73,6 +80,7 @@ class CallRetries {
     // A cluster that was split refuses the request, and lists the new partitions in `failure.splitOff`.
     // Pass them on to the client. If the client cannot use them, the reason is added to the message.
     this.lastMessage = this.link.learnSplits(failure).message;
+    this.lastRequestId = failure.requestId ?? this.lastRequestId;
     if (!failure.hadNoEffect) this.noteUncertainAttempt();
     // The refusal after a split does not prove that the command never ran. A browser or proxy may have
     // repeated the request, and its first copy may have run before the split.
@@ -100,9 +108,14 @@ class CallRetries {
   private deadlineError({ type, retryAfter }: AttemptFailure): QuorateError {
     // Only a rate limit has a `retryAfter` other than 0.
     const isRateLimited = Boolean(retryAfter);
-    if (!isRateLimited) return new QuorateError("timeout", this.lastMessage, this.applied);
+    if (!isRateLimited) return this.lastError("timeout");
     // A rate limit keeps its own error, so that the program learns when to try again.
-    return Object.assign(new QuorateError(type, this.lastMessage, this.applied), { retryAfter });
+    return Object.assign(this.lastError(type), { retryAfter });
+  }
+
+  private lastError(type: string): QuorateError {
+    const error = new QuorateError(type, this.lastMessage, this.applied);
+    return withRequestId(error, this.lastRequestId);
   }
 
   noteUncertainAttempt(): void {
@@ -120,9 +133,7 @@ class CallRetries {
 
   /** Throws if the deadline has passed during a backoff. */
   checkDeadline(): void {
-    if (Date.now() > this.deadline) {
-      throw new QuorateError("timeout", this.lastMessage, this.applied);
-    }
+    if (Date.now() > this.deadline) throw this.lastError("timeout");
   }
 
   cancelled(): QuorateError {
