@@ -11,7 +11,8 @@ export function parse(text) {
   const metrics = new Map();
   // A line is `name{label="a"} value`. `id` is all before the value, and `inner` is the text between the braces.
   for (const [, id, name, inner, value] of text.matchAll(/^((\w+)(?:\{(.*)\})?) (\S+)$/gm)) {
-    const labels = [...(inner ?? "").matchAll(/(\w+)="([^"]*)"/g)].map((label) => label.slice(1));
+    const pairs = [...(inner ?? "").matchAll(/(\w+)="((?:[^"\\]|\\.)*)"/g)];
+    const labels = pairs.map(([, label, text]) => [label, text.replace(/\\(["\\])/g, "$1")]);
     metrics.set(id, { name, labels: Object.fromEntries(labels), value: Number(value) });
   }
   return metrics;

@@ -14,12 +14,14 @@ import { verdictOf } from "./verdict.js";
 
 /** Older samples are dropped. */
 const KEPT_MS = 30 * 60_000;
-/** The rates of each function (a command or query of the module) are averages over this time. */
+/** The rates of each function of the module are averages over this time. */
 const RECENT_MS = 60_000;
 const EVENTS_MAX = 100;
 const STORAGE_KEY = `recorder ${secret} ${chosenCluster}`;
 /** The metric whose value changes when a node restarts. */
 const START_TIME = "process_start_time_seconds";
+/** The metric with the time that the functions have taken for each client. */
+export const CLIENT_TIME = "quorate_client_module_seconds_total";
 /** Outcomes of requests that have reached the module. */
 const EXECUTED = ["applied", "answered", "application-error", "trapped"];
 
@@ -203,7 +205,7 @@ export class Recorder {
 }
 
 /** @param {Series} series */
-const isOfFunction = ({ name }) => name.startsWith("quorate_function_");
+const isOfFunction = ({ name }) => name.startsWith("quorate_function_") || name === CLIENT_TIME;
 
 /**
  * @param {Cluster} cluster

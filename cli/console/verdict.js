@@ -29,6 +29,12 @@ export function verdictOf({ report, leader, failure, checkedAt }) {
     return { tone: "bad", title: "The cluster is unhealthy: no leader", summary, lines };
   }
   const summary = describeFaultTolerance(leader, report.healthy);
+  // "Busy" must not hide a different problem, such as a lost node.
+  const busy = report.nodes.flatMap((node) => ("error" in node ? [] : (node.busy?.message ?? [])));
+  const isOnlyBusy = report.problems.every((problem) => busy.some((message) => problem.includes(message)));
+  if (!report.healthy && busy.length > 0 && isOnlyBusy) {
+    return { tone: "warning", title: "The cluster is busy", summary, lines };
+  }
   if (!report.healthy) return { tone: "warning", title: "The cluster is unhealthy", summary, lines };
   if (serviceProblems.length > 0) {
     return { tone: "warning", title: "The service has a problem", summary, lines };

@@ -1,24 +1,33 @@
-// The page with the rate, the errors and the time of each command and query.
-// Commands and queries are called functions here. The numbers come from the metrics of the nodes, which recorder.js
-// collects. A `Series` is one counter of one node, with its labels.
+// The page with the rate, the errors and the time of each function, and with the time of each client.
+// A function is a command, query, timer, hook or background task. The numbers come from the metrics of the nodes, which
+// recorder.js collects. A `Series` is one counter of one node, with its labels.
 
 /** @import { Cluster } from "../cluster.js" */
 /** @import { Column } from "../elements.js" */
 /** @import { Series } from "../metrics.js" */
 /** @import { Recorder } from "../recorder.js" */
-import { create, detail, heading, notice, panel, soft, table } from "../elements.js";
+/** @import { Pause } from "../types.js" */
+import { badge, create, detail, heading, notice, panel, soft, table } from "../elements.js";
 import { amount, count, duration, plural } from "../format.js";
 import { quantile, sum } from "../metrics.js";
+import { CLIENT_TIME } from "../recorder.js";
 import { update } from "../update.js";
 
 const CALLS = "quorate_function_calls_total";
 const TIME = "quorate_function_duration_seconds";
 /** The label of the calls whose payload names no known function. */
 const OTHER = "(other)";
+/** The kinds of functions that no client calls. Each has a table only if it has rows. */
+const INTERNAL_KINDS = [
+  { kind: "timer", title: "Timers" },
+  { kind: "hook", title: "Hooks" },
+  { kind: "background", title: "Background work" },
+];
 
 /**
  * @typedef {object} Row
  * @property {string} name
+ * @property {boolean} isPaused
  * @property {Series[]} totals The counters since the start of each node.
  * @property {Series[]} recent The growth of these counters during the last minute, at most.
  */
@@ -34,7 +43,10 @@ export function openFunctions(main, cluster, recorder) {
   const period = soft();
   const commands = panel();
   const queries = panel();
-  main.append(problem, heading("Commands", period), commands, heading("Queries"), queries);
+  const internal = create("div");
+  const clients = panel();
+  main.append(problem, heading("Commands", period), commands, heading("Queries"), queries, internal);
+  main.append(heading("Time of each client", soft("(module) is timers, hooks and background work")), clients);
   main.append(create("p", {}, soft("Times are those in the module. Totals begin when a node starts.")));
   return async () => {
     const { totals, recent, seconds } = recorder.functions();
@@ -45,8 +57,15 @@ export function openFunctions(main, cluster, recorder) {
       period,
       seconds > 0 ? `rates and times of the last ${duration(Math.round(seconds))}` : "measuring",
     );
-    update(commands, functionTable(rowsOf("command", totals, recent), seconds));
-    update(queries, functionTable(rowsOf("query", totals, recent), seconds));
+    const pauses = cluster.newest?.paused ?? [];
+    update(commands, functionTable(rowsOf("command", totals, recent, pauses), seconds));
+    update(queries, functionTable(rowsOf("query", totals, recent, pauses), seconds));
+    const sections = INTERNAL_KINDS.map(({ kind, title }) => {
+      const rows = rowsOf(kind, totals, recent, pauses);
+      return rows.length > 0 && [heading(title), panel(functionTable(rows, seconds))];
+    });
+    update(internal, ...sections);
+    update(clients, clientTable(totals, recent, seconds));
   };
 }
 
@@ -55,13 +74,18 @@ export function openFunctions(main, cluster, recorder) {
  * @param {string} kind
  * @param {Series[]} totals
  * @param {Series[]} recent
+ * @param {Pause[]} pauses
  */
-function rowsOf(kind, totals, recent) {
+function rowsOf(kind, totals, recent, pauses) {
   /** @type {Map<string, Row>} */
   const rows = new Map();
+  // A paused timer that has never run has no counters, but needs a row.
+  for (const { name } of pauses.filter((pause) => pause.kind === kind)) {
+    rows.set(name, { name, isPaused: true, totals: [], recent: [] });
+  }
   for (const series of totals.filter(({ labels }) => labels.kind === kind)) {
     const name = series.labels.function;
-    if (!rows.has(name)) rows.set(name, { name, totals: [], recent: [] });
+    if (!rows.has(name)) rows.set(name, { name, isPaused: false, totals: [], recent: [] });
     rows.get(name)?.totals.push(series);
   }
   for (const series of recent.filter(({ labels }) => labels.kind === kind)) {
@@ -120,7 +144,15 @@ function functionTable(rows, seconds) {
 
   /** @type {Column<Row>[]} */
   const columns = [
-    { title: "Name", value: ({ name }) => create("code", {}, name), style: "wide" },
+    {
+      title: "Name",
+      value: ({ name, isPaused }) => [
+        create("code", {}, name),
+        isPaused && " ",
+        isPaused && badge("warning", "paused"),
+      ],
+      style: "wide",
+    },
     rateColumn({ title: "Calls per second", noun: "call" }, seconds),
     rateColumn({ title: "Errors per second", noun: "error", outcome: "application-error" }, seconds),
     rateColumn({ title: "Traps per second", noun: "trap", outcome: "trapped" }, seconds),
@@ -137,4 +169,33 @@ function functionTable(rows, seconds) {
     },
   ];
   return table(columns, rows, "None is known.", ({ name }) => name);
+}
+
+/**
+ * Lists the clients that have used the module. The client with the most time in `recent` comes first.
+ * @param {Series[]} totals
+ * @param {Series[]} recent
+ * @param {number} seconds
+ */
+function clientTable(totals, recent, seconds) {
+  /** @type {(series: Series[], name: string) => number} */
+  const spent = (series, name) => sum(series, CLIENT_TIME, ({ client }) => client === name) ?? 0;
+  const used = totals.filter(({ name, value }) => name === CLIENT_TIME && value > 0);
+  const names = new Set(used.map(({ labels }) => labels.client));
+  const rows = [...names].map((name) => ({ name, total: spent(used, name), growth: spent(recent, name) }));
+  rows.sort((a, b) => b.growth - a.growth || b.total - a.total);
+  return table(
+    [
+      { title: "Client", value: ({ name }) => create("code", {}, name), style: "wide" },
+      { title: "Total time", value: ({ total }) => `${amount(total)} s`, style: "number" },
+      {
+        title: "Time per second",
+        value: ({ growth }) => milliseconds(growth > 0 ? (1000 * growth) / seconds : null),
+        style: "number",
+      },
+    ],
+    rows,
+    "None is known.",
+    ({ name }) => name,
+  );
 }

@@ -265,6 +265,7 @@ function historyTable(history, actionCell) {
       { title: "Hash", value: ({ hash }) => short(hash) },
       { title: "State version", value: (row) => count(row["state-version"]), style: "number" },
       { title: "Activated", value: ({ time }) => dateAndTime(time) },
+      { title: "Deployed by", value: ({ by }) => by ?? "–" },
       { title: "Log entry", value: ({ index }) => count(index), style: "number" },
       { title: "", value: actionCell, style: "actions" },
     ],

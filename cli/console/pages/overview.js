@@ -1,8 +1,9 @@
-// The first page: the main figures, the nodes, the backup, the charts and the events.
+// The first page: the main figures, the pauses, the nodes, the backup, the charts and the events.
 
 /** @import { Cluster } from "../cluster.js" */
 /** @import { Content } from "../elements.js" */
 /** @import { ClusterEvent, Recorder } from "../recorder.js" */
+/** @import { Pause } from "../types.js" */
 import { chart } from "../chart.js";
 import { create, detail, heading, list, notice, panel, short, soft, table } from "../elements.js";
 import { count, dateAndTime } from "../format.js";
@@ -28,6 +29,7 @@ const CHARTS = [
 export function openOverview(main, cluster, recorder) {
   const figures = create("div", { class: "panel figures" });
   const charts = create("div", { class: "charts" });
+  const pauses = create("div");
   const nodes = panel();
   const events = panel();
   // Shows the results of the buttons in the table of nodes.
@@ -35,6 +37,7 @@ export function openOverview(main, cluster, recorder) {
   const backup = create("div");
   main.append(
     figures,
+    pauses,
     heading("Nodes"),
     output,
     nodes,
@@ -61,6 +64,7 @@ export function openOverview(main, cluster, recorder) {
     );
   return async () => {
     update(figures, mainFigures(cluster));
+    update(pauses, pausesView(cluster));
     update(nodes, nodeTable(cluster, recorder, output));
     update(backup, backupView(cluster));
     update(events, eventTable(recorder.events));
@@ -90,6 +94,27 @@ function mainFigures({ report, nodes, leader, newest }) {
     figure("Log entry", newest && count(newest["committed-index"])),
   ];
 }
+
+/** @param {Cluster} cluster */
+function pausesView({ newest, cli }) {
+  if (!newest?.paused?.length) return null;
+  const remedy = soft(create("code", {}, `${cli} module resume NAME`), " ends a pause");
+  return [heading("Paused functions", remedy), panel(pauseTable(newest.paused))];
+}
+
+/** @param {Pause[]} pauses */
+const pauseTable = (pauses) =>
+  table(
+    [
+      { title: "Name", value: ({ name }) => create("code", {}, name), style: "wide" },
+      { title: "Kind", value: ({ kind }) => kind },
+      { title: "Paused by", value: ({ by }) => by ?? "–" },
+      { title: "Since", value: ({ since }) => dateAndTime(since) },
+    ],
+    pauses,
+    "",
+    ({ kind, name }) => `${kind} ${name}`,
+  );
 
 /** @param {Cluster} cluster */
 function backupView({ report }) {

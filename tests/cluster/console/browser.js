@@ -109,7 +109,7 @@ async function useData(page) {
   }
   await open("Data");
   // The collection `values` has these 110 keys, and the one that `useCall` has set.
-  await press("values 111");
+  await press(/^values 111 · [\d.]+ KiB$/);
   // A page has 50 rows. The first begins with the key `a`, whose value is `MARKUP`, and the third has the last 11.
   await row(MARKUP).waitFor();
   await press("Next page");
@@ -147,7 +147,16 @@ async function useFunctions(page) {
   await row(/^unwatch0+–+$/).waitFor();
   // Each call was counted under the name of its function.
   assert.equal(await row("(other)").count(), 0);
+  // In a cluster without identities, clients have no names.
+  await row(/^\(anonymous\).*\d s/).waitFor();
+
+  await onCluster("quorate", "module", "pause", "delete");
+  await row(/^delete paused/).waitFor();
   await picture(page, "functions");
+  await open("Cluster");
+  await row(/^deletecommand/).waitFor();
+  await onCluster("quorate", "module", "resume", "delete");
+  await row(/^deletecommand/).waitFor({ state: "detached" });
 }
 
 /** The page "Modules" tries a module in a dry run, deploys it, and rolls it back. */
