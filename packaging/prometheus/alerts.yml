@@ -107,6 +107,56 @@ groups:
         annotations:
           summary: The module has trapped. `quorate module logs` has the details.
 
+      # An application error is a regular answer of the module. Timers and the status 503 have other rules.
+      - alert: QuorateCallsFail
+        expr: >-
+          sum by (job) (rate(quorate_function_calls_total{kind=~"command|query", outcome="trapped"}[5m]))
+          / sum by (job) (rate(quorate_function_calls_total{kind=~"command|query"}[5m])) > 0.05
+          or sum by (job) (rate(quorate_http_requests_total{status=~"5..", status!="503"}[5m]))
+          / sum by (job) (rate(quorate_http_requests_total[5m])) > 0.05
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: Over 5 % of the calls trap or time out. `quorate module logs` has the details.
+
+      - alert: QuorateCallsRefused
+        expr: >-
+          sum by (job) (rate(quorate_client_requests_total{outcome="overloaded"}[5m]))
+          / sum by (job) (rate(quorate_client_requests_total[5m])) > 0.05
+          or sum by (job) (rate(quorate_http_requests_total{status=~"429|503"}[5m]))
+          / sum by (job) (rate(quorate_http_requests_total[5m])) > 0.05
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Over 5 % of the calls are refused because of an overload or a limit.
+
+      - alert: QuorateCallsSlow
+        expr: >-
+          histogram_quantile(0.99,
+          sum by (job, kind, le) (rate(quorate_client_request_duration_seconds_bucket[5m]))) > 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Over 1 % of the commands or queries take more than a second.
+
+      # The average keeps a short break in the load from resetting the alert.
+      - alert: QuorateBusy
+        expr: max by (job) (avg_over_time(quorate_server_busy[2m])) > 0.5
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: The module cannot keep up. `quorate cluster status` names the function and the caller.
+
+      # A node that is cut off does not learn of a resume, so it does not count.
+      - alert: QuorateFunctionPaused
+        expr: >-
+          max by (job, kind, function) (quorate_function_paused
+          unless on (job, instance) max_over_time(quorate_server_has_leader[5m]) == 0) == 1
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: A function has been paused for an hour. `quorate module resume` ends the pause.
+
       - alert: QuorateFrequentElections
         expr: max by (job) (increase(quorate_server_leader_changes_seen_total[1h])) > 5
         labels: {severity: warning}

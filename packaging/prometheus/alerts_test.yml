@@ -424,3 +424,93 @@ tests:
           - {labels: '{alertname="QuorateMessagesStuck", job="relay-quorate", instance="b"}', value: 1}
           - {labels: '{alertname="QuorateMessagesStuck", job="relay-quorate", instance="c"}', value: 1}
           - {labels: '{alertname="QuorateMessagesStuck", job="relay-quorate", instance="d"}', value: 1}
+
+  - name: many calls fail, but rare traps, application errors, timers and pauses do not count
+    interval: 1m
+    input_series:
+      - {series: 'quorate_function_calls_total{job="quorate", kind="command", outcome="success"}', values: 0+90x15}
+      - {series: 'quorate_function_calls_total{job="quorate", kind="command", outcome="trapped"}', values: 0+10x15}
+      - {series: 'quorate_http_requests_total{job="quorate-http", status="504"}', values: 0+10x15}
+      - {series: 'quorate_function_calls_total{job="quorate-other", kind="command", outcome="application-error"}', values: 0+99x15}
+      - {series: 'quorate_function_calls_total{job="quorate-other", kind="command", outcome="trapped"}', values: 0+1x15}
+      - {series: 'quorate_function_calls_total{job="quorate-other", kind="timer", outcome="trapped"}', values: 0+99x15}
+      - {series: 'quorate_http_requests_total{job="quorate-other", status="423"}', values: 0+99x15}
+      - {series: 'quorate_http_requests_total{job="quorate-once", status="500"}', values: 0 1x14}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 4m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 7m
+        exp_samples:
+          - {labels: '{alertname="QuorateCallsFail", job="quorate"}', value: 1}
+          - {labels: '{alertname="QuorateCallsFail", job="quorate-http"}', value: 1}
+
+  - name: many calls are refused, but a few refusals do not count
+    interval: 1m
+    input_series:
+      - {series: 'quorate_client_requests_total{job="quorate", kind="command", outcome="applied"}', values: 0+90x15}
+      - {series: 'quorate_client_requests_total{job="quorate", kind="command", outcome="overloaded"}', values: 0+10x15}
+      - {series: 'quorate_http_requests_total{job="quorate-users", status="429"}', values: 0+10x15}
+      - {series: 'quorate_http_requests_total{job="quorate-http", status="503"}', values: 0+10x15}
+      - {series: 'quorate_http_requests_total{job="quorate-other", status="200"}', values: 0+99x15}
+      - {series: 'quorate_http_requests_total{job="quorate-other", status="429"}', values: 0+1x15}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 4m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 7m
+        exp_samples:
+          - {labels: '{alertname="QuorateCallsRefused", job="quorate"}', value: 1}
+          - {labels: '{alertname="QuorateCallsRefused", job="quorate-users"}', value: 1}
+          - {labels: '{alertname="QuorateCallsRefused", job="quorate-http"}', value: 1}
+
+  - name: fast queries do not hide slow commands
+    interval: 1m
+    input_series:
+      - {series: 'quorate_client_request_duration_seconds_bucket{job="quorate", kind="command", le="0.8192"}', values: 0+9x15}
+      - {series: 'quorate_client_request_duration_seconds_bucket{job="quorate", kind="command", le="1.6384"}', values: 0+10x15}
+      - {series: 'quorate_client_request_duration_seconds_bucket{job="quorate", kind="command", le="+Inf"}', values: 0+10x15}
+      - {series: 'quorate_client_request_duration_seconds_bucket{job="quorate", kind="query", le="0.8192"}', values: 0+9000x15}
+      - {series: 'quorate_client_request_duration_seconds_bucket{job="quorate", kind="query", le="1.6384"}', values: 0+9000x15}
+      - {series: 'quorate_client_request_duration_seconds_bucket{job="quorate", kind="query", le="+Inf"}', values: 0+9000x15}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 9m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 12m
+        exp_samples:
+          - {labels: '{alertname="QuorateCallsSlow", job="quorate"}', value: 1}
+
+  - name: one cluster stays busy, and another has only a burst
+    interval: 1m
+    input_series:
+      - {series: 'quorate_server_busy{job="quorate", instance="a"}', values: 1x5}
+      - {series: 'quorate_server_busy{job="quorate-other", instance="z"}', values: 0 1 0x3}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 1m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 3m
+        exp_samples:
+          - {labels: '{alertname="QuorateBusy", job="quorate"}', value: 1}
+
+  - name: a pause lasts an hour, and another has ended except on a node that is cut off
+    interval: 1m
+    input_series:
+      - {series: 'quorate_function_paused{job="quorate", instance="a", kind="timer", function="expire"}', values: 1x65}
+      - {series: 'quorate_function_paused{job="quorate", instance="b", kind="timer", function="expire"}', values: 1x65}
+      - {series: 'quorate_function_paused{job="quorate-other", instance="y", kind="timer", function="expire"}', values: 1x30 stale}
+      - {series: 'quorate_function_paused{job="quorate-other", instance="z", kind="timer", function="expire"}', values: 1x65}
+      - {series: 'quorate_server_has_leader{job="quorate-other", instance="z"}', values: 1x20 0x44}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 59m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 61m
+        exp_samples:
+          - {labels: '{alertname="QuorateFunctionPaused", job="quorate"}', value: 1}
