@@ -21,6 +21,21 @@ const VOWELS = 21;
 /** Ending 0 has no final consonant. */
 const ENDINGS = 28;
 
+/** The table in a form that costs little fuel. A *run* is a range of code points with the same text in the table. */
+interface Runs {
+  /** The first code point of each run. */
+  firstCodes: Uint32Array;
+  /** The texts of all runs. One string takes much less memory than thousands. */
+  texts: string;
+  /** The position of each run's text in `texts`, and then the end of the last one. */
+  offsets: Uint16Array;
+  /** Matches each character that folding changes. Most letters of a text are not among them. */
+  changed: RegExp;
+}
+
+// This runs during the build, and only if the module uses `words`.
+const RUNS = /* @__PURE__ */ readRuns();
+
 /**
  * Returns the words of a text, in small letters and without accents. Use it for the fields of an index, and for the
  * text that a user searches. `words("Dr. Müller-Weiß")` is `["dr", "muller", "weiss"]`.
@@ -31,8 +46,7 @@ const ENDINGS = 28;
  * libraries and in every release.
  */
 export function words(text: string): string[] {
-  // Small ASCII letters, digits and spaces are folded already.
-  const folded = text.replace(/[^a-z0-9 ]/gu, fold);
+  const folded = text.replace(RUNS.changed, fold);
   const found = folded.split(" ").filter((word) => word !== "");
   return found.map(cut);
 }
@@ -49,8 +63,7 @@ function fold(character: string): string {
   const isAscii = code < 0x80;
   if (isAscii) return " ";
   if (code >= FIRST_SYLLABLE && code <= LAST_SYLLABLE) return lettersOfSyllable(code - FIRST_SYLLABLE);
-  const text = textInTable(code);
-  return text === KEPT ? character : text;
+  return textInTable(code);
 }
 
 function lettersOfSyllable(number: number): string {
@@ -61,29 +74,54 @@ function lettersOfSyllable(number: number): string {
   return ending === 0 ? start : start + String.fromCharCode(FIRST_FINAL + ending - 1);
 }
 
-/**
- * Looks up the folded form of a character. A line of the table has a first code point in hexadecimal, a colon, and the
- * texts for this and the following code points, separated by commas.
- */
+/** Returns the text of the last run that begins at or before `code`, by a binary search. */
 function textInTable(code: number): string {
-  const line = lineOf(code);
-  const texts = line.slice(line.indexOf(":") + 1).split(",");
-  // The last text of a line holds up to the next line.
-  return texts[Math.min(code - firstCodeOf(line), texts.length - 1)] as string;
-}
-
-/** Returns the last line that begins at or before `code`, by a binary search. */
-function lineOf(code: number): string {
+  const { firstCodes, texts, offsets } = RUNS;
   let found = 0;
-  let tooFar = LINES.length;
+  let tooFar = firstCodes.length;
   while (tooFar - found > 1) {
     const middle = (found + tooFar) >> 1;
-    if (firstCodeOf(LINES[middle] as string) <= code) found = middle;
+    if ((firstCodes[middle] as number) <= code) found = middle;
     else tooFar = middle;
   }
-  return LINES[found] as string;
+  return texts.slice(offsets[found], offsets[found + 1]);
 }
 
-function firstCodeOf(line: string): number {
-  return Number.parseInt(line, 16);
+/**
+ * Calls `each` for the runs in order. A line of the table has a first code point in hexadecimal, a colon, and the texts
+ * for this and the following code points, separated by commas. Its last text holds up to the next line.
+ */
+function forEachRun(each: (firstCode: number, text: string) => void): void {
+  for (const line of LINES) {
+    let code = Number.parseInt(line, 16);
+    for (const text of line.slice(line.indexOf(":") + 1).split(",")) each(code++, text);
+  }
+}
+
+function readRuns(): Runs {
+  let count = 0;
+  forEachRun(() => count++);
+  const firstCodes = new Uint32Array(count);
+  const offsets = new Uint16Array(count + 1);
+  let texts = "";
+  let ranges = rangeInPattern(FIRST_SYLLABLE, LAST_SYLLABLE + 1);
+  let changedFrom: number | undefined;
+  let run = 0;
+  forEachRun((code, text) => {
+    firstCodes[run++] = code;
+    texts += text;
+    offsets[run] = texts.length;
+    if (text !== KEPT) {
+      changedFrom ??= code;
+    } else if (changedFrom !== undefined) {
+      ranges += rangeInPattern(changedFrom, code);
+      changedFrom = undefined;
+    }
+  });
+  // No range is left open, because the table's last run is kept.
+  return { firstCodes, texts, offsets, changed: new RegExp(`[${ranges}]`, "gu") };
+}
+
+function rangeInPattern(first: number, end: number): string {
+  return `\\u{${first.toString(16)}}-\\u{${(end - 1).toString(16)}}`;
 }
