@@ -817,7 +817,9 @@ async fn history_separates_the_commands_of_an_entry_and_leaves_out_failed_ones()
     let caller = Caller { name: "billing".to_owned(), ..Caller::node() };
     let mut client = cluster.connect_as(caller).await;
     client.create().await;
-    for (request, name) in [(1, b"b"), (2, b"a"), (3, b"b"), (4, b"a"), (5, b"a"), (9, b"a")] {
+    // The first call of a function is alone in its entry.
+    client.call(1, b"b".to_vec()).await;
+    for (request, name) in [(2, b"a"), (3, b"b"), (4, b"a"), (5, b"a"), (9, b"a")] {
         client.command(request, name.to_vec()).await;
     }
     sleep(Duration::from_secs(1)).await;

@@ -52,6 +52,10 @@ fn module(version: &str, mistake: &str) -> Vec<u8> {
     wat::parse_str(text.replace("VERSION", version).replace("MISTAKE", mistake)).unwrap()
 }
 
+fn payload(command: char) -> Vec<u8> {
+    format!("\"{command}\"").into_bytes()
+}
+
 fn good_module() -> Vec<u8> {
     module("1.0.0", "(nop)")
 }
@@ -102,7 +106,7 @@ async fn flood(
     let connect = (1..=count).map(|number| client(cluster, number, timeout_ms));
     let mut clients = futures::future::join_all(connect).await;
     for client in &mut clients {
-        assert_eq!(client.call(1, b"r".to_vec()).await, done());
+        assert_eq!(client.call(1, payload('r')).await, done());
     }
     deploy(host, mistake).await;
     let calls_before = host.metrics.module_calls.get();
@@ -111,11 +115,11 @@ async fn flood(
         match point {
             EntryPoint::Command => {
                 for request in 2..6 {
-                    client.command(request, b"b".to_vec()).await;
+                    client.command(request, payload('b')).await;
                 }
             }
-            EntryPoint::Timer if number == 0 => client.command(2, b"t".to_vec()).await,
-            EntryPoint::BackgroundWork if number == 0 => client.command(2, b"w".to_vec()).await,
+            EntryPoint::Timer if number == 0 => client.command(2, payload('t')).await,
+            EntryPoint::BackgroundWork if number == 0 => client.command(2, payload('w')).await,
             EntryPoint::SessionStart => {
                 let new = host.connect().await;
                 new.send(creation([100 + number; 16], 60_000, &[])).await;
@@ -149,7 +153,7 @@ async fn check_is_contained(point: EntryPoint) {
             sleep(Duration::from_millis(random.next_u64() % 30)).await;
             let entry = host.last_entry();
             let fuel = spent(host);
-            assert_eq!(other.call(request, b"c".to_vec()).await, done(), "{case}");
+            assert_eq!(other.call(request, payload('c')).await, done(), "{case}");
             let entries = host.last_entry() - entry;
             assert!(entries <= COMMAND_ENTRIES_MAX, "{case}: a command took {entries} entries");
             assert!(spent(host) - fuel <= 3, "{case}: a command waited for {}", spent(host) - fuel);
@@ -190,7 +194,7 @@ async fn costly_commands_wait_for_their_turns_and_none_is_refused() {
     let mut greedy = client(&cluster, 1, 60_000).await;
     deploy(leader(&cluster).await, ENDLESS_LOOP).await;
     for request in 1..=200 {
-        greedy.command(request, b"b".to_vec()).await;
+        greedy.command(request, payload('b')).await;
     }
     for request in 1..=200 {
         let (id, outcome) = greedy.response().await;
@@ -205,7 +209,7 @@ async fn bad_timers_let_others_fire_and_their_pause_outlasts_the_leader_and_a_ro
     let mut other = client(&cluster, 255, 60_000).await;
     let _planner = flood(&cluster, EntryPoint::Timer, ENDLESS_LOOP, 1).await;
     let host = leader(&cluster).await;
-    assert_eq!(other.call(1, b"s".to_vec()).await, done());
+    assert_eq!(other.call(1, payload('s')).await, done());
     wait_until("the sound timer has fired", || has_sound_timer_fired(host)).await;
     assert!(spent(host) < 200, "the sound timer has waited for {}", spent(host));
 

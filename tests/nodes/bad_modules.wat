@@ -1,5 +1,5 @@
 ;; bad_modules.rs describes this module. The input has its time at offset 0, its session at 36, its tag at 53, and its
-;; payload at 62. The key of a timer is at 74.
+;; payload, a JSON string, at 62. The key of a timer is at 74.
 (module
   (import "quorate" "emit" (func $emit (param i32 i32)))
   (import "quorate" "log" (func $log (param i32 i32 i32)))
@@ -45,7 +45,7 @@
     (local $tag i32)
     (local.set $tag (i32.load8_u offset=53 (local.get $input)))
     (if (i32.eq (local.get $tag) (i32.const 1))
-      (then (call $command (i32.load8_u offset=62 (local.get $input)))))
+      (then (call $command (i32.load8_u offset=63 (local.get $input)))))
     (if (i32.and
           (i32.eq (local.get $tag) (i32.const 5))
           (i32.ne (i32.load8_u offset=74 (local.get $input)) (i32.const 115)))
@@ -54,5 +54,8 @@
       (then (call $misbehave)))
     ;; Success without a response: one zero byte at address 0.
     (i64.const 1))
+  (@custom "quorate_schema"
+    "{\"name\":\"bad\",\"version\":\"VERSION\",\"command\":{\"oneOf\":[{\"const\":\"b\"},{\"const\":\"c\"}]},"
+    "\"response\":true,\"query\":{\"oneOf\":[{\"const\":\"c\"}]},\"answer\":true,\"request\":{\"type\":\"null\"}}")
   (@custom "quorate_manifest"
-    "{\"name\":\"bad\",\"version\":\"VERSION\",\"abi\":1,\"state-version\":1,\"codec\":\"raw\"}"))
+    "{\"name\":\"bad\",\"version\":\"VERSION\",\"abi\":1,\"state-version\":1,\"codec\":\"json\"}"))

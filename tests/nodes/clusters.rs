@@ -507,10 +507,12 @@ async fn leader_proposes_four_entries_at_once() {
     let leader = cluster.leader().await;
     let host = &cluster.hosts[&leader];
     let (mut client, _) = cluster.create_session().await;
+    // The leader must know that this command needs little fuel.
+    client.call(1, set("a", "v")).await;
     cluster.network.isolate(leader);
     // Each of these commands is so large that it gets its own entry.
     let value = "v".repeat(300_000);
-    for request in 1..=12 {
+    for request in 2..=13 {
         client.command(request, set("a", &value)).await;
     }
     wait_until("four entries are proposed", || host.metrics.proposals_pending.get() == 4).await;

@@ -133,6 +133,17 @@ fn endless_loop_of_many_clients_runs_alone_and_then_rests() {
 }
 
 #[test]
+fn costly_calls_of_one_client_do_not_hold_up_new_callers_of_the_function() {
+    let mut test = Test::new();
+    test.push_work(1, 1);
+    test.apply(1);
+    test.push_work(1, 1);
+    test.apply(FUEL_PER_COMMAND);
+    (1..=100).for_each(|connection| test.push_work(connection, 1));
+    assert_eq!(test.apply(1).len(), 99);
+}
+
+#[test]
 fn entries_grow_again_when_a_function_becomes_cheap() {
     let mut test = Test::new();
     test.push_work(1, 100);

@@ -7,7 +7,8 @@ use crate::monitor::FunctionId;
 /// Beyond this many forecasts for single sources, they are all forgotten. Those for the functions stay.
 const BY_SOURCE_MAX: usize = 16 << 10;
 
-/// Expects a call to cost what its function has recently cost for the same source, or else for any source.
+/// Expects a call to cost what its function has recently cost for the same source. A source's first call is expected to
+/// cost what the first calls of others did. So one caller with costly arguments does not make the function look costly.
 #[derive(Debug)]
 pub(crate) struct Forecast<S> {
     by_source: BTreeMap<(S, FunctionId), u64>,
@@ -30,11 +31,10 @@ impl<S: Ord + Copy> Forecast<S> {
         if self.by_source.len() > BY_SOURCE_MAX {
             self.by_source.clear();
         }
-        update(
-            &mut self.by_source,
-            calls.iter().map(|&(source, function, cost)| ((source, function), cost)),
-        );
-        update(&mut self.by_function, calls.iter().map(|&(_, function, cost)| (function, cost)));
+        let by_source = calls.iter().map(|&(source, function, cost)| ((source, function), cost));
+        let first_calls = by_source.clone().filter(|(key, _)| !self.by_source.contains_key(key));
+        update(&mut self.by_function, first_calls.map(|((_, function), cost)| (function, cost)));
+        update(&mut self.by_source, by_source);
     }
 }
 
