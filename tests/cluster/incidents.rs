@@ -7,7 +7,7 @@ use futures::future::join_all;
 use quorate_client::{CallError, CallRejection};
 use quorate_core::pauses::PAUSED;
 use quorate_protocol::NodeId;
-use quorate_tests::till::public_till;
+use quorate_tests::till::till_with_schema;
 use quorate_tests::{Cluster, Settings, kv, wait_for};
 use serde_json::Value;
 use tempfile::NamedTempFile;
@@ -22,7 +22,7 @@ fn run(cluster: &Cluster, arguments: &[&str]) -> String {
 /// Each `long_bytes` gives a different version of the module.
 fn till_file(long_bytes: usize) -> NamedTempFile {
     let file = NamedTempFile::with_suffix(".wasm").unwrap();
-    fs::write(file.path(), public_till(long_bytes)).unwrap();
+    fs::write(file.path(), till_with_schema(&["c", "f", "p", "s"], long_bytes)).unwrap();
     file
 }
 
@@ -108,7 +108,7 @@ async fn endless_queries_let_others_through_and_are_named_until_they_are_paused(
     let operator = async {
         let is_busy = async || {
             let (_, metrics) = cluster.get(node, "/metrics").await.ok()?;
-            metrics.find("quorate_server_busy 1")
+            metrics.find("\nquorate_server_busy 1")
         };
         wait_for("the node is busy", is_busy).await.unwrap();
         for path in ["/v1/query/c", "/v1/call/c"] {

@@ -36,9 +36,14 @@ pub fn till(for_users: bool) -> Vec<u8> {
 /// Returns a version whose schema opens all commands and queries to users, and the queries `c`, `l`, `p` and `w`
 /// to visitors, who have not signed in. The answer to `l` has `long_bytes`, at most 64 KiB.
 pub fn public_till(long_bytes: usize) -> Vec<u8> {
+    till_with_schema(&["c", "d", "l", "p", "w"], long_bytes)
+}
+
+/// Like [`public_till`], but the schema has these letters.
+pub fn till_with_schema(letters: &[&str], long_bytes: usize) -> Vec<u8> {
     // `d` is the one ordinary letter in the schema that is closed to visitors.
     let call = |name: &str| json!({"const": name, "x-users": true, "x-visitors": name != "d"});
-    let calls = json!({"oneOf": (["c", "d", "l", "p", "w"].map(call))});
+    let calls = json!({"oneOf": Vec::from_iter(letters.iter().copied().map(call))});
     let schema = json!({
         "name": "till", "version": "3.0.0", "command": calls, "response": true, "query": calls,
         "answer": true, "request": {"type": "null"},

@@ -68,6 +68,9 @@ pub(crate) struct Problem {
     #[serde(serialize_with = "serialize_status")]
     status: StatusCode,
     title: &'static str,
+    /// The id by which an operator finds the request in the log.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    request: Option<Box<str>>,
     detail: String,
     applied: Applied,
     /// `not-applied` if this request had no effect, although `applied` is unknown.
@@ -85,9 +88,6 @@ pub(crate) struct Problem {
     /// Idempotency key with which the client can repeat the command.
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<Box<str>>,
-    /// The id by which an operator finds the request in the log.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    request: Option<Box<str>>,
     /// Set if the request is refused because this cluster has been split. Boxed, so that every result with a problem
     /// stays small.
     #[serde(flatten)]

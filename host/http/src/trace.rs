@@ -91,7 +91,7 @@ mod tests {
     fn id_of(traceparent: &str, request_id: &str) -> Option<TraceId> {
         let mut headers = HeaderMap::new();
         headers.insert("traceparent", traceparent.parse().unwrap());
-        headers.insert(REQUEST_ID_HEADER, request_id.parse().unwrap());
+        headers.insert(REQUEST_ID_HEADER, request_id.as_bytes().try_into().unwrap());
         id_in(&headers)
     }
 

@@ -26,7 +26,7 @@ async fn visitor_reaches_only_public_queries_on_every_route() {
     // An authenticated client increments the counter to 1.
     assert_eq!(post(&cluster, NODE, "/v1/call/c", &client(&cluster)).await, (200, json!(1)));
     // All later refusals must look like this one. `closed` is the whole error, and `refusal` is its message.
-    let (_, closed) = post(&cluster, NODE, "/v1/query/d", "").await;
+    let closed = without_request_id(post(&cluster, NODE, "/v1/query/d", "").await.1);
     assert_eq!(closed["type"], "urn:quorate:unauthorized");
     let refusal = closed["detail"].as_str().unwrap();
 
@@ -44,6 +44,11 @@ async fn visitor_reaches_only_public_queries_on_every_route() {
     // A wrong token does not make its sender a visitor. No visitor has changed the counter.
     assert_eq!(post(&cluster, NODE, "/v1/query/c", &bearer("wrong")).await.0, 401);
     assert_eq!(post(&cluster, NODE, "/v1/query/c", &client(&cluster)).await, (200, json!(1)));
+}
+
+fn without_request_id(mut problem: Value) -> Value {
+    problem.as_object_mut().unwrap().remove("request");
+    problem
 }
 
 /// Checks that routes refuse a visitor with the message `refusal`. `visitor` has the visitor's header lines.
@@ -100,7 +105,7 @@ async fn check_closed_queries(cluster: &Cluster, visitor: &str, closed: &Value) 
         ("/v1/live/unknown", ""),
     ] {
         let (_, problem) = cluster.post(NODE, path, visitor, body).await.unwrap();
-        assert_eq!(problem.parse::<Value>().unwrap(), *closed, "{path} {body}");
+        assert_eq!(without_request_id(problem.parse().unwrap()), *closed, "{path} {body}");
     }
 
     // In a batch and in a stream of live queries, only the closed parts are refused.

@@ -20,7 +20,7 @@ use super::ANSWER_TIME_MAX;
 use crate::batch::CALLS_MAX;
 
 pub(super) const ENDED: &str = "the connection to the leader has ended";
-pub(crate) const SILENT: &str = "the leader does not answer";
+pub(crate) const SILENT: &str = "the leader is too busy to answer, or cannot be reached";
 
 /// An encoded message, or the error of encoding it.
 pub(crate) type Frame = Result<Vec<u8>, quorate_protocol::EncodeError>;
