@@ -78,8 +78,7 @@ fn name_in_key(key: &[u8]) -> Option<&str> {
         Some(rest) => &rest[..rest.iter().rposition(|byte| *byte == b' ')?],
         None => &key[..key.iter().position(|byte| *byte == 0)?],
     };
-    let needs_escape = |letter: char| letter.is_control() || matches!(letter, '"' | '\\');
-    str::from_utf8(name).ok().filter(|name| !name.is_empty() && !name.contains(needs_escape))
+    str::from_utf8(name).ok().filter(|name| !name.is_empty() && !name.contains(char::is_control))
 }
 
 impl fmt::Display for FunctionName {

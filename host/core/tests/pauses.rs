@@ -83,7 +83,8 @@ fn paused_command_advances_its_sequence_and_its_late_copy_never_runs() {
                 &[put(&[number], b"v")],
             )
         };
-        while_paused(&mut machine, numbered(1));
+        let refusal = while_paused(&mut machine, numbered(1));
+        assert_eq!(while_paused(&mut machine, numbered(1)), refusal);
         machine.results(vec![numbered(1), numbered(2)]);
         assert_eq!(machine.value(&[1]), None);
         assert!(machine.value(&[2]).is_some());
@@ -99,7 +100,7 @@ fn timers_are_named_without_their_keys() {
         ("\0background\0users", "background rows"),
         ("\0session-end\0x", "hook session-end"),
         ("remind ann", "timer (other)"),
-        ("a\"b\0", "timer (other)"),
+        ("a\nb\0", "timer (other)"),
     ] {
         let event = TimerEvent::Module(key.as_bytes()).name();
         assert_eq!(FunctionName::of_timer(&event).to_string(), expected);

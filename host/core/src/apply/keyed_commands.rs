@@ -117,19 +117,20 @@ impl EntryExecutor<'_> {
             }
             return self.answer_repeat(command, cached);
         }
+        // A stored refusal would use up the idempotency key, which its client wants to send again after the pause.
+        if self.is_paused() && response_id.number.is_none() {
+            if let Some(step) = sequence_step {
+                step.check_not_forgotten()?;
+                self.advance_sequence(step)?;
+            }
+            return Ok(OperationResult::Paused);
+        }
         // Refuse a numbered command if it may have run so long ago that its response has expired, or if it would run
         // after a later one.
         if let Some(step) = &sequence_step {
             step.check_not_late()?;
         }
         self.check_keyed_command(command, sender, payload, &ledger)?;
-        // A stored refusal would use up the idempotency key, which its client wants to send again after the pause.
-        if self.is_paused() && response_id.number.is_none() {
-            if let Some(step) = sequence_step {
-                self.advance_sequence(step)?;
-            }
-            return Ok(OperationResult::Paused);
-        }
         let call = self.run_keyed_command(command, sender, payload)?;
         let response = self.response_to_keep(&call.response);
         let cached =

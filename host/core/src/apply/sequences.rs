@@ -49,13 +49,19 @@ impl SequenceStep {
         !self.position.has_key && self.position.number > self.progress.highest
     }
 
-    /// Decides whether a command that has no stored response may run. It must not if it may have run before and its
-    /// response has expired, or if it would break the order of the sequence.
-    pub(super) fn check_not_late(&self) -> Result<(), EarlyExit> {
+    pub(super) fn check_not_forgotten(&self) -> Result<(), EarlyExit> {
         let number = self.position.number;
         if self.memory.as_ref().is_some_and(|memory| memory.may_have_forgotten(number)) {
             return Err(EarlyExit::Result(OperationResult::Forgotten));
         }
+        Ok(())
+    }
+
+    /// Decides whether a command that has no stored response may run. It must not if it may have run before and its
+    /// response has expired, or if it would break the order of the sequence.
+    pub(super) fn check_not_late(&self) -> Result<(), EarlyExit> {
+        self.check_not_forgotten()?;
+        let number = self.position.number;
         // An ordered command must not run after a later one. This happens only if the client has abandoned the command,
         // and has sent the later one with a different predecessor.
         let last = self.progress.last_ordered;
