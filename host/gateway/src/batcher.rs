@@ -15,7 +15,7 @@
 #[cfg(test)]
 mod batcher_test;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use quorate_core::entry::Operation;
@@ -124,9 +124,11 @@ pub(super) struct Batcher {
     forecast: Forecast<Source>,
     /// The fuel of a full entry. An operation at the cluster's limit always exceeds it.
     entry_fuel: u64,
-    /// After an operation has run out of fuel, costly ones wait for as long as it took. So an endless loop leaves half
-    /// of the time to cheap calls, to the compiler and to slower followers.
+    /// After an operation has run out of fuel, the costly calls of `exhausted` wait for as long as it took. So an endless
+    /// loop leaves half of the time to other calls, to the compiler and to slower followers.
     rest_until: Option<Instant>,
+    /// The functions that have run out of fuel.
+    exhausted: BTreeSet<FunctionId>,
     entries_in_flight: usize,
     /// Operations in those entries.
     operations_in_flight: usize,
@@ -189,6 +191,7 @@ impl Default for Batcher {
             forecast: Forecast::default(),
             entry_fuel: ENTRY_FUEL_MAX,
             rest_until: None,
+            exhausted: BTreeSet::new(),
             entries_in_flight: 0,
             operations_in_flight: 0,
             fuel_in_flight: 0,
@@ -240,7 +243,7 @@ impl Batcher {
 
     pub(super) fn forget_costs(&mut self) {
         self.forecast = Forecast::default();
-        self.rest_until = None;
+        self.exhausted.clear();
     }
 
     /// Returns true if another entry should be proposed now.
@@ -306,7 +309,8 @@ impl Batcher {
                 _ => Some(0),
             };
             let Some(fuel) = fuel else { return Some(Cost::Unknown) };
-            if is_resting && fuel > self.entry_fuel {
+            let is_exhausted = queued.function.is_some_and(|id| self.exhausted.contains(&id));
+            if is_resting && is_exhausted && fuel > self.entry_fuel {
                 return None;
             }
             let by_bytes = share(queued.operation.bytes_bound() as u64, ENTRY_BYTES_MAX as u64);
@@ -354,6 +358,7 @@ impl Batcher {
                 costs.push((call.source, call.function, run.fuel));
                 if run.failure == Some(CallFailure::Trapped(Trap::OutOfFuel)) {
                     self.rest_until = Some(now + run.took.min(REST_MAX));
+                    self.exhausted.insert(call.function);
                 }
             } else if runs.is_empty() {
                 // The entry had only repeats and refusals. Let further ones share an entry, but only step by step.

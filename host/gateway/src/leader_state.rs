@@ -93,7 +93,8 @@ impl LeaderState {
         }
         match self.functions.of_operation(operation) {
             Some(function) if function.name.kind == FunctionKind::Command => {
-                Some(self.pauses.contains(&function.name)).filter(|_| self.functions.has_names)
+                Some(self.functions.is_paused(&function.name, &self.pauses))
+                    .filter(|_| self.functions.has_names)
             }
             _ => Some(false),
         }

@@ -337,7 +337,7 @@ impl QueryInstance<'_> {
         };
         let function = functions.of_query(payload);
         let began = monitor.now();
-        let ran = if self.pauses.contains(&function.name) {
+        let ran = if functions.is_paused(&function.name, &self.pauses) {
             None
         } else {
             Some(self.run(request.session, asker, payload)?)

@@ -20,7 +20,7 @@ use crate::{Operation, Schema};
 /// A worker reports on a job with a command whose name is this prefix and the name of the job queue, such
 /// as `quorate.jobs.mails`. Such a report is JSON, whatever codec the module has.
 const REPORT_PREFIX: &str = "quorate.jobs.";
-/// A name must lie within this many bytes at the start of a payload.
+/// Longer names are not looked for.
 const HEAD_BYTES_MAX: usize = 1024;
 /// Longer tags are not looked for.
 const TAG_BYTES_MAX: usize = 4;
@@ -105,6 +105,11 @@ impl FunctionNames {
         &self.names
     }
 
+    /// Returns the function that has `name` as an alias, or else `name` itself.
+    pub fn resolve<'a>(&'a self, name: &'a str) -> &'a str {
+        self.by_name.get(name).map_or(name, |position| &self.names[*position])
+    }
+
     /// Returns the position in [`FunctionNames::names`] of the function that `payload` calls.
     pub fn position(&self, payload: &[u8]) -> Option<usize> {
         // Try JSON first, even with a binary codec, because the reports of workers are always JSON.
@@ -184,8 +189,8 @@ pub fn function_name(json: &str) -> Option<String> {
 
 /// Like [`function_name`], but reads only the first bytes, and does not check the rest.
 fn leading_name(json: &[u8]) -> Option<Cow<'_, str>> {
-    let json = head(json, HEAD_BYTES_MAX).trim_ascii_start();
-    let json = json.strip_prefix(b"{").unwrap_or(json);
+    let json = json.trim_ascii_start();
+    let json = head(json.strip_prefix(b"{").unwrap_or(json).trim_ascii_start(), HEAD_BYTES_MAX);
     let mut deserializer = serde_json::Deserializer::from_slice(json);
     let JsonString(name) = JsonString::deserialize(&mut deserializer).ok()?;
     Some(name)

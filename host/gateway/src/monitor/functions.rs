@@ -10,7 +10,8 @@ use std::time::Duration;
 use parking_lot::{Mutex, RwLock};
 use quorate_core::entry::Operation;
 use quorate_core::function::{FunctionKind, FunctionName, OTHER, SESSION_END};
-use quorate_core::module::{Export, ModuleHash, ModuleReturn, Modules as _, PayloadKind};
+use quorate_core::module::{Export, ModuleHash, ModuleReturn, Modules as _, PayloadKind, Trap};
+use quorate_core::pauses::Pauses;
 use quorate_core::query;
 use quorate_core::state::{Fault, StateView};
 use quorate_engine::{Conversion, Engine, QueryError};
@@ -25,8 +26,9 @@ use crate::source::short_hash;
 
 /// Interval at which the node checks for a change of the active module.
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
-/// A module chooses the names of its timers while it runs. Beyond this many, they count as [`OTHER`].
+/// A module chooses the names of its timers while it runs. Beyond this many, they count as [`SURPLUS`].
 const UNLISTED_MAX: usize = 128;
+const SURPLUS: &str = "(surplus)";
 
 /// A short stand-in for a [`FunctionName`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -202,6 +204,8 @@ impl Functions {
                 has_trapped = outcome.is_err();
                 match outcome {
                     Ok(ModuleReturn::Success(payload)) => Ok(Some(payload)),
+                    // The host may just be overloaded. Incomplete names would let paused functions run.
+                    Err(Trap::Deadline) => Err(Fault::new("an example took too long").into()),
                     _ => Ok(None),
                 }
             };
@@ -261,7 +265,7 @@ impl ModuleFunctions {
     fn of_timer(&self, event: &[u8]) -> Arc<Function> {
         let mut function = FunctionName::of_timer(event);
         if !self.unlisted.has_room_for(&function) {
-            function.name = OTHER.to_owned();
+            function.name = SURPLUS.to_owned();
         }
         self.unlisted.get(function)
     }
@@ -278,16 +282,31 @@ impl ModuleFunctions {
         Arc::clone(position.map_or(&listed.other, |position| &listed.functions[position]))
     }
 
+    /// Returns true if a command or query is paused, also under an earlier name that is now its alias.
+    pub(crate) fn is_paused(&self, function: &FunctionName, pauses: &Pauses) -> bool {
+        let names = &self.of_kind(function.kind).names;
+        let mut paused = pauses.0.iter().map(|pause| &pause.function);
+        paused.any(|paused| {
+            paused.kind == function.kind && names.resolve(&paused.name) == function.name
+        })
+    }
+
+    fn of_kind(&self, kind: FunctionKind) -> &ListedFunctions {
+        if kind == FunctionKind::Query { &self.queries } else { &self.commands }
+    }
+
     /// Returns the command or query with this name, or else [`OTHER`].
     pub fn named(&self, kind: FunctionKind, name: &str) -> &Function {
-        let listed = if kind == FunctionKind::Query { &self.queries } else { &self.commands };
+        let listed = self.of_kind(kind);
         listed.functions.iter().find(|function| function.name.name == name).unwrap_or(&listed.other)
     }
 
     /// Returns the commands and queries in the schema, and the other functions that have run on this node.
     pub fn names(&self) -> Vec<FunctionName> {
         let mut names: Vec<_> = self.listed().map(|function| function.name.clone()).collect();
-        names.extend(self.unlisted.known.lock().keys().cloned());
+        names.extend(
+            self.unlisted.known.lock().keys().filter(|known| known.name != SURPLUS).cloned(),
+        );
         names
     }
 
