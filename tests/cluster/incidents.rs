@@ -69,7 +69,7 @@ async fn paused_command_is_refused_on_each_way_in_also_by_the_next_leader() {
     assert_eq!(set(&cluster, "before").await, 200);
     let typo = cluster.quorate_command(&["module", "pause", "ste"]).output().unwrap();
     assert!(
-        !typo.status.success() && String::from_utf8_lossy(&typo.stderr).contains("command set")
+        !typo.status.success() && String::from_utf8_lossy(&typo.stderr).contains("set (command)")
     );
     run(&cluster, &["module", "pause", "set"]);
     let status = run(&cluster, &["cluster", "status", "-o", "json"]);

@@ -99,7 +99,7 @@ pub(crate) async fn application_error(
     }
     if code == PAUSED {
         return CliError::new(Exit::REFUSED, Slug::FunctionPaused, PAUSED_MESSAGE)
-            .hint("the call changed nothing; `quorate module resume` ends the pause");
+            .hint("the call changed nothing; `quorate module resume NAME` ends the pause");
     }
     let named = serde_json::from_slice::<NamedError>(&payload).ok();
     if code == MOVED

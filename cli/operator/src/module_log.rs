@@ -48,6 +48,8 @@ pub struct NodeLine {
 pub struct RecentLines {
     /// Oldest first.
     pub lines: Vec<NodeLine>,
+    /// A node may have more lines than fit into its answer.
+    pub is_cut: bool,
     /// Names the nodes that did not answer. `None` if all did.
     pub problem: Option<CliError>,
 }
@@ -97,6 +99,7 @@ impl ClusterLog {
         });
         let answers = join_all(requests).await;
 
+        let is_cut = answers.iter().flatten().any(|answer| answer.lines.len() == ModuleLines::MAX);
         let mut lines: Vec<NodeLine> = Vec::new();
         let mut failures = Vec::new();
         for (member, answer) in self.members.iter().zip(answers) {
@@ -114,15 +117,16 @@ impl ClusterLog {
             one_key.cmp(&other_key)
         });
         if failures.is_empty() {
-            return RecentLines { lines, problem: None };
+            return RecentLines { lines, is_cut, problem: None };
         }
         let text = format!("some nodes do not answer\n  {}", failures.join("\n  "));
-        RecentLines { lines, problem: Some(CliError::unreachable(text)) }
+        RecentLines { lines, is_cut, problem: Some(CliError::unreachable(text)) }
     }
 
     /// Passes all lines to `on_line`, the new ones as they come. Keeps asking nodes that do not answer.
     ///
-    /// Returns only with an error: that of `on_line`, or that of a node which refuses the identity. Cancel-safe.
+    /// Returns only with an error: that of `on_line`, or that of a node which refuses the identity or the filter.
+    /// Cancel-safe.
     pub async fn follow(&self, on_line: impl Fn(&NodeLine) -> Result<()>) -> CliError {
         let mut followers: FuturesUnordered<_> =
             self.members.iter().map(|member| self.follow_member(member, &on_line)).collect();
@@ -139,7 +143,10 @@ impl ClusterLog {
         loop {
             let answer = match long_poll(&self.cluster, &member.admin, &self.filter, after).await {
                 Ok(answer) => answer,
-                Err(RequestError::Refused(StatusCode::FORBIDDEN, error)) => return error.into(),
+                Err(RequestError::Refused(
+                    StatusCode::FORBIDDEN | StatusCode::BAD_REQUEST,
+                    error,
+                )) => return error.into(),
                 Err(error) => {
                     // The node may be restarting, and will then number its lines from 1 again.
                     if matches!(error, RequestError::NotSent(_)) {

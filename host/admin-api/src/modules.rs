@@ -316,6 +316,11 @@ pub struct ModuleLines {
     pub lines: Vec<ModuleLine>,
 }
 
+impl ModuleLines {
+    /// Maximum number of lines in one response.
+    pub const MAX: usize = 1000;
+}
+
 /// A line that a module logged, or a panic or trap.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]

@@ -100,6 +100,9 @@ pub struct Status {
     pub backup: Vec<ReceivedBackupReport>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub busy: Option<BusyStatus>,
+    /// Names the costliest function and caller, if the module runs for much of the time but the node is not busy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub load: Option<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub paused: Vec<PausedFunction>,
 }

@@ -26,7 +26,7 @@ use quorate_runtime::drive::{Driver, Instant};
 use quorate_runtime::metrics::{CallOutcome, Metrics};
 
 pub use self::functions::{Function, FunctionId, Functions, ModuleFunctions};
-pub use self::usage::Busy;
+pub use self::usage::HighLoad;
 use self::usage::Usage;
 use crate::module_queries::Asker;
 
@@ -133,8 +133,12 @@ impl CallMonitor {
     }
 
     /// Returns the cause if calls wait because the module takes so much time.
-    pub fn busy(&self) -> Option<Busy> {
-        self.usage.lock().busy(self.now())
+    pub fn busy(&self) -> Option<HighLoad> {
+        self.high_load().filter(HighLoad::is_busy)
+    }
+
+    pub fn high_load(&self) -> Option<HighLoad> {
+        self.usage.lock().high_load(self.now())
     }
 
     /// Forgets the recent calls, which say nothing about a new module, or about the time after a pause.

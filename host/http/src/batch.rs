@@ -263,7 +263,7 @@ impl Batch {
             Err(problem) => {
                 self.trace.log_failure(
                     &self.api,
-                    &self.sender,
+                    Some(&self.sender),
                     call.path_without_params(),
                     &problem,
                 );

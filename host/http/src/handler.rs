@@ -114,7 +114,10 @@ async fn identify_and_serve(
 ) -> Response {
     let sender = match credentials.identify(api).await {
         Ok(sender) => sender,
-        Err(problem) => return problem.into_response(),
+        Err(problem) => {
+            trace.log_failure(api, None, head.uri.path(), &problem);
+            return problem.into_response();
+        }
     };
     let result = tokio::select! {
         biased;
@@ -123,7 +126,7 @@ async fn identify_and_serve(
         () = api.after(REQUEST_TIME_MAX, STOP_TIME_MAX) => Err(took_too_long()),
     };
     if let Err(problem) = &result {
-        trace.log_failure(api, &sender, head.uri.path(), problem);
+        trace.log_failure(api, Some(&sender), head.uri.path(), problem);
     }
     // Users and visitors must not see internal details.
     result.map_err(|problem| sender.visible(problem)).into_response()

@@ -32,7 +32,13 @@ impl Trace {
     }
 
     /// Logs the failure of the call at `path`, unless the node that has run the module has done so.
-    pub(crate) fn log_failure(&self, api: &Api, sender: &Sender, path: &str, problem: &Problem) {
+    pub(crate) fn log_failure(
+        &self,
+        api: &Api,
+        sender: Option<&Sender>,
+        path: &str,
+        problem: &Problem,
+    ) {
         if problem.is_answer_of_module() {
             return;
         }
@@ -53,7 +59,11 @@ impl Trace {
         let call = EndedCall {
             module: functions.module,
             function: functions.named(kind, &name),
-            origin: &CallOrigin { asker: Some(sender.asker()), request, arrived_at: self.began },
+            origin: &CallOrigin {
+                asker: sender.map(Sender::asker),
+                request,
+                arrived_at: self.began,
+            },
             entry: CallEntry::None,
             end: CallEnd::Unanswered { slug: problem.slug() },
         };

@@ -65,6 +65,7 @@ impl ClusterReport {
         let backup = BackupVerdict::new(survey.statuses());
         let mut notes: Vec<String> = survey.statuses().flat_map(node_notes).collect();
         notes.extend(members.iter().filter_map(member_note));
+        notes.extend(survey.statuses().filter_map(load_note));
         if let Some(newest) = survey.statuses().max_by_key(|status| status.applied_index) {
             notes.extend(newest.paused.iter().map(ToString::to_string));
         }
@@ -133,6 +134,10 @@ impl ClusterReport {
     pub(super) fn newest_status(&self) -> Option<&Status> {
         self.statuses().max_by_key(|status| status.applied_index)
     }
+}
+
+fn load_note(status: &Status) -> Option<String> {
+    Some(format!("node {} has much to do: {}", status.node_id, status.load.as_ref()?))
 }
 
 fn busy_problem(status: &Status) -> Option<String> {

@@ -11,6 +11,7 @@ use crate::error::{Exit, Result};
 use crate::options::{Format, GlobalArgs, parse_timeout};
 use crate::terminal::log_line::format_line;
 use crate::terminal::output::{print, print_json, short_hash};
+use crate::terminal::progress::print_above_bar;
 use crate::terminal::signals::Signals;
 
 pub(crate) const HELP: &str = "\
@@ -55,7 +56,7 @@ pub(crate) async fn run(args: &ModuleLogsArgs, options: &GlobalArgs) -> Result {
         age_max: args.since,
         nodes: &args.node,
         module: args.module.as_deref(),
-        search: args.search.as_deref(),
+        search: args.search.as_deref().map(str::trim),
     };
     let log = Box::pin(ClusterLog::open(&cluster, &selection, deadline)).await?;
     if args.follow {
@@ -64,6 +65,17 @@ pub(crate) async fn run(args: &ModuleLogsArgs, options: &GlobalArgs) -> Result {
     let recent = log.recent(deadline).await;
     for line in &recent.lines {
         print_line(line, options)?;
+    }
+    if options.output == Format::Text {
+        if recent.is_cut {
+            print_above_bar(
+                "only the newest lines of each level are shown; --search finds older ones",
+            );
+        } else if recent.lines.is_empty() && args.search.is_some() {
+            print_above_bar(
+                "no line in memory has exactly this text; the logs of the nodes go further back",
+            );
+        }
     }
     // A problem, such as a node that does not answer, fails the command only after the other lines were printed.
     match recent.problem {

@@ -48,13 +48,14 @@ async fn send(change: &PauseChange, options: &GlobalArgs) -> Result {
         UnconfirmedPolicy::RetryThenUnknown("`quorate cluster status` shows what is paused");
     let list =
         cluster.ask_leader(unconfirmed, async |node| node.change_pause(change).await).await?;
-    print_result(&list, format_pauses, options)
+    print_result(&list, |list| format_pauses(change, list), options)
 }
 
-fn format_pauses(list: &PauseList) -> String {
-    if list.paused.is_empty() {
-        return "no function is paused".to_owned();
+fn format_pauses(change: &PauseChange, list: &PauseList) -> String {
+    let mut lines = Vec::new();
+    if !change.paused {
+        lines.push(one_line(&format!("{} runs, as of entry {}", change.name, list.index)));
     }
-    let lines: Vec<_> = list.paused.iter().map(|pause| one_line(&pause.to_string())).collect();
+    lines.extend(list.paused.iter().map(|pause| one_line(&pause.to_string())));
     lines.join("\n")
 }

@@ -1,4 +1,4 @@
-//! Adds up the module's time by function and by caller, and decides whether the node is [`Busy`].
+//! Adds up the module's time by function and by caller, and decides whether the node is busy.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -22,26 +22,37 @@ const CLIENTS_MAX: usize = 256;
 /// Limits the callers in a period. At the limit, those with at most the mean time are forgotten.
 const CALLERS_MAX: usize = 1024;
 
-/// Calls have recently waited for over a second, because the module was running other calls.
+/// The module has recently run for much of the time.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Busy {
+pub struct HighLoad {
     /// The function that has taken the most time.
     pub function: FunctionName,
     function_percent: u128,
     /// The caller that has taken the most time, such as `the client shop`.
     pub caller: String,
     caller_percent: u128,
-    longest_wait: Duration,
+    wait_of_calls: Duration,
+    wait_of_timers: Duration,
 }
 
-impl fmt::Display for Busy {
+impl HighLoad {
+    /// Returns true if work has had to wait for long.
+    pub fn is_busy(&self) -> bool {
+        self.wait_of_calls.max(self.wait_of_timers) >= SLOW_WAIT
+    }
+}
+
+impl fmt::Display for HighLoad {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { function, function_percent, caller, caller_percent, longest_wait } = self;
+        if self.wait_of_calls >= SLOW_WAIT {
+            write!(f, "calls wait up to {:.1} s: ", self.wait_of_calls.as_secs_f64())?;
+        } else if self.is_busy() {
+            write!(f, "timers or hooks are late: ")?;
+        }
+        let Self { function, function_percent, caller, caller_percent, .. } = self;
         write!(
             f,
-            "calls wait up to {:.1} s: the {function} takes {function_percent}% of the module's time, and \
-             {caller_percent}% is spent for {caller}",
-            longest_wait.as_secs_f64()
+            "the {function} takes {function_percent}% of the module's time, and {caller_percent}% is spent for {caller}"
         )
     }
 }
@@ -69,7 +80,8 @@ struct Period {
     functions: BTreeMap<FunctionName, Duration>,
     callers: BTreeMap<Option<Asker>, Duration>,
     total: Duration,
-    longest_wait: Duration,
+    wait_of_calls: Duration,
+    wait_of_timers: Duration,
 }
 
 impl Usage {
@@ -112,8 +124,9 @@ impl Usage {
         self.clients.insert(label.client, seconds);
     }
 
-    pub(super) fn busy(&self, now: Instant) -> Option<Busy> {
-        self.operations.busy(now).or_else(|| self.queries.busy(now))
+    pub(super) fn high_load(&self, now: Instant) -> Option<HighLoad> {
+        let loads = self.queries.high_load(now).into_iter().chain(self.operations.high_load(now));
+        loads.max_by_key(HighLoad::is_busy)
     }
 
     pub(super) fn forget_recent(&mut self, now: Instant) {
@@ -144,22 +157,22 @@ impl Window {
         &mut self.current
     }
 
-    fn busy(&self, now: Instant) -> Option<Busy> {
+    fn high_load(&self, now: Instant) -> Option<HighLoad> {
         let Self { previous, current, .. } = self;
         let total = previous.total + current.total;
-        let longest_wait = previous.longest_wait.max(current.longest_wait);
-        if now > self.recent_until || total < BUSY_TIME_MIN || longest_wait < SLOW_WAIT {
+        if now > self.recent_until || total < BUSY_TIME_MIN {
             return None;
         }
         let percent = |time: Duration| 100 * time.as_micros() / total.as_micros();
         let (function, function_time) = largest(&previous.functions, &current.functions)?;
         let (caller, caller_time) = largest(&previous.callers, &current.callers)?;
-        Some(Busy {
+        Some(HighLoad {
             function: function.clone(),
             function_percent: percent(function_time),
             caller: describe(caller.as_ref()),
             caller_percent: percent(caller_time),
-            longest_wait,
+            wait_of_calls: previous.wait_of_calls.max(current.wait_of_calls),
+            wait_of_timers: previous.wait_of_timers.max(current.wait_of_timers),
         })
     }
 }
@@ -179,7 +192,9 @@ impl Period {
         add_time(&mut self.functions, function, took);
         add_time(&mut self.callers, caller, took);
         self.total += took;
-        self.longest_wait = self.longest_wait.max(waited);
+        let longest =
+            if caller.is_some() { &mut self.wait_of_calls } else { &mut self.wait_of_timers };
+        *longest = waited.max(*longest);
     }
 }
 
@@ -231,15 +246,15 @@ mod tests {
         let now = Driver::simulation(0, 0).now();
         let mut window = Window::new(now);
         call(&mut window, "report", 7, 3 * SECOND, Duration::ZERO);
-        assert_eq!(window.busy(now), None, "no call has waited");
+        assert!(!window.high_load(now).unwrap().is_busy(), "no call has waited");
         (10..10_010).for_each(|user| call(&mut window, "buy", user, SECOND / 10_000, 2 * SECOND));
         assert!(window.current.callers.len() <= CALLERS_MAX);
         assert_eq!(
-            window.busy(now).unwrap().to_string(),
+            window.high_load(now).unwrap().to_string(),
             "calls wait up to 2.0 s: the command report takes 75% of the module's time, and 75% is spent for \
              the user \"u7\""
         );
-        assert_eq!(window.busy(now + 3 * PERIOD), None);
+        assert_eq!(window.high_load(now + 3 * PERIOD), None);
     }
 
     #[test]
@@ -247,6 +262,6 @@ mod tests {
         let now = Driver::simulation(0, 0).now();
         let mut window = Window::new(now);
         call(&mut window, "buy", 1, SECOND / 1000, 4 * SECOND);
-        assert_eq!(window.busy(now), None);
+        assert_eq!(window.high_load(now), None);
     }
 }

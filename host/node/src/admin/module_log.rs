@@ -13,9 +13,6 @@ use super::request::{Params, page_limit, wait_time};
 use super::state::Admin;
 use crate::modules::{LogLine, LogSelection};
 
-/// Maximum number of log lines in one response.
-const LINES_MAX: usize = 1000;
-
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct LogParams {
@@ -37,7 +34,7 @@ pub(super) struct LogParams {
 
 /// Returns the lines that match. If there are none, waits for one until `wait-ms` is over.
 pub(super) async fn show(admin: Admin, Params(params): Params<LogParams>) -> Reply<ModuleLines> {
-    let limit = page_limit(params.limit, LINES_MAX)?;
+    let limit = page_limit(params.limit, ModuleLines::MAX)?;
     // The lines are numbered. This channel has the number of the newest one, and signals each new line.
     let mut newest_number = admin.module_log.newest();
     // A restarted process counts from 1 again. A client that followed the old process gets all lines of the new one.

@@ -111,13 +111,16 @@ fn choose(
         }
         (None, _) => {
             let kind = kind.as_deref().unwrap_or("command, query or timer");
-            let all: Vec<_> = functions.iter().map(FunctionName::to_string).collect();
+            let all: Vec<_> = functions
+                .iter()
+                .map(|function| format!("{} ({})", function.name, function.kind.slug()))
+                .collect();
             let hint = if all.is_empty() {
                 "a module without a schema names no functions".to_owned()
             } else {
-                format!("these can be paused: {}", all.join(", "))
+                format!("the names are: {}", all.join(", "))
             };
-            Err(HttpError::invalid(format!("the module has no {kind} {name:?} that can be paused"))
+            Err(HttpError::invalid(format!("the module has no {kind} {name:?} to pause or resume"))
                 .hint(&hint))
         }
     }

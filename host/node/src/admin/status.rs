@@ -76,6 +76,7 @@ impl AdminState {
             consistency_check: consistency_check(&self.apply_status),
             backup: self.backup_reports.list(self.driver.now()),
             busy: None,
+            load: None,
             paused: Vec::new(),
         };
         if let Some(group) = self.started() {
@@ -131,6 +132,8 @@ fn add_started_node(status: &mut Status, group: &RaftGroup) {
     status.applied_index = raft.applied_index.unwrap_or(0);
     status.members = members(group.consensus().members(), &raft.voters);
     status.disk = group.reserve().problem().map(str::to_owned);
+    status.load =
+        group.monitor().high_load().filter(|load| !load.is_busy()).map(|load| load.to_string());
     status.busy = group.monitor().busy().map(|busy| BusyStatus {
         message: busy.to_string(),
         kind: busy.function.kind.slug().to_owned(),

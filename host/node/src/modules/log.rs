@@ -30,8 +30,8 @@ const FAILED_ACTIVATION_LINES_MAX: usize = 16;
 pub(super) enum LineClass {
     /// Panics, traps, failed hooks, and the calls that have ended with a trap.
     Failure,
-    /// Calls that were slow or refused.
-    Call,
+    SlowCall,
+    RefusedCall,
     Logged(LogLevel),
 }
 
@@ -42,7 +42,8 @@ impl LineClass {
             | Diagnostic::HookFailed { .. }
             | Diagnostic::Trapped { .. }
             | Diagnostic::Call { level: LogLevel::Error, .. } => Self::Failure,
-            Diagnostic::Call { .. } => Self::Call,
+            Diagnostic::Call { level: LogLevel::Warn, .. } => Self::SlowCall,
+            Diagnostic::Call { .. } => Self::RefusedCall,
             Diagnostic::Logged { level, .. } => Self::Logged(*level),
             // Chatter causes these, so they must not take the room of warnings or errors.
             Diagnostic::LogLinesDropped { .. } => Self::Logged(LogLevel::Info),
@@ -52,7 +53,7 @@ impl LineClass {
     fn slug(self) -> &'static str {
         match self {
             Self::Failure => "failure",
-            Self::Call => "call",
+            Self::SlowCall | Self::RefusedCall => "call",
             Self::Logged(LogLevel::Error) => "error",
             Self::Logged(LogLevel::Warn) => "warn",
             Self::Logged(LogLevel::Info) => "info",

@@ -27,14 +27,23 @@ pub(crate) struct ModuleLogLimiter<D> {
     module_log: ModuleLog,
     lines: [RateLimit; LogLevel::COUNT],
     failures: RateLimit,
-    calls: RateLimit,
+    slow_calls: RateLimit,
+    refused_calls: RateLimit,
 }
 
 impl<D: DiagnosticSink> ModuleLogLimiter<D> {
     pub(crate) fn new(driver: Driver, sink: D, module_log: ModuleLog) -> Self {
         let limit = || RateLimit::with_burst(LINES_PER_SECOND, BURST, driver.now());
         let lines = std::array::from_fn(|_| limit());
-        Self { lines, failures: limit(), calls: limit(), driver, sink, module_log }
+        Self {
+            lines,
+            failures: limit(),
+            slow_calls: limit(),
+            refused_calls: limit(),
+            driver,
+            sink,
+            module_log,
+        }
     }
 }
 
@@ -49,7 +58,8 @@ impl<D: DiagnosticSink> DiagnosticSink for ModuleLogLimiter<D> {
         let class = LineClass::of(&diagnostic);
         let limit = match class {
             LineClass::Failure => &self.failures,
-            LineClass::Call => &self.calls,
+            LineClass::SlowCall => &self.slow_calls,
+            LineClass::RefusedCall => &self.refused_calls,
             LineClass::Logged(level) => &self.lines[level as usize],
         };
         // The budget of the limit is time: it holds `BURST`, and refills as time passes. So convert bytes to time. For
