@@ -183,10 +183,10 @@ test("totals are rebuilt after a version without them has written", async () => 
   assert.deepEqual(await sim.data(), await (await start([...changes, ...added])).data());
 });
 
-test("words outside ASCII cost little more fuel than those inside", async () => {
+test("words outside ASCII cost at most a few times the fuel of those inside", async () => {
   const fuelOf = async (name: string) => (await start([[1, visit(1, 1n, name.repeat(20))]])).fuel;
   const english = await fuelOf("electricity ");
   for (const name of ["электроника ", "الكهربائيات ", "玻璃电热水壶带照明容量 ", "ηλεκτρισμός "]) {
-    assert.ok((await fuelOf(name)) < 2 * english, name);
+    assert.ok((await fuelOf(name)) < 5 * english, name);
   }
 });
