@@ -325,7 +325,8 @@ impl Batcher {
             let function = queued.function;
             batch.push(queued, rules);
             if let Some(function) = function {
-                let fuel = self.forecast.of(source, function).unwrap_or(self.entry_fuel);
+                // An unknown call counts as costly, so that nothing is proposed behind it.
+                let fuel = self.forecast.of(source, function).unwrap_or(2 * self.entry_fuel);
                 let position = batch.operations.len() as u32 - 1;
                 batch.load.calls.push(ExpectedCall { position, source, function, fuel });
             }

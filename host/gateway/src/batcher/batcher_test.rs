@@ -144,6 +144,14 @@ fn costly_calls_of_one_client_do_not_hold_up_new_callers_of_the_function() {
 }
 
 #[test]
+fn nothing_is_proposed_behind_the_first_call_of_a_function() {
+    let mut test = Test::new();
+    test.push_work(1, 200);
+    assert_eq!(test.propose().unwrap().operations.len(), 1);
+    assert!(test.propose().is_none());
+}
+
+#[test]
 fn entries_grow_again_when_a_function_becomes_cheap() {
     let mut test = Test::new();
     test.push_work(1, 100);
