@@ -254,6 +254,14 @@ mod tests {
     }
 
     #[test]
+    fn neither_an_alias_nor_long_whitespace_hides_a_function() {
+        let names = names("json", |_| None);
+        assert_eq!(names.resolve("put"), "set");
+        let spaces = " ".repeat(2 * HEAD_BYTES_MAX);
+        assert_eq!(name(&names, format!("{spaces}{{{spaces}\"put\":1}}").as_bytes()), Some("set"));
+    }
+
+    #[test]
     fn json_is_recognised_in_every_spelling() {
         let names = names("json", |_| panic!("JSON needs no conversion"));
         for (payload, expected) in [
