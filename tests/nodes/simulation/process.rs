@@ -94,19 +94,33 @@ fn print_violations(seed: u64, trace: &Trace) {
     }
 }
 
+/// Returns how long the threads of this process have waited for a CPU, or zero if Linux does not tell. At a low priority
+/// beside other tests, that can be minutes for the compilation of one module.
+fn time_without_cpu() -> Duration {
+    let threads = std::fs::read_dir("/proc/self/task").into_iter().flatten().flatten();
+    let waits_ns = threads.filter_map(|thread| {
+        let stats = std::fs::read_to_string(thread.path().join("schedstat")).ok()?;
+        stats.split(' ').nth(1)?.parse::<u64>().ok()
+    });
+    Duration::from_nanos(waits_ns.sum())
+}
+
 /// Starts a thread that ends the process after [`STALL_MAX`] without an event.
 fn start_watchdog(seed: u64, trace: Trace) -> std::thread::JoinHandle<()> {
     std::thread::spawn(move || {
         // The simulated time of the newest event, and the real time at which it was first seen.
         let mut newest_us = trace.newest_us();
         let mut first_seen = Instant::now();
+        let mut starved_before = time_without_cpu();
         loop {
             std::thread::sleep(Duration::from_secs(1));
+            let starved = time_without_cpu();
             let now = trace.newest_us();
             if now != newest_us {
                 newest_us = now;
                 first_seen = Instant::now();
-            } else if first_seen.elapsed() > STALL_MAX {
+                starved_before = starved;
+            } else if first_seen.elapsed() > STALL_MAX + starved.saturating_sub(starved_before) {
                 trace.violation(format_args!("liveness: no event after {now} us"));
                 save_trace(&trace);
                 print_violations(seed, &trace);
