@@ -72,7 +72,7 @@ async fn examples_in_the_help_of_module_commands_work() {
     try_examples(&["limits", "set"], all);
     try_examples(&["snapshot", "save"], all);
     // The number of examples in the help. It shows that none was missed.
-    assert_eq!(ran, 21);
+    assert_eq!(ran, 22);
     let list = json(&cluster, &["module", "list"]);
     let history = list["history"].as_array().unwrap();
     let versions: Vec<&str> =
