@@ -16,8 +16,8 @@ use super::state::{Admin, AdminState};
 
 /// The keys of a collection (a map or table of the module) are counted only up to this number, to avoid a full scan.
 const COUNTED_KEYS_MAX: u64 = 1000;
-/// One request counts for this long. A longer count could exceed the caller's time limit, and its view would keep old
-/// pages of the file from being reused.
+/// The longest time that a request spends on counting keys and bytes. A longer count could exceed the caller's time
+/// limit, and its view would keep old pages of the file from being reused.
 const SIZE_PAGE_TIME: Duration = Duration::from_millis(500);
 
 pub(super) async fn collections(
