@@ -145,7 +145,7 @@ fn describe(
             Some(TimerEvent::Module(key)) => of_timer(timer_text(key)),
             None => of_timer("timer".to_owned()),
         },
-        Operation::Activate { hash, .. } => {
+        Operation::Activate { hash, .. } | Operation::ActivateDescribed { hash, .. } => {
             of_deployment(format!("activation of module {:.12}", hash.to_string()))
         }
         Operation::Reinstall { hash, .. } => {

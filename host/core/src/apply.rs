@@ -60,6 +60,7 @@ mod timers;
 
 use commands::Sender;
 use hash::EntryHash;
+use migration::StepInput;
 pub use migration::{MIGRATION_STEPS_MAX, check_migration_step};
 use module_calls::ModuleRunner;
 use responses::ResponseCache;
@@ -401,7 +402,11 @@ impl<'a> EntryExecutor<'a> {
                 self.store_chunk(*hash, *number, *total, bytes)
             }
             Operation::Activate { expected, hash, argument } => {
-                self.activate(*expected, *hash, argument)
+                self.activate(*expected, *hash, StepInput { argument, description: None })
+            }
+            Operation::ActivateDescribed { expected, hash, argument, description } => {
+                let input = StepInput { argument, description: Some(description) };
+                self.activate(Some(*expected), *hash, input)
             }
             Operation::MigrationStep { number } => self.migration_step(*number),
             Operation::Reinstall { expected, hash, data_policy, argument } => {

@@ -20,7 +20,9 @@ use quorate_protocol::v2::{KeyLifetime, SequencePosition};
 use quorate_protocol::{CreationKey, Generation, RequestId, SessionId};
 
 use crate::access::AccessChange;
-use crate::codec::{DecodeError, Record, RecordReader, RecordWriter, enum_records, struct_records};
+use crate::codec::{
+    DecodeError, Record, RecordReader, RecordWriter, enum_records, list_records, struct_records,
+};
 use crate::function::FunctionName;
 use crate::limits::Limits;
 use crate::module::ModuleHash;
@@ -180,6 +182,21 @@ pub enum Operation {
         hash: ModuleHash,
         operator: String,
     },
+    /// Like `Activate`, but the leader describes the indexes to the new module, in place of the active module.
+    ActivateDescribed {
+        expected: ModuleHash,
+        hash: ModuleHash,
+        argument: Vec<u8>,
+        description: Vec<DescriptionPart>,
+    },
+}
+
+/// A part of the description of the indexes, which a new module gets for its preparation.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DescriptionPart {
+    pub bytes: Vec<u8>,
+    /// Prefixes of keys of the state. The part is left out if the migration has written such a key.
+    pub unless_written: Vec<Vec<u8>>,
 }
 
 /// A command without its payload.
@@ -297,6 +314,7 @@ impl Operation {
         matches!(
             self,
             Self::Activate { .. }
+                | Self::ActivateDescribed { .. }
                 | Self::MigrationStep { .. }
                 | Self::Reinstall { .. }
                 | Self::Split(SplitOperation { action: SplitAction::Expect(_), .. })
@@ -337,6 +355,7 @@ impl Operation {
                 crate::levels::PAUSES
             }
             Self::NameDeployer { .. } => crate::levels::DEPLOYERS,
+            Self::ActivateDescribed { .. } => crate::levels::VALID_INDEXES,
         }
     }
 
@@ -353,6 +372,7 @@ impl Operation {
         matches!(
             self,
             Self::Activate { .. }
+                | Self::ActivateDescribed { .. }
                 | Self::MigrationStep { .. }
                 | Self::Reinstall { .. }
                 | Self::SetLimits(_)
@@ -384,6 +404,9 @@ impl Operation {
                 Self::ModuleChunk { bytes, .. } => bytes.len(),
                 Self::Activate { argument, .. } | Self::Reinstall { argument, .. } => {
                     argument.len()
+                }
+                Self::ActivateDescribed { argument, description, .. } => {
+                    argument.len() + description.to_bytes().len()
                 }
                 Self::ConsistencyCheck { start, end } => start.len() + end.len(),
                 Self::SetMembershipPlan(plan) => plan.members.len() * PLANNED_MEMBER_BYTES,
@@ -486,6 +509,7 @@ operation_records! {
     30 Resume { function }
     31 RefuseAsPaused
     32 NameDeployer { hash, operator }
+    33 ActivateDescribed { expected, hash, argument, description }
 }
 
 // Each struct is encoded as its listed fields, in order. A field after a semicolon is left out: `Operation` encodes
@@ -494,7 +518,10 @@ struct_records! {
     CommandHeader { session, generation, request, lowest_pending }
     KeyedCommandHeader { key, lifetime, fingerprint, module, session, client; position }
     NewSession { session, creation_key, secret_hash, timeout_ms, numbering, capabilities }
+    DescriptionPart { bytes, unless_written }
 }
+
+list_records! { DescriptionPart }
 
 enum_records! {
     RequestNumbering, "request numbering" { Any = 1, Consecutive = 2 }

@@ -38,6 +38,7 @@
 //! 32 index u64                       activation of a module by the entry with this index
 //! 33 index u64                       name of the operator who has made this activation
 //! 34                                 paused functions
+//! 35                                 the leader's description of the indexes, for the current migration
 //! 40 key                             data of the module
 //! 50 key                             undo value: data of the module before the current migration
 //! 51 index u64 position u32 n u32    event that the module gets after the current migration
@@ -104,6 +105,7 @@ pub const ACCESS_LIST: &[u8] = &[0x0f];
 pub const SEQUENCE_HORIZON: &[u8] = &[0x1b];
 /// Absent until the first pause.
 pub const PAUSES: &[u8] = &[0x34];
+pub const MIGRATION_DESCRIPTION: &[u8] = &[0x35];
 
 const PROFILE: u8 = 0x10;
 const PROGRESS: u8 = 0x11;

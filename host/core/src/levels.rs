@@ -22,6 +22,8 @@
 //! | 9 | paused functions; see [`PAUSES`] |
 //! | | the names of those who deploy; see [`DEPLOYERS`] |
 //! | | request ids between nodes; see [`TRACE_IDS`] |
+//! | | steps that end by their work; see [`STEPS`] |
+//! | | the leader says which indexes are valid; see [`VALID_INDEXES`] |
 
 /// Level of release 0.1.0. It differs from the next level in these rules:
 ///
@@ -98,6 +100,12 @@ pub const DEPLOYERS: u32 = 9;
 
 /// Level from which all members accept a forwarded call with its [`TraceId`](quorate_protocol::v2::TraceId).
 pub const TRACE_IDS: u32 = 9;
+
+/// Level that adds the operation `ActivateDescribed`.
+pub const VALID_INDEXES: u32 = 9;
+
+/// Level from which a [step](crate::step) has higher limits than a command, and can ask when it should end.
+pub const STEPS: u32 = 9;
 
 /// Newest level that this release supports.
 pub const NEWEST: u32 = 9;

@@ -1,8 +1,8 @@
 //! A new module prepares the data, and learns of the existing sessions.
 
 use quorate_core::context::Effect;
-use quorate_core::entry::{DataPolicy, Operation, RequestNumbering};
-use quorate_core::keys::TimerEvent;
+use quorate_core::entry::{DataPolicy, DescriptionPart, Operation, RequestNumbering};
+use quorate_core::keys::{self, TimerEvent};
 use quorate_core::levels;
 use quorate_core::module_input::tag;
 use quorate_core::records::{ActivationKind, DeferredEffects, Record, SessionReplay};
@@ -100,6 +100,29 @@ fn module_gets_the_description_of_the_previous_one_unless_it_migrates() {
         assert_eq!(machine.modules.take_calls().last().unwrap().body(), body);
         assert_eq!(machine.value(b"lost"), None);
     }
+}
+
+#[test]
+fn leaders_description_loses_the_parts_that_the_migration_outdates() {
+    let part = |bytes: &[u8], prefix: &[u8]| DescriptionPart {
+        bytes: bytes.to_vec(),
+        unless_written: vec![keys::module_entry(prefix)],
+    };
+    let mut machine = Machine::new();
+    // The migration writes the key `k`, and the preparation has two steps.
+    let code = migrating(put(b"a", b""));
+    machine.apply(chunks(&code));
+    machine.one(Operation::ActivateDescribed {
+        expected: Machine::first_module().hash(),
+        hash: code.hash(),
+        argument: Vec::new(),
+        description: vec![part(b"J", b"j"), part(b"K", b"k"), part(b"L", b"l")],
+    });
+    finish(&mut machine);
+    let calls = machine.modules.take_calls();
+    let steps = calls.iter().filter(|call| call.tag() == tag::PREPARE);
+    let descriptions: Vec<_> = steps.map(|call| &call.body()[..6]).collect();
+    assert_eq!(descriptions, [b"\x02\0\0\0JL"; 2]);
 }
 
 #[test]

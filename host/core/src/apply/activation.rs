@@ -1,5 +1,6 @@
 //! Stores, activates and removes modules.
 
+use super::migration::StepInput;
 use super::module_calls::CallChanges;
 use super::{EarlyExit, EntryExecutor, session_replay, skip};
 use crate::entry::CHUNK_BYTES_MAX;
@@ -72,7 +73,7 @@ impl EntryExecutor<'_> {
         &mut self,
         expected: Option<ModuleHash>,
         hash: ModuleHash,
-        argument: &[u8],
+        input: StepInput<'_>,
     ) -> Result<OperationResult, EarlyExit> {
         if self.operation.skip.is_some() {
             return Err(skip::not_activated().into());
@@ -90,7 +91,7 @@ impl EntryExecutor<'_> {
         let manifest = check(self.base, self.modules, hash, &self.limits.module)??;
         let next = ActiveModule { hash, index: self.index, manifest };
         let Some(active) = &self.active else {
-            let changes = self.call_init(hash, argument)?;
+            let changes = self.call_init(hash, input.argument)?;
             return Ok(self.set_active_module(next, ActivationKind::Install, changes)?);
         };
         let direction = match MigrationDirection::between(&active.manifest, &next.manifest)? {
@@ -109,9 +110,9 @@ impl EntryExecutor<'_> {
             next,
             cursor: Vec::new(),
         };
-        let call = self.run_step(&mut migration, argument)?;
+        let call = self.run_step(&mut migration, input)?;
         if call.needs_next_step {
-            return self.begin_migration(migration, argument, call);
+            return self.begin_migration(migration, input, call);
         }
         if session_replay::requested_by(&call).is_some() {
             return Ok(self.complete_migration(migration, call)?);

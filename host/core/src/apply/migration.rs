@@ -18,16 +18,18 @@ use quorate_protocol::SessionId;
 use super::module_calls::{CallChanges, CompletedCall};
 use super::{EarlyExit, EntryExecutor, session_replay};
 use crate::context::Effect;
+use crate::entry::DescriptionPart;
 use crate::keys::{self, TimerEvent};
 use crate::levels;
 use crate::module::{Export, ModuleHash, ModuleReturn, Trap};
 use crate::module_input::tag;
+use crate::overlay::Overlay;
 use crate::records::{
     self, ActivationKind, ActiveModule, DeferredEffects, DeferredEvent, Migration,
     MigrationDirection, MigrationPhase, NotActivated, Record as _, UndoValue,
 };
 use crate::result::{OperationResult, Refusal, Response};
-use crate::state::{Fault, KeyRange, StateView, Visit, is_range_empty, key_after};
+use crate::state::{Fault, KeyRange, Order, StateView, Visit, is_range_empty, key_after};
 
 /// Maximum number of steps of a migration. If it needs more, it fails as if it was out of fuel.
 pub const MIGRATION_STEPS_MAX: u32 = 1 << 20;
@@ -50,23 +52,33 @@ const UNCHANGED: &[u8] = b"unchanged";
 /// Keys of undo values, and the values.
 type UndoValues = Vec<(Vec<u8>, UndoValue)>;
 
+/// The fields of an activation that each of its steps needs.
+#[derive(Clone, Copy)]
+pub(super) struct StepInput<'a> {
+    pub(super) argument: &'a [u8],
+    /// `None` if the active module describes its indexes itself.
+    pub(super) description: Option<&'a Vec<DescriptionPart>>,
+}
+
 impl EntryExecutor<'_> {
     /// Returns true if commands are refused, and events for the module are deferred.
     pub(super) fn is_migrating(&self) -> bool {
         self.migration.as_ref().is_some_and(Migration::holds_events)
     }
 
-    /// Begins a migration with several steps. `call` is the first step. `argument` has the bytes that the activation
-    /// passes to the module's migration. They are stored, because each later step gets them too.
+    /// Begins a migration with several steps. `call` is the first step. Stores `input` for the later steps.
     pub(super) fn begin_migration(
         &mut self,
         migration: Migration,
-        argument: &[u8],
+        input: StepInput<'_>,
         call: CompletedCall,
     ) -> Result<OperationResult, EarlyExit> {
         let cursor = self.save_step(&migration, call)?;
-        if !argument.is_empty() {
-            self.records.put_bytes(keys::MIGRATION_ARGUMENT.to_vec(), argument);
+        if !input.argument.is_empty() {
+            self.records.put_bytes(keys::MIGRATION_ARGUMENT.to_vec(), input.argument);
+        }
+        if let Some(description) = input.description {
+            self.records.put(keys::MIGRATION_DESCRIPTION.to_vec(), description);
         }
         Ok(self.continue_with(Migration { cursor, ..migration }))
     }
@@ -114,8 +126,10 @@ impl EntryExecutor<'_> {
             return Err(trapped(Trap::OutOfFuel));
         }
         let argument = self.base.get(keys::MIGRATION_ARGUMENT)?.unwrap_or_default();
+        let description = self.records.read(keys::MIGRATION_DESCRIPTION)?;
+        let input = StepInput { argument: &argument, description: description.as_ref() };
         let mut migration = migration.clone();
-        let call = self.run_step(&mut migration, &argument)?;
+        let call = self.run_step(&mut migration, input)?;
         if !call.needs_next_step {
             return Ok(self.complete_migration(migration, call)?);
         }
@@ -130,12 +144,12 @@ impl EntryExecutor<'_> {
     pub(super) fn run_step(
         &mut self,
         migration: &mut Migration,
-        argument: &[u8],
+        input: StepInput<'_>,
     ) -> Result<CompletedCall, EarlyExit> {
         if migration.direction == MigrationDirection::Prepare {
-            return self.call_prepare(migration, CallChanges::default());
+            return self.call_prepare(migration, input, CallChanges::default());
         }
-        let call = self.call_migration_step(migration, argument)?;
+        let call = self.call_migration_step(migration, input.argument)?;
         if call.needs_next_step {
             return Ok(call);
         }
@@ -143,13 +157,14 @@ impl EntryExecutor<'_> {
         if self.level < levels::PREPARATION {
             return Ok(CompletedCall::unprepared(call.changes));
         }
-        self.begin_preparation(migration, call)
+        self.begin_preparation(migration, input, call)
     }
 
     /// Runs the first step of the preparation. `call` is the step that has finished rewriting the rows.
     fn begin_preparation(
         &mut self,
         migration: &mut Migration,
+        input: StepInput<'_>,
         call: CompletedCall,
     ) -> Result<CompletedCall, EarlyExit> {
         // If the module says that it has changed nothing, the old indexes are still valid, and need not be filled
@@ -162,7 +177,7 @@ impl EntryExecutor<'_> {
         }
         migration.direction = MigrationDirection::Prepare;
         migration.cursor.clear();
-        self.call_prepare(migration, call.changes)
+        self.call_prepare(migration, input, call.changes)
     }
 
     /// Calls the new module for a step of the preparation. The module sees the changes `earlier`, and
@@ -170,9 +185,13 @@ impl EntryExecutor<'_> {
     fn call_prepare(
         &mut self,
         migration: &Migration,
+        input: StepInput<'_>,
         mut earlier: CallChanges,
     ) -> Result<CompletedCall, EarlyExit> {
-        let description = self.describe_active_module(migration)?;
+        let description = match input.description {
+            Some(parts) => self.join_description(parts, &earlier.writes)?,
+            None => self.describe_active_module(migration)?,
+        };
         // A response is far below 4 GiB.
         let length = (description.len() as u32).to_le_bytes();
         let body = [&length[..], &description, &migration.cursor].concat();
@@ -190,6 +209,37 @@ impl EntryExecutor<'_> {
         earlier.writes.merge(call.changes.writes);
         earlier.effects.extend(call.changes.effects);
         Ok(CompletedCall { changes: earlier, ..call })
+    }
+
+    /// Joins the parts that the migration has not outdated. `writes` are those of the current step.
+    fn join_description(
+        &self,
+        parts: &[DescriptionPart],
+        writes: &Overlay,
+    ) -> Result<Vec<u8>, Fault> {
+        let mut description = Vec::new();
+        for part in parts {
+            let mut is_outdated = false;
+            for prefix in &part.unless_written {
+                is_outdated |= self.has_migration_written(prefix, writes)?;
+            }
+            if !is_outdated {
+                description.extend_from_slice(&part.bytes);
+            }
+        }
+        Ok(description)
+    }
+
+    fn has_migration_written(&self, prefix: &[u8], writes: &Overlay) -> Result<bool, Fault> {
+        let next_write = writes.range(prefix, None).next();
+        let mut is_written = next_write.is_some_and(|(key, _)| key.starts_with(prefix));
+        // Each key that an earlier step has written has an undo value.
+        let undo_prefix = keys::undo(prefix);
+        self.base.scan(&undo_prefix, None, Order::Ascending, &mut |key, _| {
+            is_written |= key.starts_with(&undo_prefix);
+            Visit::Stop
+        })?;
+        Ok(is_written)
     }
 
     /// Returns the active module's description of its indexes, so that the new module need not fill them again. It is
@@ -377,6 +427,9 @@ impl EntryExecutor<'_> {
     /// Ends the migration, or enters its last phase if undo values are left.
     fn finish_delivering(&mut self, migration: Migration) -> Result<OperationResult, Fault> {
         self.records.delete(keys::MIGRATION_ARGUMENT.to_vec());
+        if self.level >= levels::VALID_INDEXES {
+            self.records.delete(keys::MIGRATION_DESCRIPTION.to_vec());
+        }
         if is_range_empty(&self.records, keys::undos())? {
             return Ok(self.end_migration());
         }

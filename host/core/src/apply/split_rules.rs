@@ -32,9 +32,10 @@ impl EntryExecutor<'_> {
         let Some(split) = &self.split else { return false };
         match operation {
             // The module and the limits must not change in any phase.
-            Operation::Activate { .. } | Operation::Reinstall { .. } | Operation::SetLimits(_) => {
-                true
-            }
+            Operation::Activate { .. }
+            | Operation::ActivateDescribed { .. }
+            | Operation::Reinstall { .. }
+            | Operation::SetLimits(_) => true,
             Operation::FireTimer { .. } | Operation::Pause { .. } => split.holds_commands(),
             // A closed cluster refuses even the retry of a finished command, because it can write a record that the
             // target would miss. A frozen source lets these operations pass here, so that retries get their responses.

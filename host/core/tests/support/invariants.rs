@@ -66,7 +66,7 @@ pub(crate) fn check(state: &InMemoryState) {
     splits(state);
     modules(state);
     migrations(state);
-    let known_ranges = [0x00..=0x1b, 0x20..=0x21, 0x30..=0x34, 0x40..=0x40, 0x50..=0x56];
+    let known_ranges = [0x00..=0x1b, 0x20..=0x21, 0x30..=0x35, 0x40..=0x40, 0x50..=0x56];
     let known: BTreeSet<u8> = known_ranges.into_iter().flatten().collect();
     let used: BTreeSet<u8> = state.0.keys().map(|key| key[0]).collect();
     assert!(used.is_subset(&known), "unknown prefix in {used:02x?}");
@@ -227,6 +227,9 @@ fn migrations(state: &InMemoryState) {
     // The effects of a migration are stored only in the phase `Forward`, in which the module changes its data.
     let is_forward = migration.is_some_and(|migration| migration.phase == MigrationPhase::Forward);
     assert!(is_forward || !state.0.contains_key(keys::MIGRATION_EFFECTS));
+    assert!(
+        state.0.contains_key(keys::MIGRATION) || !state.0.contains_key(keys::MIGRATION_DESCRIPTION)
+    );
 }
 
 /// If a `waiting` event is a client's acknowledgement, its session has a record with the key of this event.

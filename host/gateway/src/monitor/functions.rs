@@ -31,7 +31,7 @@ const UNLISTED_MAX: usize = 128;
 const SURPLUS: &str = "(surplus)";
 
 /// A short stand-in for a [`FunctionName`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FunctionId(u64);
 
 impl FunctionId {
@@ -255,6 +255,7 @@ impl ModuleFunctions {
             }
             Operation::Acknowledge { .. } => unlisted(Hook, "acknowledgement"),
             Operation::Activate { .. }
+            | Operation::ActivateDescribed { .. }
             | Operation::Reinstall { .. }
             | Operation::MigrationStep { .. } => unlisted(Background, "deployment"),
             Operation::Split(_) => unlisted(Background, "split"),

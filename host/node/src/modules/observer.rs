@@ -95,9 +95,11 @@ impl ModuleObserver {
         let entry = Entry::decode(entry).ok();
         let operation = entry.and_then(|mut entry| entry.operations.pop());
         let module = match &operation {
-            Some(Operation::Activate { hash, .. } | Operation::Reinstall { hash, .. }) => {
-                Some(*hash)
-            }
+            Some(
+                Operation::Activate { hash, .. }
+                | Operation::ActivateDescribed { hash, .. }
+                | Operation::Reinstall { hash, .. },
+            ) => Some(*hash),
             // A failed migration is being undone now, and the state still names its module.
             Some(Operation::MigrationStep { .. }) => {
                 let migration = query::migration(&*self.state.view())?;
