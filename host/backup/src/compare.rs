@@ -14,7 +14,8 @@ use quorate_core::records::NotActivated;
 use quorate_core::result::Response;
 use quorate_core::state::{StateView, Value};
 use quorate_core::{query, split, stored_modules};
-use quorate_trial::{Activation, Comparison, PayloadText, TrialState, is_request};
+use quorate_trial::{Comparison, PayloadText, is_request};
+use quorate_upgrade::{Activation, TrialState};
 
 use crate::archive::Archive;
 use crate::error::{Error, Result};

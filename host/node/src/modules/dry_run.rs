@@ -35,7 +35,7 @@ use quorate_core::state::{Fault, StateView};
 use quorate_core::{query, stored_modules};
 use quorate_engine::{Engine, THREAD_STACK_BYTES};
 use quorate_runtime::drive::Instant;
-use quorate_trial::TrialState as _;
+use quorate_upgrade::TrialState as _;
 use tokio::sync::{OwnedMutexGuard, oneshot};
 
 use super::activation::ActivationMethod;

@@ -24,8 +24,8 @@ use quorate_core::records::{Migration, NotActivated};
 use quorate_core::state::{Order, StateView, Value, Visit};
 use quorate_core::{keys, query};
 use quorate_gateway::{ProposalHold, ProposalRefused};
-use quorate_trial::{Activation, TrialState as _};
 use quorate_upgrade::background;
+use quorate_upgrade::{Activation, TrialState as _};
 use tokio::task::yield_now;
 
 use super::changed_data::{ChangedData, ChangedView};

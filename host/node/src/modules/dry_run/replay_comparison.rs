@@ -21,9 +21,8 @@ use quorate_gateway::module_queries::{Asker, Queries, QueryRequest};
 use quorate_protocol::v2::Outcome;
 use quorate_protocol::{CreationKey, RequestId, SessionId};
 use quorate_raft::NodeFailure;
-use quorate_trial::{
-    Comparison, Difference, PayloadText, TRIAL_INDEX, TrialState as _, is_request,
-};
+use quorate_trial::{Comparison, Difference, PayloadText, is_request};
+use quorate_upgrade::{TRIAL_INDEX, TrialState as _};
 
 use super::{DryRun, ScratchState};
 use crate::modules::error::Error;

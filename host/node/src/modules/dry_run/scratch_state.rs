@@ -12,7 +12,7 @@ use quorate_core::overlay::{Overlay, get_through, scan_through};
 use quorate_core::state::{Fault, Order, StateView, Value, Visit};
 use quorate_storage::disk::Disk;
 use quorate_storage::scratch_file::ScratchFile;
-use quorate_trial::TrialState;
+use quorate_upgrade::TrialState;
 
 /// Beyond this many bytes of keys and values, the writes in memory should move to the disk.
 const MEMORY_BYTES_MAX: usize = 32 << 20;

@@ -7,7 +7,7 @@ use quorate_admin_api::{MigrationOutcome, MigrationReport};
 use quorate_core::keys;
 use quorate_core::records::NotActivated;
 use quorate_core::state::{Fault, Order, StateView, Value, Visit};
-use quorate_trial::{Activation, TRIAL_INDEX};
+use quorate_upgrade::{Activation, TRIAL_INDEX};
 use tokio::task::yield_now;
 
 use super::{DryRun, KEYS_PER_STOP_CHECK, ScratchState};
