@@ -33,7 +33,10 @@ const MAIN_SCRIPT: &str = "build.mjs";
 const SCRIPT_FILES: &[(&str, &[u8])] = runtime_files![
     "build.mjs",
     "bundle.mjs",
+    "constants.mjs",
+    "fingerprints.mjs",
     "globals.mjs",
+    "heap.mjs",
     "missing-globals.mjs",
     "module.mjs",
     "positions.mjs",

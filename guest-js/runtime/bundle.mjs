@@ -9,7 +9,7 @@ import { BuildError, checkEncoding, installed, originOf, projectRequire, SEE_ABO
 const SHOWN_ERRORS_MAX = 6;
 
 /** Loads the project's own esbuild. @returns {typeof import("esbuild")} */
-const esbuild = () => projectRequire(installed("esbuild"));
+export const esbuild = () => projectRequire(installed("esbuild"));
 
 /**
  * Resolves each import of "quorate" as if it came from the project's directory. Only the project's tsconfig.json

@@ -53,6 +53,8 @@ interface QuorateRegistration {
   schema: object;
   /** The module gets exactly these exports. */
   exports: Partial<Record<QuorateExport, QuorateHandler>>;
+  /** For each subject, the build writes 16 bytes to `output`: a hash of all that it reaches, or zeros in doubt. */
+  fingerprints?: [output: Uint8Array, ...subjects: unknown[]];
 }
 
 /**
@@ -108,8 +110,12 @@ interface QuorateHost {
    * It may return fewer than `limit` entries although there are more. Only an empty array means the end.
    */
   scan(start: QuorateBytes, end: QuorateBytes, flags: number, limit: number): QuorateBytes[];
+  /** Asks the node whether this step has done its share of work. Traps unless bit 1 of `flags()` is set. */
+  isStepSpent(): boolean;
   /** Returns the name of the authenticated client that owns a session. */
   sessionClient(session: QuorateBytes): string | undefined;
+  /** Folds each character of a text by a table of runs, which sdk/store/words.ts explains. */
+  foldText(text: string, firstCodes: Uint32Array, offsets: Uint16Array, texts: string): string;
   /** Emits an encoded *effect*: a request to clients, a change of a timer, or the closing of a session. */
   emit(effect: QuorateBytes): void;
   /**

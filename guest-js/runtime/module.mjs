@@ -6,8 +6,9 @@
 // 2. Make the real bundle. It begins with a *prelude*, which imports the code for the globals that the build supplies.
 // 3. Run its top-level code, and save the memory as a WebAssembly module (snapshot.mjs).
 
+import { createHash } from "node:crypto";
 import { readFileSync } from "node:fs";
-import { bundle, tryBundle } from "./bundle.mjs";
+import { bundle, esbuild, tryBundle } from "./bundle.mjs";
 import { MARKS, preludeOf, REDIRECTS, runtimeFiles } from "./globals.mjs";
 import { warnOfMissing } from "./missing-globals.mjs";
 import { BuildError, packageOf, warn } from "./project.mjs";
@@ -54,8 +55,9 @@ export async function buildModule(main, { name, version, strict, strictKeys }) {
 
   const largest = describeLargestInputs(metafile);
   const sources = Object.keys(metafile.inputs).filter(isProjectFile);
+  const toolchain = hashToolchain(sources, { strict, strictKeys });
   try {
-    const { code, schema } = snapshotWithinLimit(script.contents, JSON.parse(map.text), largest);
+    const { code, schema } = snapshotWithinLimit(script.contents, JSON.parse(map.text), largest, toolchain);
     return { code, schema, sources, largest };
   } catch (error) {
     if (!(error instanceof TopLevelError)) throw error;
@@ -109,13 +111,31 @@ function bundleOptions(entry, define) {
  * @param {Uint8Array} script
  * @param {import("./positions.mjs").SourceMap} sourceMap
  * @param {string} largest The result of `describeLargestInputs`.
+ * @param {string | undefined} toolchain The result of `hashToolchain`.
  */
-function snapshotWithinLimit(script, sourceMap, largest) {
+function snapshotWithinLimit(script, sourceMap, largest, toolchain) {
   const runtime = readFileSync(new URL("runtime.wasm", import.meta.url));
-  const full = snapshot(runtime, script, sourceMap);
+  const full = snapshot(runtime, script, sourceMap, { toolchain });
   if (full.code.length + Buffer.byteLength(full.schema) <= MODULE_BYTES_MAX) return full;
   warn(`to save room, \`toString\` of a function will not give its code; ${largest}`);
-  return snapshot(runtime, script, sourceMap, { keepsSource: false });
+  return snapshot(runtime, script, sourceMap, { keepsSource: false, toolchain });
+}
+
+/**
+ * Hashes the inputs that all fingerprints cover: the runtime, the library, and the tools and settings that compile it.
+ * Returns nothing if the library is not in sdk/, because its files are then unknown.
+ *
+ * @param {string[]} sources The project's files in the bundle, including those whose code is unused.
+ * @param {object} settings
+ */
+function hashToolchain(sources, settings) {
+  if (!sources.includes("sdk/start.ts")) return undefined;
+  const library = sources.filter((path) => path.startsWith("sdk/")).sort();
+  const hash = createHash("sha256").update(JSON.stringify([esbuild().version, settings, library]));
+  for (const file of [new URL("runtime.wasm", import.meta.url), "tsconfig.json", ...library]) {
+    hash.update(readFileSync(file)).update("\0");
+  }
+  return hash.digest("hex");
 }
 
 /**

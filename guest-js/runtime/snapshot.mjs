@@ -2,6 +2,8 @@
 // code, and its memory becomes the initial memory of the module. So the module is a copy of runtime.wasm with new
 // sections for memory, data and exports. This has nothing to do with the snapshots of Raft.
 
+import { writeFingerprints } from "./fingerprints.mjs";
+import { Heap } from "./heap.mjs";
 import { positionTable } from "./positions.mjs";
 
 const PAGE_BYTES = 1 << 16;
@@ -22,6 +24,7 @@ const OPCODE = { i32Const: 0x41, end: 0x0b };
 export class TopLevelError extends Error {}
 
 /** @typedef {import("./positions.mjs").SourceMap} SourceMap */
+/** @typedef {ReturnType<typeof instantiate>} Instance */
 
 /**
  * Runs the top-level code of `bundle`, and returns a module that starts with the resulting memory.
@@ -29,11 +32,21 @@ export class TopLevelError extends Error {}
  * @param {Buffer<ArrayBuffer>} runtime The content of runtime.wasm.
  * @param {Uint8Array} bundle
  * @param {SourceMap} sourceMap
- * @param {{ keepsSource: boolean }} options Without the source, `toString` of a function does not return its code.
+ * @param {object} options
+ * @param {boolean} [options.keepsSource] Without the source, `toString` of a function does not return its code.
+ * @param {string} [options.toolchain] A hash that all fingerprints cover. Without it, the module has none.
  * @returns {{ code: Buffer, schema: string }} The WebAssembly file, and the module's schema, which is not in it yet.
  */
-export function snapshot(runtime, bundle, sourceMap, { keepsSource } = { keepsSource: true }) {
-  const { memory, heapEnd, description } = load(runtime, bundle, sourceMap, keepsSource);
+export function snapshot(runtime, bundle, sourceMap, { keepsSource = true, toolchain } = {}) {
+  const { loader, heapEnd, description } = load(runtime, bundle, sourceMap, keepsSource);
+  // Copy the memory first, because reading the heap changes it.
+  const memory = new Uint8Array(loader.memory.buffer).slice();
+  try {
+    if (toolchain) writeFingerprints(new Heap(loader), `${toolchain} ${keepsSource}`, memory);
+  } catch (error) {
+    // Data that is too large or too deep to be read costs only fingerprints.
+    if (!(error instanceof TopLevelError || error instanceof RangeError)) throw error;
+  }
   const memoryBytes = Math.ceil((heapEnd + FREE_BYTES) / MEMORY_STEP_BYTES) * MEMORY_STEP_BYTES;
   const pages = Math.min(memoryBytes, MEMORY_BYTES_MAX) / PAGE_BYTES;
   // Save neither the stack nor the zeros at the end. A new memory is all zeros anyway.
@@ -96,7 +109,7 @@ function dataSection(data) {
  * Runs the top-level code. One instance compiles the bundle and a second one runs it, so that the saved memory has
  * nothing of the parser in it (src/bundle.c). The functions `build_*` are exports of the runtime, written in C.
  *
- * Returns the memory, the end of its heap, and the `description` that the loaded code gives of the module.
+ * Returns the second instance, the end of its heap, and the `description` that the loaded code gives of the module.
  *
  * @param {Buffer<ArrayBuffer>} runtime
  * @param {Uint8Array} bundle
@@ -108,7 +121,7 @@ function load(runtime, bundle, sourceMap, keepsSource) {
   // The table maps positions in the bundle to the source files. It has `count` rows, and `names` has the file names.
   const { table, count, names } = positionTable(sourceMap);
   // Gives an instance this table, and a pointer to the text of the bundle, or 0 for no text.
-  /** @type {(instance: ReturnType<typeof instantiate>, sourcePointer: number) => void} */
+  /** @type {(instance: Instance, sourcePointer: number) => void} */
   const setSource = (instance, sourcePointer) => {
     instance.call("build_set_source", sourcePointer, instance.copy(table), count, instance.copy(names));
   };
@@ -123,7 +136,7 @@ function load(runtime, bundle, sourceMap, keepsSource) {
   /** @type {{ manifest: string, schema: string, exports: string[], quickjs: string }} */
   const description = JSON.parse(json.toString());
   const heapEnd = Number(loader.call("build_heap_end"));
-  return { memory: new Uint8Array(loader.memory.buffer), heapEnd, description };
+  return { loader, heapEnd, description };
 }
 
 /** Starts the runtime. Of the host's functions, it can call only `log` and `abort`. @param {WebAssembly.Module} module */

@@ -14,6 +14,7 @@ import { host } from "./runtime.ts";
 import { schemaOf } from "./schema.ts";
 import { StateVersions } from "./state-versions.ts";
 import { moduleEdits } from "./store/editable.ts";
+import { requestFingerprints } from "./store/stored-fingerprints.ts";
 import { project } from "./types/unknown-fields.ts";
 import { VERSION } from "./version.ts";
 
@@ -68,6 +69,7 @@ export function start(module: Module, { name, version, strict, strictKeys }: Set
     },
     schema: schemaOf(commands, queries, handlers),
     exports: exportsOf(module, versions, commands, queries),
+    fingerprints: requestFingerprints(),
   });
 }
 

@@ -21,6 +21,7 @@
 #define SCAN_BYTES_PER_ENTRY 256
 #define SCAN_BYTES_MAX (64 << 10)
 #define SCAN_KEYS_ONLY 2
+#define SCAN_IS_STEP_SPENT 4
 #define SESSION_BYTES 16
 /* The two bytes that end a string in a key. */
 #define STRING_KEY_END "\0\1"
@@ -216,6 +217,11 @@ HOST_FUNCTION(scan) {
     return result;
 }
 
+HOST_FUNCTION(is_step_spent) {
+    require_store();
+    return js_bool(store_scan(NULL, 0, NULL, 0, SCAN_IS_STEP_SPENT, 0, NULL, 0) != 0);
+}
+
 static JSValue delete_range(JSContext *ctx, JSString *start, JSString *end, uint32_t limit) {
     count_change(WRITES);
     if (!journal.depth) return js_uint32(store_delete_range(str8(start), start->len, str8(end), end->len, limit));
@@ -389,6 +395,8 @@ HOST_FUNCTION(from_integer_key) {
 #include "shortcuts.c"
 /* The host function `replace_entry`. */
 #include "totals.c"
+/* The host function `fold_text`. */
+#include "words.c"
 
 typedef struct {
     const char *name;
@@ -414,6 +422,7 @@ static const HostFunction host_functions[] = {
     {"delete", host_delete, 1},
     {"deleteRange", host_delete_range, 3},
     {"scan", host_scan, 4},
+    {"isStepSpent", host_is_step_spent, 0},
     {"sessionClient", host_session_client, 1},
     {"emit", host_emit, 1},
     {"log", host_log, 2},
@@ -436,6 +445,7 @@ static const HostFunction host_functions[] = {
     {"hashKey", host_hash_key, 1},
     {"firstIdFrom", host_first_id_from, 4},
     {"replaceEntry", host_replace_entry, 7},
+    {"foldText", host_fold_text, 4},
     {"withJournal", host_with_journal, 2},
     {"shortcut", host_shortcut, 5},
 };

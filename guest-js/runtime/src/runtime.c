@@ -158,6 +158,8 @@ static JSValue or_fail(JSValue value) {
     return value;
 }
 
+#include "heap.c"
+
 /* The interrupt handler while top-level code runs. */
 static int limit_top_level(JSContext *ctx, void *opaque) {
     static int polls;
@@ -267,6 +269,7 @@ static void take_registration(JSContext *ctx) {
     if (encode_json(ctx, description)) fail_with_exception();
     JS_FreeValue(ctx, description);
     JS_FreeValue(ctx, exports);
+    fingerprint_requests = or_fail(JS_GetPropertyStr(ctx, registration, "fingerprints"));
     JS_FreeValue(ctx, registration);
     registration = JS_NULL;
 }

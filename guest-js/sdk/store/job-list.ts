@@ -39,6 +39,7 @@ export abstract class JobList<J> {
     type: Type<Job<J>>,
     scheduler: JobScheduler<J>,
     options: JobLimits & EditOptions & JobOwnerOptions<J>,
+    result?: AnyType,
   ) {
     this.type = type;
     this.scheduler = scheduler;
@@ -48,7 +49,7 @@ export abstract class JobList<J> {
     declareEditable({ name: scheduler.name, options, jobs: scheduler });
     declareOwnedJobs(scheduler.records, options.owner);
     // The collection also stores workers and lists. `rows` says which keys are jobs: those with a 0 after the name.
-    declareStored({ name: scheduler.name, kind: "jobs", rows: [0], key: t.u64(), value: type });
+    declareStored({ name: scheduler.name, kind: "jobs", rows: [0], key: t.u64(), value: type, result });
   }
 
   /** Deletes a job in any state, and returns it. */
@@ -98,7 +99,6 @@ export abstract class JobList<J> {
       visit(jobsPrefix, from, budget, (key, value) => {
         const job = oldValues.decode(value);
         const bytes = values.encode({ ...job, payload: synchronous(toNew(job.payload)) });
-        budget.spend(bytes.length);
         put(key, bytes);
       });
     convert(name, [pass]);

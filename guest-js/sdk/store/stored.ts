@@ -8,7 +8,7 @@
 // `Bytes` is a string with one character for each byte.
 
 import { percentEncoded } from "../bytes.ts";
-import { refusalOf } from "../errors.ts";
+import { Refusal, refusalOf } from "../errors.ts";
 import { inspect } from "../inspect.ts";
 import { phase, registry } from "../registry.ts";
 import { type Bytes, host } from "../runtime.ts";
@@ -16,6 +16,7 @@ import type { AnyType, KeyType } from "../types/type.ts";
 import { type Keys, keysOf, valuesOf } from "./collection.ts";
 import { allowsEdits } from "./editable.ts";
 import type { RowVersions } from "./row-versions.ts";
+import { fingerprintAt } from "./stored-fingerprints.ts";
 import { keyFields, storedType } from "./stored-type.ts";
 
 /** The types of a collection, an index, or a kind of timers. */
@@ -31,7 +32,11 @@ export interface Stored {
   key: KeyType<unknown>;
   /** Only an index has this. A *staged* index is still filled in the background, and cannot be read. */
   index?: { table: string; unique: boolean; staged: boolean };
+  /** The functions and options that decide the entries of an index, for its fingerprint. */
+  entryRules?: unknown[];
   value?: AnyType;
+  /** The type of the results that typed jobs store. */
+  result?: AnyType | undefined;
   /** Only for a table whose rows have a later version than 1. */
   versions?: RowVersions<unknown>;
 }
@@ -57,7 +62,7 @@ export function declareVersions(table: string, versions: RowVersions<unknown>): 
  * without a migration. `dropped` names the collections, timers and fields whose data the author agrees to lose.
  */
 export function describeTypes(upgradesFrom: number, dropped: readonly string[] = []): Bytes {
-  const collections = registry.stored.map(({ name, kind, rows = [], key, index, value, versions }) => ({
+  const collections = registry.stored.map(({ name, kind, rows = [], key, index, value, versions }, at) => ({
     name,
     kind,
     rows,
@@ -69,6 +74,7 @@ export function describeTypes(upgradesFrom: number, dropped: readonly string[] =
     value: value ? storedType(value) : "bytes",
     version: versions?.newest,
     upgrades: versions?.upgrades.map(({ version, oldType }) => ({ version, old: storedType(oldType) })),
+    fingerprint: fingerprintAt(at),
   }));
   const description = {
     language: "typescript",
@@ -79,6 +85,8 @@ export function describeTypes(upgradesFrom: number, dropped: readonly string[] =
     // Tells the host that the module itself refuses to jump over a state version that has a migration of its own, such
     // as from 1 to 3 without the migration to 2. The host then need not warn of such a jump.
     "refuses-jumps": true,
+    // Tells the host that it can ask for the index entries of rows (check.ts).
+    "lists-entries": true,
     "upgrades-from": upgradesFrom,
   };
   return host.toUtf8(JSON.stringify(description));
@@ -136,6 +144,14 @@ export function keyText(keys: Keys<unknown>, stored: Bytes): string {
   const key = keys.decode(stored);
   // `inspect` shows three levels of nested tuples, but would add an `n` to a bigint.
   return typeof key === "bigint" ? `${key}` : inspect(key, 3);
+}
+
+/** Turns an exception from reading a stored key of the collection `name` into a refusal that names the row. */
+export function atRow(name: string, stored: Bytes, error: unknown): Refusal {
+  const row = rowText(name, stored);
+  const where = row === "" ? "" : `, at the key ${row}`;
+  if (error instanceof Refusal) return new Refusal(error.code, error.message + where);
+  return new Refusal(Refusal.MALFORMED_STATE, `reading ${name} fails with ${error}${where}`);
 }
 
 /** Like `keyText`, but finds the collection by its name. A key that is not that of a row is shown percent-encoded. */

@@ -221,7 +221,7 @@ export class TypedJobs<J, R> extends JobList<J> {
     const tag = tagOf(name);
     const records = new JobRecords(name, type, `${WORK_ON}=${name}`);
     const scheduler = new TypedScheduler(records, payload, options);
-    super(type, scheduler, options);
+    super(type, scheduler, options, returns ?? t.json());
     // This command has no option `allow`, so signed-in users cannot send reports.
     const report = command({ args: Report, handler: (cx, args) => scheduler.take(cx, args) });
     this.interface = declare(registry.jobs, { name, tag, worker, payload, returns, report }, "jobs");
