@@ -20,6 +20,21 @@ export type ObjectOf<F extends Fields, Absent extends Presence = "optional"> = F
   }
 >;
 
+/** Tells tsc the fields that a write must have (store/upgrade-chain.ts). The method does not exist. */
+export interface RequiredFields<Names> {
+  "~required"?(names: Names): void;
+}
+
+/** The names of the fields that have no default, and are neither optional nor nullable. */
+export type RequiredNames<F extends Fields> = {
+  [Name in keyof F]: [F[Name]["presence"], Extract<Infer<F[Name]>, null | undefined>] extends [
+    "required",
+    never,
+  ]
+    ? Name
+    : never;
+}[keyof F];
+
 /** The conversion of one field, whose name may differ between the module and JSON. */
 interface FieldConversion {
   from: string;

@@ -4,7 +4,7 @@
 import { date } from "./calendar.ts";
 import { array, type Json, json, record, recursive, type TupleType, tuple } from "./containers.ts";
 import { bigInteger, float, integer, type Limits, timestamp } from "./numbers.ts";
-import { type Fields, type ObjectOf, object } from "./object.ts";
+import { type Fields, type ObjectOf, object, type RequiredFields, type RequiredNames } from "./object.ts";
 import { boolean, bytes, nothing, oneOfStrings, string, uuid } from "./scalars.ts";
 import type { AnyType, Infer, KeyType, Type } from "./type.ts";
 import { union } from "./union.ts";
@@ -54,7 +54,8 @@ export const t = {
   /**
    * An object with these fields. With `strict` in package.json, an argument or a write with another field is refused.
    */
-  object: <F extends Fields>(fields: F): Type<ObjectOf<F>> => object(fields),
+  object: <F extends Fields>(fields: F): Type<ObjectOf<F>> & RequiredFields<RequiredNames<F>> =>
+    object(fields),
   array: <T>(item: AnyType<T>): Type<T[]> => array(item),
   tuple: <D extends [AnyType, ...AnyType[]]>(...items: D): TupleType<D> => tuple(items),
   /** An object with any keys. */
