@@ -18,6 +18,7 @@ use crate::module::{ModuleLimits, Trap};
 use crate::overlay::{Overlay, get_through, scan_through};
 use crate::records::{self, SessionProfile};
 use crate::state::{Fault, Order, StateView, Value, Visit};
+use crate::step::{self, StepKind, StepWork};
 
 /// Prefix of the module's keys in the replicated state.
 pub const MODULE_DATA: u8 = 0x40;
@@ -124,10 +125,22 @@ pub struct CallContext {
     effect_bytes: u64,
     /// Atomic, because reads count through `&self`, and the context must be `Sync`.
     keys_walked: AtomicU64,
+    scanned_bytes: AtomicU64,
+    /// `None` unless the call is a [step](crate::step).
+    step_end: Option<StepEnd>,
+    /// Units of work that the step was allowed to begin.
+    step_units: u64,
     meter: Option<Arc<dyn Meter>>,
     operation: Option<OperationId>,
     /// Name of the client that makes a call without a session.
     client: Option<String>,
+}
+
+/// The point at which a step is spent.
+#[derive(Debug, Clone, Copy)]
+enum StepEnd {
+    AtShare(StepWork),
+    AfterUnits(u64),
 }
 
 impl Default for CallContext {
@@ -150,6 +163,9 @@ impl CallContext {
             written_bytes: 0,
             effect_bytes: 0,
             keys_walked: AtomicU64::new(0),
+            scanned_bytes: AtomicU64::new(0),
+            step_end: None,
+            step_units: 0,
             meter: None,
             operation: None,
             client: None,
@@ -178,6 +194,43 @@ impl CallContext {
 
     pub fn limits(&self) -> &ModuleLimits {
         &self.limits
+    }
+
+    /// Sets the limits of the next call: those of a command, or those of a step.
+    pub fn set_limits(&mut self, of_command: &ModuleLimits, step: Option<StepKind>) {
+        self.limits = if step.is_some() { step::limits(of_command) } else { of_command.clone() };
+        self.step_end = step.map(|kind| StepEnd::AtShare(kind.share(of_command)));
+    }
+
+    /// Tells a step whether it has done its share of work. The first answer is always no, so every step makes progress.
+    /// `fuel_left` is the rest of the fuel in [`CallContext::limits`].
+    ///
+    /// # Errors
+    /// [`Trap::BadArgument`] if the call is not a step, as at the levels that do not know this question.
+    pub fn is_step_spent(&mut self, fuel_left: u64) -> Result<bool, CallError> {
+        let work = StepWork {
+            fuel: self.limits.fuel_per_command.saturating_sub(fuel_left),
+            written_bytes: self.written_bytes,
+            scanned_bytes: *self.scanned_bytes.get_mut(),
+        };
+        let is_spent = match self.step_end.ok_or(Trap::BadArgument)? {
+            StepEnd::AtShare(share) => self.step_units > 0 && work.reaches(share),
+            StepEnd::AfterUnits(units) => self.step_units >= units,
+        };
+        self.step_units += u64::from(!is_spent);
+        Ok(is_spent)
+    }
+
+    /// Returns how often [`CallContext::is_step_spent`] has answered no.
+    pub fn step_units(&self) -> u64 {
+        self.step_units
+    }
+
+    /// Ends a step where an earlier run of it has ended, whatever fuel it needs now. Has no effect on other calls.
+    pub fn end_step_after(&mut self, units: u64) {
+        if let Some(end) = &mut self.step_end {
+            *end = StepEnd::AfterUnits(units);
+        }
     }
 
     /// Returns the operation that makes the call. `None` for queries and conversions.
@@ -308,10 +361,13 @@ impl CallContext {
             None => vec![MODULE_DATA + 1],
         };
         let layers = [&self.writes, &self.entry_writes];
+        let mut bytes = 0;
         let walked =
             scan_through(&layers, &*self.base, &start, Some(&end), order, &mut |key, value| {
+                bytes += (key.len() + value.len()) as u64;
                 visit(module_key(key), value)
             })?;
+        self.scanned_bytes.fetch_add(bytes, Ordering::Relaxed);
         self.keys_walked.fetch_add(walked, Ordering::Relaxed);
         Ok(())
     }
@@ -359,6 +415,8 @@ impl CallContext {
         self.written_bytes = 0;
         self.effect_bytes = 0;
         *self.keys_walked.get_mut() = 0;
+        *self.scanned_bytes.get_mut() = 0;
+        self.step_units = 0;
     }
 
     /// Begins a call that sees `entry_writes` below its own writes.

@@ -33,5 +33,6 @@ pub mod result;
 pub mod snapshot;
 pub mod split;
 pub mod state;
+pub mod step;
 pub mod stored_modules;
 pub mod user;

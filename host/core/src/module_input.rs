@@ -40,6 +40,8 @@ pub mod tag {
     pub const FIND_OWNERS: u8 = 23;
     /// Lets the module write entries into a half of a split.
     pub const ADOPT: u8 = 24;
+    /// Asks for the index entries of some rows, in the [check of the data](crate::data_check).
+    pub const LIST_ENTRIES: u8 = 25;
 }
 
 /// Returns the tag of an input, and the fields after its header.
@@ -47,6 +49,11 @@ pub fn split(input: &[u8]) -> Option<(u8, &[u8])> {
     // The header ends with the tag and eight bytes of flags.
     let ([.., tag, _, _, _, _, _, _, _, _], body) = input.split_first_chunk::<HEADER_BYTES>()?;
     Some((*tag, body))
+}
+
+/// Sets bit 1 of the flags, which says that the call is a [step](crate::step).
+pub(crate) fn set_step_flag(input: &mut [u8]) {
+    input[HEADER_BYTES - 8] |= 2;
 }
 
 /// Fields of the input's header.

@@ -23,6 +23,7 @@ mod releases;
 mod sequences;
 mod sessions;
 mod splits;
+mod steps;
 mod stored_modules;
 mod support;
 mod timers;

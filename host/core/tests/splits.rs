@@ -349,6 +349,18 @@ fn target_adopts_a_parcel_that_exceeds_the_fuel_of_one_call() {
 }
 
 #[test]
+fn both_halves_adopt_a_row_that_exceeds_the_fuel_of_a_command() {
+    let mut limits = Limits::default();
+    limits.module.fuel_per_command = ADOPTION_FUEL / 2;
+    let mut source = Machine::with_limits(limits.clone());
+    run(&mut source, &[put(&[1, 0], b"v"), put(&[1, 1], b"v"), put(&[2, 1], b"v")]);
+    let mut pair = Pair::of(source, Machine::with_limits(limits), &plan(1, 1));
+    while pair.advance(FINISH, 1).is_some() {}
+    assert_eq!(rows(&pair.source).len(), 1);
+    assert_eq!(rows(&pair.target).len(), 2);
+}
+
+#[test]
 fn repeat_finds_its_response_at_the_target_with_an_index_of_the_target() {
     // `header(1)` gives each repeat the same idempotency key. A response names the log index at which its command ran.
     let hello = || keyed(header(1), &[Action::Say(b"hello".to_vec())]);

@@ -1,7 +1,7 @@
 //! Fuel costs of instructions and host functions.
 //!
 //! The costs belong to the engine level. Never change a number without raising the level. One unit
-//! is about one simple instruction. Fuel only stops runaway code, and modules cannot see it.
+//! is about one simple instruction. Fuel stops runaway code, and decides where a [step](quorate_core::step) ends.
 
 use wasmtime::OperatorCost;
 
@@ -16,6 +16,7 @@ pub(crate) const STORE_DELETE: u64 = 1_000;
 pub(crate) const STORE_RANGE: u64 = 2_000;
 pub(crate) const EMIT: u64 = 500;
 pub(crate) const LOG: u64 = 500;
+pub(crate) const IS_STEP_SPENT: u64 = 100;
 
 /// Each key that a scan or range deletion visits, even if the key was deleted before.
 pub(crate) const KEY_WALKED: u64 = 500;

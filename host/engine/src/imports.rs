@@ -40,6 +40,8 @@ pub(crate) const SIGNATURES: [(&str, usize, &[ValType]); 9] = [
 
 const FLAG_DESCENDING: i32 = 1;
 const FLAG_KEYS_ONLY: i32 = 2;
+/// Asks whether the step is spent, and scans nothing. With an import of its own, older nodes would refuse the module.
+const FLAG_IS_STEP_SPENT: i32 = 4;
 
 /// Adds all host functions to `linker`.
 pub(crate) fn define(linker: &mut Linker<Guest>) -> Result<()> {
@@ -148,6 +150,9 @@ fn store_scan(
     out: i32,
     out_cap: i32,
 ) -> Result<i64> {
+    if flags == FLAG_IS_STEP_SPENT {
+        return is_step_spent(caller);
+    }
     if flags & !(FLAG_DESCENDING | FLAG_KEYS_ONLY) != 0 {
         return Err(HostError::trap(Trap::BadArgument));
     }
@@ -190,6 +195,14 @@ fn store_scan(
     let walked = guest.context.keys_walked() - walked_before;
     pay(&mut caller, walked * cost::KEY_WALKED + read_cost)?;
     Ok(result)
+}
+
+fn is_step_spent(mut caller: Caller<'_, Guest>) -> Result<i64> {
+    let fuel_left = caller.get_fuel()?;
+    let is_spent = caller.data_mut().context.is_step_spent(fuel_left).map_err(HostError::from)?;
+    // Pay last, so that a refused question uses the same fuel as in the releases that do not know it.
+    pay(&mut caller, cost::IS_STEP_SPENT)?;
+    Ok(i64::from(is_spent))
 }
 
 /// Writes the entries of a scan into the memory of the module.

@@ -12,7 +12,8 @@ use crate::result::Response;
 /// Resources that the operations of an entry have used.
 ///
 /// The budget consists of four *shares*, each as large as the limits of one operation. It is not a hard limit: an
-/// operation can exceed its share if its call is repeated after a trap, or if it deletes many requests to clients.
+/// operation can exceed its share if its call is repeated after a trap, if it deletes many requests to clients, or if it
+/// is a [step](crate::step).
 pub(super) struct EntryBudget {
     limits: ModuleLimits,
     pub(super) fuel: u64,

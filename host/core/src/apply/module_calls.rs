@@ -20,7 +20,8 @@ use crate::overlay::Overlay;
 use crate::records::{NotActivated, Timer, half_hash};
 use crate::result::{EndReason, Response};
 use crate::state::{Fault, StateView};
-use crate::{correction, user};
+use crate::step::StepKind;
+use crate::{correction, levels, user};
 
 /// Calls the module for the operations of an entry, and collects its writes.
 pub(super) struct ModuleRunner<'a> {
@@ -126,7 +127,7 @@ impl<'a> ModuleRunner<'a> {
         // Lend the entry's writes to the context, so that the call can read them. `finish` returns them.
         self.context.begin(operation, std::mem::take(&mut self.writes));
         let guard = PhaseGuard::begin(self.meter.as_ref(), ApplyPhase::Guest);
-        let fuel = self.limits.fuel_per_command;
+        let fuel = self.context.limits().fuel_per_command;
         let result = instance.call(export, input, fuel, &mut self.context);
         drop(guard);
         self.budget.add_writes(&self.context);
@@ -179,7 +180,8 @@ impl<'a> ModuleRunner<'a> {
             }
             ModuleReturn::NextStep(_) => 0,
         };
-        if bytes > self.limits.response_bytes_max { Err(Trap::ResponseLimit) } else { Ok(returned) }
+        let bytes_max = self.context.limits().response_bytes_max;
+        if bytes > bytes_max { Err(Trap::ResponseLimit) } else { Ok(returned) }
     }
 }
 
@@ -274,12 +276,14 @@ impl EntryExecutor<'_> {
         tag: u8,
         write_body: impl FnOnce(&mut Vec<u8>),
     ) -> Result<CompletedCall, Fault> {
-        let input = self.call_header(session).input(tag, write_body);
+        let mut input = self.call_header(session).input(tag, write_body);
         self.operation.calls += 1;
         // If the nodes panic at an operation, an operator can tell them to skip its module calls (`skip.rs`).
         if self.operation.skip.is_some() {
             return Ok(self.module.failed_call(Trap::Skipped));
         }
+        let step = if self.level >= levels::STEPS { StepKind::mark(&mut input) } else { None };
+        self.module.context.set_limits(&self.module.limits, step);
         self.module.call(self.operation.id, module, export, &input)
     }
 

@@ -19,7 +19,7 @@ fn failed_step_restores_the_state() {
     let ends = [
         (Action::Trap(Trap::Wasm), Response::Trapped(Trap::Wasm)),
         (Action::Trap(Trap::Panicked), Response::Trapped(Trap::Panicked)),
-        (Action::Burn(2_000_000_000), Response::Trapped(Trap::OutOfFuel)),
+        (Action::Burn(5_000_000_000), Response::Trapped(Trap::OutOfFuel)),
         (Action::SayZeros(2 << 20), Response::Trapped(Trap::ResponseLimit)),
         (Action::Fail(3), Response::ApplicationError { code: 3, payload: Vec::new() }),
     ];

@@ -125,7 +125,7 @@ impl Call {
     }
 
     /// Returns the first byte of the flags.
-    fn flags(&self) -> u8 {
+    pub(crate) fn flags(&self) -> u8 {
         self.input[54]
     }
 
