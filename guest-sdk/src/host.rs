@@ -89,6 +89,11 @@ pub trait Host {
         let _ = session;
         None
     }
+    /// Returns true if this step of some long work has done its share. The module asks only if the header of its input
+    /// says that the call is a step.
+    fn is_step_spent(&self) -> bool {
+        false
+    }
     /// Adds an effect, as `wire.rs` encodes it: sends a request, sets or cancels a timer, or closes a session.
     fn emit(&self, effect: &[u8]);
     /// Writes a line to the log of this node.

@@ -24,6 +24,7 @@ use quorate_core::query::{self, QueryTarget};
 use quorate_core::records::ActiveModule;
 use quorate_core::result::OperationResult;
 use quorate_core::state::{Order, StateView, Visit};
+use quorate_core::step::StepKind;
 use quorate_guest::{Level, SessionId, Timestamp};
 
 use crate::divergence::{self, Compare};
@@ -323,11 +324,10 @@ impl SimMachine {
         fuel: u64,
         access: Access,
     ) -> Result<RecordedCall, Problem> {
-        let mut calls =
-            self.record_call(&self.library, InstanceMode::Fresh, export, input, fuel, access)?;
+        let mut calls = self.record_call(&self.first_run(), export, input, fuel, access)?;
         if self.checks.twice {
-            let (library, mode) = self.second_run();
-            let second_calls = self.record_call(&library, mode, export, input, fuel, access)?;
+            let recorder = self.second_run(&calls);
+            let second_calls = self.record_call(&recorder, export, input, fuel, access)?;
             self.check_equal_calls(operation, &calls, &second_calls)?;
         }
         self.add_to_totals(&calls);
@@ -337,14 +337,12 @@ impl SimMachine {
     /// Calls the active module once, and returns a list with the record of this call.
     fn record_call(
         &self,
-        library: &Arc<Library>,
-        mode: InstanceMode,
+        recorder: &Recorder,
         export: Export,
         input: &[u8],
-        fuel: u64,
+        mut fuel: u64,
         access: Access,
     ) -> Result<Vec<RecordedCall>, Problem> {
-        let recorder = Recorder::new(Arc::clone(library), mode);
         let active = self.active()?;
         let limits = &self.limits.module;
         let modules = recorder.modules();
@@ -358,20 +356,29 @@ impl SimMachine {
             access => CallContext::new(base, access, limits.clone()),
         };
         let mut instance = modules.instantiate(active.hash, limits)?;
-        instance.call(export, input, fuel, &mut context)?;
+        let mut input = input.to_vec();
+        if matches!(export, Export::Migrate | Export::MigrateDown) {
+            context.set_limits(limits, StepKind::mark(&mut input));
+            fuel = context.limits().fuel_per_command;
+        }
+        instance.call(export, &input, fuel, &mut context)?;
         Ok(recorder.take())
     }
 
-    /// Returns the modules and the kind of instances for the second run. A `Reused` instance makes each call twice, and
+    fn first_run(&self) -> Recorder {
+        Recorder::new(Arc::clone(&self.library), InstanceMode::Fresh)
+    }
+
+    /// Returns the recorder for the run that repeats `first_calls`. A `Reused` instance makes each call twice, and
     /// only the repeat counts. This exposes a module that keeps data in its memory.
-    fn second_run(&self) -> (Arc<Library>, InstanceMode) {
+    fn second_run(&self, first_calls: &[RecordedCall]) -> Recorder {
         let mode = match self.compare {
             Compare::Effects => InstanceMode::Reused,
             // The first run has a fresh instance. A reused one may need different fuel, because its memory is not
             // empty. So fuel can be compared only if the second instance is fresh too.
             Compare::EffectsAndFuel => InstanceMode::Fresh,
         };
-        (Arc::clone(&self.second_library), mode)
+        Recorder::new(Arc::clone(&self.second_library), mode).repeating(first_calls)
     }
 
     /// Fails if the module calls of the two runs differ.
@@ -416,15 +423,14 @@ impl SimMachine {
             operations,
         };
         let bytes = entry.encode();
-        let run = |state: Arc<InMemoryState>, library, mode| -> Result<AppliedOperation, Problem> {
+        let run = |state: Arc<InMemoryState>, recorder: Recorder| -> Result<_, Problem> {
             let base = state as Arc<dyn StateView>;
-            let recorder = Recorder::new(library, mode);
             let applied = apply_skipping(&base, &recorder.modules(), index, &bytes, skips, None)?;
             let calls = recorder.take();
             Ok(AppliedOperation { applied, calls })
         };
         let state = Arc::clone(&self.state);
-        let first = run(state, Arc::clone(&self.library), InstanceMode::Fresh)?;
+        let first = run(state, self.first_run())?;
         if self.checks.twice {
             // The second run sometimes starts from a snapshot of the same state. If the snapshot loses something that
             // the operation uses, the two runs differ.
@@ -434,8 +440,7 @@ impl SimMachine {
             } else {
                 Arc::clone(&self.state)
             };
-            let (library, mode) = self.second_run();
-            let second = run(state, library, mode)?;
+            let second = run(state, self.second_run(&first.calls))?;
             self.check_equal_calls(&description, &first.calls, &second.calls)?;
             if first.applied.hash != second.applied.hash {
                 return Err(Problem::Inconsistent(format!(
@@ -605,7 +610,9 @@ fn describe(operation: &Operation, index: u64) -> String {
             Some(TimerEvent::Module(key)) => format!("timer {}", divergence::text(key)),
             None => "an unknown timer".to_owned(),
         },
-        Operation::Activate { .. } => "the activation".to_owned(),
+        Operation::Activate { .. } | Operation::ActivateDescribed { .. } => {
+            "the activation".to_owned()
+        }
         Operation::Split(split) => format!("the action `{}` of a split", split.action.name()),
         _ => "an internal operation".to_owned(),
     };

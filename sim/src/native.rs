@@ -223,6 +223,12 @@ impl Host for ContextHost<'_> {
         value_or_abort(client)
     }
 
+    fn is_step_spent(&self) -> bool {
+        // Native code uses no fuel, so only its writes and scans count.
+        let is_spent = self.context.borrow_mut().is_step_spent(u64::MAX);
+        value_or_abort(is_spent)
+    }
+
     fn emit(&self, effect: &[u8]) {
         let result = self.context.borrow_mut().emit(effect);
         value_or_abort(result);

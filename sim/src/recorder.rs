@@ -29,6 +29,8 @@ pub(crate) struct RecordedCall {
     pub(crate) tag: Option<u8>,
     pub(crate) outcome: Result<ModuleReturn, Trap>,
     pub(crate) fuel: u64,
+    /// The units of work that a [step](quorate_core::step) has begun.
+    pub(crate) step_units: u64,
     /// Written keys. `None` means that the key was deleted.
     pub(crate) writes: BTreeMap<Vec<u8>, Option<Value>>,
     /// Further actions of the call, such as setting a timer or sending a request to a client.
@@ -65,11 +67,24 @@ pub(crate) struct Recorder {
     library: Arc<Library>,
     mode: InstanceMode,
     calls: Calls,
+    /// [`RecordedCall::step_units`] of each call in the run that this one repeats.
+    step_units: Arc<[u64]>,
 }
 
 impl Recorder {
     pub(crate) fn new(library: Arc<Library>, mode: InstanceMode) -> Self {
-        Self { library, mode, calls: Calls::default() }
+        Self { library, mode, calls: Calls::default(), step_units: Arc::default() }
+    }
+
+    /// Ends each step where it has ended in `first_run`. A used instance or another build needs different fuel, so its
+    /// steps would end elsewhere, although the module is deterministic.
+    pub(crate) fn repeating(self, first_run: &[RecordedCall]) -> Self {
+        Self { step_units: first_run.iter().map(|call| call.step_units).collect(), ..self }
+    }
+
+    fn units_of_next_call(&self) -> Option<u64> {
+        let position = self.calls.lock().unwrap_or_else(PoisonError::into_inner).len();
+        self.step_units.get(position).copied()
     }
 
     /// Returns the modules of the library, with instances that report their calls to this recorder.
@@ -109,6 +124,9 @@ impl Instance for RecordingInstance {
         let library = &self.recorder.library;
         // Drop the notes of earlier calls.
         library.take_notes();
+        if let Some(units) = self.recorder.units_of_next_call() {
+            context.end_step_after(units);
+        }
         let mut result = self.instance.call(export, input, fuel, context)?;
         // An instance that must be discarded, as after a trap, cannot run a second call.
         if self.recorder.mode == InstanceMode::Reused && !result.discard_instance {
@@ -124,6 +142,7 @@ impl Instance for RecordingInstance {
             tag,
             outcome: result.outcome.clone(),
             fuel: result.fuel,
+            step_units: context.step_units(),
             writes: context.writes().map(|(key, value)| (key.to_vec(), value.cloned())).collect(),
             effects: context.effects().to_vec(),
             notes: library.take_notes(),

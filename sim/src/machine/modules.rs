@@ -29,7 +29,6 @@ use super::{SimMachine, SimResult, clients, failure_of};
 use crate::builder;
 use crate::failure::{Failure, Problem, StartError};
 use crate::native::manifest_of;
-use crate::recorder::InstanceMode;
 use crate::services::STARTING;
 
 /// An upload takes at most this many entries, and the last one gets all remaining chunks. The time and
@@ -224,8 +223,7 @@ impl SimMachine {
         let fuel = self.limits.module.fuel_per_command;
         loop {
             let mut calls = self.record_call(
-                &self.library,
-                InstanceMode::Fresh,
+                &self.first_run(),
                 Export::CheckData,
                 &check.input(),
                 fuel,

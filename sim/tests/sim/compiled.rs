@@ -34,6 +34,7 @@ fn wat(state: &str, apply: &str, more: &str) -> Vec<u8> {
     let text = r#"(module
       (import "quorate" "store_put" (func $put (param i32 i32 i32 i32)))
       (import "quorate" "store_get" (func $get (param i32 i32 i32 i32) (result i64)))
+      (import "quorate" "store_scan" (func $scan (param i32 i32 i32 i32 i32 i32 i32 i32) (result i64)))
       (memory (export "memory") 4 16)
       (data (i32.const 16) "key")
       (global $calls (mut i64) (i64.const 0))
@@ -168,7 +169,10 @@ fn trap_in_a_migration_changes_no_data() {
     };
     for (body, text) in [
         ("unreachable", "the migration trapped: wasm-trap"),
-        ("(loop br 0) unreachable", "the migration trapped: out-of-fuel"),
+        (
+            "(loop (memory.fill (i32.const 0) (i32.const 0) (i32.const 30000)) br 0) unreachable",
+            "the migration trapped: out-of-fuel",
+        ),
         ("(i64.const -1)", "the migration trapped: bad-outcome"),
     ] {
         let failed = sim.upgrade_to_code::<()>(&with_migration(body), b"").unwrap_err();
@@ -251,6 +255,27 @@ fn fuel_is_counted_and_ends_a_loop() {
     assert_eq!(failed.trap(), Some(Trap::OutOfFuel));
     assert_eq!(sim.fuel().most, 100_000);
     assert!(sim.fuel().total > 100_000);
+}
+
+#[test]
+fn step_ends_by_its_fuel_and_a_used_instance_does_not_diverge() {
+    // The migration stores its number of units. Each takes a little over 100,000 fuel, but less in a used instance.
+    let export = r#"(func (export "quorate_migrate") (param i32 i32) (result i64) (local $units i32)
+      (block $spent (loop $unit
+        (br_if $spent (i32.wrap_i64 (call $scan (i32.const 0) (i32.const 0) (i32.const 0) (i32.const 0)
+          (i32.const 4) (i32.const 0) (i32.const 0) (i32.const 0))))
+        (memory.fill (i32.const 8192) (i32.const 0)
+          (select (i32.const 100000) (i32.const 50000) (i64.eqz (global.get $calls))))
+        (local.set $units (i32.add (local.get $units) (i32.const 1)))
+        (br $unit)))
+      (global.set $calls (i64.const 1))
+      (i32.store (i32.const 32) (local.get $units))
+      (call $put (i32.const 16) (i32.const 3) (i32.const 32) (i32.const 4))
+      (call $success))"#;
+    let sim = Sim::code(&wat("1", "", "")).unwrap();
+    let code = wat("2,\\\"migrates-from\\\":[1]", "", export);
+    let sim = sim.upgrade_to_code::<()>(&code, b"").unwrap();
+    assert_eq!(sim.state()[&b"key"[..]], 1279_u32.to_le_bytes());
 }
 
 /// `cargo xtask modules --check` relies on this.
