@@ -1,4 +1,4 @@
-//! Keys as text, such as `ann,42`, and back. guest-sdk/src/store/key.rs has the encoding.
+//! Keys as text, such as `ann,42`, and back. `key_types.rs` decodes and encodes each part.
 //!
 //! A key does not store its types, so [`show`] guesses them. A wrong guess only looks odd: the text always stands for
 //! the same bytes. A *field* is one part of a key, such as `ann` or `42`.
@@ -7,24 +7,19 @@
 //! each key that it may stand for, and [`prefixes`] does the same for the start of a key.
 
 use quorate_core::correction::{ANY_TYPES, KeyMeaning};
-use quorate_protocol::SessionId;
 
-/// The bytes that end an encoded string.
-const STRING_END: [u8; 2] = [0, 1];
+use super::key_types::{END, PartType, escaped, parse_hex};
 
 /// The name of the type of strings, as the SDKs call it.
 const STRING: &str = "string";
 
-/// The name of each integer type, and its length in bytes. In a text, the name follows the number, as in `42u32`. The
-/// empty name stands for `u64`.
-const INTEGERS: [(&str, usize); 8] =
-    [("", 8), ("u32", 4), ("u16", 2), ("u8", 1), ("i64", 8), ("i32", 4), ("i16", 2), ("i8", 1)];
+/// The names of the integer types that a text can have.
+const INTEGERS: [&str; 8] = ["u64", "u32", "u16", "u8", "i64", "i32", "i16", "i8"];
 
 /// An integer type that [`show`] tries. Any bytes can be read as an integer, but real keys mostly have small ones.
 struct IntegerGuess {
     /// As in [`INTEGERS`].
     name: &'static str,
-    bytes: usize,
     /// The type is a guess only if the number needs at most this many bits. 53 are enough for a time in microseconds.
     bits_max: u32,
     /// A penalty for this guess: the less likely it is, the higher. See [`Field::doubt`].
@@ -32,12 +27,12 @@ struct IntegerGuess {
 }
 
 const INTEGER_GUESSES: [IntegerGuess; 6] = [
-    IntegerGuess { name: "u8", bytes: 1, bits_max: 4, doubt: 3 },
-    IntegerGuess { name: "", bytes: 8, bits_max: 53, doubt: 2 },
-    IntegerGuess { name: "i64", bytes: 8, bits_max: 53, doubt: 2 },
-    IntegerGuess { name: "u32", bytes: 4, bits_max: 24, doubt: 3 },
-    IntegerGuess { name: "i32", bytes: 4, bits_max: 24, doubt: 4 },
-    IntegerGuess { name: "u16", bytes: 2, bits_max: 8, doubt: 4 },
+    IntegerGuess { name: "u8", bits_max: 4, doubt: 3 },
+    IntegerGuess { name: "u64", bits_max: 53, doubt: 2 },
+    IntegerGuess { name: "i64", bits_max: 53, doubt: 2 },
+    IntegerGuess { name: "u32", bits_max: 24, doubt: 3 },
+    IntegerGuess { name: "i32", bits_max: 24, doubt: 4 },
+    IntegerGuess { name: "u16", bits_max: 8, doubt: 4 },
 ];
 
 /// A possible meaning of the next bytes of a key.
@@ -59,7 +54,7 @@ struct ParsedField {
 pub(super) fn show(key: &[u8]) -> String {
     // A key that is exactly one string needs no guessing, unless the string begins with a control character. That byte
     // may be a small integer instead.
-    if let Some((string, bytes)) = decode_string(key)
+    if let Some(Field { text: string, bytes, .. }) = guess_string(key)
         && bytes == key.len()
         && !string.starts_with(char::is_control)
     {
@@ -94,31 +89,32 @@ fn best_first_fields(key: &[u8]) -> Vec<Option<Field>> {
     best
 }
 
+/// Decodes the start of `rest` as a field of this type.
+fn guess(part: PartType, rest: &[u8], doubt: usize) -> Option<Field> {
+    let mut after = rest;
+    let text = part.decode(&mut after)?;
+    Some(Field { text, bytes: rest.len() - after.len(), doubt })
+}
+
 /// Returns the fields with which `rest` may begin. Of equally good guesses, the first one counts.
 fn guesses(rest: &[u8]) -> Vec<Field> {
     let mut fields = Vec::new();
-    for IntegerGuess { name, bytes, bits_max, doubt } in INTEGER_GUESSES {
-        let Some(encoded) = rest.get(..bytes) else { continue };
-        let unsigned = encoded.iter().fold(0, |number, byte| number << 8 | i128::from(*byte));
-        let number = unsigned - sign_offset(name, bytes);
-        if number.abs() < 1 << bits_max {
-            fields.push(Field { text: format!("{number}{name}"), bytes, doubt });
+    for IntegerGuess { name, bits_max, doubt } in INTEGER_GUESSES {
+        if let Some(field) = PartType::named(name).and_then(|part| guess(part, rest, doubt))
+            && field.text.parse::<i128>().is_ok_and(|number| number.abs() < 1 << bits_max)
+        {
+            fields.push(Field { text: field.text + suffix(name), ..field });
         }
     }
-    if let Some((string, bytes)) = decode_string(rest) {
-        // A usual string is as likely as a `u64`. An odd one is less likely than any integer.
-        let is_odd = string.is_empty() || string.contains(char::is_control);
-        fields.push(Field { text: show_string(&string), bytes, doubt: if is_odd { 6 } else { 2 } });
+    if let Some(field) = guess_string(rest) {
+        fields.push(Field { text: show_string(&field.text), ..field });
     }
-    if let Some(id) = rest.first_chunk::<16>()
-        && looks_like_uuid(id)
-    {
-        // `SessionId` serves here only to format 16 bytes as a UUID.
-        fields.push(Field { text: SessionId(*id).to_string(), bytes: id.len(), doubt: 7 });
+    if rest.first_chunk().is_some_and(looks_like_uuid) {
+        fields.extend(guess(PartType::Uuid, rest, 7));
     }
     let bytes = rest.len();
     // Hexadecimal always fits, and is the last resort.
-    fields.push(Field { text: format!("0x{}", hex::encode(rest)), bytes, doubt: 8 + bytes / 2 });
+    fields.extend(guess(PartType::Array { bytes }, rest, 8 + bytes / 2));
     fields
 }
 
@@ -129,16 +125,18 @@ fn looks_like_uuid(id: &[u8; 16]) -> bool {
     (1..=8).contains(&version) && variant == 0b10
 }
 
-/// Returns the number that the encoding adds to an integer, so that negative ones come first.
-fn sign_offset(name: &str, bytes: usize) -> i128 {
-    if name.starts_with('i') { 1 << (8 * bytes - 1) } else { 0 }
+/// Returns the text that follows an integer of this type, as in `42u32`.
+fn suffix(name: &str) -> &str {
+    if name == "u64" { "" } else { name }
 }
 
-/// Decodes a string without zero bytes. Also returns the length of its encoding.
-fn decode_string(rest: &[u8]) -> Option<(String, usize)> {
-    let (string, end) = rest.split_at(rest.iter().position(|byte| *byte == 0)?);
-    let string = str::from_utf8(string).ok().filter(|_| end.starts_with(&STRING_END))?;
-    Some((string.to_owned(), string.len() + STRING_END.len()))
+/// Decodes a string without zero bytes. Its text has no quotes yet.
+fn guess_string(rest: &[u8]) -> Option<Field> {
+    let end = rest.iter().position(|byte| *byte == 0)? + END.len();
+    // A usual string is as likely as a `u64`. An odd one is less likely than any integer.
+    let field = guess(PartType::String, rest.get(..end)?, 2)?;
+    let is_odd = field.text.is_empty() || field.text.contains(char::is_control);
+    Some(if is_odd { Field { doubt: 6, ..field } } else { field })
 }
 
 /// Adds the quotes and escapes of JSON, unless the string is unmistakable without them.
@@ -178,8 +176,8 @@ pub(super) fn typed_meanings(text: &str) -> Vec<KeyMeaning> {
     let mut candidates: Vec<Vec<ParsedField>> = Vec::new();
     candidates.extend(literal);
     candidates.push(vec![string_field(text)]);
-    for (name, _) in INTEGERS {
-        if let Some(integer) = parse_non_string(&format!("{text}{name}")) {
+    for name in INTEGERS {
+        if let Some(integer) = parse_non_string(&format!("{text}{}", suffix(name))) {
             candidates.push(vec![integer]);
         }
     }
@@ -210,7 +208,7 @@ fn joined(fields: &[ParsedField]) -> Vec<u8> {
 pub(super) fn prefixes(text: &str) -> Vec<Vec<u8>> {
     // The text may be a list of fields, or the start of one string that contains commas or looks like a number.
     let as_fields = prefix_of_fields(text);
-    let as_string = without_string_end(&encode_string(text));
+    let as_string = without_string_end(&escaped(text.as_bytes()));
     as_fields.into_iter().chain([as_string]).collect()
 }
 
@@ -226,7 +224,7 @@ fn prefix_of_fields(text: &str) -> Option<Vec<u8>> {
 }
 
 fn without_string_end(key: &[u8]) -> Vec<u8> {
-    key[..key.len() - STRING_END.len()].to_vec()
+    key[..key.len() - END.len()].to_vec()
 }
 
 /// Encodes fields that are separated by commas.
@@ -251,47 +249,30 @@ fn parse(mut text: &str) -> Option<Vec<ParsedField>> {
 }
 
 fn string_field(string: &str) -> ParsedField {
-    ParsedField { type_name: STRING, bytes: encode_string(string) }
+    ParsedField { type_name: STRING, bytes: escaped(string.as_bytes()) }
 }
 
 /// Encodes a field that is an integer, hexadecimal bytes or a UUID. Returns `None` for any other text.
 fn parse_non_string(field: &str) -> Option<ParsedField> {
-    for (name, bytes) in INTEGERS {
-        if let Some(integer) = parse_integer(field, name, bytes) {
+    for name in INTEGERS {
+        if let Some(integer) = parse_integer(field, name) {
             return Some(integer);
         }
     }
     if let Some(bytes) = parse_hex(field) {
         return Some(ParsedField { type_name: ANY_TYPES, bytes });
     }
-    let SessionId(id) = field.parse::<SessionId>().ok()?;
-    Some(ParsedField { type_name: "uuid", bytes: id.to_vec() })
+    Some(ParsedField { type_name: "uuid", bytes: PartType::Uuid.encode(field)? })
 }
 
-/// Encodes a field if it is an integer of the type with this name and length, one of [`INTEGERS`].
-fn parse_integer(field: &str, name: &'static str, bytes: usize) -> Option<ParsedField> {
-    let number: i128 = field.strip_suffix(name)?.parse().ok()?;
-    let unsigned = number.checked_add(sign_offset(name, bytes))?;
+/// Encodes a field if it is an integer of the type with this name, one of [`INTEGERS`].
+fn parse_integer(field: &str, type_name: &'static str) -> Option<ParsedField> {
+    let part = PartType::named(type_name)?;
+    let digits = field.strip_suffix(suffix(type_name))?;
+    let bytes = part.encode(digits)?;
     // Other spellings, such as `007` or `+7`, are strings.
-    let is_canonical = field == format!("{number}{name}");
-    let value_count: i128 = 1 << (8 * bytes);
-    let fits_type = (0..value_count).contains(&unsigned);
-    if !is_canonical || !fits_type {
-        return None;
-    }
-    let type_name = if name.is_empty() { "u64" } else { name };
-    let bytes = unsigned.to_be_bytes()[size_of::<i128>() - bytes..].to_vec();
-    Some(ParsedField { type_name, bytes })
-}
-
-fn parse_hex(text: &str) -> Option<Vec<u8>> {
-    hex::decode(text.strip_prefix("0x")?).ok()
-}
-
-/// Escapes each zero byte as `00 ff`, and appends [`STRING_END`].
-fn encode_string(string: &str) -> Vec<u8> {
-    let parts: Vec<&[u8]> = string.split('\0').map(str::as_bytes).collect();
-    [parts.join(&[0, 0xff][..]), STRING_END.to_vec()].concat()
+    let is_canonical = part.decode(&mut &bytes[..])? == digits;
+    if is_canonical { Some(ParsedField { type_name, bytes }) } else { None }
 }
 
 /// Shows a key that does not have the SDK's encoding: as text if it is readable, and otherwise in hexadecimal.
