@@ -159,8 +159,11 @@ fn operation<M: Module>(
             cx.begin_migration();
             migration::migrate_down(cx, step)
         }
-        (Export::CheckData, Call::CheckData { start, is_prepared }) => {
-            check::check_data::<M>(cx.store(), start, is_prepared).map(Returned::Response)
+        (Export::CheckData, Call::CheckData { start }) => {
+            check::check_data::<M>(cx.store(), start).map(Returned::Response)
+        }
+        (Export::CheckData, Call::ListEntries { table, rows }) => {
+            check::list_entries::<M>(table, rows).map(Returned::Response)
         }
         (export, call) => unexpected_call(export, &call),
     }

@@ -24,10 +24,14 @@ pub(crate) struct Header {
     pub(crate) session: Option<SessionId>,
     /// True while a split holds back all commands but those of the relays, which carry messages between clusters.
     pub(crate) is_frozen: bool,
+    /// True if the call is a step of some long work, and the host can say when it should end.
+    pub(crate) is_step: bool,
 }
 
 /// The bit for [`Header::is_frozen`] in the flags.
 const FLAG_FROZEN: u64 = 1;
+/// The bit for [`Header::is_step`].
+const FLAG_STEP: u64 = 2;
 
 /// Body of an input, after the header.
 #[derive(Debug, Clone)]
@@ -60,9 +64,12 @@ pub(crate) enum Call<'a> {
     Migrate(MigrationStep<'a>),
     /// Check that the stored data can be decoded, from the key `start` on. This precedes a deployment.
     CheckData {
-        /// False if the new module has not filled its indexes yet (`Prepare`), so that they may not match their tables.
-        is_prepared: bool,
         start: &'a [u8],
+    },
+    /// Check some rows of a table, and list their index entries.
+    ListEntries {
+        table: &'a [u8],
+        rows: &'a [u8],
     },
     /// Tell the next version of the module which indexes this one keeps.
     Describe,
@@ -188,8 +195,10 @@ pub(crate) fn decode_input(input: &[u8]) -> Option<(Header, Call<'_>)> {
     let session = if has_session { Some(session) } else { None };
     let tag = reader.u8()?;
     // The flags are a `u64`.
-    let is_frozen = reader.u64()? & FLAG_FROZEN != 0;
-    let header = Header { time, index, position, seed, session, is_frozen };
+    let flags = reader.u64()?;
+    let is_frozen = flags & FLAG_FROZEN != 0;
+    let is_step = flags & FLAG_STEP != 0;
+    let header = Header { time, index, position, seed, session, is_frozen, is_step };
     let call = match tag {
         1 => Call::Command { payload: reader.rest() },
         2 => Call::SessionCreated { capabilities: reader.capabilities()? },
@@ -226,11 +235,10 @@ pub(crate) fn decode_input(input: &[u8]) -> Option<(Header, Call<'_>)> {
             cursor: reader.bytes()?,
             argument: reader.rest(),
         }),
-        10 => Call::CheckData { start: reader.rest(), is_prepared: true },
+        10 | 14 => Call::CheckData { start: reader.rest() },
         11 => Call::Prepare { description: reader.bytes()?, cursor: reader.rest() },
         12 => Call::SessionExists { capabilities: reader.capabilities()? },
         13 => Call::SessionGone,
-        14 => Call::CheckData { start: reader.rest(), is_prepared: false },
         15 => Call::Describe,
         16 => Call::DescribeTypes,
         17 | 20 => Call::RewriteValues {
@@ -244,6 +252,7 @@ pub(crate) fn decode_input(input: &[u8]) -> Option<(Header, Call<'_>)> {
         22 => Call::Split(SplitCall::Describe),
         23 => Call::Split(SplitCall::FindOwners { payload: reader.rest() }),
         24 => Call::Split(SplitCall::Adopt { payload: reader.rest() }),
+        25 => Call::ListEntries { table: reader.bytes()?, rows: reader.rest() },
         _ => Call::Unknown,
     };
     Some((header, call))
@@ -284,7 +293,14 @@ pub(crate) fn decode_correction(payload: &[u8]) -> Option<Correction<'_>> {
     for _ in 0..reader.u32()? {
         meanings.push(KeyMeaning { types: reader.text()?, bytes: reader.bytes()? });
     }
-    Some(Correction { action, collection, key, value, seen, partition_key, meanings })
+    let mut entries = None;
+    if let Some(count) = reader.u32() {
+        let entries = entries.insert(Vec::new());
+        for _ in 0..count {
+            entries.push(reader.bytes()?);
+        }
+    }
+    Some(Correction { action, collection, key, value, seen, partition_key, meanings, entries })
 }
 
 /// Result of a successful call.

@@ -14,6 +14,7 @@ use crate::error::{Error, Result};
 use crate::host::Order;
 use crate::module::Module;
 use crate::store::division::{Division, Owned, Rule, has_background_work};
+use crate::store::removed_indexes;
 use crate::{per_partition, wire};
 
 /// The first byte of the response. It tells this response from the empty one of a library that is too old for splits.
@@ -26,6 +27,9 @@ const UNKNOWN_NAMES_MAX: usize = 10;
 /// Runs the check, and describes the data for the host. The response has the prefixes of the keys that a split need not
 /// copy, and the keys of the summed items. For those, the host checks that the two halves add up to the old value.
 pub(super) fn describe<M: Module>(cx: &ReadContext<'_>) -> Result<Vec<u8>> {
+    if let Some(index) = removed_indexes::list::<M>(cx.store()).first() {
+        return Err(removed_indexes::still_clearing(index));
+    }
     let skipped = skipped_prefixes::<M>();
     let problems = [
         ("these have no owner", names_where::<M>(lacks_owner)),

@@ -8,9 +8,13 @@
 //!    left, it returns a *cursor* that says where to continue, and the host repeats both calls in the next log entry.
 //! 3. In the last of these *steps*, the collections set their timers, and the new module becomes active.
 //!
-//! If the new module has a migration, that runs first. It may change rows without their indexes, so the host then
-//! passes an empty description, and all indexes are repaired. If a step fails, the old module stays active, and the
-//! migration is undone too.
+//! The host adds a record to the description for each index whose stored entries it knows to equal those that the new
+//! module computes. An index is *valid* if it has such a record, and the old module has kept it with the same options.
+//! The new module rebuilds all other indexes. Nodes up to release 0.1.4 add no records.
+//!
+//! If the new module has a migration, that runs first. It may change rows without their indexes, so the host adds no
+//! record for the tables and indexes that it has written. Older nodes then pass an empty description. If a step fails,
+//! the old module stays active, and the migration is undone too.
 //!
 //! # The calls
 //!
@@ -39,6 +43,7 @@
 //!                                       are `count`, `sum`, `count ranges` and `sum ranges`
 //! ("", "users-by-email", false)         an index that is still being filled in the background
 //! ("", "", false)                       no index, but a mark after the last one: this library knows totals
+//! ("quorate.valid", "by-city", false)   added by the host: the new module computes the stored entries
 //! ```
 
 use crate::context::Context;
@@ -47,8 +52,12 @@ use crate::module::Module;
 use crate::session::SessionId;
 use crate::store::budget::Budget;
 use crate::store::session_hooks::session_after;
-use crate::store::{EncodeKey, Key, Store};
+use crate::store::stored_type::quoted;
+use crate::store::{EncodeKey, Key, Store, leftovers, removed_indexes, table_record};
 use crate::wire::Returned;
+
+/// Takes the place of the table in the records that the host adds to a description.
+const VALID: &str = "quorate.valid";
 
 /// The name of a table, the name of its index, and whether the index is unique. It is a tuple
 /// because module versions exchange it in the encoding of keys. For an index with totals, a zero byte and their kind
@@ -67,20 +76,31 @@ fn knows_totals() -> IndexDescription {
     (String::new(), String::new(), false)
 }
 
-/// The indexes of the replaced module. The list is empty if a migration has changed the data.
-#[derive(Debug)]
+/// The description that the preparation gets from the host.
+#[derive(Debug, Default)]
 pub struct PreviousIndexes(Vec<IndexDescription>);
 
 impl PreviousIndexes {
-    /// Returns true if the replaced module has kept this index complete.
-    pub(super) fn kept(&self, index: &IndexDescription) -> bool {
-        self.0.contains(index)
+    /// Returns the indexes of the replaced module.
+    pub(super) fn all(&self) -> impl Iterator<Item = &IndexDescription> {
+        self.0.iter().filter(|(table, name, _)| table != VALID && !name.is_empty())
+    }
+
+    pub(super) fn is_valid(&self, store: Store<'_>, index: &IndexDescription) -> bool {
+        let (_, name, _) = index;
+        self.0.contains(index) && self.has_same_entries(store, name)
+    }
+
+    /// Returns true if the host knows that this module computes the entries that are stored.
+    pub(super) fn has_same_entries(&self, store: Store<'_>, index: &str) -> bool {
+        self.0.iter().any(|(table, name, _)| table == VALID && name == index)
+            && !leftovers::is_clearing(store, index)
     }
 
     /// Returns true if this index must not gain totals, because that would break a rollback: the replaced module has an
     /// index with this name, and its library cannot read totals.
     pub(super) fn prevents_totals(&self, index: &str) -> bool {
-        let has_index = self.0.iter().any(|(_, name, _)| name == index);
+        let has_index = self.all().any(|(_, name, _)| name == index);
         has_index && !self.0.contains(&knows_totals())
     }
 
@@ -112,11 +132,17 @@ pub(crate) fn describe_background_work<M: Module>(store: Store<'_>) -> Result<Re
             tables.push(json);
         }
     }
+    for index in removed_indexes::list::<M>(store) {
+        let index = quoted(&index);
+        tables.push(format!(
+            r#"{{"table":{index},"work":null,"duplicates":[],"removed-index":true}}"#
+        ));
+    }
     Ok(Returned::Response(format!("[{}]", tables.join(",")).into_bytes()))
 }
 
 /// Runs a step of `_quorate_prepare`. The cursor says where the previous step has stopped: the
-/// position of a collection in the module's list, followed by a stored key.
+/// position of a collection in the module's list, followed by the position within that collection.
 pub(crate) fn prepare<M: Module>(
     cx: &mut Context<'_, M>,
     mut description: &[u8],
@@ -124,6 +150,10 @@ pub(crate) fn prepare<M: Module>(
 ) -> Result<Returned> {
     let indexes = std::iter::from_fn(|| IndexDescription::decode(&mut description));
     let previous = PreviousIndexes(indexes.collect());
+    if cursor.is_empty() {
+        removed_indexes::take_over(cx)?;
+        table_record::forget_earlier_rebuilds(cx)?;
+    }
     // `decode` removes the position from the cursor, and leaves the key. The cursor of the first step is empty.
     let first = u32::decode(&mut cursor).unwrap_or(0);
     let mut from_key = cursor;
@@ -135,6 +165,8 @@ pub(crate) fn prepare<M: Module>(
         // The next collection starts at its first key.
         from_key = &[];
     }
+    table_record::forget_rebuilds(cx)?;
+    removed_indexes::begin(cx, &previous)?;
     // All collections are prepared, so this is the last step. Only now may they set timers and send requests. `start`
     // does the part of that work which a first installation of the module needs too.
     for collection in M::COLLECTIONS {

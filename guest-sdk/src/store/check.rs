@@ -10,12 +10,14 @@ use crate::host::Order;
 use crate::messages::is_own_key;
 use crate::module::Module;
 use crate::store::Store;
-use crate::store::budget::Budget;
 use crate::store::cursor::after;
 use crate::store::duplicates::NOTES;
+use crate::store::leftovers::is_clearing;
+use crate::store::removed_indexes::is_declared_index;
 use crate::store::stored::Stored;
 use crate::store::table_record::RECORDS;
 use crate::store::totals::TOTALS;
+use crate::wire::Reader;
 
 /// Limits of one call of [`check_data`].
 const CHECKED_ENTRIES: u32 = 1000;
@@ -23,54 +25,65 @@ const CHECKED_BYTES: usize = 1 << 20;
 /// Maximum length of the name of an unknown collection, in bytes. The rest is cut off.
 const NAME_BYTES_MAX: usize = 64;
 
-/// Decodes the stored entries from the key `start` on, until it reaches a limit.
-///
-/// `is_prepared` is true if the new module has already filled and repaired its indexes in this data, which is the
-/// *preparation*. Only then are the indexes checked too.
-pub(crate) fn check_data<M: Module>(
-    store: Store<'_>,
-    start: &[u8],
-    is_prepared: bool,
-) -> Result<Vec<u8>> {
+/// Decodes the stored entries from the key `start` on, until it reaches a limit. Skips the entries of indexes.
+pub(crate) fn check_data<M: Module>(store: Store<'_>, start: &[u8]) -> Result<Vec<u8>> {
     let entries = store.scan(start, &[], Order::Ascending, CHECKED_ENTRIES, CHECKED_BYTES)?;
-    // The scan has limited the entries. The budget limits the rows that the check of the indexes reads in addition.
-    let mut budget = Budget::new(CHECKED_BYTES);
     let mut decoded_count = 0_u32;
     let mut unknown_names = Vec::new();
-    let mut last_key = None;
+    // The first key after the last index that was found.
+    let mut skipped_until = Vec::new();
     for (key, value) in &entries {
-        if budget.is_spent() {
-            break;
+        if *key < skipped_until {
+            continue;
         }
-        last_key = Some(key);
-        // A stored key begins with the name of its collection or index, and a zero byte.
-        let name = key.split(|byte| *byte == 0).next().unwrap_or_default();
         let mut collections = M::COLLECTIONS.iter();
         // `check_entry` returns `None` for the entry of a different collection.
         let owned = collections.find_map(|owner| Some((owner, owner.check_entry(key, value)?)));
-        let Some((owner, decoded)) = owned else {
-            if !is_library_key::<M>(key) {
-                note_unknown_name(&mut unknown_names, name);
-            }
-            continue;
-        };
-        if !is_prepared && owner.has_index(&String::from_utf8_lossy(name)) {
-            // This index entry may still have the old module's format. That is no error: the preparation repairs it.
+        if let Some((owner, decoded)) = owned {
+            decoded.map_err(|error| with_key(&error, key, &owner.stored()))?;
+            decoded_count += 1;
             continue;
         }
-        decoded.map_err(|error| with_key(&error, key, &owner.stored()))?;
-        if is_prepared {
-            owner.check_indexes(store, key, value, &mut budget)?;
+        // A stored key begins with the name of its collection or index, and a zero byte.
+        let name = key.split(|byte| *byte == 0).next().unwrap_or_default();
+        if is_library_key::<M>(key) || unknown_names.last() == Some(&name) {
+            continue;
         }
-        decoded_count += 1;
+        let text = String::from_utf8_lossy(name);
+        if is_declared_index::<M>(&text) || is_clearing(store, &text) {
+            skipped_until = [name, &[1]].concat();
+        } else {
+            note_unknown_name(&mut unknown_names, name);
+        }
     }
 
     // The check is complete when a call finds no more entries. An empty key tells that to the host.
-    let next_key = match last_key {
-        Some(last_key) => after(last_key.clone()),
-        None => Vec::new(),
+    let next_key = match entries.last() {
+        Some((last_key, _)) if *last_key >= skipped_until => after(last_key.clone()),
+        _ => skipped_until,
     };
     Ok(encode_response(decoded_count, &next_key, &unknown_names))
+}
+
+/// Applies the tests of a write to rows of a table, except for uniqueness, and returns their entries in all indexes. In
+/// `rows` and in the response, stored keys and values alternate, and each follows its length in four bytes.
+pub(crate) fn list_entries<M: Module>(table: &[u8], rows: &[u8]) -> Result<Vec<u8>> {
+    // Timers can have the name of a table.
+    let found = M::COLLECTIONS.iter().find(|collection| {
+        collection.name().as_bytes() == table && collection.stored().iter().any(Stored::has_entries)
+    });
+    let Some(collection) = found else {
+        let message = format!("malformed check: the module has no table {}", table.escape_ascii());
+        return Err(Error::reserved(Error::MALFORMED_PAYLOAD, message));
+    };
+    let mut reader = Reader::new(rows);
+    let mut response = Vec::new();
+    while let Some(key) = reader.bytes()
+        && let Some(value) = reader.bytes()
+    {
+        collection.list_entries(key, value, &mut response)?;
+    }
+    Ok(response)
 }
 
 /// Adds a name to the list, unless it is there. The keys are sorted, so a repeated name can only be the last one.
@@ -103,7 +116,7 @@ pub(crate) fn is_library_key<M: Module>(key: &[u8]) -> bool {
 
 /// Adds the key to an error: decoded if possible, and without the name of the collection. The first of `types`
 /// describes the collection itself.
-fn with_key(error: &Error, key: &[u8], types: &[Stored]) -> Error {
+pub(super) fn with_key(error: &Error, key: &[u8], types: &[Stored]) -> Error {
     let encoded = key.splitn(2, |byte| *byte == 0).nth(1).unwrap_or_default();
     let decoded = types.first().and_then(|stored| stored.row_text(key));
     let message = if encoded.is_empty() {

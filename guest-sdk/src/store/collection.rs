@@ -80,23 +80,29 @@ pub trait Collection<M: Module>: Sealed {
         false
     }
 
-    /// Fails if a stored entry of this collection shows that an index does not match the rows.
+    /// Checks a stored row, and appends its index entries to the response of `check::list_entries`.
     #[doc(hidden)]
-    fn check_indexes(
+    fn list_entries(&self, stored: &[u8], value: &[u8], response: &mut Vec<u8>) -> Result<()> {
+        let _ = response;
+        self.check_entry(stored, value).unwrap_or(Ok(()))
+    }
+
+    /// Runs a step of the background work. Returns true if no work is left, and otherwise sets the timer again.
+    #[doc(hidden)]
+    fn background_step(
         &self,
-        store: Store<'_>,
-        key: &[u8],
-        value: &[u8],
+        cx: &mut Context<'_, M>,
+        payload: &[u8],
         budget: &mut Budget,
-    ) -> Result<()> {
-        let _ = (store, key, value, budget);
-        Ok(())
+    ) -> Result<bool> {
+        let _ = (cx, payload, budget);
+        Ok(true)
     }
 
     /// Adapts the data of the previous module to this one. For example, a table fills a new index.
     ///
-    /// Begins at the stored key `from`. If `budget`, the work that this step may still do, runs out first, returns the
-    /// key at which the next step continues. Must not set timers or send requests.
+    /// Begins at the position `from`, which is empty in the first step. If `budget` runs out first, returns the
+    /// position at which the next step continues. Must not set timers or send requests.
     #[doc(hidden)]
     fn prepare(
         &self,

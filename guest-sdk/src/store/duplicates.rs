@@ -10,14 +10,12 @@
 
 use crate::context::Context;
 use crate::error::Result;
-use crate::host::{Entry, KEY_BYTES_MAX, Order, SCAN_KEYS_MAX};
+use crate::host::{Entry, KEY_BYTES_MAX, Order};
 use crate::module::Module;
 use crate::store::cursor::past;
 use crate::store::{Name, Store};
 
 pub(super) const NOTES: Name = Name("quorate.duplicates");
-/// Maximum number of notes that are read to report duplicates.
-const READ_MAX: u32 = 10;
 /// Size limits of the scans for notes, and for two index entries.
 const NOTES_SCAN_BYTES: usize = 16 << 10;
 const ENTRIES_SCAN_BYTES: usize = 4 << 10;
@@ -46,20 +44,17 @@ pub(super) fn update_note<M: Module>(cx: &mut Context<'_, M>, note: &[u8]) -> Re
 }
 
 pub(super) fn has_notes(store: Store<'_>, index: &str) -> Result<bool> {
-    Ok(!first_notes(store, index)?.is_empty())
-}
-
-/// Deletes the notes of an index that is no longer staged. Notes beyond the limit of one scan stay.
-/// They are harmless, because a note counts only if its index entries exist.
-pub(super) fn delete_notes<M: Module>(cx: &mut Context<'_, M>, index: &str) -> Result<()> {
-    let prefix = prefix_of_notes(index);
-    cx.store_mut().delete_range(&prefix, &past(prefix.clone()), SCAN_KEYS_MAX).map(drop)
+    Ok(!first_notes(store, index, 1)?.is_empty())
 }
 
 /// Returns the keys of two conflicting index entries, for each of the first notes.
-pub(super) fn first_duplicates(store: Store<'_>, index: &str) -> Result<Vec<[Vec<u8>; 2]>> {
+pub(super) fn first_duplicates(
+    store: Store<'_>,
+    index: &str,
+    limit: u32,
+) -> Result<Vec<[Vec<u8>; 2]>> {
     let mut duplicates = Vec::new();
-    for (note, _) in first_notes(store, index)? {
+    for (note, _) in first_notes(store, index, limit)? {
         if let Some(entries) = first_two_entries(store, &note)? {
             duplicates.push(entries);
         }
@@ -67,9 +62,9 @@ pub(super) fn first_duplicates(store: Store<'_>, index: &str) -> Result<Vec<[Vec
     Ok(duplicates)
 }
 
-fn first_notes(store: Store<'_>, index: &str) -> Result<Vec<Entry>> {
+fn first_notes(store: Store<'_>, index: &str, limit: u32) -> Result<Vec<Entry>> {
     let prefix = prefix_of_notes(index);
-    store.scan(&prefix, &past(prefix.clone()), Order::Ascending, READ_MAX, NOTES_SCAN_BYTES)
+    store.scan(&prefix, &past(prefix.clone()), Order::Ascending, limit, NOTES_SCAN_BYTES)
 }
 
 /// Returns the keys of the first two index entries for a note, or `None` if there are fewer.

@@ -59,8 +59,8 @@ impl IndexEntry {
         Contribution { amount: self.amount, field_bytes: self.field_bytes }
     }
 
-    /// Fails if the index cannot take this entry.
-    fn check(&self, store: Store<'_>) -> Result<()> {
+    /// Fails if no index could take this entry, whatever the other rows are.
+    pub(super) fn check_limits(&self) -> Result<()> {
         if self.fields_of_row > FIELDS_MAX {
             let Self { index, fields_of_row, .. } = self;
             let message = format!(
@@ -72,7 +72,7 @@ impl IndexEntry {
         if self.totals.is_some() {
             self.contribution().check(Name(self.index))?;
         }
-        self.check_unique(store)
+        Ok(())
     }
 
     /// Fails if the index refuses duplicates, and another row has the same field.
@@ -98,49 +98,12 @@ impl IndexEntry {
         Ok(found.into_iter().map(|(stored, _)| stored).find(|stored| *stored != self.stored))
     }
 
-    /// Returns true if the index has this entry, with the right amount.
-    pub(super) fn is_stored(&self, store: Store<'_>) -> bool {
-        let Ok(Some(value)) = store.get(&self.stored) else { return false };
-        match self.totals {
-            Some(_) => value == self.contribution().encode(),
-            None => value.is_empty(),
-        }
+    /// Returns the stored value.
+    pub(super) fn value(&self) -> Vec<u8> {
+        if self.totals.is_some() { self.contribution().encode() } else { Vec::new() }
     }
 
-    /// Returns the number of stored totals that writing this entry may change, which the caller counts as work.
-    pub(super) fn changed_totals(&self) -> usize {
-        self.totals.map_or(0, TotalsKind::levels)
-    }
-
-    /// Adds the entry of an existing row if the index lacks it, and corrects its amount. An error tells the operator
-    /// which row to fix, with the text that `show_row_key` returns.
-    pub(super) fn fill<M: Module>(
-        &self,
-        cx: &mut Context<'_, M>,
-        show_row_key: impl FnOnce() -> String,
-    ) -> Result<()> {
-        self.check(cx.store()).map_err(|error| {
-            let cause = match error.code() {
-                Error::NOT_UNIQUE => "two rows have the same field",
-                Error::NOT_ENCODABLE => "the amount of a row is not an integer of 64 bits",
-                Error::VALUE_TOO_LARGE => "a row has too many fields",
-                _ => "the field of a row is too long",
-            };
-            let index = self.index;
-            let key = show_row_key();
-            // Operators see only the first 200 characters, so the key comes last.
-            let message = format!(
-                "cannot fill the index {index}: {cause}. Change the index, or first fix the row {key}"
-            );
-            Error::reserved(error.code(), message)
-        })?;
-        if !self.is_stored(cx.store()) {
-            self.write(cx.store_mut().host);
-        }
-        self.update_note(cx)
-    }
-
-    fn write(&self, host: &dyn Host) {
+    pub(super) fn write(&self, host: &dyn Host) {
         let Some(kind) = self.totals else { return host.put(&self.stored, b"") };
         let totals = StoredTotals { host, index: Name(self.index), has_ranges: kind.has_ranges };
         // `set_entry` stores the entry, and updates the totals. It is a function pointer, so that a module without
@@ -148,7 +111,7 @@ impl IndexEntry {
         (kind.set_entry)(totals, &self.stored, Some(self.contribution()));
     }
 
-    fn update_note<M: Module>(&self, cx: &mut Context<'_, M>) -> Result<()> {
+    pub(super) fn update_note<M: Module>(&self, cx: &mut Context<'_, M>) -> Result<()> {
         match self.note_key() {
             Some(note) => duplicates::update_note(cx, &note),
             None => Ok(()),
@@ -164,7 +127,7 @@ pub(super) fn delete_entry(host: &dyn Host, index: Name, kind: Option<TotalsKind
 }
 
 /// Finds an entry by its stored key, among the sorted entries of a row.
-pub(super) fn position_of_entry(entries: &[IndexEntry], stored: &[u8]) -> Option<usize> {
+fn position_of_entry(entries: &[IndexEntry], stored: &[u8]) -> Option<usize> {
     entries.binary_search_by(|entry| entry.stored.as_slice().cmp(stored)).ok()
 }
 
@@ -225,11 +188,12 @@ impl EntryChanges {
         let mut new_entries = new_row.map(entries_of).unwrap_or_default();
         if !self.skips_checks {
             for entry in &new_entries {
-                entry.check(store)?;
+                entry.check_limits()?;
+                entry.check_unique(store)?;
             }
         }
         let has_staged_totals = index.is_staged() && index.totals_kind().is_some();
-        if has_staged_totals && leftovers::is_clearing(store, name)? {
+        if has_staged_totals && leftovers::is_clearing(store, name.0) {
             // An earlier version of the module may have left wrong totals, so the index is being emptied in the
             // background. It is filled again afterwards, and gets the entries of this row then.
             return Ok(());

@@ -22,9 +22,10 @@ use crate::module::Module;
 use crate::state_versions::StateVersions;
 use crate::store::budget::{Budget, visit};
 use crate::store::leftovers::delete_with_totals;
+use crate::store::removed_indexes::is_declared_index;
 use crate::store::row_versions::split_version;
 use crate::store::table_background::still_converting;
-use crate::store::table_record::TableRecord;
+use crate::store::table_record::{TableRecord, note_rebuilds};
 use crate::store::{EncodeKey, Key, Map, Name};
 use crate::wire::Returned;
 
@@ -76,8 +77,8 @@ impl SavedCursor {
 /// The progress of one conversion.
 #[derive(Debug, Default)]
 struct Position {
-    /// True once all values are converted, and only the repair of the indexes is left. It stays false in a conversion
-    /// that repairs no indexes, such as a rename.
+    /// True once all values are converted, and only the rebuild of the indexes is left. It stays false in a conversion
+    /// that rebuilds no indexes, such as a rename.
     is_converted: bool,
     /// The stored key at which to continue. Empty at the start.
     next_key: Vec<u8>,
@@ -93,6 +94,8 @@ pub(crate) struct Conversions {
     position: Position,
     /// The collections for which this step has called a conversion so far.
     called: Vec<&'static str>,
+    /// The module's tables whose indexes a conversion has rebuilt, and no later conversion can have changed.
+    pub(super) rebuilt: Vec<&'static str>,
     budget: Budget,
     /// Once this is set, all further conversions of the step do nothing, and return the same error.
     stop: Option<Stop>,
@@ -106,6 +109,11 @@ impl Conversions {
         let finished_names = self.finished.split(|byte| *byte == 0);
         let finished_calls = finished_names.filter(|other| *other == name.0.as_bytes()).count();
         finished_calls > earlier_calls
+    }
+
+    /// Updates `rebuilt` before a conversion changes the keys with this name.
+    fn note_change<M: Module>(&mut self, name: Name) {
+        self.rebuilt.retain(|table| *table != name.0 && !is_declared_index::<M>(name.0));
     }
 
     /// Records how far a conversion has come in this step: to its end, to a position, or to an error.
@@ -179,17 +187,17 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
     where
         C: Codec<W>,
     {
-        // A map has no indexes to repair.
+        // A map has no indexes to rebuild.
         self.convert(cx, convert, |_, _, _| Ok(None))
     }
 
-    /// Converts all values, and then lets a table `repair` its indexes. `repair` gets the key at which to begin, and
+    /// Converts all values, and then lets a table `rebuild` its indexes. `rebuild` gets the key at which to begin, and
     /// returns the key at which to continue in the next step, or `None` at the end.
     pub(super) fn convert<M: Module, W>(
         &self,
         cx: &mut Context<'_, M>,
         mut convert: impl FnMut(&ReadContext<'_>, K, W) -> Result<V>,
-        repair: impl FnOnce(&mut Context<'_, M>, &[u8], &mut Budget) -> Result<Option<Vec<u8>>>,
+        rebuild: impl FnOnce(&mut Context<'_, M>, &[u8], &mut Budget) -> Result<Option<Vec<u8>>>,
     ) -> Result<()>
     where
         C: Codec<W>,
@@ -201,11 +209,10 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
                 require_one_version(cx, name)?;
                 // `visit` passes each stored key and value to the closure. If the budget ends first, it returns the key
                 // at which to continue.
-                let next = visit(cx, name, &from, budget, |cx, stored, value, budget| {
+                let next = visit(cx, name, &from, budget, |cx, stored, value| {
                     let old = decode_any_version::<W, C>(name, value)?;
                     let new = convert(cx, name.decode_key(stored)?, old)?;
                     let (new, _) = self.versions.encode::<V, C>(name, &new)?;
-                    budget.spend(new.len());
                     cx.store_mut().put(stored, &new)
                 })?;
                 if let Some(next_key) = next {
@@ -213,10 +220,10 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
                 }
                 // All rows now have the newest version, so the record of the old versions is obsolete.
                 TableRecord::delete(cx, name)?;
-                // The repair of the indexes starts at the beginning.
+                // The rebuild of the indexes starts at the beginning.
                 from.clear();
             }
-            let next = repair(cx, &from, budget)?;
+            let next = rebuild(cx, &from, budget)?;
             Ok(next.map(|next_key| Position { is_converted: true, next_key }))
         })
     }
@@ -258,7 +265,10 @@ impl<M: Module> Context<'_, M> {
         let old = Name::new(old);
         let new = Name::new(new);
         require_one_version(self, old)?;
-        each_entry(self, old, |cx, stored, value, _| {
+        if let Some(state) = &mut self.conversions {
+            state.note_change::<M>(new);
+        }
+        each_entry(self, old, |cx, stored, value| {
             let moved = moved_key(cx, stored, old, new)?;
             cx.store_mut().put(&moved, value)?;
             cx.store_mut().delete(stored)
@@ -275,7 +285,7 @@ impl<M: Module> Context<'_, M> {
     pub fn delete_collection(&mut self, name: &'static str) -> Result<()> {
         let name = Name::new(name);
         run(self, name, |cx, position, budget| {
-            let next = delete_with_totals(cx, name, &position.next_key, budget, |_| Ok(()))?;
+            let next = delete_with_totals(cx, name.0, &position.next_key, budget, |_| true)?;
             if let Some(next_key) = next {
                 return Ok(Some(Position { is_converted: false, next_key }));
             }
@@ -308,7 +318,7 @@ pub(super) fn moved_key(
 pub(super) fn each_entry<M: Module>(
     cx: &mut Context<'_, M>,
     name: Name,
-    each: impl FnMut(&mut Context<'_, M>, &[u8], &[u8], &mut Budget) -> Result<()>,
+    each: impl FnMut(&mut Context<'_, M>, &[u8], &[u8]) -> Result<()>,
 ) -> Result<()> {
     run(cx, name, |cx, position, budget| {
         if let Some(next_key) = visit(cx, name, &position.next_key, budget, each)? {
@@ -332,6 +342,7 @@ fn run<M: Module>(
     };
     let is_finished = state.is_finished(name);
     state.called.push(name.0);
+    state.note_change::<M>(name);
     if !is_finished && state.stop.is_none() {
         let worked = if cx.has_written {
             // The author's function has written before this conversion. Each step calls the function from the start,
@@ -404,6 +415,7 @@ fn migration_step<M: Module>(
         finished,
         position,
         called: Vec::new(),
+        rebuilt: Vec::new(),
         budget: Budget::STEP,
         stop: None,
     });
@@ -435,6 +447,14 @@ fn migration_step<M: Module>(
                 next.author_step += 1;
                 next.author_cursor = cursor;
                 Ok(MigrationProgress::More(next.encode()))
+            }
+            // The preparation need not rebuild the same indexes again. But the author's own writes may have bypassed
+            // them, and after a rollback, the indexes of a different module count.
+            MigrationProgress::Done
+                if author_step == 0 && !cx.has_written && step.from < step.to =>
+            {
+                note_rebuilds(cx, &state.rebuilt)?;
+                Ok(MigrationProgress::Done)
             }
             // The function has ended, or there are no conversions to remember.
             progress => Ok(progress),

@@ -266,7 +266,7 @@ pub(crate) fn describe<M: Module>() -> Vec<u8> {
     // The oldest state version whose data needs no migration, but only upgrades of single rows.
     let upgrades_from = const { StateVersions::of::<M>().upgrades_from().start };
     format!(
-        r#"{{"language":"rust","collections":[{collections}],"dropped":[{dropped}],"lists-timers":{lists_timers},"refuses-jumps":{refuses_jumps},"upgrades-from":{upgrades_from}}}"#
+        r#"{{"language":"rust","collections":[{collections}],"dropped":[{dropped}],"lists-timers":{lists_timers},"refuses-jumps":{refuses_jumps},"lists-entries":true,"upgrades-from":{upgrades_from}}}"#
     )
     .into_bytes()
 }

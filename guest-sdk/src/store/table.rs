@@ -1,7 +1,7 @@
 //! [`Table`]: a map whose rows can also be found through indexes.
 //!
-//! This file has the author's API, in which each write also updates the indexes. `table_repair.rs`
-//! fixes the indexes at a deployment, and `table_background.rs` converts rows and fills staged indexes.
+//! This file has the author's API, in which each write also updates the indexes. `table_rebuild.rs`
+//! rebuilds the indexes at a deployment, and `table_background.rs` converts rows and fills staged indexes.
 //! An author marks a new index as *staged* to have it filled in the background. It cannot be read until a later
 //! deployment removes that mark.
 
@@ -14,8 +14,10 @@ use crate::context::{Context, ReadContext};
 use crate::error::Error;
 use crate::error::Result;
 use crate::module::Module;
+use crate::store::activation::PreviousIndexes;
 use crate::store::atomic::atomically;
 use crate::store::cursor::Bounds;
+use crate::store::declaration::is_listed;
 use crate::store::index_entry::EntryChanges;
 use crate::store::row_versions::RowVersions;
 use crate::store::sealed::Sealed as _;
@@ -105,8 +107,8 @@ impl<K, V, C> Table<K, V, C> {
         self
     }
 
-    /// Limits the number of rows that one step converts or indexes in the background. By default, a step visits up to
-    /// 256 rows. With 1, a test can look at a half-converted table.
+    /// Limits the number of rows that one step converts or indexes in the background. With 1, a test can look at a
+    /// half-converted table.
     ///
     /// # Panics
     /// If `rows` is 0.
@@ -380,7 +382,19 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
     where
         C: Codec<W>,
     {
-        self.entries.convert(cx, convert, |cx, from, budget| self.repair(cx, from, budget))
+        // The rest of the migration may read the indexes, so they cannot wait for the preparation.
+        let none_valid = PreviousIndexes::default();
+        self.entries
+            .convert(cx, convert, |cx, from, budget| self.rebuild(cx, &none_valid, from, budget))?;
+        let is_own = is_listed::<M>(&self.entries.declaration)
+            && self.indexes.iter().all(|index| is_listed::<M>(&index.declaration()));
+        if is_own
+            && !self.indexes.is_empty()
+            && let Some(conversions) = &mut cx.conversions
+        {
+            conversions.rebuilt.push(self.entries.name().0);
+        }
+        Ok(())
     }
 }
 

@@ -23,7 +23,7 @@ use crate::store::index_entry::IndexEntry;
 use crate::store::page::{Decoded, Filter};
 use crate::store::row_versions::RowVersions;
 use crate::store::sealed::Sealed;
-use crate::store::totals::{TotalsKind, is_value_of_entry};
+use crate::store::totals::TotalsKind;
 use crate::store::{Key, Map, Name, Page, Set, SetRange, Store, handle};
 
 /// Finds the rows of a [`Table`](crate::Table) by a field of their values.
@@ -88,10 +88,6 @@ pub trait TableIndex<K, V>: Sealed {
     /// Returns the encoded key of the row in a stored entry.
     #[doc(hidden)]
     fn row_key<'k>(&self, stored: &'k [u8]) -> Option<&'k [u8]>;
-
-    /// As [`Collection::check_entry`](crate::Collection::check_entry).
-    #[doc(hidden)]
-    fn check_entry(&self, key: &[u8], value: &[u8]) -> Option<Result<()>>;
 }
 
 impl<I, K, V> Index<I, K, V> {
@@ -316,15 +312,6 @@ impl<I: Key, K: Key, V> TableIndex<K, V> for Index<I, K, V> {
 
     fn row_key<'k>(&self, stored: &'k [u8]) -> Option<&'k [u8]> {
         row_key::<I>(Name(self.name), stored)
-    }
-
-    fn check_entry(&self, key: &[u8], value: &[u8]) -> Option<Result<()>> {
-        // `self.entries` is a set, whose check accepts only an empty value. But in an index with totals, the value says
-        // what the entry adds to them. So hide such a value from the set, and let only an invalid one fail the check.
-        let unexpected_value: &[u8] = if is_value_of_entry(value) { &[] } else { value };
-        let checked = self.entries.check_entry(key, unexpected_value)?;
-        // A staged index may still have entries of another type. They are harmless: the background work removes them.
-        Some(if self.is_staged { Ok(()) } else { checked })
     }
 }
 

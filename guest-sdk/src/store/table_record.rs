@@ -60,6 +60,34 @@ impl TableRecord {
     }
 }
 
+/// The record of the empty name exists only between a migration and the end of the preparation. It lists the tables
+/// whose readable indexes the migration has rebuilt: the log index as a u64, and the names with zero bytes between them.
+const REBUILDS: Name = Name("");
+
+pub(super) fn note_rebuilds<M: Module>(cx: &mut Context<'_, M>, tables: &[&str]) -> Result<()> {
+    if tables.is_empty() {
+        return Ok(());
+    }
+    let list = [&cx.log_index().to_le_bytes(), tables.join("\0").as_bytes()].concat();
+    cx.store_mut().put(&key(REBUILDS), &list)
+}
+
+pub(super) fn was_rebuilt_by_migration(store: Store<'_>, table: Name) -> Result<bool> {
+    let list = store.get(&key(REBUILDS))?.unwrap_or_default();
+    let names = list.get(size_of::<u64>()..).unwrap_or_default();
+    Ok(names.split(|byte| *byte == 0).any(|name| name == table.0.as_bytes()))
+}
+
+pub(super) fn forget_rebuilds<M: Module>(cx: &mut Context<'_, M>) -> Result<()> {
+    TableRecord::delete(cx, REBUILDS)
+}
+
+/// A preparation begins in the log entry that ends its migration. An older list is from nodes without a preparation.
+pub(super) fn forget_earlier_rebuilds<M: Module>(cx: &mut Context<'_, M>) -> Result<()> {
+    let list = cx.store().get(&key(REBUILDS))?.unwrap_or_default();
+    if list.starts_with(&cx.log_index().to_le_bytes()) { Ok(()) } else { forget_rebuilds(cx) }
+}
+
 fn key(table: Name) -> Vec<u8> {
     [&RECORDS.prefix(), table.0.as_bytes()].concat()
 }

@@ -96,11 +96,6 @@ impl TotalsKind {
             (true, true) => "sum ranges",
         }
     }
-
-    /// Returns the number of levels, each of which a changed entry may write.
-    pub(super) fn levels(self) -> usize {
-        if self.has_ranges { usize::from(TOP_LEVEL) + 1 } else { 1 }
-    }
 }
 
 /// The value of an entry in an index with totals, such as `{"amount":1250,"field":8}`.
