@@ -17,12 +17,13 @@ import { describeSplit } from "./split/check.ts";
 import { findOwners } from "./split/sides.ts";
 import type { StateVersions } from "./state-versions.ts";
 import { describeBackgroundWork, describeIndexes, prepare } from "./store/activation.ts";
-import { checkData } from "./store/check.ts";
+import { checkData, listEntries } from "./store/check.ts";
 import { runCorrection } from "./store/correction.ts";
 import { runStep } from "./store/migration.ts";
 import { startSchedules } from "./store/schedules.ts";
 import * as sessions from "./store/session-hooks.ts";
 import { describeTypes, rewriteValues, showKey } from "./store/stored.ts";
+import { fireBackgroundTimer } from "./store/table-background.ts";
 import { fireTimer } from "./store/timers.ts";
 
 /** The reasons for the end of a session, by their number in the input. */
@@ -39,11 +40,6 @@ const Tag = {
   acknowledged: 4,
   timer: 5,
   migrationStep: 9,
-  /**
-   * Check that the module can read the data, and that the indexes match their tables. If `quorate_check_data` gets any
-   * other tag, the indexes have not been repaired for this module yet, and it skips them.
-   */
-  checkData: 10,
   /** After a deployment: this session exists, but the module's data may lack it. */
   sessionExists: 12,
   /** After a deployment: the module's data has this session, but it has ended. */
@@ -66,6 +62,8 @@ const Tag = {
   describeSplit: 22,
   findOwners: 23,
   adopt: 24,
+  /** Check some rows of a table, and list their index entries. */
+  listEntries: 25,
 } as const;
 
 /** Reads the fields of the input in order. */
@@ -160,7 +158,7 @@ function runEvent(module: Module, versions: StateVersions, cx: Context, tag: num
     case Tag.timer: {
       const timer = { due: input.integer(8), key: input.bytes(), payload: input.rest() };
       // The cleanup after an ended session can take several steps. `continueEnd` handles the timers for these steps.
-      if (!sessions.continueEnd(cx, timer)) fireTimer(cx, timer);
+      if (!sessions.continueEnd(cx, timer) && !fireBackgroundTimer(timer)) fireTimer(cx, timer);
       return "";
     }
     case Tag.sessionExists:
@@ -250,7 +248,10 @@ export function exportsOf(
     }),
     quorate_migrate: migration(cx, "up", versions),
     quorate_migrate_down: migration(cx, "down", versions),
-    quorate_check_data: hook((tag, input) => `\0${checkData(input.rest(), tag === Tag.checkData)}`),
+    quorate_check_data: hook(
+      (tag, input) =>
+        `\0${tag === Tag.listEntries ? listEntries(input.bytes(), input.rest()) : checkData(input.rest())}`,
+    ),
     quorate_payload_from_json: conversion("from-json"),
     quorate_payload_to_json: conversion("to-json"),
     // `prepare` gets the previous version's description of its indexes, and the cursor of the step.

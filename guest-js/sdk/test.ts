@@ -288,7 +288,7 @@ export class Simulation<C extends Commands, Q extends Queries> extends Client<C,
     await this.step({ step: "advance", milliseconds });
   }
 
-  /** Deploys another version, or rolls back: migrates the data, repairs the indexes, and checks all values. */
+  /** Deploys another version, or rolls back: migrates the data, rebuilds changed indexes, and checks all values. */
   async upgrade<D extends Commands, R extends Queries>(
     module: Module<D, R>,
     options: UpgradeOptions = {},

@@ -15,6 +15,7 @@ import { partitioning } from "../place.ts";
 import { registry } from "../registry.ts";
 import { type Bytes, host } from "../runtime.ts";
 import { KEYS_ONLY } from "../store/cursor.ts";
+import { removedIndexes, stillClearing } from "../store/removed-indexes.ts";
 import { hasWork, readRecord } from "../store/table-record.ts";
 import { noOwner, type Owned } from "./declarations.ts";
 import { encodeList } from "./encoding.ts";
@@ -37,6 +38,9 @@ export function describeSplit(dropped: readonly string[] = []): Bytes {
   // `noOwner` builds the error for any module that cannot be split, whatever the cause.
   if (!partitioning.isUsed) throw noOwner("no function of the module has a partition key");
   if (!partitioning.hasStrictKeys) throw noOwner('package.json lacks "quorate": { "strictKeys": true }');
+
+  const [removed] = removedIndexes();
+  if (removed !== undefined) throw stillClearing(removed);
 
   const skipped = skippedPrefixes();
   // For each sentence of the error message, the names that have this problem. `unconfirmed` has, for example, a unique

@@ -4,7 +4,9 @@
 // Suppose that version 1 has the index `byDate` of the table `orders`, and version 2 adds the index `byCustomer`:
 //
 // 1. The host calls `describeIndexes` of version 1. The result, its *description*, lists `byDate` as up to date.
-// 2. The host passes the description to `prepare` of version 2. That function leaves `byDate` alone, and fills
+// 2. The host finds that version 2 computes the same entries for `byDate`, and adds that to the description. An index
+//    with both records is *valid*.
+// 3. The host passes the description to `prepare` of version 2. That function leaves `byDate` alone, and fills
 //    `byCustomer` from the rows. With many rows, this takes several calls, or *steps*.
 
 import { NIL_SESSION } from "../context.ts";
@@ -15,8 +17,15 @@ import { BAD } from "../types/mismatch.ts";
 import { t } from "../types/t.ts";
 import { Budget, STEP_BYTES } from "./budget.ts";
 import type { IndexDescription, PreviousIndexes } from "./collection.ts";
+import { isClearing } from "./leftovers.ts";
+import { checkRemovedIndexes, markRemovedIndexes, removedIndexes } from "./removed-indexes.ts";
 import { startSchedules } from "./schedules.ts";
 import { sessionAfter } from "./session-hooks.ts";
+import { continueLater } from "./table-background.ts";
+import { forgetEarlierRebuilds, forgetRebuilds } from "./table-record.ts";
+
+/** Takes the place of the table in the records that the host adds to a description. */
+const VALID = "quorate.valid";
 
 /**
  * Encodes one record of a description, such as `["orders", "orders-by-date", false]`: the table, its index, and whether
@@ -56,25 +65,32 @@ export function describeIndexes(): Bytes {
 
 /** Tells operators what the tables do in the background. */
 export function describeBackgroundWork(): Bytes {
-  const tables = registry.collections.flatMap((collection) => collection.backgroundWork?.() ?? []);
+  const tables = registry.collections.flatMap((collection) => collection.background?.describe() ?? []);
+  for (const table of removedIndexes())
+    tables.push({ table, work: null, duplicates: [], "removed-index": true });
   return host.toUtf8(JSON.stringify(tables));
 }
 
 /** Reads the result of the previous module's `describeIndexes`. */
 function readDescription(description: Bytes): PreviousIndexes {
   const listed = new Set<Bytes>();
-  const names = new Set<string>();
+  const all: { table: string; name: string }[] = [];
   const reader = { bytes: description, at: 0 };
   for (let index = INDEX.decode(reader); index !== BAD; index = INDEX.decode(reader)) {
-    const [, name] = index;
+    const [table, name] = index;
     listed.add(INDEX.encode(index));
-    names.add(name);
+    if (table !== VALID && name !== "") all.push({ table: table.split("\0", 1)[0] as string, name });
   }
+  const hasSameEntries = ({ name }: IndexDescription) =>
+    listed.has(INDEX.encode([VALID, name, false])) && !isClearing(name);
   return {
-    kept: (table, index) => listed.has(encodeKept(table, index)),
+    all,
+    hasSameEntries,
+    isValid: (table, index) => listed.has(encodeKept(table, index)) && hasSameEntries(index),
     isFilling: (index) => listed.has(encodeFilling(index)),
     // An existing index must not gain totals if the previous module could not read it again after a rollback.
-    preventsTotals: ({ name }) => names.has(name) && !listed.has(encodeKnowsTotals()),
+    preventsTotals: ({ name }) =>
+      all.some((index) => index.name === name) && !listed.has(encodeKnowsTotals()),
   };
 }
 
@@ -82,7 +98,7 @@ function readDescription(description: Bytes): PreviousIndexes {
  * Lets the collections fill their indexes, from `cursor` on, until the budget of one step is used up. Returns the cursor
  * for the next step, or `undefined` if all collections are prepared.
  *
- * A cursor is the position of a collection in four bytes, followed by a stored key. It is empty for the first step.
+ * A cursor is the position of a collection in four bytes, followed by its own position. It is empty at first.
  */
 function prepareCollections(previous: PreviousIndexes, cursor: Bytes): Bytes | undefined {
   const first = cursor === "" ? 0 : Number(host.fromIntegerKey(cursor, 0, 4, false));
@@ -107,9 +123,17 @@ export function prepare(description: Bytes, cursor: Bytes): Bytes {
   // On one of several partitions, this refuses a module that is not ready for partitions (../place.ts).
   checkActivation();
   const previous = readDescription(description);
+  if (cursor === "") {
+    checkRemovedIndexes();
+    forgetEarlierRebuilds();
+  }
   const nextCursor = prepareCollections(previous, cursor);
   if (nextCursor !== undefined) return `\x02${nextCursor}`;
 
+  forgetRebuilds();
+  markRemovedIndexes(previous);
+  // The timer of any table clears them. Choose a table of the previous module, which then knows it after a rollback.
+  if (removedIndexes().length > 0) continueLater(previous.all.find(({ table }) => table !== "")?.table ?? "");
   const { collections } = registry;
   // All collections are prepared, so they may now set their timers.
   for (const collection of collections) collection.activate?.(previous);

@@ -6,7 +6,7 @@
 
 import type { Context } from "../context.ts";
 import { malformedState, Refusal } from "../errors.ts";
-import { declare, registry } from "../registry.ts";
+import { declare, phase, registry } from "../registry.ts";
 import { type Bytes, host, shortcut } from "../runtime.ts";
 import { writeWhole } from "../types/containers.ts";
 import { fit } from "../types/fit.ts";
@@ -37,13 +37,14 @@ export interface IndexDescription {
   readonly totals?: { readonly label: string } | undefined;
 }
 
-/**
- * Tells a new module which indexes the replaced module had, so that it knows which ones it must fill. If a migration
- * has changed the data, the old indexes may no longer match the rows, and the replaced module counts as having none.
- */
+/** Tells a new module which indexes the replaced module had, so that it knows which ones it must rebuild. */
 export interface PreviousIndexes {
-  /** Returns true if the replaced module has kept this index up to date. */
-  kept(table: string, index: IndexDescription): boolean;
+  /** The table is "" for an index that was still being filled. */
+  readonly all: readonly { table: string; name: string }[];
+  /** Returns true if the index is valid (activation.ts). */
+  isValid(table: string, index: IndexDescription): boolean;
+  /** Returns true if the host knows that this module computes the entries that are stored. */
+  hasSameEntries(index: IndexDescription): boolean;
   /** Returns true if the replaced module was still filling this index in the background. */
   isFilling(index: IndexDescription): boolean;
   /**
@@ -59,21 +60,21 @@ export interface Collection {
   readonly indexes: readonly IndexDescription[];
   /** If the collection has entries for sessions: the part of their stored keys before the session's id. */
   readonly sessionsPrefix?: Bytes;
-  /** Decodes a stored entry of the collection or of its indexes. */
+  /** Decodes a stored entry of the collection. */
   checkEntry(key: Bytes, value: Bytes): void;
-  /** Throws if a stored entry shows that an index does not match the rows. */
-  checkIndexes?(key: Bytes, value: Bytes, budget: Budget): void;
+  /** Only for a table: checks these rows, and returns their index entries (check.ts). */
+  listEntries?(rows: Bytes): Bytes;
   /** Describes the indexes for the next version of the module. */
   describeIndexes?(): { kept: IndexDescription[]; filling: IndexDescription[] };
   /**
-   * Fits the data to this module at a deployment, for example by filling a new index. Begins at the stored key `from`,
-   * and returns the key at which to continue if `budget` ends first.
+   * Fits the data to this module at a deployment, for example by filling a new index. Begins at the position `from`,
+   * which is empty at first. Returns the position at which to continue if `budget` ends first.
    */
   prepare?(previous: PreviousIndexes, from: Bytes, budget: Budget): Bytes | undefined;
   /** Runs when all collections are prepared. Unlike `prepare`, it may set timers. */
   activate?(previous: PreviousIndexes): void;
-  /** Returns a report for operators, if the collection has one. */
-  backgroundWork?(): object | undefined;
+  /** Only for a table: its work between commands (table-background.ts). */
+  readonly background?: { step(payload: Bytes, budget: Budget): boolean; describe(): object | undefined };
   /** In a migration: converts the rows back to the state version `target`, if the upgrades can. */
   undoUpgrades?(target: number): void;
   /** Adds a session. Returns false if the collection has it already, or does not need it. */
@@ -88,11 +89,18 @@ export function declareCollection(collection: Collection): void {
   declare(registry.collections, collection, `the collection ${collection.name}`);
 }
 
+/**
+ * The collections and indexes that this step of a migration has declared, renamed or deleted by their names. It can
+ * change their keys without the module's own table, and so without updating the indexes.
+ */
+export const namedInMigration = new Set<string>();
+
 /** Returns the prefix of all stored keys of a collection. */
 export function prefixOf(name: string): Bytes {
   if (typeof name !== "string" || !/^[ -~]{1,64}$/.test(name)) {
     throw new TypeError(`the name of a collection has 1 to 64 printable ASCII characters, unlike "${name}"`);
   }
+  if (phase.current === "migrating") namedInMigration.add(name);
   return `${name}\0`;
 }
 

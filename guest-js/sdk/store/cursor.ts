@@ -10,6 +10,7 @@ export const KEYS_ONLY = 2;
 /** Each batch is twice as large as the previous one, so both short and long reads are cheap. */
 const FIRST_BATCH = 16;
 const LARGEST_BATCH = 256;
+const WALKED_BATCH = 64;
 
 export type Entry = [key: Bytes, value: Bytes];
 
@@ -41,6 +42,29 @@ export function cursor(
     at += 2;
     return [batch[at - 2] as Bytes, batch[at - 1] as Bytes];
   };
+}
+
+/**
+ * Calls `each` for the entries in `[start, end)`. Returns the key at which to continue, if the budget ends first. This
+ * is much cheaper than a cursor, but `each` must not change later keys of the range.
+ */
+export function walk(
+  start: Bytes,
+  end: Bytes,
+  budget: { isSpentBefore(value: Bytes): boolean },
+  each: (key: Bytes, value: Bytes) => void,
+): Bytes | undefined {
+  while (start < end) {
+    const batch = host.scan(start, end, 0, WALKED_BATCH);
+    if (batch.length === 0) break;
+    for (let at = 0; at < batch.length; at += 2) {
+      const value = batch[at + 1] as Bytes;
+      if (budget.isSpentBefore(value)) return batch[at];
+      each(batch[at] as Bytes, value);
+    }
+    start = after(batch[batch.length - 2] as Bytes);
+  }
+  return undefined;
 }
 
 /** Returns the first key with this prefix. */

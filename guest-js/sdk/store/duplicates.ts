@@ -6,12 +6,10 @@
 
 import { type Bytes, host } from "../runtime.ts";
 import { KEYS_ONLY } from "./cursor.ts";
-import { KEY_BYTES_MAX, past, put, remove, removeRange, SCAN_KEYS_MAX } from "./store.ts";
+import { KEY_BYTES_MAX, past, put, remove } from "./store.ts";
 
 /** A note has no value. Its key is this prefix, and then what its index entries share: the index's name and the field. */
 export const NOTES: Bytes = "quorate.duplicates\0";
-/** The number of notes that are read to give examples in an error or a report. */
-const READ_MAX = 10;
 
 /** Returns the key of the note for the entries that begin with `field`, unless the store would refuse that key. */
 export function noteKey(field: Bytes): Bytes | undefined {
@@ -28,17 +26,9 @@ export function hasNotes(indexPrefix: Bytes): boolean {
   return firstKeys(NOTES + indexPrefix, 1).length > 0;
 }
 
-/**
- * Deletes the notes of an index that is no longer staged. Notes beyond the limit of a scan stay. They are harmless,
- * because a reader checks each note against the entries of the index.
- */
-export function deleteNotes(indexPrefix: Bytes): void {
-  removeRange(NOTES + indexPrefix, past(NOTES + indexPrefix), SCAN_KEYS_MAX);
-}
-
 /** Returns examples of duplicates: two index entries for each of the first notes. */
-export function firstDuplicates(indexPrefix: Bytes): Bytes[][] {
-  const notes = firstKeys(NOTES + indexPrefix, READ_MAX);
+export function firstDuplicates(indexPrefix: Bytes, limit: number): Bytes[][] {
+  const notes = firstKeys(NOTES + indexPrefix, limit);
   return notes.map(firstTwoEntries).filter((entries) => entries.length === 2);
 }
 

@@ -3,7 +3,7 @@
 import type { Context, ReadContext } from "../context.ts";
 import { type Bytes, host } from "../runtime.ts";
 import type { KeyType } from "../types/type.ts";
-import { type Budget, visit } from "./budget.ts";
+import { visit } from "./budget.ts";
 import { type Keys, keysOf } from "./collection.ts";
 import { KEYS_ONLY } from "./cursor.ts";
 import { convert, type Pass, rename } from "./migration.ts";
@@ -44,17 +44,12 @@ export abstract class Keyed<K> {
    * A *pass* is a piece of work that can stop when a step's budget is spent, and continue in the next step
    * (migration.ts).
    */
-  protected convert(
-    prefix: Bytes,
-    each: (key: Bytes, value: Bytes, budget: Budget) => void,
-    then: Pass[] = [],
-  ): void {
-    const pass: Pass = (from, budget) =>
-      visit(prefix, from, budget, (key, value) => each(key, value, budget));
+  protected convert(prefix: Bytes, each: (key: Bytes, value: Bytes) => void, then: Pass[] = []): void {
+    const pass: Pass = (from, budget) => visit(prefix, from, budget, each);
     convert(this.name, [pass, ...then, ...this.passesAfterConversion()]);
   }
 
-  /** Returns work that must follow each conversion or rename. A table repairs its indexes here. */
+  /** Returns work that must follow each conversion or rename. A table rebuilds its indexes here. */
   protected passesAfterConversion(): Pass[] {
     return [];
   }

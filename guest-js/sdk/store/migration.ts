@@ -10,13 +10,13 @@
 
 import { type Context, synchronous } from "../context.ts";
 import { Refusal } from "../errors.ts";
-import { phase } from "../registry.ts";
+import { phase, registry } from "../registry.ts";
 import { type Bytes, host } from "../runtime.ts";
 import { Budget, STEP_BYTES, visit } from "./budget.ts";
-import { prefixOf } from "./collection.ts";
+import { namedInMigration, prefixOf } from "./collection.ts";
 import { deleteWithTotals } from "./leftovers.ts";
 import { changes, checkKey, put, remove } from "./store.ts";
-import { deleteRecord, requireOneVersion } from "./table-record.ts";
+import { deleteRecord, noteRebuilds, requireOneVersion } from "./table-record.ts";
 
 export interface MigrationStep {
   /** The state version of the data before the migration. */
@@ -44,6 +44,8 @@ interface Progress {
   pass: number;
   /** The author's own cursor, with which the function has asked for another step. */
   cursor?: string | undefined;
+  /** True if the migration may have changed a table with indexes other than through the module's own declaration. */
+  bypassesIndexes?: boolean;
 }
 
 /** The state of the running step. */
@@ -110,7 +112,7 @@ export function forgetVersions(name: string): Pass {
 /** Moves all entries of the collection `oldName` to the collection `name`, and then runs the passes `then`. */
 export function rename(oldName: string, name: string, then: Pass[] = []): void {
   const old = prefixOf(oldName);
-  const prefix = prefixOf(name);
+  const prefix = `${name}\0`;
   if (old === prefix) return;
   requireOneVersion(oldName);
   const move = (key: Bytes, value: Bytes) => {
@@ -127,7 +129,8 @@ export function rename(oldName: string, name: string, then: Pass[] = []): void {
 
 /** In a migration: deletes all entries of a collection or index of another version. The rules of `migrate` apply. */
 export function deleteCollection(_cx: Context, name: string): void {
-  const removeAll: Pass = (from, budget) => deleteWithTotals(name, from, budget);
+  const prefix = prefixOf(name);
+  const removeAll: Pass = (from, budget) => deleteWithTotals(name, from || prefix, budget);
   convert(name, [removeAll, forgetVersions(name)]);
 }
 
@@ -179,8 +182,18 @@ export function runStep(
   phase.current = "migrating";
   try {
     const needsAnotherStep = callMigration(cx, migrate, { ...step, cursor: progress.cursor }, state);
-    if (!needsAnotherStep) return undefined;
+    const tables = registry.collections.filter(({ indexes }) => indexes.length > 0);
+    progress.bypassesIndexes ||= tables.some((table) =>
+      [table, ...table.indexes].some(({ name }) => namedInMigration.has(name)),
+    );
+    if (!needsAnotherStep) {
+      // Each conversion of a table has rebuilt its indexes. After a rollback, the indexes of a different module count.
+      const converted = tables.map(({ name }) => name).filter((name) => progress.finished.includes(name));
+      if (step.from < step.to && !progress.bypassesIndexes) noteRebuilds(converted);
+      return undefined;
+    }
   } finally {
+    namedInMigration.clear();
     runningStep = undefined;
     phase.current = "running";
   }

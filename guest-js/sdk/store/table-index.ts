@@ -22,14 +22,15 @@ import type { Shape } from "../types/shape.ts";
 import type { KeyType } from "../types/type.ts";
 import { type Keys, keysOf, type Values } from "./collection.ts";
 import { type Entry, firstKey, KEYS_ONLY } from "./cursor.ts";
-import { noteKey, updateNote } from "./duplicates.ts";
+import { firstDuplicates, noteKey, updateNote } from "./duplicates.ts";
 import { storedTotalsOf, type TotalsOption } from "./index-totals.ts";
 import { type Bounds, Range, type Span, spanOf } from "./range.ts";
 import { checkKey, KEY_BYTES_MAX, put, remove } from "./store.ts";
-import { type Integer, isAmount, type StoredTotals, valueOfEntry } from "./totals.ts";
+import { keyText } from "./stored.ts";
+import { type Integer, type StoredTotals, valueOfEntry } from "./totals.ts";
 
 // `callPure` calls a function of the author, and traps if that function uses the time, random numbers or the store.
-const { callPure, toKeyAs } = host;
+const { callPure, toKeyAs, toLittleEndian } = host;
 const { isSafeInteger } = Number;
 
 /** Maximum number of distinct fields that a row has in one index. */
@@ -38,6 +39,17 @@ const FIELDS_MAX = 256;
  * An entry of up to this length needs no check of its size: it and the keys of its totals surely fit into the store.
  */
 const SHORT_ENTRY_BYTES = 512;
+
+/** An empty value in a list of entries: just its length. */
+const NO_VALUE: Bytes = "\0\0\0\0";
+
+/** Explains the code with which an index has refused an entry. */
+const CAUSES = new Map([
+  [Refusal.NOT_UNIQUE, "two rows have the same field"],
+  [Refusal.NOT_ENCODABLE, "the amount of a row is not an integer of 64 bits"],
+  [Refusal.VALUE_TOO_LARGE, "a row has too many fields"],
+  [Refusal.KEY_TOO_LONG, "the field of a row is too long"],
+]);
 
 /** The options of an index, with their defaults filled in. */
 export interface IndexKind<V> {
@@ -161,12 +173,84 @@ export class StoredIndex<F, K, V> {
     return amount;
   }
 
-  /** Returns true if the index has this entry, with the right amount. */
-  isStored(entry: Bytes, rowKey: Bytes, amount: Integer): boolean {
-    const value = entry.length <= KEY_BYTES_MAX ? host.get(entry) : undefined;
-    // Without totals, an entry has an empty value.
-    if (!this.totals) return value === "";
-    return isAmount(amount) && value === valueOfEntry(amount, this.fieldBytes(entry, rowKey));
+  /**
+   * Checks and stores the entries of an existing row. With `listed`, appends them to that response of `listEntries`
+   * (check.ts) instead, and ignores uniqueness. Each exception becomes a refusal that names the row.
+   */
+  fill(rowKey: Bytes, row: V, listed?: Bytes[]): void {
+    try {
+      if (!this.isEach) {
+        const entry = this.entryOf(rowKey, row);
+        if (entry !== undefined) this.fillEntry(entry, rowKey, this.amount ? this.amountOf(row) : 0, listed);
+        return;
+      }
+      const entries = this.entriesOf(rowKey, row);
+      const amount = entries.length > 0 ? this.amountOf(row) : 0;
+      this.checkCount(entries.length);
+      for (let at = 0; at < entries.length; at++)
+        this.fillEntry(entries[at] as Bytes, rowKey, amount, listed);
+    } catch (error) {
+      throw this.cannotFill(rowKey, error);
+    }
+  }
+
+  private fillEntry(entry: Bytes, rowKey: Bytes, amount: Integer, listed: Bytes[] | undefined): void {
+    const { totals } = this;
+    const fieldBytes = totals ? this.fieldBytes(entry, rowKey) : 0;
+    if (entry.length > KEY_BYTES_MAX) checkKey(entry);
+    totals?.check(amount, fieldBytes);
+    if (listed) {
+      const value = totals && valueOfEntry(amount, fieldBytes);
+      listed.push(
+        toLittleEndian(entry.length, 4),
+        entry,
+        value ? toLittleEndian(value.length, 4) + value : NO_VALUE,
+      );
+      return;
+    }
+    if (this.isUnique) this.checkUnique(entry, rowKey);
+    if (totals) totals.replace(undefined, entry, amount, fieldBytes);
+    else put(entry, "");
+    if (this.isUnique) this.updateNoteOf(entry, rowKey);
+  }
+
+  /** Runs the author's functions as a write does, only for the changes that they may make to the row. */
+  runFunctions(rowKey: Bytes, row: V): void {
+    try {
+      if (!this.amount) callPure(this.fieldOfRow, row, this.impurity);
+      else if (this.entriesOf(rowKey, row).length > 0) this.amountOf(row);
+    } catch (error) {
+      throw this.cannotFill(rowKey, error);
+    }
+  }
+
+  private cannotFill(rowKey: Bytes, error: unknown): Refusal {
+    const start = `cannot fill the index ${this.name}`;
+    const row = `${keyText(this.rowKeys, rowKey)} of ${this.rowKeys.name}`;
+    if (!(error instanceof Refusal && CAUSES.has(error.code))) {
+      return new Refusal(
+        Refusal.MALFORMED_STATE,
+        `${start}: for the row ${row}, its function fails with ${error}`,
+      );
+    }
+    const other = error instanceof FieldTaken && error.otherRow;
+    const rows = other ? `${keyText(this.rowKeys, other)} or ${row}` : row;
+    // Operators see only the first 200 characters, so the keys come last.
+    return new Refusal(
+      error.code,
+      `${start}: ${CAUSES.get(error.code)}. Change the index, or first fix the row ${rows}`,
+    );
+  }
+
+  /** Returns the stored keys of up to `limit` pairs of rows that got the same field while the index was staged. */
+  notedDuplicates(limit: number): Bytes[][] {
+    if (!this.isUnique) return [];
+    return firstDuplicates(this.prefix, limit).map((pair) => pair.map((entry) => this.rowKeyOf(entry) ?? ""));
+  }
+
+  refuseNotedDuplicates(): void {
+    const [one, other] = this.notedDuplicates(1)[0] ?? [];
+    if (other) throw this.cannotFill(other, new FieldTaken(this.name, one));
   }
 
   /** Stores an entry that has passed `checkEntry`. */
@@ -231,6 +315,27 @@ export class StoredIndex<F, K, V> {
   }
 }
 
+/**
+ * Returns a function that adds a row to those of a table's `indexes` that are `chosen`.
+ *
+ * The function of an index may change the row, as `row.tags.sort()` does, and later indexes then see the changed row.
+ * So the functions of all earlier indexes run too, as in a write.
+ */
+export function fillerOf<K, V>(
+  indexes: StoredIndex<unknown, K, V>[],
+  chosen: StoredIndex<unknown, K, V>[],
+): (rowKey: Bytes, row: V) => void {
+  const isChosen = indexes.map((index) => chosen.includes(index));
+  const count = isChosen.lastIndexOf(true) + 1;
+  return (rowKey, row) => {
+    for (let at = 0; at < count; at++) {
+      const index = indexes[at] as StoredIndex<unknown, K, V>;
+      if (isChosen[at]) index.fill(rowKey, row);
+      else index.runFunctions(rowKey, row);
+    }
+  };
+}
+
 /** The refusal of a unique index. Its message does not name the other row, because clients see it. */
 export class FieldTaken extends Refusal {
   readonly #index: string;
@@ -240,6 +345,11 @@ export class FieldTaken extends Refusal {
     super(Refusal.NOT_UNIQUE, `another entry has the same field in ${index}`);
     this.#index = index;
     this.#otherRow = otherRow;
+  }
+
+  /** The stored key of the row that has the field. */
+  get otherRow(): Bytes | undefined {
+    return this.#otherRow;
   }
 
   /** Returns the refusal for an operator. `show` turns the stored key of the other row into text. */

@@ -38,6 +38,27 @@ export function deleteRecord(table: string): void {
   if (host.has(RECORDS + table)) remove(RECORDS + table);
 }
 
+/**
+ * Tells the preparation that the migration has rebuilt the readable indexes of these tables. The list is stored as the
+ * record of the empty name: the log index in eight bytes, and the names with zero bytes between them.
+ */
+export function noteRebuilds(tables: string[]): void {
+  if (tables.length > 0) put(RECORDS, host.toLittleEndian(host.index(), 8) + tables.join("\0"));
+}
+
+export function wasRebuiltByMigration(table: string): boolean {
+  return host.get(RECORDS)?.slice(8).split("\0").includes(table) ?? false;
+}
+
+export function forgetRebuilds(): void {
+  deleteRecord("");
+}
+
+/** A preparation begins in the log entry that ends its migration. An older list is from nodes without a preparation. */
+export function forgetEarlierRebuilds(): void {
+  if (!host.get(RECORDS)?.startsWith(host.toLittleEndian(host.index(), 8))) forgetRebuilds();
+}
+
 /** Returns true if rows of an older version may still exist. */
 export function isConverting(record: TableRecord): boolean {
   return record.oldest < record.newest;

@@ -4,7 +4,7 @@
 // index stores an *entry*: a key that consists of the field and the key of the row.
 //
 // This file has the author's interface, and keeps the indexes in step with each write. The work at a deployment is in
-// table-repair.ts and table-background.ts.
+// table-rebuild.ts and table-background.ts.
 //
 // An index can have three extras: several entries for one row (`indexEach`), a count and a sum for each field (the
 // option `totals`), and being filled in the background (the option `staged`). An index without any of them is *plain*,
@@ -14,7 +14,7 @@ import { type Context, type ReadContext, synchronous } from "../context.ts";
 import { partitioning } from "../place.ts";
 import { type Bytes, host, shortcut } from "../runtime.ts";
 import { declareOwnedKeys, type RowOwnerOptions } from "../split/declarations.ts";
-import { kebabCase } from "../types/object.ts";
+import { kebabCase, type RequiredFields } from "../types/object.ts";
 import { uuid } from "../types/scalars.ts";
 import type { AnyType, Exact, KeyType } from "../types/type.ts";
 import { declareCollection } from "./collection.ts";
@@ -29,8 +29,9 @@ import { Sequence } from "./sequence.ts";
 import { atomically, checkKey, KEY_BYTES_MAX, put, remove } from "./store.ts";
 import { declareStored, declareVersions } from "./stored.ts";
 import { Index, StoredIndex } from "./table-index.ts";
-import { TableRepair } from "./table-repair.ts";
+import { TableRebuild } from "./table-rebuild.ts";
 import type { StoredTotals } from "./totals.ts";
+import type { Upgraded } from "./upgrade-chain.ts";
 
 export interface IndexOptions {
   /** Two rows cannot have the same field: `set` then throws `Refusal.NOT_UNIQUE`. */
@@ -65,7 +66,7 @@ const REPLACEABLE = ["insert", "patch", "upgrade", "version", "rowsPerStep", "in
 
 export class Table<K, V> extends StoredMap<K, V> {
   private readonly storedIndexes: StoredIndex<unknown, K, V>[] = [];
-  private readonly repair: TableRepair<K, V>;
+  readonly #rebuild: TableRebuild<K, V>;
   /** The source of keys for `insert`. */
   readonly #ids: Sequence<number | bigint> | "uuid" | undefined;
   /**
@@ -98,12 +99,17 @@ export class Table<K, V> extends StoredMap<K, V> {
       this.#append = shortcut("append", this.storedKeys.prefix, key.shape, value.shape, () => undefined);
     }
     this.#versions = new RowVersions(name, value);
-    this.repair = new TableRepair(this.storedKeys, this.storedValues, this.#versions, this.storedIndexes);
-    declareCollection(this.repair);
+    this.#rebuild = new TableRebuild(this.storedKeys, this.storedValues, this.#versions, this.storedIndexes);
+    declareCollection(this.#rebuild);
     const updateIndexes = (stored: Bytes, oldRow: V | undefined, row: V | undefined) =>
       this.updateIndexes(0, stored, oldRow, row);
     const { storedKeys: keys, storedValues: values } = this;
     declareOwnedKeys({ kind: "rows", rule: owner, addsTo, keys, values, updateIndexes }, key);
+  }
+
+  /** This method is static, because an index could not have the name of an ordinary one. */
+  static indexesOf<K, V>(table: Table<K, V>): readonly StoredIndex<unknown, K, V>[] {
+    return table.storedIndexes;
   }
 
   /**
@@ -169,7 +175,14 @@ export class Table<K, V> extends StoredMap<K, V> {
     this.storedIndexes.push(stored);
     this.#append = undefined;
     if (!stored.isPlain) this.#plainIds = undefined;
-    declareStored({ name, kind: "index", key: type, index: { table: this.name, unique, staged } });
+    const entryRules = [field, isEach, stored.totals?.label, totals === true ? undefined : totals?.sum];
+    declareStored({
+      name,
+      kind: "index",
+      key: type,
+      index: { table: this.name, unique, staged },
+      entryRules,
+    });
     if (staged) return this.#addStagedProperty(property, name);
     const index = new Index(stored, this.storedKeys, this.storedValues);
     Object.assign(index, totalsMethods(stored.fields, stored.totals));
@@ -190,16 +203,17 @@ export class Table<K, V> extends StoredMap<K, V> {
    * soon as the module is active, and the stored rows follow in the background.
    *
    * `toNew` converts a row of the type `old`, and must depend only on that row. Upgrades form a chain: each result is
-   * passed to the `toNew` of the next upgrade, and the last result has the table's type.
+   * passed to the `toNew` of the next upgrade, and the last result has the table's type. Until then, tsc allows no
+   * use of the table.
    */
   upgrade<Old, New>(
     version: number,
     old: AnyType<Old>,
     toNew: (old: Old) => New,
     { back }: UpgradeOptions<Old, New> = {},
-  ): this {
+  ): Upgraded<New, this, K, V> {
     this.#versions.add(version, old, toNew, back);
-    return this.#useVersions();
+    return this.#useVersions() as Upgraded<New, this, K, V>;
   }
 
   /** Write this in place of all `upgrade` calls up to `version`, once each cluster has converted its rows. */
@@ -221,12 +235,12 @@ export class Table<K, V> extends StoredMap<K, V> {
   }
 
   /**
-   * Limits the rows that one step of the background work visits, which are otherwise up to 256. With 1, a test can
+   * Limits the rows that one step of the background work visits. With 1, a test can
    * look at a half-converted table.
    */
   rowsPerStep(rows: number): this {
     if (!Number.isInteger(rows) || rows < 1) throw new TypeError("a step visits at least one row");
-    this.repair.background.rowsPerStep = rows;
+    this.#rebuild.background.rowsPerStep = rows;
     return this;
   }
 
@@ -306,9 +320,9 @@ export class Table<K, V> extends StoredMap<K, V> {
     return keys.length;
   }
 
-  /** Repairs the indexes after a migration has converted or renamed the rows. */
+  /** Rebuilds the indexes after a migration has converted or renamed the rows. */
   protected override passesAfterConversion(): Pass[] {
-    return [(from, budget) => this.repair.run(from, budget)];
+    return [this.#rebuild.rebuildAll];
   }
 
   /**
@@ -387,18 +401,18 @@ export class Table<K, V> extends StoredMap<K, V> {
  * tools.byOwner.values(cx, { eq: "ann" }).take(10);
  * ```
  */
-export function table<K extends number | bigint, V>(
+export function table<K extends number | bigint, V, Required = never>(
   name: string,
   ids: Sequence<K>,
-  value: AnyType<V>,
+  value: AnyType<V> & RequiredFields<Required>,
   options?: EditOptions & RowOwnerOptions<NoInfer<K>, NoInfer<V>>,
-): Table<K, V>;
-export function table<K, V>(
+): Table<K, V> & RequiredFields<Required>;
+export function table<K, V, Required = never>(
   name: string,
   key: KeyType<K>,
-  value: AnyType<V>,
+  value: AnyType<V> & RequiredFields<Required>,
   options?: EditOptions & RowOwnerOptions<NoInfer<K>, NoInfer<V>>,
-): Table<K, V>;
+): Table<K, V> & RequiredFields<Required>;
 export function table(
   name: string,
   key: KeyType<unknown> | Sequence<number | bigint>,
@@ -409,6 +423,6 @@ export function table(
     key instanceof Sequence
       ? new Table(name, key.type, value, key, options)
       : new Table(name, key, value, undefined, options);
-  declareEditable({ name, options, rows });
+  declareEditable({ name, options, rows, indexes: Table.indexesOf(rows as Table<unknown, unknown>) });
   return rows;
 }

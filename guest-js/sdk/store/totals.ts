@@ -110,8 +110,6 @@ export class StoredTotals {
   readonly hasRanges: boolean;
   /** The text by which two versions of a module recognise the same kind of totals. */
   readonly label: string;
-  /** The number of levels, each of which a changed entry may write. */
-  readonly levels: number;
   private readonly index: string;
   /** The hash of each field begins with the name of the index. */
   private readonly hashOfName: number;
@@ -130,10 +128,9 @@ export class StoredTotals {
     this.hasSum = hasSum;
     this.hasRanges = hasRanges;
     this.label = (hasSum ? "sum" : "count") + (hasRanges ? " ranges" : "");
-    this.levels = hasRanges ? TOP_LEVEL + 1 : 1;
     this.fieldStart = index.length + 1;
     this.prefixes = Array.from(
-      { length: this.levels },
+      { length: hasRanges ? TOP_LEVEL + 1 : 1 },
       (_, level) => prefixOfTotals(index) + String.fromCharCode(level),
     );
     this.ends = this.prefixes.map(past);
@@ -340,7 +337,7 @@ export class StoredTotals {
 }
 
 /** Returns true if the author's function has returned a valid amount. */
-export function isAmount(amount: unknown): boolean {
+function isAmount(amount: unknown): boolean {
   if (typeof amount === "bigint") return amount >= AMOUNT_MIN && amount <= AMOUNT_MAX;
   return isSafeInteger(amount);
 }
