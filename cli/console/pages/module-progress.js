@@ -37,13 +37,16 @@ function checkNotice({ hash, stage, done, total }) {
 }
 
 /** @param {TableActivity} activity */
-function tableNotices({ table, work, duplicates }) {
+function tableNotices(activity) {
+  const { table, work, duplicates } = activity;
+  if (activity["removed-index"]) return [notice("unknown", `The removed index ${table} is being cleared.`)];
   const notices = duplicates.map(({ index, rows }) =>
     notice(
       "warning",
       `In ${table}, the rows ${rows.join(" and ")} have the same field in the unique index ${index}.`,
     ),
   );
+  if (activity["more-duplicates"]) notices.push(notice("warning", `${table} has more such rows.`));
   if (!work) return notices;
   // `filling` has the names of the indexes that are being filled. Rows are converted from version `oldest` to `newest`.
   const tasks = work.filling.map((index) => `fills the index ${index}`);

@@ -29,12 +29,19 @@ const DUPLICATES: &[u8] = b"quorate.duplicates\0";
 
 /// A table that has work left, or whose staged indexes have duplicates.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub struct TableActivity {
     pub table: String,
     /// `None` if no work is left.
     pub work: Option<TableWork>,
     /// The first pairs of rows that have the same value in a staged unique index.
     pub duplicates: Vec<DuplicateRows>,
+    /// True if `duplicates` does not list them all.
+    #[serde(default)]
+    pub more_duplicates: bool,
+    /// True if `table` is the name of a removed index, whose entries are being deleted.
+    #[serde(default)]
+    pub removed_index: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

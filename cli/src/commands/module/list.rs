@@ -79,6 +79,14 @@ fn background_lines(activity: &TableActivity) -> Vec<String> {
             "{table}: the rows {rows} have the same field in the unique index {index}"
         ));
     }
+    if activity.more_duplicates {
+        lines.push(format!(
+            "{table}: there are more duplicates, which are listed once you correct these"
+        ));
+    }
+    if activity.removed_index {
+        lines.push(format!("{table}: clearing this removed index"));
+    }
     lines.iter().map(|line| one_line(line)).collect()
 }
 
@@ -128,7 +136,23 @@ mod tests {
         let filling = vec!["by-day".to_owned()];
         let work = TableWork { oldest: 1, newest: 1, filling, done, total, failing: false };
         let table = "visits".to_owned();
-        background_lines(&TableActivity { table, work: Some(work), duplicates: Vec::new() })
+        background_lines(&TableActivity {
+            table,
+            work: Some(work),
+            duplicates: Vec::new(),
+            more_duplicates: false,
+            removed_index: false,
+        })
+    }
+
+    #[test]
+    fn list_mentions_further_duplicates_and_removed_indexes() {
+        let lines = |flag: &str| {
+            let json = format!(r#"{{"table":"a","work":null,"duplicates":[],"{flag}":true}}"#);
+            background_lines(&serde_json::from_str(&json).unwrap()).concat()
+        };
+        assert!(lines("more-duplicates").starts_with("a: there are more duplicates"));
+        assert_eq!(lines("removed-index"), "a: clearing this removed index");
     }
 
     #[test]
