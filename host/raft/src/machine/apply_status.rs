@@ -15,7 +15,7 @@ use quorate_runtime::drive::Instant;
 use quorate_storage::state::StateStore;
 use tokio::sync::{Notify, watch};
 
-use super::changed_keys::ChangedKeys;
+use super::changed_keys::{ChangedKeys, Interest};
 use super::consistency_checks::{ConsistencyChecks, Digest};
 use super::known_splits::KnownSplits;
 use crate::types::Entry;
@@ -76,7 +76,8 @@ impl Default for ApplyStatus {
             migration_step: watch::Sender::new(None),
             splits: watch::Sender::new(KnownSplits::default()),
             consistency_checks: ConsistencyChecks::default(),
-            changed_keys: Default::default(),
+            changed_keys: [Interest::Answers, Interest::Answers, Interest::Data]
+                .map(ChangedKeys::new),
             first_module_refusal: Mutex::default(),
         }
     }
@@ -231,8 +232,8 @@ impl ApplyStatus {
         &self.changed_keys
     }
 
-    /// Returns the collector for the check before a deployment.
-    pub fn keys_changed_during_check(&self) -> &ChangedKeys {
+    /// Returns the collector for the checks of deployments and rollbacks.
+    pub fn changed_data(&self) -> &ChangedKeys {
         &self.changed_keys[2]
     }
 

@@ -7,8 +7,17 @@ use quorate_core::keys;
 
 /// If the collected keys take more memory than this, they are dropped, and everything counts as changed.
 const BYTES_MAX: usize = 4 << 20;
+/// The same limit for [`Interest::Data`], whose reader must start again with all rows.
+const DATA_BYTES_MAX: usize = 64 << 20;
 
-/// Changes that can affect the answer to a query.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Interest {
+    /// All changes that can affect the answer to a query.
+    Answers,
+    /// Only the module's data, whichever module is active.
+    Data,
+}
+
 #[derive(Debug, PartialEq, Eq)]
 pub enum Changes {
     /// These keys, sorted.
@@ -25,8 +34,11 @@ pub enum Changes {
 /// - The view has a change whose key is not reported yet. One live query of a stream would run again and see that
 ///   change, while a second one would keep its old answer.
 /// - A key is reported, but the view lacks its change. The query would read the old value, and miss the change.
-#[derive(Debug, Default)]
-pub struct ChangedKeys(Mutex<Collected>);
+#[derive(Debug)]
+pub struct ChangedKeys {
+    interest: Interest,
+    collected: Mutex<Collected>,
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Collected {
@@ -39,16 +51,20 @@ pub(super) struct Collected {
 }
 
 impl ChangedKeys {
+    pub(super) fn new(interest: Interest) -> Self {
+        Self { interest, collected: Mutex::default() }
+    }
+
     /// Records the keys that an entry writes. Keep the guard until these writes are in the state.
     pub(super) fn record<'a>(
         &self,
         index: u64,
         written: impl Iterator<Item = &'a Vec<u8>>,
     ) -> MutexGuard<'_, Collected> {
-        let mut collected = self.0.lock();
+        let mut collected = self.collected.lock();
         let previous_index = std::mem::replace(&mut collected.index, index);
         if previous_index + 1 == index {
-            collected.add(written);
+            collected.add(self.interest, written);
         } else {
             // After a gap, the changes are unknown: a snapshot has replaced the entries in between.
             collected.keys = None;
@@ -59,7 +75,7 @@ impl ChangedKeys {
     /// Calls `view`, which returns a new view and its applied index. Returns both, and the changes since the previous
     /// view.
     pub fn take<V>(&self, view: impl FnOnce() -> (V, u64)) -> (V, u64, Changes) {
-        let mut collected = self.0.lock();
+        let mut collected = self.collected.lock();
         let (view, index) = view();
         let next = Collected { index, keys: Some(Vec::new()), bytes: 0 };
         let taken = std::mem::replace(&mut *collected, next);
@@ -76,24 +92,31 @@ impl ChangedKeys {
 
     /// Collects nothing until the next call of [`ChangedKeys::take`].
     pub fn pause(&self) {
-        self.0.lock().keys = None;
+        self.collected.lock().keys = None;
     }
 }
 
 impl Collected {
-    /// Adds the written keys that a module can read, or notes that everything has changed.
-    fn add<'a>(&mut self, written: impl Iterator<Item = &'a Vec<u8>>) {
+    /// Adds the written keys of interest, or notes that everything has changed.
+    fn add<'a>(&mut self, interest: Interest, written: impl Iterator<Item = &'a Vec<u8>>) {
         let Some(collected) = &mut self.keys else { return };
+        // The switch of a split replaces all data. A new module, new limits or a pause can change any answer.
+        let (change_everything, bytes_max): (&[&[u8]], _) = match interest {
+            Interest::Answers => {
+                (&[keys::PAST_SPLITS, keys::ACTIVE_MODULE, keys::LIMITS, keys::PAUSES], BYTES_MAX)
+            }
+            Interest::Data => (&[keys::PAST_SPLITS], DATA_BYTES_MAX),
+        };
         for key in written {
-            // A new module, new limits, a pause, or the switch of a split can change the answer to any query.
-            let changes_any_answer =
-                [keys::ACTIVE_MODULE, keys::LIMITS, keys::PAUSES, keys::PAST_SPLITS]
-                    .contains(&&key[..]);
-            if changes_any_answer || self.bytes > BYTES_MAX {
+            if change_everything.contains(&&key[..]) || self.bytes > bytes_max {
                 self.keys = None;
                 return;
             }
-            if keys::is_readable_by_module(key) {
+            let is_of_interest = match interest {
+                Interest::Answers => keys::is_readable_by_module(key),
+                Interest::Data => keys::module_key_of(key).is_some(),
+            };
+            if is_of_interest {
                 self.bytes += size_of::<Vec<u8>>() + key.len();
                 collected.push(key.clone());
             }
@@ -115,7 +138,7 @@ mod tests {
 
     #[test]
     fn snapshots_new_modules_and_floods_change_everything() {
-        let changed = ChangedKeys::default();
+        let changed = ChangedKeys::new(Interest::Answers);
         // `record` applies entry `index`, which writes `keys`. `take` returns the changes up to a view at `index`.
         let record = |index, keys: &[Vec<u8>]| drop(changed.record(index, keys.iter()));
         let take = |index| changed.take(|| ((), index)).2;
@@ -141,7 +164,7 @@ mod tests {
     #[test]
     fn changes_are_exactly_those_between_two_views() {
         const ENTRIES: u64 = 500;
-        let (changed, applied) = (ChangedKeys::default(), AtomicU64::new(0));
+        let (changed, applied) = (ChangedKeys::new(Interest::Answers), AtomicU64::new(0));
         // `applied` stands for the state. The yields invite the other thread to change it while a view is created.
         let view = || {
             std::thread::yield_now();

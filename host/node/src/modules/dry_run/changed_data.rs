@@ -68,7 +68,7 @@ impl<'a> ChangedData<'a> {
             (view, index)
         };
         let (view, _, changes) =
-            self.deps.apply_status.keys_changed_during_check().take(newest_view);
+            self.deps.apply_status.changed_data().take(newest_view);
         match changes {
             Changes::Keys(changed) if self.bytes <= BYTES_MAX => self.add(changed),
             // There are too many keys, or the apply thread cannot name them, for example after a snapshot.
@@ -105,7 +105,7 @@ impl<'a> ChangedData<'a> {
 impl Drop for ChangedData<'_> {
     fn drop(&mut self) {
         // Tell the apply thread to stop collecting keys.
-        self.deps.apply_status.keys_changed_during_check().pause();
+        self.deps.apply_status.changed_data().pause();
     }
 }
 
