@@ -169,6 +169,26 @@ impl Driver {
         Ok(TaskHandle(HandleKind::Thread(ended)))
     }
 
+    /// Runs `work` on up to `count` threads at once, of which the calling thread is one. Blocks until all have ended.
+    pub fn in_parallel(
+        &self,
+        name: &str,
+        stack_bytes: usize,
+        count: usize,
+        work: &(dyn Fn() + Sync),
+    ) {
+        let further_threads = if self.is_simulation() { 0 } else { count.saturating_sub(1) };
+        std::thread::scope(|scope| {
+            for _ in 0..further_threads {
+                let thread =
+                    std::thread::Builder::new().name(name.to_owned()).stack_size(stack_bytes);
+                // With fewer threads, the work only takes longer.
+                let _ = thread.spawn_scoped(scope, work);
+            }
+            work();
+        });
+    }
+
     /// Runs `work`, which blocks, on a thread for such work. A simulation runs it at once.
     #[allow(clippy::disallowed_methods, reason = "only this file starts tasks and threads")]
     pub async fn blocking<T: Send + 'static>(
