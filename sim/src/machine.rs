@@ -8,7 +8,7 @@
 //! This file has these runs, and the methods that show the state. The submodules add the operations to [`SimMachine`].
 //! A [`Recorder`] records each module call of a run, so that the two runs can be compared.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
@@ -34,6 +34,7 @@ use crate::notes::Note;
 use crate::recorder::{InstanceMode, RecordedCall, Recorder};
 use crate::sim::expect_sound;
 
+mod check;
 mod clients;
 mod modules;
 mod operator;
@@ -155,8 +156,6 @@ pub struct SimMachine {
     failed_hooks: Vec<FailedHook>,
     /// The field paths whose data an upgrade may lose; see [`SimMachine::accept_change`].
     accepted: Vec<String>,
-    /// The keys that the current upgrade has written. `None` outside of an upgrade.
-    written: Option<BTreeSet<Vec<u8>>>,
 }
 
 impl fmt::Debug for SimMachine {
@@ -237,7 +236,6 @@ impl SimMachine {
             logged: Vec::new(),
             failed_hooks: Vec::new(),
             accepted: Vec::new(),
-            written: None,
         }
     }
 
@@ -457,9 +455,6 @@ impl SimMachine {
     fn commit(&mut self, index: u64, operation: &AppliedOperation) {
         let applied = &operation.applied;
         Arc::make_mut(&mut self.state).write(applied.writes.clone());
-        if let Some(written) = &mut self.written {
-            written.extend(applied.writes.keys().cloned());
-        }
         self.index = index;
         self.now_us = applied.time_us;
         for event in &applied.events {

@@ -15,7 +15,7 @@ use quorate_core::result::Response;
 use quorate_core::state::{StateView, Value};
 use quorate_core::{query, split, stored_modules};
 use quorate_trial::{Comparison, PayloadText, is_request};
-use quorate_upgrade::{Activation, TrialState};
+use quorate_upgrade::{Activation, Rebuild, TrialState};
 
 use crate::archive::Archive;
 use crate::error::{Error, Result};
@@ -224,6 +224,11 @@ impl Trial<'_> {
         scratch.store_module(hash, self.candidate.code);
         let argument = self.candidate.argument.to_vec();
         let operation = Operation::Activate { expected: Some(replaced), hash, argument };
+        let operation = Rebuild::Unproven.describe(
+            operation,
+            &TrialState::view(scratch),
+            self.host.engine(),
+        )?;
         let mut activation = Activation::new(scratch, operation)?;
         // No entry of the log has a seed for this activation, so it gets a fixed one.
         let random_seed = [0; 16];

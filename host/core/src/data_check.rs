@@ -21,8 +21,19 @@
 //! unknown   the rest           names of collections that the module does not know, separated by zero bytes
 //! ```
 //!
-//! The old module keeps running commands during a check. So the host runs a further check for the keys that have
-//! changed meanwhile. In that check, the module's scans show only these keys, but it can still look up any key.
+//! The host may let the module's scans show only some keys, such as those that commands have changed during a check.
+//! The module can still look up any key.
+//!
+//! # Index entries
+//!
+//! A module whose description has `lists-entries` leaves the comparison of indexes to the host. With tag 25, it gets
+//! rows of one table, over empty data. It applies each test of a write to them, except that of uniqueness, and
+//! responds with their entries in all indexes. Each field below follows its length, a u32.
+//!
+//! ```text
+//! input      name of the table, then for each row: stored key | stored value
+//! response   for each entry, in any order: stored key | stored value
+//! ```
 
 use std::collections::BTreeSet;
 
@@ -30,7 +41,7 @@ use crate::module::{ModuleReturn, Trap};
 use crate::module_input::{CallHeader, tag};
 
 /// Maximum number of names in [`DataCheck::unknown`].
-const UNKNOWN_MAX: usize = 20;
+pub const UNKNOWN_MAX: usize = 20;
 
 /// Progress of a check. Each call of `quorate_check_data` decodes a part of the data.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -41,8 +52,6 @@ pub struct DataCheck {
     pub unknown: BTreeSet<String>,
     /// The first value that the module cannot decode, or another reason why the check failed.
     pub error: Option<String>,
-    /// True if `error` describes a trap of the module, and so does not name a value.
-    pub has_trapped: bool,
     /// First key of the next part. Empty before the first call, and after the last.
     pub next: Vec<u8>,
     /// Set by the caller if the module's indexes may be incomplete, such as for rows that the old module has just
@@ -99,7 +108,6 @@ impl DataCheck {
 
     fn record_trap(&mut self, trap: Trap) {
         self.error = Some(format!("the module trapped: {}", trap.slug()));
-        self.has_trapped = true;
     }
 }
 
@@ -112,9 +120,36 @@ struct Response<'a> {
 
 impl<'a> Response<'a> {
     fn decode(bytes: &'a [u8]) -> Option<Self> {
-        let (values, rest) = bytes.split_first_chunk()?;
-        let (length, rest) = rest.split_first_chunk()?;
-        let (next, unknown) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+        let (values, mut unknown) = bytes.split_first_chunk()?;
+        let next = take_field(&mut unknown)?;
         Some(Self { values: u32::from_le_bytes(*values), next, unknown })
     }
+}
+
+/// Returns the input that asks for the index entries of these rows, each a stored key and value.
+pub fn rows_input<'a>(table: &'a str, rows: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> Vec<u8> {
+    CallHeader::default().input(tag::LIST_ENTRIES, |input| {
+        for field in std::iter::once(table.as_bytes()).chain(rows.flat_map(<[_; 2]>::from)) {
+            // A value has at most 8 MiB.
+            input.extend_from_slice(&(field.len() as u32).to_le_bytes());
+            input.extend_from_slice(field);
+        }
+    })
+}
+
+/// Visits the key and value of each entry in the response to [`rows_input`].
+pub fn visit_entries(mut response: &[u8], mut visit: impl FnMut(&[u8], &[u8])) -> Result<(), Trap> {
+    while !response.is_empty() {
+        let key = take_field(&mut response).ok_or(Trap::BadOutcome)?;
+        let value = take_field(&mut response).ok_or(Trap::BadOutcome)?;
+        visit(key, value);
+    }
+    Ok(())
+}
+
+fn take_field<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let (length, rest) = bytes.split_first_chunk()?;
+    let (field, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+    *bytes = rest;
+    Some(field)
 }

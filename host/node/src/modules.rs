@@ -8,6 +8,7 @@
 mod activation;
 mod dry_run;
 mod error;
+mod history;
 mod loader;
 mod log;
 mod log_limiter;
@@ -19,6 +20,7 @@ mod upload;
 
 pub use activation::{ActivatedModule, ActivationRequest};
 pub use error::{ActivationFailure, Error, NodeReadiness};
+pub(crate) use history::History;
 pub use loader::Loader;
 pub use log::{FailedActivation, LogLine, LogSelection, ModuleLog};
 pub(crate) use log_limiter::ModuleLogLimiter;

@@ -38,7 +38,7 @@ use quorate_storage::state::StateStore;
 use crate::context::NodeContext;
 use crate::data_dir;
 use crate::health;
-use crate::modules::{Loader, ManagerDeps, ModuleLog, ModuleManager};
+use crate::modules::{History, Loader, ManagerDeps, ModuleLog, ModuleManager};
 use crate::settings::{Environment, Settings};
 use crate::start::consensus::{open_files, start_consensus};
 use crate::start::error::StartError;
@@ -159,6 +159,7 @@ impl RaftGroup {
             apply_thread,
             driver.task(access_task),
             driver.task(loader.run()),
+            driver.task(module_manager.history().follow(driver.clone())),
             driver.task(gateway.run(client_events, admin_requests)),
             driver.task(live_query_task),
             driver.task(Arc::clone(&monitor.functions).follow_active_module(node.state.clone())),
@@ -477,6 +478,7 @@ fn module_manager(
         queries: queries.clone(),
         loader: loader.clone(),
         module_log,
+        history: Arc::new(History::new(node.state.clone(), Arc::clone(&node.apply_status))),
         local_node: node.local_node.clone(),
         transport: Arc::clone(&node.transport),
     })

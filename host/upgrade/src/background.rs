@@ -117,7 +117,9 @@ pub fn timers(state: &dyn StateView) -> Result<Vec<BackgroundTimer>, Fault> {
     let name_start = keys::timer(&[]).len();
     let mut timers = Vec::new();
     // There is at most one timer for each table, so one batch of up to 1,000 entries is enough.
-    for (key, _) in entries::batch(state, &prefix, &[])? {
+    for (key, _) in
+        entries::Batches::new(state, entries::range_of(&prefix)).take_one()?.unwrap_or_default()
+    {
         if let Some(Timer { due_us, first_due_us, .. }) = records::read(state, &key)? {
             let name = key[name_start..].to_vec();
             // A timer that fails is postponed, so it is then due later than it first was.

@@ -3,18 +3,21 @@
 //! compares what they read from the stored rows.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use quorate_core::state::Fault;
+use quorate_core::state::{Fault, StateView};
 use quorate_core::stored_modules;
 
 use crate::change::{Cause, DataChange, Finding};
 use crate::collections;
 use crate::description::Collection;
+use crate::entries;
 use crate::pair::Pair;
 use crate::remedy::remedy;
 use crate::rows::RowComparison;
+use crate::supervisor::Stage;
 
-/// The result of the check.
+/// The differences between the old and the new module.
 #[derive(Debug, Default)]
 pub struct Comparison {
     /// Reasons to refuse the new module.
@@ -32,6 +35,7 @@ struct RowSearch<'a> {
     /// The old module's collection that had these rows, if any.
     old: Option<&'a Collection>,
     new: &'a Collection,
+    rows: Arc<dyn StateView>,
     /// Fields and variants that the new type lacks. That is a loss only if some row has a value in them, which the
     /// search finds out. If the search does not finish, all suspects are reported.
     suspects: Vec<Finding>,
@@ -45,8 +49,9 @@ pub(crate) fn compare(pair: &Pair<'_>) -> Result<Comparison, Fault> {
     // Time may run out, so search the collections with suspects first.
     searches.sort_by_key(|search| search.suspects.is_empty());
     let mut unfinished = Vec::new();
-    for RowSearch { old, new, suspects } in searches {
-        let rows = RowComparison::new(pair, old, new).run()?;
+    announce(pair, &searches)?;
+    for RowSearch { old, new, rows, suspects } in searches {
+        let rows = RowComparison::new(pair, old, new).run(&*rows)?;
         found.extend(rows.found);
         for path in rows.unknown_defaults {
             let warning = format!("rows leave out {path}, and its default could not be compared");
@@ -74,6 +79,21 @@ pub(crate) fn compare(pair: &Pair<'_>) -> Result<Comparison, Fault> {
     Ok(comparison)
 }
 
+/// Tells the supervisor how many rows will be compared.
+fn announce(pair: &Pair<'_>, searches: &[RowSearch<'_>]) -> Result<(), Fault> {
+    let supervisor = pair.upgrade.supervisor;
+    let mut rows = 0;
+    for search in searches {
+        rows += entries::count(
+            &*search.rows,
+            &entries::range_of(&search.new.rows_prefix()),
+            supervisor,
+        )?;
+    }
+    supervisor.begin(Stage::Comparing, rows);
+    Ok(())
+}
+
 /// Adds to `found` the changes that the descriptions prove. Returns the collections whose rows may show more.
 fn compare_descriptions<'a>(
     pair: &Pair<'a>,
@@ -91,8 +111,12 @@ fn compare_descriptions<'a>(
         // have no field names, so they would show nothing new.
         let rows_may_show_more = proven.is_empty() || new.is_json();
         // Timers have no values, and a derived collection, such as an index, can be rebuilt.
-        if rows_may_show_more && !new.is_timers() && !new.is_derived() {
-            searches.push(RowSearch { old, new, suspects });
+        if rows_may_show_more
+            && !new.is_timers()
+            && !new.is_derived()
+            && let Some(rows) = (pair.upgrade.rows_of)(&new.name)
+        {
+            searches.push(RowSearch { old, new, rows, suspects });
         }
         found.extend(proven);
     }

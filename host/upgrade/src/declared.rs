@@ -64,10 +64,7 @@ pub fn collections(
     modules: &dyn Modules,
 ) -> Result<Option<Vec<Declared>>, Fault> {
     let Some(active) = query::active_module(state)? else { return Ok(None) };
-    if !modules.is_loaded(active.hash) {
-        query::load_module(state, modules, active.hash)?;
-    }
-    let module = Version::new(modules, active.hash, &query::limits(state)?.module)?;
+    let module = Version::load(state, modules, active.hash)?;
     if !module.is_described {
         return Ok(None);
     }

@@ -31,7 +31,7 @@
 //! # The calls
 //!
 //! The host calls the module's export `quorate_apply`, outside the log and over empty data. A number in the header of
-//! the input, the *tag*, selects the call. Each call can use 4,000,000,000 fuel (executed instructions), and return
+//! the input, the *tag*, selects the call. Each call has the fuel of a command or more, and can return
 //! 8 MiB. Below, `position` is the index of a collection in the description, so it is 0 for `cards`.
 //!
 //! Tag 16 asks for the description, and has no further input. A module that returns nothing is not compared.
@@ -73,6 +73,10 @@ pub(crate) struct Description {
     /// *state version* 1 of its data layout to 3, without the migration to 2. If false, the host warns of such a jump.
     #[serde(default)]
     pub(crate) refuses_jumps: bool,
+    /// True if the module [lists the index entries](quorate_core::data_check) of rows, and rebuilds each index that the
+    /// host does not call valid.
+    #[serde(default)]
+    pub(crate) lists_entries: bool,
     /// The oldest state version from which the module needs no migration, but only upgrades of rows.
     pub(crate) upgrades_from: Option<u32>,
 }
@@ -102,6 +106,9 @@ pub(crate) struct Collection {
     pub(crate) key: Option<Vec<String>>,
     /// Only an index has this, from release 0.1.4 on: `{"table":"cards","unique":false,"staged":false}`.
     pub(crate) index: Option<IndexOptions>,
+    /// Modules with the same fingerprint of a collection decode, upgrade and encode all its rows alike. With the same
+    /// fingerprint of an index, they compute the same entries. A module that cannot promise this gives none.
+    pub(crate) fingerprint: Option<String>,
     /// True if operators may correct the rows.
     #[serde(default)]
     pub(crate) edits: bool,

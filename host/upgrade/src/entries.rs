@@ -10,11 +10,12 @@
 
 use quorate_core::context::MODULE_DATA;
 use quorate_core::keys::{self, TimerEvent};
-use quorate_core::state::{Fault, Order, StateView, Value, Visit, key_after};
+use quorate_core::state::{Fault, KeyRange, Order, StateView, Value, Visit, key_after};
 
 use crate::description::{Collection, Namespace};
+use crate::supervisor::Supervisor;
 
-/// Limits of a [`batch`].
+/// Limits of a batch.
 const BATCH_ENTRIES_MAX: usize = 1000;
 const BATCH_BYTES_MAX: usize = 256 << 10;
 /// Limit for [`names`]. In a module that does not use collections, every key may look like a different name.
@@ -28,6 +29,21 @@ fn prefix_of(namespace: Namespace) -> Vec<u8> {
         Namespace::Data => vec![MODULE_DATA],
         Namespace::Timers => keys::timer(&TimerEvent::Module(&[]).name()),
     }
+}
+
+/// Returns the prefix of all entries of the collection or index `name`.
+pub(crate) fn data_prefix(name: &str) -> Vec<u8> {
+    [&[MODULE_DATA], name.as_bytes(), &[0]].concat()
+}
+
+pub(crate) fn data_range(name: &str) -> KeyRange {
+    range_of(&data_prefix(name))
+}
+
+/// Returns the range of all keys with `prefix`.
+pub(crate) fn range_of(prefix: &[u8]) -> KeyRange {
+    let last = prefix.iter().rposition(|byte| *byte < u8::MAX).expect("no namespace is 0xff");
+    (prefix.to_vec(), [&prefix[..last], &[prefix[last] + 1]].concat())
 }
 
 impl Collection {
@@ -80,34 +96,53 @@ pub(crate) fn find(
     Ok(found)
 }
 
-/// Returns the next entries with `prefix`, after those of the batch `previous`. For the first batch, pass `&[]`.
-pub(crate) fn batch(
-    state: &dyn StateView,
-    prefix: &[u8],
-    previous: &[Entry],
-) -> Result<Vec<Entry>, Fault> {
-    let start = match previous.last() {
-        Some((last_key, _)) => key_after(last_key),
-        None => prefix.to_vec(),
-    };
-    batch_from(state, prefix, &start)
+/// Reads a range in batches, each of which suits one call of a module.
+pub(crate) struct Batches<'a> {
+    state: &'a dyn StateView,
+    remaining: KeyRange,
 }
 
-/// Returns the first entries with `prefix`, from the key `start` on.
-pub(crate) fn batch_from(
+impl<'a> Batches<'a> {
+    pub(crate) fn new(state: &'a dyn StateView, range: KeyRange) -> Self {
+        Self { state, remaining: range }
+    }
+
+    pub(crate) fn take_one(&mut self) -> Result<Option<Vec<Entry>>, Fault> {
+        let (start, end) = &mut self.remaining;
+        let mut entries = Vec::new();
+        let mut bytes = 0;
+        self.state.scan(start, Some(end), Order::Ascending, &mut |key, value| {
+            entries.push((key.to_vec(), value.clone()));
+            bytes += value.len();
+            let is_full = entries.len() == BATCH_ENTRIES_MAX || bytes >= BATCH_BYTES_MAX;
+            if is_full { Visit::Stop } else { Visit::More }
+        })?;
+        let Some((last_key, _)) = entries.last() else { return Ok(None) };
+        *start = key_after(last_key);
+        Ok(Some(entries))
+    }
+
+    /// Returns up to `count` batches, or `None` at the end.
+    pub(crate) fn take(&mut self, count: usize) -> Result<Option<Vec<Vec<Entry>>>, Fault> {
+        let batches = std::iter::from_fn(|| self.take_one().transpose());
+        let batches: Vec<_> = batches.take(count).collect::<Result<_, _>>()?;
+        Ok(if batches.is_empty() { None } else { Some(batches) })
+    }
+}
+
+/// Counts the keys of a range, unless the supervisor stops the work earlier.
+pub(crate) fn count(
     state: &dyn StateView,
-    prefix: &[u8],
-    start: &[u8],
-) -> Result<Vec<Entry>, Fault> {
-    let mut entries = Vec::new();
-    let mut bytes = 0;
-    scan(state, prefix, start, |key, value| {
-        entries.push((key.to_vec(), value.clone()));
-        bytes += value.len();
-        let is_full = entries.len() == BATCH_ENTRIES_MAX || bytes >= BATCH_BYTES_MAX;
-        if is_full { Visit::Stop } else { Visit::More }
+    (start, end): &KeyRange,
+    supervisor: &dyn Supervisor,
+) -> Result<u64, Fault> {
+    let mut count = 0;
+    state.scan(start, Some(end), Order::Ascending, &mut |_, _| {
+        count += 1;
+        let must_stop = count % BATCH_ENTRIES_MAX == 0 && !supervisor.goes_on(0);
+        if must_stop { Visit::Stop } else { Visit::More }
     })?;
-    Ok(entries)
+    Ok(count as u64)
 }
 
 /// Returns the names of the collections that have data, or of the kinds of timers that are set.

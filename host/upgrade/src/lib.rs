@@ -1,11 +1,16 @@
-//! Finds the stored data that another version of a module would lose, or read with a different meaning. Nodes and
-//! the simulator run this check before they activate a module, whatever its language. [`Upgrade`] is the entry point.
+//! The check of the data before a deployment. It finds the rows that a new module cannot read, would lose, or would
+//! read with a different meaning, and the indexes that it must rebuild. Nodes and the simulator run the same check,
+//! whatever the module's language.
 //!
-//! The host cannot decode a module's data itself. So it asks the *old* (active) and the *new* module, in two steps:
+//! The caller tries the [`Activation`] on a copy, runs a [`Check`], and lets its [`Rebuild`] complete the operation for
+//! the log. `plan.rs` decides which rows the check reads.
 //!
-//! 1. Both modules describe their collections, keys and types. Comparing these (`collections.rs`, `types.rs`) finds the
+//! The host cannot decode a module's data itself. So it asks the *old* (active) and the *new* module, in three steps:
+//!
+//! 1. The new module decodes the rows, and computes their index entries (`reading.rs`).
+//! 2. Both modules describe their collections, keys and types. Comparing these (`collections.rs`, `types.rs`) finds the
 //!    types whose meaning has changed. This step is fast, however large the data is.
-//! 2. Both modules *rewrite* the rows: they decode each one and encode it again. Comparing the results (`rows.rs`)
+//! 3. Both modules *rewrite* the rows: they decode each one and encode it again. Comparing the results (`rows.rs`)
 //!    shows whether a removed field has values, and covers the types that a module cannot describe.
 //!
 //! A module can convert its data in two ways. A *migration* runs once, at the activation. An *upgrade of rows* is a
@@ -42,18 +47,24 @@
 //! This crate is internal: its API may change in any release.
 
 pub mod background;
+mod balances;
 mod change;
+mod check;
 mod collections;
 mod comparison;
 pub mod declared;
 mod description;
 mod entries;
+mod indexes;
 mod json;
 mod moved_values;
 mod omitted_fields;
 mod pair;
+mod plan;
+mod reading;
 mod remedy;
 mod rows;
+mod supervisor;
 mod timestamps;
 mod trial;
 mod types;
@@ -62,11 +73,13 @@ mod unused_fields;
 mod upgrade;
 mod values;
 mod version;
+mod views;
 
 pub use change::DataChange;
+pub use check::{Check, DataChanges, Findings, Scope, Unreadable};
 pub use comparison::Comparison;
+pub use indexes::Rebuild;
 pub use json::split_row_version;
-pub use remedy::unreadable_hint;
+pub use supervisor::{Stage, Supervisor};
 pub use timestamps::{RowTimestamp, RowType};
-pub use trial::{Activation, TRIAL_INDEX, TrialState};
-pub use upgrade::Upgrade;
+pub use trial::{Activation, TRIAL_INDEX, TrialState, WrittenCollections};

@@ -59,8 +59,10 @@ impl MovedValues {
         // The caller may cut the check short, and counts the compared rows. This scan compares none.
         let compared_rows = 0;
 
-        let mut rows = entries::batch(upgrade.after, &prefix, &[])?;
-        while !rows.is_empty() && (upgrade.goes_on)(compared_rows) {
+        let mut batches = entries::Batches::new(upgrade.after, entries::range_of(&prefix));
+        while let Some(rows) = batches.take_one()?
+            && upgrade.supervisor.goes_on(compared_rows)
+        {
             // Only a row that the migration has written can have gained anything.
             for (key, value) in rows.iter().filter(|(key, _)| (upgrade.is_written)(key)) {
                 // A lost value may have become part of the key.
@@ -71,7 +73,6 @@ impl MovedValues {
                 let earlier = if was_in_use { upgrade.before.get(key)? } else { None };
                 self.add_value(value, earlier.as_deref());
             }
-            rows = entries::batch(upgrade.after, &prefix, &rows)?;
         }
         Ok(())
     }

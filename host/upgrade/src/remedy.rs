@@ -80,7 +80,7 @@ pub(crate) fn remedy(finding: &Finding, language: &str, is_rollback: bool) -> St
 }
 
 /// Returns the remedy for a value that a module in `language` cannot decode.
-pub fn unreadable_hint(language: &str) -> &'static str {
+pub(crate) fn unreadable_hint(language: &str) -> &'static str {
     match language {
         "rust" => {
             "give a new field #[serde(default)], and a renamed one #[serde(alias = \"old\")]; or increase \

@@ -20,12 +20,12 @@
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
-use quorate_core::state::{Fault, Value as StoredValue};
+use quorate_core::state::{Fault, StateView, Value as StoredValue};
 use serde_json::Value;
 
 use crate::change::{Cause, DataPath, Finding};
 use crate::description::Collection;
-use crate::entries::{self, Entry};
+use crate::entries::{self, Batches, Entry};
 use crate::json::{parse, version_of};
 use crate::moved_values::MovedValues;
 use crate::omitted_fields::OmittedFields;
@@ -66,6 +66,41 @@ struct RowGroups<'r> {
     differing: Vec<Row<'r>>,
     upgraded: Vec<Row<'r>>,
     downgraded: Vec<Row<'r>>,
+}
+
+/// A batch of rows, as both modules rewrite them. This is the costly part of a comparison, so it runs in parallel.
+struct RewrittenBatch {
+    /// The values before the migration. A row that the migration has added has its current value.
+    originals: Vec<StoredValue>,
+    by_old: Rewritten,
+    /// `None` if the module has failed.
+    by_new: Option<Rewritten>,
+}
+
+impl RewrittenBatch {
+    fn new(
+        pair: &Pair<'_>,
+        old: Option<&Collection>,
+        new: &Collection,
+        rows: &[Entry],
+    ) -> Result<Self, Fault> {
+        // The migration may have renamed the collection.
+        let old_prefix = old.filter(|old| old.name != new.name).unwrap_or(new).rows_prefix();
+        let mut originals = Vec::with_capacity(rows.len());
+        for (key, value) in rows {
+            let mut original = None;
+            if (pair.upgrade.is_written)(key) {
+                original = pair.upgrade.before.get(&[&old_prefix, new.row_key(key)].concat())?;
+            }
+            originals.push(original.unwrap_or_else(|| value.clone()));
+        }
+        let by_old = match old {
+            Some(old) => pair.old.rewrite(old, originals.iter().map(|value| &**value))?,
+            None => None,
+        };
+        let by_new = pair.new.rewrite(new, rows.iter().map(|(_, value)| &**value))?;
+        Ok(Self { originals, by_old: by_old.unwrap_or_default(), by_new })
+    }
 }
 
 /// Compares the rows of one collection.
@@ -126,8 +161,8 @@ impl<'a> RowComparison<'a> {
     }
 
     /// Goes through the rows in batches, until the caller stops it or there are enough findings.
-    pub(crate) fn run(mut self) -> Result<RowFindings, Fault> {
-        let has_covered_all_rows = self.search_batches()?;
+    pub(crate) fn run(mut self, rows: &dyn StateView) -> Result<RowFindings, Fault> {
+        let has_covered_all_rows = self.search_batches(rows)?;
         let is_finished = has_covered_all_rows && !self.has_enough_findings();
         Ok(RowFindings {
             found: self.found.into_values().collect(),
@@ -137,33 +172,36 @@ impl<'a> RowComparison<'a> {
     }
 
     /// Adds the findings of one batch after another. Returns false if it stops while rows are left to check.
-    fn search_batches(&mut self) -> Result<bool, Fault> {
-        let deployment = self.pair.upgrade;
-        // A repeated check looks only at the rows that have changed since the previous one.
-        let state = deployment.changed.unwrap_or(deployment.after);
+    fn search_batches(&mut self, state: &dyn StateView) -> Result<bool, Fault> {
+        let Self { pair, old, new, .. } = *self;
+        let supervisor = pair.upgrade.supervisor;
         let prefix = self.described_side().collection.rows_prefix();
         // An undescribed module cannot rewrite rows. A probe finds out by experiment which fields it reads.
         let mut probe = None;
         if !self.pair.new.is_described {
             probe = Some(FieldProbe::new(self.pair.new, &self.new.name, self.old));
         }
-        let mut rows = entries::batch(state, &prefix, &[])?;
-        while !rows.is_empty() {
-            match &mut probe {
-                None => self.compare_batch(&rows)?,
-                // The remaining rows cannot show anything new.
-                Some(probe) if probe.is_finished() => return Ok(true),
-                Some(probe) => self.probe_batch(probe, &rows)?,
-            }
-            // Tell the caller how many rows were compared. It returns false to cut the check short.
-            let goes_on = (deployment.goes_on)(rows.len());
-            // Read the next batch even if the search ends here, because an empty one shows that it is finished.
-            rows = entries::batch(state, &prefix, &rows)?;
+        let mut remaining = Batches::new(state, entries::range_of(&prefix));
+        let mut goes_on = true;
+        while let Some(batches) = remaining.take(supervisor.batches_at_once())? {
             if !goes_on || self.has_enough_findings() {
-                break;
+                return Ok(false);
             }
+            match &mut probe {
+                None => {
+                    let rewritten = supervisor
+                        .map(&batches, |rows| RewrittenBatch::new(pair, old, new, rows))?;
+                    for (rows, rewritten) in batches.iter().zip(&rewritten) {
+                        self.compare_batch(rows, rewritten)?;
+                    }
+                }
+                // The remaining rows cannot show anything new.
+                Some(probe) if probe.is_finished() => break,
+                Some(probe) => self.probe_batch(probe, &batches.concat())?,
+            }
+            goes_on = supervisor.goes_on(batches.iter().map(|rows| rows.len() as u64).sum());
         }
-        Ok(rows.is_empty())
+        Ok(true)
     }
 
     fn probe_batch(&mut self, probe: &mut FieldProbe<'_>, rows: &[Entry]) -> Result<(), Fault> {
@@ -174,24 +212,20 @@ impl<'a> RowComparison<'a> {
         Ok(())
     }
 
-    /// Lets both modules rewrite the rows, sorts the rows into groups, and checks each group.
-    fn compare_batch(&mut self, rows: &[Entry]) -> Result<(), Fault> {
-        let stored_values = rows.iter().map(|(_, value)| &**value);
-        let Some(rewritten_by_new) = self.pair.new.rewrite(self.new, stored_values)? else {
+    /// Sorts the rows into groups, and checks each group.
+    fn compare_batch(&mut self, rows: &[Entry], batch: &RewrittenBatch) -> Result<(), Fault> {
+        let Some(rewritten_by_new) = &batch.by_new else {
             // The new module has failed at the whole batch. The finding names its first row.
             let (first_key, _) = &rows[0];
             return self.add(Cause::Uncompared.at(&self.new.name), first_key);
         };
-        let originals: Vec<StoredValue> =
-            rows.iter().map(|row| self.value_before_migration(row)).collect::<Result<_, _>>()?;
-        let rewritten_by_old = self.rewrite_by_old(originals.iter().map(|value| &**value))?;
 
         let mut groups = RowGroups::default();
         for (index, (key, stored)) in rows.iter().enumerate() {
             let stored: &[u8] = stored;
-            let original: &[u8] = &originals[index];
+            let original: &[u8] = &batch.originals[index];
             // If the old module cannot rewrite the row, its stored bytes stand in for the result.
-            let original_by_old = rewritten_by_old.get(index).unwrap_or(original);
+            let original_by_old = batch.by_old.get(index).unwrap_or(original);
             let is_migrated = original != stored;
             // A migration down, in a rollback, is expected to drop what the later version has added.
             if is_migrated && self.pair.migrates_up {
@@ -339,7 +373,9 @@ impl<'a> RowComparison<'a> {
         }
         // Let the new module rewrite the rows without running its upgrades. That shows what an upgrade gets as input.
         let written = upgraded.iter().map(|row| row.by_old);
-        let read = self.pair.new.rewrite_in_own_version(self.new, written)?.unwrap_or_default();
+        let Some(read) = self.pair.new.rewrite_in_own_version(self.new, written)? else {
+            return self.add(Cause::Uncompared.at(&self.new.name), upgraded[0].key);
+        };
         let mut differing = Vec::new();
         for (index, row) in upgraded.iter().enumerate() {
             if let Some(by_new) = read.get(index)
@@ -423,22 +459,6 @@ impl<'a> RowComparison<'a> {
     ) -> Result<Rewritten, Fault> {
         let Some(old) = self.old else { return Ok(Rewritten::default()) };
         Ok(self.pair.old.rewrite(old, values)?.unwrap_or_default())
-    }
-
-    /// Returns the value that a row had before the migration. For a row that the migration has added, returns its
-    /// current value.
-    fn value_before_migration(&self, (key, value): &Entry) -> Result<StoredValue, Fault> {
-        let deployment = self.pair.upgrade;
-        if !(deployment.is_written)(key) {
-            return Ok(value.clone());
-        }
-        let mut old_key = match self.old {
-            // The migration has renamed the collection.
-            Some(old) if old.name != self.new.name => old.rows_prefix(),
-            _ => self.new.rows_prefix(),
-        };
-        old_key.extend_from_slice(self.new.row_key(key));
-        Ok(deployment.before.get(&old_key)?.unwrap_or_else(|| value.clone()))
     }
 
     /// Returns a module that describes the collection, if possible the new one.

@@ -1,5 +1,6 @@
 //! The copy of the state on which a module is tried, and the activation of the module there. Both bypass the log.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use quorate_core::apply::{EntryResult, Skip, apply_skipping};
@@ -59,6 +60,34 @@ pub trait TrialState {
     }
 }
 
+/// The names of the collections and indexes that an activation has written, without the libraries' own records.
+#[derive(Debug, Clone, Default)]
+pub struct WrittenCollections(BTreeSet<Vec<u8>>);
+
+impl WrittenCollections {
+    /// In a module without collections, each key may look like a name. With this many, all names count as written.
+    const NAMES_MAX: usize = 10_000;
+
+    fn add(&mut self, state_key: &[u8]) {
+        let Some(key) = keys::module_key_of(state_key) else { return };
+        let name = key.split(|byte| *byte == 0).next().unwrap_or_default();
+        if self.0.len() < Self::NAMES_MAX
+            && !name.starts_with(b"quorate.")
+            && !self.0.contains(name)
+        {
+            self.0.insert(name.to_vec());
+        }
+    }
+
+    pub(crate) fn contains(&self, name: &str) -> bool {
+        self.0.len() == Self::NAMES_MAX || self.0.contains(name.as_bytes())
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
 /// Activates a module in a copy, one [step](Activation::step) at a time. The caller may wait or stop between steps.
 ///
 /// The first step applies the activating operation. Each further step continues the migration, or undoes it after
@@ -74,6 +103,7 @@ pub struct Activation<'a, S> {
     pub steps: u32,
     /// Fuel that these steps have used: about one unit for each WebAssembly instruction.
     pub fuel: u64,
+    pub written: WrittenCollections,
     pub failure: Option<NotActivated>,
     /// The activation could not begin, because a migration to a different module is in progress.
     pub is_refused: bool,
@@ -88,6 +118,7 @@ impl<'a, S: TrialState> Activation<'a, S> {
             time_us,
             steps: 0,
             fuel: 0,
+            written: WrittenCollections::default(),
             failure: None,
             is_refused: false,
         })
@@ -97,7 +128,10 @@ impl<'a, S: TrialState> Activation<'a, S> {
     pub fn step(&mut self, modules: &dyn Modules, seed: [u8; 16]) -> Result<bool, Fault> {
         // The replicated clock never goes back. An entry with the time 0 advances it by only a microsecond.
         let entry = Entry { time_us: 0, seed, operations: vec![self.next.clone()] };
-        let mut applied = self.state.apply(modules, TRIAL_INDEX, &entry, &[])?;
+        let mut applied =
+            apply_skipping(&self.state.view(), modules, TRIAL_INDEX, &entry.encode(), &[], None)?;
+        applied.writes.keys().for_each(|key| self.written.add(key));
+        self.state.write(applied.writes);
         self.steps += 1;
         self.fuel += applied.stats.fuel;
         match applied.results.pop() {

@@ -1,90 +1,44 @@
-//! Starts the check for data that a new module would lose. Its input is the state before and after a trial activation.
-//! This file asks the old and the new module to describe the types that they store, and finds out whether the
-//! activation is a migration or a rollback. `comparison.rs` then compares the modules.
+//! Starts the search for data that a new module would lose. This file finds out whether the activation is a migration
+//! or a rollback. `comparison.rs` then compares the modules.
 //!
 //! A module's *state version* numbers the layout of its data. A migration runs only if that number changes.
 
-use quorate_core::context::MODULE_DATA;
-use quorate_core::module::{Manifest, ModuleHash, ModuleLimits, Modules};
+use std::sync::Arc;
+
+use quorate_core::module::{Manifest, ModuleHash};
 use quorate_core::records::ActiveModule;
 use quorate_core::state::{Fault, StateView};
 use quorate_core::{query, stored_modules};
 
 use crate::comparison::{self, Comparison};
-use crate::entries;
 use crate::pair::Pair;
-use crate::remedy::unreadable_hint;
+use crate::supervisor::Supervisor;
 use crate::undescribed::guess_collections;
 use crate::version::Version;
 
-/// A trial activation of a new module, which has run on a copy of the state. Unlike a reinstall, it keeps the data.
+/// Returns a view that shows the rows to compare in the named collection, if there are any.
+pub(crate) type RowSource<'a> = dyn Fn(&str) -> Option<Arc<dyn StateView>> + Sync + 'a;
+
+/// The part of a [`Check`](crate::Check) that the comparison of both modules needs.
 #[derive(Clone, Copy)]
-#[expect(missing_debug_implementations, reason = "it consists of closures and whole states")]
-pub struct Upgrade<'a> {
-    /// Must have loaded the new module.
-    pub modules: &'a dyn Modules,
-    pub limits: &'a ModuleLimits,
-    pub new: ModuleHash,
-    /// The state before the activation.
-    pub before: &'a dyn StateView,
-    /// The state after the activation and its migration.
-    pub after: &'a dyn StateView,
-    /// Returns true for the keys of the state that the activation has written.
-    pub is_written: &'a dyn Fn(&[u8]) -> bool,
-    /// A view with only the rows that have changed since an earlier check. If it is set, no other rows are compared.
-    /// The types are always compared.
-    pub changed: Option<&'a dyn StateView>,
-    /// Lets the caller cut the check short. It is called with the number of rows that were just compared. Once it
-    /// returns false, only the first rows of each remaining collection are compared.
-    pub goes_on: &'a dyn Fn(usize) -> bool,
+pub(crate) struct Upgrade<'a> {
+    pub(crate) new: ModuleHash,
+    pub(crate) before: &'a dyn StateView,
+    pub(crate) after: &'a dyn StateView,
+    pub(crate) is_written: &'a (dyn Fn(&[u8]) -> bool + Sync),
+    pub(crate) rows_of: &'a RowSource<'a>,
+    /// Once it stops the work, only the first rows of each remaining collection are compared.
+    pub(crate) supervisor: &'a dyn Supervisor,
 }
 
 impl Upgrade<'_> {
-    /// Returns the remedy for a value that the new module cannot decode, in the module's language.
-    pub fn unreadable_hint(&self) -> Result<&'static str, Fault> {
-        let new = Version::new(self.modules, self.new, self.limits)?;
-        Ok(unreadable_hint(&new.description.language))
-    }
-
-    /// Finds the row that has made the new module trap while it checked the data, and returns its collection and key
-    /// for an error message. Searches only one batch of entries, from `start` on, which is a key of the module.
-    pub fn trapping_row(&self, start: &[u8]) -> Result<Option<String>, Fault> {
-        let new = Version::new(self.modules, self.new, self.limits)?;
-        let start = [&[MODULE_DATA], start].concat();
-        for (key, value) in entries::batch_from(self.after, &[MODULE_DATA], &start)? {
-            let mut collections = new.description.collections.iter();
-            let owner = collections.find(|collection| key.starts_with(&collection.rows_prefix()));
-            let Some(collection) = owner else { continue };
-            // Skip a collection that the module can rebuild from other data, such as an index.
-            if collection.is_derived() {
-                continue;
-            }
-            // Let the module decode this row and encode it again. `None` means that the module has failed.
-            let traps = new.rewrite(collection, [&*value].into_iter())?.is_none();
-            if traps {
-                let shown = new.show_key(collection, collection.row_key(&key))?;
-                return Ok(
-                    shown.map(|shown| format!("in {}, at the key {}", collection.name, shown.text))
-                );
-            }
-        }
-        Ok(None)
-    }
-
-    /// Compares the active module of `before` with the new one.
-    pub fn compare(&self) -> Result<Comparison, Fault> {
-        let active = match query::active_module(self.before)? {
-            Some(active) if active.hash != self.new => active,
-            // No module is active, or the same one is deployed again, so nothing can be lost.
-            _ => return Ok(Comparison::default()),
+    /// Compares `old`, the active module of `before`, with the new one.
+    pub(crate) fn compare(&self, old: Version<'_>, new: Version<'_>) -> Result<Comparison, Fault> {
+        let Some(active) = query::active_module(self.before)? else {
+            return Ok(Comparison::default());
         };
-        if !self.modules.is_loaded(active.hash) {
-            query::load_module(self.before, self.modules, active.hash)?;
-        }
         let old_manifest = &active.manifest;
         let new_manifest = self.new_manifest()?.unwrap_or_else(|| old_manifest.clone());
-        let old = Version::new(self.modules, active.hash, self.limits)?;
-        let new = Version::new(self.modules, self.new, self.limits)?;
 
         let from = old_manifest.state_version;
         let to = new_manifest.state_version;

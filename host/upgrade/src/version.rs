@@ -2,8 +2,9 @@
 //! version are compared. `description.rs` specifies the questions and answers.
 //!
 //! Each question is a call of the module, which the module's library answers. A byte of the input, the *tag*, selects
-//! the question. The call runs in a new instance, outside the log, and cannot see the cluster's data.
+//! the question. The call runs in a new instance, outside the log.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use quorate_core::context::{Access, CallContext};
@@ -11,7 +12,8 @@ use quorate_core::data_check::DataCheck;
 use quorate_core::memory::InMemoryState;
 use quorate_core::module::{Export, ModuleHash, ModuleLimits, ModuleReturn, Modules, Trap};
 use quorate_core::module_input::{CallHeader, tag};
-use quorate_core::state::Fault;
+use quorate_core::query;
+use quorate_core::state::{Fault, StateView};
 
 use crate::description::{Collection, Description};
 use crate::entries::Entry;
@@ -24,9 +26,10 @@ const REWRITE_IN_OWN_VERSION: u8 = 20;
 
 /// In a response, this length stands for a value that the module cannot read.
 const UNREADABLE: u32 = u32::MAX;
-/// The limit for the instructions of one call. It must suffice to decode and encode about 256 KiB of values, or one
-/// larger value.
-const CALL_FUEL: u64 = 4_000_000_000;
+/// The fuel for a call with several rows, enough for about a second. If that is too little, the batch is divided.
+const BATCH_FUEL: u64 = 1_000_000_000;
+/// A single row gets this many times the fuel of a batch or of a command, so any row that a command could write passes.
+const ROW_FUEL_FACTOR: u64 = 4;
 /// A value may be larger than the cluster's limit for a response.
 const RESPONSE_BYTES_MAX: u64 = 8 << 20;
 
@@ -94,21 +97,51 @@ impl Side<'_> {
     }
 }
 
+/// Divides a batch that has trapped. With eight parts instead of two, fewer calls trap again.
+pub(crate) fn smaller_batches<T>(batch: &[T]) -> impl Iterator<Item = &[T]> {
+    batch.chunks(batch.len().div_ceil(8))
+}
+
 impl<'a> Version<'a> {
-    pub(crate) fn new(
+    /// Loads the module from `state` if necessary, and asks for its description.
+    pub(crate) fn load(
+        state: &dyn StateView,
         modules: &'a dyn Modules,
         hash: ModuleHash,
-        limits: &ModuleLimits,
     ) -> Result<Self, Fault> {
-        let limits = ModuleLimits { response_bytes_max: RESPONSE_BYTES_MAX, ..limits.clone() };
+        if !modules.is_loaded(hash) {
+            query::load_module(state, modules, hash)?;
+        }
+        let limits =
+            ModuleLimits { response_bytes_max: RESPONSE_BYTES_MAX, ..query::limits(state)?.module };
         let description = Description::default();
         let mut this = Self { modules, hash, limits, is_described: false, description };
-        let response = this.ask(Export::Apply, DESCRIBE_TYPES, &[])?.unwrap_or_default();
+        let response = this.ask(DESCRIBE_TYPES, &[], 1)?.unwrap_or_default();
         if let Ok(description) = serde_json::from_slice(&response) {
             this.is_described = true;
             this.description = description;
         }
         Ok(this)
+    }
+
+    /// Returns the names of the collections and indexes that are proven to have the same code in `other`.
+    pub(crate) fn collections_equal_to(&self, other: &Version<'_>) -> BTreeSet<String> {
+        let is_equal = |own: &&Collection| {
+            let namesake = other.description.find(&own.name, own.namespace());
+            let fingerprint = namesake.and_then(|namesake| namesake.fingerprint.as_ref());
+            self.hash == other.hash
+                || (fingerprint.is_some() && fingerprint == own.fingerprint.as_ref())
+        };
+        let stored = self.description.collections.iter().filter(|own| !own.is_timers());
+        stored.filter(is_equal).map(|own| own.name.clone()).collect()
+    }
+
+    pub(crate) fn indexes_of(&self, table: &str) -> impl Iterator<Item = &Collection> + use<'_> {
+        let table = table.to_owned();
+        let collections = self.description.collections.iter();
+        collections.filter(move |collection| {
+            collection.index.as_ref().is_some_and(|index| index.table == table)
+        })
     }
 
     /// Lets the module decode values of a collection, and encode them again. A field that the module does not read is
@@ -119,7 +152,7 @@ impl<'a> Version<'a> {
         collection: &Collection,
         values: impl Iterator<Item = &'v [u8]>,
     ) -> Result<Option<Rewritten>, Fault> {
-        self.rewrite_with(REWRITE_VALUES, collection, values)
+        self.rewrite_with(REWRITE_VALUES, collection, &values.collect::<Vec<_>>())
     }
 
     /// Like [`Version::rewrite`], but runs no upgrade. So the result shows what an upgrade would get as its input.
@@ -130,25 +163,46 @@ impl<'a> Version<'a> {
     ) -> Result<Option<Rewritten>, Fault> {
         // A collection at version 1 has no upgrades, so the ordinary call does the same.
         let tag = if collection.version() > 1 { REWRITE_IN_OWN_VERSION } else { REWRITE_VALUES };
-        self.rewrite_with(tag, collection, values)
+        self.rewrite_with(tag, collection, &values.collect::<Vec<_>>())
     }
 
-    fn rewrite_with<'v>(
+    fn rewrite_with(
         &self,
         tag: u8,
         collection: &Collection,
-        values: impl Iterator<Item = &'v [u8]>,
+        values: &[&[u8]],
     ) -> Result<Option<Rewritten>, Fault> {
         let mut body = self.encoded_position(collection);
-        let mut count = 0;
         for value in values {
             // A value has at most 8 MiB.
-            body.extend((value.len() as u32).to_le_bytes());
-            body.extend(value);
-            count += 1;
+            body.extend_from_slice(&(value.len() as u32).to_le_bytes());
+            body.extend_from_slice(value);
         }
-        let response = self.ask(Export::Apply, tag, &body)?.unwrap_or_default();
-        Ok(Rewritten::parse(&response, count))
+        if let Some(response) = self.ask(tag, &body, values.len())? {
+            return Ok(Rewritten::parse(&response, values.len()));
+        }
+        if values.len() <= 1 {
+            return Ok(None);
+        }
+        let mut whole = Rewritten::default();
+        for part in smaller_batches(values) {
+            let Some(rewritten) = self.rewrite_with(tag, collection, part)? else {
+                return Ok(None);
+            };
+            whole.0.extend(rewritten.0);
+        }
+        Ok(Some(whole))
+    }
+
+    /// Names the collection and the row that have this key of the state, for an error message.
+    pub(crate) fn locate(&self, key: &[u8]) -> Result<String, Fault> {
+        let mut collections = self.description.collections.iter();
+        if let Some(owner) = collections.find(|owner| key.starts_with(&owner.rows_prefix()))
+            && let Some(shown) = self.show_key(owner, owner.row_key(key))?
+        {
+            return Ok(format!("in {}, at the key {}", owner.name, shown.text));
+        }
+        Ok(format!("at the key \"{}\"", key[1..].escape_ascii()))
     }
 
     /// Lets the module decode a [`Collection::row_key`]. Returns `None` if it cannot.
@@ -158,16 +212,31 @@ impl<'a> Version<'a> {
         key: &[u8],
     ) -> Result<Option<ShownKey>, Fault> {
         let body = [&self.encoded_position(collection), key].concat();
-        let response = self.ask(Export::Apply, SHOW_KEY, &body)?.unwrap_or_default();
+        let response = self.ask(SHOW_KEY, &body, 1)?.unwrap_or_default();
         let response = String::from_utf8_lossy(&response);
         let parts = response.split_once('\0');
         Ok(parts.map(|(types, text)| ShownKey { types: types.into(), text: text.into() }))
     }
 
+    /// Returns the module's description of the indexes that it keeps in `state`. It is empty if the module fails.
+    pub(crate) fn describe_indexes(&self, state: Arc<dyn StateView>) -> Result<Vec<u8>, Fault> {
+        let input = CallHeader::default().input(tag::DESCRIBE, |_| {});
+        Ok(success(self.call(Export::Prepare, &input, state, 1)?).unwrap_or_default())
+    }
+
+    /// Calls `quorate_check_data` for this number of rows.
+    pub(crate) fn check_data(
+        &self,
+        input: &[u8],
+        state: Arc<dyn StateView>,
+        rows: usize,
+    ) -> Result<Result<ModuleReturn, Trap>, Fault> {
+        self.call(Export::CheckData, input, state, rows)
+    }
+
     /// Returns true if the module lists this index when it is asked to describe its indexes.
     pub(crate) fn has_index(&self, name: &str) -> Result<bool, Fault> {
-        // This question goes to `Export::Prepare`, the function of the module that also fills the indexes.
-        let listed = self.ask(Export::Prepare, tag::DESCRIBE, &[])?.unwrap_or_default();
+        let listed = self.describe_indexes(Arc::new(InMemoryState::default()))?;
         // Each name in the list ends with the bytes 0 and 1. The name of an index is never the first, because the name
         // of its table precedes it. So it has these two bytes on both sides.
         let wanted = [b"\0\x01", name.as_bytes(), b"\0\x01"].concat();
@@ -182,8 +251,7 @@ impl<'a> Version<'a> {
         // release 0.1.1 traps at that flag. Then try again without the flag, because such a module ignores them anyway.
         for is_unprepared in [true, false] {
             let mut check = DataCheck { is_unprepared, ..DataCheck::default() };
-            let context = CallContext::new(state.clone(), Access::Reads, self.limits.clone());
-            let outcome = self.call(Export::CheckData, &check.input(), context)?;
+            let outcome = self.check_data(&check.input(), state.clone(), 1)?;
             if outcome.is_ok() {
                 check.add(outcome);
                 return Ok(Some(check));
@@ -204,23 +272,26 @@ impl<'a> Version<'a> {
     }
 
     /// Calls the module over empty data. Returns `None` if the call fails.
-    fn ask(&self, export: Export, tag: u8, body: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
+    fn ask(&self, tag: u8, body: &[u8], rows: usize) -> Result<Option<Vec<u8>>, Fault> {
         let input = CallHeader::default().input(tag, |input| input.extend_from_slice(body));
-        let state = Arc::new(InMemoryState::default());
-        let context = CallContext::new(state, Access::Reads, self.limits.clone());
-        match self.call(export, &input, context)? {
-            Ok(ModuleReturn::Success(response)) => Ok(Some(response)),
-            _ => Ok(None),
-        }
+        Ok(success(self.call(Export::Apply, &input, Arc::new(InMemoryState::default()), rows)?))
     }
 
     fn call(
         &self,
         export: Export,
         input: &[u8],
-        mut context: CallContext,
+        state: Arc<dyn StateView>,
+        rows: usize,
     ) -> Result<Result<ModuleReturn, Trap>, Fault> {
+        let row_fuel = self.limits.fuel_per_command.max(BATCH_FUEL).saturating_mul(ROW_FUEL_FACTOR);
+        let fuel = if rows == 1 { row_fuel } else { BATCH_FUEL };
+        let mut context = CallContext::new(state, Access::Reads, self.limits.clone());
         let mut instance = self.modules.instantiate(self.hash, &self.limits)?;
-        Ok(instance.call(export, input, CALL_FUEL, &mut context)?.outcome)
+        Ok(instance.call(export, input, fuel, &mut context)?.outcome)
     }
+}
+
+fn success(outcome: Result<ModuleReturn, Trap>) -> Option<Vec<u8>> {
+    if let Ok(ModuleReturn::Success(response)) = outcome { Some(response) } else { None }
 }

@@ -1,14 +1,11 @@
 //! Activates modules in the simulator: the first one, upgrades, and dry runs of migrations.
 //!
-//! The simulator applies the same log entries as a cluster. One thing differs: a cluster checks for lost data
-//! on a copy before the activation. The simulator activates first, and restores the old state if data would be lost.
+//! The simulator applies the same log entries as a cluster.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use quorate_core::apply::{MIGRATION_STEPS_MAX, check_migration_step};
 use quorate_core::context::{Access, MODULE_DATA};
-use quorate_core::data_check::DataCheck;
 use quorate_core::entry::{CHUNK_BYTES_MAX, Operation};
 use quorate_core::keys;
 use quorate_core::limits::Limits;
@@ -23,7 +20,7 @@ use quorate_core::result::{OperationResult, Response};
 use quorate_core::stored_modules::hash_of;
 use quorate_guest::__private::placed_argument;
 use quorate_guest::native::ExportedModule;
-use quorate_upgrade::{Upgrade, background};
+use quorate_upgrade::background;
 
 use super::{SimMachine, SimResult, clients, failure_of};
 use crate::builder;
@@ -136,12 +133,7 @@ impl SimMachine {
         let hash = hash_of(code);
         let before = Arc::clone(&self.state);
         let was_stored = before.0.contains_key(&keys::module(hash));
-        let clients_before = self.clients.clone();
-        // Collect the keys that the activation writes, for `check_data`.
-        self.written = Some(BTreeSet::new());
-        let activated = self.activate(code, argument);
-        let written = self.written.take().unwrap_or_default();
-        if let Err(error) = activated {
+        if let Err(error) = self.activate(code, argument) {
             // Remove the code that this attempt has uploaded, so that the state can be compared with the old one.
             if !was_stored {
                 self.apply(Operation::RemoveModule { hash })?;
@@ -149,15 +141,7 @@ impl SimMachine {
             self.check_unchanged(&before)?;
             return Err(error);
         }
-
-        let checked = self.check_data(&before, hash, &written);
-        if let Err(StartError::LosesData(_)) = checked {
-            // A cluster would have found this on a copy, and changed nothing. Any other error is a `Problem`, which
-            // ends the simulation, so nothing is restored for it.
-            self.state = before;
-            self.clients = clients_before;
-        }
-        checked
+        self.check_all_data()
     }
 
     /// Checks that a failed upgrade has left no trace, once its upload is removed.
@@ -174,74 +158,6 @@ impl SimMachine {
     /// `quorate module deploy --accept` does.
     pub fn accept_change(&mut self, place: &str) {
         self.accepted.push(place.to_owned());
-    }
-
-    /// Checks that the module `new`, which is now active, can decode all data, and reads it as the old module did.
-    /// `written` has the keys that its activation has written.
-    fn check_data(
-        &self,
-        before: &InMemoryState,
-        new: ModuleHash,
-        written: &BTreeSet<Vec<u8>>,
-    ) -> Result<(), StartError> {
-        let upgrade = Upgrade {
-            modules: &*self.library,
-            limits: &self.limits.module,
-            new,
-            before,
-            after: &*self.state,
-            is_written: &|key| written.contains(key),
-            // Compare all rows, and never stop early.
-            changed: None,
-            goes_on: &|_| true,
-        };
-        // First the new module must decode all values. Only then are the two modules compared.
-        let compared = match self.decode_data()? {
-            DataCheck { error: Some(mut error), next, has_trapped, .. } => {
-                // The error of a trap does not name the value, so search for the row that causes it.
-                if has_trapped && let Some(row) = upgrade.trapping_row(&next)? {
-                    error = format!("{error}, {row}");
-                }
-                Err(format!("{error}\n  hint: {}", upgrade.unreadable_hint()?))
-            }
-            _ => Ok(upgrade.compare()?),
-        };
-        // A module that was built with an earlier release may trap at the calls of these checks. Drop their log lines
-        // and trap details, so that they do not reach the test.
-        self.library.take_notes();
-        let changes = compared.map_err(Problem::UnreadableData)?.changes;
-        let refused = changes.iter().filter(|change| !self.accepted.contains(&change.place));
-        let lines: String =
-            refused.map(|change| format!("\n  {change}\n    {}", change.remedy)).collect();
-        if lines.is_empty() { Ok(()) } else { Err(StartError::LosesData(lines)) }
-    }
-
-    /// Lets the active module decode its data, as a dry run does. Each call decodes a part, until the data ends or a
-    /// value cannot be decoded.
-    fn decode_data(&self) -> Result<DataCheck, Problem> {
-        let mut check = DataCheck::default();
-        let fuel = self.limits.module.fuel_per_command;
-        loop {
-            let mut calls = self.record_call(
-                &self.first_run(),
-                Export::CheckData,
-                &check.input(),
-                fuel,
-                Access::Reads,
-            )?;
-            let outcome = match calls.pop() {
-                Some(call) => call.outcome,
-                None => Err(Trap::NoSuchExport),
-            };
-            // A module may leave out the check.
-            if outcome == Err(Trap::NoSuchExport) {
-                return Ok(check);
-            }
-            let needs_another_call = check.add(outcome);
-            if !needs_another_call {
-                return Ok(check);
-            }
-        }
     }
 
     /// Uploads a module, activates it, and runs all steps of its migration.
@@ -315,8 +231,11 @@ impl SimMachine {
             None => "quorate_init",
             Some(_) => "the migration",
         };
-        let mut applied =
-            self.apply(Operation::Activate { expected, hash, argument: argument.to_vec() })?;
+        let mut operation = Operation::Activate { expected, hash, argument: argument.to_vec() };
+        if expected.is_some() {
+            operation = self.check_activation(hash, operation)?;
+        }
+        let mut applied = self.apply(operation)?;
         // A long migration takes several steps, each in an entry of its own.
         let outcome = loop {
             match applied.result() {

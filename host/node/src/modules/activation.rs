@@ -3,6 +3,7 @@
 //! If the new module has a different *state version*, the version of its data format, this entry begins a migration.
 //! The migration may need further entries, its *steps*.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_admin_api::{ActivationOutcome, Mode};
@@ -11,10 +12,14 @@ use quorate_core::module::{Manifest, ModuleHash};
 use quorate_core::query;
 use quorate_core::records::{ActiveModule, Migration, MigrationDirection, NotActivated};
 use quorate_core::result::{OperationResult, Refusal};
+use quorate_core::state::StateView;
 use quorate_core::stored_modules;
 use quorate_gateway::{ProposalHold, Proposed};
+use quorate_upgrade::Rebuild;
 
+use super::dry_run::modules_logging_to;
 use super::error::{ActivationFailure, Error};
+use super::log::ModuleLog;
 use super::manager::ModuleManager;
 use super::readiness::Quorum;
 
@@ -55,6 +60,18 @@ pub(super) enum ActivationMethod {
     Reinstall(DataPolicy),
 }
 
+/// The permission to propose an activation.
+#[derive(Debug)]
+pub(super) struct Permit {
+    /// While the hold exists, the gateway proposes nothing else. So the checked data cannot change.
+    pub(super) hold: Option<ProposalHold>,
+    pub(super) rebuild: Rebuild,
+}
+
+impl Permit {
+    pub(super) const UNCHECKED: Self = Self { hold: None, rebuild: Rebuild::Unproven };
+}
+
 impl ModuleManager {
     /// Activates a stored module on every node at the same log index.
     ///
@@ -65,17 +82,14 @@ impl ModuleManager {
     /// # Errors
     /// See [`Error`]. Not cancel-safe: the module may still be activated.
     pub async fn activate(&self, request: &ActivationRequest) -> Result<ActivatedModule, Error> {
-        self.activate_after(request, std::future::ready(Ok(None))).await
+        self.activate_after(request, std::future::ready(Ok(Permit::UNCHECKED))).await
     }
 
     /// Like [`ModuleManager::activate`], but awaits `clearance` as the last step before the proposal.
-    ///
-    /// The check of the data uses this to refuse the activation, or to return a *hold*. While the hold exists, the
-    /// gateway proposes nothing else, so the checked data cannot change before the activation.
     pub(super) async fn activate_after(
         &self,
         request: &ActivationRequest,
-        clearance: impl Future<Output = Result<Option<ProposalHold>, Error>>,
+        clearance: impl Future<Output = Result<Permit, Error>>,
     ) -> Result<ActivatedModule, Error> {
         // Protect the stored module from removal for a while, because it is not active yet.
         self.mark_in_use(request.hash);
@@ -111,12 +125,38 @@ impl ModuleManager {
         let expected = active.map(|active| active.hash);
         let operation = method.operation(expected, request.hash, request.argument.clone());
         let hook_name = hook(&operation);
-        let hold = clearance.await?;
-        let proposed = self.propose_during(hold, operation).await?;
+        let proposed = self.propose_activation(operation, clearance.await?).await?;
         // The entry may have begun a migration. Release the lock before waiting for its end, so that another request
         // can abort it.
         drop(activation_guard);
         self.activation_result(request.hash, hook_name, proposed).await
+    }
+
+    /// Proposes `operation` with the description of the indexes, and remembers the data for a rollback.
+    async fn propose_activation(
+        &self,
+        operation: Operation,
+        permit: Permit,
+    ) -> Result<Proposed, Error> {
+        let Permit { hold, rebuild } = permit;
+        let deps = Arc::clone(&self.deps);
+        let describe = move || {
+            let modules =
+                modules_logging_to(Arc::clone(&deps.engine), ModuleLog::new(deps.driver.clone()));
+            let view: Arc<dyn StateView> = deps.state.view();
+            rebuild.describe(operation, &view, &*modules)
+        };
+        let operation = self.deps.driver.blocking(describe).await?;
+        let history = self.history();
+        let replaced = self.deps.driver.blocking(move || history.before_activation()).await?;
+        let proposed = self.propose_during(hold, operation).await?;
+        if matches!(
+            proposed.result,
+            OperationResult::Activated { .. } | OperationResult::Stepped { .. }
+        ) {
+            self.deps.history.set_replaced(replaced);
+        }
+        Ok(proposed)
     }
 
     /// Turns the result of the applied entry into the answer, and waits for a migration that it has begun. `hook_name`

@@ -4,19 +4,17 @@
 //! does the following, and reports the results:
 //!
 //! 1. It activates version 2 on a copy in memory, which runs the migration (`trial_migration`).
-//! 2. It *replays* the entries since the last flush with both versions, on copies of the flushed state (`replay`).
-//! 3. It lets version 2 decode the migrated data, and looks for rows that would be lost (`data_check`).
+//! 2. It lets version 2 decode the migrated data, and looks for rows that would be lost (`data_check`).
+//! 3. It *replays* the entries since the last flush with both versions, on copies of the flushed state (`replay`).
 //! 4. It *repeats* recent commands and queries with both versions, on the newest state, and compares the answers.
 //!
 //! The check before a real deployment (`check`, `full_check`) also uses [`DryRun`], but has no time limit for the data.
 
-mod changed_data;
 mod check;
 mod check_task;
 mod client_changes;
 mod data_check;
 mod full_check;
-mod moving_view;
 mod replay;
 mod replay_comparison;
 mod scratch_state;
@@ -25,8 +23,7 @@ mod trial_migration;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_admin_api::{DryRunReport, MigrationOutcome, Mode, Transition};
-use quorate_core::data_check::DataCheck;
+use quorate_admin_api::{CheckStage, DryRunReport, MigrationReport, Mode, Transition};
 use quorate_core::entry::{DataPolicy, Operation};
 use quorate_core::limits::Limits;
 use quorate_core::module::{Manifest, ModuleHash, Modules, WithInstances};
@@ -34,8 +31,7 @@ use quorate_core::records::{ActiveModule, MigrationDirection};
 use quorate_core::state::{Fault, StateView};
 use quorate_core::{query, stored_modules};
 use quorate_engine::{Engine, THREAD_STACK_BYTES};
-use quorate_runtime::drive::Instant;
-use quorate_upgrade::TrialState as _;
+use quorate_upgrade::{Findings, Rebuild, Scope, TrialState as _, WrittenCollections};
 use tokio::sync::{OwnedMutexGuard, oneshot};
 
 use super::activation::ActivationMethod;
@@ -43,10 +39,11 @@ use super::error::Error;
 use super::log::ModuleLog;
 use super::manager::{ManagerDeps, ModuleManager};
 pub(super) use check::Checks;
+use data_check::{CheckedData, report_of};
 use replay_comparison::ReplayComparison;
 use scratch_state::ScratchState;
 
-/// Time for the migrations of a dry run.
+/// Time for each migration of a dry run.
 const MIGRATION_TIME_MAX: Duration = Duration::from_secs(20);
 /// A long scan checks after this many keys whether it should stop.
 const KEYS_PER_STOP_CHECK: u64 = 4096;
@@ -55,6 +52,8 @@ const KEYS_PER_STOP_CHECK: u64 = 4096;
 trait Watcher: Sync {
     /// `progress` is the number of values or steps since the last call. Returns false if the work is no longer wanted.
     fn should_continue(&self, progress: u64) -> bool;
+
+    fn begin_stage(&self, _stage: CheckStage, _total: u64) {}
 }
 
 /// Stops the work when its request is cancelled. Nothing is ever sent: the request only holds the receiver.
@@ -212,12 +211,17 @@ struct DryRun<'a> {
     deps: &'a ManagerDeps,
     candidate: &'a DryRunCandidate,
     watcher: &'a dyn Watcher,
-    /// All migrations of a dry run together must end by this time.
-    migration_deadline: Instant,
     /// The node's compiled modules. Their instances write to `module_log`.
     modules: Box<dyn Modules>,
     /// A log of its own, which keeps the lines and traps of this run out of the node's module log.
     module_log: ModuleLog,
+}
+
+/// A copy of the state in which the candidate is active.
+struct MigratedCopy<'a> {
+    copy: ScratchState,
+    written: WrittenCollections,
+    comparison: ReplayComparison<'a>,
 }
 
 impl<'a> DryRun<'a> {
@@ -238,7 +242,6 @@ impl<'a> DryRun<'a> {
             deps,
             candidate,
             watcher,
-            migration_deadline: deps.driver.now() + MIGRATION_TIME_MAX,
             modules: modules_logging_to(Arc::clone(&deps.engine), module_log.clone()),
             module_log,
         })
@@ -248,47 +251,74 @@ impl<'a> DryRun<'a> {
     async fn fill_report(&self, report: &mut DryRunReport) -> Result<(), Error> {
         let view = self.deps.state.view();
         if report.transition == Transition::None {
-            // The candidate is active already, so there is nothing to migrate or compare. It only decodes the current
-            // data. Unlike in a real activation, indexes are not repaired first, so a wrong index is reported.
+            // The candidate is active already, so it only reads its data.
             if query::migration(&*view)?.is_some() {
                 return Err(Error::Migrating);
             }
-            report.data_check = self.check_data(view, DataCheck::default()).await?;
+            let findings =
+                self.check_everything(&ScratchState::new(view), &WrittenCollections::default())?;
+            report.data_check = findings.as_ref().map(report_of);
+            return Ok(());
+        }
+        drop(view);
+
+        let Some(mut migrated) = self.migrate_newest(&Rebuild::NONE, report).await? else {
+            return Ok(());
+        };
+        let findings = self.check_everything(&migrated.copy, &migrated.written)?;
+        report.data_check = findings.as_ref().map(report_of);
+        let mut rebuild = Rebuild::NONE;
+        if let Some(findings) = findings.filter(|findings| findings.needs_new_trial) {
+            rebuild = findings.rebuild;
+            let Some(with_indexes) = self.migrate_newest(&rebuild, report).await? else {
+                return Ok(());
+            };
+            migrated = with_indexes;
+        }
+        if self.candidate.active.is_none() {
             return Ok(());
         }
 
-        let applied_index = view.applied_index();
-        let copy = self.copy_with_module(view);
-        // The comparison for step 4. Clones of `copy` share their writes, so it will see the migrated data.
-        let newest_comparison = ReplayComparison::new(self, copy.clone())?;
-        let migration = self.migrate(&copy, applied_index).await?;
-        let has_migrated = migration.outcome == MigrationOutcome::Success;
-        report.migration = Some(migration);
-        if !has_migrated {
-            return Ok(());
-        }
-
-        // The replay must migrate its own copy before `migration_deadline`. So it comes before the decoding of the
-        // data, which may take long.
-        if self.candidate.active.is_some() {
-            report.replay = Some(self.replay_since_flush().await?);
-        }
-
-        // Decode all data, and find the rows that the candidate would lose or read differently.
-        report.data_check = self.check_data(copy.view(), DataCheck::default()).await?;
-        let keeps_data = matches!(self.candidate.operation, Operation::Activate { .. });
-        if keeps_data && let Some(data_check) = &mut report.data_check {
-            self.compare_data(&copy, None, data_check)?;
-        }
-
+        let replay = report.replay.insert(self.replay_since_flush(&rebuild).await?);
         // Repeat recent commands and queries, unless the replay has *diverged*: the active module has not arrived at
         // the same state as when the entries first ran. It is then not deterministic, so a difference proves nothing.
-        if let Some(replay) = &mut report.replay
-            && replay.diverged_at.is_none()
-        {
-            self.repeat_on_newest_state(newest_comparison, replay).await?;
+        if replay.diverged_at.is_none() {
+            self.repeat_on_newest_state(migrated.comparison, replay).await?;
         }
         Ok(())
+    }
+
+    /// Activates the candidate on a copy of the newest state. Returns `None` if that fails, and `report` says why.
+    async fn migrate_newest(
+        &self,
+        rebuild: &Rebuild,
+        report: &mut DryRunReport,
+    ) -> Result<Option<MigratedCopy<'_>>, Error> {
+        let view = self.deps.state.view();
+        let mut migration =
+            MigrationReport { as_of: view.applied_index(), ..MigrationReport::default() };
+        let copy = self.copy_with_module(view);
+        // Clones of `copy` share their writes, so the comparison will see the migrated data.
+        let comparison = ReplayComparison::new(self, copy.clone())?;
+        let written = self.migrate(&copy, rebuild, &mut migration).await?;
+        report.migration = Some(migration);
+        Ok(written.map(|written| MigratedCopy { copy, written, comparison }))
+    }
+
+    fn check_everything(
+        &self,
+        copy: &ScratchState,
+        written: &WrittenCollections,
+    ) -> Result<Option<Findings>, Error> {
+        let keeps_data = matches!(self.candidate.operation, Operation::Activate { .. });
+        let without_past = ScratchState::new(copy.view());
+        let copy = if keeps_data { copy } else { &without_past };
+        self.check_data(CheckedData {
+            copy,
+            written,
+            scope: Scope::Everything,
+            rebuild: &Rebuild::NONE,
+        })
     }
 
     /// Returns true if the result is no longer wanted.
@@ -305,7 +335,7 @@ impl<'a> DryRun<'a> {
 }
 
 /// Returns the modules of `engine`, with instances that write their lines and traps to `log`.
-fn modules_logging_to(engine: Arc<Engine>, log: ModuleLog) -> Box<dyn Modules> {
+pub(super) fn modules_logging_to(engine: Arc<Engine>, log: ModuleLog) -> Box<dyn Modules> {
     Box::new(WithInstances::new(Arc::clone(&engine), move |hash, limits| {
         engine.instantiate_with_diagnostics(hash, limits, Arc::new(log.clone()))
     }))

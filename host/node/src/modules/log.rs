@@ -294,6 +294,16 @@ impl ModuleLog {
         newest_first.find(|failed| failed.index == index).cloned()
     }
 
+    /// Returns the message and the source line of the newest panic.
+    pub(super) fn last_panic(&self) -> Option<String> {
+        self.kept().after(0).rev().find_map(|logged| match &logged.event {
+            Diagnostic::Panicked { message, file, line } => {
+                Some(format!("{message} ({file}:{line})"))
+            }
+            _ => None,
+        })
+    }
+
     fn kept(&self) -> MutexGuard<'_, Kept> {
         self.0.kept.lock()
     }

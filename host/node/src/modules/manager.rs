@@ -29,6 +29,7 @@ use quorate_upgrade::declared::{self, Declared};
 
 use super::dry_run::Checks;
 use super::error::Error;
+use super::history::History;
 use super::loader::Loader;
 use super::log::ModuleLog;
 
@@ -75,6 +76,7 @@ pub(crate) struct ManagerDeps {
     /// Compiles the stored modules on this node.
     pub(crate) loader: Loader,
     pub(crate) module_log: ModuleLog,
+    pub(crate) history: Arc<History>,
     pub(crate) local_node: LocalNode,
     pub(crate) transport: Arc<dyn Transport>,
 }
@@ -94,6 +96,10 @@ impl ModuleManager {
 
     pub fn module_log(&self) -> &ModuleLog {
         &self.deps.module_log
+    }
+
+    pub(crate) fn history(&self) -> Arc<History> {
+        Arc::clone(&self.deps.history)
     }
 
     pub fn loader(&self) -> &Loader {

@@ -17,10 +17,10 @@ use parking_lot::Mutex;
 use quorate_admin_api::{CheckProgress, CheckStage, DataCheckReport, ExpectedPause};
 use quorate_core::module::ModuleHash;
 use quorate_core::records::ActiveModule;
-use quorate_gateway::ProposalHold;
 use quorate_runtime::drive::Instant;
 use tokio::sync::{Notify, oneshot};
 
+use crate::modules::activation::Permit;
 use crate::modules::{ActivationRequest, Error};
 
 /// A check expires this long after the last request for it. So does the record that an operator wants to skip the
@@ -93,9 +93,7 @@ impl Verdict {
     }
 }
 
-/// `Ok` allows the activation. If the data must not change before the activation is proposed, it contains a hold: the
-/// gateway proposes nothing else while that exists.
-pub(super) type Clearance = Result<Option<ProposalHold>, Error>;
+pub(super) type Clearance = Result<Permit, Error>;
 
 /// One check of the data.
 #[derive(Debug)]

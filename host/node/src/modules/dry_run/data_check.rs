@@ -1,150 +1,134 @@
-//! Checks that a new module reads the stored data correctly. This happens before an activation, and in a *dry run*,
-//! which tries the module without activating it. Both work on a copy of the data.
-//!
-//! For example, the stored rows look like `{"price": 5, "remark": "used"}`. There are two passes:
-//!
-//! 1. `check_data` lets the new module decode all values. It fails if the module expects a string as `price`.
-//! 2. `compare_data` compares what the active and the new module read from each row. If the new module has no field
-//!    `remark`, the row can still be decoded, and only this pass finds that the remark would be lost.
-//!
-//! A replay of recent commands and queries is not enough: it notices a misread row only if one of them reads that row.
+//! Runs the check of [`quorate_upgrade`] on a node: lends it threads, and reports its findings to operators.
 
+use std::num::NonZero;
 use std::sync::Arc;
 
-use quorate_admin_api::DataCheckReport;
-use quorate_core::context::{Access, CallContext};
-use quorate_core::data_check::DataCheck;
-use quorate_core::module::{Export, Trap};
-use quorate_core::state::StateView;
+use parking_lot::Mutex;
+use quorate_admin_api::{CheckStage, DataCheckReport};
+use quorate_core::entry::Operation;
+use quorate_core::state::{Fault, StateView};
+use quorate_engine::THREAD_STACK_BYTES;
 use quorate_runtime::drive::Instant;
-use quorate_upgrade::Upgrade;
-use tokio::task::yield_now;
+use quorate_upgrade::{
+    Check, Findings, Rebuild, Scope, Stage, Supervisor, TrialState as _, WrittenCollections,
+};
 
 use super::{DryRun, ScratchState};
 use crate::modules::error::Error;
 
-/// Fuel for one call, which decodes about 1000 values. Enough for about a second.
-const CALL_FUEL: u64 = 1_000_000_000;
+/// Each thread needs an instance from the engine's pool.
+const THREADS_MAX: usize = 8;
 
-/// The effect of an activation on the existing rows.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum RowEffect {
-    Unchanged,
-    /// The activation runs a migration that the module's author has written.
-    Migrated,
+/// The data for a check. [`Check`] explains the fields.
+#[derive(Clone, Copy)]
+pub(super) struct CheckedData<'a> {
+    pub(super) copy: &'a ScratchState,
+    pub(super) written: &'a WrittenCollections,
+    pub(super) scope: Scope<'a>,
+    pub(super) rebuild: &'a Rebuild,
 }
 
 impl DryRun<'_> {
-    /// Lets the new module decode the data in `state`. Returns `None` if it does not export `quorate_check_data`.
-    ///
-    /// The module works in batches. `check` keeps the position between them, and collects the results. If the time
-    /// runs out, the report is incomplete. If `self.watcher` stops the work, for example because the request was
-    /// cancelled, fails with [`Error::Busy`].
-    pub(super) async fn check_data(
+    /// Returns the operation that activates the candidate in `state`.
+    pub(super) fn operation(
         &self,
-        state: Arc<dyn StateView>,
-        mut check: DataCheck,
-    ) -> Result<Option<DataCheckReport>, Error> {
-        let limits = &self.candidate.limits.module;
-        let deadline = self.check_deadline();
-        let mut has_more = true;
-        while has_more {
-            let mut context = CallContext::new(Arc::clone(&state), Access::Reads, limits.clone());
-            let mut instance = self.modules.instantiate(self.candidate.hash, limits)?;
-            let called =
-                instance.call(Export::CheckData, &check.input(), CALL_FUEL, &mut context)?;
-            if called.outcome == Err(Trap::NoSuchExport) {
-                return Ok(None);
-            }
-            let values_before = check.values;
-            has_more = check.add(called.outcome);
-            if check.has_trapped {
-                self.add_trapping_row(&*state, &mut check)?;
-            }
-            let values_in_batch = check.values - values_before;
-            if !self.watcher.should_continue(values_in_batch) {
-                return Err(Error::Busy);
-            }
-            if self.is_past(deadline) {
-                break;
-            }
-            yield_now().await;
-        }
-        Ok(Some(DataCheckReport {
-            complete: !has_more && check.error.is_none(),
-            values: check.values,
-            error: check.error,
-            // The module does not know these collections, so their values were not decoded.
-            unlisted: check.unknown.into_iter().collect(),
-            ..DataCheckReport::default()
-        }))
+        state: &Arc<dyn StateView>,
+        rebuild: &Rebuild,
+    ) -> Result<Operation, Fault> {
+        rebuild.describe(self.candidate.operation.clone(), state, &*self.modules)
     }
 
-    /// A trap does not say which value caused it. So this searches the batch for that row, and names it in the error.
-    fn add_trapping_row(&self, state: &dyn StateView, check: &mut DataCheck) -> Result<(), Error> {
-        // After a trap, `check.next` is still the first key of the batch.
-        let row = self.comparison_input(state).trapping_row(&check.next)?;
-        if let Some(row) = row {
-            check.error = check.error.take().map(|error| format!("{error}, {row}"));
-        }
-        Ok(())
+    /// Returns `None` if the candidate has no check. Fails with [`Error::Busy`] if the watcher stops the work.
+    pub(super) fn check_data(&self, data: CheckedData<'_>) -> Result<Option<Findings>, Error> {
+        let findings = self.with_check(data, |check| check.run())?;
+        if self.is_cancelled() { Err(Error::Busy) } else { Ok(findings) }
     }
 
-    /// Finds the data that the new module would lose or reinterpret, and adds it to `report`. `copy` is a copy of the
-    /// state, on which the new module was activated as a trial. To repeat a check for only the rows that have changed
-    /// since, pass a view of these rows as `changed`.
-    ///
-    /// If `report` says that the module cannot even decode the data, nothing is compared, and only a hint is added.
-    pub(super) fn compare_data(
+    pub(super) fn with_check<T>(
         &self,
-        copy: &ScratchState,
-        changed: Option<&dyn StateView>,
-        report: &mut DataCheckReport,
-    ) -> Result<RowEffect, Error> {
-        let deadline = self.check_deadline();
-        let upgrade = Upgrade {
-            // `copy.base` is the data before the trial activation, and `copy` is the data after it.
-            before: &*copy.base,
-            is_written: &|key| copy.is_written(key),
-            changed,
-            // The comparison calls this with the number of rows just compared. False cuts the comparison short.
-            goes_on: &|rows| self.watcher.should_continue(rows as u64) && !self.is_past(deadline),
-            ..self.comparison_input(copy)
-        };
-        if report.error.is_some() {
-            report.hint = Some(upgrade.unreadable_hint()?.to_owned());
-            return Ok(RowEffect::Unchanged);
-        }
-        let comparison = upgrade.compare()?;
-        report.set_changes(comparison.changes);
-        if comparison.is_unfinished {
-            report.complete = false;
-        }
-        report.warnings = comparison.warnings;
-        Ok(if comparison.migrates { RowEffect::Migrated } else { RowEffect::Unchanged })
-    }
-
-    /// Returns the arguments for comparing both modules on all rows of `state`, without a deadline. They describe an
-    /// activation that writes nothing, so a caller overrides the fields that differ.
-    fn comparison_input<'u>(&'u self, state: &'u dyn StateView) -> Upgrade<'u> {
-        Upgrade {
+        data: CheckedData<'_>,
+        work: impl FnOnce(Check<'_>) -> T,
+    ) -> T {
+        let CheckedData { copy, written, scope, rebuild } = data;
+        let is_catching_up = matches!(scope, Scope::LaterWrites(_) | Scope::LaterIndexEntries(_));
+        work(Check {
             modules: &*self.modules,
-            limits: &self.candidate.limits.module,
             new: self.candidate.hash,
-            before: state,
-            after: state,
-            is_written: &|_| false,
-            changed: None,
-            goes_on: &|_| true,
+            before: &copy.base,
+            after: &copy.view(),
+            is_written: &|key| copy.is_written(key),
+            written,
+            scope,
+            rebuild,
+            supervisor: &NodeSupervisor {
+                dry_run: self,
+                is_catching_up,
+                deadline: Mutex::new(None),
+            },
+        })
+    }
+}
+
+pub(super) fn report_of(findings: &Findings) -> DataCheckReport {
+    let mut report = DataCheckReport {
+        values: findings.values,
+        complete: findings.is_complete,
+        unlisted: findings.unknown.iter().cloned().collect(),
+        warnings: findings.comparison.warnings.clone(),
+        ..DataCheckReport::default()
+    };
+    report.set_changes(findings.comparison.changes.clone());
+    if let Some(unreadable) = &findings.unreadable {
+        report.error = Some(unreadable.error.clone());
+        report.hint = Some(unreadable.hint.to_owned());
+    }
+    report
+}
+
+struct NodeSupervisor<'a> {
+    dry_run: &'a DryRun<'a>,
+    is_catching_up: bool,
+    /// The end of the current stage. Only a dry run has one.
+    deadline: Mutex<Option<Instant>>,
+}
+
+impl Supervisor for NodeSupervisor<'_> {
+    fn begin(&self, stage: Stage, values: u64) {
+        let DryRun { deps, candidate, watcher, .. } = self.dry_run;
+        *self.deadline.lock() = candidate.check_time.map(|time| deps.driver.now() + time);
+        let stage = match stage {
+            _ if self.is_catching_up => CheckStage::CatchingUp,
+            Stage::Decoding => CheckStage::Decoding,
+            Stage::Comparing => CheckStage::Comparing,
+        };
+        watcher.begin_stage(stage, values);
+    }
+
+    fn goes_on(&self, values: u64) -> bool {
+        let now = self.dry_run.deps.driver.now();
+        self.dry_run.watcher.should_continue(values)
+            && self.deadline.lock().is_none_or(|deadline| now < deadline)
+    }
+
+    fn threads(&self) -> usize {
+        if self.dry_run.deps.driver.is_simulation() {
+            return 1;
         }
+        // With more than two cores, one is left to the apply thread.
+        let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
+        if cores > 2 { (cores - 1).min(THREADS_MAX) } else { cores }
     }
 
-    /// Returns the deadline for a pass that begins now. Only a dry run has one.
-    fn check_deadline(&self) -> Option<Instant> {
-        self.candidate.check_time.map(|time| self.deps.driver.now() + time)
+    fn run_on_threads(&self, work: &(dyn Fn() + Sync)) {
+        self.dry_run.deps.driver.in_parallel(
+            "quorate-check",
+            THREAD_STACK_BYTES,
+            self.threads(),
+            work,
+        );
     }
 
-    fn is_past(&self, deadline: Option<Instant>) -> bool {
-        deadline.is_some_and(|deadline| self.deps.driver.now() >= deadline)
+    fn last_panic(&self) -> Option<String> {
+        self.dry_run.module_log.last_panic()
     }
 }

@@ -3,8 +3,8 @@
 //! For example, an operator deploys a new module to a busy cluster with a million rows. Commands cannot wait while all
 //! rows are read, so the check works in these steps, on a thread of its own:
 //!
-//! 1. The *full pass* tries the activation on a copy of the state (the *trial*), and lets both modules read all rows.
-//!    The operator sees its findings, the *verdict*.
+//! 1. The *full pass* tries the activation on a copy of the state (the *trial*), and checks the rows there.
+//!    The operator sees its findings, the *verdict*. If an index differs, a second trial measures its rebuild.
 //! 2. The check waits until the leader wants to propose the real activation.
 //! 3. Commands have changed perhaps 5,000 keys meanwhile. A *round* checks only these. The next round checks the 100
 //!    keys that have changed during the first one, so the rounds get shorter.
@@ -17,22 +17,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
-use quorate_admin_api::{CheckStage, DataCheckReport, ExpectedPause};
-use quorate_core::data_check::DataCheck;
+use quorate_admin_api::{CheckStage, ExpectedPause};
 use quorate_core::records::{Migration, NotActivated};
-use quorate_core::state::{Order, StateView, Value, Visit};
+use quorate_core::state::{Order, StateView, Visit};
 use quorate_core::{keys, query};
 use quorate_gateway::{ProposalHold, ProposalRefused};
-use quorate_upgrade::background;
-use quorate_upgrade::{Activation, TrialState as _};
+use quorate_upgrade::{Activation, Rebuild, Scope, WrittenCollections, background};
 use tokio::task::yield_now;
 
-use super::changed_data::{ChangedData, ChangedView};
 use super::check_task::{CheckTask, Clearance, Verdict};
-use super::data_check::RowEffect;
-use super::moving_view::MovingView;
-use super::{DryRun, DryRunCandidate, KEYS_PER_STOP_CHECK, ScratchState, Watcher};
+use super::data_check::{CheckedData, report_of};
+use super::{DryRun, DryRunCandidate, ScratchState, Watcher};
+use crate::modules::activation::Permit;
+use crate::modules::history::PastData;
 use crate::modules::manager::ManagerDeps;
 use crate::modules::{ActivationFailure, Error};
 
@@ -49,41 +46,34 @@ const LONGEST_LAST_ROUND: Duration = Duration::from_secs(1);
 /// The last round repeats a whole migration only if the module has at most this many keys, and if the trial took at
 /// most [`LONGEST_LAST_ROUND`].
 const SMALL_DATA_KEYS: u64 = 1000;
-/// Interval at which a waiting check collects the changed keys, and looks whether it can go on.
+/// The operator has agreed to the pause of the first verdict. A later pass may need twice that, and this much more.
+const PAUSE_TOLERANCE_MS: u64 = 500;
+/// Interval at which a waiting check looks whether it can go on.
 const IDLE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The result of a full pass.
+/// The result of a full pass, which the rounds keep up to date.
 struct FullPass {
     verdict: Verdict,
     recheck: Recheck,
+    /// The newest state that is checked.
+    checked: Arc<PastData>,
+    written: WrittenCollections,
+    rebuild: Rebuild,
 }
 
 /// Says how a round covers the writes that came after the full pass.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Recheck {
     /// The activation leaves the rows as they are, so each changed row can be checked alone.
-    /// `compares_indexes` also checks that the indexes match the rows.
-    ChangedKeys { compares_indexes: bool },
+    ChangedKeys,
     /// The activation has a migration, which may read any key. The data is small enough to try it all again.
     Everything,
+    /// The migration is too long to try again. The rounds only compare the indexes that it leaves alone.
+    Indexes,
     /// The activation failed in its first step. The round confirms that it still does.
     Failure,
-    /// There are no rounds and no hold, so later writes stay unchecked. Either the module exports no function that
-    /// checks its data, or its migration is too long to try again.
+    /// The module exports no function that checks its data, so there are no rounds and no hold.
     Nothing,
-}
-
-impl Recheck {
-    /// Adapts to a round that has failed, although the next full pass has found nothing.
-    ///
-    /// The likely cause is an index that does not match its rows: a round reads the real data, while a full pass reads
-    /// the copy, in which the activation has repaired the index. So the next round ignores the indexes.
-    fn after_failed_round(self) -> Self {
-        match self {
-            Self::ChangedKeys { .. } => Self::ChangedKeys { compares_indexes: false },
-            other => other,
-        }
-    }
 }
 
 /// The result of a round.
@@ -97,56 +87,71 @@ enum Round {
 
 /// The result of the activation on a copy of the state.
 enum Trial {
-    Succeeded { copy: ScratchState, pause: ExpectedPause },
+    Succeeded(TriedCopy),
     Failed { why: NotActivated, steps: u32 },
+}
+
+/// A copy of the state in which the new module is active.
+struct TriedCopy {
+    state: ScratchState,
+    written: WrittenCollections,
+    pause: ExpectedPause,
 }
 
 pub(super) struct FullCheck<'a> {
     deps: &'a ManagerDeps,
     task: &'a CheckTask,
-    changed: Mutex<ChangedData<'a>>,
     /// The disk was not low on space when the check started.
     disk_had_room: bool,
 }
 
-/// The dry run calls `should_continue` regularly while the modules read. The check uses these calls to collect the
-/// changed keys too, because the apply thread has room for only a few seconds of them.
 impl Watcher for FullCheck<'_> {
     fn should_continue(&self, progress: u64) -> bool {
         self.task.add_progress(progress);
-        self.changed.lock().collect();
         // The check itself can fill the disk: freed pages are not reused while the trial of a migration holds its view.
         let has_filled_disk = self.disk_had_room && self.deps.reserve.is_low();
         !has_filled_disk
             && self.task.is_wanted(self.deps.driver.now())
             && self.deps.gateway.is_serving()
     }
+
+    fn begin_stage(&self, stage: CheckStage, total: u64) {
+        self.task.begin_stage(stage, Some(total));
+    }
 }
 
 impl<'a> FullCheck<'a> {
-    /// Runs steps 1 to 4, and publishes each verdict in `task`. `Ok` allows the activation. It contains the hold,
-    /// unless the later writes cannot be checked ([`Recheck::Nothing`]).
+    /// Runs steps 1 to 4, and publishes each verdict in `task`.
     pub(super) async fn run(
         deps: &'a ManagerDeps,
         task: &'a CheckTask,
         candidate: &DryRunCandidate,
     ) -> Clearance {
-        let changed = Mutex::new(ChangedData::new(deps));
-        let check = Self { deps, task, changed, disk_had_room: !deps.reserve.is_low() };
+        let check = Self { deps, task, disk_had_room: !deps.reserve.is_low() };
         let dry_run = DryRun::new(deps, candidate, &check).await?;
-        for earlier_passes in 0..FULL_PASSES_MAX {
-            let FullPass { verdict, recheck } = check.full_pass(&dry_run).await?;
-            task.publish(verdict.clone());
+        let mut rebuild = Rebuild::NONE;
+        let mut first_pause_ms = None;
+        for _ in 0..FULL_PASSES_MAX {
+            let mut pass = check.full_pass(&dry_run, rebuild).await?;
+            task.publish(pass.verdict.clone());
             check.wait_for_activation().await?;
             // `accepted` has the field paths whose changes the operator allows, with `--accept`.
-            verdict.require_pass(&task.accepted())?;
-            if recheck == Recheck::Nothing {
-                return Ok(None);
+            pass.verdict.clone().require_pass(&task.accepted())?;
+            let pause_ms = pass.verdict.pause.milliseconds;
+            if pause_ms > 2 * *first_pause_ms.get_or_insert(pause_ms) + PAUSE_TOLERANCE_MS {
+                return Err(Error::CheckUnfinished(
+                    "the newest writes need a longer pause than it has announced",
+                ));
             }
-            let recheck = if earlier_passes == 0 { recheck } else { recheck.after_failed_round() };
-            if let Some(hold) = check.check_later_writes(&dry_run, recheck).await? {
-                return Ok(Some(hold));
+            if pass.recheck == Recheck::Nothing {
+                return Ok(Permit::UNCHECKED);
             }
+            if let Some(hold) = check.check_later_writes(&dry_run, &mut pass).await? {
+                let rebuild =
+                    if pass.recheck == Recheck::Failure { Rebuild::Unproven } else { pass.rebuild };
+                return Ok(Permit { hold: Some(hold), rebuild });
+            }
+            rebuild = pass.rebuild;
         }
         Err(Error::CheckUnfinished("commands keep changing what it has checked"))
     }
@@ -156,49 +161,50 @@ impl<'a> FullCheck<'a> {
         if self.should_continue(count) { Ok(()) } else { Err(Error::Busy) }
     }
 
-    /// Fails if the check should stop. Like each report of progress, this also collects the changed keys.
+    /// Fails if the check should stop.
     fn require_wanted(&self) -> Result<(), Error> {
         self.report_progress(0)
     }
 
-    /// Step 1: tries the activation on a copy of the newest state, and checks all data of that copy.
-    async fn full_pass(&self, dry_run: &DryRun<'_>) -> Result<FullPass, Error> {
+    /// Step 1: tries the activation on a copy of the newest state, and checks the data of that copy. `rebuild` has the
+    /// indexes that are already known to differ.
+    async fn full_pass(&self, dry_run: &DryRun<'_>, rebuild: Rebuild) -> Result<FullPass, Error> {
         loop {
-            let view = Arc::new(MovingView::new(self.changed.lock().restart()));
-            let has_work = has_background_work(&*view)?;
-            match self.try_activation(dry_run, view.clone()).await? {
-                Trial::Succeeded { copy, pause } => {
-                    // The copy reads through `view`, and adds the writes of the trial. An old view keeps the database
-                    // from reusing freed pages, so let `view` follow the newest state. That is safe only if the trial
-                    // has written no rows or indexes, which would no longer match that state.
-                    if !copy.has_changed_collections() {
-                        self.changed.lock().keep_moving(&view);
-                    }
-                    return self.check_copy(dry_run, &copy, pause).await;
+            let checked = self.deps.history.remember();
+            let has_work = has_background_work(&*checked)?;
+            let (why, steps) = match self.try_activation(dry_run, checked.clone(), &rebuild).await?
+            {
+                Trial::Succeeded(copy) => {
+                    return self.check_copy(dry_run, checked, copy, rebuild).await;
                 }
-                // The active module is still converting rows or filling indexes, which is its *background work*. The
-                // new module refuses to begin before that has ended. Wait, and try again.
-                Trial::Failed { why, .. } if has_work && background::is_too_early(&why) => {
-                    drop(view);
-                    self.wait_for_background_work(dry_run).await?;
-                }
-                // Let the real activation go ahead. It fails in its first step too, so it changes no data, and it
-                // records the reason on all nodes.
-                Trial::Failed { steps: 1, .. } => {
-                    let verdict = Verdict { data: None, pause: ExpectedPause::default() };
-                    return Ok(FullPass { verdict, recheck: Recheck::Failure });
-                }
-                // The activation has failed in a later step. The real one would make commands wait for its steps, and
-                // then be undone, so refuse it here.
-                Trial::Failed { why, .. } => {
-                    let message = dry_run.explain_failure(&why);
-                    return Err(Error::NotActivated(ActivationFailure {
-                        code: why.slug(),
-                        message,
-                    }));
-                }
+                Trial::Failed { why, steps } => (why, steps),
+            };
+            // The active module is still converting rows or filling indexes, which is its *background work*. The new
+            // module refuses to begin before that has ended. Wait, and try again.
+            if has_work && background::is_too_early(&why) {
+                drop(checked);
+                self.wait_for_background_work(dry_run).await?;
+                continue;
             }
+            // A real activation that fails in a later step would make commands wait, and then be undone.
+            let refusal = refusal(dry_run, &why);
+            if steps > 1 || !self.fails_at_once(dry_run)? {
+                return Err(refusal);
+            }
+            // Let the real activation go ahead. It changes no data, and records the reason on all nodes.
+            let verdict = Verdict { data: None, pause: ExpectedPause::default() };
+            let written = WrittenCollections::default();
+            return Ok(FullPass { verdict, recheck: Recheck::Failure, checked, written, rebuild });
         }
+    }
+
+    /// Returns true if an activation without a check would now fail in its first step.
+    fn fails_at_once(&self, dry_run: &DryRun<'_>) -> Result<bool, Error> {
+        let copy = dry_run.copy_with_module(self.deps.state.view());
+        let mut activation =
+            Activation::new(&copy, dry_run.operation(&copy.base, &Rebuild::Unproven)?)?;
+        activation.step(&*dry_run.modules, self.deps.driver.random())?;
+        Ok(activation.failure.is_some())
     }
 
     /// Runs the activation on a copy of `view`, up to the step after which commands would run again.
@@ -206,11 +212,13 @@ impl<'a> FullCheck<'a> {
         &self,
         dry_run: &DryRun<'_>,
         view: Arc<dyn StateView>,
+        rebuild: &Rebuild,
     ) -> Result<Trial, Error> {
         self.task.begin_stage(CheckStage::Trying, None);
+        let operation = dry_run.operation(&view, rebuild)?;
         let copy = dry_run.copy_with_module(view);
         let started_at = self.deps.driver.now();
-        let mut activation = Activation::new(&copy, dry_run.candidate.operation.clone())?;
+        let mut activation = Activation::new(&copy, operation)?;
         loop {
             let has_next_step = activation.step(&*dry_run.modules, self.deps.driver.random())?;
             let has_ended = !has_next_step || activation.failure.is_some();
@@ -221,7 +229,7 @@ impl<'a> FullCheck<'a> {
             self.move_to_disk_if_large(&copy)?;
             yield_now().await;
         }
-        let Activation { steps, failure, is_refused, .. } = activation;
+        let Activation { steps, failure, is_refused, written, .. } = activation;
         // The state machine refuses an activation while it migrates the data to a different module.
         if is_refused {
             return Err(Error::Migrating);
@@ -230,7 +238,7 @@ impl<'a> FullCheck<'a> {
         let pause = ExpectedPause { milliseconds: took.as_millis() as u64, steps };
         Ok(match failure {
             Some(why) => Trial::Failed { why, steps },
-            None => Trial::Succeeded { copy, pause },
+            None => Trial::Succeeded(TriedCopy { state: copy, written, pause }),
         })
     }
 
@@ -281,56 +289,55 @@ impl<'a> FullCheck<'a> {
         self.report_progress(rows_done)
     }
 
-    /// Decodes and compares all data of `copy`, in which the new module is active. `pause` is what that activation
-    /// took.
+    /// Checks the data of a copy of `checked`, whose trial has rebuilt the indexes in `rebuild`.
     async fn check_copy(
         &self,
         dry_run: &DryRun<'_>,
-        copy: &ScratchState,
-        pause: ExpectedPause,
+        checked: Arc<PastData>,
+        copy: TriedCopy,
+        rebuild: Rebuild,
     ) -> Result<FullPass, Error> {
-        let count = self.count_keys(copy)?;
-        self.task.begin_stage(CheckStage::Decoding, Some(count.all));
-        let Some(mut report) = dry_run.check_data(copy.view(), DataCheck::default()).await? else {
+        let TriedCopy { state, written, mut pause } = copy;
+        checked.release_view();
+        let replaced = self.deps.history.replaced(dry_run.candidate.hash);
+        let changes = replaced.as_ref().and_then(|replaced| replaced.data.changes());
+        let scope = match (replaced, &changes) {
+            (Some(replaced), Some(since)) => {
+                Scope::Rollback { since, had_background_work: replaced.had_background_work }
+            }
+            _ => Scope::Deployment,
+        };
+        let data = CheckedData { copy: &state, written: &written, scope, rebuild: &rebuild };
+        let is_small = is_small(&state)?;
+        let Some(findings) = dry_run.check_data(data)? else {
             let verdict = Verdict { data: None, pause };
-            return Ok(FullPass { verdict, recheck: Recheck::Nothing });
+            return Ok(FullPass { verdict, recheck: Recheck::Nothing, checked, written, rebuild });
         };
-        self.task.begin_stage(CheckStage::Comparing, Some(count.with_value));
-        let row_effect = dry_run.compare_data(copy, None, &mut report)?;
-        self.require_wanted()?;
+        // Only one copy at a time can move to the disk.
+        drop(state);
+        if findings.needs_new_trial && findings.unreadable.is_none() {
+            pause = match self
+                .try_activation(dry_run, self.deps.state.view(), &findings.rebuild)
+                .await?
+            {
+                Trial::Succeeded(copy) => copy.pause,
+                Trial::Failed { why, .. } => return Err(refusal(dry_run, &why)),
+            };
+        }
 
-        let is_small = count.all <= SMALL_DATA_KEYS;
-        let is_quick = Duration::from_millis(pause.milliseconds) <= LONGEST_LAST_ROUND;
-        let recheck = match row_effect {
-            RowEffect::Unchanged => {
-                // The trial has changed no row, so if it has changed a collection, it has filled or repaired an index.
-                // The rounds read the real data, where that has not happened yet, so they must ignore the indexes.
-                let has_written_index = copy.has_changed_collections();
-                Recheck::ChangedKeys { compares_indexes: !has_written_index }
-            }
-            RowEffect::Migrated if is_small && is_quick => Recheck::Everything,
-            RowEffect::Migrated => {
-                let warning = "the rows that commands write after the start of the check are migrated unchecked";
-                report.warnings.push(warning.to_owned());
-                Recheck::Nothing
-            }
+        let mut report = report_of(&findings);
+        let recheck = if !findings.comparison.migrates {
+            Recheck::ChangedKeys
+        } else if is_small && Duration::from_millis(pause.milliseconds) <= LONGEST_LAST_ROUND {
+            Recheck::Everything
+        } else {
+            let warning =
+                "the rows that commands write after the start of the check are migrated unchecked";
+            report.warnings.push(warning.to_owned());
+            Recheck::Indexes
         };
-        Ok(FullPass { verdict: Verdict { data: Some(report), pause }, recheck })
-    }
-
-    /// Counts the keys of the module. Stops early if the check should stop.
-    fn count_keys(&self, copy: &ScratchState) -> Result<KeyCount, Error> {
-        let mut count = KeyCount::default();
-        let (start, end) = keys::module_data();
-        copy.scan(&start, Some(&end), Order::Ascending, &mut |_, value: &Value| {
-            count.all += 1;
-            if !value.is_empty() {
-                count.with_value += 1;
-            }
-            let must_stop = count.all % KEYS_PER_STOP_CHECK == 0 && !self.should_continue(0);
-            if must_stop { Visit::Stop } else { Visit::More }
-        })?;
-        Ok(count)
+        let verdict = Verdict { data: Some(report), pause };
+        Ok(FullPass { verdict, recheck, checked, written, rebuild: findings.rebuild })
     }
 
     /// Step 2: waits until an activation asks for the permission to be proposed.
@@ -350,11 +357,11 @@ impl<'a> FullCheck<'a> {
     async fn check_later_writes(
         &self,
         dry_run: &DryRun<'_>,
-        recheck: Recheck,
+        pass: &mut FullPass,
     ) -> Result<Option<ProposalHold>, Error> {
         // Only a check of single keys gets shorter from round to round. The other kinds have just the last round.
-        if matches!(recheck, Recheck::ChangedKeys { .. }) {
-            let has_caught_up = self.catch_up(dry_run, recheck).await?;
+        if matches!(pass.recheck, Recheck::ChangedKeys | Recheck::Indexes) {
+            let has_caught_up = self.catch_up(dry_run, pass).await?;
             if !has_caught_up {
                 return Ok(None);
             }
@@ -363,7 +370,7 @@ impl<'a> FullCheck<'a> {
             ProposalRefused::NotLeader => self.deps.consensus.not_leader().into(),
             _ => Error::Busy,
         })?;
-        match self.round(dry_run, recheck).await? {
+        match self.round(dry_run, pass).await? {
             Round::Passed { .. } => Ok(Some(hold)),
             Round::NeedsFullPass => Ok(None),
         }
@@ -371,12 +378,12 @@ impl<'a> FullCheck<'a> {
 
     /// Step 3: runs rounds until one is so short that commands can wait for the next. Returns false if a round does
     /// not pass.
-    async fn catch_up(&self, dry_run: &DryRun<'_>, recheck: Recheck) -> Result<bool, Error> {
+    async fn catch_up(&self, dry_run: &DryRun<'_>, pass: &mut FullPass) -> Result<bool, Error> {
         let mut took = Duration::ZERO;
         let mut counted_rounds = 0;
         while counted_rounds < ROUNDS_MAX {
             let started_at = self.deps.driver.now();
-            let Round::Passed { changed_keys } = self.round(dry_run, recheck).await? else {
+            let Round::Passed { changed_keys } = self.round(dry_run, pass).await? else {
                 return Ok(false);
             };
             took = self.deps.driver.now().saturating_duration_since(started_at);
@@ -396,60 +403,68 @@ impl<'a> FullCheck<'a> {
     }
 
     /// Checks the writes since the previous round, or since the start of the full pass.
-    async fn round(&self, dry_run: &DryRun<'_>, recheck: Recheck) -> Result<Round, Error> {
-        let Some(changed) = self.changed.lock().take_changes() else {
+    async fn round(&self, dry_run: &DryRun<'_>, pass: &mut FullPass) -> Result<Round, Error> {
+        let has_passed = match pass.recheck {
+            Recheck::Everything => self.repeat_trial(dry_run, pass).await?,
+            Recheck::Failure => self.fails_at_once(dry_run)?,
+            _ => return self.check_changed_keys(dry_run, pass),
+        };
+        Ok(if has_passed { Round::Passed { changed_keys: 0 } } else { Round::NeedsFullPass })
+    }
+
+    /// Tries the activation again on the newest state. Returns true if it succeeds, and loses no data.
+    async fn repeat_trial(&self, dry_run: &DryRun<'_>, pass: &mut FullPass) -> Result<bool, Error> {
+        let newest = self.deps.history.remember();
+        let Trial::Succeeded(copy) =
+            self.try_activation(dry_run, newest.clone(), &pass.rebuild).await?
+        else {
+            return Ok(false);
+        };
+        *pass = self.check_copy(dry_run, newest, copy, pass.rebuild.clone()).await?;
+        Ok(pass.verdict.passes(&self.task.accepted()))
+    }
+
+    fn check_changed_keys(
+        &self,
+        dry_run: &DryRun<'_>,
+        pass: &mut FullPass,
+    ) -> Result<Round, Error> {
+        let newest = self.deps.history.remember();
+        newest.release_view();
+        let Some(changes) = pass.checked.changes() else { return Ok(Round::NeedsFullPass) };
+        let scope = match pass.recheck {
+            Recheck::Indexes => Scope::LaterIndexEntries(&changes),
+            _ => Scope::LaterWrites(&changes),
+        };
+        let copy = ScratchState::new(newest.clone());
+        let data =
+            CheckedData { copy: &copy, written: &pass.written, scope, rebuild: &pass.rebuild };
+        let Some(findings) = dry_run.check_data(data)? else { return Ok(Round::NeedsFullPass) };
+        let verdict = Verdict { data: Some(report_of(&findings)), pause: pass.verdict.pause };
+        pass.checked = newest;
+        pass.rebuild = findings.rebuild;
+        if findings.needs_new_trial || !verdict.passes(&self.task.accepted()) {
             return Ok(Round::NeedsFullPass);
-        };
-        let changed_keys = changed.keys.len();
-        let has_passed = if let Recheck::ChangedKeys { compares_indexes } = recheck {
-            let data = self.check_changed_keys(dry_run, changed, compares_indexes).await?;
-            let verdict = Verdict { data, pause: ExpectedPause::default() };
-            verdict.passes(&self.task.accepted())
-        } else {
-            self.repeat_trial(dry_run, changed.whole, recheck).await?
-        };
-        Ok(if has_passed { Round::Passed { changed_keys } } else { Round::NeedsFullPass })
+        }
+        Ok(Round::Passed { changed_keys: changes.keys.len() })
     }
+}
 
-    /// The round for [`Recheck::Everything`] and [`Recheck::Failure`]: tries the activation again, on `newest`. Returns
-    /// true if the real activation would lose no data.
-    async fn repeat_trial(
-        &self,
-        dry_run: &DryRun<'_>,
-        newest: Arc<dyn StateView>,
-        recheck: Recheck,
-    ) -> Result<bool, Error> {
-        Ok(match self.try_activation(dry_run, newest).await? {
-            // The real activation would fail in its first step too, and change no data.
-            Trial::Failed { steps: 1, .. } => true,
-            Trial::Succeeded { copy, pause } if recheck == Recheck::Everything => {
-                let pass = self.check_copy(dry_run, &copy, pause).await?;
-                pass.verdict.passes(&self.task.accepted())
-            }
-            // The trial has ended differently than in the full pass.
-            _ => false,
-        })
-    }
+fn refusal(dry_run: &DryRun<'_>, why: &NotActivated) -> Error {
+    Error::NotActivated(ActivationFailure {
+        code: why.slug(),
+        message: dry_run.explain_failure(why),
+    })
+}
 
-    /// Decodes and compares the changed keys. Returns `None` if the module has no function for the check.
-    async fn check_changed_keys(
-        &self,
-        dry_run: &DryRun<'_>,
-        changed: ChangedView,
-        compares_indexes: bool,
-    ) -> Result<Option<DataCheckReport>, Error> {
-        self.task.begin_stage(CheckStage::CatchingUp, None);
-        let changed = Arc::new(changed);
-        // `is_unprepared` tells the module that its indexes are not filled yet, so that it does not compare them.
-        let check = DataCheck { is_unprepared: !compares_indexes, ..DataCheck::default() };
-        let Some(mut report) = dry_run.check_data(changed.clone(), check).await? else {
-            return Ok(None);
-        };
-        let copy = ScratchState::new(changed.whole.clone());
-        dry_run.compare_data(&copy, Some(&*changed), &mut report)?;
-        self.require_wanted()?;
-        Ok(Some(report))
-    }
+fn is_small(state: &dyn StateView) -> Result<bool, Error> {
+    let mut count = 0;
+    let (start, end) = keys::module_data();
+    state.scan(&start, Some(&end), Order::Ascending, &mut |_, _| {
+        count += 1;
+        if count > SMALL_DATA_KEYS { Visit::Stop } else { Visit::More }
+    })?;
+    Ok(count <= SMALL_DATA_KEYS)
 }
 
 /// Returns true if `copy` is in a step of a migration during which no command runs.
@@ -460,11 +475,4 @@ fn commands_must_wait(copy: &ScratchState) -> Result<bool, Error> {
 /// Returns true if the active module has background work that is not stuck.
 fn has_background_work(state: &dyn StateView) -> Result<bool, Error> {
     Ok(background::timers(state)?.iter().any(|timer| !timer.has_failed))
-}
-
-#[derive(Default)]
-struct KeyCount {
-    all: u64,
-    /// Leaves out the entries of indexes and sets, whose value is empty.
-    with_value: u64,
 }

@@ -20,6 +20,7 @@ use quorate_core::entry::Entry;
 use quorate_core::state::{Fault, StateView};
 use quorate_storage::log::{EntryKind, LogEntry};
 use quorate_trial::is_request;
+use quorate_upgrade::Rebuild;
 
 use super::trial_migration::TrialActivation;
 use super::{DryRun, ReplayComparison, ScratchState};
@@ -35,12 +36,15 @@ const SEARCHED_ENTRIES_MAX: u64 = 16 * REPEATED_ENTRIES_MAX;
 
 impl DryRun<'_> {
     /// Replays the log since the last flush of the state to disk.
-    pub(super) async fn replay_since_flush(&self) -> Result<ReplayReport, Error> {
+    pub(super) async fn replay_since_flush(
+        &self,
+        rebuild: &Rebuild,
+    ) -> Result<ReplayReport, Error> {
         let flushed = self.deps.state.flushed();
         let from = flushed.position().map_or(0, |position| position.index + 1);
         // `to` is the last replayed entry, so it is less than `from` until there is one.
         let mut report = ReplayReport { from, to: from.saturating_sub(1), ..Default::default() };
-        report.stopped_because = self.replay_on(flushed, &mut report).await?;
+        report.stopped_because = self.replay_on(flushed, rebuild, &mut report).await?;
         report.complete = report.stopped_because.is_none() && report.diverged_at.is_none();
         Ok(report)
     }
@@ -59,6 +63,7 @@ impl DryRun<'_> {
     async fn replay_on(
         &self,
         flushed: Arc<dyn StateView>,
+        rebuild: &Rebuild,
         report: &mut ReplayReport,
     ) -> Result<Option<String>, Error> {
         let indexes = report.from..self.applied_end();
@@ -73,7 +78,7 @@ impl DryRun<'_> {
             return Ok(Some("operations were skipped since the last flush".to_owned()));
         }
         let copy = self.copy_with_module(flushed);
-        if let Some(why) = self.activate_for_replay(&copy).await? {
+        if let Some(why) = self.activate_for_replay(&copy, rebuild).await? {
             return Ok(Some(format!("on the state of the last flush, {why}")));
         }
         let comparison = ReplayComparison::new(self, copy)?;
@@ -81,8 +86,12 @@ impl DryRun<'_> {
     }
 
     /// Activates the new module on `copy`. Returns the reason if that is not possible.
-    async fn activate_for_replay(&self, copy: &ScratchState) -> Result<Option<String>, Error> {
-        let why = match self.activate(copy).await? {
+    async fn activate_for_replay(
+        &self,
+        copy: &ScratchState,
+        rebuild: &Rebuild,
+    ) -> Result<Option<String>, Error> {
+        let why = match self.activate(copy, rebuild).await? {
             TrialActivation::Ended { failure: None, .. } => return Ok(None),
             TrialActivation::Ended { failure: Some(why), .. } => {
                 format!("the activation fails: {}", self.explain_failure(&why))

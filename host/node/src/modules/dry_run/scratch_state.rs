@@ -4,7 +4,7 @@
 //! were moved to a temporary file, and the unchanged base.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::RwLock;
 use quorate_core::context::MODULE_DATA;
@@ -16,15 +16,12 @@ use quorate_upgrade::TrialState;
 
 /// Beyond this many bytes of keys and values, the writes in memory should move to the disk.
 const MEMORY_BYTES_MAX: usize = 32 << 20;
-/// Among the module's keys, the SDK keeps its own records under this prefix. All other keys belong to collections.
-const LIBRARY_RECORDS: &[u8] = b"quorate.";
 
 /// The copy. It also counts what a module reads and writes. Clones share their writes and counters.
 #[derive(Debug, Clone)]
 pub(super) struct ScratchState {
     pub(super) base: Arc<dyn StateView>,
     writes: Arc<RwLock<ScratchWrites>>,
-    has_changed_collections: Arc<AtomicBool>,
     /// Bytes of all keys and values written, including those that were overwritten since.
     bytes_written: Arc<AtomicU64>,
     /// Reads of the module's keys, by lookups and scans.
@@ -48,9 +45,6 @@ impl TrialState for ScratchState {
         let mut stored = self.writes.write();
         let mut bytes = 0;
         for (key, value) in writes {
-            if is_in_collection(&key) {
-                self.has_changed_collections.store(true, Ordering::Relaxed);
-            }
             bytes += key.len();
             match value {
                 Some(value) => {
@@ -65,18 +59,11 @@ impl TrialState for ScratchState {
     }
 }
 
-/// Returns true for the key of a row or of an index entry.
-fn is_in_collection(key: &[u8]) -> bool {
-    let module_key = key.strip_prefix(&[MODULE_DATA]);
-    module_key.is_some_and(|module_key| !module_key.starts_with(LIBRARY_RECORDS))
-}
-
 impl ScratchState {
     pub(super) fn new(base: Arc<dyn StateView>) -> Self {
         Self {
             base,
             writes: Arc::default(),
-            has_changed_collections: Arc::default(),
             bytes_written: Arc::default(),
             keys_read: Arc::default(),
         }
@@ -98,11 +85,6 @@ impl ScratchState {
         file.write(&writes.recent)?;
         *writes = ScratchWrites { file: Some(file), ..ScratchWrites::default() };
         Ok(())
-    }
-
-    /// Returns true if a row or an entry of an index was written.
-    pub(super) fn has_changed_collections(&self) -> bool {
-        self.has_changed_collections.load(Ordering::Relaxed)
     }
 
     /// Returns an upper bound for the memory that the writes take.

@@ -7,10 +7,10 @@ use quorate_admin_api::{MigrationOutcome, MigrationReport};
 use quorate_core::keys;
 use quorate_core::records::NotActivated;
 use quorate_core::state::{Fault, Order, StateView, Value, Visit};
-use quorate_upgrade::{Activation, TRIAL_INDEX};
+use quorate_upgrade::{Activation, Rebuild, TRIAL_INDEX, TrialState as _, WrittenCollections};
 use tokio::task::yield_now;
 
-use super::{DryRun, KEYS_PER_STOP_CHECK, ScratchState};
+use super::{DryRun, KEYS_PER_STOP_CHECK, MIGRATION_TIME_MAX, ScratchState};
 use crate::modules::activation::hook;
 use crate::modules::{ActivationFailure, Error, FailedActivation};
 
@@ -20,7 +20,7 @@ const MIGRATION_BYTES_MAX: u64 = 256 << 20;
 /// The result of an activation on a copy of the state.
 pub(super) enum TrialActivation {
     /// The activation has succeeded or failed. `fuel` is the sum over all steps.
-    Ended { fuel: u64, failure: Option<NotActivated> },
+    Ended { fuel: u64, failure: Option<NotActivated>, written: WrittenCollections },
     /// The migration exceeded a limit.
     Unfinished { steps: u32, bytes: u64 },
     /// The state is being migrated to another module.
@@ -28,35 +28,32 @@ pub(super) enum TrialActivation {
 }
 
 impl DryRun<'_> {
-    /// Activates the *candidate*, the new module, on `copy`, and reports on the migration. `applied_index` is the last
-    /// entry that `copy` has applied.
+    /// Activates the candidate on `copy`, and fills `report`. Returns `None` if the activation fails.
     ///
     /// # Errors
     /// [`Error::Migrating`] if the state is being migrated to another module.
     pub(super) async fn migrate(
         &self,
         copy: &ScratchState,
-        applied_index: u64,
-    ) -> Result<MigrationReport, Error> {
+        rebuild: &Rebuild,
+        report: &mut MigrationReport,
+    ) -> Result<Option<WrittenCollections>, Error> {
         let started_at = self.deps.driver.now();
-        let activation = self.activate(copy).await?;
+        let activation = self.activate(copy, rebuild).await?;
         let took = self.deps.driver.now().saturating_duration_since(started_at);
-        let mut report = MigrationReport {
-            as_of: applied_index,
-            outcome: MigrationOutcome::Success,
-            milliseconds: took.as_secs_f64() * 1e3,
-            fuel_max: self.candidate.limits.module.fuel_per_command,
-            keys_read: copy.keys_read(),
-            ..MigrationReport::default()
-        };
+        report.milliseconds = took.as_secs_f64() * 1e3;
+        report.fuel_max = self.candidate.limits.module.fuel_per_command;
+        report.keys_read = copy.keys_read();
         match activation {
-            TrialActivation::Ended { fuel, failure } => {
+            TrialActivation::Ended { fuel, failure, written } => {
                 report.fuel = fuel;
-                if let Some(why) = &failure {
-                    report.outcome = MigrationOutcome::Failed(why.slug().to_owned());
-                    report.message = Some(self.explain_failure(why));
-                }
-                self.measure(copy, &mut report)?;
+                self.measure(copy, report)?;
+                let Some(why) = failure else {
+                    report.outcome = MigrationOutcome::Success;
+                    return Ok(Some(written));
+                };
+                report.outcome = MigrationOutcome::Failed(why.slug().to_owned());
+                report.message = Some(self.explain_failure(&why));
             }
             TrialActivation::Unfinished { steps, bytes } => {
                 report.outcome = MigrationOutcome::Failed("module-dry-run-unfinished".to_owned());
@@ -65,19 +62,24 @@ impl DryRun<'_> {
             }
             TrialActivation::Migrating => return Err(Error::Migrating),
         }
-        Ok(report)
+        Ok(None)
     }
 
     /// Activates the candidate on `copy`, unless its migration exceeds a limit. Fails with [`Error::Busy`] if the
     /// dry run is cancelled.
-    pub(super) async fn activate(&self, copy: &ScratchState) -> Result<TrialActivation, Error> {
-        let mut activation = Activation::new(copy, self.candidate.operation.clone())?;
+    pub(super) async fn activate(
+        &self,
+        copy: &ScratchState,
+        rebuild: &Rebuild,
+    ) -> Result<TrialActivation, Error> {
+        let deadline = self.deps.driver.now() + MIGRATION_TIME_MAX;
+        let mut activation = Activation::new(copy, self.operation(&copy.view(), rebuild)?)?;
         while activation.step(&*self.modules, self.deps.driver.random())? {
             if self.is_cancelled() {
                 return Err(Error::Busy);
             }
             let bytes = copy.bytes_written();
-            if self.is_migration_time_over() || bytes > MIGRATION_BYTES_MAX {
+            if self.deps.driver.now() >= deadline || bytes > MIGRATION_BYTES_MAX {
                 return Ok(TrialActivation::Unfinished { steps: activation.steps, bytes });
             }
             yield_now().await;
@@ -86,11 +88,8 @@ impl DryRun<'_> {
         if activation.is_refused {
             return Ok(TrialActivation::Migrating);
         }
-        Ok(TrialActivation::Ended { fuel: activation.fuel, failure: activation.failure })
-    }
-
-    fn is_migration_time_over(&self) -> bool {
-        self.deps.driver.now() >= self.migration_deadline
+        let Activation { fuel, failure, written, .. } = activation;
+        Ok(TrialActivation::Ended { fuel, failure, written })
     }
 
     /// Adds the writes of the migration to `report`, and the size of the module's data before and after it.
@@ -121,13 +120,14 @@ impl DryRun<'_> {
 
     /// Counts the module's data. Returns `None` if the time is over, or the dry run is cancelled.
     fn data_size(&self, view: &dyn StateView) -> Result<Option<DataSize>, Fault> {
+        let deadline = self.deps.driver.now() + MIGRATION_TIME_MAX;
         let mut size = DataSize::default();
         let mut must_stop = false;
         let (start, end) = keys::module_data();
         let mut visit = |key: &[u8], value: &Value| {
             size.add(key, value);
             if size.keys % KEYS_PER_STOP_CHECK == 0 {
-                must_stop = self.is_migration_time_over() || self.is_cancelled();
+                must_stop = self.deps.driver.now() >= deadline || self.is_cancelled();
             }
             if must_stop { Visit::Stop } else { Visit::More }
         };

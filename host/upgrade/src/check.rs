@@ -1,0 +1,136 @@
+//! The input and the result of a check, and the order of its stages.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use quorate_core::module::{ModuleHash, Modules};
+use quorate_core::query;
+use quorate_core::state::{Fault, StateView};
+
+use crate::change::DataChange;
+use crate::comparison::Comparison;
+use crate::indexes::Rebuild;
+use crate::plan::Plan;
+use crate::reading;
+use crate::supervisor::Supervisor;
+use crate::trial::WrittenCollections;
+use crate::upgrade::{RowSource, Upgrade};
+use crate::version::Version;
+
+/// Checks a new module against the data, after an [`Activation`](crate::Activation) on a copy, which is the *trial*.
+#[derive(Clone, Copy)]
+#[expect(missing_debug_implementations, reason = "it consists of closures and whole states")]
+pub struct Check<'a> {
+    pub modules: &'a dyn Modules,
+    pub new: ModuleHash,
+    /// The state before the trial. If `new` is active here already, it only reads its data.
+    pub before: &'a Arc<dyn StateView>,
+    pub after: &'a Arc<dyn StateView>,
+    /// Returns true for the keys that the trial has written to `after`.
+    pub is_written: &'a (dyn Fn(&[u8]) -> bool + Sync),
+    pub written: &'a WrittenCollections,
+    pub scope: Scope<'a>,
+    /// The indexes that an earlier check has not found valid.
+    pub rebuild: &'a Rebuild,
+    pub supervisor: &'a dyn Supervisor,
+}
+
+/// The rows that a check reads. Only `Everything` reads a collection whose fingerprint stays the same, unless a
+/// migration writes it.
+#[derive(Debug, Clone, Copy)]
+pub enum Scope<'a> {
+    /// All rows, which also finds damage that the new module has not caused.
+    Everything,
+    Deployment,
+    /// The rows written since the new module was last active.
+    Rollback {
+        since: &'a DataChanges,
+        /// True if its staged indexes may have been incomplete then.
+        had_background_work: bool,
+    },
+    /// The rows written since an earlier check. `before` and `after` are both the newest state.
+    LaterWrites(&'a DataChanges),
+    /// Like `LaterWrites`, for rows that still await their migration. This only compares indexes.
+    LaterIndexEntries(&'a DataChanges),
+}
+
+/// An earlier state, and at least those keys of the module that have changed since.
+#[derive(Debug)]
+pub struct DataChanges {
+    pub earlier: Arc<dyn StateView>,
+    pub keys: Arc<BTreeSet<Vec<u8>>>,
+}
+
+/// The result of a check.
+#[derive(Debug)]
+pub struct Findings {
+    /// The number of rows and index entries that were read.
+    pub values: u64,
+    /// Stored collections that the new module does not know.
+    pub unknown: BTreeSet<String>,
+    /// If this is set, the modules were not compared.
+    pub unreadable: Option<Unreadable>,
+    pub comparison: Comparison,
+    /// False if the supervisor has cut the check short. `rebuild` may then lack indexes.
+    pub is_complete: bool,
+    pub rebuild: Rebuild,
+    /// True if commands must wait for an index that the trial has not rebuilt.
+    pub needs_new_trial: bool,
+}
+
+/// The first value at which the new module fails.
+#[derive(Debug)]
+pub struct Unreadable {
+    pub error: String,
+    pub hint: &'static str,
+}
+
+impl Scope<'_> {
+    pub(crate) fn follows_a_check(self) -> bool {
+        matches!(self, Self::LaterWrites(_) | Self::LaterIndexEntries(_))
+    }
+}
+
+impl Check<'_> {
+    /// Returns `None` if the new module does not export `quorate_check_data`. Blocks.
+    pub fn run(&self) -> Result<Option<Findings>, Fault> {
+        let old = self.replaced_module()?;
+        let new = Version::load(&**self.after, self.modules, self.new)?;
+        let plan = Plan::new(self, old.as_ref(), &new)?;
+        let Some(mut findings) = reading::read(self, &new, &plan)? else { return Ok(None) };
+        if let Some(old) = old
+            && findings.unreadable.is_none()
+            && !matches!(self.scope, Scope::LaterIndexEntries(_))
+        {
+            let rows_of = |name: &str| plan.rows_to_compare(name);
+            let mut comparison = self.upgrade(&rows_of).compare(old, new)?;
+            comparison.warnings.append(&mut findings.comparison.warnings);
+            findings.is_complete &= !comparison.is_unfinished;
+            findings.comparison = comparison;
+        }
+        Ok(Some(findings))
+    }
+
+    /// Returns the changes that the types prove by themselves. [`Check::run`] finds them too, but may take minutes.
+    pub fn compare_types(&self) -> Result<Vec<DataChange>, Fault> {
+        let Some(old) = self.replaced_module()? else { return Ok(Vec::new()) };
+        let new = Version::load(&**self.after, self.modules, self.new)?;
+        Ok(self.upgrade(&|_| None).compare(old, new)?.changes)
+    }
+
+    fn replaced_module(&self) -> Result<Option<Version<'_>>, Fault> {
+        let active = query::active_module(&**self.before)?.filter(|active| active.hash != self.new);
+        active.map(|active| Version::load(&**self.before, self.modules, active.hash)).transpose()
+    }
+
+    fn upgrade<'u>(&'u self, rows_of: &'u RowSource<'u>) -> Upgrade<'u> {
+        Upgrade {
+            new: self.new,
+            before: &**self.before,
+            after: &**self.after,
+            is_written: self.is_written,
+            rows_of,
+            supervisor: self.supervisor,
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! Tells a new module which of its indexes it must rebuild.
+//!
+//! An index is *valid* if its stored entries are known to equal those that the new module computes. Either its
+//! fingerprint is that of the active module, or the check has compared the entries. The activation names the valid
+//! indexes, and the module's library rebuilds all others (guest-sdk/src/store/activation.rs).
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use quorate_core::entry::{DescriptionPart, Operation};
+use quorate_core::memory::InMemoryState;
+use quorate_core::module::{ModuleHash, Modules};
+use quorate_core::state::{Fault, StateView};
+use quorate_core::{levels, query};
+
+use crate::entries::data_prefix;
+use crate::version::Version;
+
+/// The indexes that an activation does not call valid.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Rebuild {
+    /// The result of a check.
+    Named(BTreeSet<String>),
+    /// All indexes, except those whose fingerprint stays the same. This needs no check.
+    Unproven,
+}
+
+impl Rebuild {
+    /// The assumption of a first trial, which the check then tests.
+    pub const NONE: Self = Self::Named(BTreeSet::new());
+
+    /// Adds the description of the indexes to an `operation` that replaces the active module of `state`. Any other
+    /// operation stays as it is. This runs both modules, so it blocks.
+    pub fn describe(
+        &self,
+        operation: Operation,
+        state: &Arc<dyn StateView>,
+        modules: &dyn Modules,
+    ) -> Result<Operation, Fault> {
+        if let Operation::Activate { expected: Some(expected), hash, argument } = &operation
+            && can_describe(&**state)?
+            && let Some(description) = self.description(*expected, *hash, state, modules)?
+        {
+            let argument = argument.clone();
+            return Ok(Operation::ActivateDescribed {
+                expected: *expected,
+                hash: *hash,
+                argument,
+                description,
+            });
+        }
+        Ok(operation)
+    }
+
+    /// Returns `None` if the active module's own description will do.
+    fn description(
+        &self,
+        old: ModuleHash,
+        new: ModuleHash,
+        state: &Arc<dyn StateView>,
+        modules: &dyn Modules,
+    ) -> Result<Option<Vec<DescriptionPart>>, Fault> {
+        let new = Version::load(&**state, modules, new)?;
+        if !new.description.lists_entries {
+            // The libraries up to 0.1.4 trust each index in the description, so only an empty one makes them rebuild.
+            let must_rebuild = *self == Self::Unproven
+                && !new.describe_indexes(Arc::new(InMemoryState::default()))?.is_empty();
+            return Ok(must_rebuild.then(Vec::new));
+        }
+        let old = Version::load(&**state, modules, old)?;
+        let kept = old.describe_indexes(Arc::clone(state))?;
+        let mut parts = vec![DescriptionPart { bytes: kept, unless_written: Vec::new() }];
+        let unchanged = new.collections_equal_to(&old);
+        for index in &new.description.collections {
+            let Some(options) = &index.index else { continue };
+            let is_valid = match self {
+                Self::Named(names) => !names.contains(&index.name),
+                Self::Unproven => unchanged.contains(&index.name),
+            };
+            if is_valid {
+                parts.push(DescriptionPart {
+                    bytes: valid_record(&index.name),
+                    unless_written: vec![data_prefix(&options.table), index.prefix()],
+                });
+            }
+        }
+        Ok(Some(parts))
+    }
+}
+
+/// Returns false while the cluster has a node of release 0.1.4 or earlier.
+pub(crate) fn can_describe(state: &dyn StateView) -> Result<bool, Fault> {
+    Ok(query::levels(state)?.core >= levels::VALID_INDEXES)
+}
+
+/// Encodes `("quorate.valid", index, false)` like a key of the libraries.
+fn valid_record(index: &str) -> Vec<u8> {
+    [b"quorate.valid\0\x01", index.as_bytes(), b"\0\x01\0"].concat()
+}

@@ -1,0 +1,231 @@
+//! Decides which data a check reads.
+//!
+//! Rows are read only if the code that interprets them has changed. Only equal fingerprints prove that it has not. If
+//! the new module has accepted an earlier state, it reads just the rows written since.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use quorate_core::keys;
+use quorate_core::query;
+use quorate_core::state::{Fault, KeyRange, StateView, key_after};
+
+use crate::check::{Check, DataChanges, Scope};
+use crate::description::{Collection, Namespace};
+use crate::entries;
+use crate::indexes::Rebuild;
+use crate::version::Version;
+use crate::views::ChangedView;
+
+pub(crate) struct Plan<'a> {
+    check: &'a Check<'a>,
+    /// The collections and indexes whose code stays the same.
+    unchanged: BTreeSet<String>,
+    /// The changes since a state that the new module has accepted.
+    since: Option<&'a DataChanges>,
+    changes_state_version: bool,
+    pub(crate) replaces_module: bool,
+}
+
+#[derive(Clone, Copy)]
+enum Selection<'a> {
+    Nothing,
+    Changed(&'a DataChanges),
+    All,
+}
+
+/// A range of keys, and the work for each key that `view` shows in it.
+pub(crate) struct Section<'m> {
+    pub(crate) view: Arc<dyn StateView>,
+    pub(crate) range: KeyRange,
+    pub(crate) task: Task<'m>,
+    /// True if `view` shows the changed keys with their earlier values.
+    pub(crate) is_earlier: bool,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum Task<'m> {
+    Decode,
+    /// Decode the rows of this table, and compute their index entries.
+    ListEntries(&'m str),
+    /// Read the stored entries of an index.
+    ReadIndex,
+}
+
+impl<'a> Plan<'a> {
+    pub(crate) fn new(
+        check: &'a Check<'a>,
+        old: Option<&Version<'_>>,
+        new: &Version<'_>,
+    ) -> Result<Self, Fault> {
+        let since = match check.scope {
+            Scope::LaterWrites(since) | Scope::LaterIndexEntries(since) => Some(since),
+            // The libraries up to 0.1.4 may have been active with a wrong index.
+            Scope::Rollback { since, .. } if new.description.lists_entries => Some(since),
+            _ => None,
+        };
+        let state_version = |state: &Arc<dyn StateView>| -> Result<_, Fault> {
+            Ok(query::active_module(&**state)?.map(|active| active.manifest.state_version))
+        };
+        Ok(Self {
+            check,
+            unchanged: new.collections_equal_to(old.unwrap_or(new)),
+            since,
+            changes_state_version: state_version(check.before)? != state_version(check.after)?,
+            replaces_module: old.is_some(),
+        })
+    }
+
+    pub(crate) fn is_unchanged(&self, name: &str) -> bool {
+        self.unchanged.contains(name)
+    }
+
+    fn is_migrated(&self, name: &str) -> bool {
+        self.changes_state_version && self.check.written.contains(name)
+    }
+
+    fn select(&self, is_migrated: bool, is_unchanged: bool) -> Selection<'a> {
+        if is_migrated || matches!(self.check.scope, Scope::Everything) {
+            Selection::All
+        } else if is_unchanged {
+            Selection::Nothing
+        } else {
+            self.since.map_or(Selection::All, Selection::Changed)
+        }
+    }
+
+    /// Returns a view with the rows of a collection that both modules must read.
+    pub(crate) fn rows_to_compare(&self, name: &str) -> Option<Arc<dyn StateView>> {
+        // Without a migration, a row that the trial has rewritten could hide a loss.
+        let state = if self.changes_state_version { self.check.after } else { self.check.before };
+        self.select(self.is_migrated(name), self.is_unchanged(name)).view_of(state)
+    }
+
+    /// Returns a view with the keys to read outside of any known collection.
+    pub(crate) fn other_keys(&self) -> Option<Arc<dyn StateView>> {
+        if matches!(self.check.scope, Scope::LaterIndexEntries(_)) {
+            return None;
+        }
+        self.select(self.changes_state_version, false).view_of(self.check.after)
+    }
+
+    /// Returns true if the check compares the stored entries of `index` with its rows.
+    pub(crate) fn compares(&self, index: &Collection) -> bool {
+        let Check { written, rebuild, scope, .. } = self.check;
+        let (Some(options), Rebuild::Named(rebuilt)) = (&index.index, rebuild) else {
+            return false;
+        };
+        // After such a write, the copy says nothing about the real index.
+        let is_written = written.contains(&index.name) || written.contains(&options.table);
+        let has_unknown_past =
+            options.staged && matches!(scope, Scope::Rollback { had_background_work: true, .. });
+        let is_in_doubt = matches!(scope, Scope::Everything) || !self.is_unchanged(&index.name);
+        is_in_doubt && !is_written && !has_unknown_past && !rebuilt.contains(&index.name)
+    }
+
+    /// Divides the data into the sections that `new` must read.
+    pub(crate) fn sections<'m>(&self, new: &'m Version<'_>) -> Result<Vec<Section<'m>>, Fault> {
+        let declared =
+            new.description.collections.iter().filter(|collection| !collection.is_timers());
+        let mut names: BTreeSet<String> =
+            declared.map(|collection| collection.name.clone()).collect();
+        names.extend(entries::names(&**self.check.after, Namespace::Data)?);
+
+        let mut sections = Vec::new();
+        let (mut gap_start, data_end) = keys::module_data();
+        for name in &names {
+            let (start, end) = entries::data_range(name);
+            sections.extend(decoding(self.other_keys(), (gap_start, start)));
+            sections.extend(self.sections_of(name, new)?);
+            gap_start = end;
+        }
+        sections.extend(decoding(self.other_keys(), (gap_start, data_end)));
+        Ok(sections)
+    }
+
+    fn sections_of<'m>(&self, name: &str, new: &'m Version<'_>) -> Result<Vec<Section<'m>>, Fault> {
+        let declared = new.description.find(name, Namespace::Data);
+        if let Some(collection) = declared.filter(|_| new.description.lists_entries) {
+            let indexes: Vec<_> = new.indexes_of(name).collect();
+            if !indexes.is_empty() {
+                return Ok(self.sections_of_table(&collection.name, &indexes));
+            }
+            if collection.is_index() {
+                return Ok(Vec::new());
+            }
+        }
+        if matches!(self.check.scope, Scope::LaterIndexEntries(_)) {
+            return Ok(Vec::new());
+        }
+        let view =
+            self.select(self.is_migrated(name), self.is_unchanged(name)).view_of(self.check.after);
+        let (start, mut end) = entries::data_range(name);
+        // Totals and abandoned collections can be large. If the module skips their first key, it skips all.
+        if declared.is_none()
+            && let Some(view) = &view
+            && let Some(first) = entries::first(&**view, &start)?
+            && new.check_entry(first.clone())?.is_some_and(|check| check.values == 0)
+        {
+            end = key_after(&first.0);
+        }
+        Ok(decoding(view, (start, end)).into_iter().collect())
+    }
+
+    fn sections_of_table<'m>(&self, table: &'m str, indexes: &[&Collection]) -> Vec<Section<'m>> {
+        let scope = self.check.scope;
+        let compared: Vec<_> = indexes.iter().filter(|index| self.compares(index)).collect();
+        if compared.is_empty() && matches!(scope, Scope::LaterIndexEntries(_)) {
+            return Vec::new();
+        }
+        // The trial has tested all rows against an index that it has filled.
+        let is_tested = |index: &&Collection| {
+            let is_filled = !scope.follows_a_check()
+                && !is_staged(index)
+                && self.check.written.contains(&index.name);
+            is_filled || self.is_unchanged(&index.name)
+        };
+        let is_unchanged = self.is_unchanged(table) && indexes.iter().all(is_tested);
+        let selection = self.select(self.is_migrated(table), is_unchanged);
+
+        let mut sections = Vec::new();
+        let mut add_sections = |state, is_earlier| {
+            let Some(view) = selection.view_of(state) else { return };
+            let section = |name: &str, task| Section {
+                view: Arc::clone(&view),
+                range: entries::data_range(name),
+                task,
+                is_earlier,
+            };
+            sections.push(section(table, Task::ListEntries(table)));
+            sections.extend(compared.iter().map(|index| section(&index.name, Task::ReadIndex)));
+        };
+        add_sections(self.check.after, false);
+        if let Selection::Changed(since) = selection
+            && !compared.is_empty()
+        {
+            add_sections(&since.earlier, true);
+        }
+        sections
+    }
+}
+
+impl Selection<'_> {
+    fn view_of(self, state: &Arc<dyn StateView>) -> Option<Arc<dyn StateView>> {
+        let whole = Arc::clone(state);
+        match self {
+            Self::Nothing => None,
+            Self::Changed(since) => {
+                Some(Arc::new(ChangedView { whole, keys: Arc::clone(&since.keys) }))
+            }
+            Self::All => Some(whole),
+        }
+    }
+}
+
+fn decoding<'m>(view: Option<Arc<dyn StateView>>, range: KeyRange) -> Option<Section<'m>> {
+    Some(Section { view: view?, range, task: Task::Decode, is_earlier: false })
+}
+
+pub(crate) fn is_staged(index: &Collection) -> bool {
+    index.index.as_ref().is_some_and(|options| options.staged)
+}

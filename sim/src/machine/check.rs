@@ -1,0 +1,117 @@
+//! Checks a new module on a copy of the data, as the leader of a cluster does before an activation.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use quorate_core::entry::Operation;
+use quorate_core::memory::InMemoryState;
+use quorate_core::module::ModuleHash;
+use quorate_core::state::{StateView, Value};
+use quorate_upgrade::{
+    Activation, Check, Findings, Rebuild, Scope, Supervisor, TrialState, Unreadable,
+    WrittenCollections,
+};
+
+use super::SimMachine;
+use crate::failure::{Problem, StartError};
+use crate::library::Library;
+use crate::notes::Note;
+
+struct StateCopy {
+    state: RefCell<Arc<InMemoryState>>,
+    written: RefCell<BTreeSet<Vec<u8>>>,
+}
+
+impl TrialState for StateCopy {
+    fn view(&self) -> Arc<dyn StateView> {
+        self.state.borrow().clone()
+    }
+
+    fn write(&self, writes: impl IntoIterator<Item = (Vec<u8>, Option<Value>)>) {
+        let writes: Vec<_> = writes.into_iter().collect();
+        self.written.borrow_mut().extend(writes.iter().map(|(key, _)| key.clone()));
+        Arc::make_mut(&mut self.state.borrow_mut()).write(writes);
+    }
+}
+
+impl Supervisor for Library {
+    fn last_panic(&self) -> Option<String> {
+        self.take_notes().into_iter().rev().find_map(|note| match note {
+            Note::Trapped(detail) => Some(detail),
+            Note::Logged(..) => None,
+        })
+    }
+}
+
+impl SimMachine {
+    /// Tries the `activation` of the uploaded module `new`. Returns the operation that a leader would then propose.
+    pub(super) fn check_activation(
+        &self,
+        new: ModuleHash,
+        activation: Operation,
+    ) -> Result<Operation, StartError> {
+        let before: Arc<dyn StateView> = self.state.clone();
+        let first_try = Rebuild::NONE.describe(activation.clone(), &before, &*self.library)?;
+        let copy =
+            StateCopy { state: RefCell::new(Arc::clone(&self.state)), written: RefCell::default() };
+        let mut trial = Activation::new(&copy, first_try.clone())?;
+        while trial.step(&*self.library, self.entry_seed(self.index + 1))?
+            && trial.failure.is_none()
+        {}
+        if trial.failure.is_some() {
+            // The real activation fails too, and gives the test the module's log lines.
+            self.library.take_notes();
+            return Ok(first_try);
+        }
+        let written_keys = copy.written.take();
+        let check = Check {
+            modules: &*self.library,
+            new,
+            before: &before,
+            after: &copy.view(),
+            is_written: &|key| written_keys.contains(key),
+            written: &trial.written,
+            scope: Scope::Deployment,
+            rebuild: &Rebuild::NONE,
+            supervisor: &*self.library,
+        };
+        let Some(findings) = self.require_pass(&check)? else { return Ok(first_try) };
+        let described = findings.rebuild.describe(activation, &before, &*self.library)?;
+        self.library.take_notes();
+        Ok(described)
+    }
+
+    /// Lets the active module read all its rows and indexes, as a dry run does. This finds damage in the collections
+    /// that a deployment skips.
+    pub(super) fn check_all_data(&self) -> Result<(), StartError> {
+        let state: Arc<dyn StateView> = self.state.clone();
+        let check = Check {
+            modules: &*self.library,
+            new: self.active()?.hash,
+            before: &state,
+            after: &state,
+            is_written: &|_| false,
+            written: &WrittenCollections::default(),
+            scope: Scope::Everything,
+            rebuild: &Rebuild::NONE,
+            supervisor: &*self.library,
+        };
+        self.require_pass(&check).map(drop)
+    }
+
+    fn require_pass(&self, check: &Check<'_>) -> Result<Option<Findings>, StartError> {
+        let findings = check.run()?;
+        // A module of an earlier release may trap at the calls of the check. Such lines must not reach the test.
+        self.library.take_notes();
+        let Some(findings) = findings else { return Ok(None) };
+        if let Some(Unreadable { error, hint }) = &findings.unreadable {
+            return Err(Problem::UnreadableData(format!("{error}\n  hint: {hint}")).into());
+        }
+        let changes = findings.comparison.changes.iter();
+        let refused = changes.filter(|change| !self.accepted.contains(&change.place));
+        let lines: String =
+            refused.map(|change| format!("\n  {change}\n    {}", change.remedy)).collect();
+        if lines.is_empty() { Ok(Some(findings)) } else { Err(StartError::LosesData(lines)) }
+    }
+}
