@@ -91,8 +91,9 @@ impl ModuleManager {
         let Some(replacement) = self.prepare_replacement(request).await? else { return Ok(report) };
         self.set_skipped(&replacement.subject, !checks_data);
         if checks_data && replacement.keeps_data {
-            // An operator who has seen the verdict and asks again gets a new check: the data may have been corrected.
-            let task = self.join_or_start_check(&replacement, CheckTask::can_serve_check).await?;
+            let task = self
+                .join_or_start_check(&replacement, |task| task.can_serve_check(accepted))
+                .await?;
             // `accepting` removes the accepted findings. A check with many findings stops early, so even if all are
             // accepted, unchecked rows may have more. `accepting` fails in that case.
             let verdict = self.wait_for_verdict(&task, accepted).await?.accepting(accepted)?;

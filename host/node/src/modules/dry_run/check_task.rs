@@ -9,7 +9,7 @@
 //!    newest writes. If these do not pass, it goes back to state 1.
 //! 4. *Ended*: the activation has its clearance, or the check has failed.
 //!
-//! In any state, the check also ends when another check replaces it, or when no request has asked for it for a minute.
+//! In any state, the check also ends when another check replaces it, or when no request asks for it any more.
 
 use std::time::Duration;
 
@@ -26,6 +26,10 @@ use crate::modules::{ActivationRequest, Error};
 /// A check expires this long after the last request for it. So does the record that an operator wants to skip the
 /// check (`check.rs`).
 pub(super) const EXPIRY_TIME: Duration = Duration::from_secs(60);
+/// After a refusal, the operator has this long to accept the findings without a second reading of the data.
+const DECISION_TIME: Duration = Duration::from_secs(600);
+/// A check that takes longer than this reports the findings of the types ahead of those of the rows.
+const EARLY_VERDICT_AFTER: Duration = Duration::from_secs(2);
 /// A check counts as abandoned if no request has asked for it for this long. The check of a different module may then
 /// replace it.
 const ABANDONED_AFTER: Duration = Duration::from_secs(2);
@@ -88,6 +92,12 @@ impl Verdict {
         }
     }
 
+    /// Returns the field paths of the findings that are not `accepted`.
+    fn refused(&self, accepted: &[String]) -> Vec<String> {
+        let paths = self.data.iter().flat_map(|data| &data.changes).map(|change| &change.place);
+        paths.filter(|path| !accepted.contains(path)).cloned().collect()
+    }
+
     pub(super) fn passes(&self, accepted: &[String]) -> bool {
         self.clone().require_pass(accepted).is_ok()
     }
@@ -110,6 +120,11 @@ struct TaskState {
     progress: Option<CheckProgress>,
     /// The newest verdict, or the error with which the check has ended.
     verdict: Option<Result<Verdict, Error>>,
+    /// The findings that the types prove without any row. This verdict can only refuse.
+    early_verdict: Option<Verdict>,
+    /// The findings for which the last request was refused.
+    refused: Vec<String>,
+    started_at: Instant,
     /// A request has fetched the verdict.
     is_delivered: bool,
     /// The field paths whose changes the operator has accepted, collected from all requests that fetched the verdict.
@@ -120,12 +135,29 @@ struct TaskState {
     has_ended: bool,
 }
 
+impl TaskState {
+    /// Returns true if a request accepts all that the previous one was refused for.
+    fn answers_refusal(&self, accepted: &[String]) -> bool {
+        !self.refused.is_empty() && self.refused.iter().all(|path| accepted.contains(path))
+    }
+
+    fn early_refusal(&self, accepted: &[String]) -> Option<Verdict> {
+        let is_slow = self.last_request_at >= self.started_at + EARLY_VERDICT_AFTER;
+        self.early_verdict
+            .clone()
+            .filter(|verdict| is_slow && !verdict.refused(accepted).is_empty())
+    }
+}
+
 // The methods for requests.
 impl CheckTask {
     pub(super) fn new(subject: CheckSubject, now: Instant) -> Self {
         let state = TaskState {
             progress: None,
             verdict: None,
+            early_verdict: None,
+            refused: Vec::new(),
+            started_at: now,
             is_delivered: false,
             accepted: Vec::new(),
             last_request_at: now,
@@ -139,10 +171,10 @@ impl CheckTask {
     }
 
     /// Returns true if a request to check the same subject can join this check. An operator who has seen the verdict
-    /// and asks again gets a new check, because the data may have been corrected.
-    pub(super) fn can_serve_check(&self) -> bool {
+    /// and asks again without accepting it gets a new check, because the data may have been corrected.
+    pub(super) fn can_serve_check(&self, accepted: &[String]) -> bool {
         let state = self.state.lock();
-        !state.has_ended && !state.is_delivered
+        !state.has_ended && (!state.is_delivered || state.answers_refusal(accepted))
     }
 
     /// Returns true if a request to activate the same subject can join this check. It can also do so after the verdict
@@ -152,7 +184,7 @@ impl CheckTask {
         let all_accepted = [state.accepted.as_slice(), accepted].concat();
         let has_passed =
             matches!(&state.verdict, Some(Ok(verdict)) if verdict.passes(&all_accepted));
-        !state.has_ended && (!state.is_delivered || has_passed)
+        !state.has_ended && (!state.is_delivered || has_passed || state.answers_refusal(accepted))
     }
 
     /// Returns true if a new check of the subject `other` may end this check, because nobody needs it any more.
@@ -183,8 +215,10 @@ impl CheckTask {
         let verdict = match &state.verdict {
             Some(verdict) => verdict.clone(),
             None if state.has_ended => Err(Error::Busy),
-            None => return None,
+            None => Ok(state.early_refusal(accepted)?),
         };
+        state.refused =
+            verdict.as_ref().map(|verdict| verdict.refused(accepted)).unwrap_or_default();
         state.is_delivered = true;
         state.accepted.extend_from_slice(accepted);
         Some(verdict)
@@ -229,7 +263,8 @@ impl CheckTask {
     /// Returns false once the check has ended or expired.
     pub(super) fn is_wanted(&self, now: Instant) -> bool {
         let state = self.state.lock();
-        !state.has_ended && now.saturating_duration_since(state.last_request_at) < EXPIRY_TIME
+        let lifetime = if state.refused.is_empty() { EXPIRY_TIME } else { DECISION_TIME };
+        !state.has_ended && now.saturating_duration_since(state.last_request_at) < lifetime
     }
 
     /// `total` is the amount of work in the stage, if it is known.
@@ -243,6 +278,10 @@ impl CheckTask {
             let limit = progress.total.unwrap_or(u64::MAX);
             progress.done = (progress.done + count).min(limit);
         }
+    }
+
+    pub(super) fn publish_early(&self, verdict: Verdict) {
+        self.state.lock().early_verdict = Some(verdict);
     }
 
     pub(super) fn publish(&self, verdict: Verdict) {

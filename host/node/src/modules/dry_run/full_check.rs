@@ -17,7 +17,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_admin_api::{CheckStage, ExpectedPause};
+use quorate_admin_api::{CheckStage, DataCheckReport, ExpectedPause};
 use quorate_core::records::{Migration, NotActivated};
 use quorate_core::state::{Order, StateView, Visit};
 use quorate_core::{keys, query};
@@ -309,6 +309,11 @@ impl<'a> FullCheck<'a> {
         };
         let data = CheckedData { copy: &state, written: &written, scope, rebuild: &rebuild };
         let is_small = is_small(&state)?;
+        if !is_small {
+            let mut early = DataCheckReport::default();
+            early.set_changes(dry_run.with_check(data, |check| check.compare_types())?);
+            self.task.publish_early(Verdict { data: Some(early), pause });
+        }
         let Some(findings) = dry_run.check_data(data)? else {
             let verdict = Verdict { data: None, pause };
             return Ok(FullPass { verdict, recheck: Recheck::Nothing, checked, written, rebuild });
