@@ -262,7 +262,7 @@ fn visit_type(path: &str, ty: &Type, visitor: &mut dyn FnMut(&str, &Type)) {
 /// Returns the types directly inside a type. Does not follow names.
 fn children(ty: &Type) -> Vec<&Type> {
     match ty {
-        Type::List(item) | Type::Map(item) => vec![item],
+        Type::List(item) | Type::Map(_, item) => vec![item],
         Type::Tuple(items) | Type::All(items) => items.iter().collect(),
         Type::Object(fields) => fields.iter().map(|field| &field.ty).collect(),
         Type::OneOf(variants) => variants.iter().map(|variant| &variant.ty).collect(),

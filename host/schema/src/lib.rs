@@ -82,8 +82,9 @@ pub use function_names::{FunctionNames, function_name};
 pub use generate::{Language, Precision};
 pub use per_partition::PartitionProblem;
 pub use place::{PARTITIONS_MAX, Place};
+pub use quorate_types::{Field, Type, Variant};
 pub use section::SECTION;
-pub use types::{Definition, Field, NamedError, Type, Variant};
+pub use types::{Definition, NamedError};
 
 use crate::payload_kind::{CALL_KINDS, kind_name, result_kind};
 
@@ -310,7 +311,7 @@ impl Schema {
         let mut names = BTreeSet::new();
         let mut operations = Vec::new();
         for variant in variants {
-            let Some(operation) = variant.operation() else { return Vec::new() };
+            let Some(operation) = Operation::of(variant) else { return Vec::new() };
             // With `#[serde(tag = "kind")]`, all variants without fields look like
             // `{"kind":content}`. So a repeated name shows that the enum is not in the default form.
             if !names.insert(operation.name) {
@@ -334,7 +335,10 @@ impl Schema {
 
     fn has_partition_key(&self, kind: PayloadKind) -> bool {
         types::has_key(self.payload_schema(kind))
-            || self.operations_of(kind).iter().any(|operation| operation.variant.has_key())
+            || self
+                .operations_of(kind)
+                .iter()
+                .any(|operation| types::has_key(&operation.variant.schema))
     }
 
     /// Returns the field path from a whole command or query to its partition key, if it has one.

@@ -68,7 +68,7 @@ impl Schema {
             for function in self.operations_of(kind) {
                 let schema = &function.variant.schema;
                 let is_for_users = types::is_open_to_users(schema) && !types::is_public(schema);
-                if is_for_users && !function.variant.has_key() {
+                if is_for_users && !types::has_key(&function.variant.schema) {
                     parts.push(format!("{} {}", kind_name(kind), function.name));
                 }
             }

@@ -9,80 +9,10 @@
 
 use std::ops::RangeInclusive;
 
+use quorate_types::{Field, Type, Variant};
 use serde_json::{Map, Value};
 
 use crate::{Error, Operation, items, references};
-
-/// Type of a value in JSON.
-#[derive(Debug, Clone, PartialEq)]
-pub enum Type {
-    /// Any value. This also stands for the types that the model cannot express.
-    Any,
-    Null,
-    Boolean,
-    /// An integer from `min` to `max`.
-    Integer {
-        min: i128,
-        max: i128,
-    },
-    Number,
-    Text,
-    /// Exactly this string.
-    Constant(String),
-    List(Box<Type>),
-    Tuple(Vec<Type>),
-    /// An object with any keys, whose values have this type.
-    Map(Box<Type>),
-    Object(Vec<Field>),
-    /// A type of [`Schema::types`](crate::Schema::types).
-    Named(String),
-    OneOf(Vec<Variant>),
-    /// A value that has all these types at once, such as a struct together with the parts from its
-    /// `#[serde(flatten)]` fields. A part that is a [`Map`](Self::Map) describes the keys that no other
-    /// part has. The order of the parts matters: see [`outline`](Self::outline).
-    All(Vec<Type>),
-}
-
-impl Type {
-    /// Returns the *outline*, a simpler type that allows at least the same values. For [`Type::All`], this is the first
-    /// part, such as a struct without its `#[serde(flatten)]` fields. Any other type is its own outline.
-    ///
-    /// Generated clients use the outline, unless `quorate generate` has the flag `--exact` or `--dates`.
-    pub(crate) fn outline(&self) -> &Self {
-        match self {
-            Self::All(parts) => match parts.first() {
-                Some(first) => first.outline(),
-                None => &Self::Any,
-            },
-            other => other,
-        }
-    }
-}
-
-/// Field of an object.
-#[derive(Debug, Clone, PartialEq)]
-pub struct Field {
-    pub name: String,
-    pub ty: Type,
-    pub is_required: bool,
-    pub description: Option<String>,
-}
-
-/// One alternative of a [`Type::OneOf`].
-#[derive(Debug, Clone, PartialEq)]
-pub struct Variant {
-    pub ty: Type,
-    pub description: Option<String>,
-    /// Name of the result of this command or query (`x-returns`).
-    pub returns: Option<String>,
-    /// Old names that the module still accepts (`x-aliases`).
-    pub aliases: Vec<String>,
-    /// Field path from the arguments of this command or query to its partition key (`x-key`). The
-    /// path is empty if the arguments are the key.
-    pub key: Option<Vec<String>>,
-    /// The variant as JSON Schema.
-    pub schema: Value,
-}
 
 /// A named type.
 #[derive(Debug, Clone, PartialEq)]
@@ -122,31 +52,26 @@ impl NamedError {
     }
 }
 
-impl Variant {
-    fn parse(schema: &Value) -> Self {
-        Self {
-            ty: parse(schema),
-            description: description(schema),
-            returns: schema["x-returns"].as_str().map(str::to_owned),
-            aliases: strings(&schema["x-aliases"]),
-            key: key_path(schema),
-            schema: schema.clone(),
-        }
+fn parse_variant(schema: &Value) -> Variant {
+    Variant {
+        ty: parse(schema),
+        description: description(schema),
+        returns: schema["x-returns"].as_str().map(str::to_owned),
+        aliases: strings(&schema["x-aliases"]),
+        key: key_path(schema),
+        schema: schema.clone(),
     }
+}
 
-    /// Returns true if this command or query has a partition key: an argument, or the user's id.
-    pub(crate) fn has_key(&self) -> bool {
-        has_key(&self.schema)
-    }
-
+impl<'a> Operation<'a> {
     /// Returns the name and the argument of a variant whose JSON is `"name"` or `{"name":argument}`. Returns `None` for
     /// any other form.
-    pub(crate) fn operation(&self) -> Option<Operation<'_>> {
-        match self.ty.outline() {
-            Type::Constant(name) => Some(Operation { name, argument: None, variant: self }),
+    pub(crate) fn of(variant: &'a Variant) -> Option<Self> {
+        match variant.ty.outline() {
+            Type::Constant(name) => Some(Self { name, argument: None, variant }),
             Type::Object(fields) => match &fields[..] {
                 [field] if field.is_required => {
-                    Some(Operation { name: &field.name, argument: Some(&field.ty), variant: self })
+                    Some(Self { name: &field.name, argument: Some(&field.ty), variant })
                 }
                 _ => None,
             },
@@ -256,7 +181,7 @@ fn constant_type(value: &Value) -> Type {
 
 /// Parses one value of the keyword `enum`.
 fn constant_variant(value: &Value) -> Variant {
-    Variant::parse(&serde_json::json!({ "const": value }))
+    parse_variant(&serde_json::json!({ "const": value }))
 }
 
 /// Parses one item of `oneOf` or `anyOf`. The item can have several variants, because schemars joins
@@ -264,7 +189,7 @@ fn constant_variant(value: &Value) -> Variant {
 fn parse_alternative(schema: &Value) -> Vec<Variant> {
     match parse(schema) {
         Type::OneOf(variants) if schema.get("enum").is_some() => variants,
-        _ => vec![Variant::parse(schema)],
+        _ => vec![parse_variant(schema)],
     }
 }
 
@@ -275,12 +200,8 @@ fn declared_type(keywords: &Map<String, Value>) -> Type {
         Some(Value::Array(names)) => {
             let names = names.iter().filter_map(Value::as_str);
             let variants = names.map(|name| Variant {
-                ty: basic_type(name, keywords),
-                description: None,
-                returns: None,
-                aliases: Vec::new(),
-                key: None,
                 schema: serde_json::json!({ "type": name }),
+                ..basic_type(name, keywords).into()
             });
             Type::OneOf(variants.collect())
         }
@@ -352,6 +273,7 @@ fn object(keywords: &Map<String, Value>) -> Type {
     for (name, schema) in properties.into_iter().flatten() {
         fields.push(Field {
             name: name.clone(),
+            aliases: Vec::new(),
             ty: parse(schema),
             is_required: required.contains(name),
             description: description(schema),
@@ -378,7 +300,7 @@ fn other_keys(keywords: &Map<String, Value>) -> Option<Type> {
     if value_schema == false {
         return None;
     }
-    Some(Type::Map(Box::new(parse(value_schema))))
+    Some(Type::Map(Box::new(Type::Text), Box::new(parse(value_schema))))
 }
 
 /// Returns the description, without the brackets of links in Rust's documentation.

@@ -6,10 +6,10 @@
 use quorate_core::module::Modules;
 use quorate_core::query;
 use quorate_core::state::{Fault, StateView};
+use quorate_types::{Field, Type};
 use serde::{Deserialize, Serialize};
 
-use crate::description::{Collection, Member, Type};
-use crate::timestamps::RowType;
+use crate::description::{Collection, Description};
 use crate::version::Version;
 
 /// A collection, an index, or a kind of timers.
@@ -32,9 +32,11 @@ pub struct Declared {
     /// Empty unless the values are objects in JSON.
     pub columns: Vec<Column>,
     /// The type in which rows are written.
-    pub row_type: RowType,
+    pub row_type: Type,
     /// Only an index has this.
     pub index: Option<IndexOptions>,
+    /// True if the library can list the index entries of a row.
+    pub lists_entries: bool,
 }
 
 /// A field of the rows of a collection.
@@ -68,12 +70,13 @@ pub fn collections(
     if !module.is_described {
         return Ok(None);
     }
-    Ok(Some(module.description.collections.iter().map(declared).collect()))
+    let Description { collections, lists_entries, .. } = &module.description;
+    Ok(Some(collections.iter().map(|collection| declared(collection, *lists_entries)).collect()))
 }
 
-fn declared(collection: &Collection) -> Declared {
+fn declared(collection: &Collection, lists_entries: bool) -> Declared {
     let columns = match &collection.value {
-        Type::Fields(fields) if collection.is_json() => fields.iter().map(column).collect(),
+        Type::Object(fields) if collection.is_json() => fields.iter().map(column).collect(),
         _ => Vec::new(),
     };
     Declared {
@@ -85,29 +88,32 @@ fn declared(collection: &Collection) -> Declared {
         version: collection.version(),
         is_editable: collection.edits,
         columns,
-        row_type: RowType(collection.value.clone()),
+        row_type: collection.value.clone(),
         index: collection.index.clone(),
+        lists_entries,
     }
 }
 
-fn column(field: &Member) -> Column {
-    Column { names: field.names.clone(), type_name: type_name(&field.value_type) }
+fn column(field: &Field) -> Column {
+    Column { names: field.names().map(str::to_owned).collect(), type_name: type_name(&field.ty) }
 }
 
 fn type_name(value_type: &Type) -> String {
     match value_type {
-        Type::Scalar(name) => name.clone(),
         Type::Optional(inner) => optional(&type_name(inner)),
         Type::List(item) => format!("list of {}", type_name(item)),
         Type::Map(..) => "map".to_owned(),
         Type::Tuple(_) => "tuple".to_owned(),
-        Type::Fields(_) => "object".to_owned(),
-        Type::Variants(_) => "enum".to_owned(),
+        Type::Object(_) => "object".to_owned(),
+        Type::Enum(_) => "enum".to_owned(),
         // The library for TypeScript describes an optional value as a union with `null`.
-        Type::Union(types) => match &types[..] {
-            [inner, null] | [null, inner] if null.is("null") => optional(&type_name(inner)),
+        Type::OneOf(types) => match &types[..] {
+            [inner, null] | [null, inner] if null.ty == Type::Null => {
+                optional(&type_name(&inner.ty))
+            }
             _ => "union".to_owned(),
         },
+        scalar => scalar.scalar_name().unwrap_or("any").to_owned(),
     }
 }
 

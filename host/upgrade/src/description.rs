@@ -51,8 +51,8 @@
 //! collection share. The response has the key's type, a zero byte and the key, such as `(string, u32)` and
 //! `("ann", 12)`. The host compares these types as strings. The response is empty if the key cannot be decoded.
 
+use quorate_types::Type;
 use serde::Deserialize;
-use serde_json::Value;
 
 use crate::change::DataPath;
 use crate::declared::IndexOptions;
@@ -133,53 +133,6 @@ pub(crate) struct RowUpgrade {
     old: Type,
 }
 
-#[derive(Debug, Clone, PartialEq, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub(crate) enum Type {
-    Optional(Box<Type>),
-    List(Box<Type>),
-    Map(Box<Type>, Box<Type>),
-    Tuple(Vec<Type>),
-    Fields(Vec<Member>),
-    Variants(Vec<Member>),
-    Union(Vec<Type>),
-    /// For example `u32`, `string` or `null`. `any` stands for a type that the module cannot describe.
-    #[serde(untagged)]
-    Scalar(String),
-}
-
-/// A field of a struct, or a variant of an enum. In JSON, it is the array `[names, type]`.
-#[derive(Debug, Clone, PartialEq, Deserialize)]
-#[serde(from = "(Vec<String>, Type)")]
-pub(crate) struct Member {
-    /// The name and its aliases, in any order.
-    pub(crate) names: Vec<String>,
-    pub(crate) value_type: Type,
-}
-
-impl From<(Vec<String>, Type)> for Member {
-    fn from((names, value_type): (Vec<String>, Type)) -> Self {
-        Self { names, value_type }
-    }
-}
-
-impl Member {
-    pub(crate) fn shares_name_with(&self, other: &Self) -> bool {
-        self.names.iter().any(|name| other.names.contains(name))
-    }
-
-    /// Returns the string that stands for a variant without content.
-    pub(crate) fn name_as_json(&self) -> Option<Value> {
-        self.names.first().cloned().map(Value::String)
-    }
-}
-
-impl Default for Type {
-    fn default() -> Self {
-        Self::Scalar("any".to_owned())
-    }
-}
-
 impl Description {
     pub(crate) fn find(&self, name: &str, namespace: Namespace) -> Option<&Collection> {
         self.collections
@@ -231,43 +184,6 @@ impl Collection {
     /// Returns true if a module can rebuild all entries from other data, so that they cannot be lost.
     pub(crate) fn is_derived(&self) -> bool {
         self.is_index() || self.kind == "sessions"
-    }
-}
-
-impl Type {
-    /// Returns true for the scalar with this name, such as `null`.
-    pub(crate) fn is(&self, scalar: &str) -> bool {
-        matches!(self, Self::Scalar(name) if name == scalar)
-    }
-
-    /// Returns true if the types are equal, and fully described. An undescribed part may hide a difference.
-    pub(crate) fn is_known_to_equal(&self, other: &Self) -> bool {
-        let mut is_described = true;
-        self.walk("", &mut |_, part| is_described &= !part.is("any"));
-        is_described && self == other
-    }
-
-    /// Calls `visit` for this type and for all types in it, each with its [`DataPath`]. A member with aliases is
-    /// visited once for each name.
-    pub(crate) fn walk<'a>(&'a self, path: &str, visit: &mut impl FnMut(&str, &'a Self)) {
-        visit(path, self);
-        match self {
-            Self::Optional(inner) | Self::List(inner) => inner.walk(path, visit),
-            Self::Map(_, value) => value.walk(&format!("{path}.*"), visit),
-            Self::Tuple(items) | Self::Union(items) => {
-                for item in items {
-                    item.walk(path, visit);
-                }
-            }
-            Self::Fields(members) | Self::Variants(members) => {
-                for member in members {
-                    for name in &member.names {
-                        member.value_type.walk(&format!("{path}.{name}"), visit);
-                    }
-                }
-            }
-            Self::Scalar(_) => {}
-        }
     }
 }
 

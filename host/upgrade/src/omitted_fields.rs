@@ -11,10 +11,11 @@
 use std::collections::BTreeMap;
 
 use quorate_core::state::Fault;
+use quorate_types::{Field, Type};
 use serde_json::{Map, Value, json};
 
 use crate::change::{Cause, DataPath, Finding};
-use crate::description::{Member, Type, is_number};
+use crate::description::is_number;
 use crate::json::{member_pointer, parse, shown, to_row, version_of};
 use crate::values::ValueComparison;
 use crate::version::Side;
@@ -36,7 +37,7 @@ pub(crate) struct OmittedFields<'a> {
     new: Side<'a>,
     /// The fields that are still to be tried, by the path of their struct, such as `cards.owner`. These are the
     /// fields of the old type that are not optional, and that no row has left out so far.
-    untried: BTreeMap<DataPath, Vec<&'a Member>>,
+    untried: BTreeMap<DataPath, Vec<&'a Field>>,
     /// Fields whose default could not be found.
     pub(crate) unknown: Vec<DataPath>,
 }
@@ -68,13 +69,12 @@ struct Defaults {
 
 impl<'a> OmittedFields<'a> {
     pub(crate) fn new(old: Side<'a>, new: Side<'a>) -> Self {
-        let mut untried: BTreeMap<DataPath, Vec<&'a Member>> = BTreeMap::new();
+        let mut untried: BTreeMap<DataPath, Vec<&'a Field>> = BTreeMap::new();
         // Only Rust leaves out required fields. The library for TypeScript writes all of them.
         if old.module.description.language == "rust" && old.collection.is_json() {
             old.collection.value.walk(&new.collection.name, &mut |path, part| {
-                let Type::Fields(fields) = part else { return };
-                let required =
-                    fields.iter().filter(|field| !matches!(field.value_type, Type::Optional(_)));
+                let Type::Object(fields) = part else { return };
+                let required = fields.iter().filter(|field| field.is_required);
                 untried.entry(path.to_owned()).or_default().extend(required);
             });
         }
@@ -146,10 +146,9 @@ impl<'a> OmittedFields<'a> {
     ) {
         let Some(untried) = self.untried.get_mut(path) else { return };
         // A field has several names if it has aliases.
-        let is_absent =
-            |member: &mut &Member| !member.names.iter().any(|name| fields.contains_key(name));
+        let is_absent = |member: &mut &Field| !member.names().any(|name| fields.contains_key(name));
         for member in untried.extract_if(.., is_absent) {
-            let mut names = member.names.iter();
+            let mut names = member.names();
             let shared_name = names.find(|name| values.is_in_new_type(&format!("{path}.{name}")));
             // If the new type lacks the field, it has no default to compare.
             let Some(name) = shared_name else { continue };
@@ -157,7 +156,7 @@ impl<'a> OmittedFields<'a> {
                 path: format!("{path}.{name}"),
                 object_pointer: pointer.to_owned(),
                 name,
-                field_type: &member.value_type,
+                field_type: &member.ty,
             });
         }
     }
@@ -196,7 +195,7 @@ impl<'a> OmittedFields<'a> {
             let cause = Cause::Value { old: UNKNOWN_OLD.to_owned(), new: UNKNOWN_NEW.to_owned() };
             return Ok(Some(cause));
         }
-        if matches!(omission.field_type, Type::Scalar(name) if name != "any") {
+        if omission.field_type.scalar_name().is_some_and(|name| name != "any") {
             self.unknown.push(omission.path.clone());
         }
         Ok(None)
@@ -261,14 +260,14 @@ fn left_out(
 /// Returns the likely defaults of a type.
 fn candidates(field_type: &Type) -> Vec<Value> {
     match field_type {
-        Type::Variants(variants) => {
-            let without_content = variants.iter().filter(|variant| variant.value_type.is("null"));
-            without_content.filter_map(Member::name_as_json).collect()
+        Type::Enum(variants) => {
+            let without_content = variants.iter().filter(|variant| variant.ty.is("null"));
+            without_content.map(|variant| Value::from(variant.name.as_str())).collect()
         }
         Type::List(_) => vec![json!([])],
-        Type::Map(..) | Type::Fields(_) => vec![json!({})],
-        Type::Scalar(name) if name == "bool" => vec![json!(false), json!(true)],
-        Type::Scalar(name) if is_number(name) => {
+        Type::Map(..) | Type::Object(_) => vec![json!({})],
+        Type::Boolean => vec![json!(false), json!(true)],
+        Type::Named(name) if is_number(name) => {
             let integers = (-1..=INTEGERS_MAX).chain(ROUND_INTEGERS).map(Value::from);
             integers.chain(FRACTIONS.map(Value::from)).collect()
         }

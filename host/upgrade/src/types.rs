@@ -6,8 +6,10 @@
 //!
 //! A *member* is a field of a struct, or a variant of an enum. It has several names if it has aliases.
 
+use quorate_types::{Field, Type};
+
 use crate::change::{Cause, Finding};
-use crate::description::{Member, Type, is_number};
+use crate::description::is_number;
 
 /// Each pair has a special type, and the plain type as which JSON writes it. Either decodes as the other without an
 /// error, although the meaning changes.
@@ -29,10 +31,10 @@ pub(crate) fn compare(codec: &str, old: &Type, new: &Type, path: &str) -> Vec<Fi
 /// Compares types in a binary codec, where every difference changes the meaning of the bytes.
 fn by_position(old: &Type, new: &Type, path: &str, found: &mut Vec<Finding>) {
     match (old, new) {
-        (Type::Fields(old), Type::Fields(new)) if old.len() == new.len() => {
+        (Type::Object(old), Type::Object(new)) if old.len() == new.len() => {
             members_by_position(old, new, path, found);
         }
-        (Type::Variants(old), Type::Variants(new)) => members_by_position(old, new, path, found),
+        (Type::Enum(old), Type::Enum(new)) => members_by_position(old, new, path, found),
         (Type::Optional(old), Type::Optional(new)) | (Type::List(old), Type::List(new)) => {
             by_position(old, new, path, found);
         }
@@ -50,15 +52,17 @@ fn by_position(old: &Type, new: &Type, path: &str, found: &mut Vec<Finding>) {
     }
 }
 
-fn members_by_position(old: &[Member], new: &[Member], path: &str, found: &mut Vec<Finding>) {
+fn members_by_position(old: &[Field], new: &[Field], path: &str, found: &mut Vec<Finding>) {
     for (index, old_member) in old.iter().enumerate() {
-        let name = old_member.names.first().map_or("", String::as_str);
-        let member_path = format!("{path}.{name}");
+        let member_path = format!("{path}.{}", old_member.name);
         match new.get(index) {
             Some(new_member) if old_member.shares_name_with(new_member) => {
-                by_position(&old_member.value_type, &new_member.value_type, &member_path, found);
+                by_position(&old_member.ty, &new_member.ty, &member_path, found);
             }
-            Some(other) => found.push(Cause::Moved(other.names.join(" or ")).at(&member_path)),
+            Some(other) => {
+                let names: Vec<_> = other.names().collect();
+                found.push(Cause::Moved(names.join(" or ")).at(&member_path));
+            }
             None => found.push(Cause::Unchecked.at(&member_path)),
         }
     }
@@ -67,14 +71,13 @@ fn members_by_position(old: &[Member], new: &[Member], path: &str, found: &mut V
 /// Compares types in JSON. `readers` are the types of the new module that may read a value of `old`. There are several
 /// if the new module has a union.
 fn by_name(old: &Type, readers: &[&Type], path: &str, found: &mut Vec<Finding>) {
-    let readers: Vec<&Type> = readers.iter().flat_map(|reader| alternatives(reader)).collect();
+    let readers: Vec<&Type> = readers.iter().flat_map(|reader| reader.alternatives()).collect();
     if readers.iter().any(|reader| reader.is("any")) {
         find_lookalikes_read_as_any(old, &readers, path, found);
         return;
     }
-    for old in alternatives(old) {
+    for old in old.alternatives() {
         match old {
-            Type::Scalar(scalar) => scalar_by_name(scalar, &readers, path, found),
             Type::List(item) => by_name(item, &item_types(&readers, None), path, found),
             Type::Tuple(items) => {
                 for (index, item) in items.iter().enumerate() {
@@ -82,14 +85,12 @@ fn by_name(old: &Type, readers: &[&Type], path: &str, found: &mut Vec<Finding>) 
                 }
             }
             Type::Map(key, value) => map_by_name(key, value, &readers, path, found),
-            Type::Fields(members) | Type::Variants(members) => {
+            Type::Object(members) | Type::Enum(members) => {
                 let mut possible_readers = readers.clone();
                 possible_readers.retain(|reader| !have_different_tags(old, reader));
                 members_by_name(members, &possible_readers, path, found);
             }
-            Type::Optional(_) | Type::Union(_) => {
-                unreachable!("`alternatives` has unwrapped these")
-            }
+            scalar => scalar_by_name(&summary(scalar), &readers, path, found),
         }
     }
 }
@@ -114,9 +115,7 @@ fn find_lookalikes_read_as_any(
 /// number is fine, because it still has a reader of the same [class](class_of) as the old scalar.
 fn scalar_by_name(old: &str, readers: &[&Type], path: &str, found: &mut Vec<Finding>) {
     let reader_of_class = |class: &str| {
-        readers
-            .iter()
-            .find(|reader| matches!(reader, Type::Scalar(name) if class_of(name) == class))
+        readers.iter().find(|reader| reader.scalar_name().map(class_of) == Some(class))
     };
     let class = class_of(old);
     if reader_of_class(class).is_some() {
@@ -145,16 +144,16 @@ fn map_by_name(key: &Type, value: &Type, readers: &[&Type], path: &str, found: &
     by_name(value, &member_types(readers, None), &values_path, found);
 }
 
-fn members_by_name(members: &[Member], readers: &[&Type], path: &str, found: &mut Vec<Finding>) {
+fn members_by_name(members: &[Field], readers: &[&Type], path: &str, found: &mut Vec<Finding>) {
     // Skip the variants without content. Each is a plain string, which fails to decode if the new type lacks it.
-    for member in members.iter().filter(|member| !member.value_type.is("null")) {
-        for name in &member.names {
+    for member in members.iter().filter(|member| !member.ty.is("null")) {
+        for name in member.names() {
             let member_path = format!("{path}.{name}");
             let member_readers = member_types(readers, Some(name));
             if member_readers.is_empty() {
                 found.push(Cause::Unchecked.at(&member_path));
             } else {
-                by_name(&member.value_type, &member_readers, &member_path, found);
+                by_name(&member.ty, &member_readers, &member_path, found);
             }
         }
     }
@@ -182,15 +181,6 @@ fn lookalike_of(class: &str) -> Option<&'static str> {
     None
 }
 
-/// Unwraps options and unions, and returns the types that a value may have.
-fn alternatives(value_type: &Type) -> Vec<&Type> {
-    match value_type {
-        Type::Optional(inner) => alternatives(inner),
-        Type::Union(variants) => variants.iter().flat_map(alternatives).collect(),
-        other => vec![other],
-    }
-}
-
 /// Returns the types with which `readers` read the item `index` of a JSON array. `None` stands for any item.
 fn item_types<'a>(readers: &[&'a Type], index: Option<usize>) -> Vec<&'a Type> {
     let mut types: Vec<&'a Type> = Vec::new();
@@ -206,16 +196,15 @@ fn item_types<'a>(readers: &[&'a Type], index: Option<usize>) -> Vec<&'a Type> {
 }
 
 /// Returns the types with which `readers` read the member `name` of a JSON object. `None` stands for any member.
-fn member_types<'a>(readers: &[&'a Type], name: Option<&String>) -> Vec<&'a Type> {
+fn member_types<'a>(readers: &[&'a Type], name: Option<&str>) -> Vec<&'a Type> {
     let mut types: Vec<&'a Type> = Vec::new();
     for &reader in readers {
         match reader {
             Type::Map(_, value) => types.push(value),
-            Type::Fields(members) | Type::Variants(members) => {
-                let matching = members
-                    .iter()
-                    .filter(|member| name.is_none_or(|name| member.names.contains(name)));
-                types.extend(matching.map(|member| &member.value_type));
+            Type::Object(members) | Type::Enum(members) => {
+                let matching =
+                    members.iter().filter(|member| name.is_none_or(|name| member.has_name(name)));
+                types.extend(matching.map(|member| &member.ty));
             }
             _ => {}
         }
@@ -226,7 +215,7 @@ fn member_types<'a>(readers: &[&'a Type], name: Option<&String>) -> Vec<&'a Type
 /// Returns true if two structs are different variants of a tagged union, such as `{ kind: "circle", … }` and
 /// `{ kind: "square", … }`. Neither reads the other's values.
 fn have_different_tags(one: &Type, other: &Type) -> bool {
-    let (Type::Fields(fields), Type::Fields(other_fields)) = (one, other) else { return false };
+    let (Type::Object(fields), Type::Object(other_fields)) = (one, other) else { return false };
     fields
         .iter()
         .any(|field| other_fields.iter().any(|other_field| are_different_tags(field, other_field)))
@@ -234,23 +223,23 @@ fn have_different_tags(one: &Type, other: &Type) -> bool {
 
 /// Returns true if two fields are the same tag, such as `kind`, with different values: both have the same name and an
 /// enum as their type, and these enums have no variant in common.
-fn are_different_tags(one: &Member, other: &Member) -> bool {
-    let Type::Variants(tags) = &one.value_type else { return false };
-    let Type::Variants(other_tags) = &other.value_type else { return false };
+fn are_different_tags(one: &Field, other: &Field) -> bool {
+    let Type::Enum(tags) = &one.ty else { return false };
+    let Type::Enum(other_tags) = &other.ty else { return false };
     let is_common =
-        |tag: &Member| other_tags.iter().any(|other_tag| tag.shares_name_with(other_tag));
+        |tag: &Field| other_tags.iter().any(|other_tag| tag.shares_name_with(other_tag));
     one.shares_name_with(other) && !tags.iter().any(is_common)
 }
 
 /// Describes a type in a few words, for a message.
 fn summary(value_type: &Type) -> String {
     match value_type {
-        Type::Scalar(name) => name.clone(),
         Type::Optional(inner) => format!("optional {}", summary(inner)),
         Type::List(inner) => format!("list of {}", summary(inner)),
         Type::Map(..) => "map".to_owned(),
         Type::Tuple(items) => format!("tuple of {}", items.len()),
-        Type::Fields(fields) => format!("{} fields", fields.len()),
-        Type::Variants(_) | Type::Union(_) => "variants".to_owned(),
+        Type::Object(fields) => format!("{} fields", fields.len()),
+        Type::Enum(_) | Type::OneOf(_) => "variants".to_owned(),
+        scalar => scalar.scalar_name().unwrap_or("any").to_owned(),
     }
 }

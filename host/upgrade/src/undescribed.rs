@@ -7,10 +7,11 @@
 use std::collections::BTreeSet;
 
 use quorate_core::state::Fault;
+use quorate_types::Type;
 use serde_json::{Value, json};
 
 use crate::change::{Cause, DataPath, Finding};
-use crate::description::{Collection, Namespace, Type};
+use crate::description::{Collection, Namespace};
 use crate::entries::{self, Entry};
 use crate::json::{is_empty, member_pointer, parse, to_row, version_of};
 use crate::upgrade::Upgrade;
@@ -178,20 +179,16 @@ impl<'a> FieldProbe<'a> {
 fn typed_fields(collection: &Collection) -> BTreeSet<DataPath> {
     let mut paths = BTreeSet::new();
     collection.value.walk(&collection.name, &mut |path, part| {
-        let Type::Fields(fields) = part else { return };
-        for field in fields.iter().filter(|field| !takes_anything(&field.value_type)) {
-            paths.extend(field.names.iter().map(|name| format!("{path}.{name}")));
+        let Type::Object(fields) = part else { return };
+        for field in fields.iter().filter(|field| !takes_anything(&field.ty)) {
+            paths.extend(field.names().map(|name| format!("{path}.{name}")));
         }
     });
     paths
 }
 
 fn takes_anything(value_type: &Type) -> bool {
-    match value_type {
-        Type::Optional(inner) => takes_anything(inner),
-        Type::Union(variants) => variants.iter().any(takes_anything),
-        other => other.is("any"),
-    }
+    value_type.alternatives().contains(&&Type::Any)
 }
 
 /// Returns a copy of `row` in which the field at `pointer` has a value that its type cannot read.

@@ -11,10 +11,10 @@
 use std::collections::BTreeMap;
 
 use quorate_core::state::Fault;
+use quorate_types::{Field, Type};
 use serde_json::{Value, json};
 
 use crate::change::DataPath;
-use crate::description::{Member, Type};
 use crate::json::{is_empty, is_zero, long_integer, member_pointer, scalars, to_row};
 use crate::values::ValueComparison;
 use crate::version::Side;
@@ -191,13 +191,13 @@ fn inner_parts<'r>(values: &ValueComparison<'_>, part: &Part<'r>) -> Vec<Part<'r
 
 /// Returns the other variants of each enum in `row_type` that has the variant `scalar`.
 fn other_variants(row_type: &Type, scalar: &Value) -> Vec<Value> {
-    let is_current = |variant: &Member| variant.names.iter().any(|name| scalar == name);
+    let is_current = |variant: &Field| variant.names().any(|name| scalar == name);
     let mut others = Vec::new();
     row_type.walk("", &mut |_, part| {
-        let Type::Variants(variants) = part else { return };
+        let Type::Enum(variants) = part else { return };
         if variants.iter().any(is_current) {
             let rest = variants.iter().filter(|variant| !is_current(variant));
-            others.extend(rest.filter_map(Member::name_as_json));
+            others.extend(rest.map(|variant| Value::from(variant.name.as_str())));
         }
     });
     others

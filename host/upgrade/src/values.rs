@@ -13,10 +13,10 @@
 
 use std::collections::BTreeSet;
 
+use quorate_types::{Field, Type};
 use serde_json::{Map, Number, Value};
 
 use crate::change::{Cause, DataPath, Finding};
-use crate::description::Type;
 use crate::json::{is_empty, is_zero, shown};
 
 /// Compares the values of one collection. Knows what the old and the new type have at each path.
@@ -38,7 +38,7 @@ pub(crate) struct ValueComparison<'a> {
 /// A variant of an enum in the new type that has aliases.
 struct RenamedVariant<'a> {
     enum_path: DataPath,
-    names: &'a [String],
+    declared: &'a Field,
 }
 
 impl<'a> ValueComparison<'a> {
@@ -63,11 +63,10 @@ impl<'a> ValueComparison<'a> {
             Type::Optional(_) => {
                 self.optional.insert(path.to_owned());
             }
-            Type::Union(_) => self.has_union = true,
-            Type::Variants(variants) => {
-                for variant in variants.iter().filter(|variant| variant.names.len() > 1) {
-                    let renamed =
-                        RenamedVariant { enum_path: path.to_owned(), names: &variant.names };
+            Type::OneOf(_) => self.has_union = true,
+            Type::Enum(variants) => {
+                for variant in variants.iter().filter(|variant| !variant.aliases.is_empty()) {
+                    let renamed = RenamedVariant { enum_path: path.to_owned(), declared: variant };
                     self.renamed_variants.push(renamed);
                 }
             }
@@ -134,7 +133,7 @@ impl<'a> ValueComparison<'a> {
     /// Returns true if both names belong to one variant of the enum at `path`.
     fn is_same_variant(&self, path: &str, old_name: &str, new_name: &str) -> bool {
         self.renamed_variants.iter().any(|variant| {
-            let has_name = |wanted: &str| variant.names.iter().any(|name| name == wanted);
+            let has_name = |wanted: &str| variant.declared.has_name(wanted);
             variant.enum_path == path && has_name(old_name) && has_name(new_name)
         })
     }

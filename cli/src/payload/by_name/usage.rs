@@ -59,9 +59,11 @@ pub(super) fn placeholder(schema: &Schema, ty: &Type) -> String {
         Type::Constant(text) => text.clone(),
         Type::OneOf(variants) => placeholder_of_variants(schema, variants),
         Type::Any
+        | Type::Optional(_)
+        | Type::Enum(_)
         | Type::List(_)
         | Type::Tuple(_)
-        | Type::Map(_)
+        | Type::Map(..)
         | Type::Object(_)
         | Type::Named(_)
         | Type::All(_) => JSON.to_owned(),

@@ -32,9 +32,11 @@ pub(super) fn parse_value(schema: &Schema, ty: &Type, text: &str) -> Option<Box<
         Type::OneOf(variants) => {
             variants.iter().find_map(|variant| parse_value(schema, &variant.ty, text))
         }
-        Type::Any | Type::Named(_) | Type::All(_) => serde_json::from_str(text).ok(),
+        Type::Any | Type::Optional(_) | Type::Enum(_) | Type::Named(_) | Type::All(_) => {
+            serde_json::from_str(text).ok()
+        }
         Type::List(_) | Type::Tuple(_) => parse_json(text, |first| first == '['),
-        Type::Map(_) | Type::Object(_) => parse_json(text, |first| first == '{'),
+        Type::Map(..) | Type::Object(_) => parse_json(text, |first| first == '{'),
     }
 }
 

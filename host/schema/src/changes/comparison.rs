@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::ptr;
 
 use super::{Finding, Impact};
-use crate::{Field, Schema, Type, Variant};
+use crate::{Field, Operation, Schema, Type, Variant};
 
 /// Maximum depth of nested types that is compared.
 const DEPTH_MAX: usize = 256;
@@ -152,12 +152,11 @@ impl<'a> Comparison<'a> {
                 self.compare_fields(sent, received, depth)
             }
             // An object has fixed fields, while a map has any keys and one type of values.
-            (Type::Object(fields), Type::Map(value)) => {
+            (Type::Object(fields), Type::Map(_, value)) => {
                 worst(fields.iter().map(|field| compare(&field.ty, value)))
             }
-            (Type::List(sent), Type::List(received)) | (Type::Map(sent), Type::Map(received)) => {
-                compare(sent, received)
-            }
+            (Type::List(sent), Type::List(received))
+            | (Type::Map(_, sent), Type::Map(_, received)) => compare(sent, received),
             (Type::Tuple(sent), Type::Tuple(received)) if sent.len() == received.len() => {
                 worst(sent.iter().zip(received).map(|(sent, received)| compare(sent, received)))
             }
@@ -306,11 +305,13 @@ fn find_field<'a>(fields: &'a [Field], name: &str) -> Option<&'a Field> {
 
 /// Returns true for the variants of an enum, which may be optional: each is null, `"name"` or `{"name":content}`.
 fn is_enum(variants: &[&Variant]) -> bool {
-    variants.iter().all(|variant| variant.ty == Type::Null || variant.operation().is_some())
+    variants.iter().all(|variant| variant.ty == Type::Null || Operation::of(variant).is_some())
 }
 
 fn position_of_variant(variants: &[&Variant], name: &str) -> Option<usize> {
-    variants.iter().position(|variant| variant.operation().is_some_and(|known| known.name == name))
+    variants
+        .iter()
+        .position(|variant| Operation::of(variant).is_some_and(|known| known.name == name))
 }
 
 /// Returns the name, if `ty` looks like a variant in serde's default form: `"name"` or `{"name":content}`.
@@ -328,7 +329,7 @@ fn variant_name(ty: &Type) -> Option<&str> {
 /// Names a type in a message.
 fn describe(ty: &Type) -> String {
     match ty {
-        Type::Any => "any value".to_owned(),
+        Type::Any | Type::Optional(_) | Type::Enum(_) => "any value".to_owned(),
         Type::Null => "null".to_owned(),
         Type::Boolean => "true or false".to_owned(),
         Type::Integer { .. } => "integer".to_owned(),
@@ -336,7 +337,7 @@ fn describe(ty: &Type) -> String {
         Type::Text => "text".to_owned(),
         Type::Constant(text) => format!("`{text}`"),
         Type::List(_) | Type::Tuple(_) => "list".to_owned(),
-        Type::Map(_) | Type::Object(_) => "object".to_owned(),
+        Type::Map(..) | Type::Object(_) => "object".to_owned(),
         Type::Named(name) => name.clone(),
         // A type with `#[serde(flatten)]` is described without its flattened parts.
         Type::All(_) => describe(ty.outline()),

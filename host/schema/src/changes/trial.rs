@@ -214,7 +214,7 @@ fn allows_within_unions(schema: &Schema, ty: &Type, value: &Value, union_depth: 
             item_types.len() == items.len()
                 && item_types.iter().zip(items).all(|(ty, item)| allows(schema, ty, item))
         }
-        (Type::Map(value_type), Value::Object(object)) => {
+        (Type::Map(_, value_type), Value::Object(object)) => {
             object.values().all(|value| allows(schema, value_type, value))
         }
         (Type::Object(fields), Value::Object(object)) => allows_object(schema, fields, object),

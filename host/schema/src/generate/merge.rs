@@ -98,13 +98,13 @@ impl Flattened {
             Type::Object(fields) => {
                 Self { fields: fields.clone(), other_keys: form.other_keys.clone() }
             }
-            Type::Map(value) => Self { fields: Vec::new(), other_keys: Some((**value).clone()) },
+            Type::Map(_, value) => Self { fields: Vec::new(), other_keys: Some((**value).clone()) },
             // A flattened `None` or `()` adds nothing.
             Type::Null => Self { fields: Vec::new(), other_keys: None },
             // A variant without content becomes a field with the value null.
             Type::Constant(name) => {
                 let name = name.clone();
-                let field = Field { name, ty: Type::Null, is_required: true, description: None };
+                let field = Field::new(name, Type::Null);
                 Self { fields: vec![field], other_keys: None }
             }
             _ => return None,

@@ -149,7 +149,7 @@ impl<'a> PythonTypes<'a> {
     pub(super) fn inline(&mut self, ty: &Type, name_hint: &str) -> String {
         let is_exact = self.precision.is_exact();
         match ty {
-            Type::Any => "Any".to_owned(),
+            Type::Any | Type::Optional(_) | Type::Enum(_) => "Any".to_owned(),
             Type::Null => "None".to_owned(),
             Type::Boolean => "bool".to_owned(),
             Type::Integer { min, max } if is_exact && min == max => format!("Literal[{min}]"),
@@ -159,7 +159,7 @@ impl<'a> PythonTypes<'a> {
             Type::Constant(text) => format!("Literal[{}]", single_quoted(text)),
             Type::List(item) => format!("list[{}]", self.inline(item, &format!("{name_hint}Item"))),
             Type::Tuple(items) => self.tuple(items, &format!("{name_hint}Item")),
-            Type::Map(value) => {
+            Type::Map(_, value) => {
                 format!("dict[str, {}]", self.inline(value, &format!("{name_hint}Value")))
             }
             Type::Object(fields) => {

@@ -68,7 +68,7 @@ struct Shapes<'a> {
 impl Shapes<'_> {
     fn of(&self, ty: &Type) -> String {
         match ty {
-            Type::Any => quoted("any"),
+            Type::Any | Type::Optional(_) | Type::Enum(_) => quoted("any"),
             Type::Null => quoted("null"),
             Type::Boolean => quoted("boolean"),
             // A *wide* integer may exceed 2^53, and so may not fit into a `number` of JavaScript.
@@ -79,7 +79,7 @@ impl Shapes<'_> {
             Type::Named(name) => format!("[\"named\", {}]", quoted(&format!("#{name}"))),
             Type::List(item) => format!("[\"list\", {}]", self.of(item)),
             Type::Tuple(items) => compound("tuple", items.iter().map(|item| self.of(item))),
-            Type::Map(value) => self.of_object(&[], Some(value)),
+            Type::Map(_, value) => self.of_object(&[], Some(value)),
             Type::Object(fields) => self.of_object(fields, None),
             Type::OneOf(variants) => {
                 compound("union", variants.iter().map(|variant| self.of(&variant.ty)))
@@ -95,7 +95,7 @@ impl Shapes<'_> {
     /// Returns the shape of a worker's report. Only its field `result` has a type of the module.
     fn of_report(&self, result: &Type) -> String {
         let name = "result".to_owned();
-        let field = Field { name, ty: result.clone(), is_required: false, description: None };
+        let field = Field { is_required: false, ..Field::new(name, result.clone()) };
         self.of_object(&[field], None)
     }
 

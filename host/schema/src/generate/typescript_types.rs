@@ -74,7 +74,7 @@ impl TypeScriptTypes<'_> {
     pub(super) fn inline(&self, ty: &Type) -> String {
         let is_exact = self.precision.is_exact();
         match ty {
-            Type::Any => "unknown".to_owned(),
+            Type::Any | Type::Optional(_) | Type::Enum(_) => "unknown".to_owned(),
             Type::Null => "null".to_owned(),
             Type::Boolean => "boolean".to_owned(),
             Type::Integer { .. } if is_exact && is_wide(ty) => "bigint".to_owned(),
@@ -87,7 +87,7 @@ impl TypeScriptTypes<'_> {
                 let items: Vec<String> = items.iter().map(|item| self.inline(item)).collect();
                 format!("[{}]", items.join(", "))
             }
-            Type::Map(value) => self.object(&[], Some(value)),
+            Type::Map(_, value) => self.object(&[], Some(value)),
             Type::Object(fields) => self.object(fields, None),
             Type::Named(name) => self.names[name.as_str()].name.clone(),
             Type::OneOf(variants) => {
