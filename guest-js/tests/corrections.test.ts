@@ -6,6 +6,7 @@ import { test } from "node:test";
 import { Refusal } from "quorate";
 import { simulate } from "quorate/test";
 import clinic, { mails } from "./modules/corrections.ts";
+import depot from "./modules/depot.ts";
 
 const ANN = '{"phone":"+1","cents":100}';
 
@@ -110,4 +111,26 @@ test("a failed job gets one more attempt, with the same key", async () => {
   await assert.rejects(sim.operator.retry("mails", id), { code: Refusal.NO_ROW });
   // Only the record that counts the jobs in each state is left, so the list of failed jobs is empty too.
   assert.equal((await sim.data()).length, 1);
+});
+
+test("an unreadable row is replaced or deleted with its index entries", async () => {
+  const sim = await simulate(depot, { module: "depot" });
+  const box = (label: string) => JSON.stringify({ label, price: 5 });
+  // The entries of this row also end with the key `ann`.
+  await sim.operator.set("boxes", "joann", box("a"));
+  const without = await sim.data();
+  await sim.operator.set("boxes", "ann", box("b"));
+  const replaced = await sim.data();
+  for (const stored of ["v2 true", box("upgrade throws"), `v2 ${box("index throws")}`]) {
+    await sim.operator.set("boxes", "ann", box("a"));
+    await sim.call.overwrite(stored);
+    const damaged = await sim.data();
+    await assert.rejects(sim.operator.set("boxes", "ann", "7"), { code: Refusal.MALFORMED_PAYLOAD });
+    assert.deepEqual(await sim.data(), damaged);
+    await sim.operator.set("boxes", "ann", box("b"));
+    assert.deepEqual(await sim.data(), replaced);
+    await sim.call.overwrite(stored);
+    await sim.operator.delete("boxes", "ann");
+    assert.deepEqual(await sim.data(), without);
+  }
 });

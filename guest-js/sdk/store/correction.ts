@@ -23,8 +23,9 @@ import { nothing } from "../types/scalars.ts";
 import { refusingUnknown } from "../types/unknown-fields.ts";
 import { keysOf, valuesOf } from "./collection.ts";
 import { allowsEdits, type EditableRows, findEditable } from "./editable.ts";
+import { isClearing } from "./leftovers.ts";
 import { versionOf, withoutVersion } from "./row-versions.ts";
-import { KEY_BYTES_MAX } from "./store.ts";
+import { KEY_BYTES_MAX, remove } from "./store.ts";
 import { rowText, type Stored } from "./stored.ts";
 import { keyFields } from "./stored-type.ts";
 import { FieldTaken } from "./table-index.ts";
@@ -40,6 +41,7 @@ const ACTIONS = [undefined, "set", "patch", "delete", "retry"] as const;
 interface Input {
   integer(width: number): number;
   bytes(): Bytes;
+  rest(): Bytes;
 }
 
 interface Correction {
@@ -55,6 +57,8 @@ interface Correction {
   partitionKey: string | undefined;
   /** The most likely one comes first. `types` are those of the key's fields, such as `string,u32`. */
   meanings: { types: string; bytes: Bytes }[];
+  /** The index entries of the seen row, if the host has looked them up. Entries of other rows may be among them. */
+  entries: Bytes[] | undefined;
 }
 
 interface StoredRow {
@@ -95,6 +99,7 @@ function readCorrection(input: Input): Correction | undefined {
     seen: isPresent() ? input.bytes() : undefined,
     partitionKey: isPresent() ? text() : undefined,
     meanings: Array.from({ length: input.integer(4) }, () => ({ types: text(), bytes: input.bytes() })),
+    entries: input.rest() === "" ? undefined : Array.from({ length: input.integer(4) }, () => input.bytes()),
   };
 }
 
@@ -117,13 +122,31 @@ function correctExistingRow(
   correction: Correction,
 ): void {
   const { name } = stored;
-  const key = keysOf(name, stored.key).decode(row.key);
+  const key = () => keysOf(name, stored.key).decode(row.key);
+  // If the new row is refused below, the host undoes this removal.
+  const isRemoved = removeUnread(row.key, correction);
   if (correction.action === "delete") {
-    rows.delete(cx, key);
+    if (!isRemoved) rows.delete(cx, key());
     return;
   }
   const rowToPatch = correction.action === "patch" ? row : undefined;
-  setRow(cx, rows, name, key, newValue(stored, rowToPatch, correction.value));
+  setRow(cx, rows, name, key(), newValue(stored, rowToPatch, correction.value));
+}
+
+/** Removes a row and its index entries without decoding the row. Returns false if these entries are unknown. */
+function removeUnread(rowKey: Bytes, { collection, entries }: Correction): boolean {
+  for (const index of findEditable(collection)?.indexes ?? []) {
+    if (!entries) return false;
+    // Writes leave an index alone while its totals are being cleared.
+    if (index.totals && isClearing(index.name)) continue;
+    for (const entry of entries) {
+      if (!entry.startsWith(index.prefix) || index.rowKeyOf(entry) !== rowKey) continue;
+      index.deleteEntry(entry);
+      index.updateNoteOf(entry, rowKey);
+    }
+  }
+  remove(rowKey);
+  return true;
 }
 
 function createRow(cx: Context, rows: EditableRows, stored: Stored, correction: Correction): void {

@@ -3,6 +3,7 @@
 import type { Context } from "../context.ts";
 import { declare, registry } from "../registry.ts";
 import type { JobScheduler } from "./job-scheduler.ts";
+import type { StoredIndex } from "./table-index.ts";
 
 export interface EditOptions {
   /**
@@ -23,6 +24,8 @@ export interface Editable {
   readonly name: string;
   readonly options: EditOptions | undefined;
   readonly rows?: EditableRows;
+  /** Only a table has this. */
+  readonly indexes?: readonly StoredIndex<unknown, unknown, unknown>[];
   readonly jobs?: Pick<JobScheduler<unknown>, "retryFailed">;
 }
 

@@ -21,12 +21,16 @@ use crate::error::{Error, Result};
 use crate::functions::Payload;
 use crate::module::Module;
 use crate::place;
+use crate::store::index_entry::delete_entry;
 use crate::store::job_scheduler::{Delivery, JobScheduler};
 use crate::store::row_versions::{RowVersions, split_version};
 use crate::store::sealed::Sealed as _;
 use crate::store::stored::key_types;
 use crate::store::stored_type::quoted;
-use crate::store::{Collection, Item, Job, JobState, Jobs, Key, Map, Name, Set, Table, TypedJobs};
+use crate::store::{
+    Collection, Item, Job, JobState, Jobs, Key, Map, Name, Set, Table, TypedJobs, duplicates,
+    leftovers,
+};
 
 /// The response to a correction. Older libraries ignore the call, and respond with nothing.
 const CONFIRMATION: &[u8] = b"corrected";
@@ -48,6 +52,8 @@ pub struct Correction<'a> {
     pub(crate) partition_key: Option<String>,
     /// The possible encodings of `key`. The most likely one comes first.
     pub(crate) meanings: Vec<KeyMeaning<'a>>,
+    /// The index entries of the seen row, if the host has looked them up. Entries of other rows may be among them.
+    pub(crate) entries: Option<Vec<&'a [u8]>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -113,8 +119,8 @@ struct StoredRow {
 }
 
 /// A checked change of a row.
-struct RowChange<K, V> {
-    key: K,
+struct RowChange<V> {
+    stored_key: Vec<u8>,
     /// `None` deletes the row.
     value: Option<V>,
 }
@@ -148,7 +154,16 @@ pub(crate) fn run<M: Module>(
 
 impl<K: Key, V, C: Codec<V>, M: Module> Correctable<M> for Table<K, V, C> {
     fn correct(&self, cx: &mut Context<'_, M>, correction: &Correction<'_>) -> Result<()> {
-        let RowChange { key, value } = check_change::<K, V, C, M>(cx, &self.entries, correction)?;
+        let RowChange { stored_key, value } =
+            check_change::<K, V, C, M>(cx, &self.entries, correction)?;
+        if correction.entries.is_some() || self.indexes.is_empty() {
+            // If the new row is refused below, the host undoes this removal.
+            self.remove_unread(cx, &stored_key, correction.entries.as_deref().unwrap_or_default())?;
+            if value.is_none() {
+                return Ok(());
+            }
+        }
+        let key = self.entries.name().decode_key(&stored_key)?;
         let Some(value) = value else { return self.remove(cx, &key) };
         self.check_unique_for_operator(cx, &key, &value)?;
         self.insert(cx, &key, &value)
@@ -156,6 +171,33 @@ impl<K: Key, V, C: Codec<V>, M: Module> Correctable<M> for Table<K, V, C> {
 }
 
 impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
+    /// Removes a row without decoding it, and those of `entries` that point to it.
+    fn remove_unread<M: Module>(
+        &self,
+        cx: &mut Context<'_, M>,
+        stored_key: &[u8],
+        entries: &[&[u8]],
+    ) -> Result<()> {
+        let row_key = self.entries.name().strip(stored_key).unwrap_or_default();
+        for index in self.indexes {
+            let name = Name(index.name());
+            // Writes leave an index alone while its totals are being cleared.
+            if index.totals_kind().is_some() && leftovers::is_clearing(cx.store(), name.0) {
+                continue;
+            }
+            for entry in entries.iter().filter(|entry| index.row_key(entry) == Some(row_key)) {
+                delete_entry(cx.store_mut().host, name, index.totals_kind(), entry);
+                if index.is_staged()
+                    && index.is_unique()
+                    && let Some(note) = duplicates::note_key(&entry[..entry.len() - row_key.len()])
+                {
+                    duplicates::update_note(cx, &note)?;
+                }
+            }
+        }
+        cx.store_mut().delete(stored_key)
+    }
+
     /// Fails if another row has the same field in a unique index, and names that row. The error of [`Table::insert`]
     /// does not name it, because clients see that error.
     fn check_unique_for_operator(&self, cx: &ReadContext<'_>, key: &K, value: &V) -> Result<()> {
@@ -178,10 +220,10 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
 
 impl<K: Key, V, C: Codec<V>, M: Module> Correctable<M> for Map<K, V, C> {
     fn correct(&self, cx: &mut Context<'_, M>, correction: &Correction<'_>) -> Result<()> {
-        let RowChange { key, value } = check_change::<K, V, C, M>(cx, self, correction)?;
+        let RowChange { stored_key, value } = check_change::<K, V, C, M>(cx, self, correction)?;
         match value {
-            Some(value) => self.insert::<M, K>(cx, &key, &value),
-            None => self.remove::<M, K>(cx, &key),
+            Some(value) => self.insert::<M, K>(cx, &self.name().decode_key(&stored_key)?, &value),
+            None => cx.store_mut().delete(&stored_key),
         }
     }
 }
@@ -221,7 +263,7 @@ fn check_change<K: Key, V, C: Codec<V>, M: Module>(
     cx: &ReadContext<'_>,
     rows: &Map<K, V, C>,
     correction: &Correction<'_>,
-) -> Result<RowChange<K, V>> {
+) -> Result<RowChange<V>> {
     // `__MESSAGING` is set only if the module has partition keys, messages or outboxes.
     let has_partitions = const { M::__MESSAGING.is_some() };
     let untyped = UntypedRows {
@@ -240,7 +282,7 @@ fn check_change<K: Key, V, C: Codec<V>, M: Module>(
     // deleted.
     let value = json.map(|json| C::__from_operator(&json)).transpose();
     let value = value.map_err(|malformed| Error::malformed_payload("value", &malformed))?;
-    Ok(RowChange { key: rows.name().decode_key(&stored_key)?, value })
+    Ok(RowChange { stored_key, value })
 }
 
 /// Makes the checks that are the same for all types.

@@ -255,3 +255,49 @@ fn failed_job_gets_one_more_attempt_with_the_same_key() {
     // Only the collection's counters are left, so the list of failed jobs is empty too.
     assert_eq!(sim.state().keys().filter(|key| key.starts_with(b"mails\0")).count(), 1);
 }
+
+const BY_SIZE: Index<u8, String, u8> =
+    Index::new("by-size", |size: &u8| Some(100 / size)).with_count();
+const STAGED: Index<u8, String, u8> = Index::unique("staged", |size: &u8| Some(*size)).staged();
+const SAME: Upgrade<u8, u8> = Upgrade::new(2, |old: u8| 100 / (100 / old));
+const BOXES: Table<String, u8> = Table::new("boxes", &[&BY_SIZE, &STAGED]).upgrades(&[&SAME]);
+
+struct Depot;
+
+#[module(name = "depot", state_version = 2, collections(BOXES))]
+impl Depot {
+    /// Overwrites the box `ann`, and leaves its index entries.
+    #[command]
+    fn damage(cx: &mut Context<Self>, stored: String) -> Result<()> {
+        cx.store_mut().put(b"boxes\0ann\0\x01", stored.as_bytes())
+    }
+}
+
+#[test]
+fn unreadable_row_is_replaced_or_deleted_with_its_index_entries() {
+    let ann = "ann".to_owned();
+    let corrected = |damage: Option<&str>, replacement: Option<&str>| {
+        let mut sim = Sim::native::<Depot>();
+        // The entries of the second row also end with the key of the first.
+        sim.as_operator().set("boxes", &ann, "5").unwrap();
+        sim.as_operator().set("boxes", &"joann".to_owned(), "5").unwrap();
+        if let Some(stored) = damage {
+            sim.damage(stored.to_owned()).unwrap();
+        }
+        match replacement {
+            Some(json) => sim.as_operator().set("boxes", &ann, json).unwrap(),
+            None => sim.as_operator().delete("boxes", &ann).unwrap(),
+        }
+        sim.state()
+    };
+    // A wrong type, a panic in the upgrade, and a panic in the index function.
+    for damage in ["v2 true", "0", "v2 0"] {
+        for replacement in [None, Some("5"), Some("7")] {
+            assert_eq!(
+                corrected(Some(damage), replacement),
+                corrected(None, replacement),
+                "{damage}"
+            );
+        }
+    }
+}

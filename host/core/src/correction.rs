@@ -19,6 +19,7 @@
 //! seen            optional bytes
 //! partition key   optional text
 //! meanings        count u32, then for each: types (text) | encoded key (bytes)
+//! entries         may be missing: count u32, then for each: stored key (bytes)
 //! ```
 //!
 //! Texts and bytes have their length before them, as a u32. Each u32 is little-endian. An optional field is the byte 0,
@@ -32,6 +33,9 @@
 //! The module responds with [`CONFIRMATION`]. After any other response, the host drops the changes. For example, a
 //! module that does not know the action responds with nothing. If the row has changed since the operator saw it, the
 //! module returns the error [`VALUE_CHANGED`]. The payload of each error is a text for the operator.
+
+use crate::keys;
+use crate::state::{Fault, StateView};
 
 /// The response with which a module confirms a correction. A module that does not know corrections responds with
 /// nothing, as for any unknown call.
@@ -94,9 +98,32 @@ pub struct Correction {
     pub partition_key: Option<String>,
     /// The keys that `key` can mean, the most likely one first.
     pub meanings: Vec<KeyMeaning>,
+    /// The stored keys of all index entries of the seen row. The library then deletes these, instead of computing them
+    /// from the old value, which may be unreadable. It skips any entry that points to a different row. The library of
+    /// release 0.1.4 ignores this field.
+    pub entries: Option<Vec<Vec<u8>>>,
+}
+
+/// The row that a correction names.
+#[derive(Debug)]
+pub struct RowToCorrect {
+    /// Begins with the name of the collection.
+    pub key: Vec<u8>,
+    pub value: Vec<u8>,
 }
 
 impl Correction {
+    /// Returns the row of the first meaning that has one, as the library will choose it.
+    pub fn stored_row(&self, state: &dyn StateView) -> Result<Option<RowToCorrect>, Fault> {
+        for meaning in &self.meanings {
+            let key = [self.collection.as_bytes(), &[0], &meaning.bytes].concat();
+            if let Some(value) = state.get(&keys::module_entry(&key))? {
+                return Ok(Some(RowToCorrect { key, value: value.to_vec() }));
+            }
+        }
+        Ok(None)
+    }
+
     /// Returns the payload of an [`OperatorCommand`](crate::entry::Operation::OperatorCommand).
     pub fn to_payload(&self) -> Vec<u8> {
         let mut payload = vec![self.action as u8];
@@ -109,6 +136,12 @@ impl Correction {
         for meaning in &self.meanings {
             write_field(&mut payload, meaning.types.as_bytes());
             write_field(&mut payload, &meaning.bytes);
+        }
+        if let Some(entries) = &self.entries {
+            payload.extend_from_slice(&(entries.len() as u32).to_le_bytes());
+            for entry in entries {
+                write_field(&mut payload, entry);
+            }
         }
         payload
     }

@@ -388,6 +388,7 @@ fn correction_has_a_fixed_encoding() {
         seen: Some(b"1".to_vec()),
         partition_key: None,
         meanings: vec![correction::KeyMeaning { types: "u8".to_owned(), bytes: vec![7] }],
+        entries: None,
     };
     let payload = patch.to_payload();
     // The action, and then the collection, the key and the value. Each string follows its length, a little-endian u32.

@@ -1,10 +1,10 @@
 //! The *corrections* of an operator, who changes one row or has a failed job tried again, as `quorate data` does.
 
-use quorate_core::context::MODULE_DATA;
 use quorate_core::correction::{Action, CONFIRMATION, Correction, KeyMeaning, UNSUPPORTED};
 use quorate_core::entry::Operation;
 use quorate_guest::__private::key_types;
 use quorate_guest::{Error, Key};
+use quorate_upgrade::reader::RowReader;
 
 use super::{SimMachine, SimResult};
 use crate::failure::{Failure, ModuleError, Problem};
@@ -70,20 +70,17 @@ impl SimMachine {
     /// An operator's key can have several meanings: `17` may be a string or an integer. The first one with a row wins.
     #[doc(hidden)]
     pub fn value_to_correct(&self, correction: &Correction) -> Result<Option<Vec<u8>>, Problem> {
-        // A zero byte ends the name of the collection.
-        let prefix = [&[MODULE_DATA], correction.collection.as_bytes(), &[0]].concat();
-        for meaning in &correction.meanings {
-            let key = [prefix.as_slice(), meaning.bytes.as_slice()].concat();
-            if let Some(value) = self.state_of_module()?.get(&key)? {
-                return Ok(Some(value.to_vec()));
-            }
-        }
-        Ok(None)
+        Ok(correction.stored_row(&*self.state_of_module()?)?.map(|row| row.value))
     }
 
     /// Applies a correction.
     #[doc(hidden)]
     pub fn correct(&mut self, correction: &Correction) -> SimResult<()> {
+        let state = self.state_of_module()?;
+        let mut correction = correction.clone();
+        RowReader::new(&*state, &*self.library)?.complete(&*state, &mut correction, |_, _| None)?;
+        // The command changes the state in place only if nothing else refers to it.
+        drop(state);
         let payload = correction.to_payload();
         let result = self.keyed_command(|header| Operation::OperatorCommand { header, payload })?;
         Ok(result.and_then(|response| check_confirmed(&response)))
@@ -152,6 +149,7 @@ impl OperatorCaller<'_> {
             seen: None,
             partition_key: None,
             meanings: Vec::new(),
+            entries: None,
         };
         expect_sound(self.machine.correct(&correction))
     }
@@ -178,6 +176,7 @@ impl OperatorCaller<'_> {
             seen: None,
             partition_key: self.partition_key,
             meanings: vec![KeyMeaning { types, bytes }],
+            entries: None,
         };
         correction.seen = match self.seen {
             Seen::Current => expect_sound(self.machine.value_to_correct(&correction)),

@@ -1,0 +1,231 @@
+//! Asks the active module how it reads single rows, so that operators can see and correct them.
+//!
+//! Each row has calls of its own, outside the log. So a trap or an endless loop affects only that row.
+
+use std::sync::Arc;
+
+use quorate_core::context::{Access, CallContext};
+use quorate_core::correction::{Action, Correction};
+use quorate_core::memory::InMemoryState;
+use quorate_core::module::{
+    CallResult, Export, Instance, ModuleHash, ModuleLimits, ModuleReturn, Modules, Trap,
+};
+use quorate_core::module_input::CallHeader;
+use quorate_core::state::{Fault, Order, StateView, Visit};
+use quorate_core::{keys, query};
+
+use crate::declared::{self, Declared};
+use crate::json::version_of;
+
+const REWRITE_VALUES: u8 = 17;
+const LIST_ENTRIES: u8 = 25;
+const RESPONSE_BYTES_MAX: u64 = 8 << 20;
+
+/// Reads the rows of tables, maps and items. The default has no module, and says nothing about any row.
+#[derive(Debug, Default)]
+pub struct RowReader<'a> {
+    module: Option<RunningModule<'a>>,
+    declared: Vec<Declared>,
+}
+
+/// The module's view of a stored row.
+#[derive(Debug, Default)]
+pub struct RowReading {
+    /// The row as the module would store it now, with its version. Only rows in JSON have this.
+    pub rewritten: Option<Vec<u8>>,
+    /// The cause, if the row is *unreadable*: the module cannot decode it, upgrade it, or compute its index entries.
+    pub failure: Option<String>,
+    /// The stored keys of the row's index entries, if the module has listed them.
+    entries: Vec<Vec<u8>>,
+    fuel: u64,
+}
+
+impl RowReading {
+    /// Returns the row in the newest version, if `stored` has an older one.
+    pub fn upgraded(&self, stored: &[u8]) -> Option<&[u8]> {
+        self.rewritten.as_deref().filter(|row| version_of(row) != version_of(stored))
+    }
+
+    /// Returns the response of a call, or notes its failure.
+    fn response_of(&mut self, call: CallResult) -> Option<Vec<u8>> {
+        self.fuel += call.fuel;
+        self.failure = Some(match call.outcome {
+            Ok(ModuleReturn::Success(response)) => return Some(response),
+            Ok(ModuleReturn::ApplicationError { payload, .. }) => {
+                String::from_utf8_lossy(&payload).into_owned()
+            }
+            Ok(ModuleReturn::NextStep(_)) => "the module gives no answer".to_owned(),
+            Err(trap) => format!("the module fails with the trap {}", trap.slug()),
+        });
+        None
+    }
+}
+
+impl<'a> RowReader<'a> {
+    /// Loads the active module if necessary. Blocks, as do the methods that read rows.
+    pub fn new(state: &dyn StateView, modules: &'a dyn Modules) -> Result<Self, Fault> {
+        let Some(active) = query::active_module(state)? else { return Ok(Self::default()) };
+        let Some(declared) = declared::collections(state, modules)? else {
+            return Ok(Self::default());
+        };
+        let limits =
+            ModuleLimits { response_bytes_max: RESPONSE_BYTES_MAX, ..query::limits(state)?.module };
+        let module = RunningModule { modules, hash: active.hash, limits, instance: None };
+        Ok(Self { module: Some(module), declared })
+    }
+
+    /// Returns `None` if there is no module, or if it describes nothing.
+    pub fn declared(&self) -> Option<&[Declared]> {
+        self.module.as_ref().map(|_| self.declared.as_slice())
+    }
+
+    /// Reads one row. `key` begins with the name of its collection.
+    pub fn read(&mut self, key: &[u8], value: &[u8]) -> Result<RowReading, Fault> {
+        let mut reading = RowReading::default();
+        let Some(position) = self.position_of(key) else { return Ok(reading) };
+        let collection = &self.declared[position];
+        let lists_entries = self.listed_indexes(&collection.name).next().is_some();
+        let Some(module) = &mut self.module else { return Ok(reading) };
+
+        let body = [&(position as u32).to_le_bytes()[..], &with_length(value)].concat();
+        let call = module.call(Export::Apply, REWRITE_VALUES, &body)?;
+        let Some(response) = reading.response_of(call) else { return Ok(reading) };
+        // The length that marks an unreadable row exceeds any response.
+        let Some(rewritten) = fields_of(&response).next() else {
+            reading.failure = Some("the row has a wrong type, or its upgrade fails".to_owned());
+            return Ok(reading);
+        };
+        if collection.codec == "json" {
+            reading.rewritten = Some(rewritten.to_vec());
+        }
+        if lists_entries {
+            let body = [collection.name.as_bytes(), key, value].map(with_length).concat();
+            let call = module.call(Export::CheckData, LIST_ENTRIES, &body)?;
+            let response = reading.response_of(call).unwrap_or_default();
+            // Keys and values alternate.
+            reading.entries = fields_of(&response).step_by(2).map(<[u8]>::to_vec).collect();
+        }
+        Ok(reading)
+    }
+
+    /// Adds to a correction what the module cannot find out within one command: the stored form of the row that the
+    /// operator has seen, and the [entries](Correction::entries) of an unreadable or very costly row.
+    ///
+    /// `field_bytes` gets an index, and an entry without the index's name. It returns the length of the entry's field,
+    /// if that is known.
+    pub fn complete(
+        &mut self,
+        state: &dyn StateView,
+        correction: &mut Correction,
+        field_bytes: impl Fn(&Declared, &[u8]) -> Option<usize>,
+    ) -> Result<(), Fault> {
+        let Some(module) = &self.module else { return Ok(()) };
+        // The correction also needs fuel for the new row.
+        let fuel_for_old_row = module.limits.fuel_per_command / 4;
+        let Some(row) = correction.stored_row(state)? else { return Ok(()) };
+        let reading = self.read(&row.key, &row.value)?;
+        let is_seen = |seen: &[u8]| seen == row.value || Some(seen) == reading.rewritten.as_deref();
+        if correction.action == Action::Retry || !correction.seen.as_deref().is_some_and(is_seen) {
+            return Ok(());
+        }
+        correction.seen = Some(row.value);
+
+        if reading.failure.is_some() {
+            let row_key = &row.key[correction.collection.len() + 1..];
+            for index in self.listed_indexes(&correction.collection) {
+                let found = search(state, &index.name, row_key, |entry| field_bytes(index, entry))?;
+                correction.entries.get_or_insert_default().extend(found);
+            }
+        } else if reading.fuel > fuel_for_old_row
+            && self.listed_indexes(&correction.collection).next().is_some()
+        {
+            correction.entries = Some(reading.entries);
+        }
+        Ok(())
+    }
+
+    /// Returns the position of a row's collection in the module's description.
+    fn position_of(&self, key: &[u8]) -> Option<usize> {
+        let name = &key[..key.iter().position(|byte| *byte == 0)?];
+        self.declared.iter().position(|declared| {
+            declared.name.as_bytes() == name && matches!(declared.kind.as_str(), "map" | "item")
+        })
+    }
+
+    /// Returns the indexes of a table, unless the library is too old to list their entries or to take such a list.
+    fn listed_indexes(&self, table: &str) -> impl Iterator<Item = &Declared> {
+        self.declared.iter().filter(move |declared| {
+            declared.lists_entries && declared.index.as_ref().is_some_and(|of| of.table == table)
+        })
+    }
+}
+
+/// Returns the stored keys of the entries that may point to a row. Entries are sorted by their field, which is unknown
+/// for an unreadable row, so this reads the whole index.
+fn search(
+    state: &dyn StateView,
+    index: &str,
+    row_key: &[u8],
+    field_bytes: impl Fn(&[u8]) -> Option<usize>,
+) -> Result<Vec<Vec<u8>>, Fault> {
+    let [start, end] = [0, 1].map(|byte| keys::module_entry(&[index.as_bytes(), &[byte]].concat()));
+    let mut found = Vec::new();
+    state.scan(&start, Some(&end), Order::Ascending, &mut |key, _| {
+        let entry = &key[start.len()..];
+        // The end alone is not enough, because the key `joann` also ends with `ann`.
+        if let Some(field) = entry.strip_suffix(row_key)
+            && field_bytes(entry).is_none_or(|bytes| bytes == field.len())
+        {
+            found.extend(keys::module_key_of(key).map(<[u8]>::to_vec));
+        }
+        Visit::More
+    })?;
+    Ok(found)
+}
+
+fn with_length(field: &[u8]) -> Vec<u8> {
+    [&(field.len() as u32).to_le_bytes()[..], field].concat()
+}
+
+/// Splits a response into its fields, each of which follows its length.
+fn fields_of(mut response: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || {
+        let (length, rest) = response.split_first_chunk()?;
+        let (field, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+        response = rest;
+        Some(field)
+    })
+}
+
+#[derive(Debug)]
+struct RunningModule<'a> {
+    modules: &'a dyn Modules,
+    hash: ModuleHash,
+    limits: ModuleLimits,
+    /// Calls share an instance until one of them traps.
+    instance: Option<Box<dyn Instance>>,
+}
+
+impl RunningModule<'_> {
+    /// Calls the module over empty data, with the fuel of a command.
+    fn call(&mut self, export: Export, tag: u8, body: &[u8]) -> Result<CallResult, Fault> {
+        let is_reused = self.instance.is_some();
+        let mut instance = match self.instance.take() {
+            Some(instance) => instance,
+            None => self.modules.instantiate(self.hash, &self.limits)?,
+        };
+        let input = CallHeader::default().input(tag, |input| input.extend_from_slice(body));
+        let state = Arc::new(InMemoryState::default());
+        let mut context = CallContext::new(state, Access::Reads, self.limits.clone());
+        let result = instance.call(export, &input, self.limits.fuel_per_command, &mut context)?;
+        match &result.outcome {
+            Ok(_) => self.instance = Some(instance),
+            // Earlier rows may have used up the memory.
+            Err(trap) if is_reused && *trap != Trap::OutOfFuel => {
+                return self.call(export, tag, body);
+            }
+            Err(_) => {}
+        }
+        Ok(result)
+    }
+}
