@@ -40,7 +40,7 @@
 //! Selecting by a value or through an index fails if the module does not describe the types of the keys.
 //!
 //! A *cell* is one member of the row's JSON object. It is cut after 200 characters, but `/v1/data/entries` has the
-//! whole value. A row whose `version` is below that of its table is not converted yet, and has its old fields.
+//! whole value. Rows are shown as the module reads them. If it cannot, `unreadable` has the cause.
 //!
 //! # Jobs
 //!
@@ -182,12 +182,15 @@ pub struct RowInfo {
     /// The parts of the field by which an index has found the row.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub field: Option<Vec<String>>,
-    /// The version in which the row is stored.
+    /// The version in which the row is shown.
     pub version: u32,
     /// Length of the stored value.
     pub bytes: usize,
     #[serde(flatten)]
     pub content: RowContent,
+    /// As [`Entry::unreadable`](crate::Entry::unreadable).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unreadable: Option<String>,
 }
 
 #[derive(Debug, Serialize)]

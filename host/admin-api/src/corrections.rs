@@ -20,7 +20,9 @@
 //! changed nothing.
 
 use quorate_core::correction::{Action, Correction};
+use quorate_types::{Meaning, TimestampSearch};
 use quorate_upgrade::declared::Declared;
+use quorate_upgrade::split_row_version;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
@@ -65,6 +67,9 @@ pub enum CorrectionAction {
 pub struct SeenValue {
     pub format: ValueFormat,
     pub value: String,
+    /// True if the operator was told that the row is unreadable.
+    #[serde(default)]
+    pub unreadable: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -104,7 +109,19 @@ impl CorrectionRequest {
             seen: self.seen.as_ref().map(SeenValue::to_bytes).transpose()?,
             partition_key: self.partition_key.clone(),
             meanings: data::key_meanings(self.key.as_deref()),
+            entries: None,
         })
+    }
+
+    /// Returns true if the operator changes a row after seeing it in another version, without a warning. The new value
+    /// then probably has that version too, such as a price in euros that the module would read as cents.
+    pub fn has_seen_other_version(&self, collection: &Declared) -> bool {
+        let Some(seen) = &self.seen else { return false };
+        let (version, _) = split_row_version(seen.value.as_bytes());
+        self.value.is_some()
+            && collection.codec == "json"
+            && version != collection.version
+            && !seen.unreadable
     }
 
     /// Checks the times that the correction would store in `collection`.
@@ -140,11 +157,12 @@ impl CorrectionRequest {
 
     fn suspect_time_in_value(&self, collection: &Declared) -> Option<SuspectTime> {
         let value: serde_json::Value = serde_json::from_str(self.value.as_ref()?).ok()?;
-        collection.row_type.timestamps(&value).into_iter().find_map(|time| {
-            let is_whole_row = time.field_path.is_empty();
-            let label = if is_whole_row { collection.name.clone() } else { time.field_path };
-            SuspectTime::new(label, time.micros)
-        })
+        let is_wanted = &|number| SuspectTime::new(String::new(), number).is_some();
+        let search = TimestampSearch { meaning: &Meaning::of_stored, is_wanted };
+        let time = search.find(&collection.row_type, &value)?;
+        let is_whole_row = time.field_path.is_empty();
+        let label = if is_whole_row { collection.name.clone() } else { time.field_path };
+        SuspectTime::new(label, time.micros)
     }
 
     fn check_key(&self) -> Result<(), String> {
@@ -240,6 +258,28 @@ mod tests {
         assert_eq!(set("1700000000,1", json!(1_700_000_000_000_000_u64)), Ok(()));
         // The suffix `u64`, or a time as a string, shows that an early time is intended.
         assert_eq!(set("1,1700000000u64", json!("1970-01-20T16:13:20Z")), Ok(()));
+    }
+
+    #[test]
+    fn times_are_found_at_any_depth_and_other_numbers_are_not() {
+        let row_type = json!({"fields": [
+            [["cents"], "u64"],
+            [["at", "time"], {"optional": "timestamp"}],
+            [["either"], {"union": ["timestamp", "f64"]}],
+            [["open"], {"union": [{"list": "timestamp"}, "any"]}],
+            [["slots"], {"list": {"tuple": ["u64", {"union": ["timestamp", "null"]}]}}],
+            [["states"], {"map": ["string", {"variants": [[["Paid"], "timestamp"]]}]}],
+        ]});
+        let row_type = serde_json::from_value(row_type).unwrap();
+        let search = TimestampSearch { meaning: &Meaning::of_stored, is_wanted: &|_| true };
+        for (row, path) in [
+            (json!({"cents": 1, "either": 2, "open": [3], "unknown": 4}), None),
+            (json!({"slots": [[3, 4]]}), Some("slots.0.1")),
+            (json!({"states": {"ann": {"Paid": 5}}}), Some("states.ann.Paid")),
+            (json!({"time": 6}), Some("time")),
+        ] {
+            assert_eq!(search.find(&row_type, &row).map(|time| time.field_path).as_deref(), path);
+        }
     }
 
     #[test]

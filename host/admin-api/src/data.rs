@@ -22,11 +22,13 @@ mod rows;
 mod timers;
 
 use quorate_core::correction::KeyMeaning;
+use quorate_upgrade::split_row_version;
 use serde::de::IgnoredAny;
 
 use crate::{Entry, ValueFormat};
-pub use application::{Application, ReadError};
+pub use application::{Application, ReadError, field_bytes};
 pub use key_types::KeyTypes;
+pub use quorate_upgrade::reader::{RowReader, RowReading};
 pub use reading::{COLLECTIONS_MAX, ModuleData, collections, entries, sizes};
 
 /// The name under which keys are listed that belong to no collection. A module without the SDK may write any key.
@@ -123,27 +125,57 @@ impl Entry {
     pub fn new(stored: &[u8], value: &[u8]) -> Self {
         let (collection, key) = show_key(stored);
         let (format, text) = show_value(value);
-        Self { collection, key, format, value: text, bytes: value.len(), cut: false }
+        Self {
+            collection,
+            key,
+            format,
+            value: text,
+            bytes: value.len(),
+            cut: false,
+            read: None,
+            stored: None,
+            unreadable: None,
+        }
+    }
+
+    /// Shows a row together with the module's reading of it.
+    pub fn as_read(stored: &[u8], value: &[u8], reading: RowReading) -> Self {
+        let text = |json: &[u8]| String::from_utf8_lossy(json).into_owned();
+        let upgraded = reading.upgraded(value);
+        let entry = Self::new(stored, upgraded.unwrap_or(value));
+        Self {
+            read: reading.rewritten.as_deref().map(|row| text(split_row_version(row).1)),
+            stored: upgraded.map(|_| text(value)),
+            unreadable: reading.failure,
+            ..entry
+        }
     }
 
     /// Cuts a long value, for a list.
     pub fn shortened(self) -> Self {
-        self.cut_after(SHORT_CHARS)
+        Self { stored: None, ..self }.cut_after(SHORT_CHARS)
     }
 
     /// Keeps at most `chars_max` characters of the value.
-    pub fn cut_after(self, chars_max: usize) -> Self {
-        match self.value.char_indices().nth(chars_max) {
-            Some((end, _)) => Self { value: self.value[..end].to_owned(), cut: true, ..self },
-            None => self,
+    pub fn cut_after(mut self, chars_max: usize) -> Self {
+        for text in self.read.iter_mut().chain([&mut self.value]) {
+            if let Some((end, _)) = text.char_indices().nth(chars_max) {
+                *text = text[..end].to_owned();
+                self.cut = true;
+            }
         }
+        self
     }
 
     /// Returns the value for people. It may contain control characters.
+    ///
+    /// The mark of an unreadable row is part of the text, so that a script cannot take the row for a valid one.
     pub fn value_text(&self) -> String {
-        let start = if self.format == ValueFormat::Hex { "0x" } else { "" };
+        let mark = if self.unreadable.is_some() { "unreadable: " } else { "" };
+        let is_hex = self.read.is_none() && self.format == ValueFormat::Hex;
+        let start = if is_hex { "0x" } else { "" };
         let end = if self.cut { format!("... ({} bytes)", self.bytes) } else { String::new() };
-        format!("{start}{}{end}", self.value)
+        format!("{mark}{start}{}{end}", self.read.as_ref().unwrap_or(&self.value))
     }
 }
 

@@ -9,6 +9,9 @@
 //!  {"collection":"loans","key":"drill","format":"json","value":"{\"by\":\"ann\"}","bytes":12,"cut":false}]}
 //! ```
 //!
+//! A row that still awaits its upgrade is shown as if it were converted already. So a client of any release can write
+//! back what it has read.
+//!
 //! A page has 100 entries, or up to 1000 with `limit`, and its values are cut after 200 characters. Pass `next` as
 //! `after` until it is absent, because a page before the last can be short or empty. The pages can come from different
 //! log entries.
@@ -114,6 +117,9 @@ impl Default for EntrySelection {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entries {
     pub entries: Vec<Entry>,
+    /// False for a node of release 0.1.4 or older, which shows all rows as they are stored.
+    #[serde(default)]
+    pub interpreted: bool,
     /// The `after` of the next page. Absent on the last one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
@@ -128,8 +134,18 @@ pub struct Entry {
     pub value: String,
     /// Length of the stored value.
     pub bytes: usize,
-    /// True if `value` is only the start.
+    /// True if `value` or `read` is only the start.
     pub cut: bool,
+    /// The JSON that the module reads from the row, which a correction accepts. Unlike `value`, it has no version such
+    /// as `v2`, and has the current names and defaults of the fields.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub read: Option<String>,
+    /// The stored row, if `value` is the result of its upgrade. A page leaves it out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stored: Option<String>,
+    /// The cause, if the module cannot decode the row, upgrade it, or compute its index entries.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unreadable: Option<String>,
 }
 
 /// The form in which [`Entry::value`] shows the stored bytes.

@@ -57,6 +57,13 @@ pub(super) fn key_types(declared: &Declared) -> Option<KeyTypes> {
     KeyTypes::new(declared.key.as_deref()?)
 }
 
+/// Returns the length of the field with which an entry of `index` begins, if the types tell.
+pub fn field_bytes(index: &Declared, entry: &[u8]) -> Option<usize> {
+    let mut row_key = entry;
+    key_types(index)?.decode(&mut row_key)?;
+    Some(entry.len() - row_key.len())
+}
+
 /// Returns the state key that consists of the name of a collection, a zero byte, and `rest`.
 pub(super) fn state_key(name: &str, rest: &[u8]) -> Vec<u8> {
     [&[MODULE_DATA], name.as_bytes(), &[0], rest].concat()

@@ -14,7 +14,7 @@ use quorate_upgrade::declared::{Column, Declared, IndexOptions};
 use serde_json::{Value, json};
 
 use super::application::state_key;
-use super::{Application, KeyTypes, ReadError};
+use super::{Application, KeyTypes, ReadError, RowReader};
 use crate::{JobSelection, JobStage, RowSelection, TimerFilter, TimerSelection};
 
 const SECOND_US: u64 = 1_000_000;
@@ -94,7 +94,7 @@ fn keys_of(application: &Application, parameters: Value) -> Vec<String> {
     let mut selection = RowSelection { limit: Some(1), ..selection(parameters) };
     let mut keys = Vec::new();
     loop {
-        let page = application.rows(&selection).unwrap();
+        let page = application.rows(&selection, &mut RowReader::default()).unwrap();
         keys.extend(page.rows.into_iter().map(|row| row.key));
         let Some(next) = page.next else { return keys };
         selection.after = Some(next);
@@ -138,7 +138,10 @@ fn rows_of_an_older_library_can_be_listed_but_not_searched() {
         // A plain list needs no types, but bounds and indexes do.
         assert_eq!(keys_of(&application, json!({})), ["1", "2", "3", "4", "5"]);
         for search in [json!({"eq": "1"}), json!({"index": "by-name"})] {
-            assert!(matches!(application.rows(&selection(search)), Err(ReadError::Invalid(_))));
+            assert!(matches!(
+                application.rows(&selection(search), &mut RowReader::default()),
+                Err(ReadError::Invalid(_))
+            ));
         }
     }
 }
@@ -168,7 +171,9 @@ fn rows_are_found_by_value_range_and_prefix_in_both_directions() {
 
 #[test]
 fn cells_keep_their_digits_and_an_old_row_keeps_its_fields() {
-    let page = json!(clinic().application().rows(&selection(json!({}))).unwrap());
+    let page = json!(
+        clinic().application().rows(&selection(json!({})), &mut RowReader::default()).unwrap()
+    );
     assert_eq!(page["rows"][0]["version"], 1);
     assert_eq!(page["rows"][0]["cells"], json!({"euros": {"text": "1", "cut": false}}));
     assert_eq!(page["rows"][1]["version"], 2);
@@ -187,7 +192,9 @@ fn wrong_selection_is_refused_with_its_cause() {
         (json!({"after": "x"}), "the next of a page"),
         (json!({"limit": 0}), "limit must be"),
     ] {
-        let Err(ReadError::Invalid(text)) = application.rows(&selection(parameters)) else {
+        let Err(ReadError::Invalid(text)) =
+            application.rows(&selection(parameters), &mut RowReader::default())
+        else {
             panic!("not refused: {cause}")
         };
         assert!(text.contains(cause), "{text}");

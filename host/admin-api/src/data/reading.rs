@@ -11,7 +11,7 @@ use quorate_core::keys;
 use quorate_core::state::{Fault, Order, StateView, Visit};
 use quorate_upgrade::declared::Declared;
 
-use super::{NO_COLLECTION, collection_of, key_text, stored_keys, stored_prefixes};
+use super::{NO_COLLECTION, RowReading, collection_of, key_text, stored_keys, stored_prefixes};
 use crate::{CollectionInfo, Collections, Entries, Entry, EntrySelection, SizePage};
 
 /// A list has at most this many collections. Without the SDK, each key of a module may look like another collection.
@@ -154,12 +154,13 @@ pub fn sizes<D: ModuleData>(
 }
 
 /// Returns the entry with the selection's key, or a page of entries if the selection has no key. A collection with an
-/// invalid name has no entries.
+/// invalid name has no entries. `read` asks the module about a stored key and its value.
 pub fn entries<D: ModuleData>(
     data: &mut D,
     selection: &EntrySelection,
+    mut read: impl FnMut(&[u8], &[u8]) -> Result<RowReading, D::Error>,
 ) -> Result<Entries, D::Error> {
-    let Some(key) = &selection.key else { return page(data, selection) };
+    let Some(key) = &selection.key else { return page(data, selection, read) };
     // The user's text can mean several keys: `42` may be a number or a string. `meanings` has the best one first. Scans
     // must go forward, so look them up in sorted order, and then return the best one that exists.
     let meanings = stored_keys(&selection.collection, key).unwrap_or_default();
@@ -167,19 +168,23 @@ pub fn entries<D: ModuleData>(
     ascending.sort();
     let mut by_rank = BTreeMap::new();
     for (key, rank) in ascending {
-        if let Some(entry) = entry_at(data, key)? {
-            by_rank.insert(rank, entry);
+        if let Some(value) = value_at(data, key)? {
+            by_rank.insert(rank, (key, value));
         }
     }
-    Ok(Entries { entries: by_rank.into_values().take(1).collect(), next: None })
+    let mut entries = Vec::new();
+    if let Some((key, value)) = by_rank.into_values().next() {
+        entries.push(Entry::as_read(key, &value, read(key, &value)?));
+    }
+    Ok(Entries { entries, interpreted: true, next: None })
 }
 
-/// Returns the entry with exactly this stored key.
-fn entry_at<D: ModuleData>(data: &mut D, key: &[u8]) -> Result<Option<Entry>, D::Error> {
+/// Returns the value of exactly this stored key.
+fn value_at<D: ModuleData>(data: &mut D, key: &[u8]) -> Result<Option<Vec<u8>>, D::Error> {
     let mut found = None;
     data.scan(key, &mut |stored, value| {
         if stored == key {
-            found = Some(Entry::new(stored, value));
+            found = Some(value.to_vec());
         }
         Visit::Stop
     })?;
@@ -188,7 +193,11 @@ fn entry_at<D: ModuleData>(data: &mut D, key: &[u8]) -> Result<Option<Entry>, D:
 
 /// Returns the next entries whose key begins with the selection's prefix. If more may follow, `next` is the last key
 /// that was read, which the caller passes back as `after`.
-fn page<D: ModuleData>(data: &mut D, selection: &EntrySelection) -> Result<Entries, D::Error> {
+fn page<D: ModuleData>(
+    data: &mut D,
+    selection: &EntrySelection,
+    mut read: impl FnMut(&[u8], &[u8]) -> Result<RowReading, D::Error>,
+) -> Result<Entries, D::Error> {
     let EntrySelection { collection, prefix, after, limit, .. } = selection;
     let prefixes = disjoint_prefixes(collection, prefix.as_deref().unwrap_or_default());
     let resume_at =
@@ -209,14 +218,16 @@ fn page<D: ModuleData>(data: &mut D, selection: &EntrySelection) -> Result<Entri
             }
             // The prefix of `NO_COLLECTION` is empty, so its scan also meets the keys of all collections.
             if collection_of(stored) == collection {
-                entries.push(Entry::new(stored, value).shortened());
+                let entry = read(stored, value).map(|row| Entry::as_read(stored, value, row));
+                entries.push(entry.map(Entry::shortened));
             }
             spent += effort(value);
             stored.clone_into(&mut last_read);
             Visit::More
         })?;
     }
-    Ok(Entries { entries, next })
+    let entries = entries.into_iter().collect::<Result<_, _>>()?;
+    Ok(Entries { entries, interpreted: true, next })
 }
 
 /// Returns the encodings that the text of a prefix can have, in order and without overlap.

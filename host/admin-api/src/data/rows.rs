@@ -3,8 +3,7 @@
 //! An index finds a row by a value that it computes from the row, its *field*. The stored key of an index *entry* is
 //! the name of the index, a zero byte, the field, and the key of the row.
 //!
-//! A *cell* is one member of the row's JSON object. Rows are shown as they are stored, so a row that is not yet
-//! converted to the table's newest version has its old cells.
+//! A *cell* is one member of the row's JSON object. Rows are shown as the module reads them, or else as stored.
 
 use std::collections::BTreeMap;
 
@@ -16,13 +15,17 @@ use serde_json::value::RawValue;
 use super::application::{key_types, rows_prefix, undeclared};
 use super::pages::{Page, PageRequest, Span, past};
 use super::{
-    Application, KeyTypes, NO_COLLECTION, ReadError, SHORT_CHARS, collection_prefix, show_key,
-    show_value,
+    Application, KeyTypes, NO_COLLECTION, ReadError, RowReader, SHORT_CHARS, collection_prefix,
+    show_key, show_value,
 };
 use crate::{Excerpt, RowContent, RowInfo, RowPage, RowSelection};
 
 impl Application {
-    pub fn rows(&self, selection: &RowSelection) -> Result<RowPage, ReadError> {
+    pub fn rows(
+        &self,
+        selection: &RowSelection,
+        reader: &mut RowReader<'_>,
+    ) -> Result<RowPage, ReadError> {
         let name = &selection.collection;
         // The call refuses an invalid name. The prefix itself is not needed.
         collection_prefix(name).map_err(ReadError::Invalid)?;
@@ -37,11 +40,13 @@ impl Application {
         let page = match &selection.index {
             Some(index) => {
                 let index = self.readable_index(name, index)?;
-                self.rows_by_index(&table, index, selection, &request)?
+                self.rows_by_index(&table, index, selection, &request, reader)?
             }
             None => {
                 let span = selected_span(&table, selection)?;
-                span.page(&*self.state, &request, |key, value| Ok([row_info(&table, key, value)]))?
+                span.page(&*self.state, &request, |key, value| {
+                    Ok([row_info(&table, key, value, reader)?])
+                })?
             }
         };
         Ok(RowPage { rows: page.items, next: page.next })
@@ -66,6 +71,7 @@ impl Application {
         index: &Declared,
         selection: &RowSelection,
         request: &PageRequest<'_>,
+        reader: &mut RowReader<'_>,
     ) -> Result<Page<RowInfo>, ReadError> {
         let field_types = required_types(index)?;
         let field_start = rows_prefix(index).len();
@@ -76,7 +82,7 @@ impl Application {
             // After the field, only the key of the row is left.
             let key = [&rows_prefix(table)[..], rest].concat();
             let value = self.state.get(&key)?.ok_or_else(no_row)?;
-            Ok([RowInfo { field: Some(field), ..row_info(table, &key, &value) }])
+            Ok([RowInfo { field: Some(field), ..row_info(table, &key, &value, reader)? }])
         })
     }
 }
@@ -120,21 +126,29 @@ fn selected_span(declared: &Declared, selection: &RowSelection) -> Result<Span, 
     }
 }
 
-fn row_info(table: &Declared, state_key: &[u8], value: &[u8]) -> RowInfo {
+fn row_info(
+    table: &Declared,
+    state_key: &[u8],
+    stored: &[u8],
+    reader: &mut RowReader<'_>,
+) -> Result<RowInfo, Fault> {
     // The first byte of a state key only marks it as data of the module.
     let (_collection, key) = show_key(&state_key[1..]);
+    let reading = reader.read(&state_key[1..], stored)?;
+    let value = reading.rewritten.as_deref().unwrap_or(stored);
     let encoded_key = &state_key[rows_prefix(table).len()..];
     // From version 2 of a table on, a row begins with its version, such as `v2 `. At version 1, such bytes are data.
     let has_versions = table.version > 1;
     let (version, content) = if has_versions { split_row_version(value) } else { (1, value) };
-    RowInfo {
+    Ok(RowInfo {
         key,
         key_parts: key_types(table).and_then(|types| types.decode_whole(encoded_key)),
         field: None,
         version,
-        bytes: value.len(),
+        bytes: stored.len(),
         content: row_content(table, content),
-    }
+        unreadable: reading.failure,
+    })
 }
 
 fn row_content(table: &Declared, content: &[u8]) -> RowContent {

@@ -2,12 +2,13 @@
 //! collections that it declares.
 
 use axum::Json;
-use quorate_admin_api::data::{Application, ReadError};
+use quorate_admin_api::data::{Application, ReadError, RowReader};
 use quorate_admin_api::{
     Catalog, DataAt, ErrorCode, JobPage, JobSelection, RowPage, RowSelection, TimerPage,
     TimerSelection,
 };
 use quorate_core::query;
+use quorate_gateway::monitor::TimerDigest;
 
 use super::error::{HttpError, Reply};
 use super::request::{Freshness, Params};
@@ -17,21 +18,21 @@ pub(super) async fn catalog(
     admin: Admin,
     Params(Freshness { stale }): Params<Freshness>,
 ) -> Reply<DataAt<Catalog>> {
-    read(&admin, stale, |application| Ok(application.catalog()?)).await
+    read(&admin, stale, |application, _| Ok(application.catalog()?)).await
 }
 
 pub(super) async fn rows(
     admin: Admin,
     Params(selection): Params<RowSelection>,
 ) -> Reply<DataAt<RowPage>> {
-    read(&admin, selection.stale, move |application| application.rows(&selection)).await
+    read(&admin, selection.stale, move |application, rows| application.rows(&selection, rows)).await
 }
 
 pub(super) async fn jobs(
     admin: Admin,
     Params(selection): Params<JobSelection>,
 ) -> Reply<DataAt<JobPage>> {
-    read(&admin, selection.stale, move |application| application.jobs(&selection)).await
+    read(&admin, selection.stale, move |application, _| application.jobs(&selection)).await
 }
 
 pub(super) async fn timers(
@@ -39,9 +40,11 @@ pub(super) async fn timers(
     Params(selection): Params<TimerSelection>,
 ) -> Reply<DataAt<TimerPage>> {
     let module_log = admin.module_log.clone();
-    read(&admin, selection.stale, move |application| {
+    read(&admin, selection.stale, move |application, _| {
         // The node's log of the module tells why the last run of a timer has failed.
-        application.timers(&selection, |key| module_log.failure_of_timer(key))
+        application.timers(&selection, |key| {
+            Some(format!("{} ({})", module_log.failure_of_timer(key)?, TimerDigest::of(key)))
+        })
     })
     .await
 }
@@ -50,7 +53,7 @@ pub(super) async fn timers(
 async fn read<T: Send + 'static>(
     admin: &AdminState,
     stale: bool,
-    reader: impl FnOnce(&Application) -> Result<T, ReadError> + Send + 'static,
+    reader: impl FnOnce(&Application, &mut RowReader<'_>) -> Result<T, ReadError> + Send + 'static,
 ) -> Reply<DataAt<T>> {
     let group = admin.current_group(stale).await?;
     let view = group.state().view();
@@ -59,8 +62,9 @@ async fn read<T: Send + 'static>(
     let work = move || -> Result<T, ReadError> {
         // Show the data as queries see it. During a migration, that is the data from before.
         let state = query::visible_state(view)?;
-        let declared = manager.declared_collections(&*state)?;
-        reader(&Application { state, declared })
+        let mut rows = manager.row_reader(&*state)?;
+        let declared = rows.declared().map(<[_]>::to_vec);
+        reader(&Application { state, declared }, &mut rows)
     };
     let data = admin.driver.blocking(work).await?;
     Ok(Json(DataAt { node_id: Some(admin.node), index, stale, data }))

@@ -5,12 +5,14 @@
 
 use axum::http::StatusCode;
 use axum::{Extension, Json};
+use quorate_admin_api::data::{RowReader, field_bytes};
 use quorate_admin_api::{Corrected, CorrectionAction, CorrectionRequest, ErrorCode};
-use quorate_core::correction::{self, CONFIRMATION, UNSUPPORTED, VALUE_CHANGED};
+use quorate_core::correction::{self, CONFIRMATION, Correction, UNSUPPORTED, VALUE_CHANGED};
 use quorate_core::entry::{KeyedCommandHeader, Operation};
 use quorate_core::module::ModuleHash;
 use quorate_core::records::half_hash;
 use quorate_core::result::{OperationResult, Refusal, Response, Shortage};
+use quorate_core::state::StateView;
 use quorate_core::{levels, query};
 use quorate_gateway::ProposalRefused;
 use quorate_protocol::v2::KeyLifetime;
@@ -19,17 +21,18 @@ use quorate_upgrade::declared::Declared;
 use super::access::Operator;
 use super::error::{HttpError, Reply};
 use super::request::JsonBody;
-use super::state::{Admin, AdminState};
+use super::state::Admin;
 use crate::raft_group::RaftGroup;
 use crate::tasks::level_upgrade::older_members;
 
 /// Longest payload that is proposed, as for the command of a client. The limits of a cluster can be lower.
 const PAYLOAD_BYTES_MAX: u64 = 1 << 20;
 
-/// The active module, which carries the correction out.
-struct CorrectingModule {
-    hash: ModuleHash,
-    collections: Vec<Declared>,
+/// A correction that is ready for the log.
+struct PreparedCorrection {
+    /// The active module, which carries the correction out.
+    module: ModuleHash,
+    payload: Vec<u8>,
 }
 
 pub(super) async fn correct(
@@ -37,39 +40,39 @@ pub(super) async fn correct(
     Extension(operator): Extension<Operator>,
     JsonBody(request): JsonBody<CorrectionRequest>,
 ) -> Reply<Corrected> {
-    let payload = request.to_correction().map_err(HttpError::invalid)?.to_payload();
-    if payload.len() as u64 > PAYLOAD_BYTES_MAX {
-        return Err(too_large(PAYLOAD_BYTES_MAX));
-    }
+    let correction = request.to_correction().map_err(HttpError::invalid)?;
+    // The fingerprint tells a repeat from another correction with the same key. It covers only the request, because
+    // `prepare` adds facts that the first attempt changes.
+    let fingerprint = half_hash(&correction.to_payload());
     let group = admin.group()?;
     // Only a serving leader goes on. The checks below read the state, which may be out of date on any other node.
     if !group.gateway().is_serving() {
         return Err(group.consensus().not_leader().into());
     }
     require_level(group, levels::CORRECTIONS, "corrections").await?;
-    let module = correcting_module(&admin, group).await?;
-    // Timestamps are in microseconds. Refuse a new row or value with one that seems to be in a different unit.
-    for collection in &module.collections {
-        // The name alone is not enough: timers may share it with a map, and only the map can be corrected.
-        if collection.name == request.collection && collection.is_editable {
-            request.check_times(collection).map_err(HttpError::invalid)?;
-        }
-    }
-
     let name = operator.authenticated_name().unwrap_or_default();
-    // The `fingerprint` is a hash of the payload, which tells a repeat from another correction with the same key. If
-    // `module` is no longer active when the entry is applied, the correction is refused.
+    let key = correction::idempotency_key(&request.idempotency_key, name);
+    let action = request.action;
+    let view = group.state().view();
+    let manager = group.modules().clone();
+    let work = move || {
+        let state = query::visible_state(view)?;
+        prepare(&*state, manager.row_reader(&*state)?, &request, correction)
+    };
+    let PreparedCorrection { module, payload } = admin.driver.blocking(work).await?;
+
+    // If `module` is no longer active when the entry is applied, the correction is refused.
     let header = KeyedCommandHeader {
-        key: correction::idempotency_key(&request.idempotency_key, name),
+        key,
         lifetime: KeyLifetime::Hours,
-        fingerprint: half_hash(&payload),
-        module: module.hash,
+        fingerprint,
+        module,
         session: None,
         client: name.to_owned(),
         position: None,
     };
     match group.gateway().propose(Operation::OperatorCommand { header, payload }).await {
-        Ok(proposed) => outcome(proposed.result, request.action).map(Json),
+        Ok(proposed) => outcome(proposed.result, action).map(Json),
         Err(ProposalRefused::NotLeader) => Err(group.consensus().not_leader().into()),
         Err(ProposalRefused::Busy) => Err(busy("the node is too busy")),
         Err(ProposalRefused::Unknown) => {
@@ -80,22 +83,36 @@ pub(super) async fn correct(
     }
 }
 
-/// Returns the active module. Fails if the module does not describe its collections: it is then too old for
+/// Checks and completes a correction. Fails if the module does not describe its collections: it is then too old for
 /// corrections, and may even trap at a call that it does not know.
-async fn correcting_module(
-    admin: &AdminState,
-    group: &RaftGroup,
-) -> Result<CorrectingModule, HttpError> {
-    let view = group.state().view();
-    let active = query::active_module(&*view)?.ok_or_else(HttpError::not_running)?;
-    let manager = group.modules().clone();
-    let declared = admin.driver.blocking(move || manager.declared_collections(&*view)).await?;
-    let Some(collections) = declared else {
+fn prepare(
+    state: &dyn StateView,
+    mut reader: RowReader<'_>,
+    request: &CorrectionRequest,
+    mut correction: Correction,
+) -> Result<PreparedCorrection, HttpError> {
+    let active = query::active_module(state)?.ok_or_else(HttpError::not_running)?;
+    let Some(collections) = reader.declared() else {
         // `CorrectionRefused` would say that nothing has changed. But this request may be a repeat, and the module that
         // was active before may have made the correction.
         return Err(HttpError::conflict(ErrorCode::ModuleTooOld, UNSUPPORTED));
     };
-    Ok(CorrectingModule { hash: active.hash, collections })
+    // The name alone is not enough: timers may share it with a map, and only the map can be corrected.
+    let is_target = |other: &&Declared| other.name == request.collection && other.is_editable;
+    if let Some(collection) = collections.iter().find(is_target) {
+        request.check_times(collection).map_err(HttpError::invalid)?;
+        if request.has_seen_other_version(collection) {
+            // No JSON is empty, so the module will say that the row has changed. This node must not say so itself,
+            // because the request may repeat a correction that was made before the deployment.
+            correction.seen = Some(Vec::new());
+        }
+        reader.complete(state, &mut correction, field_bytes)?;
+    }
+    let payload = correction.to_payload();
+    if payload.len() as u64 > PAYLOAD_BYTES_MAX {
+        return Err(too_large(PAYLOAD_BYTES_MAX));
+    }
+    Ok(PreparedCorrection { module: active.hash, payload })
 }
 
 /// Converts the result of the operation to the answer for the operator.

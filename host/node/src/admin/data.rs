@@ -54,7 +54,12 @@ pub(super) async fn entries(
     if selection.key.is_some() && (selection.prefix.is_some() || selection.after.is_some()) {
         return Err(HttpError::invalid("key cannot be combined with prefix or after"));
     }
-    read(&admin, selection.stale, move |state| data::entries(state, &selection)).await
+    let manager = admin.group()?.modules().clone();
+    read(&admin, selection.stale, move |state| {
+        let mut reader = manager.row_reader(&**state)?;
+        data::entries(state, &selection, |key, value| reader.read(key, value))
+    })
+    .await
 }
 
 /// Runs `read` on a blocking thread. Unless `stale` is set, first waits until the data of this node is current.

@@ -26,6 +26,7 @@ use quorate_storage::skips::Skips;
 use quorate_storage::state::StateStore;
 use quorate_upgrade::background::{self, TableActivity};
 use quorate_upgrade::declared::{self, Declared};
+use quorate_upgrade::reader::RowReader;
 
 use super::dry_run::Checks;
 use super::error::Error;
@@ -109,6 +110,11 @@ impl ModuleManager {
     /// Returns what the tables of the active module do in the background: converting rows and filling indexes. Blocks.
     pub fn background_work(&self, view: &Arc<dyn StateView>) -> Result<Vec<TableActivity>, Fault> {
         background::activities(view, &*self.deps.engine)
+    }
+
+    /// Returns a reader that runs the active module. Blocks.
+    pub fn row_reader(&self, state: &dyn StateView) -> Result<RowReader<'_>, Fault> {
+        RowReader::new(state, &*self.deps.engine)
     }
 
     /// Returns the collections that the active module declares, if it describes them. Blocks.
