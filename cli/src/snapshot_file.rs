@@ -22,7 +22,7 @@ use quorate_core::snapshot::{
     CHUNK_BYTES_MAX, SeekableSource, SnapshotDecodeError, SnapshotDecoder, SnapshotHeader,
 };
 use quorate_core::state::Visit;
-use quorate_core::{keys, query, split};
+use quorate_core::{keys, query, split, stored_modules};
 use quorate_operator::Progress as _;
 
 use self::problems::{first_chunk_problem, problem_at_ends, refusal, unreadable};
@@ -86,6 +86,24 @@ impl SnapshotFile {
         let progress = ProgressBar::new(options);
         progress.begin(header.keys, "reading the snapshot");
         Ok(Self { header, bytes, metadata, progress, name, records, undo_values })
+    }
+
+    /// Adds the code of the active module to the metadata, and returns it. Call this before any scan.
+    pub(crate) fn read_active_module(&mut self) -> Result<Option<Vec<u8>>> {
+        let active = query::active_module(&self.metadata);
+        let Some(active) = active.map_err(|fault| self.refusal(&fault.message))? else {
+            return Ok(None);
+        };
+        let record = keys::module(active.hash);
+        let chunks = keys::module_chunk(active.hash, 0)..keys::module_chunk(active.hash, u32::MAX);
+        while let Some((key, value)) = self.records.current.take_if(|(key, _)| *key < chunks.end) {
+            if key == record || chunks.contains(&key) {
+                self.metadata.0.insert(key, value.into());
+            }
+            self.advance_records()?;
+        }
+        stored_modules::code(&self.metadata, active.hash)
+            .map_err(|fault| self.refusal(&fault.message))
     }
 
     /// Reads and checks the rest of the file.

@@ -10,11 +10,11 @@ use quorate_admin_api::compat::VIEW_PATH;
 use quorate_admin_api::{
     AccessInfo, AccessRequest, ActivatedModuleInfo, ActivationOptions, ArchiveInfo, BackupReport,
     CheckReport, ClosedSession, Collections, ConversionRequest, ConversionResponse, Corrected,
-    CorrectionRequest, DataAt, Done, Drain, DryRunReport, Entries, EntrySelection, Formed, HashAt,
-    Invitation, LimitChanges, LimitsInfo, MemberStatus, Mode, ModuleLines, ModuleOverview,
-    NewMember, OpenSeat, PauseChange, PauseList, PlanInfo, ServiceInfo, SessionInfo, SessionPage,
-    SizePage, SizeSelection, SnapshotInfo, SplitInfo, SplitReply, SplitRequest, Status,
-    UploadedModuleInfo,
+    CorrectionRequest, DataAt, Done, Drain, DryRunReport, Entries, EntrySelection, ErrorCode,
+    Formed, HashAt, Invitation, LimitChanges, LimitsInfo, MemberStatus, Mode, ModuleLines,
+    ModuleOverview, NewMember, OpenSeat, PauseChange, PauseList, PlanInfo, ServiceInfo,
+    SessionInfo, SessionPage, SizePage, SizeSelection, SnapshotInfo, SplitInfo, SplitReply,
+    SplitRequest, Status, UploadedModuleInfo, split_row_version,
 };
 use quorate_backup::ClusterId;
 use quorate_core::split::SplitId;
@@ -110,6 +110,33 @@ impl AdminClient {
     pub async fn entries(&self, selection: &EntrySelection) -> Result<DataAt<Entries>> {
         let query = serde_urlencoded::to_string(selection).expect("the selection is flat");
         self.get(&format!("/v1/data/entries?{query}")).await
+    }
+
+    /// As [`AdminClient::entries`], for people. A node of release 0.1.4 runs no upgrade for this request, so its
+    /// unconverted rows are marked as unreadable.
+    pub async fn rows(&self, selection: &EntrySelection) -> Result<DataAt<Entries>> {
+        let mut page = self.entries(selection).await?;
+        if page.data.interpreted || page.data.entries.is_empty() {
+            return Ok(page);
+        }
+        let path = format!("/v1/data/catalog?stale={}", selection.stale);
+        let catalog: serde_json::Value = match self.get(&path).await {
+            Err(error) if error.is_refused_with(ErrorCode::NotFound) => return Ok(page),
+            answer => answer?,
+        };
+        let mut collections = catalog["collections"].as_array().into_iter().flatten();
+        let table = collections.find(|table| table["name"] == selection.collection);
+        let Some(table) = table.filter(|table| table["version"] != 1) else { return Ok(page) };
+        for entry in &mut page.data.entries {
+            let (version, json) = split_row_version(entry.value.as_bytes());
+            if table["version"] == version {
+                entry.read = Some(String::from_utf8_lossy(json).into_owned());
+            } else {
+                let cause = "the row is not converted yet, and the node is too old to show it";
+                entry.unreadable = Some(cause.to_owned());
+            }
+        }
+        Ok(page)
     }
 
     /// Sends one attempt at a correction. [`Cluster::correct`](crate::Cluster::correct) has the retries.

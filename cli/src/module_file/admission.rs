@@ -50,6 +50,11 @@ pub(crate) fn reusing_engine() -> Result<Arc<Engine>> {
     Ok(Arc::new(engine()?.with_compiler(reusing_compiler())))
 }
 
+/// Returns the engine that compiles `code` fastest.
+pub(crate) fn engine_for(code: &[u8]) -> Result<Arc<Engine>> {
+    if quickjs_version(code).is_some() { reusing_engine() } else { engine().map(Arc::new) }
+}
+
 /// Returns the settings with which a simulation of `code` starts fastest.
 pub(crate) fn simulator_for(code: &[u8]) -> Result<Builder> {
     Ok(match quickjs_version(code) {

@@ -4,7 +4,7 @@ use quorate_tests::{Cluster, Settings, wait_for};
 use serde_json::{Value, json};
 
 use super::project::{Project, succeeded};
-use crate::command_line::{run, stdout};
+use crate::command_line::{assert_fails, run, stdout};
 
 /// The command `book` of this module stores a row in the table `visits`, submits a job to `mails`, and sets a timer
 /// that always fails. The row's `cents` are too large for a `number`. The module also has one daily schedule.
@@ -68,4 +68,43 @@ async fn admin_api_shows_the_application() {
     };
     let error = wait_for("a reminder fails", failing).await.unwrap();
     assert!(error.contains("a bug in the reminder"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools"]
+async fn operator_sees_and_corrects_a_row_as_the_module_reads_it() {
+    const EUROS: &str = r#"{"label":"a","price":12}"#;
+    const CENTS: &str = r#"{"label":"a","price":1200}"#;
+    let project = Project::counter();
+    let source = include_str!("../../../guest-js/tests/modules/depot.ts");
+    project.set_module(&source.replace("../../sdk", "../sdk"));
+    let settings = Settings { nodes: 1, module: project.build(), ..Settings::default() };
+    let cluster = Cluster::start_with(settings).await.unwrap();
+    let text = |arguments: &[&str]| stdout(&run(&cluster, arguments)).trim().to_owned();
+    let overwrite = |stored: &str| text(&["call", &json!({ "overwrite": stored }).to_string()]);
+    let set = |value: &str, expected: &str| {
+        run(&cluster, &["data", "set", "boxes", "ann", value, "--expect", expected, "--yes"])
+    };
+    for key in ["ann", "joann"] {
+        text(&["data", "set", "boxes", key, CENTS, "--yes"]);
+    }
+
+    overwrite(EUROS);
+    assert_eq!(text(&["data", "get", "boxes", "ann"]), CENTS);
+    assert_eq!(text(&["data", "get", "boxes", "ann", "--raw"]), EUROS);
+    assert_eq!(text(&["data", "list", "boxes"]).matches(&format!("  {CENTS}")).count(), 2);
+    assert_eq!(text(&["data", "export", "boxes"]).matches(CENTS).count(), 2);
+    assert!(text(&["data", "export", "boxes", "--raw"]).contains(EUROS));
+    let page = read(&cluster, "rows?collection=boxes").await;
+    assert_eq!(page["rows"][0]["cells"]["price"]["text"], "1200");
+    assert_fails(&set(EUROS, EUROS), 1, "value-changed");
+    stdout(&set(CENTS, CENTS));
+    assert_eq!(text(&["query", "total"]), "2400");
+
+    let looping = r#"{"label":"upgrade loops","price":12}"#;
+    overwrite(looping);
+    let shown = text(&["data", "get", "boxes", "ann"]);
+    assert_eq!(shown, format!("unreadable: {looping}"));
+    stdout(&set(r#"{"label":"b","price":1}"#, &shown));
+    assert_eq!(text(&["query", "total"]), "1200");
 }

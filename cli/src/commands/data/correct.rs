@@ -23,8 +23,8 @@ use crate::terminal::confirm::confirm;
 use crate::terminal::output::print_result;
 
 pub(crate) const SET_HELP: &str = "\
-The module checks the type of the value, and keeps its indexes. The value is the whole row, without
-a version such as `v2`. Put -- before a key that begins with a dash.
+The module checks the type of the value, and keeps its indexes. The value is the whole row, as
+`quorate data get` prints it. Put -- before a key that begins with a dash.
 
 Examples:
   quorate data set visits 17 '{\"phone\":\"+4930123456\",\"cents\":4500}'
@@ -180,7 +180,7 @@ async fn correct_row(
     }
     request.seen = match &target.expect {
         Some(expected) => Some(expected_value(expected, row.as_ref())),
-        None => row.clone().map(|Entry { format, value, .. }| SeenValue { format, value }),
+        None => row.as_ref().map(seen_value),
     };
     confirm(&one_line(&describe_change(&request, row.as_ref())), options)?;
 
@@ -201,9 +201,24 @@ async fn read_row(cluster: &Cluster, request: &CorrectionRequest) -> Result<Opti
         key: Some(request.key.clone().unwrap_or_default()),
         ..EntrySelection::default()
     };
-    let ask = async |node: AdminClient| node.entries(&selection).await;
+    let ask = async |node: AdminClient| node.rows(&selection).await;
     let mut found: DataAt<Entries> = cluster.ask_leader(UnconfirmedPolicy::Retry, ask).await?;
-    Ok(found.data.entries.pop())
+    let row = found.data.entries.pop();
+    // An old node does not refuse a value that was written for the old version of the row.
+    if let Some(Entry { unreadable: Some(cause), .. }) = &row
+        && !found.data.interpreted
+        && request.value.is_some()
+    {
+        return Err(CliError::new(Exit::REFUSED, Slug::NodeTooOld, cause.clone()).hint(
+            "wait for the conversion, which `quorate module list` shows, or upgrade the nodes",
+        ));
+    }
+    Ok(row)
+}
+
+fn seen_value(row: &Entry) -> SeenValue {
+    let unreadable = row.unreadable.is_some();
+    SeenValue { format: row.format.clone(), value: row.value.clone(), unreadable }
 }
 
 /// Turns the text of `--expect` into the value that the row must still have. `row` is the row as it is now.
@@ -215,12 +230,14 @@ fn expected_value(text: &str, row: Option<&Entry>) -> SeenValue {
     if let Some(row) = row
         && is_printed_as(row, text)
     {
-        return SeenValue { format: row.format.clone(), value: row.value.clone() };
+        return seen_value(row);
     }
     let is_binary = row.is_some_and(|row| row.format == ValueFormat::Hex);
     match text.strip_prefix("0x") {
-        Some(digits) if is_binary => SeenValue { format: ValueFormat::Hex, value: digits.into() },
-        _ => SeenValue { format: ValueFormat::Text, value: text.to_owned() },
+        Some(digits) if is_binary => {
+            SeenValue { format: ValueFormat::Hex, value: digits.into(), unreadable: false }
+        }
+        _ => SeenValue { format: ValueFormat::Text, value: text.to_owned(), unreadable: false },
     }
 }
 
@@ -310,12 +327,9 @@ mod tests {
     fn expected_value_may_have_the_escapes_that_get_prints() {
         let value = "a\u{200e}\u{7f}\u{85}\r\n";
         let row = Entry {
-            collection: "notes".to_owned(),
-            key: "1".to_owned(),
             format: ValueFormat::Text,
             value: value.to_owned(),
-            bytes: value.len(),
-            cut: false,
+            ..Entry::new(b"notes\0", b"")
         };
         let expected = |text: &str| expected_value(text, Some(&row)).value;
         assert_eq!(expected(r"a\u200e\u007f\u0085\u000d"), value);

@@ -11,7 +11,7 @@ use quorate_operator::Progress as _;
 use quorate_operator::escape::one_line;
 use serde_json::json;
 
-use super::source::{SourceArgs, note_index};
+use super::source::{ReadRow, RowForm, SourceArgs, note_index, with_module};
 use super::{no_collection, parse_collection};
 use crate::error::{CliError, Exit, Result};
 use crate::options::GlobalArgs;
@@ -34,6 +34,9 @@ pub(crate) struct DataExportArgs {
     /// Only this collection
     #[arg(value_parser = parse_collection)]
     collection: Option<String>,
+    /// Print the rows as they are stored, without running the module, which is faster
+    #[arg(long)]
+    raw: bool,
     #[command(flatten)]
     source: SourceArgs,
 }
@@ -45,7 +48,8 @@ pub(super) async fn run(args: &DataExportArgs, options: &GlobalArgs) -> Result {
         // The progress bar would mix with the lines.
         file.progress.end();
     }
-    let count = print_lines(&mut file, collection)?;
+    let form = if args.raw { RowForm::Stored } else { RowForm::ReadByModule };
+    let count = with_module(&mut file, form, |file, read| print_lines(file, collection, read))?;
     // The scan may have stopped early. Read the rest too, so that damage anywhere in the file is reported.
     file.check_rest()?;
     file.progress.end();
@@ -59,7 +63,11 @@ pub(super) async fn run(args: &DataExportArgs, options: &GlobalArgs) -> Result {
 }
 
 /// Prints the entries of one collection, or of all. Returns their number.
-fn print_lines(file: &mut SnapshotFile, collection: Option<&str>) -> Result<u64> {
+fn print_lines(
+    file: &mut SnapshotFile,
+    collection: Option<&str>,
+    read: ReadRow<'_>,
+) -> Result<u64> {
     let prefix = match collection {
         Some(name) => collection_prefix(name).map_err(CliError::input)?,
         None => Vec::new(),
@@ -71,7 +79,8 @@ fn print_lines(file: &mut SnapshotFile, collection: Option<&str>) -> Result<u64>
     file.scan(&prefix, &mut |stored_key, value| {
         // The prefix is not enough to select the keys: it is empty for `-`, the name for keys without a collection.
         if collection.is_none_or(|name| name == collection_of(stored_key)) {
-            buffer += &line(&Entry::new(stored_key, value));
+            printed = read(stored_key, value)
+                .map(|reading| buffer += &line(&Entry::as_read(stored_key, value, reading)));
             count += 1;
         }
         if buffer.len() >= BUFFER_BYTES {
@@ -91,17 +100,23 @@ fn print_lines(file: &mut SnapshotFile, collection: Option<&str>) -> Result<u64>
 
 /// Formats an entry as a line of JSON. A value that is JSON goes into the field `json`, byte for byte. If that is not
 /// possible, for example because it has a line break, it goes into the field `text` as a string.
-fn line(Entry { collection, key, format, value, .. }: &Entry) -> String {
+fn line(Entry { collection, key, format, value, read, unreadable, .. }: &Entry) -> String {
     // A row of a table can have a version before its JSON, as in `v2 {"a":1}`. For other values, `after_version` is the
     // whole value.
     let (version, after_version) = split_row_version(value.as_bytes());
-    let fields = match (format, embeddable_json(after_version)) {
+    let mut fields = match (format, embeddable_json(after_version)) {
         (ValueFormat::Json, Some(_)) => format!(r#""json":{value}"#),
         // The whole value is not JSON, but the part after its version is.
         (ValueFormat::Text, Some(row)) => format!(r#""version":{version},"json":{row}"#),
         (ValueFormat::Hex, _) => format!(r#""hex":"{value}""#),
         _ => format!(r#""text":{}"#, json!(value)),
     };
+    if let Some(read) = read.as_ref().filter(|read| read.as_bytes() != after_version) {
+        fields = format!(r#"{fields},"read":{}"#, json!(read));
+    }
+    if let Some(cause) = unreadable {
+        fields = format!(r#"{fields},"unreadable":{}"#, json!(cause));
+    }
     format!("{{\"collection\":{},\"key\":{},{fields}}}\n", json!(collection), json!(key))
 }
 

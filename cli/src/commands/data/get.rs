@@ -4,14 +4,16 @@ use std::io::{self, IsTerminal as _};
 
 use clap::Args;
 use quorate_admin_api::{DataAt, Entry, EntrySelection, ValueFormat};
+use quorate_operator::escape::one_line;
 
 use super::parse_collection;
-use super::source::{SourceArgs, note_index};
+use super::source::{RowForm, SourceArgs, note_index};
 use crate::error::{CliError, Exit, Result, Slug};
 use crate::options::GlobalArgs;
 use crate::terminal::output::{print_bytes, print_result};
 
 pub(crate) const HELP: &str = "\
+A row is printed as the module reads it. If the module cannot, the text begins with `unreadable:`.
 A value that is neither JSON nor text is printed in hexadecimal. The exit code is 1 if the key does
 not exist. Put -- before a key that begins with a dash.
 
@@ -42,12 +44,16 @@ pub(super) async fn run(args: &DataGetArgs, options: &GlobalArgs) -> Result {
     let key = Some(args.key.clone().unwrap_or_default());
     let selection =
         EntrySelection { collection: args.collection.clone(), key, ..Default::default() };
+    let form = if args.raw { RowForm::Stored } else { RowForm::ReadByModule };
     let DataAt { node_id, index, stale, mut data } =
-        args.source.entries(selection, options).await?;
+        args.source.entries(selection, form, options).await?;
     let entry = data.entries.pop().ok_or_else(|| no_key(args, index))?;
     if args.raw {
         print_bytes(&stored_bytes(entry)?)?;
     } else {
+        if let Some(cause) = &entry.unreadable {
+            tracing::warn!("{}", one_line(cause));
+        }
         let found = DataAt { node_id, index, stale, data: entry };
         print_result(&found, |found| found.data.value_text(), options)?;
     }
@@ -56,6 +62,9 @@ pub(super) async fn run(args: &DataGetArgs, options: &GlobalArgs) -> Result {
 }
 
 fn stored_bytes(entry: Entry) -> Result<Vec<u8>> {
+    if let Some(stored) = entry.stored {
+        return Ok(stored.into_bytes());
+    }
     let bytes = match entry.format {
         ValueFormat::Json | ValueFormat::Text => Some(entry.value.into_bytes()),
         ValueFormat::Hex => hex::decode(entry.value).ok(),

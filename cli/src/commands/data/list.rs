@@ -6,7 +6,7 @@ use quorate_admin_api::data::NO_COLLECTION;
 use quorate_admin_api::{Collections, Entries, EntrySelection, PAGE_ENTRIES_MAX};
 use quorate_operator::escape::one_line;
 
-use super::source::{SourceArgs, note_index};
+use super::source::{RowForm, SourceArgs, note_index};
 use super::{no_collection, parse_collection};
 use crate::error::{Exit, Result};
 use crate::options::GlobalArgs;
@@ -52,7 +52,7 @@ pub(super) async fn run(args: &DataListArgs, options: &GlobalArgs) -> Result {
             limit: args.limit,
             ..Default::default()
         };
-        let page = args.source.entries(selection, options).await?;
+        let page = args.source.entries(selection, RowForm::ReadByModule, options).await?;
         let is_filtered = args.prefix.is_some() || args.after.is_some();
         if page.data.entries.is_empty() && !is_filtered {
             return Err(no_collection(name, page.index));

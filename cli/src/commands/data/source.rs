@@ -5,10 +5,13 @@ use std::io::{self, Write as _};
 use std::path::PathBuf;
 
 use clap::Args;
+use quorate_admin_api::data::{RowReader, RowReading};
 use quorate_admin_api::{DataAt, Entries, EntrySelection, data};
+use quorate_core::state::Fault;
 use quorate_operator::{AdminClient, CountedCollections, RequestError, UnconfirmedPolicy};
 
-use crate::error::{Result, Slug};
+use crate::error::{CliError, Result, Slug};
+use crate::module_file::admission::engine_for;
 use crate::options::{Format, GlobalArgs};
 use crate::snapshot_file::SnapshotFile;
 use crate::snapshot_file::target::download_to_temporary_file;
@@ -39,11 +42,15 @@ impl SourceArgs {
     pub(super) async fn entries(
         &self,
         selection: EntrySelection,
+        form: RowForm,
         options: &GlobalArgs,
     ) -> Result<DataAt<Entries>> {
         let selection = EntrySelection { stale: self.stale, ..selection };
-        let ask = async |node: AdminClient| node.entries(&selection).await;
-        self.read(options, |file| data::entries(file, &selection), ask).await
+        let ask = async |node: AdminClient| node.rows(&selection).await;
+        let read_file = |file: &mut SnapshotFile| {
+            with_module(file, form, |file, read| data::entries(file, &selection, read))
+        };
+        self.read(options, read_file, ask).await
     }
 
     /// Opens the file, or downloads a snapshot of the cluster.
@@ -85,6 +92,38 @@ impl SourceArgs {
             _ => error,
         })
     }
+}
+
+/// The form in which a command needs the rows.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum RowForm {
+    Stored,
+    ReadByModule,
+}
+
+/// Asks the module about a stored key and its value.
+pub(super) type ReadRow<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<RowReading>;
+
+/// Runs `work` with the active module of a snapshot, which is compiled only if `form` needs it.
+pub(super) fn with_module<T>(
+    file: &mut SnapshotFile,
+    form: RowForm,
+    work: impl FnOnce(&mut SnapshotFile, ReadRow<'_>) -> Result<T>,
+) -> Result<T> {
+    let engine = match form {
+        RowForm::Stored => None,
+        RowForm::ReadByModule => {
+            file.read_active_module()?.map(|code| engine_for(&code)).transpose()?
+        }
+    };
+    let failed = |fault: Fault| {
+        CliError::host(fault.message).hint("`quorate data export --raw` needs no module")
+    };
+    let mut reader = match &engine {
+        Some(engine) => RowReader::new(&file.metadata, &**engine).map_err(failed)?,
+        None => RowReader::default(),
+    };
+    work(file, &mut |key, value| reader.read(key, value).map_err(failed))
 }
 
 fn warn_of_stale_data() {
