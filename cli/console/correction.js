@@ -90,7 +90,8 @@ class CorrectionDialog {
 
   async #send() {
     this.#output.replaceChildren();
-    const seen = this.#seen && { format: this.#seen.format, value: this.#seen.value };
+    const row = this.#seen;
+    const seen = row && { format: row.format, value: row.value, unreadable: row.unreadable !== undefined };
     const correction = { ...this.#question.read(), seen };
     try {
       await this.#question.check?.();

@@ -5,7 +5,7 @@
 
 /** @import { Cluster } from "./cluster.js" */
 /** @import { Fields } from "./json-text.js" */
-/** @import { Catalog, CollectionSize, Collections, DataSource, Entries, Entry, SizePage } from "./types.js" */
+/** @import { Catalog, Collection, CollectionSize, Collections, DataSource, Entries, Entry, SizePage } from "./types.js" */
 import { showError } from "./actions.js";
 import { getFromNode, hasCode, queryText } from "./api.js";
 import { create, notice, panel, placeholder } from "./elements.js";
@@ -97,7 +97,7 @@ export async function readEntry(cluster, collection, key) {
 /**
  * @typedef {object} StoredValue
  * @property {number} version The version of the row's type. It is 1 if the row has no marker.
- * @property {string} text The value without the marker of its version.
+ * @property {string} text The value as the module reads it, or else as stored, without the marker of its version.
  * @property {boolean} isJson
  * @property {Fields | null} fields Null unless the value is an object in JSON.
  */
@@ -107,14 +107,25 @@ export async function readEntry(cluster, collection, key) {
  * @param {Entry} entry
  * @returns {StoredValue}
  */
-export function decodeEntry({ format, value, cut }) {
+export function decodeEntry({ format, value, read, cut }) {
   const marker = VERSION_MARKER.exec(value);
-  const json = value.slice(marker?.[0].length ?? 0);
+  const json = read ?? value.slice(marker?.[0].length ?? 0);
   if (format !== "hex" && !cut && isJson(json)) {
     return { version: Number(marker?.[1] ?? 1), text: json, isJson: true, fields: splitObject(json) };
   }
-  const text = `${format === "hex" ? "0x" : ""}${value}${cut ? "…" : ""}`;
+  const text = `${format === "hex" ? "0x" : ""}${read ?? value}${cut ? "…" : ""}`;
   return { version: 1, text, isJson: false, fields: null };
+}
+
+/**
+ * Says why a row is not shown as the module reads it. Returns `undefined` for any other row.
+ * @param {Collection} collection
+ * @param {Entry} entry
+ */
+export function readingProblem(collection, entry) {
+  if (entry.unreadable !== undefined) return `This row is unreadable: ${entry.unreadable}`;
+  const isOld = decodeEntry(entry).version < collection.version;
+  return isOld ? "This row is not converted yet, and the node is too old to show it." : undefined;
 }
 
 /**

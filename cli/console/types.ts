@@ -119,6 +119,9 @@ export interface TableActivity {
   } | null;
   /** Rows that have the same field in the unique index with the name `index`. */
   duplicates: { index: string; rows: string[] }[];
+  "more-duplicates"?: boolean;
+  /** `table` is the name of a removed index, whose entries are being deleted. */
+  "removed-index"?: boolean;
 }
 
 /** The result of letting a new module read the stored data. */
@@ -284,6 +287,10 @@ export interface Entry {
   bytes: number;
   /** `value` is only the start of the stored value. */
   cut?: boolean;
+  /** The JSON that the module reads from the row. */
+  read?: string;
+  /** The cause, if the module cannot read the row. */
+  unreadable?: string;
 }
 
 export interface Entries extends DataSource {
@@ -369,6 +376,7 @@ export interface Row {
   cells?: Record<string, Excerpt>;
   value?: Excerpt;
   format?: string;
+  unreadable?: string;
 }
 
 export interface Rows extends DataSource {
@@ -386,7 +394,7 @@ export interface Correction {
   /** JSON: the whole row for "set", and an object with the changed fields for "patch". */
   value?: string;
   /** The stored value that the operator has seen. Absent for a new row. */
-  seen?: { format: string; value: string };
+  seen?: { format: string; value: string; unreadable: boolean };
   /** A new row needs it in a service with several partitions. */
   "partition-key"?: string;
 }

@@ -10,10 +10,10 @@
 /** @import { Question } from "../correction.js" */
 /** @import { Collection, Column, Correction, Entry } from "../types.js" */
 import { askForCorrection } from "../correction.js";
-import { create, detail, notice, panel } from "../elements.js";
+import { create, detail, panel } from "../elements.js";
 import { count, indented, isJson } from "../format.js";
 import { joinObject } from "../json-text.js";
-import { decodeEntry, readCatalog } from "../stored.js";
+import { decodeEntry, readCatalog, readingProblem } from "../stored.js";
 import { columnOf, entryView, timeOf } from "../values.js";
 import { collectionTitle } from "./data-rows.js";
 
@@ -44,7 +44,9 @@ export function correctionsFor(collection, entry) {
   if (!collection.editable) return [];
   const corrections = [];
   // A row with columns can be edited field by field, or replaced. For any other row, "Edit" replaces the whole value.
-  if (canStoreRows(collection) && collection.kind !== "set") {
+  if (canStoreRows(collection) && entry.unreadable !== undefined) {
+    corrections.push({ title: "Replace", ask: replaceRow });
+  } else if (canStoreRows(collection) && collection.kind !== "set" && !readingProblem(collection, entry)) {
     const hasColumns = collection.columns.length > 0 && decodeEntry(entry).fields !== null;
     if (hasColumns) corrections.push({ title: "Edit", ask: patchRow });
     corrections.push({ title: hasColumns ? "Replace" : "Edit", ask: replaceRow });
@@ -85,12 +87,9 @@ export function addRow(cluster, collection) {
 
 /** @type {Form} Sends only the fields that the user has changed. */
 function patchRow(cluster, collection, entry) {
-  const isOld = isOldVersion(collection, entry);
-  const storedFields = isOld ? null : decodeEntry(entry).fields;
   /** @type {Map<string, string>} */
-  const stored = storedFields ?? new Map();
-  // Each stored field gets an input with its value. Each column that the row lacks gets an empty input. A row of an
-  // older version counts as having no fields, so all its inputs are empty (see `isOldVersion`). A column has several
+  const stored = decodeEntry(entry).fields ?? new Map();
+  // Each field gets an input with its value. Each column that the row lacks gets an empty input. A column has several
   // `names` if its field was renamed.
   const unstoredColumns = collection.columns.filter(({ names }) => !names.some((name) => stored.has(name)));
   const fields = [...stored.keys(), ...unstoredColumns.map(({ names }) => names[0])];
@@ -109,7 +108,6 @@ function patchRow(cluster, collection, entry) {
   };
   const content = [
     create("p", { class: "soft" }, JSON_HELP),
-    isOld && oldVersionNotice(collection, "Fill in only the fields that you want to change."),
     create("div", { class: "editor" }, ...inputs.map(({ elements }) => elements)),
   ];
   const title = rowTitle(collection, entry.key);
@@ -119,12 +117,10 @@ function patchRow(cluster, collection, entry) {
 
 /** @type {Form} Sends the whole row. */
 function replaceRow(cluster, collection, entry) {
-  const isOld = isOldVersion(collection, entry);
-  const value = jsonArea(isOld ? emptyRow(collection) : indented(decodeEntry(entry).text));
-  const content = [
-    isOld && oldVersionNotice(collection, "Write the whole row."),
-    create("label", {}, "JSON", value),
-  ];
+  // The stored values of an unreadable row are no start for the new ones, because their unit may have changed.
+  const isUnread = entry.unreadable !== undefined && entry.read === undefined;
+  const value = jsonArea(isUnread ? emptyRow(collection) : indented(decodeEntry(entry).text));
+  const content = create("label", {}, "JSON", value);
   /** @returns {Correction} */
   const read = () => ({
     ...targetOf(collection, entry.key),
@@ -178,26 +174,6 @@ async function checkVersion(cluster, { name, version }) {
  * @param {string} key
  */
 const targetOf = ({ name, kind }, key) => ({ collection: name, key: kind === "item" ? undefined : key });
-
-/**
- * Returns true if a row is still stored in an older version of its type.
- *
- * A form must not be filled with the values of such a row, because the module reads a correction as the newest version.
- * For example, `price` may be in euros in the stored row, and in cents in the newest version.
- * @param {Collection} collection
- * @param {Entry} entry
- */
-const isOldVersion = (collection, entry) => decodeEntry(entry).version < collection.version;
-
-/**
- * @param {Collection} collection
- * @param {string} advice
- */
-const oldVersionNotice = ({ version }, advice) =>
-  notice(
-    "warning",
-    `This row is not converted yet, but your values must be of version ${version}. ${advice}`,
-  );
 
 /**
  * Returns the JSON of a row in which each field is null, as a start for the user. A column's `names` are the name of

@@ -5,7 +5,7 @@
 import { button, needsLeader, showDialog, showError } from "../actions.js";
 import { create, notice, panel, placeholder, soft } from "../elements.js";
 import { bytes, indented } from "../format.js";
-import { decodeEntry, readEntry } from "../stored.js";
+import { decodeEntry, readEntry, readingProblem } from "../stored.js";
 import { entryView } from "../values.js";
 import { correctionsFor, rowTitle } from "./data-edit.js";
 import { historyView } from "./data-history.js";
@@ -59,10 +59,9 @@ export async function showRow(cluster, collection, key, onCorrected) {
  * @param {HTMLElement[]} buttons
  */
 function rowView(collection, entry, buttons) {
-  // `version` is that of the row's type when it was stored. `fields` is null unless the row is an object in JSON.
-  const { version, text, isJson, fields } = decodeEntry(entry);
-  const isOld = isJson && version < collection.version;
-  const oldVersion = `This row still has version ${version}. The module reads it as version ${collection.version}.`;
+  // `fields` is null unless the row is an object in JSON.
+  const { text, isJson, fields } = decodeEntry(entry);
+  const problem = readingProblem(collection, entry);
   const json = create(
     "details",
     { class: "soft" },
@@ -78,7 +77,7 @@ function rowView(collection, entry, buttons) {
       soft(`${isJson ? "JSON" : entry.format}, ${bytes(entry.bytes)}`),
       buttons,
     ),
-    isOld && notice("unknown", oldVersion),
+    problem && notice("warning", problem),
     panel(entryView(collection, entry)),
     fields && json,
   );

@@ -3,7 +3,7 @@
 // A row that is a JSON object has `cells`, with the JSON of each field. Any other row has a single `value`. Cells and
 // values have the form `{ text, cut }`, where `cut` says that `text` is only the beginning.
 //
-// Each row also has the `version` of the format in which it is stored. `collection.version` is the newest one.
+// A row's `version` is that of its collection, unless the row is unreadable, or the node is too old to upgrade it.
 
 /** @import { Cluster } from "../cluster.js" */
 /** @import { Column as TableColumn, Content } from "../elements.js" */
@@ -77,11 +77,12 @@ async function readRows(cluster, collection, selection, after) {
  */
 function rowOfEntry(entry) {
   const { version, text, isJson, fields } = decodeEntry(entry);
+  const { key, unreadable } = entry;
   if (!fields) {
-    return { key: entry.key, version, value: { text, cut: false }, format: isJson ? "json" : "text" };
+    return { key, version, unreadable, value: { text, cut: false }, format: isJson ? "json" : "text" };
   }
   const cells = [...fields].map(([name, json]) => [name, { text: json, cut: false }]);
-  return { key: entry.key, version, cells: Object.fromEntries(cells) };
+  return { key, version, unreadable, cells: Object.fromEntries(cells) };
 }
 
 /**
@@ -122,7 +123,7 @@ function columnsFor(collection, selection, rows, openRow) {
 }
 
 /**
- * Shows the key as a button that opens the row. A row of an older version also gets a badge, such as `v1`.
+ * Shows the key as a button that opens the row. A row that the module has not read gets a badge.
  * @param {Collection} collection
  * @param {Row} row
  * @param {(key: string) => unknown} openRow
@@ -132,10 +133,10 @@ function keyView(collection, row, openRow) {
   // A collection with a single value has an empty key, but the button needs a title.
   const title = row["key-parts"]?.join(", ") || row.key || "Open";
   const open = create("button", { type: "button", class: "link", onclick: () => openRow(row.key) }, title);
-  // Only rows in JSON get the badge.
+  if (row.unreadable !== undefined) return [open, " ", badge("warning", "unreadable")];
   const isJson = row.cells !== undefined || row.format === "json";
   const isOld = isJson && row.version < collection.version;
-  return [open, isOld && " ", isOld && badge("unknown", `v${row.version}`)];
+  return [open, isOld && " ", isOld && badge("unknown", "unconverted")];
 }
 
 /** @param {Row} row */
