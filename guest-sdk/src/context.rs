@@ -77,6 +77,11 @@ impl<'a> ReadContext<'a> {
         self.header.is_frozen
     }
 
+    /// Asks the host whether this step has done its share of work. Returns `None` if the host cannot say.
+    pub(crate) fn is_step_spent(&self) -> Option<bool> {
+        if self.header.is_step { Some(self.host.is_step_spent()) } else { None }
+    }
+
     /// Returns the host, unless this is a query.
     pub(crate) fn writable_host(&self) -> Option<&'a dyn Host> {
         if self.may_write { Some(self.host) } else { None }

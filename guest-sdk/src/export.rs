@@ -220,6 +220,7 @@ pub mod wasm {
     /// The flags of `store_scan`.
     const SCAN_DESCENDING: u32 = 1;
     const SCAN_KEYS_ONLY: u32 = 2;
+    const SCAN_IS_STEP_SPENT: u32 = 4;
 
     /// The host functions of a WebAssembly module.
     struct Imports;
@@ -328,6 +329,12 @@ pub mod wasm {
                 assert!(needed > out.capacity(), "the host keeps to the ABI");
                 out.reserve_exact(needed);
             }
+        }
+
+        fn is_step_spent(&self) -> bool {
+            let null = std::ptr::null_mut();
+            // SAFETY: with this flag, the host ignores all other arguments.
+            unsafe { imports::store_scan(null, 0, null, 0, SCAN_IS_STEP_SPENT, 0, null, 0) != 0 }
         }
 
         fn emit(&self, effect: &[u8]) {

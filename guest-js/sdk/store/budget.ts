@@ -1,43 +1,40 @@
-// Splits long work, such as a migration, into steps. Each operation has limited *fuel* (counted instructions), so a
-// step ends when its budget is spent, and another operation continues.
+// Splits long work, such as a migration, into steps. Each step is an operation of the log, and ends when the host says
+// so (docs/internals/module-abi.md, "Steps").
 
-import type { Bytes } from "../runtime.ts";
+import { type Bytes, host } from "../runtime.ts";
+import { ByteLimit } from "./byte-limit.ts";
 import { cursor } from "./cursor.ts";
 import { past } from "./store.ts";
 
-/** The fixed cost of visiting an entry: roughly the fuel for decoding this many bytes. */
-const ENTRY_BYTES = 256;
-/** For a step of a migration or preparation: at most 1,024 entries. */
-export const STEP_BYTES = 256 << 10;
-/** For a step of background work, which must hardly delay commands: at most 256 entries. */
-export const BACKGROUND_BYTES = 64 << 10;
+/** The host sets this bit in the flags of a call if it can say when the step should end. */
+const FLAG_STEP = 2;
+/** The fallback for a step of a migration or preparation. */
+export const STEP_BYTES = 64 << 10;
+/** The fallback for a step of background work, which must hardly delay commands. */
+export const BACKGROUND_BYTES = 16 << 10;
 
-/** The work that an operation may still do. A module cannot read its fuel, so this counts decoded bytes. */
+/** The work that a step may still do. The host decides this, from the fuel and the writes so far. */
 export class Budget {
-  private bytes: number;
+  /** As `isSpent`, for a unit that handles a stored value. */
+  readonly isSpentBefore: (value: Bytes) => boolean;
 
-  constructor(bytes: number) {
-    this.bytes = bytes;
+  /** `fallbackBytes` ends the step on a node of an older release, which cannot be asked. */
+  constructor(fallbackBytes: number) {
+    this.isSpentBefore = host.flags() & FLAG_STEP ? host.isStepSpent : fallback(new ByteLimit(fallbackBytes));
   }
 
-  /** Counts an entry of this size. */
-  spend(bytes: number): void {
-    this.bytes -= ENTRY_BYTES + bytes;
-  }
-
-  /** Counts the fixed cost of several entries. */
-  spendEntries(count: number): void {
-    this.bytes -= count * ENTRY_BYTES;
-  }
-
-  /** Counts bytes without the fixed cost of an entry. */
-  spendExactly(bytes: number): void {
-    this.bytes -= bytes;
-  }
-
+  /** True if the step must end. Ask once before each unit of work. The first answer is always false. */
   get isSpent(): boolean {
-    return this.bytes <= 0;
+    return this.isSpentBefore("");
   }
+}
+
+function fallback(limit: ByteLimit): (value: Bytes) => boolean {
+  return (value) => {
+    const { isReached } = limit;
+    limit.count(value.length);
+    return isReached;
+  };
 }
 
 /**
@@ -54,8 +51,7 @@ export function visit(
   const next = cursor(from.startsWith(prefix) ? from : prefix, past(prefix));
   for (let entry = next(); entry; entry = next()) {
     const [key, value] = entry;
-    if (budget.isSpent) return key;
-    budget.spend(key.length + value.length);
+    if (budget.isSpentBefore(value)) return key;
     each(key, value);
   }
   return undefined;

@@ -20,7 +20,7 @@ import { type Bytes, host, shortcut } from "../runtime.ts";
 import { OTHER } from "../types/shape.ts";
 import { t } from "../types/t.ts";
 import type { Infer, KeyType, Type } from "../types/type.ts";
-import type { Budget } from "./budget.ts";
+import type { ByteLimit } from "./byte-limit.ts";
 import { checkEmpty, keysOf, prefixOf, type Values, valuesOf } from "./collection.ts";
 import { cursor, firstKey, KEYS_ONLY } from "./cursor.ts";
 import type { Job, JobState, JobTotals } from "./job.ts";
@@ -173,10 +173,10 @@ export class JobRecords<J> {
     return get(this.jobKey(id));
   }
 
-  /** Reads a job, and charges its size to `budget`. */
-  job(id: bigint, budget?: Budget): Job<J> | undefined {
+  /** Reads a job, and counts its size against `limit`. */
+  job(id: bigint, limit?: ByteLimit): Job<J> | undefined {
     const bytes = get(this.jobKey(id));
-    budget?.spend(bytes?.length ?? 0);
+    limit?.count(bytes?.length ?? 0);
     return bytes === undefined ? undefined : this.values.decode(bytes);
   }
 

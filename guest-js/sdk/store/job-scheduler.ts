@@ -25,7 +25,7 @@ import { type Context, type Ignored, type ReadContext, synchronous } from "../co
 import { malformedState, Refusal } from "../errors.ts";
 import { withStamp } from "../ids.ts";
 import { type Bytes, host } from "../runtime.ts";
-import { Budget, STEP_BYTES } from "./budget.ts";
+import { ByteLimit } from "./byte-limit.ts";
 import type { Collection, FiredTimer } from "./collection.ts";
 import { cursor } from "./cursor.ts";
 import type { Job } from "./job.ts";
@@ -39,6 +39,8 @@ export const CAPABILITY_BYTES_MAX = 256;
  * until their sizes add up to this. A timer then moves the rest.
  */
 const MOVED_BYTES_MAX = 64 << 10;
+/** Limits the total size of the jobs whose timers one operation restarts. */
+const RESTARTED_BYTES_MAX = 256 << 10;
 /**
  * Tells two kinds of timers apart. The key of job 7's own timer ends with 7. A key that ends with `RESTART_BIT + 7`
  * belongs to the timer that calls `restartTimers` for the jobs after job 7. No id is large enough to have this bit.
@@ -206,14 +208,14 @@ export abstract class JobScheduler<J> implements Collection {
     this.records.replaceWorker(session, worker, undefined);
     // The oldest job gets the next free worker.
     worker.jobs.sort((one, other) => Number(one - other));
-    const budget = new Budget(MOVED_BYTES_MAX);
+    const limit = new ByteLimit(MOVED_BYTES_MAX);
     while (worker.jobs.length > 0) {
-      if (budget.isSpent) {
+      if (limit.isReached) {
         // Store the worker again, with the remaining jobs for the next operation. Without slots, it gets no new ones.
         this.records.replaceWorker(session, undefined, { ...worker, slots: 0 });
         return false;
       }
-      const job = this.records.job(worker.jobs.shift() as bigint, budget);
+      const job = this.records.job(worker.jobs.shift() as bigint, limit);
       // Skip a job that was deleted, or has gone to another worker.
       if (job?.worker === worker.session) this.takeBack(cx, worker, job, isClosedByClient);
     }
@@ -261,10 +263,10 @@ export abstract class JobScheduler<J> implements Collection {
   private restartTimers(after: bigint): void {
     const { start, end } = this.records.idsAfter(after, "all");
     const next = cursor(start, end);
-    const budget = new Budget(STEP_BYTES);
+    const limit = new ByteLimit(RESTARTED_BYTES_MAX);
     let last: bigint | undefined;
-    for (let entry = next(); entry && !budget.isSpent; entry = next()) {
-      budget.spend(entry[1].length);
+    for (let entry = next(); entry && !limit.isReached; entry = next()) {
+      limit.count(entry[1].length);
       const job = this.records.values.decode(entry[1]);
       if (job.state === "running" || job.state === "pausing") this.startTimer(job);
       last = job.id;
@@ -311,17 +313,17 @@ export abstract class JobScheduler<J> implements Collection {
 
   /** Gives waiting jobs to a worker, oldest first, until it has no free slot. */
   private assignWaiting(cx: Context, worker: Worker): void {
-    let budget: Budget | undefined;
+    let limit: ByteLimit | undefined;
     while (isFree(worker)) {
       const key = this.records.oldestWaiting(worker.capabilities);
       if (key === undefined) return;
-      budget ??= new Budget(MOVED_BYTES_MAX);
-      if (budget.isSpent) {
+      limit ??= new ByteLimit(MOVED_BYTES_MAX);
+      if (limit.isReached) {
         setTimer(this.assignTimer + fromUuid(worker.session), host.time());
         return;
       }
       remove(key);
-      const job = this.records.job(idOf(key), budget);
+      const job = this.records.job(idOf(key), limit);
       if (job) this.assign(cx, worker, job);
     }
   }

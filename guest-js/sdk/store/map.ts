@@ -5,7 +5,6 @@ import { Refusal } from "../errors.ts";
 import { type Bytes, shortcut } from "../runtime.ts";
 import { declareOwnedKeys, type RowOwnerOptions } from "../split/declarations.ts";
 import type { AnyType, KeyType } from "../types/type.ts";
-import type { Budget } from "./budget.ts";
 import { declareCollection, type Values, valuesOf } from "./collection.ts";
 import { declareEditable, type EditOptions } from "./editable.ts";
 import { Keyed } from "./keyed.ts";
@@ -94,12 +93,10 @@ export class StoredMap<K, V> extends Keyed<K> {
     // Tables inherit this method, and each of their rows may begin with the version of its type. Rows of several
     // versions cannot all have the type `old`, so refuse those.
     requireOneVersion(this.name);
-    const convertValue = (key: Bytes, value: Bytes, budget: Budget) => {
+    const convertValue = (key: Bytes, value: Bytes) => {
       const oldValue = oldValues.decode(withoutVersion(value));
       const newValue = synchronous(toNew(oldValue, this.storedKeys.decode(key)));
-      const bytes = this.storedValues.encode(newValue);
-      budget.spend(bytes.length);
-      put(key, bytes);
+      put(key, this.storedValues.encode(newValue));
     };
     // The converted rows have no versions, so finally delete the table's record of them.
     this.convert(this.storedKeys.prefix, convertValue, [forgetVersions(this.name)]);
@@ -107,9 +104,7 @@ export class StoredMap<K, V> extends Keyed<K> {
 
   /** In a migration: calls `each` for all entries, which may change any collection. The rules of `migrate` apply. */
   migrateEach(_cx: Context, each: (value: V, key: K) => Ignored): void {
-    this.convert(this.storedKeys.prefix, (key, value, budget) => {
-      // The budget limits the work of one step. `each` may write, so count one more entry, of unknown size.
-      budget.spend(0);
+    this.convert(this.storedKeys.prefix, (key, value) => {
       synchronous(each(this.storedValues.decode(value), this.storedKeys.decode(key)));
     });
   }

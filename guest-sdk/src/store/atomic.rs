@@ -151,6 +151,10 @@ impl Host for Journal<'_> {
         self.host.session_client(session)
     }
 
+    fn is_step_spent(&self) -> bool {
+        self.host.is_step_spent()
+    }
+
     fn emit(&self, effect: &[u8]) {
         self.effects.borrow_mut().push(effect.to_vec());
     }

@@ -1,55 +1,44 @@
 //! Splits long work, such as a migration or the filling of an index, into steps. Each step is an operation of the log,
-//! and must stop before it runs out of *fuel*, the host's limit on instructions.
+//! and ends when the host says so (docs/internals/module-abi.md, "Steps").
 
-use crate::context::Context;
+use crate::context::{Context, ReadContext};
 use crate::error::Result;
 use crate::host::Order;
 use crate::module::Module;
 use crate::store::Name;
+use crate::store::byte_limit::ByteLimit;
 use crate::store::cursor::{after, past};
 
-/// The fixed cost of visiting a stored entry, which is a key with its value. It takes roughly as much fuel as decoding
-/// this many bytes.
-const ENTRY_BYTES: usize = 256;
 /// Limits of one scan in [`visit`].
 const SCAN_ENTRIES: u32 = 128;
 const SCAN_BYTES: usize = 16 << 10;
 
-/// The work that an operation may still do. Fuel is the real limit, but a module cannot read its fuel.
-/// So this counts the bytes that are decoded.
+/// The work that a step may still do. The host decides this, from the fuel and the writes so far.
 #[derive(Debug, Clone, Copy)]
 pub struct Budget {
-    bytes: usize,
+    /// Ends the step on a node of an older release, which cannot be asked.
+    fallback: ByteLimit,
 }
 
 impl Budget {
-    /// For a step of a deployment, during which commands wait: at most 1024 entries.
-    pub(super) const STEP: Self = Self::new(256 << 10);
+    /// For a step of a deployment, during which commands wait.
+    pub(super) const STEP: Self = Self { fallback: ByteLimit::new(64 << 10) };
 
-    /// For a step while commands run, which they must hardly notice: at most 256 entries.
-    pub(super) const BACKGROUND: Self = Self::new(64 << 10);
+    /// For a step while commands run, which they must hardly notice.
+    pub(super) const BACKGROUND: Self = Self { fallback: ByteLimit::new(16 << 10) };
 
-    pub(super) const fn new(bytes: usize) -> Self {
-        Self { bytes }
+    /// Returns true if the step must end. Ask once before each unit of work. The first answer is always false.
+    pub(super) fn is_spent(&mut self, cx: &ReadContext<'_>) -> bool {
+        self.is_spent_before(cx, &[])
     }
 
-    /// Counts an entry of this size.
-    pub(super) fn spend(&mut self, bytes: usize) {
-        self.spend_exactly(ENTRY_BYTES + bytes);
-    }
-
-    /// Counts the fixed cost of several entries.
-    pub(super) fn spend_entries(&mut self, count: usize) {
-        self.spend_exactly(count * ENTRY_BYTES);
-    }
-
-    /// Counts bytes, without the fixed cost of an entry.
-    pub(super) fn spend_exactly(&mut self, bytes: usize) {
-        self.bytes = self.bytes.saturating_sub(bytes);
-    }
-
-    pub(super) fn is_spent(self) -> bool {
-        self.bytes == 0
+    /// As [`Self::is_spent`], for a unit that handles a stored value.
+    pub(super) fn is_spent_before(&mut self, cx: &ReadContext<'_>, value: &[u8]) -> bool {
+        cx.is_step_spent().unwrap_or_else(|| {
+            let is_spent = self.fallback.is_reached();
+            self.fallback.count(value.len());
+            is_spent
+        })
     }
 }
 
@@ -60,7 +49,7 @@ pub(super) fn visit<M: Module>(
     name: Name,
     from: &[u8],
     budget: &mut Budget,
-    each: impl FnMut(&mut Context<'_, M>, &[u8], &[u8], &mut Budget) -> Result<()>,
+    each: impl FnMut(&mut Context<'_, M>, &[u8], &[u8]) -> Result<()>,
 ) -> Result<Option<Vec<u8>>> {
     visit_prefix(cx, &name.prefix(), from, budget, each)
 }
@@ -71,7 +60,7 @@ pub(super) fn visit_prefix<M: Module>(
     prefix: &[u8],
     from: &[u8],
     budget: &mut Budget,
-    mut each: impl FnMut(&mut Context<'_, M>, &[u8], &[u8], &mut Budget) -> Result<()>,
+    mut each: impl FnMut(&mut Context<'_, M>, &[u8], &[u8]) -> Result<()>,
 ) -> Result<Option<Vec<u8>>> {
     let mut start = if from.starts_with(prefix) { from.to_vec() } else { prefix.to_vec() };
     // `past` returns the smallest key above all keys with a prefix, and `after` the smallest one above a single key.
@@ -81,11 +70,10 @@ pub(super) fn visit_prefix<M: Module>(
         let Some((last, _)) = batch.last() else { break };
         start = after(last.clone());
         for (key, value) in batch {
-            if budget.is_spent() {
+            if budget.is_spent_before(cx, &value) {
                 return Ok(Some(key));
             }
-            budget.spend(key.len() + value.len());
-            each(cx, &key, &value, budget)?;
+            each(cx, &key, &value)?;
         }
     }
     Ok(None)

@@ -23,7 +23,7 @@ use crate::error::{Error, Result};
 use crate::ids;
 use crate::module::Module;
 use crate::session::{SessionId, Timestamp};
-use crate::store::budget::Budget;
+use crate::store::byte_limit::ByteLimit;
 use crate::store::declaration::Declaration;
 use crate::store::{Item, Job, JobState, JobTotals, Map, Name};
 use crate::work::WORK_ON;
@@ -250,15 +250,15 @@ impl<J: Serialize + DeserializeOwned> JobRecords<J> {
         self.jobs().get(cx, &(JOB, id))
     }
 
-    /// As [`Self::job`], and also subtracts the job's size from `budget`, the work that this operation may still do.
+    /// As [`Self::job`], and also counts the job's size against `limit`.
     pub(super) fn load(
         &self,
         cx: &ReadContext<'_>,
         id: u64,
-        budget: &mut Budget,
+        limit: &mut ByteLimit,
     ) -> Result<Option<Job<J>>> {
         let stored = cx.store().get(&self.name.key(&(JOB, id)))?;
-        budget.spend(stored.as_ref().map_or(0, Vec::len));
+        limit.count(stored.as_ref().map_or(0, Vec::len));
         stored.map(|stored| self.name.decode_value::<Job<J>, Json>(&stored)).transpose()
     }
 

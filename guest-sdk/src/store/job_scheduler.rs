@@ -27,7 +27,7 @@ use crate::error::{Error, Result};
 use crate::host::Level;
 use crate::module::{Module, Timer};
 use crate::session::{Capabilities, SessionEnd, SessionId};
-use crate::store::budget::Budget;
+use crate::store::byte_limit::ByteLimit;
 use crate::store::cursor::Bounds;
 use crate::store::job_records::{FAILED, JOB, JobRecords, Removal, Worker, ids_after};
 use crate::store::{FailedJob, Job, JobState, Timers};
@@ -36,7 +36,7 @@ use crate::{ids, log};
 
 /// Limits the total size of the jobs that one command or timer gives to a worker, or takes from it. A later timer moves
 /// the rest.
-const MOVED_AT_ONCE: Budget = Budget::new(64 << 10);
+const MOVED_AT_ONCE: ByteLimit = ByteLimit::new(64 << 10);
 /// Prefix of the timer that gives a worker more jobs. The collection and the session follow.
 const ASSIGN_TIMER: &[u8] = b"\0assign\0";
 /// Marks the timer that restarts the timers of all jobs after a deployment, one batch at a time. The key of a timer is
@@ -268,16 +268,16 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
         self.records.replace_worker(self.cx, Some(&worker), None)?;
         // The oldest job gets the next free worker.
         worker.jobs.sort_unstable();
-        let mut budget = MOVED_AT_ONCE;
+        let mut limit = MOVED_AT_ONCE;
         while !worker.jobs.is_empty() {
-            if budget.is_spent() {
+            if limit.is_reached() {
                 // Store the worker with its remaining jobs, for the next call. Without slots, it gets no new ones.
                 worker.slots = 0;
                 self.records.replace_worker(self.cx, None, Some(&worker))?;
                 return Ok(false);
             }
             let id = worker.jobs.remove(0);
-            let Some(job) = self.records.load(self.cx, id, &mut budget)? else { continue };
+            let Some(job) = self.records.load(self.cx, id, &mut limit)? else { continue };
             // Leave a job alone that no longer belongs to this worker.
             if job.worker != Some(session) {
                 continue;
@@ -363,11 +363,11 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
 
     /// Gives waiting jobs to a worker, oldest first, until it has no free slot.
     fn assign_waiting(&mut self, worker: &mut Worker) -> Result<()> {
-        let mut budget = MOVED_AT_ONCE;
+        let mut limit = MOVED_AT_ONCE;
         while worker.is_free()
             && let Some(waiting) = self.records.oldest_waiting(self.cx, &worker.capabilities)?
         {
-            if budget.is_spent() {
+            if limit.is_reached() {
                 // Continue in another operation.
                 let key = [&*self.assign_timer_prefix(), &worker.session.to_bytes()].concat();
                 let now = self.cx.time();
@@ -375,7 +375,7 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
                 break;
             }
             self.cx.store_mut().delete(&waiting.index_key)?;
-            if let Some(job) = self.records.load(self.cx, waiting.id, &mut budget)? {
+            if let Some(job) = self.records.load(self.cx, waiting.id, &mut limit)? {
                 self.assign(worker, job)?;
             }
         }

@@ -238,7 +238,7 @@ impl<J: Serialize + DeserializeOwned> Jobs<J> {
     ) -> Result<()> {
         let name = self.records.name;
         let prefix = name.key(&JOB);
-        each_entry(cx, name, |cx, stored, value, budget| {
+        each_entry(cx, name, |cx, stored, value| {
             // The collection also stores workers, totals and indexes, which have no payload.
             if !stored.starts_with(&prefix) {
                 return Ok(());
@@ -255,7 +255,6 @@ impl<J: Serialize + DeserializeOwned> Jobs<J> {
                 lease_seconds: old.lease_seconds,
                 error: old.error,
             })?;
-            budget.spend(new.len());
             cx.store_mut().put(stored, &new)
         })
     }

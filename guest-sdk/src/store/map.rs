@@ -311,7 +311,8 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
     /// Runs one step of a migration of the whole map; see [`Module::migrate_step`].
     ///
     /// Calls `each` for the next `limit` entries in order, but for at most 10 000 entries and about
-    /// 1 MiB. `each` may change or remove the entry. If it inserts an entry with a larger key, a
+    /// 1 MiB. It stops earlier once the step has done its share of work, so always return its result.
+    /// `each` may change or remove the entry. If it inserts an entry with a larger key, a
     /// later step visits that entry too.
     ///
     /// The cursor in [`MigrationProgress::More`] is the last visited key, and the next step gets it back. To migrate
@@ -338,9 +339,13 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
         }
         let store = cx.store_for(&self.declaration);
         let entries = store.scan(&start, &end, Order::Ascending, limit, STEP_BYTES)?;
-        let last = entries.last().map(|(key, _)| key.clone());
+        let mut last = None;
         for (key, value) in entries {
+            if cx.is_step_spent() == Some(true) && last.is_some() {
+                break;
+            }
             each(cx, self.name().decode_key(&key)?, self.name().decode_value::<V, C>(&value)?)?;
+            last = Some(key);
         }
         // A scan may also stop at its limit of bytes, so only a step that finds no entry ends the migration.
         Ok(last.map_or(MigrationProgress::Done, MigrationProgress::More))

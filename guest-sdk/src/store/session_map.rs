@@ -11,7 +11,7 @@ use crate::error::Result;
 use crate::module::Module;
 use crate::session::{SessionEnd, SessionId};
 use crate::store::atomic::Writes;
-use crate::store::budget::Budget;
+use crate::store::byte_limit::ByteLimit;
 use crate::store::declaration::Declaration;
 use crate::store::division::Division;
 use crate::store::migration::each_entry;
@@ -87,7 +87,7 @@ const ENTRY: bool = false;
 const BY_SESSION: bool = true;
 
 /// Removing the entries of an ended session reads about this number of bytes in one operation.
-const READ_AT_ONCE: Budget = Budget::new(4 << 20);
+const READ_AT_ONCE: ByteLimit = ByteLimit::new(4 << 20);
 
 /// The result of removing a key for a session.
 struct Released {
@@ -217,7 +217,7 @@ impl<K: Key + Clone, V: Serialize + DeserializeOwned> SessionMap<K, V> {
     ) -> Result<()> {
         let name = self.declaration.name;
         let prefix = name.key(&ENTRY);
-        each_entry(cx, name, |cx, stored, value, budget| {
+        each_entry(cx, name, |cx, stored, value| {
             // The `BY_SESSION` keys have no value to convert.
             if !stored.starts_with(&prefix) {
                 return Ok(());
@@ -225,7 +225,6 @@ impl<K: Key + Clone, V: Serialize + DeserializeOwned> SessionMap<K, V> {
             let (_, key) = name.decode_key::<(bool, K)>(stored)?;
             let (session, old) = name.decode_value::<(SessionId, W), Json>(value)?;
             let (new, _) = name.encode_value::<_, Json>(&(session, convert(cx, key, old)?))?;
-            budget.spend(new.len());
             cx.store_mut().put(stored, &new)
         })
     }
@@ -292,12 +291,12 @@ where
     /// `session_hooks.rs` calls this function again.
     fn end(&self, cx: &mut Context<'_, M>, session: SessionId, _: SessionEnd) -> Result<bool> {
         let keys: Vec<K> = self.keys(cx, session).take(REMOVED_AT_ONCE).collect::<Result<_>>()?;
-        let mut budget = READ_AT_ONCE;
+        let mut limit = READ_AT_ONCE;
         for key in &keys {
-            if budget.is_spent() {
+            if limit.is_reached() {
                 return Ok(false);
             }
-            budget.spend(self.release(cx, session, key)?.bytes_read);
+            limit.count(self.release(cx, session, key)?.bytes_read);
         }
         // A full batch may have left more keys.
         Ok(keys.len() < REMOVED_AT_ONCE)

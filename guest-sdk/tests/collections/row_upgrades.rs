@@ -184,9 +184,9 @@ fn large_table_is_upgraded_in_one_entry_and_converted_afterwards() {
     assert_eq!(sim.cents_of("+497"), Ok(Some(700)));
     assert_eq!(stored_row(&sim, 7), r#"{"phone":"+497","euros":7}"#);
 
-    // A background step runs each millisecond, and converts at most 256 rows. So 3 ms are enough for the first rows,
+    // A background step runs each millisecond, and converts about 1500 rows. So 2 ms are enough for the first rows,
     // but not for the last.
-    sim.advance(Duration::from_millis(3));
+    sim.advance(Duration::from_millis(2));
     assert_eq!(stored_row(&sim, 7), r#"v2 {"phone":"+497","cents":700}"#);
     assert!(stored_row(&sim, MANY - 1).starts_with('{'));
     assert_eq!(sim.cents_of("+497"), Ok(Some(700)));
