@@ -42,6 +42,17 @@ test("the folding of each character is frozen, and the same as in Rust", () => {
   assert.equal(checksum, 1_828_214_456);
 });
 
+test("the runtime folds each character as Node.js does", async () => {
+  const sim = await start([]);
+  for (let first = 0; first < 0x3_0000; first += 0x2000) {
+    const codes = Array.from({ length: 0x2000 }, (_, offset) => first + offset);
+    const characters = String.fromCodePoint(...codes.filter((code) => code < 0xd800 || code > 0xdfff));
+    // Short words are not cut.
+    const text = characters.replace(/.{4}/gsu, "a$&a ");
+    assert.deepEqual(await sim.query.words(text), words(text));
+  }
+});
+
 test("totals include all fields if their length ends a scan early", async () => {
   // Each word has 255 bytes, so a scan of the totals reaches its limit of bytes before its limit of keys.
   const longWord = (id: number) => "𠮷".repeat(63) + String.fromCharCode(0x4e00 + id);
@@ -183,10 +194,10 @@ test("totals are rebuilt after a version without them has written", async () => 
   assert.deepEqual(await sim.data(), await (await start([...changes, ...added])).data());
 });
 
-test("words outside ASCII cost at most a few times the fuel of those inside", async () => {
+test("words outside ASCII cost about as much fuel as those inside", async () => {
   const fuelOf = async (name: string) => (await start([[1, visit(1, 1n, name.repeat(20))]])).fuel;
   const english = await fuelOf("electricity ");
   for (const name of ["электроника ", "الكهربائيات ", "玻璃电热水壶带照明容量 ", "ηλεκτρισμός "]) {
-    assert.ok((await fuelOf(name)) < 5 * english, name);
+    assert.ok((await fuelOf(name)) < 2 * english, name);
   }
 });

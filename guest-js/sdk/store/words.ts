@@ -4,6 +4,7 @@
 // ones. That is why they use their own table, and not the version of Unicode that the runtime has. tools/word_table.py
 // has the rules, and explains the table.
 
+import { host } from "../runtime.ts";
 import { LINES } from "./word-table.ts";
 
 /** A longer word is cut, so that it fits into a key. */
@@ -29,8 +30,6 @@ interface Runs {
   texts: string;
   /** The position of each run's text in `texts`, and then the end of the last one. */
   offsets: Uint16Array;
-  /** Matches each character that folding changes. Most letters of a text are not among them. */
-  changed: RegExp;
 }
 
 // This runs during the build, and only if the module uses `words`.
@@ -46,7 +45,9 @@ const RUNS = /* @__PURE__ */ readRuns();
  * libraries and in every release.
  */
 export function words(text: string): string[] {
-  const folded = text.replace(RUNS.changed, fold);
+  const { firstCodes, offsets, texts } = RUNS;
+  // Tests may call this in Node.js, which lacks the functions of the runtime.
+  const folded = host.foldText?.(text, firstCodes, offsets, texts) ?? Array.from(text, fold).join("");
   const found = folded.split(" ").filter((word) => word !== "");
   return found.map(cut);
 }
@@ -58,12 +59,10 @@ function cut(word: string): string {
 
 /** Returns the folded character, or a space for a separator. */
 function fold(character: string): string {
-  if (character >= "A" && character <= "Z") return character.toLowerCase();
   const code = character.codePointAt(0) as number;
-  const isAscii = code < 0x80;
-  if (isAscii) return " ";
   if (code >= FIRST_SYLLABLE && code <= LAST_SYLLABLE) return lettersOfSyllable(code - FIRST_SYLLABLE);
-  return textInTable(code);
+  const text = textInTable(code);
+  return text === KEPT ? character : text;
 }
 
 function lettersOfSyllable(number: number): string {
@@ -104,24 +103,12 @@ function readRuns(): Runs {
   const firstCodes = new Uint32Array(count);
   const offsets = new Uint16Array(count + 1);
   let texts = "";
-  let ranges = rangeInPattern(FIRST_SYLLABLE, LAST_SYLLABLE + 1);
-  let changedFrom: number | undefined;
   let run = 0;
   forEachRun((code, text) => {
     firstCodes[run++] = code;
     texts += text;
     offsets[run] = texts.length;
-    if (text !== KEPT) {
-      changedFrom ??= code;
-    } else if (changedFrom !== undefined) {
-      ranges += rangeInPattern(changedFrom, code);
-      changedFrom = undefined;
-    }
   });
-  // No range is left open, because the table's last run is kept.
-  return { firstCodes, texts, offsets, changed: new RegExp(`[${ranges}]`, "gu") };
-}
-
-function rangeInPattern(first: number, end: number): string {
-  return `\\u{${first.toString(16)}}-\\u{${(end - 1).toString(16)}}`;
+  // `slice` joins the pieces of the string now, so that no command has to.
+  return { firstCodes, texts: texts.slice(), offsets };
 }

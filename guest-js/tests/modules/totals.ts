@@ -60,6 +60,7 @@ export default defineModule({
       returns: t.int(),
       handler: (cx, { day }) => visits.byDay.sum(cx, { eq: day }),
     }),
+    words: query({ args: t.string(), returns: t.array(t.string()), handler: (_, text) => words(text) }),
     countWords: query({
       args: { prefix: t.string() },
       returns: t.uint(),

@@ -12,6 +12,7 @@ use crate::store::word_table::LINES;
 const WORD_CHARS_MAX: usize = 64;
 /// In the table, this text stands for the character itself.
 const KEPT: &str = "=";
+const TEXTS_PER_LINE_MAX: usize = 24;
 
 /// Unicode numbers the Hangul syllables by their letters: an initial consonant, a vowel, and perhaps a final consonant.
 const SYLLABLES: RangeInclusive<u32> = 0xac00..=0xd7a3;
@@ -50,7 +51,15 @@ pub fn words(text: &str) -> Vec<String> {
         push_folded(&mut folded, character);
     }
     let words = folded.split(' ').filter(|word| !word.is_empty());
-    words.map(|word| word.chars().take(WORD_CHARS_MAX).collect()).collect()
+    words.map(cut).collect()
+}
+
+fn cut(word: &str) -> String {
+    // `len` counts bytes, so it is only a quick first test.
+    if word.len() <= WORD_CHARS_MAX {
+        return word.to_owned();
+    }
+    word.chars().take(WORD_CHARS_MAX).collect()
 }
 
 /// Appends the folded character, or a space for a separator.
@@ -85,9 +94,47 @@ fn push_letters_of_syllable(folded: &mut String, number: u32) {
 /// Returns the folded text for a code point. Each line of the table has a first code point, and the texts for this and
 /// the following code points, with commas between them.
 fn text_in_table(code: u32) -> &'static str {
-    let next_line = LINES.partition_point(|(first_code, _)| *first_code <= code);
-    let (first_code, texts) = LINES[next_line - 1];
-    let position = (code - first_code) as usize;
+    let line = LINES.partition_point(|(first_code, _)| *first_code <= code) - 1;
+    let (first_code, texts) = LINES[line];
+    let bounds = &TEXT_BOUNDS[line];
     // The last text of a line also applies to all further code points before the next line.
-    texts.split(',').take(position + 1).last().unwrap_or_default()
+    let position = (code - first_code).min(bounds.last.into()) as usize;
+    &texts[usize::from(bounds.starts[position])..usize::from(bounds.starts[position + 1]) - 1]
 }
+
+/// The positions of the texts in a line. Splitting the line for each letter would take several times the fuel.
+#[derive(Clone, Copy)]
+struct TextBounds {
+    /// The number of the last text, from 0.
+    last: u8,
+    /// The offset of each text, and then the offset that another one would have.
+    starts: [u8; TEXTS_PER_LINE_MAX + 1],
+}
+
+impl TextBounds {
+    const fn of(texts: &str) -> Self {
+        let bytes = texts.as_bytes();
+        assert!(bytes.len() < u8::MAX as usize);
+        let mut bounds = Self { last: 0, starts: [0; TEXTS_PER_LINE_MAX + 1] };
+        let mut at = 0;
+        while at < bytes.len() {
+            if bytes[at] == b',' {
+                bounds.last += 1;
+                bounds.starts[bounds.last as usize] = at as u8 + 1;
+            }
+            at += 1;
+        }
+        bounds.starts[bounds.last as usize + 1] = at as u8 + 1;
+        bounds
+    }
+}
+
+static TEXT_BOUNDS: [TextBounds; LINES.len()] = {
+    let mut bounds = [TextBounds::of(""); LINES.len()];
+    let mut line = 0;
+    while line < LINES.len() {
+        bounds[line] = TextBounds::of(LINES[line].1);
+        line += 1;
+    }
+    bounds
+};
