@@ -102,6 +102,10 @@ impl Connections {
         }
     }
 
+    pub(super) fn has_pending_commands(&self) -> bool {
+        self.commands.count > 0
+    }
+
     /// Refuses later commands of a session until `command` arrives again.
     pub(super) fn refuse_from(&mut self, id: ConnectionId, command: CommandId) {
         if let CommandId::InSession(request) = command

@@ -51,7 +51,7 @@ impl Gateway {
     /// [background work](crate::background_pace), or to go on reading a long list.
     pub(super) fn next_look_for_timers(&self) -> Option<Instant> {
         let Role::Leader(leader) = &self.role else { return None };
-        leader.timers.background.paused_until.into_iter().chain(leader.search_timers_at).min()
+        leader.timers.background.paused_until().into_iter().chain(leader.search_timers_at).min()
     }
 
     pub(super) fn look_for_timers(&mut self) {
@@ -112,7 +112,10 @@ impl Leader<'_> {
     pub(super) fn fire_timers(&mut self) {
         let now = self.deps.driver.now();
         let timers = &mut self.state.timers;
-        timers.background.paused_until.take_if(|end| now >= *end);
+        if self.clients.connections.has_pending_commands() {
+            timers.background.yield_to_commands(now);
+        }
+        timers.background.end_pause_if_over(now);
         let started = timers.start_firing(&Firing {
             state: &*self.deps.state.view(),
             now,

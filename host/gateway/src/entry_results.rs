@@ -198,13 +198,14 @@ impl Leader<'_> {
         {
             self.deps.consensus.fail(fault);
         }
-        if requesters.iter().any(|requester| matches!(requester, Requester::Command { .. })) {
-            // The module's background work slows down while there are commands (`background_pace.rs`).
-            self.state.timers.background.has_commands = true;
-        }
+        let has_commands =
+            requesters.iter().any(|requester| matches!(requester, Requester::Command { .. }));
         let is_admin_proposal = matches!(requesters[..], [Requester::AdminProposal { .. }]);
         for (position, requester) in requesters.into_iter().enumerate() {
             self.operation_completed(requester, applied, position);
+        }
+        if has_commands {
+            self.state.timers.background.yield_to_commands(self.deps.driver.now());
         }
         for event in &applied.events {
             match *event {
