@@ -5,6 +5,7 @@
 
 mod changes;
 mod clusters;
+mod deployments;
 mod inspection;
 mod packages;
 pub(crate) mod project;
