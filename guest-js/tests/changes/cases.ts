@@ -7,6 +7,7 @@
 import { t } from "quorate";
 import { inspect } from "quorate/inspect";
 import type { AnyType } from "quorate/types/type";
+import { randomOf } from "./random.ts";
 import { CASES, FIRST_SEED } from "./seeds.ts";
 
 interface Change {
@@ -137,15 +138,7 @@ function wrapped(change: Change, layer: Layer): Change {
 
 /** Returns the case for a seed. Both modules and the test call this, and get the same case. */
 function draw(seed: number) {
-  // The generator splitmix32.
-  let state = seed;
-  const below = (bound: number) => {
-    state = (state + 0x9e37_79b9) | 0;
-    let bits = Math.imul(state ^ (state >>> 16), 0x21f0_aaad);
-    bits = Math.imul(bits ^ (bits >>> 15), 0x735a_2d97);
-    return ((bits ^ (bits >>> 15)) >>> 0) % bound;
-  };
-  const pick = <T>(items: T[]) => items[below(items.length)] as T;
+  const { below, pick } = randomOf(seed);
   const change = pick(CHANGES);
   let row = change(pick([0, 1, 7, 70_000]));
   for (let layers = below(4); layers > 0; layers--) row = wrapped(row, pick(LAYERS));

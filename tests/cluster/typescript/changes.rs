@@ -1,8 +1,8 @@
 //! Tests deployments that change the stored types of a module in TypeScript. Each must keep all data, or be
 //! refused.
 //!
-//! The random cases are in `guest-js/tests/changes.test.ts`. `QUORATE_SEED` sets their first seed, and
-//! `QUORATE_CASES` their number.
+//! The random cases are in `changes.test.ts` and `skipped-rows.test.ts` of `guest-js/tests/`. `QUORATE_SEED` sets
+//! their first seed, and `QUORATE_CASES` their number.
 //!
 //! To run more cases:
 //!
@@ -18,26 +18,40 @@ use quorate_tests::{Cluster, Settings};
 use super::project::{Project, run, succeeded};
 use super::{guest_js, number};
 
-/// All cases of a run are collections in one module, and the size of a module is limited.
-const CASES_PER_RUN: u32 = 250;
-
 #[test]
 #[ignore = "tools"]
 fn deployment_is_refused_or_keeps_every_value() {
+    let files = ["changes.test.ts", "modules/changes-1.ts", "modules/changes-2.ts"];
+    run_random_cases(&files, 250);
+}
+
+#[test]
+#[ignore = "tools"]
+fn skipped_rows_read_like_a_plain_map() {
+    let files = [
+        "skipped-rows.test.ts",
+        "modules/tables-0.ts",
+        "modules/tables-1.ts",
+        "modules/tables-2.ts",
+    ];
+    run_random_cases(&files, 900);
+}
+
+/// Runs a test with its modules. All cases of a run are collections in one module, whose size is limited.
+fn run_random_cases(files: &[&str], cases_per_run: u32) {
     // Replace the tests of a new project with the random test.
     let project = Project::counter();
     fs::remove_file(project.path("tests/counter.test.ts")).unwrap();
-    let files = ["changes.test.ts", "changes", "modules/changes-1.ts", "modules/changes-2.ts"];
     let mut copy = Command::new("cp");
-    copy.current_dir(guest_js().join("tests")).args(["-R", "--parents"]);
+    copy.current_dir(guest_js().join("tests")).args(["-R", "--parents", "changes"]);
     succeeded(copy.args(files).arg(project.path("tests")));
 
     // Run the cases in portions. The test reads the seeds of each portion from `seeds.ts`.
     let first_seed = number("QUORATE_SEED", 0) % (1 << 31);
     let total = number("QUORATE_CASES", 150);
-    for done in (0..total).step_by(CASES_PER_RUN as usize) {
+    for done in (0..total).step_by(cases_per_run as usize) {
         let first = first_seed + done;
-        let cases = (total - done).min(CASES_PER_RUN.into());
+        let cases = (total - done).min(cases_per_run.into());
         let seeds = format!("export const FIRST_SEED = {first};\nexport const CASES = {cases};\n");
         fs::write(project.path("tests/changes/seeds.ts"), seeds).unwrap();
         let output = succeeded(&mut project.quorate(&["module", "test"]));
