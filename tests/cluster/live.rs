@@ -9,7 +9,7 @@ use std::fs;
 use quorate_protocol::NodeId;
 use quorate_tests::events::Events;
 use quorate_tests::till::till;
-use quorate_tests::{Cluster, Settings};
+use quorate_tests::{Cluster, Settings, wait_for};
 use tempfile::TempDir;
 use tokio::net::TcpStream;
 
@@ -66,6 +66,28 @@ async fn sum_of_two_accounts_is_the_same_after_each_event() {
     };
     let readers = futures::future::join_all(cluster.ids().into_iter().map(&read));
     tokio::join!(readers, futures::future::join_all((0..WRITERS).map(&write)));
+}
+
+#[tokio::test]
+async fn slow_query_learns_of_a_change_during_its_first_run() {
+    let (cluster, _module) = start(Settings { nodes: 1, ..Settings::default() }).await;
+    let node = NodeId(1);
+    let mut events = open(&cluster, node, "/v1/live", "", r#"{"quick":"c","slow":"V"}"#).await;
+    let has_begun = async || {
+        cluster
+            .metrics(node)
+            .await
+            .ok()
+            .filter(|metrics| metrics.get("quorate_live_query_runs_total") >= 2)
+    };
+    wait_for("the slow query runs", has_begun).await.unwrap();
+    cluster.post(node, "/v1/call/c", "", "").await.unwrap();
+    let mut event = events.next().await.unwrap();
+    if event.data["slow"]["answer"] == 0 {
+        assert_eq!(event.data["quick"]["answer"], 0);
+        event = events.next().await.unwrap();
+    }
+    assert!(event.data["quick"]["answer"] == 1 && event.data["slow"]["answer"] == 1, "{event:?}");
 }
 
 #[tokio::test]

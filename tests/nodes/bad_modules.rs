@@ -13,6 +13,8 @@ use quorate_admin_api::PauseChange;
 use quorate_core::query;
 use quorate_core::stored_modules::hash_of;
 use quorate_gateway::genesis::Genesis;
+use quorate_gateway::monitor::TimerDigest;
+use quorate_node::modules::LogSelection;
 use quorate_protocol::RequestId;
 use quorate_protocol::v2::{ClientMessage, Outcome};
 use rand_chacha::ChaCha12Rng;
@@ -212,6 +214,14 @@ async fn bad_timers_let_others_fire_and_their_pause_outlasts_the_leader_and_a_ro
     assert_eq!(other.call(1, payload('s')).await, done());
     wait_until("the sound timer has fired", || has_sound_timer_fired(host)).await;
     assert!(spent(host) < 200, "the sound timer has waited for {}", spent(host));
+
+    // The log tells the timers apart, without their keys.
+    let key = [&b"bad"[..], &[0; 9], &1_u32.to_le_bytes()].concat();
+    let digest = TimerDigest::of(&key).to_string();
+    let selection =
+        LogSelection { after: 0, since_us: 0, module: None, search: Some(&digest), limit: 100 };
+    let log = host.group.modules().module_log();
+    wait_until("a line names the timer", || !log.select(&selection).is_empty()).await;
 
     let change = |paused| PauseChange { name: "bad".to_owned(), kind: None, paused };
     host.group.change_pause(&change(true), "ann").await.unwrap();

@@ -17,12 +17,14 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use quorate_client::{NodeConnection, TransportError};
+use quorate_core::function::{FunctionKind, FunctionName, OTHER};
 use quorate_core::stored_modules::hash_of;
 use quorate_gateway::genesis::Genesis;
-use quorate_gateway::live_queries::{End, Share, Subscription};
+use quorate_gateway::live_queries::{End, LiveQuery, Share, Subscription};
 use quorate_gateway::module_queries::Asker;
+use quorate_gateway::monitor::FunctionId;
 use quorate_http::{ApiLimits, SimulatedApi};
-use quorate_protocol::v2::Outcome;
+use quorate_protocol::v2::{Outcome, TraceId};
 use quorate_raft::rpc::Kind;
 use quorate_tests::events::Event;
 use quorate_tests::till::till;
@@ -132,9 +134,24 @@ fn ending(event: &Event) -> (&str, Option<u64>) {
 /// Subscribes to queries as a client, directly at the node and without HTTP. A `Share` accounts for the memory and time
 /// of a subscriber.
 fn subscribe(host: &Host, payloads: impl Iterator<Item = String>) -> Subscription {
-    let payloads = payloads.map(|text| format!("{text:?}").into_bytes()).enumerate().collect();
-    let share = Share::of_client(host.driver.now());
-    host.group.live_queries().subscribe(Asker::Client(None), share, hash_of(&till(true)), payloads)
+    subscribe_as(host, Asker::Client(None), Share::of_client(host.driver.now()), payloads)
+}
+
+fn subscribe_as(
+    host: &Host,
+    asker: Asker,
+    share: Share,
+    payloads: impl Iterator<Item = String>,
+) -> Subscription {
+    let function = FunctionId::of(&FunctionName::new(FunctionKind::Query, OTHER));
+    let query = |(number, text): (usize, String)| LiveQuery {
+        number,
+        function,
+        payload: format!("{text:?}").into_bytes(),
+    };
+    let queries = payloads.enumerate().map(query).collect();
+    let request = TraceId::new("test").unwrap();
+    host.group.live_queries().subscribe(asker, request, share, hash_of(&till(true)), queries)
 }
 
 /// Returns the next answer of the first query.
@@ -370,9 +387,7 @@ async fn user_has_a_share_of_the_memory() {
         |count: usize| Asker::User(format!(r#"{{"id":"{count}","claims":{{}}}}"#).into());
     // Subscribes to `count` large queries. Their memory is charged to `share`, whoever the user is.
     let large = |share: &Share, count: usize| {
-        let payloads = (0..count).map(|n| (n, format!("\"l{n}\"").into_bytes())).collect();
-        let user = user_for_size(count);
-        host.group.live_queries().subscribe(user, share.clone(), hash_of(&till(true)), payloads)
+        subscribe_as(host, user_for_size(count), share.clone(), (0..count).map(|n| format!("l{n}")))
     };
     let full_share = Share::of_user(host.driver.now());
     let empty_share = Share::of_user(host.driver.now());

@@ -10,6 +10,7 @@
 //! | `p` | traps | the same |
 //! | `w` | returns the user | the same |
 //! | `s` | | never ends |
+//! | `V` | | returns the number `c`, and is slow while that is 0 |
 //! | `l` | | returns the number `c` in an array, padded with spaces to 64 KiB |
 //! | `z` | | returns the number of commands that `quorate_apply` has run |
 

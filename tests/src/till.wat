@@ -55,10 +55,16 @@
         (drop (call $add (i32.const 97) (i32.const -1)))
         (local.set $letter (i32.const 98))))
     (call $number (call $add (local.get $letter) (i32.const 1))))
+  (func $read_slowly (result i64)
+    (local $left i32)
+    (local.set $left (select (i32.const 1) (i32.const 300000000) (call $read (i32.const 99))))
+    (loop $wait (br_if $wait (local.tee $left (i32.sub (local.get $left) (i32.const 1)))))
+    (call $number (call $read (i32.const 99))))
   (func $query (param $letter i32) (result i64)
     (if (i32.eq (local.get $letter) (i32.const 102)) ;; f
       (then (return (call $pair (i32.const 256) (i32.const 16)))))
     (if (i32.eq (local.get $letter) (i32.const 112)) (then unreachable)) ;; p
+    (if (i32.eq (local.get $letter) (i32.const 86)) (then (return (call $read_slowly)))) ;; V
     (loop $ever (br_if $ever (i32.eq (local.get $letter) (i32.const 115)))) ;; s
     (if (i32.eq (local.get $letter) (i32.const 108)) ;; l
       (then

@@ -28,7 +28,7 @@ use quorate_runtime::drive::Instant;
 use super::client_socket::ConnectionId;
 use super::connections::CommandId;
 use super::handle::{CloseReply, ProposalReply};
-use super::monitor::{CallOrigin, FunctionId};
+use super::monitor::{CallOrigin, FunctionId, RequestName};
 use super::place::ExpectedPlace;
 use super::source::Source;
 use super::turns::{Cost, Forecast, Turns, WHOLE, share};
@@ -63,7 +63,8 @@ pub(super) struct QueuedOperation {
 impl QueuedOperation {
     /// Returns an operation that no client has sent.
     pub(super) fn internal(operation: Operation, requester: Requester, now: Instant) -> Self {
-        let origin = CallOrigin { asker: None, request: None, arrived_at: now };
+        let request = RequestName::of_timer(&operation);
+        let origin = CallOrigin { asker: None, request, arrived_at: now };
         Self { operation, requester, function: None, origin }
     }
 }

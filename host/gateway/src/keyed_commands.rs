@@ -19,6 +19,7 @@ use super::client_socket::ConnectionId;
 use super::clients::OVERLOADED;
 use super::connections::CommandId;
 use super::leader::Leader;
+use super::monitor::RequestName;
 use super::session_opening::{Continuation, check_claim, key_of_client};
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -61,8 +62,9 @@ impl Gateway {
         let Some(mut leader) = self.leader() else {
             return self.clients.respond(id, command, None, self.clients.not_leader());
         };
+        let name = trace.map_or(RequestName::Numbered(None, correlation), RequestName::Http);
         match leader.keyed_operation(id, keyed) {
-            Ok(operation) => leader.push_command(id, command, bytes, operation, trace),
+            Ok(operation) => leader.push_command(id, command, bytes, operation, Some(name)),
             Err(outcome) => leader.clients.refuse_command(id, command, outcome),
         }
     }

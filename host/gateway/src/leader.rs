@@ -7,7 +7,7 @@ use std::time::Duration;
 use quorate_core::entry::Operation;
 use quorate_core::query;
 use quorate_protocol::SessionId;
-use quorate_protocol::v2::{Member, ServerMessage, SessionCloseReason, TraceId};
+use quorate_protocol::v2::{Member, ServerMessage, SessionCloseReason};
 
 use super::GatewayDeps;
 use super::batcher::{Batcher, QueuedOperation, Requester};
@@ -46,7 +46,7 @@ impl Leader<'_> {
         id: ConnectionId,
         operation: Operation,
         requester: Requester,
-        trace: Option<TraceId>,
+        name: Option<RequestName>,
     ) {
         let asker = match &operation {
             Operation::UserCommand { user, .. } => Asker::User(user.as_str().into()),
@@ -54,9 +54,9 @@ impl Leader<'_> {
         };
         let request = match &operation {
             Operation::Command { header, .. } => {
-                Some(RequestName::Command(header.session, header.request))
+                Some(RequestName::Numbered(Some(header.session), header.request.0))
             }
-            _ => trace.map(RequestName::Http),
+            _ => name,
         };
         let function = self.state.functions.of_operation(&operation).map(|function| function.id);
         let source = Source::of_operation(id, &asker, function, &operation);

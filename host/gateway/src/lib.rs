@@ -66,6 +66,7 @@ mod session_opening;
 mod sessions;
 mod source;
 mod takeover;
+pub mod thread_shares;
 mod timers;
 mod topology;
 mod turns;

@@ -19,7 +19,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use quorate_core::module::ModuleHash;
-use quorate_protocol::v2::Outcome;
+use quorate_protocol::v2::{Outcome, TraceId};
 use quorate_raft::machine::ApplyStatus;
 use quorate_runtime::drive::{Driver, Instant};
 use quorate_runtime::metrics::Metrics;
@@ -27,7 +27,9 @@ use quorate_storage::state::StateStore;
 use tokio::sync::{Notify, OnceCell, mpsc, watch};
 
 use crate::module_queries::{Asker, Queries};
+use crate::monitor::FunctionId;
 
+mod queue;
 mod range_index;
 mod rounds;
 mod shares;
@@ -62,6 +64,14 @@ pub struct LiveQueryDeps {
     pub metrics: Arc<Metrics>,
 }
 
+#[derive(Debug)]
+pub struct LiveQuery {
+    /// The answers repeat this number.
+    pub number: usize,
+    pub function: FunctionId,
+    pub payload: Vec<u8>,
+}
+
 /// The live queries of a node. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct LiveQueries {
@@ -77,6 +87,8 @@ struct Shared {
     /// For each [`Lane`], the log index of its last round. A subscription whose queries need no new run has the
     /// answers of this entry.
     index: [AtomicU64; 2],
+    /// Wakes the task of each [`Lane`].
+    has_message: [Notify; 2],
     memory: MemoryBudget,
     /// Counts the calls of the method [`LiveQueries::catch_up`]. Each call wakes the confirming task.
     catch_up_calls: watch::Sender<u64>,
@@ -99,6 +111,7 @@ impl LiveQueries {
             next_id: AtomicU64::new(0),
             subscriptions: AtomicUsize::new(0),
             index: Default::default(),
+            has_message: Default::default(),
             memory: MemoryBudget::default(),
             catch_up_calls: watch::Sender::new(0),
             confirmed: watch::Sender::new(Confirmation {
@@ -146,28 +159,30 @@ impl LiveQueries {
         self.shared.memory.reserve(share, bytes, queries)
     }
 
-    /// Subscribes to queries that were encoded for `module`. Each payload has a number that its answers repeat. `asker`
-    /// is the sender as the module sees it, and `share` is its budget of memory and time.
+    /// Subscribes to queries that were encoded for `module`. `asker` is the sender as the module sees it, and
+    /// `share` is its budget of memory and time.
     pub fn subscribe(
         &self,
         asker: Asker,
+        request: TraceId,
         share: Share,
         module: ModuleHash,
-        payloads: Vec<(usize, Vec<u8>)>,
+        queries: Vec<LiveQuery>,
     ) -> Subscription {
         let id = self.shared.next_id.fetch_add(1, Ordering::Relaxed);
         self.shared.subscriptions.fetch_add(1, Ordering::Relaxed);
         let mailbox = Arc::<Mailbox>::default();
         let lane = share.lane();
         // Visitors with equal queries form a group, which their lane serves as one subscriber.
-        let group = if asker == Asker::Visitor { Some(group_of(module, &payloads)) } else { None };
+        let group = if asker == Asker::Visitor { Some(group_of(module, &queries)) } else { None };
         let subscription = NewSubscription {
             id,
             group,
             asker,
             share,
             module,
-            payloads,
+            request,
+            queries,
             mailbox: Arc::clone(&mailbox),
         };
         self.send(lane, Message::Subscribe(subscription));
@@ -177,13 +192,14 @@ impl LiveQueries {
     fn send(&self, lane: Lane, message: Message) {
         // The send fails only if the lane's task has ended, and then the node is stopping.
         let _ = self.messages[lane as usize].send(message);
+        self.shared.has_message[lane as usize].notify_one();
     }
 }
 
 /// Returns a hash that equal subscriptions have in common.
-fn group_of(module: ModuleHash, payloads: &[(usize, Vec<u8>)]) -> Hash {
+fn group_of(module: ModuleHash, queries: &[LiveQuery]) -> Hash {
     let mut hasher = blake3::Hasher::new();
-    for (number, payload) in payloads {
+    for LiveQuery { number, payload, .. } in queries {
         hasher.update(&number.to_le_bytes()).update(&payload.len().to_le_bytes()).update(payload);
     }
     hasher.update(&module.0).finalize().into()
@@ -218,6 +234,8 @@ async fn confirm(shared: Arc<Shared>, driver: Driver, read_index: CatchUp) {
 pub struct Answer {
     /// A success, an application error or a trap.
     pub outcome: Outcome,
+    /// The request that the log line of this run names.
+    pub request: TraceId,
     /// The outcome as JSON. The first subscriber that needs it converts the outcome for all others.
     pub json: OnceCell<AnswerJson>,
     /// The memory that the answer takes. `None` if there was no room, and then the answer is not sent.
@@ -231,6 +249,8 @@ pub struct AnswerJson {
     pub text: Result<String, String>,
     /// The hash of this JSON.
     pub hash: [u8; 16],
+    /// The stable name of the error. `None` for a success.
+    pub slug: Option<String>,
 }
 
 /// The answers that have changed since the last update. The first update has all.

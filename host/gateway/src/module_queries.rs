@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_core::context::{Access, CallContext};
+use quorate_core::function::{FunctionKind, FunctionName, OTHER};
 use quorate_core::module::{CallResult, Export, ModuleHash, ModuleReturn, Modules, Trap};
 use quorate_core::pauses::{PAUSED, PAUSED_MESSAGE, Pauses};
 use quorate_core::query::{self, QueryTarget};
@@ -20,16 +21,18 @@ use quorate_core::state::{Fault, StateView};
 use quorate_core::user::VISITOR;
 use quorate_engine::{Engine, QueryError};
 use quorate_protocol::SessionId;
-use quorate_protocol::v2::{Outcome, TraceId};
+use quorate_protocol::v2::Outcome;
 use quorate_raft::NodeFailure;
 use quorate_raft::local_node::LocalNode;
 use quorate_raft::machine::CallFailure;
 use quorate_runtime::drive::Instant;
+use quorate_storage::state::StateStore;
 
 use crate::conversion_query::ConversionQuery;
 use crate::description::Description;
 use crate::monitor::{
-    CallEnd, CallEntry, CallMonitor, CallOrigin, EndedCall, ModuleFunctions, RequestName,
+    CallEnd, CallEntry, CallMonitor, CallOrigin, EndedCall, FunctionId, ModuleFunctions,
+    RequestName,
 };
 use crate::reserved::{DESCRIBE_QUERY, is_reserved_query};
 
@@ -76,11 +79,11 @@ impl Asker {
     }
 }
 
-/// The request that a query belongs to. A run of a live query has none of these fields.
+/// The request that a query belongs to.
 #[derive(Debug, Default)]
 pub struct QueryRequest {
     pub session: Option<SessionId>,
-    pub trace: Option<TraceId>,
+    pub name: Option<RequestName>,
     pub arrived_at: Option<Instant>,
 }
 
@@ -127,6 +130,21 @@ impl Queries {
 
     pub fn monitor(&self) -> Option<&CallMonitor> {
         self.monitor.as_ref()
+    }
+
+    /// Returns the function that a query for `module` calls.
+    pub async fn function_of(
+        &self,
+        state: &StateStore,
+        module: ModuleHash,
+        payload: &[u8],
+    ) -> FunctionId {
+        match self.monitor() {
+            Some(monitor) => {
+                monitor.functions.load_on_thread(state, module).await.of_query(payload).id
+            }
+            None => FunctionId::of(&FunctionName::new(FunctionKind::Query, OTHER)),
+        }
     }
 
     /// Returns the payloads of recent queries, without duplicates.
@@ -351,10 +369,9 @@ impl QueryInstance<'_> {
             },
             None => CallEnd::PAUSED,
         };
-        let in_session = request.session.map(RequestName::Session);
         let origin = &CallOrigin {
             asker: Some(asker.clone()),
-            request: request.trace.map(RequestName::Http).or(in_session),
+            request: request.name,
             arrived_at: request.arrived_at.unwrap_or(began),
         };
         let entry = CallEntry::Read(self.applied_index);

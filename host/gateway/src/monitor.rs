@@ -8,18 +8,21 @@ mod functions;
 mod lines;
 mod usage;
 
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_core::context::OperationId;
 use quorate_core::entry::Operation;
+use quorate_core::keys::TimerEvent;
 use quorate_core::module::{ModuleHash, Trap};
 use quorate_core::pauses::PAUSED;
+use quorate_core::records::half_hash;
 use quorate_core::result::{OperationResult, Response};
 use quorate_engine::{DiagnosticOrigin, Engine};
+use quorate_protocol::SessionId;
 use quorate_protocol::v2::TraceId;
-use quorate_protocol::{RequestId, SessionId};
 use quorate_raft::machine::{CallFailure, OperationRun};
 use quorate_raft::types::AppliedEntry;
 use quorate_runtime::drive::{Driver, Instant};
@@ -56,9 +59,38 @@ pub struct CallOrigin {
 #[derive(Debug, Clone)]
 pub enum RequestName {
     Http(TraceId),
-    /// A query in a session.
+    /// A call over ZeroMQ. A command in a session has its request id, and any other call has its correlation number.
+    Numbered(Option<SessionId>, u64),
+    /// A query of version 1 of the protocol, which has no number.
     Session(SessionId),
-    Command(SessionId, RequestId),
+    Timer(TimerDigest),
+}
+
+/// Tells the timers of one name apart in the log. The key itself may be a token or the address of a person.
+#[derive(Debug, Clone, Copy)]
+pub struct TimerDigest([u8; 16]);
+
+impl TimerDigest {
+    pub fn of(key: &[u8]) -> Self {
+        Self(half_hash(key))
+    }
+}
+
+impl fmt::Display for TimerDigest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("timer=")?;
+        self.0[..6].iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+    }
+}
+
+impl RequestName {
+    pub(crate) fn of_timer(operation: &Operation) -> Option<Self> {
+        let Operation::FireTimer { name, .. } = operation else { return None };
+        Some(match TimerEvent::from_name(name)? {
+            TimerEvent::Module(key) => Self::Timer(TimerDigest::of(key)),
+            TimerEvent::SessionEnd(session) => Self::Session(session),
+        })
+    }
 }
 
 /// A call that has ended.

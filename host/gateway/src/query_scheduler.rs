@@ -21,7 +21,7 @@ use quorate_runtime::metrics::{RequestKind, Slug, observe};
 use super::GatewayDeps;
 use super::client_socket::ConnectionId;
 use super::module_queries::{Asker, QueryRequest};
-use super::monitor::FunctionId;
+use super::monitor::{FunctionId, RequestName};
 use super::source::Source;
 use super::turns::{Cost, Forecast, Turns, share};
 use super::wire::Correlation;
@@ -54,6 +54,16 @@ pub(super) struct PendingQuery {
     pub(super) correlation: Correlation,
     pub(super) payload: Vec<u8>,
     pub(super) arrived_at: Instant,
+}
+
+impl PendingQuery {
+    fn name(&self) -> Option<RequestName> {
+        match (&self.trace, &self.correlation) {
+            (Some(trace), _) => Some(RequestName::Http(trace.clone())),
+            (None, Correlation::V2(number)) => Some(RequestName::Numbered(self.session, *number)),
+            (None, Correlation::V1(_)) => self.session.map(RequestName::Session),
+        }
+    }
 }
 
 pub(super) struct QueryScheduler {
@@ -192,7 +202,7 @@ fn run_batch(
     {
         let request = QueryRequest {
             session: query.session,
-            trace: query.trace,
+            name: query.name(),
             arrived_at: Some(query.arrived_at),
         };
         let outcome = runner.answer(request, &query.asker, &query.payload);

@@ -5,7 +5,7 @@
 
 use quorate_core::entry::{CommandHeader, Operation};
 use quorate_protocol::limits::COMMAND_BYTES_MAX;
-use quorate_protocol::v2::{Outcome, ServerMessage, SessionCloseReason, TraceId};
+use quorate_protocol::v2::{Outcome, ServerMessage, SessionCloseReason};
 use quorate_protocol::{RequestId, Version};
 
 use super::batcher::Requester;
@@ -13,6 +13,7 @@ use super::client_socket::ConnectionId;
 use super::clients::{DISK_FULL, OVERLOADED, TOO_LARGE};
 use super::connections::{CommandId, SessionBinding};
 use super::leader::Leader;
+use super::monitor::RequestName;
 
 /// A larger command is refused while the disks are nearly full. Commands that free space are small.
 const SMALL_COMMAND_BYTES: usize = 16 << 10;
@@ -114,7 +115,7 @@ impl Leader<'_> {
         command: CommandId,
         bytes: usize,
         operation: Operation,
-        trace: Option<TraceId>,
+        name: Option<RequestName>,
     ) {
         // A session's commands must run in order. So after `refuse_command`, its later commands are refused too, until
         // the client has sent this one again.
@@ -127,7 +128,7 @@ impl Leader<'_> {
         }
         let arrived_at = self.deps.driver.now();
         let requester = Requester::Command { connection: id, command, bytes, arrived_at };
-        self.push_for_client(id, operation, requester, trace);
+        self.push_for_client(id, operation, requester, name);
     }
 
     /// Handles a client's acknowledgement of the module's requests up to `up_to`.

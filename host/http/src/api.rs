@@ -22,15 +22,16 @@ use crate::cluster::Cluster;
 use crate::limits::ApiLimits;
 use crate::link::LeaderLink;
 use crate::problem::Problem;
+use crate::query_threads::QueryThreads;
 use crate::routes::{Route, metrics_label};
 use crate::sender::ApiClient;
 use crate::sequences::Turns;
 use crate::server;
-use crate::stale_queries::StaleQueries;
 use crate::streams::Streams;
 use crate::users::{UserOptions, Users};
 use crate::visitors::Visitors;
 
+const STALE_QUERY_THREADS: usize = 8;
 /// The value of [`Api::answer_time`].
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(30);
 /// Time for [`Api::wait_until_up_to_date`].
@@ -107,7 +108,7 @@ pub(crate) struct StartedApi {
     pub(crate) cluster: Cluster,
     pub(crate) link: Arc<LeaderLink>,
     pub(crate) streams: Streams,
-    pub(crate) stale_queries: StaleQueries,
+    pub(crate) stale_queries: QueryThreads,
     /// One permit for each live query of clients and users.
     pub(crate) live_query_permits: Arc<Semaphore>,
 }
@@ -134,7 +135,7 @@ impl Api {
         let started = StartedApi {
             link: LeaderLink::new(&cluster, self.options.limits.to_nodes),
             streams: Streams::new(self.options.limits),
-            stale_queries: StaleQueries::new(),
+            stale_queries: QueryThreads::new(STALE_QUERY_THREADS),
             live_query_permits: Arc::new(Semaphore::new(self.options.live_queries_max)),
             cluster,
         };

@@ -24,13 +24,12 @@ use crate::cluster::Cluster;
 use crate::idempotency_key::IdempotencyKey;
 use crate::link::{Frame, LeaderAnswer};
 use crate::outcomes::{answer_json, payload_for};
-use crate::payloads::{RequestError, RequestJson};
+use crate::payloads::{Encoded, RequestError, RequestJson};
 use crate::place::NamedPlace;
 use crate::problem::{Applied, EarlierSender, Problem};
 use crate::sender::Sender;
 use crate::sequences::Turn;
 use crate::session_header::read_session;
-use crate::stale_queries::StaleCaller;
 use crate::trace::Trace;
 
 /// A command or query as its sender has written it. Its parts are validated only after the sender's rights have been
@@ -321,12 +320,10 @@ async fn run_stale_query(
     request: &RequestJson,
 ) -> Result<LeaderAnswer, RequestError> {
     let cluster = &started.cluster;
-    let payload = cluster.encode(request).await?.payload;
+    let Encoded { module, payload } = cluster.encode(request).await?;
     let asker = sender.asker();
-    let functions = cluster.queries.monitor().and_then(|monitor| monitor.functions.newest());
-    let function = functions.map(|functions| functions.of_query(&payload).id);
-    let caller = StaleCaller { label: asker.label().to_owned(), function };
-    let thread_permit = started.stale_queries.wait_for_thread(caller).await;
+    let function = cluster.queries.function_of(&cluster.state, module, &payload).await;
+    let thread_permit = started.stale_queries.wait_for_thread(&asker, function).await;
     let view = cluster.state.view();
     let index = view.applied_index();
     let view: Arc<dyn StateView> = view;

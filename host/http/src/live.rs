@@ -62,7 +62,7 @@ pub(crate) async fn open(api: Arc<Api>, request: &ApiRequest<'_>) -> Result<Resp
     let memory = reserve_memory(&api, &share, query_bytes, queries.len())?;
     api.wait_until_up_to_date().await?;
     check_splits(&api.started()?.cluster, request.place)?;
-    let subscribed = subscribe(&api, sender, &share, &queries).await?;
+    let subscribed = subscribe(&api, sender, &request.trace.id, &share, &queries).await?;
     // If the only query is in the path, its refusal is the response. Otherwise refusals are part of the first event.
     let is_query_in_path = name.is_some();
     if is_query_in_path && let Some(refusal) = subscribed.refusals.first() {

@@ -28,7 +28,8 @@ impl Trace {
     }
 
     pub(crate) fn of_query(&self) -> QueryRequest {
-        QueryRequest { session: None, trace: Some(self.id.clone()), arrived_at: Some(self.began) }
+        let name = Some(RequestName::Http(self.id.clone()));
+        QueryRequest { session: None, name, arrived_at: Some(self.began) }
     }
 
     /// Logs the failure of the call at `path`, unless the node that has run the module has done so.
@@ -48,24 +49,36 @@ impl Trace {
             Route::Query | Route::Live => FunctionKind::Query,
             _ => return,
         };
+        let name = path.decoded_name().ok().flatten().unwrap_or_default();
+        self.log(api, sender, kind, &name, problem.slug());
+    }
+
+    /// Logs that the caller of the function `name` gets the error `slug`.
+    pub(crate) fn log(
+        &self,
+        api: &Api,
+        sender: Option<&Sender>,
+        kind: FunctionKind,
+        name: &str,
+        slug: &str,
+    ) {
         let Some(monitor) =
             api.started().ok().and_then(|started| started.cluster.queries.monitor())
         else {
             return;
         };
         let Some(functions) = monitor.functions.newest() else { return };
-        let name = path.decoded_name().ok().flatten().unwrap_or_default();
         let request = Some(RequestName::Http(self.id.clone()));
         let call = EndedCall {
             module: functions.module,
-            function: functions.named(kind, &name),
+            function: functions.named(kind, name),
             origin: &CallOrigin {
                 asker: sender.map(Sender::asker),
                 request,
                 arrived_at: self.began,
             },
             entry: CallEntry::None,
-            end: CallEnd::Unanswered { slug: problem.slug() },
+            end: CallEnd::Unanswered { slug },
         };
         monitor.record(&call, api.driver.now());
     }

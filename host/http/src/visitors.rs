@@ -24,14 +24,15 @@ use crate::limits::{ApiLimits, StreamPermit};
 use crate::link::LeaderAnswer;
 use crate::payloads::{Encoded, RequestError, RequestJson};
 use crate::problem::Problem;
+use crate::query_threads::QueryThreads;
 use crate::trace::Trace;
 
 /// The token with which a request asks to be treated as a visitor. Sending no token is not always enough, because a
 /// node without authentication treats such a request as a client's.
 pub(crate) const TOKEN: &str = "visitor";
 pub(crate) const BODY_BYTES_MAX: usize = 16 << 10;
-/// Queries that run at the same time. Further ones wait.
-const THREADS_MAX: usize = 2;
+/// Visitors count as one caller, so they get three of these threads, and two for one function.
+const THREAD_POOL: usize = 4;
 /// Sizes the pool of live queries that all visitors share: a limit of 100 streams gives a pool of 400. A single stream
 /// may take more than four of them.
 const QUERIES_PER_STREAM: usize = 4;
@@ -53,7 +54,7 @@ pub(crate) struct Visitors {
     requests: Arc<Semaphore>,
     streams: Arc<Semaphore>,
     live_queries: Arc<Semaphore>,
-    threads: Arc<Semaphore>,
+    threads: QueryThreads,
     /// Has one permit, so that the answers for visitors take at most one of the node's threads for conversions to JSON.
     pub(crate) conversions: Semaphore,
     schema: Mutex<SchemaCache>,
@@ -73,7 +74,7 @@ impl Visitors {
             requests: semaphore(limits.visitor_calls),
             streams: semaphore(limits.visitor_streams),
             live_queries: semaphore(limits.visitor_streams * QUERIES_PER_STREAM),
-            threads: semaphore(THREADS_MAX),
+            threads: QueryThreads::new(THREAD_POOL),
             conversions: Semaphore::new(1),
             schema: Mutex::new(SchemaCache::default()),
         }
@@ -143,7 +144,8 @@ impl Visitors {
         loop {
             // Let the active module convert the JSON to a payload. For a visitor, `encode` calls `admit` first.
             let Encoded { module, payload } = cluster.encode(request).await?;
-            let thread_permit = Arc::clone(&self.threads).acquire_owned().await;
+            let function = cluster.queries.function_of(&cluster.state, module, &payload).await;
+            let thread_permit = self.threads.wait_for_thread(&Asker::Visitor, function).await;
             let view = cluster.state.view();
             // Start again if a different module has become active. It may have closed the query, or may not know about
             // visitors at all.

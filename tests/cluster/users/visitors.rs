@@ -115,6 +115,7 @@ async fn check_closed_queries(cluster: &Cluster, visitor: &str, closed: &Value) 
     let refusal = closed["detail"].as_str().unwrap();
     assert_eq!(lines.matches(refusal).count(), 2, "{lines}");
     let mut events = open(cluster, NODE, "/v1/live", visitor, r#"{"c":"c","d":"d"}"#).await;
-    let first = events.next().await.unwrap().data;
+    let mut first = events.next().await.unwrap().data;
+    first["d"]["problem"] = without_request_id(first["d"]["problem"].take());
     assert_eq!(first, json!({"c": {"answer": 1}, "d": {"problem": closed}}));
 }

@@ -12,14 +12,13 @@
 
 use std::time::Duration;
 
-use quorate_core::stored_modules::hash_of;
 use quorate_gateway::live_queries::{End, Share};
 use quorate_gateway::module_queries::Asker;
 use quorate_tests::till::{public_till, till};
 use serde_json::Value;
 use tokio::time::sleep;
 
-use super::{ANN, Api, VISITORS_MAX, call, ending, follower, start};
+use super::{ANN, Api, VISITORS_MAX, call, ending, follower, start, subscribe_as};
 use crate::backups::deploy;
 use crate::memory::wait_until;
 
@@ -116,9 +115,8 @@ async fn visitors_have_their_own_memory() {
 
     // The answer to `l` has 64 KiB in `till`. That now ends the subscription of a visitor, but not that of a client.
     // The test subscribes directly at the node, so it does not matter that `till` has no public queries.
-    let subscribe = |asker, share| {
-        live.subscribe(asker, share, hash_of(&till(true)), vec![(0, b"\"l\"".to_vec())])
-    };
+    let subscribe =
+        |asker, share| subscribe_as(host, asker, share, std::iter::once("l".to_owned()));
     let visitor = subscribe(Asker::Visitor, Share::of_visitor(now));
     let client = subscribe(Asker::Client(None), Share::of_client(now));
     sleep(Duration::from_secs(1)).await;

@@ -7,30 +7,42 @@
 //! A *subscriber* is one subscription, or a group of equal ones. A round has limited time, but a turn is never split: a
 //! subscriber that does not get its turn keeps all its marks for the next round. So its answers belong to one view.
 //! Each subscription belongs to an HTTP stream, which takes its answers from a *mailbox*.
+//!
+//! A slow query cannot be interrupted, so the next round begins without it, on another thread. A round holds the lock
+//! of the lane except while a query runs. The overtaken round finishes only its current turn, over its own view.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use parking_lot::{Mutex, MutexGuard};
 use quorate_core::module::ModuleHash;
 use quorate_core::state::StateView;
+use quorate_protocol::v2::TraceId;
 use quorate_raft::machine::changed_keys::Changes;
 use quorate_runtime::drive::Instant;
 use quorate_runtime::metrics::observe;
 use tokio::sync::mpsc;
 
+use super::queue::{Queue, Ticket};
 use super::range_index::RangeIndex;
-use super::shares::Lane;
-use super::subscribers::{Query, Subscriber};
-use super::turns::{Obstacle, Round};
-use super::{End, Hash, LiveQueryDeps, Mailbox, Progress, Share, Shared};
+use super::shares::{Lane, TOO_SLOW_BACKOFF};
+use super::subscribers::{Query, QueryCall, Subscriber};
+use super::turns::{Missed, Obstacle, Round, Run, TURN_TIME_MAX, Turn};
+use super::{End, Hash, LiveQuery, LiveQueryDeps, Mailbox, Progress, Share, Shared};
 use crate::module_queries::Asker;
 
 /// Shortest time from the start of a round to the start of the next.
 const ROUND_INTERVAL: Duration = Duration::from_millis(10);
 /// After this time a round begins no further turn, and the next round takes a newer view.
-const ROUND_TIME: Duration = Duration::from_millis(50);
+pub(super) const ROUND_TIME: Duration = Duration::from_millis(50);
+/// After this time the next round begins, even if a turn is still running.
+const OVERTAKE_AFTER: Duration = Duration::from_millis(75);
+/// Maximum number of rounds of a lane that run at the same time.
+const THREADS_MAX: usize = 4;
 /// Maximum number of HTTP streams that are woken before the task yields to the other tasks of the node.
 const WAKES_MAX: usize = 32;
 
@@ -51,13 +63,33 @@ pub(super) struct NewSubscription {
     pub(super) share: Share,
     /// The module for which the payloads were encoded.
     pub(super) module: ModuleHash,
-    /// The payload of each query, with the number by which the stream recognises its answers.
-    pub(super) payloads: Vec<(usize, Vec<u8>)>,
+    pub(super) request: TraceId,
+    pub(super) queries: Vec<LiveQuery>,
     /// Passes the answers to the subscription's HTTP stream.
     pub(super) mailbox: Arc<Mailbox>,
 }
 
+/// The event that makes another round necessary.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum NextRound {
+    Now,
+    AfterEntryOrMessage,
+    AfterMessage,
+}
+
+#[derive(Default)]
+struct RunningTurn {
+    /// The query that runs now.
+    call: Option<Arc<QueryCall>>,
+    missed: Missed,
+}
+
 struct Rounds {
+    messages: mpsc::UnboundedReceiver<Message>,
+    /// The number of the newest round.
+    newest: u64,
+    /// By the id of the subscriber.
+    running: BTreeMap<u64, RunningTurn>,
     deps: Arc<LiveQueryDeps>,
     shared: Arc<Shared>,
     /// Says which of the two tasks this is: the one for clients and users, or the one for visitors.
@@ -69,7 +101,7 @@ struct Rounds {
     /// Finds the queries that may have read a key.
     read_ranges: RangeIndex,
     /// Subscribers with marked queries, in the order of their turns. Some may have gone.
-    queue: VecDeque<u64>,
+    queue: Queue,
     /// The hash of each query that has run into its deadline, and the time at which it may run again. Without this
     /// record, the task would lose seconds again for each subscriber of such a query.
     too_slow: BTreeMap<Hash, Instant>,
@@ -77,7 +109,7 @@ struct Rounds {
     to_wake: mpsc::UnboundedSender<Arc<Mailbox>>,
 }
 
-/// Serves the subscriptions of a lane (either clients and users, or visitors), until `messages` is closed.
+/// Serves the subscriptions of a lane (either clients and users, or visitors).
 pub(super) async fn run(
     deps: Arc<LiveQueryDeps>,
     shared: Arc<Shared>,
@@ -86,17 +118,20 @@ pub(super) async fn run(
 ) {
     let (to_wake, filled_mailboxes) = mpsc::unbounded_channel();
     let rounds = Rounds {
+        messages,
+        newest: 0,
+        running: BTreeMap::new(),
         deps,
         shared,
         lane,
         subscribers: BTreeMap::new(),
         groups: BTreeMap::new(),
         read_ranges: RangeIndex::default(),
-        queue: VecDeque::new(),
+        queue: Queue::default(),
         too_slow: BTreeMap::new(),
         to_wake,
     };
-    tokio::join!(biased; rounds.run(messages), wake_streams(filled_mailboxes));
+    tokio::join!(biased; rounds.run(), wake_streams(filled_mailboxes));
 }
 
 /// Wakes streams, a few at a time. Otherwise one change would put thousands of tasks in front of those of Raft.
@@ -109,45 +144,52 @@ async fn wake_streams(mut filled: mpsc::UnboundedReceiver<Arc<Mailbox>>) {
     }
 }
 
+/// Returns true if the subscriber has time left in its share, and the running turns leave a thread for its queries.
+fn may_run(subscriber: &Subscriber, running: &BTreeMap<u64, RunningTurn>, now: Instant) -> bool {
+    let running = || running.values().filter_map(|turn| turn.call.as_ref());
+    let has_thread = |call: &QueryCall| {
+        call.thread_shares.iter().all(|share| {
+            let taken = running().filter(|other| other.thread_shares.contains(share)).count();
+            taken < share.threads_of(THREADS_MAX)
+        })
+    };
+    // An equal query would be just as slow, so it must not take a second thread.
+    let is_running = |call: &QueryCall| running().any(|other| other.identity == call.identity);
+    let mut marked = subscriber.queries.iter().filter(|query| query.is_marked);
+    !subscriber.share.must_wait(now)
+        && marked.all(|query| has_thread(&query.call) && !is_running(&query.call))
+}
+
 impl Rounds {
-    async fn run(mut self, mut messages: mpsc::UnboundedReceiver<Message>) {
+    async fn run(self) {
         let deps = Arc::clone(&self.deps);
+        let shared = Arc::clone(&self.shared);
+        let has_message = &shared.has_message[self.lane as usize];
+        let rounds = Arc::new(Mutex::new(self));
         let mut applied = deps.apply_status.applied();
+        let mut overtaken = FuturesUnordered::new();
+        let mut next = NextRound::AfterMessage;
         loop {
-            // With no turn left over, wait for a message or a new entry.
-            if self.queue.is_empty() {
-                let has_subscribers = !self.subscribers.is_empty();
+            if overtaken.len() == THREADS_MAX {
+                overtaken.next().await;
+            } else if next != NextRound::Now {
                 tokio::select! {
                     biased;
-                    message = messages.recv() => match message {
-                        Some(message) => self.handle(message),
-                        None => return,
-                    },
-                    _ = applied.changed(), if has_subscribers => {}
+                    () = has_message.notified() => {}
+                    Some(_) = overtaken.next() => {}
+                    _ = applied.changed(), if next == NextRound::AfterEntryOrMessage => {}
                 }
             }
-            while let Ok(message) = messages.try_recv() {
-                self.handle(message);
-            }
-            if self.subscribers.is_empty() {
-                // Without subscribers, the apply thread need not collect changed keys. It begins again when the next
-                // round calls `take`.
-                deps.apply_status.changed_keys()[self.lane as usize].pause();
-                self.queue.clear();
-                continue;
-            }
-            // On a follower, this asks the leader to send entries and commits at once.
-            deps.apply_status.note_waiting_client();
             // The round will see all entries so far, so only a later one needs to wake the task again.
             applied.mark_unchanged();
             let began = deps.driver.now();
-            // The round blocks, so the whole state moves to a thread, and back.
-            let round = move || {
-                self.round();
-                self
-            };
-            self = deps.driver.blocking(round).await;
-            observe(&deps.metrics.live_round_duration, deps.driver.now() - began);
+            let rounds = Arc::clone(&rounds);
+            let mut round = Box::pin(deps.driver.blocking(move || Self::round(&mut rounds.lock())));
+            let ended = tokio::time::timeout(OVERTAKE_AFTER, &mut round).await;
+            if ended.is_err() {
+                overtaken.push(round);
+            }
+            next = ended.unwrap_or(NextRound::Now);
             tokio::time::sleep_until(began + ROUND_INTERVAL).await;
         }
     }
@@ -160,19 +202,20 @@ impl Rounds {
     }
 
     fn subscribe(&mut self, subscription: NewSubscription) {
-        let NewSubscription { id, group, asker, share, module, payloads, mailbox } = subscription;
-        self.deps.metrics.live_queries.inc_by(payloads.len() as i64);
+        let NewSubscription { id, group, asker, share, module, request, queries, mailbox } =
+            subscription;
+        self.deps.metrics.live_queries.inc_by(queries.len() as i64);
         let subscriber_id = match group {
             Some(group) => *self.groups.entry(group).or_insert(id),
             None => id,
         };
         let subscriber = self.subscribers.entry(subscriber_id).or_insert_with(|| {
-            let queries = payloads
-                .into_iter()
-                .map(|(number, payload)| Query::new(number, &asker, payload))
-                .collect();
+            let ticket = Ticket::new(subscriber_id, &asker, &queries);
+            let queries = queries.into_iter().map(|query| Query::new(query, &asker)).collect();
             Subscriber {
                 asker,
+                request,
+                ticket,
                 share,
                 module,
                 group,
@@ -184,9 +227,12 @@ impl Rounds {
         // Even if its group exists, the new mailbox needs all answers, from a view that is newer than the subscription.
         subscriber.mark_all();
         let now = self.deps.driver.now();
-        subscriber.enqueue(subscriber_id, &mut self.queue, now);
+        subscriber.enqueue(&mut self.queue, now);
         mailbox.content.lock().progress = Progress::Waiting(now);
         subscriber.mailboxes.insert(id, mailbox);
+        if let Some(turn) = self.running.get_mut(&subscriber_id) {
+            turn.missed.subscriptions.insert(id);
+        }
     }
 
     /// Removes a subscription, and also its subscriber if no other subscription shares it.
@@ -216,33 +262,53 @@ impl Rounds {
     }
 
     /// Runs the three steps of a round. Blocks.
-    fn round(&mut self) {
-        let deps = Arc::clone(&self.deps);
-        let shared = Arc::clone(&self.shared);
-        let changed_keys = &deps.apply_status.changed_keys()[self.lane as usize];
+    fn round(this: &mut MutexGuard<'_, Self>) -> NextRound {
+        let deps = Arc::clone(&this.deps);
+        let shared = Arc::clone(&this.shared);
+        let began = deps.driver.now();
+        this.newest += 1;
+        while let Ok(message) = this.messages.try_recv() {
+            this.handle(message);
+        }
+        let changed_keys = &deps.apply_status.changed_keys()[this.lane as usize];
+        if this.subscribers.is_empty() {
+            // Without subscribers, the apply thread need not collect changed keys. It begins again when the next
+            // round calls `take`.
+            changed_keys.pause();
+            this.queue = Queue::default();
+            return NextRound::AfterMessage;
+        }
+        // On a follower, this asks the leader to send entries and commits at once.
+        deps.apply_status.note_waiting_client();
         // The view is taken under the same lock as the keys, so no change falls between the two.
         let (view, index, changes) = changed_keys.take(|| {
             let view = deps.state.view();
             let index = view.applied_index();
             (view as Arc<dyn StateView>, index)
         });
-        self.mark(&changes);
-        if !self.queue.is_empty() {
+        this.mark(&changes);
+        let changes = Arc::new(changes);
+        for turn in this.running.values_mut() {
+            turn.missed.changes.push(Arc::clone(&changes));
+        }
+        // The keep-alives of a stream tell its client that the answers are valid up to this entry, unless the stream
+        // waits for a turn.
+        shared.index[this.lane as usize].store(index, Ordering::Release);
+        if !this.queue.is_empty() {
             // `batch` runs queries over the view, and records the keys that they read. `runs` remembers the queries
             // that have run in this round, so that equal ones can share a run.
             let round = Round {
                 deps: &deps,
                 shared: &shared,
-                to_wake: self.to_wake.clone(),
+                to_wake: this.to_wake.clone(),
                 index,
                 batch: deps.queries.recording_over(&view, index),
                 runs: BTreeMap::new(),
             };
-            self.take_turns(round);
+            Self::take_turns(this, round);
         }
-        // The keep-alives of a stream tell its client that the answers are valid up to this entry, unless the stream
-        // still waits for a turn.
-        shared.index[self.lane as usize].store(index, Ordering::Release);
+        observe(&deps.metrics.live_round_duration, deps.driver.now() - began);
+        if this.queue.is_empty() { NextRound::AfterEntryOrMessage } else { NextRound::Now }
     }
 
     /// Marks the queries that have read a changed key, and queues their subscribers.
@@ -251,9 +317,9 @@ impl Rounds {
         match changes {
             // The keys are not known, or something has changed that can affect any answer, such as the module.
             Changes::Everything => {
-                for (id, subscriber) in &mut self.subscribers {
+                for subscriber in self.subscribers.values_mut() {
                     subscriber.mark_all();
-                    subscriber.enqueue(*id, &mut self.queue, now);
+                    subscriber.enqueue(&mut self.queue, now);
                 }
             }
             Changes::Keys(keys) => {
@@ -263,7 +329,7 @@ impl Rounds {
                     // The index only says that the query may have read a changed key, so check its exact reads.
                     if !query.is_marked && query.reads.contains_any(keys) {
                         query.is_marked = true;
-                        subscriber.enqueue(id, &mut self.queue, now);
+                        subscriber.enqueue(&mut self.queue, now);
                     }
                 }
             }
@@ -271,43 +337,99 @@ impl Rounds {
     }
 
     /// Gives turns to the queued subscribers, until the queue is empty or the time of the round is up.
-    fn take_turns(&mut self, mut round: Round<'_>) {
+    fn take_turns(this: &mut MutexGuard<'_, Self>, mut round: Round<'_>) {
         let driver = &round.deps.driver;
-        let round_began = driver.now();
-        self.too_slow.retain(|_, until| *until > round_began);
-        // These subscribers stay queued, for a later round.
-        let mut postponed = Vec::new();
-        let mut now = round_began;
-        while now < round_began + ROUND_TIME
-            && let Some(id) = self.queue.pop_front()
+        let number = this.newest;
+        let began = driver.now();
+        this.too_slow.retain(|_, until| *until > began);
+        this.queue.begin_round();
+        // Once a newer round has marked queries, this round's view is too old for them.
+        while this.newest == number
+            && driver.now() < began + ROUND_TIME
+            && let Some(ticket) = this.next_ticket(driver.now())
         {
-            let Some(subscriber) = self.subscribers.get_mut(&id) else { continue };
-            // The subscriber has used more than its share of the time.
-            if subscriber.share.must_wait(now) {
-                postponed.push(id);
-                continue;
+            Self::take_turn(this, &mut round, ticket);
+        }
+    }
+
+    /// Returns the next subscriber that may run now. The others stay queued, for a later round.
+    fn next_ticket(&mut self, now: Instant) -> Option<Ticket> {
+        let is_ready = |id| {
+            self.subscribers
+                .get(&id)
+                .is_some_and(|subscriber| may_run(subscriber, &self.running, now))
+        };
+        loop {
+            let ticket = self.queue.pop(is_ready)?;
+            if is_ready(ticket.subscriber) {
+                return Some(ticket);
             }
-            let turn_began = now;
-            let turn = round.take_turn(id, subscriber, &mut self.read_ranges, &mut self.too_slow);
-            now = driver.now();
-            subscriber.share.count_turn(turn_began, now);
-            match turn {
-                Ok(()) => {}
-                // No query can run now, for example because the engine has no instance to spare.
-                Err(Obstacle::Busy) => postponed.push(id),
-                Err(Obstacle::TooSlow) => {
-                    // A subscriber gets a second chance, unless it had one recently.
-                    let is_forgiven = subscriber.share.forgive(now);
-                    if is_forgiven {
-                        postponed.push(id);
-                    } else {
-                        self.end(id, End::TooSlow);
-                    }
-                }
-                Err(Obstacle::End(end)) => self.end(id, end),
+            if self.subscribers.contains_key(&ticket.subscriber) {
+                self.queue.push(ticket);
             }
         }
-        self.queue.extend(postponed);
+    }
+
+    fn take_turn(this: &mut MutexGuard<'_, Self>, round: &mut Round<'_>, ticket: Ticket) {
+        let id = ticket.subscriber;
+        let Some(subscriber) = this.subscribers.get_mut(&id) else { return };
+        // The batch has no module if no query can run now, for example because the engine has no instance to spare.
+        let Some(module) = round.batch.module() else { return this.queue.push(ticket) };
+        if module != subscriber.module {
+            return this.end(id, End::ModuleChanged);
+        }
+        let turn = Turn::begin(subscriber);
+        let began = round.deps.driver.now();
+        let runs = Self::run_queries(this, round, id, &turn);
+        let now = round.deps.driver.now();
+
+        let this = &mut **this;
+        let missed = this.running.remove(&id).unwrap_or_default().missed;
+        turn.share.count_turn(began, now);
+        this.queue.count_turn(ticket, now - began);
+        let Some(subscriber) = this.subscribers.get_mut(&id) else { return };
+        match runs
+            .and_then(|runs| round.finish_turn(subscriber, runs, &missed, &mut this.read_ranges))
+        {
+            Ok(()) => {}
+            Err(Obstacle::End(end)) => return this.end(id, end),
+            // A subscriber gets a second chance, unless it had one recently.
+            Err(Obstacle::TooSlow) if !turn.share.forgive(now) => {
+                return this.end(id, End::TooSlow);
+            }
+            Err(Obstacle::TooSlow | Obstacle::Busy) => {
+                for (position, _) in turn.calls {
+                    subscriber.queries[position].is_marked = true;
+                }
+            }
+        }
+        if subscriber.is_queued {
+            this.queue.push(ticket);
+        }
+    }
+
+    /// Returns a run for each query of a turn, with its position in the subscriber. Releases the lock meanwhile.
+    fn run_queries(
+        this: &mut MutexGuard<'_, Self>,
+        round: &mut Round<'_>,
+        id: u64,
+        turn: &Turn,
+    ) -> Result<Vec<(usize, Run)>, Obstacle> {
+        let driver = &round.deps.driver;
+        let deadline = driver.now() + TURN_TIME_MAX;
+        let mut runs = Vec::new();
+        for (position, call) in &turn.calls {
+            if driver.now() > deadline || this.too_slow.contains_key(&call.identity) {
+                return Err(Obstacle::TooSlow);
+            }
+            this.running.entry(id).or_default().call = Some(Arc::clone(call));
+            let run = MutexGuard::unlocked(this, || round.run(turn, call));
+            if matches!(run, Err(Obstacle::TooSlow)) {
+                this.too_slow.insert(call.identity, driver.now() + TOO_SLOW_BACKOFF);
+            }
+            runs.push((*position, run?));
+        }
+        Ok(runs)
     }
 
     /// Removes a subscriber, and tells all its subscriptions why.

@@ -3,20 +3,26 @@
 //! A query is *marked* if it must run: because it is new, or because a key that it has read has changed. A subscriber
 //! with a marked query is *queued*, and waits for its *turn*, in which its marked queries run and lose their marks.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use quorate_core::module::ModuleHash;
 use quorate_core::read_set::ReadSet;
+use quorate_protocol::v2::TraceId;
 use quorate_runtime::drive::Instant;
 
-use super::{Hash, Mailbox, Progress, Reservation, Share};
+use super::queue::{Queue, Ticket};
+use super::{Hash, LiveQuery, Mailbox, Progress, Reservation, Share};
 use crate::module_queries::Asker;
+use crate::thread_shares::ThreadShare;
 
 /// One subscription, or a *group* of visitors' subscriptions with equal queries.
 pub(super) struct Subscriber {
     /// The sender of the queries, as the module sees it.
     pub(super) asker: Asker,
+    /// The request of the first subscription.
+    pub(super) request: TraceId,
+    pub(super) ticket: Ticket,
     /// The subscriber's budget of memory and time.
     pub(super) share: Share,
     /// The module for which the payloads were encoded.
@@ -26,16 +32,14 @@ pub(super) struct Subscriber {
     pub(super) queries: Vec<Query>,
     /// The *mailbox* of each subscription, by its id. The subscription's stream takes the answers from there.
     pub(super) mailboxes: BTreeMap<u64, Arc<Mailbox>>,
+    /// Stays true until the end of the turn.
     pub(super) is_queued: bool,
 }
 
 pub(super) struct Query {
     /// The subscriber's number for the query.
     pub(super) number: usize,
-    pub(super) payload: Vec<u8>,
-    /// Hash of the sender and the payload. Queries with the same identity run only once in a *round*, in which all
-    /// turns share one view of the data.
-    pub(super) identity: Hash,
+    pub(super) call: Arc<QueryCall>,
     pub(super) is_marked: bool,
     /// The ranges of keys that the last run has read.
     pub(super) reads: Arc<ReadSet>,
@@ -45,6 +49,15 @@ pub(super) struct Query {
     pub(super) answer_hash: Option<Hash>,
 }
 
+/// The part of a query that a thread needs to run it.
+pub(super) struct QueryCall {
+    pub(super) payload: Vec<u8>,
+    /// Hash of the sender and the payload. Queries with the same identity run only once in a *round*, in which all
+    /// turns share one view of the data.
+    pub(super) identity: Hash,
+    pub(super) thread_shares: [ThreadShare; 4],
+}
+
 impl Subscriber {
     pub(super) fn mark_all(&mut self) {
         for query in &mut self.queries {
@@ -52,8 +65,8 @@ impl Subscriber {
         }
     }
 
-    /// Puts the subscriber's `id` at the end of the queue, unless it is queued already.
-    pub(super) fn enqueue(&mut self, id: u64, queue: &mut VecDeque<u64>, now: Instant) {
+    /// Puts the subscriber into the queue, unless it is queued already.
+    pub(super) fn enqueue(&mut self, queue: &mut Queue, now: Instant) {
         if self.is_queued {
             return;
         }
@@ -61,16 +74,20 @@ impl Subscriber {
         for mailbox in self.mailboxes.values() {
             mailbox.content.lock().progress = Progress::Waiting(now);
         }
-        queue.push_back(id);
+        queue.push(self.ticket);
     }
 }
 
 impl Query {
-    pub(super) fn new(number: usize, asker: &Asker, payload: Vec<u8>) -> Self {
+    pub(super) fn new(query: LiveQuery, asker: &Asker) -> Self {
+        let call = QueryCall {
+            identity: identity_of(asker, &query.payload),
+            thread_shares: ThreadShare::all_of(asker, query.function),
+            payload: query.payload,
+        };
         Self {
-            number,
-            identity: identity_of(asker, &payload),
-            payload,
+            number: query.number,
+            call: Arc::new(call),
             is_marked: true,
             reads: Arc::default(),
             reads_memory: None,

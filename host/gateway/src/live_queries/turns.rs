@@ -9,24 +9,24 @@
 //! A turn delivers nothing unless all marked queries have run. So the answers of a subscriber always belong to one
 //! view of the data.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::module::Trap;
 use quorate_core::read_set::ReadSet;
-use quorate_protocol::v2::Outcome;
-use quorate_runtime::drive::Instant;
+use quorate_protocol::v2::{Outcome, TraceId};
+use quorate_raft::machine::changed_keys::Changes;
 use tokio::sync::{OnceCell, mpsc};
 
 use super::range_index::RangeIndex;
-use super::shares::TOO_SLOW_BACKOFF;
-use super::subscribers::{Query, Subscriber};
-use super::{Answer, End, Hash, LiveQueryDeps, Mailbox, Progress, Shared, Update};
-use crate::module_queries::{QueryBatch, QueryRequest};
+use super::subscribers::{QueryCall, Subscriber};
+use super::{Answer, End, Hash, LiveQueryDeps, Mailbox, Progress, Share, Shared, Update};
+use crate::module_queries::{Asker, QueryBatch, QueryRequest};
+use crate::monitor::RequestName;
 
 /// After this time a turn begins no further query, and counts as too slow.
-const TURN_TIME_MAX: Duration = Duration::from_secs(2);
+pub(super) const TURN_TIME_MAX: Duration = Duration::from_secs(2);
 /// Memory for a range of keys and its entry in the [`RangeIndex`], not counting the keys themselves.
 const RANGE_BYTES: usize = 128;
 /// Tells `reserve` that the bytes are for one query. It grants a small amount for each query, even if memory is short.
@@ -52,6 +52,50 @@ pub(super) struct Run {
     reads: Arc<ReadSet>,
 }
 
+/// A copy of all that a turn needs from its subscriber, which later rounds may change or remove meanwhile.
+pub(super) struct Turn {
+    asker: Asker,
+    request: TraceId,
+    pub(super) share: Share,
+    /// The queries to run, with their positions in the subscriber.
+    pub(super) calls: Vec<(usize, Arc<QueryCall>)>,
+}
+
+impl Turn {
+    /// Takes the marks from the subscriber's queries.
+    pub(super) fn begin(subscriber: &mut Subscriber) -> Self {
+        let mut calls = Vec::new();
+        for (position, query) in subscriber.queries.iter_mut().enumerate() {
+            if std::mem::take(&mut query.is_marked) {
+                calls.push((position, Arc::clone(&query.call)));
+            }
+        }
+        Self {
+            asker: subscriber.asker.clone(),
+            request: subscriber.request.clone(),
+            share: subscriber.share.clone(),
+            calls,
+        }
+    }
+}
+
+/// The events that later rounds have seen while a turn was running.
+#[derive(Default)]
+pub(super) struct Missed {
+    pub(super) changes: Vec<Arc<Changes>>,
+    /// The subscriptions that have joined the group. The view of the turn is too old for them.
+    pub(super) subscriptions: BTreeSet<u64>,
+}
+
+impl Missed {
+    fn affects(&self, reads: &ReadSet) -> bool {
+        self.changes.iter().any(|changes| match &**changes {
+            Changes::Keys(keys) => reads.contains_any(keys),
+            Changes::Everything => true,
+        })
+    }
+}
+
 /// The state that all turns of a round share. They see the same view of the data.
 pub(super) struct Round<'a> {
     pub(super) deps: &'a LiveQueryDeps,
@@ -67,27 +111,24 @@ pub(super) struct Round<'a> {
 }
 
 impl Round<'_> {
-    /// Gives the subscriber `id` its turn. Blocks.
+    /// Records in `read_ranges` which keys the `runs` of a turn have read, and delivers their answers. The subscriber
+    /// stays queued if it has missed a change.
     ///
-    /// The turn runs the marked queries, records in `read_ranges` which keys they have read, and delivers the answers.
     /// Changed answers and the ranges of read keys take memory. The turn fails if they do not fit into the subscriber's
     /// `share` of the memory.
-    ///
-    /// `too_slow` has the identities of the queries that may not run now. A query that reaches its deadline is added
-    /// there, with the end of its backoff.
-    pub(super) fn take_turn(
-        &mut self,
-        id: u64,
+    pub(super) fn finish_turn(
+        &self,
         subscriber: &mut Subscriber,
+        runs: Vec<(usize, Run)>,
+        missed: &Missed,
         read_ranges: &mut RangeIndex,
-        too_slow: &mut BTreeMap<Hash, Instant>,
     ) -> Result<(), Obstacle> {
-        let runs = self.run_marked(subscriber, too_slow)?;
+        let id = subscriber.ticket.subscriber;
         // Adding a mailbox marks all queries (`rounds.rs`). So if a mailbox is new, this list gets an answer for each.
         let mut all_answers = Vec::with_capacity(runs.len());
         let mut changed_answers = Vec::new();
         for (position, Run { answer, answer_hash, reads }) in runs {
-            subscriber.queries[position].is_marked = false;
+            subscriber.queries[position].is_marked |= missed.affects(&reads);
             self.replace_reads(id, subscriber, position, reads, read_ranges)?;
             let query = &mut subscriber.queries[position];
             let is_unchanged = query.answer_hash == Some(answer_hash);
@@ -102,9 +143,16 @@ impl Round<'_> {
             }
             all_answers.push((query.number, answer));
         }
-        subscriber.is_queued = false;
-        for mailbox in subscriber.mailboxes.values() {
-            self.deliver(mailbox, &all_answers, &changed_answers);
+        subscriber.is_queued = subscriber.queries.iter().any(|query| query.is_marked);
+        let progress = if subscriber.is_queued {
+            Progress::Waiting(self.deps.driver.now())
+        } else {
+            Progress::Current
+        };
+        for (subscription, mailbox) in &subscriber.mailboxes {
+            if !missed.subscriptions.contains(subscription) {
+                self.deliver(mailbox, progress, &all_answers, &changed_answers);
+            }
         }
         Ok(())
     }
@@ -132,50 +180,23 @@ impl Round<'_> {
         Ok(())
     }
 
-    /// Returns a run for each marked query, with the position of the query in the subscriber.
-    fn run_marked(
-        &mut self,
-        subscriber: &Subscriber,
-        too_slow: &mut BTreeMap<Hash, Instant>,
-    ) -> Result<Vec<(usize, Run)>, Obstacle> {
-        // The batch has no module if no query can run now.
-        let module = self.batch.module().ok_or(Obstacle::Busy)?;
-        if module != subscriber.module {
-            return Err(Obstacle::End(End::ModuleChanged));
-        }
-        let driver = &self.deps.driver;
-        let deadline = driver.now() + TURN_TIME_MAX;
-        let mut runs = Vec::new();
-        for (position, query) in subscriber.queries.iter().enumerate() {
-            if !query.is_marked {
-                continue;
-            }
-            if driver.now() > deadline || too_slow.contains_key(&query.identity) {
-                return Err(Obstacle::TooSlow);
-            }
-            let run = self.run(subscriber, query);
-            if matches!(run, Err(Obstacle::TooSlow)) {
-                too_slow.insert(query.identity, driver.now() + TOO_SLOW_BACKOFF);
-            }
-            runs.push((position, run?));
-        }
-        Ok(runs)
-    }
-
-    /// Runs a query, unless an equal one has already run in this round.
-    fn run(&mut self, subscriber: &Subscriber, query: &Query) -> Result<Run, Obstacle> {
+    /// Runs a query, unless an equal one has already run in this round. Blocks.
+    pub(super) fn run(&mut self, turn: &Turn, query: &QueryCall) -> Result<Run, Obstacle> {
         if let Some(run) = self.runs.get(&query.identity) {
             return Ok(run.clone());
         }
         self.deps.metrics.live_query_runs.inc();
-        let outcome = self.batch.answer(QueryRequest::default(), &subscriber.asker, &query.payload);
+        let name = Some(RequestName::Http(turn.request.clone()));
+        let request = QueryRequest { name, ..QueryRequest::default() };
+        let outcome = self.batch.answer(request, &turn.asker, &query.payload);
         let reads = Arc::new(self.batch.take_reads());
         let content = AnswerContent::of(&outcome)?;
         let answer_hash = content.to_hash();
-        // A lack of memory is no error yet, because an unchanged answer need not be kept. `take_turn` decides.
+        // A lack of memory is no error yet, because an unchanged answer need not be kept. `finish_turn` decides.
         let bytes = content.payload.len();
-        let memory = self.shared.memory.reserve(&subscriber.share, bytes, ONE_QUERY);
-        let answer = Arc::new(Answer { outcome, json: OnceCell::new(), memory });
+        let memory = self.shared.memory.reserve(&turn.share, bytes, ONE_QUERY);
+        let request = turn.request.clone();
+        let answer = Arc::new(Answer { outcome, request, json: OnceCell::new(), memory });
         let run = Run { answer, answer_hash, reads };
         self.runs.insert(query.identity, run.clone());
         Ok(run)
@@ -186,11 +207,12 @@ impl Round<'_> {
     fn deliver(
         &self,
         mailbox: &Arc<Mailbox>,
+        progress: Progress,
         all_answers: &[(usize, Arc<Answer>)],
         changed_answers: &[(usize, Arc<Answer>)],
     ) {
         let mut content = mailbox.content.lock();
-        content.progress = Progress::Current;
+        content.progress = progress;
         let is_first_update = !content.has_had_update;
         content.has_had_update = true;
         if !is_first_update && changed_answers.is_empty() {

@@ -43,9 +43,11 @@ pub(super) fn line_for(call: &EndedCall<'_>, waited: Duration) -> Option<Diagnos
     match &call.origin.request {
         Some(RequestName::Http(id)) => text += &format!(" request={}", id.as_str()),
         Some(RequestName::Session(session)) => text += &format!(" session={session}"),
-        Some(RequestName::Command(session, id)) => {
+        Some(RequestName::Numbered(Some(session), id)) => {
             text += &format!(" session={session} request={id}")
         }
+        Some(RequestName::Numbered(None, id)) => text += &format!(" request={id}"),
+        Some(RequestName::Timer(digest)) => text += &format!(" {digest}"),
         None => {}
     }
     Some(Diagnostic::Call { level, text: printable(text.as_bytes()) })

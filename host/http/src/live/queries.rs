@@ -7,13 +7,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_core::module::{ModuleHash, PayloadKind};
-use quorate_gateway::live_queries::{Share, Subscription};
+use quorate_gateway::live_queries::{LiveQuery, Share, Subscription};
+use quorate_protocol::v2::TraceId;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
 use crate::api::Api;
 use crate::cluster::Cluster;
-use crate::payloads::{RequestError, RequestJson};
+use crate::payloads::{Encoded, RequestError, RequestJson};
 use crate::problem::Problem;
 use crate::sender::Sender;
 
@@ -25,7 +26,7 @@ const SUBSCRIBE_BACKOFF: Duration = Duration::from_millis(100);
 pub(super) struct Query {
     /// The label as a JSON string, with its quotes. `None` for the query in a path.
     pub(super) label: Option<String>,
-    request: RequestJson,
+    pub(super) request: RequestJson,
     /// Hash of the answer or problem that was sent last.
     pub(super) sent_hash: Option<[u8; 16]>,
 }
@@ -84,13 +85,14 @@ pub(super) struct Refusal {
 pub(super) async fn subscribe(
     api: &Api,
     sender: &Sender,
+    request: &TraceId,
     share: &Share,
     queries: &[Query],
 ) -> Result<Subscribed, Problem> {
     let cluster = &api.started()?.cluster;
     let deadline = api.driver.now() + SUBSCRIBE_TIME_MAX;
     loop {
-        match try_subscribe(cluster, sender, share, queries).await {
+        match try_subscribe(cluster, sender, request, share, queries).await {
             Ok(subscribed) => return Ok(subscribed),
             Err(reason) if api.driver.now() > deadline => return Err(api.gave_up(&reason)),
             Err(_) => api.driver.sleep(SUBSCRIBE_BACKOFF).await,
@@ -102,15 +104,19 @@ pub(super) async fn subscribe(
 async fn try_subscribe(
     cluster: &Cluster,
     sender: &Sender,
+    request: &TraceId,
     share: &Share,
     queries: &[Query],
 ) -> Result<Subscribed, String> {
     let activation = current_activation(cluster)?;
-    let mut payloads = Vec::new();
+    let mut accepted = Vec::new();
     let mut refusals = Vec::new();
     for (position, query) in queries.iter().enumerate() {
         match cluster.encode(&query.request).await {
-            Ok(encoded) => payloads.push((position, encoded.payload)),
+            Ok(Encoded { module, payload }) => {
+                let function = cluster.queries.function_of(&cluster.state, module, &payload).await;
+                accepted.push(LiveQuery { number: position, function, payload });
+            }
             Err(RequestError::Refused(problem)) => refusals.push(Refusal { position, problem }),
             Err(RequestError::NotNow(reason)) => return Err(reason),
         }
@@ -119,8 +125,13 @@ async fn try_subscribe(
     if current_activation(cluster)? != activation {
         return Err("the module has changed".to_owned());
     }
-    let subscription =
-        cluster.live_queries.subscribe(sender.asker(), share.clone(), activation.module, payloads);
+    let subscription = cluster.live_queries.subscribe(
+        sender.asker(),
+        request.clone(),
+        share.clone(),
+        activation.module,
+        accepted,
+    );
     Ok(Subscribed { subscription, refusals })
 }
 

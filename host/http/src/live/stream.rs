@@ -20,11 +20,14 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::StatusCode;
+use quorate_core::function::FunctionKind;
 use quorate_core::records::half_hash;
 use quorate_gateway::live_queries::{
     Answer, AnswerJson, End, Reservation, Share, Subscription, Update,
 };
+use quorate_protocol::v2::TraceId;
 use quorate_runtime::drive::Instant;
+use quorate_schema::function_name;
 use tokio::sync::watch;
 
 use super::queries::{Query, Refusal, Subscribed, subscribe};
@@ -35,6 +38,7 @@ use crate::place::NamedPlace;
 use crate::problem::Problem;
 use crate::routes::ApiRequest;
 use crate::sender::Sender;
+use crate::trace::Trace;
 
 /// A silent stream gets a keep-alive after this time: an SSE comment, which is a line that begins with a colon. Clients
 /// expect one within five seconds.
@@ -45,6 +49,7 @@ const WAITING_TIME_MAX: Duration = Duration::from_secs(10);
 pub(super) struct LiveStream {
     api: Arc<Api>,
     sender: Sender,
+    request: TraceId,
     /// The partition that the reader expects this cluster to be.
     place: NamedPlace,
     /// The memory and the running time that the reader's queries may use.
@@ -70,22 +75,25 @@ struct QueryResult<'a> {
     /// The position of the query in the stream.
     position: usize,
     json: &'a AnswerJson,
+    /// True if the query has run for this stream, so that a failure already has its line in the log.
+    is_logged: bool,
 }
 
 impl QueryResult<'_> {
-    /// Returns the text of a field of a JSON object, in pieces. The first piece is a comma.
-    fn field_pieces<'a>(&'a self, label: &'a str) -> [&'a str; 5] {
+    /// Returns the text of a field of a JSON object, in pieces. The first piece is a comma. `opening` replaces the first
+    /// brace of a problem.
+    fn field_pieces<'a>(&'a self, label: &'a str, opening: &'a str) -> [&'a str; 6] {
         match &self.json.text {
-            Ok(json) => [",", label, r#":{"answer":"#, json.as_str(), "}"],
-            Err(json) => [",", label, r#":{"problem":"#, json.as_str(), "}"],
+            Ok(json) => [",", label, r#":{"answer":"#, "", json.as_str(), "}"],
+            Err(json) => [",", label, r#":{"problem":"#, opening, &json[1..], "}"],
         }
     }
 
     /// Returns the lines of an event that has only this result, in pieces.
-    fn event_pieces(&self) -> [&str; 2] {
+    fn event_pieces<'a>(&'a self, opening: &'a str) -> [&'a str; 3] {
         match &self.json.text {
-            Ok(json) => ["data: ", json.as_str()],
-            Err(json) => ["event: problem\ndata: ", json.as_str()],
+            Ok(json) => ["data: ", "", json.as_str()],
+            Err(json) => ["event: problem\ndata: ", opening, &json[1..]],
         }
     }
 }
@@ -104,6 +112,7 @@ impl LiveStream {
             clients_changed: api.clients_changed(),
             api,
             sender: request.sender.clone(),
+            request: request.trace.id.clone(),
             place: request.place,
             share,
             queries,
@@ -123,6 +132,10 @@ impl LiveStream {
             let (event, rest) = match stream.next().await {
                 Ok(event) => (event, Some(stream)),
                 Err(problem) => {
+                    let only_query =
+                        if let [query] = &stream.queries[..] { Some(query) } else { None };
+                    stream.log_failure(only_query, problem.slug());
+                    let problem = problem.in_request(&stream.request);
                     (format!("event: end\ndata: {}\n\n", stream.json_of(problem)), None)
                 }
             };
@@ -231,7 +244,8 @@ impl LiveStream {
             Ok(update) => self.event_for(update).await,
             Err(End::ModuleChanged) => {
                 let subscribed =
-                    subscribe(&self.api, &self.sender, &self.share, &self.queries).await?;
+                    subscribe(&self.api, &self.sender, &self.request, &self.share, &self.queries)
+                        .await?;
                 self.subscription = subscribed.subscription;
                 self.refusals = subscribed.refusals;
                 Ok(None)
@@ -258,19 +272,25 @@ impl LiveStream {
         self.place.check_answer(&started.cluster, index).await?;
         let mut refusals = Vec::new();
         for Refusal { position, problem } in std::mem::take(&mut self.refusals) {
-            refusals.push((position, with_hash(Err(self.json_of(problem)))));
+            refusals.push((position, self.problem_json(problem)));
         }
         let mut results = Vec::new();
         for (position, json) in &refusals {
-            results.push(QueryResult { position: *position, json });
+            results.push(QueryResult { position: *position, json, is_logged: false });
         }
         for (position, answer) in &answers {
             // Streams with the same query share an answer, and only the first one converts it.
             let json = answer.json.get_or_init(|| self.convert(started, index, answer)).await;
-            results.push(QueryResult { position: *position, json });
+            let is_logged = answer.request == self.request;
+            results.push(QueryResult { position: *position, json, is_logged });
         }
         // Send only the results that differ from those which the reader has. After a new subscription, many do not.
         results.retain(|result| self.mark_as_sent(result));
+        for result in results.iter().filter(|result| !result.is_logged) {
+            if let Some(slug) = &result.json.slug {
+                self.log_failure(Some(&self.queries[result.position]), slug);
+            }
+        }
         self.index = index;
         if results.is_empty() {
             return Ok(None);
@@ -296,7 +316,7 @@ impl LiveStream {
         };
         match answer_json(&started.cluster, &self.sender, index, answer.outcome.clone()).await {
             Ok(json) => with_hash(Ok(on_one_line(&json))),
-            Err(problem) => with_hash(Err(self.json_of(problem))),
+            Err(problem) => self.problem_json(problem),
         }
     }
 
@@ -305,11 +325,13 @@ impl LiveStream {
     /// A stream either has labelled queries, whose results become the fields of one JSON object, or it has a single
     /// query without a label, whose result is the whole event.
     fn format_event(&mut self, index: u64, results: &[QueryResult<'_>]) -> Result<String, Problem> {
+        // Streams share the JSON of a problem, so each adds its own request id here.
+        let opening = format!(r#"{{"request":{},"#, serde_json::Value::from(self.request.as_str()));
         let mut pieces: Vec<&str> = Vec::new();
         for result in results {
             match &self.queries[result.position].label {
-                Some(label) => pieces.extend(result.field_pieces(label)),
-                None => pieces.extend(result.event_pieces()),
+                Some(label) => pieces.extend(result.field_pieces(label, &opening)),
+                None => pieces.extend(result.event_pieces(&opening)),
             }
         }
         // Many queries can have the same large answer, so reserve the memory before copying it.
@@ -323,6 +345,19 @@ impl LiveStream {
             Ok(format!("id: {index}\ndata: {{{fields}}}\n\n"))
         } else {
             Ok(format!("id: {index}\n{text}\n\n"))
+        }
+    }
+
+    fn log_failure(&self, query: Option<&Query>, slug: &str) {
+        let name = query.and_then(|query| function_name(&query.request.json)).unwrap_or_default();
+        let trace = Trace { id: self.request.clone(), began: self.api.driver.now() };
+        trace.log(&self.api, Some(&self.sender), FunctionKind::Query, &name, slug);
+    }
+
+    fn problem_json(&self, problem: Problem) -> AnswerJson {
+        AnswerJson {
+            slug: Some(problem.slug().to_owned()),
+            ..with_hash(Err(self.json_of(problem)))
         }
     }
 
@@ -343,5 +378,5 @@ fn on_one_line(json: &str) -> String {
 fn with_hash(text: Result<String, String>) -> AnswerJson {
     let (Ok(json) | Err(json)) = &text;
     let hash = half_hash(json.as_bytes());
-    AnswerJson { text, hash }
+    AnswerJson { text, hash, slug: None }
 }
