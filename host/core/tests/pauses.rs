@@ -66,10 +66,10 @@ fn pause_neither_uses_up_an_idempotency_key_nor_hides_a_stored_response() {
 }
 
 #[test]
-fn paused_command_advances_its_sequence_and_its_late_copy_never_runs() {
+fn paused_command_advances_its_sequence_and_its_repeat_is_refused_alike_after_the_resume() {
     for has_key in [false, true] {
         let mut machine = Machine::new();
-        let numbered = |number: u8| {
+        let with_key = |number: u8, key: u8| {
             let after = Some(u64::from(number) - 1);
             let position = SequencePosition {
                 sequence: [9; 16],
@@ -79,15 +79,20 @@ fn paused_command_advances_its_sequence_and_its_late_copy_never_runs() {
                 has_key,
             };
             keyed(
-                KeyedCommandHeader { position: Some(position), ..header(number) },
-                &[put(&[number], b"v")],
+                KeyedCommandHeader { position: Some(position), ..header(key) },
+                &[put(&[key], b"v")],
             )
         };
+        let numbered = |number| with_key(number, number);
         let refusal = while_paused(&mut machine, numbered(1));
         assert_eq!(while_paused(&mut machine, numbered(1)), refusal);
-        machine.results(vec![numbered(1), numbered(2)]);
+        let results = machine.results(vec![numbered(1), numbered(2), numbered(1)]);
+        assert_eq!([&results[0], &results[2]], [&refusal; 2]);
         assert_eq!(machine.value(&[1]), None);
         assert!(machine.value(&[2]).is_some());
+        // The idempotency key is still free for a new call.
+        machine.one(with_key(3, 1));
+        assert!(machine.value(&[1]).is_some());
     }
 }
 

@@ -14,10 +14,11 @@
 //! - Below `SEQUENCES`, a period is as long as the lifetime. Those periods have their own range of the state. So each
 //!   lifetime now has two such ranges, or *shelves*: one for the old, long periods, and one for those of a minute.
 
-use quorate_protocol::v2::KeyLifetime;
+use quorate_protocol::v2::{KeyLifetime, SequencePosition};
 
 use super::commands::{AllowedChange, Sender};
 use super::module_calls::CompletedCall;
+use super::sequences::SequenceStep;
 use super::{EarlyExit, EntryExecutor};
 use crate::entry::KeyedCommandHeader;
 use crate::idempotency::{
@@ -49,12 +50,16 @@ impl ResponseId {
     /// idempotency key (`has_key`), that key identifies it instead.
     fn of(command: &KeyedCommandHeader) -> Self {
         match command.position {
-            Some(position) if !position.has_key => Self {
-                lifetime: KeyLifetime::Minutes,
-                id: position.sequence,
-                number: Some(position.number),
-            },
+            Some(position) if !position.has_key => Self::at(position),
             _ => Self { lifetime: command.lifetime, id: command.key, number: None },
+        }
+    }
+
+    fn at(position: SequencePosition) -> Self {
+        Self {
+            lifetime: KeyLifetime::Minutes,
+            id: position.sequence,
+            number: Some(position.number),
         }
     }
 
@@ -65,6 +70,16 @@ impl ResponseId {
             None => keys::keyed_response(period, &self.id),
         }
     }
+}
+
+/// Users, who are not trusted, may fill only half of the space for responses. The rest is reserved for clients.
+fn check_room(sender: Sender<'_>, ledger: &KeyLedger) -> Result<(), EarlyExit> {
+    let is_user = matches!(sender, Sender::User(_));
+    let bytes_max = if is_user { STORED_BYTES_MAX / 2 } else { STORED_BYTES_MAX };
+    if ledger.bytes >= bytes_max {
+        return Err(Shortage::Keys.into());
+    }
+    Ok(())
 }
 
 impl EntryExecutor<'_> {
@@ -117,13 +132,13 @@ impl EntryExecutor<'_> {
             }
             return self.answer_repeat(command, cached);
         }
-        // A stored refusal would use up the idempotency key, which its client wants to send again after the pause.
-        if self.is_paused() && response_id.number.is_none() {
-            if let Some(step) = sequence_step {
-                step.check_not_forgotten()?;
-                self.advance_sequence(step)?;
+        if response_id.number.is_none() {
+            if self.was_refused_as_paused(sequence_step.as_ref())? {
+                return Ok(OperationResult::Paused);
             }
-            return Ok(OperationResult::Paused);
+            if self.is_paused() {
+                return self.refuse_as_paused(command, sender, sequence_step);
+            }
         }
         // Refuse a numbered command if it may have run so long ago that its response has expired, or if it would run
         // after a later one.
@@ -141,6 +156,38 @@ impl EntryExecutor<'_> {
         }
         self.commit_call(call.changes)?;
         Ok(OperationResult::Responded { index: self.index, response: call.response })
+    }
+
+    /// Refuses a paused command that has an idempotency key. The key stays unused, because its client wants to send it
+    /// again after the pause. But a number is used up, so the refusal is stored under the number, for a repeat.
+    fn refuse_as_paused(
+        &mut self,
+        command: &KeyedCommandHeader,
+        sender: Sender<'_>,
+        step: Option<SequenceStep>,
+    ) -> Result<OperationResult, EarlyExit> {
+        if let Some(step) = step {
+            step.check_not_late()?;
+            let id = ResponseId::at(step.position);
+            let ledger = self.key_ledger(id.lifetime)?;
+            check_room(sender, &ledger)?;
+            let response = CompletedCall::paused().response;
+            let refusal =
+                CachedResponse { payload_hash: command.fingerprint, index: self.index, response };
+            self.store_response(&id, &refusal, ledger)?;
+            self.advance_sequence(step)?;
+        }
+        Ok(OperationResult::Paused)
+    }
+
+    fn was_refused_as_paused(&self, step: Option<&SequenceStep>) -> Result<bool, Fault> {
+        let Some(step) = step else { return Ok(false) };
+        if self.level < levels::PAUSES || step.has_new_number() {
+            return Ok(false);
+        }
+        let id = ResponseId::at(step.position);
+        let stored = self.find_response(&id, &self.key_ledger(id.lifetime)?)?;
+        Ok(stored.is_some_and(|stored| stored.response == CompletedCall::paused().response))
     }
 
     fn find_response(
@@ -197,13 +244,7 @@ impl EntryExecutor<'_> {
         }
         self.check_payload(payload.len())?;
         self.check_budget()?;
-        // Users, who are not trusted, may fill only half of the space for responses. The rest is reserved for clients.
-        let is_user = matches!(sender, Sender::User(_));
-        let bytes_max = if is_user { STORED_BYTES_MAX / 2 } else { STORED_BYTES_MAX };
-        if ledger.bytes >= bytes_max {
-            return Err(Shortage::Keys.into());
-        }
-        Ok(())
+        check_room(sender, ledger)
     }
 
     fn run_keyed_command(

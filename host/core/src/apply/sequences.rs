@@ -33,7 +33,7 @@ const PROGRESS_NUMBER: u64 = 0;
 
 /// A command that has passed `check_position`, and the state of its sequence.
 pub(super) struct SequenceStep {
-    position: SequencePosition,
+    pub(super) position: SequencePosition,
     progress: SequenceProgress,
     /// The period in which `progress` is stored. `None` for a new sequence.
     period: Option<KeyPeriod>,
@@ -46,22 +46,20 @@ impl SequenceStep {
     /// Returns true if the command cannot have a stored response, because its number is higher than all before.
     /// A command that also has an idempotency key is never known to be new: that key may have been used before.
     pub(super) fn is_known_new(&self) -> bool {
-        !self.position.has_key && self.position.number > self.progress.highest
+        !self.position.has_key && self.has_new_number()
     }
 
-    pub(super) fn check_not_forgotten(&self) -> Result<(), EarlyExit> {
-        let number = self.position.number;
-        if self.memory.as_ref().is_some_and(|memory| memory.may_have_forgotten(number)) {
-            return Err(EarlyExit::Result(OperationResult::Forgotten));
-        }
-        Ok(())
+    pub(super) fn has_new_number(&self) -> bool {
+        self.position.number > self.progress.highest
     }
 
     /// Decides whether a command that has no stored response may run. It must not if it may have run before and its
     /// response has expired, or if it would break the order of the sequence.
     pub(super) fn check_not_late(&self) -> Result<(), EarlyExit> {
-        self.check_not_forgotten()?;
         let number = self.position.number;
+        if self.memory.as_ref().is_some_and(|memory| memory.may_have_forgotten(number)) {
+            return Err(EarlyExit::Result(OperationResult::Forgotten));
+        }
         // An ordered command must not run after a later one. This happens only if the client has abandoned the command,
         // and has sent the later one with a different predecessor.
         let last = self.progress.last_ordered;
