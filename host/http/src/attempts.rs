@@ -264,6 +264,7 @@ impl<'a> Attempts<'a> {
                 turn.set_sent(true);
             }
         };
-        connection.ask(message, release_next_command).await
+        let has_majority = || self.link.cluster.lost_majority().is_none();
+        connection.ask(message, release_next_command, has_majority).await
     }
 }

@@ -1,8 +1,9 @@
 //! A connection to the leader that many commands and queries share.
 //!
 //! They need no session. Each message has a *correlation number*, which its answer repeats. A task reads the answers,
-//! and passes each to the request that waits for it. If the connection ends, or one answer takes too long, all waiting
-//! requests fail, and the connection is never used again.
+//! and passes each to the request that waits for it. If the connection ends, or the leader is silent, all waiting
+//! requests fail, and the connection is never used again. A late answer alone proves nothing, because its call may be
+//! waiting for its turn. So a *probe*, which the leader answers at once, tests the connection.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,15 +11,17 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_client::NodeConnection;
+use quorate_gateway::negotiation::offer_revision;
 use quorate_protocol::v2::{Outcome, ServerMessage};
 use quorate_raft::types::NodeId;
 use quorate_runtime::drive::Driver;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::timeout;
+use tokio::time::sleep;
 
 use super::ANSWER_TIME_MAX;
 use crate::batch::CALLS_MAX;
 
+const PROBE_AFTER: Duration = Duration::from_secs(1);
 pub(super) const ENDED: &str = "the connection to the leader has ended";
 pub(crate) const SILENT: &str = "the leader is too busy to answer, or cannot be reached";
 
@@ -77,6 +80,9 @@ struct Waiting {
     /// By correlation number.
     requests: BTreeMap<u64, oneshot::Sender<LeaderAnswer>>,
     last_correlation: u64,
+    frames_received: u64,
+    /// True if no frame has arrived since the last probe.
+    is_probing: bool,
 }
 
 impl CallConnection {
@@ -98,6 +104,7 @@ impl CallConnection {
         &self,
         message: impl FnOnce(u64) -> Frame,
         on_sent: impl FnOnce(),
+        has_majority: impl Fn() -> bool,
     ) -> Result<LeaderAnswer, FailedAttempt> {
         let (reply, answer) = oneshot::channel();
         let correlation = {
@@ -113,12 +120,31 @@ impl CallConnection {
             on_sent();
             answer.await.ok()
         };
-        let Ok(answer) = timeout(ANSWER_TIME_MAX, exchange).await else {
-            // The next attempt uses another connection.
-            *self.waiting.lock() = None;
-            return Err(FailedAttempt::lost(SILENT));
+        let failure = async { while self.answers_probe().await && has_majority() {} };
+        tokio::select! {
+            biased;
+            answer = exchange => answer.ok_or_else(|| FailedAttempt::lost(ENDED)),
+            () = failure => {
+                // The next attempt uses another connection.
+                *self.waiting.lock() = None;
+                Err(FailedAttempt::lost(SILENT))
+            }
+        }
+    }
+
+    /// Takes [`ANSWER_TIME_MAX`]. Returns true if any frame arrives after the probe.
+    async fn answers_probe(&self) -> bool {
+        sleep(PROBE_AFTER).await;
+        let received = {
+            let mut waiting = self.waiting.lock();
+            let Some(waiting) = waiting.as_mut() else { return false };
+            if !waiting.is_probing {
+                waiting.is_probing = self.outgoing.try_send(offer_revision()).is_ok();
+            }
+            waiting.frames_received
         };
-        answer.ok_or_else(|| FailedAttempt::lost(ENDED))
+        sleep(ANSWER_TIME_MAX.saturating_sub(PROBE_AFTER)).await;
+        self.waiting.lock().as_ref().is_some_and(|waiting| waiting.frames_received > received)
     }
 }
 
@@ -130,6 +156,10 @@ async fn pass_on_answers(
     // Take the answers to a whole batch at once, so that they reach its client together.
     let mut frames = Vec::new();
     while incoming.recv_many(&mut frames, CALLS_MAX).await > 0 {
+        if let Some(waiting) = waiting.lock().as_mut() {
+            waiting.frames_received += frames.len() as u64;
+            waiting.is_probing = false;
+        }
         for frame in frames.drain(..) {
             pass_on_answer(&frame, &waiting);
         }
@@ -148,5 +178,52 @@ fn pass_on_answer(frame: &[u8], waiting: &Mutex<Option<Waiting>>) {
     if let Some(reply) = reply {
         // The client may have gone away.
         let _ = reply.send(LeaderAnswer { index: applied_index.get(), outcome });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_protocol::LogIndex;
+
+    use super::*;
+
+    /// The leader answers the call after it has answered `probes` of three probes. Returns true if the call gets that
+    /// answer, and the connection stays open for other calls.
+    async fn survives(probes: usize, has_majority: bool) -> bool {
+        let (outgoing, mut received) = mpsc::channel(8);
+        let (answers, incoming) = mpsc::channel(8);
+        let driver = Driver::simulation(0, 0);
+        let connection = CallConnection::start(1, NodeConnection { outgoing, incoming }, &driver);
+        driver.task(async move {
+            let _call = received.recv().await;
+            for probe in 0..3 {
+                received.recv().await;
+                if probe < probes {
+                    let _ = answers.send(b"topology".to_vec()).await;
+                }
+            }
+            let outcome = Outcome::Success { payload: Vec::new() };
+            let answer = ServerMessage::QueryResponse {
+                correlation: 1,
+                applied_index: LogIndex(1),
+                outcome,
+            };
+            let _ = answers.send(answer.encode().unwrap()).await;
+            received.recv().await;
+        });
+        let answer = connection.ask(|_| Ok(Vec::new()), || {}, || has_majority).await;
+        assert_eq!(connection.reaches(1), answer.is_ok());
+        answer.is_ok()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn call_that_waits_for_its_turn_keeps_the_shared_connection() {
+        assert!(survives(3, true).await);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn connection_ends_if_the_leader_falls_silent_or_the_majority_is_lost() {
+        assert!(!survives(1, true).await);
+        assert!(!survives(3, false).await);
     }
 }
