@@ -49,7 +49,7 @@ pub struct MemberStatus {
     /// The change of this member that is under way. Absent if there is none. Nodes of 0.1.3 and older never send it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<MemberState>,
-    /// Describes that change for people, and says what it waits for.
+    /// Describes that change for people, and says what it waits for. The leader's note also names paused functions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
 }

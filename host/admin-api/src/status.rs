@@ -116,6 +116,13 @@ pub struct BusyStatus {
     pub caller: String,
 }
 
+impl BusyStatus {
+    /// Returns the verdict as a [`Health::problem`], the only field in which CLIs of 0.1.4 can see it.
+    pub fn to_problem(&self) -> String {
+        format!("busy: {}", self.message)
+    }
+}
+
 /// The result of a consistency check, which compares the stored data of all nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]

@@ -1,6 +1,8 @@
 //! Judges one node by the status that it reports, or by its silence.
 
-use quorate_admin_api::{ConsistencyOutcome, Health, MemberStatus, ModuleStatus, Role, Status};
+use quorate_admin_api::{
+    BusyStatus, ConsistencyOutcome, Health, MemberStatus, ModuleStatus, Role, Status,
+};
 use quorate_protocol::v2::Member;
 use serde::Serialize;
 
@@ -85,7 +87,10 @@ fn node_problems(status: &Status) -> Vec<String> {
     }
 
     let mut problems = Vec::new();
-    let own_problem = health.and_then(|health| health.problem.as_ref());
+    // "Busy" is a verdict of its own, which the node repeats as its problem only for older CLIs.
+    let busy = status.busy.as_ref().map(BusyStatus::to_problem);
+    let own_problem =
+        health.filter(|health| health.problem != busy).and_then(|health| health.problem.as_ref());
     let check = status.consistency_check.as_ref();
     if status.role == Role::Stopped {
         problems.push(format!("node {id} is starting or stopping"));

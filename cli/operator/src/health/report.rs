@@ -67,7 +67,12 @@ impl ClusterReport {
         notes.extend(members.iter().filter_map(member_note));
         notes.extend(survey.statuses().filter_map(load_note));
         if let Some(newest) = survey.statuses().max_by_key(|status| status.applied_index) {
-            notes.extend(newest.paused.iter().map(ToString::to_string));
+            // The leader's note has the pauses too, if the leader has answered.
+            for pause in newest.paused.iter().map(ToString::to_string) {
+                if !notes.iter().any(|note| note.contains(&pause)) {
+                    notes.push(pause);
+                }
+            }
         }
         // These are sentences about endpoints that the user has given, but that belong to no member.
         notes.extend(survey.stray_endpoints);

@@ -37,7 +37,15 @@ const WITHOUT_SEATS: &str =
     "this cluster has no seats, so see \"Other ways to run a cluster\" in the manual";
 
 pub(super) async fn list(admin: Admin) -> Reply<Vec<MemberStatus>> {
-    Ok(Json(admin.group()?.members().list().await?))
+    let mut members = admin.group()?.members().list().await?;
+    // CLIs of 0.1.4 know no pauses, but their status prints the note of each member.
+    let status = admin.status();
+    if let Some(leader) = members.iter_mut().find(|member| member.id == status.node_id) {
+        let pauses = status.paused.iter().map(|pause| format!("on all nodes, {pause}"));
+        leader.note =
+            leader.note.take().into_iter().chain(pauses).reduce(|all, next| all + "; " + &next);
+    }
+    Ok(Json(members))
 }
 
 pub(super) async fn invite(admin: Admin, JsonBody(new): JsonBody<NewMember>) -> Reply<Invitation> {

@@ -140,6 +140,9 @@ fn add_started_node(status: &mut Status, group: &RaftGroup) {
         function: busy.function.name,
         caller: busy.caller,
     });
+    if let Some((health, busy)) = status.health.as_mut().zip(status.busy.as_ref()) {
+        health.problem.get_or_insert_with(|| busy.to_problem());
+    }
     let view = group.state().view();
     if let Ok(pauses) = Pauses::read(&*view) {
         status.paused = pauses.0.into_iter().map(Into::into).collect();
