@@ -266,9 +266,13 @@ impl ClientBuilder {
     /// # Errors
     /// [`StaleQueryError`] if a setting is invalid, no endpoint answered within its attempt
     /// timeout, or a node answered with an error.
-    pub async fn query_stale_bytes(self, payload: Vec<u8>) -> Result<QueryAnswer, StaleQueryError> {
+    pub async fn query_stale_bytes(
+        mut self,
+        payload: Vec<u8>,
+    ) -> Result<QueryAnswer, StaleQueryError> {
         self.check()?;
-        self.sessionless().query(payload).await
+        let correlation = randomness::first_correlation(&mut *self.randomness);
+        self.sessionless().query(correlation, payload).await
     }
 
     fn sessionless(self) -> SessionlessClient {

@@ -48,6 +48,13 @@ impl Randomness for SeededRandomness {
     }
 }
 
+/// Returns the number of a client's first query. It is random, so that a search in the log of a node finds only this
+/// query. It is also too large to be the id of a command.
+pub(crate) fn first_correlation(randomness: &mut dyn Randomness) -> u64 {
+    const LOWEST: u64 = 1 << 52;
+    LOWEST + nonce(randomness).get().cast_unsigned() % LOWEST
+}
+
 pub(crate) fn nonce(randomness: &mut dyn Randomness) -> Nonce {
     loop {
         let mut bytes = [0; 8];

@@ -244,7 +244,10 @@ impl Session {
             connected_waiters: Vec::new(),
             close: None,
             commands: Commands::new(config.request_timeout),
-            queries: PendingQueries::new(config.request_timeout),
+            queries: PendingQueries::new(
+                config.request_timeout,
+                randomness::first_correlation(&mut *randomness),
+            ),
             deliveries: DeliveryTracker::default(),
             actions: Vec::new(),
             events: Some(events),

@@ -34,20 +34,21 @@ impl SessionlessClient {
         topology.await.map_err(|last| ConnectError::TimedOut { last })
     }
 
-    pub(crate) async fn query(&self, payload: Vec<u8>) -> Result<QueryAnswer, StaleQueryError> {
-        // The node repeats this number in its answer. Each connection carries one query, so any number will do.
-        const CORRELATION: u64 = 1;
+    pub(crate) async fn query(
+        &self,
+        correlation: u64,
+        payload: Vec<u8>,
+    ) -> Result<QueryAnswer, StaleQueryError> {
         // The error for a query that is too large reports this size.
         let bytes = payload.len();
-        let request = ClientMessage::Query {
-            correlation: CORRELATION,
-            consistency: Consistency::Stale,
-            payload,
-        };
+        let request =
+            ClientMessage::Query { correlation, consistency: Consistency::Stale, payload };
         let answer = self.ask(&request, |message| match message {
-            ServerMessage::QueryResponse { correlation: CORRELATION, applied_index, outcome } => {
+            ServerMessage::QueryResponse { correlation: answered, applied_index, outcome }
+                if answered == correlation =>
+            {
                 // Returns `None` if the outcome calls for a retry. `ask` then ignores it, and waits for other nodes.
-                query_result(applied_index, outcome, bytes)
+                query_result(correlation, applied_index, outcome, bytes)
             }
             _ => None,
         });

@@ -14,6 +14,7 @@ use tempfile::NamedTempFile;
 
 use crate::clients::client;
 use crate::health::succeeds;
+use crate::live::open;
 
 fn run(cluster: &Cluster, arguments: &[&str]) -> String {
     String::from_utf8(succeeds(&mut cluster.quorate_command(arguments))).unwrap()
@@ -24,6 +25,26 @@ fn till_file(long_bytes: usize) -> NamedTempFile {
     let file = NamedTempFile::with_suffix(".wasm").unwrap();
     fs::write(file.path(), till_with_schema(&["c", "f", "p", "s"], long_bytes)).unwrap();
     file
+}
+
+const VISITOR: &str = "Authorization: Bearer visitor\r\n";
+
+async fn single_node(module: &NamedTempFile) -> Cluster {
+    Cluster::start_with(Settings { nodes: 1, ..settings(module) }).await.unwrap()
+}
+
+async fn node_with_visitors(module: &NamedTempFile) -> Cluster {
+    let tables = "[http]\nvisitors = true".to_owned();
+    Cluster::start_with(Settings { nodes: 1, secure: true, tables, ..settings(module) })
+        .await
+        .unwrap()
+}
+
+/// Checks that the search for `id` finds one line with it, and that this line has `expected`.
+fn assert_logged(cluster: &Cluster, id: &str, expected: &str) {
+    let log = run(cluster, &["module", "logs", "--search", id]);
+    let lines: Vec<_> = log.lines().filter(|line| line.contains(id)).collect();
+    assert!(lines.len() == 1 && lines[0].contains(expected), "{id}, {expected}: {log}");
 }
 
 fn settings(module: &NamedTempFile) -> Settings {
@@ -54,6 +75,89 @@ async fn failed_call_is_found_by_the_id_in_its_response() {
 }
 
 #[tokio::test]
+async fn errors_of_the_cli_and_the_rust_client_lead_to_their_lines() {
+    let module = till_file(100);
+    let cluster = single_node(&module).await;
+    for (arguments, expected) in [
+        (&["call", r#""p""#][..], "command p failed"),
+        (&["call", r#""f""#], "command f failed"),
+        (&["query", r#""p""#], "query p failed"),
+        (&["query", "--stale", r#""f""#], "query f failed"),
+    ] {
+        let error = cluster.quorate_command(arguments).output().unwrap().stderr;
+        let error = String::from_utf8(error).unwrap();
+        let (_, search) = error.split_once("quorate module logs --search ").expect(&error);
+        assert_logged(&cluster, search.trim().trim_matches('"'), expected);
+    }
+
+    let client = client(cluster.endpoints()).connect().await.unwrap();
+    let error = client.query_bytes(br#""p""#.to_vec()).await.unwrap_err();
+    let CallError::Rejected { request_id: Some(id), .. } = error else { panic!("{error}") };
+    assert_logged(&cluster, &id.to_string(), "query p failed");
+}
+
+#[tokio::test]
+async fn streams_that_share_a_failing_query_get_their_own_request_ids() {
+    let module = till_file(100);
+    let cluster = node_with_visitors(&module).await;
+    let mut streams = Vec::new();
+    for id in ["mine-1", "mine-2"] {
+        let headers = format!("{VISITOR}X-Request-Id: {id}\r\n");
+        let mut events = open(&cluster, NodeId(1), "/v1/live", &headers, r#"{"a":"p"}"#).await;
+        assert_eq!(events.next().await.unwrap().data["a"]["problem"]["request"], id);
+        assert_logged(&cluster, id, "query p failed");
+        streams.push(events);
+    }
+    let mut events = open(&cluster, NodeId(1), "/v1/live/f", VISITOR, "").await;
+    let problem = events.next().await.unwrap().data;
+    assert_logged(&cluster, problem["request"].as_str().unwrap(), "query f failed");
+}
+
+/// Returns the number of queries that have reached their deadline.
+fn deadlines(cluster: &Cluster) -> usize {
+    run(cluster, &["module", "logs", "--search", "outcome=deadline"])
+        .matches("outcome=deadline")
+        .count()
+}
+
+#[tokio::test]
+async fn endless_live_queries_let_others_through() {
+    const CHANGES: usize = 20;
+    let module = till_file(100);
+    let cluster = single_node(&module).await;
+    let node = NodeId(1);
+    let mut endless = Vec::new();
+    for number in 0..CHANGES {
+        endless.push(open(&cluster, node, &format!("/v1/live/s{number}"), "", "").await);
+        assert_eq!(endless[number].status, 200);
+    }
+    let mut quick = open(&cluster, node, "/v1/live/c", "", "").await;
+    for count in 0..CHANGES {
+        assert_eq!(quick.next().await.unwrap().data, count);
+        cluster.post(node, "/v1/call/c", "", "").await.unwrap();
+    }
+    assert!(deadlines(&cluster) < CHANGES, "each change has waited for an endless query");
+}
+
+#[tokio::test]
+async fn endless_queries_of_visitors_let_their_other_queries_through() {
+    const QUERIES: usize = 20;
+    let module = till_file(100);
+    let cluster = node_with_visitors(&module).await;
+    let ask = |path| cluster.post(NodeId(1), path, VISITOR, "");
+    let quick = async {
+        for _ in 0..QUERIES {
+            assert_eq!(ask("/v1/query/c").await.unwrap().0, 200);
+        }
+    };
+    tokio::select! {
+        biased;
+        flood = join_all((0..QUERIES).map(|_| ask("/v1/query/s"))) => panic!("ended first: {flood:?}"),
+        () = quick => assert!(deadlines(&cluster) < QUERIES - 2),
+    }
+}
+
+#[tokio::test]
 async fn paused_command_is_refused_on_each_way_in_also_by_the_next_leader() {
     let mut cluster =
         Cluster::start_with(Settings { http: true, ..Settings::default() }).await.unwrap();
@@ -74,6 +178,11 @@ async fn paused_command_is_refused_on_each_way_in_also_by_the_next_leader() {
     run(&cluster, &["module", "pause", "set"]);
     let status = run(&cluster, &["cluster", "status", "-o", "json"]);
     assert!(status.contains("the command set is paused"), "{status}");
+    // A CLI of 0.1.4 prints only the notes of the members.
+    let status: Value = serde_json::from_str(&status).unwrap();
+    for field in ["members", "notes"] {
+        assert_eq!(status[field].to_string().matches("set is paused").count(), 1, "{status}");
+    }
     assert_eq!(set(&cluster, "during").await, 423);
 
     let leader = cluster.wait_for_leader().await.unwrap();
@@ -121,6 +230,9 @@ async fn endless_queries_let_others_through_and_are_named_until_they_are_paused(
             error.contains("error[cluster-busy]") && error.contains("the query s takes"),
             "{error}"
         );
+        // A CLI of 0.1.4 judges a node by this field.
+        let status: Value = cluster.get(node, "/v1/status").await.unwrap().1.parse().unwrap();
+        assert!(status["health"]["problem"].to_string().contains("the query s takes"), "{status}");
         assert_eq!(cluster.get(node, "/readyz").await.unwrap().0, 200);
         run(&cluster, &["module", "pause", "s", "--kind", "query"]);
     };

@@ -7,6 +7,7 @@ use quorate_core::module::{PayloadKind, Trap};
 use quorate_core::pauses::{PAUSED, PAUSED_MESSAGE};
 use quorate_core::split::{FROZEN, MOVED};
 use quorate_gateway::place::WRONG_PLACE;
+use quorate_protocol::SessionId;
 use quorate_protocol::v2::RejectReason;
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -34,6 +35,7 @@ struct MovedFields {
 /// Converts the error of a call. If the module has returned the error, `converter` turns its payload into JSON.
 pub async fn call_error(
     converter: &PayloadConverter,
+    session: Option<SessionId>,
     error: CallError,
     deadline: Instant,
 ) -> CliError {
@@ -43,11 +45,24 @@ pub async fn call_error(
              cluster would run it twice",
         );
     }
-    match error {
+    let request = match &error {
+        CallError::Rejected {
+            request_id,
+            rejection: CallRejection::Application { .. } | CallRejection::Trapped { .. },
+            ..
+        } => *request_id,
+        _ => None,
+    };
+    let error = match error {
         CallError::Rejected { rejection: CallRejection::Application { code, payload }, .. } => {
             application_error(converter, code, payload, deadline).await
         }
         other => unanswered_error(other),
+    };
+    match request {
+        // A split turns a command away before the module runs, so the log has no line for it.
+        Some(request) if error.slug() != Slug::Splitting => error.in_request(session, request.0),
+        _ => error,
     }
 }
 
@@ -130,8 +145,7 @@ pub(crate) async fn application_error(
 pub(crate) fn trap_error(code: u8) -> CliError {
     let trap = Trap::from_code(code).map_or("unknown", Trap::slug);
     let text = format!("the module trapped: {trap} ({code})");
-    CliError::new(Exit::REFUSED, Slug::ModuleTrapped, text)
-        .hint("the command changed nothing; `quorate module logs` shows details")
+    CliError::new(Exit::REFUSED, Slug::ModuleTrapped, text).hint("the command changed nothing")
 }
 
 fn text_or_hex(payload: Vec<u8>) -> String {

@@ -4,6 +4,7 @@
 
 use quorate_admin_api::{ApiError, ErrorBody, ErrorCode};
 use quorate_node::config;
+use quorate_protocol::SessionId;
 
 use crate::compat::is_too_old;
 use crate::escape::escape_controls;
@@ -72,6 +73,20 @@ impl CliError {
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         if let Some(message) = self.0.messages.last_mut() {
             message.hint = Some(hint.into());
+        }
+        self
+    }
+
+    /// Adds a line to the hint, with the search for the log lines of a failed call. The ids of commands repeat in each
+    /// session, so they need `session`.
+    pub(crate) fn in_request(mut self, session: Option<SessionId>, request: u64) -> Self {
+        let text = match session {
+            Some(session) => format!("\"session={session} request={request}\""),
+            None => format!("request={request}"),
+        };
+        if let Some(message) = self.0.messages.last_mut() {
+            let advice = message.hint.take().map(|hint| hint + "\n").unwrap_or_default();
+            message.hint = Some(format!("{advice}details: quorate module logs --search {text}"));
         }
         self
     }

@@ -80,7 +80,7 @@ impl KeyedSender {
                 }
                 let frame = connection.encode(command, deadline).await?;
                 before_sending()?;
-                let outcome = connection.send(frame, deadline).await?;
+                let outcome = connection.send(frame, request_id(command), deadline).await?;
                 self.connection = Some(connection);
                 Ok::<_, CliError>(outcome)
             };
@@ -161,8 +161,7 @@ impl KeyedConnection {
     async fn encode(&self, command: &KeyedCommand, deadline: Instant) -> Result<Vec<u8>> {
         let payload = command.payload.clone();
         let message = ClientMessage::KeyedCommand {
-            // Only one command is in flight, so any number will do.
-            correlation: 1,
+            correlation: request_id(command),
             key: command.idempotency_key,
             lifetime: KeyLifetime::Hours,
             fingerprint: command.fingerprint,
@@ -174,7 +173,12 @@ impl KeyedConnection {
     }
 
     /// Makes one attempt. After an error, the command may have been applied.
-    async fn send(&mut self, frame: Vec<u8>, deadline: Instant) -> Result<KeyedOutcome> {
+    async fn send(
+        &mut self,
+        frame: Vec<u8>,
+        request: u64,
+        deadline: Instant,
+    ) -> Result<KeyedOutcome> {
         let NodeConnection { outgoing, incoming } = &mut self.connection;
         let exchange = async {
             outgoing.send(frame).await.ok()?;
@@ -195,9 +199,11 @@ impl KeyedConnection {
             Outcome::Success { .. } | Outcome::Evicted => Ok(KeyedOutcome::Applied(index)),
             Outcome::ApplicationError { code, payload } => {
                 let error = application_error(&self.converter, code, payload, deadline).await;
-                Ok(KeyedOutcome::Refused(error))
+                Ok(KeyedOutcome::Refused(error.in_request(None, request)))
             }
-            Outcome::Trapped { code } => Ok(KeyedOutcome::Refused(trap_error(code))),
+            Outcome::Trapped { code } => {
+                Ok(KeyedOutcome::Refused(trap_error(code).in_request(None, request)))
+            }
             Outcome::TooLarge { bytes_max } => {
                 let text = format!("a command has at most {bytes_max} bytes");
                 Ok(KeyedOutcome::Refused(refused(Slug::NotApplied, &text)))
@@ -217,6 +223,12 @@ impl KeyedConnection {
             _ => Err(CliError::unreachable("the cluster has no leader")),
         }
     }
+}
+
+/// Returns the number by which the log names a command. A repeat has the same number, because only the first attempt
+/// leaves a line.
+fn request_id(command: &KeyedCommand) -> u64 {
+    u128::from_be_bytes(command.idempotency_key) as u64
 }
 
 /// Returns a hash with the length of an idempotency key.

@@ -129,7 +129,7 @@ impl Discovery {
         let answer = match timeout_at(deadline, query).await {
             Ok(Ok(answer)) => answer,
             Ok(Err(StaleQueryError::Refused(error))) => {
-                return Err(call_error(&converter, error, deadline).await);
+                return Err(call_error(&converter, None, error, deadline).await);
             }
             Ok(Err(StaleQueryError::Settings(error))) => {
                 return Err(CliError::input(error.to_string()));
@@ -236,7 +236,7 @@ impl Session {
     /// is unknown, the session stays open, because the command may still be on its way.
     async fn close_after(self, error: CallError, deadline: Instant) -> CliError {
         let is_unknown = error.is_outcome_unknown();
-        let error = call_error(&self.converter, error, deadline).await;
+        let error = call_error(&self.converter, self.client.session_id(), error, deadline).await;
         if !is_unknown {
             self.close().await;
         }

@@ -123,7 +123,9 @@ async fn print_requests(
     if let Some(command) = command
         && let Err(error) = session.client_until(deadline).call_bytes(command).await
     {
-        return Err(call_error(&session.converter, error, deadline).await);
+        return Err(
+            call_error(&session.converter, session.client.session_id(), error, deadline).await
+        );
     }
     eprintln!("{} - press Ctrl+C to stop", printer.waiting_message);
     while let Some(request) = requests.next().await {

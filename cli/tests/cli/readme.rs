@@ -14,7 +14,7 @@ fn blocks(language: &str) -> Vec<&'static str> {
     blocks.filter_map(|block| block.strip_prefix(language)?.strip_prefix('\n')).collect()
 }
 
-/// Runs the commands of a `console` block, and compares what they print. `...` stands for any output of a success.
+/// Runs the commands of a `console` block, and compares what they print. `...` stands for the rest of the output.
 fn follow(dev: &Dev, block: &str) {
     for step in block.split("$ cargo run -q -- ").skip(1) {
         let (line, expected) = step.split_once('\n').unwrap();
@@ -25,8 +25,9 @@ fn follow(dev: &Dev, block: &str) {
         let is_success = output.status.success();
         let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert_eq!(is_success, !expected.starts_with("error"), "{line}: {printed}");
-        if expected != "...\n" {
-            assert_eq!(printed, expected, "{line}");
+        match expected.strip_suffix("...\n") {
+            Some(start) => assert!(printed.starts_with(start), "{line}: {printed}"),
+            None => assert_eq!(printed, expected, "{line}"),
         }
     }
 }

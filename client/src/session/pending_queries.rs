@@ -10,7 +10,7 @@ use std::{
 };
 
 use quorate_protocol::{
-    LogIndex, Nonce,
+    LogIndex, Nonce, RequestId,
     limits::{COMMAND_BYTES_MAX, SESSION_PENDING_BYTES_MAX, SESSION_PENDING_MAX},
     v2::{ClientMessage, Consistency, Outcome},
 };
@@ -75,13 +75,13 @@ pub(super) struct PendingQueries {
 }
 
 impl PendingQueries {
-    pub(super) fn new(request_timeout: Duration) -> Self {
+    pub(super) fn new(request_timeout: Duration, first_correlation: u64) -> Self {
         Self {
             request_timeout,
             queries: BTreeMap::new(),
             send_times: BTreeSet::new(),
             deadlines: BTreeSet::new(),
-            next_correlation: 1,
+            next_correlation: first_correlation,
             bytes: 0,
         }
     }
@@ -150,7 +150,7 @@ impl PendingQueries {
             },
             QueryKind::Topology { .. } => {
                 let nonce = Nonce::new(correlation.cast_signed());
-                let nonce = nonce.expect("correlation numbers begin with 1");
+                let nonce = nonce.expect("no correlation number is 0");
                 ClientMessage::TopologyRequest { nonce }
             }
         })
@@ -177,7 +177,7 @@ impl PendingQueries {
             Outcome::Overloaded { retry_after_ms } => {
                 Duration::from_millis(u64::from(retry_after_ms)).min(RESEND_PAUSE_MAX)
             }
-            outcome => match query_result(applied_index, outcome, payload.len()) {
+            outcome => match query_result(correlation, applied_index, outcome, payload.len()) {
                 Some(result) => {
                     self.finish(correlation, result);
                     return None;
@@ -249,12 +249,14 @@ impl PendingQueries {
 /// Converts the outcome of a query whose payload had `bytes` bytes. Returns `None` if the query
 /// must be sent again.
 pub(crate) fn query_result(
+    correlation: u64,
     applied_index: LogIndex,
     outcome: Outcome,
     bytes: usize,
 ) -> Option<Result<QueryAnswer, CallError>> {
+    let request_id = Some(RequestId(correlation));
     let rejected =
-        |rejection| Err(CallError::Rejected { request_id: None, commit_index: None, rejection });
+        |rejection| Err(CallError::Rejected { request_id, commit_index: None, rejection });
     let not_applied = |reason| Err(CallError::NotApplied { reason });
     Some(match outcome {
         Outcome::Success { payload } => Ok(QueryAnswer { applied_index, answer: payload }),

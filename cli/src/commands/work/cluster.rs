@@ -84,7 +84,8 @@ impl ServedCluster {
 
     /// Converts the error of a call in `session`.
     pub(super) async fn call_error(&self, session: &Session, error: CallError) -> CliError {
-        call_error(&session.converter, error, self.cluster.deadline()).await
+        call_error(&session.converter, session.client.session_id(), error, self.cluster.deadline())
+            .await
     }
 
     /// Returns the schema of the active module. Returns `None` if this identity may not read it, or

@@ -260,17 +260,17 @@ fn query_is_sent_again_and_answered_once() {
     let mut test = TestSession::connected();
     let mut query = test.query();
     let first = test.sent();
-    assert!(matches!(first[..], [ClientMessage::Query { correlation: 1, .. }]));
+    let [ClientMessage::Query { correlation, .. }] = first[..] else { panic!("{first:?}") };
     test.reconnect(B, 0);
     assert_eq!(test.sent(), first);
     let applied_index = LogIndex(7);
-    let mut respond = |correlation, outcome| {
+    let mut respond = |outcome| {
         test.receive(ServerMessage::QueryResponse { correlation, applied_index, outcome });
     };
     // A temporary refusal does not end the query. The first answer does, and the second is ignored.
-    respond(1, Outcome::Migrating);
-    respond(1, Outcome::Success { payload: b"1".to_vec() });
-    respond(1, Outcome::Success { payload: b"2".to_vec() });
+    respond(Outcome::Migrating);
+    respond(Outcome::Success { payload: b"1".to_vec() });
+    respond(Outcome::Success { payload: b"2".to_vec() });
     assert_eq!(query.try_recv(), Ok(Ok(QueryAnswer { applied_index, answer: b"1".to_vec() })));
 }
 
@@ -278,14 +278,15 @@ fn query_is_sent_again_and_answered_once() {
 fn application_error_of_a_query_is_returned() {
     let mut test = TestSession::connected();
     let mut query = test.query();
-    assert_eq!(test.sent().len(), 1);
+    let [ClientMessage::Query { correlation, .. }] = test.sent()[..] else { panic!("no query") };
     test.receive(ServerMessage::QueryResponse {
-        correlation: 1,
+        correlation,
         applied_index: LogIndex(7),
         outcome: Outcome::ApplicationError { code: 4, payload: vec![] },
     });
     let rejection = CallRejection::Application { code: 4, payload: vec![] };
-    let error = CallError::Rejected { request_id: None, commit_index: None, rejection };
+    let request_id = Some(RequestId(correlation));
+    let error = CallError::Rejected { request_id, commit_index: None, rejection };
     assert_eq!(query.try_recv(), Ok(Err(error)));
 }
 
