@@ -10,16 +10,13 @@ use quorate_core::memory::InMemoryState;
 use quorate_core::module::{
     CallResult, Export, Instance, ModuleHash, ModuleLimits, ModuleReturn, Modules, Trap,
 };
-use quorate_core::module_input::CallHeader;
+use quorate_core::module_input::{CallHeader, tag};
 use quorate_core::state::{Fault, Order, StateView, Visit};
 use quorate_core::{keys, query};
 
 use crate::declared::{self, Declared};
 use crate::json::version_of;
-
-const REWRITE_VALUES: u8 = 17;
-const LIST_ENTRIES: u8 = 25;
-const RESPONSE_BYTES_MAX: u64 = 8 << 20;
+use crate::version::{RESPONSE_BYTES_MAX, REWRITE_VALUES};
 
 /// Reads the rows of tables, maps and items. The default has no module, and says nothing about any row.
 #[derive(Debug, Default)]
@@ -100,7 +97,7 @@ impl<'a> RowReader<'a> {
         }
         if lists_entries {
             let body = [collection.name.as_bytes(), key, value].map(with_length).concat();
-            let call = module.call(Export::CheckData, LIST_ENTRIES, &body)?;
+            let call = module.call(Export::CheckData, tag::LIST_ENTRIES, &body)?;
             let response = reading.response_of(call).unwrap_or_default();
             // Keys and values alternate.
             reading.entries = fields_of(&response).step_by(2).map(<[u8]>::to_vec).collect();

@@ -20,7 +20,7 @@ use crate::entries::Entry;
 
 // The tags of the questions.
 const DESCRIBE_TYPES: u8 = 16;
-const REWRITE_VALUES: u8 = 17;
+pub(crate) const REWRITE_VALUES: u8 = 17;
 const SHOW_KEY: u8 = 18;
 const REWRITE_IN_OWN_VERSION: u8 = 20;
 
@@ -31,7 +31,7 @@ const BATCH_FUEL: u64 = 1_000_000_000;
 /// A single row gets this many times the fuel of a batch or of a command, so any row that a command could write passes.
 const ROW_FUEL_FACTOR: u64 = 4;
 /// A value may be larger than the cluster's limit for a response.
-const RESPONSE_BYTES_MAX: u64 = 8 << 20;
+pub(crate) const RESPONSE_BYTES_MAX: u64 = 8 << 20;
 
 /// A loaded module, and its description of the collections and types that it stores.
 pub(crate) struct Version<'a> {
