@@ -81,12 +81,11 @@ function readDescription(description: Bytes): PreviousIndexes {
     listed.add(INDEX.encode(index));
     if (table !== VALID && name !== "") all.push({ table: table.split("\0", 1)[0] as string, name });
   }
-  const hasSameEntries = ({ name }: IndexDescription) =>
-    listed.has(INDEX.encode([VALID, name, false])) && !isClearing(name);
+  const isConfirmed = (name: string) => listed.has(INDEX.encode([VALID, name, false]));
   return {
     all,
-    hasSameEntries,
-    isValid: (table, index) => listed.has(encodeKept(table, index)) && hasSameEntries(index),
+    isValid: (table, index) =>
+      isConfirmed(index.name) && listed.has(encodeKept(table, index)) && !isClearing(index.name),
     isFilling: (index) => listed.has(encodeFilling(index)),
     // An existing index must not gain totals if the previous module could not read it again after a rollback.
     preventsTotals: ({ name }) =>

@@ -43,8 +43,6 @@ export interface PreviousIndexes {
   readonly all: readonly { table: string; name: string }[];
   /** Returns true if the index is valid (activation.ts). */
   isValid(table: string, index: IndexDescription): boolean;
-  /** Returns true if the host knows that this module computes the entries that are stored. */
-  hasSameEntries(index: IndexDescription): boolean;
   /** Returns true if the replaced module was still filling this index in the background. */
   isFilling(index: IndexDescription): boolean;
   /**

@@ -208,10 +208,12 @@ export class StoredIndex<F, K, V> {
       );
       return;
     }
-    if (this.isUnique) this.checkUnique(entry, rowKey);
+    // Most fields of a unique index have no entry yet, and need neither a further check nor a note.
+    const isTaken = this.isUnique && firstKey(this.startOf(entry, rowKey)) !== undefined;
+    if (isTaken) this.checkUnique(entry, rowKey);
     if (totals) totals.replace(undefined, entry, amount, fieldBytes);
     else put(entry, "");
-    if (this.isUnique) this.updateNoteOf(entry, rowKey);
+    if (isTaken) this.updateNoteOf(entry, rowKey);
   }
 
   /** Runs the author's functions as a write does, only for the changes that they may make to the row. */
@@ -224,7 +226,8 @@ export class StoredIndex<F, K, V> {
     }
   }
 
-  private cannotFill(rowKey: Bytes, error: unknown): Refusal {
+  /** Explains to an operator why the index cannot take a row. */
+  cannotFill(rowKey: Bytes, error: unknown): Refusal {
     const start = `cannot fill the index ${this.name}`;
     const row = `${keyText(this.rowKeys, rowKey)} of ${this.rowKeys.name}`;
     if (!(error instanceof Refusal && CAUSES.has(error.code))) {
@@ -246,11 +249,6 @@ export class StoredIndex<F, K, V> {
   notedDuplicates(limit: number): Bytes[][] {
     if (!this.isUnique) return [];
     return firstDuplicates(this.prefix, limit).map((pair) => pair.map((entry) => this.rowKeyOf(entry) ?? ""));
-  }
-
-  refuseNotedDuplicates(): void {
-    const [one, other] = this.notedDuplicates(1)[0] ?? [];
-    if (other) throw this.cannotFill(other, new FieldTaken(this.name, one));
   }
 
   /** Stores an entry that has passed `checkEntry`. */

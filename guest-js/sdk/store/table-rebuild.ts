@@ -10,14 +10,14 @@ import { type Bytes, host } from "../runtime.ts";
 import { type Budget, visit } from "./budget.ts";
 import type { Collection, Keys, PreviousIndexes, Values } from "./collection.ts";
 import { walk } from "./cursor.ts";
-import { hasNotes } from "./duplicates.ts";
+import { firstDuplicates, hasNotes } from "./duplicates.ts";
 import { beginClearing, continueClearing } from "./leftovers.ts";
 import { convert, forgetVersions, type Pass } from "./migration.ts";
 import type { RowVersions } from "./row-versions.ts";
-import { put } from "./store.ts";
+import { KEY_BYTES_MAX, put } from "./store.ts";
 import { atRow } from "./stored.ts";
 import { TableBackground } from "./table-background.ts";
-import { fillerOf, type StoredIndex } from "./table-index.ts";
+import { FieldTaken, fillerOf, type StoredIndex } from "./table-index.ts";
 import { readRecord, wasRebuiltByMigration } from "./table-record.ts";
 
 const { fromLittleEndian } = host;
@@ -103,7 +103,7 @@ export class TableRebuild<K, V> implements Collection {
   prepare(previous: PreviousIndexes, from: Bytes, budget: Budget): Bytes | undefined {
     if (from !== "") return this.continueRebuilding(from, budget);
     this.background.checkRowVersions();
-    for (const index of this.indexes) checkChange(index, previous);
+    for (const index of this.indexes) this.checkChange(index, previous);
     if (wasRebuiltByMigration(this.name)) return undefined;
 
     const position = this.beginRebuilding((index) => !previous.isValid(this.name, index));
@@ -139,7 +139,7 @@ export class TableRebuild<K, V> implements Collection {
 
   /** Returns the position for the next step, or `undefined` at the end. */
   private continueRebuilding(position: Bytes, budget: Budget): Bytes | undefined {
-    const { keys, values, indexes } = this;
+    const { keys, indexes } = this;
     const choice = position.slice(0, indexes.length);
     const chosen = indexes.filter((_, at) => choice[at] === "\x01");
     if (chosen.length === 0) return undefined;
@@ -147,27 +147,45 @@ export class TableRebuild<K, V> implements Collection {
 
     const fill = fillerOf(indexes, chosen);
     const next = walk(position.slice(choice.length) || keys.prefix, keys.end, budget, (key, value) => {
-      let row: V;
-      try {
-        keys.decode(key);
-        row = values.decode(value);
-      } catch (error) {
-        // The check of the data reports an unreadable row. Throwing here would prevent a rollback in an emergency.
-        if (error instanceof Refusal) return;
-        throw error;
-      }
-      fill(key, row);
+      const row = this.tryDecode(key, value);
+      if (row !== undefined) fill(key, row);
     });
     return next === undefined ? undefined : choice + next;
   }
-}
 
-/** Throws if the index cannot follow the previous module's index of the same name. */
-function checkChange<K, V>(index: StoredIndex<unknown, K, V>, previous: PreviousIndexes): void {
-  if (index.totals && previous.preventsTotals(index)) {
-    const cause = `the index ${index.name} gains totals, which the library of the active module cannot read after a rollback`;
-    throw new Refusal(Refusal.MALFORMED_STATE, `${cause}: give the index a new name`);
+  /** Throws if the index cannot follow the previous module's index of the same name. */
+  private checkChange(index: StoredIndex<unknown, K, V>, previous: PreviousIndexes): void {
+    if (index.totals && previous.preventsTotals(index)) {
+      const cause = `the index ${index.name} gains totals, which the library of the active module cannot read after a rollback`;
+      throw new Refusal(Refusal.MALFORMED_STATE, `${cause}: give the index a new name`);
+    }
+    if (!index.isUnique || index.isStaged) return;
+    // A rebuild would find the duplicates of a formerly staged index too, but only after a pause.
+    const [pair] = firstDuplicates(index.prefix, 1);
+    if (!pair?.every((entry) => this.computes(index, entry))) return;
+    const [one, other] = pair.map((entry) => index.rowKeyOf(entry));
+    throw index.cannotFill(other as Bytes, new FieldTaken(index.name, one));
   }
-  // A rebuild would find these duplicates too, but only after a pause.
-  if (!index.isStaged && previous.hasSameEntries(index)) index.refuseNotedDuplicates();
+
+  /** Returns true if a stored entry also results from this module's function, which the author may have changed. */
+  private computes(index: StoredIndex<unknown, K, V>, entry: Bytes): boolean {
+    const key = index.rowKeyOf(entry);
+    if (key === undefined || key.length > KEY_BYTES_MAX) return false;
+    const row = this.tryDecode(key, host.get(key) ?? "");
+    if (row === undefined) return false;
+    const listed: Bytes[] = [];
+    for (const other of this.indexes) other.fill(key, row, listed);
+    return listed.includes(entry);
+  }
+
+  /** The check of the data reports an unreadable row. Throwing here would prevent a rollback in an emergency. */
+  private tryDecode(key: Bytes, value: Bytes): V | undefined {
+    try {
+      this.keys.decode(key);
+      return this.values.decode(value);
+    } catch (error) {
+      if (error instanceof Refusal) return undefined;
+      throw error;
+    }
+  }
 }

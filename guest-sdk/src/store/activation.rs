@@ -5,7 +5,7 @@
 //! 1. The host calls [`describe`] of the old module. The answer, the *description*, lists the indexes that this module
 //!    has kept complete, so `users-by-email` is not in it.
 //! 2. The host passes the description to [`prepare`] of the new module, which fills a part of the index. If work is
-//!    left, it returns a *cursor* that says where to continue, and the host repeats both calls in the next log entry.
+//!    left, it returns a *cursor* that says where to continue, and the host calls it again in the next log entry.
 //! 3. In the last of these *steps*, the collections set their timers, and the new module becomes active.
 //!
 //! The host adds a record to the description for each index whose stored entries it knows to equal those that the new
@@ -88,13 +88,8 @@ impl PreviousIndexes {
 
     pub(super) fn is_valid(&self, store: Store<'_>, index: &IndexDescription) -> bool {
         let (_, name, _) = index;
-        self.0.contains(index) && self.has_same_entries(store, name)
-    }
-
-    /// Returns true if the host knows that this module computes the entries that are stored.
-    pub(super) fn has_same_entries(&self, store: Store<'_>, index: &str) -> bool {
-        self.0.iter().any(|(table, name, _)| table == VALID && name == index)
-            && !leftovers::is_clearing(store, index)
+        let is_confirmed = self.0.iter().any(|(table, other, _)| table == VALID && other == name);
+        is_confirmed && self.0.contains(index) && !leftovers::is_clearing(store, name)
     }
 
     /// Returns true if this index must not gain totals, because that would break a rollback: the replaced module has an

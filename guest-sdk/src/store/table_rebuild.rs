@@ -190,15 +190,27 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
             );
             return Err(Error::reserved(Error::MALFORMED_STATE, message));
         }
-        // A rebuild would find these duplicates too, but only after a pause.
-        if index.is_unique()
-            && !index.is_staged()
-            && previous.has_same_entries(store, name)
-            && let Some([one, other]) = duplicates::first_duplicates(store, name, 1)?.first()
-        {
-            return Err(self.duplicate_error(index, one, other));
+        if !index.is_unique() || index.is_staged() {
+            return Ok(());
         }
-        Ok(())
+        // A rebuild would find the duplicates of a formerly staged index too, but only after a pause.
+        match duplicates::first_duplicates(store, name, 1)?.first() {
+            Some([one, other])
+                if self.computes(store, index, one) && self.computes(store, index, other) =>
+            {
+                Err(self.duplicate_error(index, one, other))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns true if a stored entry also results from this module's function, which the author may have changed.
+    fn computes(&self, store: Store<'_>, index: &dyn TableIndex<K, V>, entry: &[u8]) -> bool {
+        let key = index.row_key(entry).unwrap_or_default();
+        let stored = [&self.entries.name().prefix(), key].concat();
+        let Ok(Some(value)) = store.get(&stored) else { return false };
+        let Ok(row) = self.entries.decode(&value) else { return false };
+        index.entries(key, &row).iter().any(|computed| computed.stored == entry)
     }
 }
 
