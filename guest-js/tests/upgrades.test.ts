@@ -14,6 +14,7 @@ import shop1 from "./modules/shop-1.ts";
 import shop2, { mails } from "./modules/shop-2.ts";
 import shop3 from "./modules/shop-3.ts";
 import shop4 from "./modules/shop-4.ts";
+import picky from "./modules/shop-picky.ts";
 import unmigrated from "./modules/shop-unmigrated.ts";
 import withUpgrade from "./modules/shop-upgraded.ts";
 
@@ -27,7 +28,7 @@ async function start(lots: number) {
   return sim;
 }
 
-test("a deployment fills new indexes, and repairs them after a rollback", async () => {
+test("a deployment fills new indexes, and rebuilds them after a rollback", async () => {
   const sim = await (await start(3)).upgrade(shop2, SECOND);
   assert.equal(await sim.query.find("lot 2"), 2);
   // shop-1 knows no index, so its change of a title leaves the index out of date.
@@ -36,25 +37,44 @@ test("a deployment fills new indexes, and repairs them after a rollback", async 
   assert.deepEqual([await sim.query.find("lamp"), await sim.query.find("lot 2")], [2, undefined]);
 });
 
-test("a large table is filled in steps, and compared by a timer at the next deployment", async () => {
+test("a large table is filled in steps, and an unchanged index causes no further work", async () => {
   const sim = await (await start(3500)).upgrade(shop2, SECOND);
   assert.deepEqual([await sim.query.find("lot 3500"), await sim.timers()], [3500, []]);
-  // This is another build with the same collections. Its indexes look right, so the deployment does not fill them
-  // again. It only sets the library's timer `repair`, which compares them with the rows later.
+  // This is another build with the same collections.
   await sim.upgrade(shop2, { module: "shop-2-again" });
-  assert.deepEqual(
-    (await sim.timers()).map(({ key }) => key),
-    ["\0repair\0lots"],
-  );
-  await sim.advance(5000);
   assert.deepEqual([await sim.query.find("lot 3500"), await sim.timers()], [3500, []]);
+});
+
+test("a removed index is cleared in the background, and can come back before the end", async () => {
+  const sim = await (await start(1500)).upgrade(shop2, SECOND);
+  const countEntries = async () => (await sim.data()).filter(([key]) => key.startsWith("lots-by-")).length;
+  await sim.upgrade(shop1, FIRST);
+  await sim.advance(1);
+  const left = await countEntries();
+  assert.ok(left > 0 && left < 3000, `${left} entries are left`);
+  await sim.upgrade(shop2, SECOND);
+  await sim.advance(1000);
+  assert.equal(await countEntries(), 3000);
+  await sim.upgrade(shop1, FIRST);
+  await sim.advance(1000);
+  assert.deepEqual([await countEntries(), await sim.timers()], [0, []]);
 });
 
 test("rows that do not fit into a unique index stop the deployment", async () => {
   const sim = await start(0);
   await sim.call.fill({ from: 1, to: 2, title: "lamp" });
-  await assert.rejects(sim.upgrade(shop2, SECOND), /cannot fill the index lots-by-title: two rows/);
+  await assert.rejects(
+    sim.upgrade(shop2, SECOND),
+    /cannot fill the index lots-by-title: two rows.* 1 or 2 of lots/,
+  );
   assert.deepEqual(await sim.query.lot(2), { title: "lamp", euros: 2 });
+});
+
+test("an exception of an index function is reported with its row, even if the index is staged", async () => {
+  const sim = await start(3);
+  await sim.call.fill({ from: 2, to: 2, title: "lamp" });
+  const cause = /lots-by-title: for the row 2 of lots, its function fails with RangeError: no lamps/;
+  await assert.rejects(sim.upgrade(picky, { module: "shop-picky" }), cause);
 });
 
 test("a changed type without a migration is found", async () => {
@@ -78,6 +98,12 @@ test("a migration converts each value once, in steps, and a rollback converts it
   await sim.upgrade(shop1, FIRST);
   // `old` and `sim` are the same simulation. `old` has the types of shop-1, which is active again.
   assert.deepEqual(await old.query.lot(1200), { title: "lot 1200", euros: 1200 });
+});
+
+test("a migration that bypasses the indexes after their conversion has them rebuilt", async () => {
+  const sim = await (await start(3)).upgrade(shop3, { ...THIRD, argument: "bypass" });
+  const { dearest } = (await sim.query.summary()) as { dearest: unknown };
+  assert.deepEqual(dearest, { title: "gold", cents: 999 });
 });
 
 test("a migration that would repeat or skip changes is refused", async () => {

@@ -634,6 +634,16 @@ fn module_that_cannot_be_split_names_each_cause() {
 }
 
 #[test]
+fn split_waits_until_a_removed_index_is_cleared() {
+    let data = Data::default();
+    data.put(b"old-index\0a", b"");
+    // This marker of the library has the next key to delete.
+    data.put(b"quorate.totals\0old-index\0\x01", b"old-index\0a");
+    let refused = data.call::<Shop>(DESCRIBE_SPLIT, 0, b"").unwrap_err();
+    assert_eq!(refused.code(), Error::WORK_PENDING);
+}
+
+#[test]
 fn split_waits_for_background_work() {
     let data = Data::default();
     // This record of the library says that an index of the table is still being filled.

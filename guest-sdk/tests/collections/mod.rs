@@ -1,5 +1,6 @@
 //! Collections after errors, upgrades and rollbacks, in modules that run in the simulator.
 
+mod changed_indexes;
 mod conversions;
 mod corrections;
 mod data_check;
@@ -12,10 +13,12 @@ mod meanings;
 mod model;
 mod pages;
 mod random_changes;
+mod removed_indexes;
 mod row_upgrades;
 mod rows;
 mod schedules;
 mod sessions;
+mod steps;
 mod tables;
 mod totals;
 mod typed_jobs;

@@ -14,7 +14,7 @@ mod module;
 use quorate_sim::{Checks, Sim};
 
 /// Reads a number from an environment variable.
-fn number(variable: &str, default: u64) -> u64 {
+pub(super) fn number(variable: &str, default: u64) -> u64 {
     std::env::var(variable).map_or(default, |text| text.parse().unwrap())
 }
 

@@ -3,9 +3,7 @@
 //! The first tests deploy one version of a module over another. They compare the data with that of a cluster in which
 //! the new version has written all rows itself. The later tests read rows and pages, through the module `Lists`.
 
-use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::time::Duration;
 
 use quorate_guest::native::ExportedModule;
 use quorate_guest::prelude::*;
@@ -89,7 +87,7 @@ version!(Lengths, [BY_LENGTH, BY_AGE]);
 version!(Unique, [BY_UNIQUE_NAME, BY_AGE]);
 version!(NameOfSet, [BY_NOTE]);
 
-/// More rows than one step of a deployment can check against the indexes, which is at most 1024.
+/// More rows than one step of a deployment can add to the indexes.
 const MANY: u32 = 1500;
 
 fn many_users() -> Users {
@@ -152,10 +150,8 @@ fn index_has_the_writes_of_a_version_without_it() {
     assert_eq!(sim.state(), written_by::<Unique>(&[changes]).state());
 }
 
-/// Returns the rows of a table that is so large that a deployment checks only samples from its ends.
+/// Returns rows whose entries take several steps to write.
 fn large_table() -> Users {
-    // Each name has about 900 bytes. With the fixed cost of 256 bytes for each row, the table exceeds the 1 MiB up to
-    // which it counts as small (src/store/table_repair.rs).
     (0, (0..1000).map(|id| (format!("user {id:0900}"), 30)).collect())
 }
 
@@ -166,16 +162,17 @@ fn commands_do_not_wait_for_an_unchanged_large_table() {
     let before = sim.time();
     let mut sim = sim.upgrade_to::<Rebuilt>(b"").unwrap();
     assert_eq!(sim.time().since(before).as_micros(), 2, "the upload and the activation");
+    assert!(sim.machine().timers().unwrap().is_empty());
+}
 
-    // Rename user 500 to `!`, without updating the indexes. The timer that checks all rows after the deployment then
-    // repairs the index: the old entry is gone, and the new one sorts first.
+#[test]
+fn index_with_one_wrong_entry_is_rebuilt() {
+    let mut sim = written_by::<Indexed>(&[large_table()]);
     write(&mut sim, &users(500, &[UNINDEXED_NAME]));
-    sim.advance(Duration::from_secs(1));
-    let state = sim.state();
+    let state = sim.upgrade_to::<Rebuilt>(b"").unwrap().state();
     let names: Vec<_> = state.keys().filter(|key| key.starts_with(b"by-name\0")).collect();
     assert_eq!(names.len(), 1000);
     assert!(names[0].starts_with(b"by-name\0!"));
-    assert_eq!(sim.failed_hooks(), []);
 }
 
 #[test]
@@ -183,8 +180,8 @@ fn changed_index_of_a_large_table_is_right_at_once() {
     let sim = written_by::<Indexed>(&[large_table()]).upgrade_to::<Capitals>(b"").unwrap();
     assert!(sim.state() == written_by::<Capitals>(&[large_table()]).state(), "another function");
 
-    // `Plain` renames a user in the middle, where no sample looks, and does not update the index. The deployment
-    // repairs the whole index anyway, because the previous version lacked it.
+    // `Plain` renames a user in the middle, and does not update the index. The deployment
+    // rebuilds the index, because the previous version lacked it.
     let rename_500 = users(500, &["renamed"]);
     let mut sim = written_by::<Indexed>(&[large_table()]).upgrade_to::<Plain>(b"").unwrap();
     write(&mut sim, &rename_500);
@@ -192,10 +189,10 @@ fn changed_index_of_a_large_table_is_right_at_once() {
     let expected = written_by::<Indexed>(&[large_table(), rename_500]).state();
     assert!(sim.state() == expected, "a version without it");
 
-    // The next user gets the same name. An index that becomes unique is also checked in full, so the deployment finds
+    // The next user gets the same name. An index that becomes unique is also rebuilt, so the deployment finds
     // the two equal names.
     write(&mut sim, &users(501, &["renamed"]));
-    assert!(refusal::<_, Unique>(sim).contains("first fix the row 501"), "unique");
+    assert!(refusal::<_, Unique>(sim).contains("first fix the row 500 or 501 of users"), "unique");
 }
 
 #[test]
@@ -213,77 +210,76 @@ fn rows_that_do_not_fit_into_an_index_refuse_the_upgrade() {
     assert!(why.contains("by-name: the field of a row is too long"), "{why}");
 }
 
+const STAGED_INITIAL: Index<String, u32, User> =
+    Index::unique("by-name", |user: &User| Some(user.name[..1].to_owned())).staged();
+
+version!(Initials, [STAGED_INITIAL]);
+
+#[test]
+fn duplicates_of_a_staged_index_do_not_count_after_its_function_has_changed() {
+    let writes = [users(0, &["ann", "amy"])];
+    let sim = written_by::<Initials>(&writes).upgrade_to::<Unique>(b"").unwrap();
+    assert_eq!(sim.state(), written_by::<Unique>(&writes).state());
+}
+
 #[test]
 fn index_with_the_name_of_another_collection_refuses_the_upgrade() {
     let why = refusal::<_, NameOfSet>(Sim::native::<Plain>());
     assert!(why.contains("two collections or indexes have the name `notes`"), "{why}");
 }
 
-/// The store of a node of an older release, which does not let a new module fill its indexes. On such a node, the
-/// module's check of the data must find an index that does not match the rows.
-struct OldNode(BTreeMap<Vec<u8>, Vec<u8>>);
-
-mod old_node {
-    use quorate_guest::native::{Entry, Host, KeyRange, Parts};
-    use quorate_guest::{Level, Order};
-
-    impl Host for super::OldNode {
-        fn get(&self, key: &[u8]) -> Option<Vec<u8>> {
-            self.0.get(key).cloned()
-        }
-
-        /// Returns all entries from the start of the range on. The end, the order and the limits are ignored.
-        fn scan(&self, range: KeyRange<'_>, _: Order, _: Parts, _: u32, _: usize) -> Vec<Entry> {
-            let entries = self.0.range(range.start.to_vec()..);
-            entries.map(|(key, value)| (key.clone(), value.clone())).collect()
-        }
-
-        fn put(&self, _: &[u8], _: &[u8]) {
-            unreachable!("the check only reads");
-        }
-
-        fn delete(&self, _: &[u8]) {
-            unreachable!("the check only reads");
-        }
-
-        fn delete_range(&self, _: KeyRange<'_>, _: u32) -> u32 {
-            unreachable!("the check only reads");
-        }
-
-        fn emit(&self, _: &[u8]) {
-            unreachable!("the check only reads");
-        }
-
-        fn log(&self, _: Level, _: &str) {}
-    }
+/// Deploys `N`, and returns the number of log entries that this takes.
+fn entries_to_deploy<N: ExportedModule>(sim: Sim<impl Sized>, argument: &[u8]) -> (u128, Sim<N>) {
+    let before = sim.time();
+    let sim = sim.upgrade_to::<N>(argument).unwrap();
+    (sim.time().since(before).as_micros(), sim)
 }
 
-/// Returns the input with which a node asks a module to check its data (docs/internals/module-abi.md, "Input").
-fn check_data_input() -> Vec<u8> {
-    const HEADER_BYTES: usize = 62;
-    const TAG_OFFSET: usize = 53;
-    const TAG_CHECK_DATA: u8 = 10;
-    let mut input = vec![0; HEADER_BYTES];
-    input[TAG_OFFSET] = TAG_CHECK_DATA;
-    input
+version!(NamesOnly, [BY_NAME]);
+
+#[test]
+fn new_index_does_not_rebuild_the_others() {
+    let (both, _) = entries_to_deploy::<Indexed>(written_by::<Plain>(&[large_table()]), b"");
+    let (one, _) = entries_to_deploy::<Indexed>(written_by::<NamesOnly>(&[large_table()]), b"");
+    assert!(one <= 3 && both > 4, "{one} and {both} entries");
+}
+
+const MIGRATED_USERS: Table<u32, User> = Table::new("users", &[&BY_NAME, &BY_AGE]);
+
+struct Migrating;
+
+#[module(name = "users", state_version = 2, collections(NOTES, MIGRATED_USERS))]
+impl Migrating {
+    /// Makes everybody a year older. The argument `map` undoes that, and bypasses the indexes. So does `row`, for the
+    /// first user.
+    #[migrate(from = 1)]
+    fn age(cx: &mut Context<Self>, step: MigrationStep<'_>) -> Result<MigrationProgress> {
+        MIGRATED_USERS.migrate(cx, |user: User| User { age: 31, ..user })?;
+        assert_eq!(BY_AGE.find(cx, &31)?, Some(0));
+        let map = Map::<u32, User>::new("users");
+        match step.argument {
+            b"map" => map.migrate(cx, |user: User| User { age: 30, ..user })?,
+            b"row" => map.patch(cx, &0, |user| user.age = 30).map(drop)?,
+            _ => {}
+        }
+        Ok(MigrationProgress::Done)
+    }
 }
 
 #[test]
-fn check_of_the_data_finds_an_index_that_was_not_prepared() {
-    use quorate_guest::native::{Export, call};
-
-    let writes = [users(0, &["ann"])];
-    let mut without_row = written_by::<Indexed>(&writes).state();
-    // The last stored key is the row, so its index entries remain.
-    without_row.pop_last();
-    let unfilled = written_by::<Plain>(&writes).state();
-    let other_function = written_by::<Capitals>(&writes).state();
-    for data in [unfilled, other_function, without_row] {
-        let input = check_data_input();
-        let outcome = call::<Indexed>(&OldNode(data), Export::CheckData, &input).unwrap();
-        let text = String::from_utf8_lossy(&outcome);
-        assert!(text.contains("does not match its table"), "{text}");
-    }
+fn migration_builds_indexes_once_unless_it_bypasses_them() {
+    let migrate = |argument: &[u8], age_of: fn(usize) -> u8| {
+        let (entries, sim) =
+            entries_to_deploy::<Migrating>(written_by::<Indexed>(&[large_table()]), argument);
+        let (first, mut rows) = large_table();
+        rows.iter_mut().enumerate().for_each(|(id, (_, age))| *age = age_of(id));
+        assert!(sim.state() == written_by::<Indexed>(&[(first, rows)]).state());
+        entries
+    };
+    let once = migrate(b"", |_| 31);
+    let twice = migrate(b"row", |id| if id == 0 { 30 } else { 31 });
+    assert!(once + 4 < twice, "{once} and {twice} entries");
+    migrate(b"map", |_| 30);
 }
 
 const USERS: Table<u32, User> = Table::new("users", &[&BY_NAME, &BY_AGE, &BY_BOTH]);
