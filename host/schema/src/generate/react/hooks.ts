@@ -45,12 +45,10 @@ const SKIPPED_PAGES = { ...NO_PAGES, isLoading: false };
 const NO_CALLS: QuorateCommandState = { isPending: false, error: undefined };
 /** The state of `useConnection` on a server. */
 const NO_CONNECTION = { isConnected: undefined };
-/**
- * Keeps one user from seeing the `initial` answer of another: after a different user has signed in, a
- * component may mount again with the same `initial`. So `useInitial` records here which store has shown
- * each such answer, and does not show it under any other store.
- */
-const FIRST_STORES = new WeakMap<object, QuorateStore>();
+/** All values that the `user` of a provider has had on this page. It stays empty on a server. */
+const PAGE_USERS = new Set<string | null | undefined>();
+/** True while the user is the first one, to whom the `initial` answers belong. */
+const FirstUserContext = React.createContext(false);
 const StoreContext = React.createContext<QuorateStore | undefined>(undefined);
 
 /** Gives the hooks their client. If `user` changes, all answers are dropped and asked for again. */
@@ -62,9 +60,36 @@ function QuorateProvider(props: {
   "use no memo";
   const { client, user, children } = props;
   const store = React.useMemo(() => new QuorateStore(client), [client, user]);
-  // This effect has only a cleanup, which closes a store when it is replaced or the provider unmounts.
-  React.useEffect(() => () => store.close(), [store]);
-  return React.createElement(StoreContext.Provider, { value: store }, children);
+  React.useEffect(() => {
+    // Strict mode runs this effect again after its cleanup. A listener reopens the store.
+    const unsubscribe = store.connection.subscribe(() => {});
+    return () => {
+      store.close();
+      unsubscribe();
+    };
+  }, [store]);
+  const isFirstUser = useIsFirstUser(props);
+  const content = React.createElement(FirstUserContext.Provider, { value: isFirstUser }, children);
+  return React.createElement(StoreContext.Provider, { value: store }, content);
+}
+
+/** Returns false for good once the user or the client of a provider has changed. */
+function useIsFirstUser(props: { client: object; user?: string | null | undefined }): boolean {
+  "use no memo";
+  const { client, user } = props;
+  // A page may also mount a new provider for each user. A provider without `user` is not part of that.
+  const namesUser = "user" in props;
+  React.useEffect(() => {
+    if (namesUser) PAGE_USERS.add(user);
+  }, [namesUser, user]);
+  const [first, setFirst] = React.useState(() => {
+    const followsOtherUser = namesUser && [...PAGE_USERS].some((earlier) => earlier !== user);
+    return followsOtherUser ? undefined : { client, user };
+  });
+  if (first === undefined) return false;
+  if (first.client === client && first.user === user) return true;
+  setFirst(undefined);
+  return false;
 }
 
 /** Returns the answer of a query, and renders again when it changes. */
@@ -79,7 +104,7 @@ function useLive<Parts extends unknown[], T>(
     args === skip ? undefined : store.query(query, ...([args] as LiveArguments<Parts>));
   const state = useSource(store, source, NO_ANSWER);
   const isWaiting = state.data === undefined && state.error === undefined;
-  const initialData = useInitial(store, source, options?.initial, isWaiting);
+  const initialData = useInitial(source, options?.initial, isWaiting);
   return React.useMemo(
     () => (initialData === undefined ? state : { ...state, data: initialData }),
     [state, initialData],
@@ -96,7 +121,7 @@ function usePages<Args, T>(
   const source = args === skip ? undefined : store.pages(query, ...([args] as PageArguments<Args>));
   const state = useSource(store, source, source === undefined ? SKIPPED_PAGES : NO_PAGES);
   const isWaiting = state.isLoading && state.items.length === 0;
-  const initialItems = useInitial(store, source, options?.initial, isWaiting)?.items;
+  const initialItems = useInitial(source, options?.initial, isWaiting)?.items;
   return React.useMemo(
     () => (initialItems === undefined ? state : { ...state, items: initialItems }),
     [state, initialItems],
@@ -152,25 +177,17 @@ function useSource<State>(
  * good when a live answer arrives, or when the query or the user changes.
  */
 function useInitial<Answer>(
-  store: QuorateStore,
   source: { readonly key: string } | undefined,
   answer: Answer | undefined,
   isWaiting: boolean,
 ): Answer | undefined {
   const key = source?.key;
-  // A `WeakMap` takes only objects as keys. `Object` wraps an answer such as a number in a new object
-  // each time, so the check for a different user works only for answers that are objects.
-  const firstStore = FIRST_STORES.get(Object(answer));
-  const isOfOtherUser = firstStore !== undefined && firstStore !== store;
-  const hasAnswer = answer !== undefined && key !== undefined && !isOfOtherUser;
-  // `first` keeps the answer of the first render, with the store and the query that it belongs to.
-  const [first, setFirst] = React.useState(hasAnswer ? { store, key, answer } : undefined);
-  React.useEffect(() => {
-    if (first !== undefined) FIRST_STORES.set(Object(first.answer), first.store);
-  }, [first]);
+  const isFirstUser = React.useContext(FirstUserContext);
+  const hasAnswer = answer !== undefined && key !== undefined;
+  // `first` keeps the answer of the first render, with the query that it belongs to.
+  const [first, setFirst] = React.useState(hasAnswer ? { key, answer } : undefined);
   if (first === undefined) return undefined;
-  const isSameQuery = first.store === store && first.key === key;
-  if (isWaiting && isSameQuery) return first.answer;
+  if (isWaiting && isFirstUser && first.key === key) return first.answer;
   // Forget the initial answer, so that it never comes back. React allows this update during a render.
   setFirst(undefined);
   return undefined;

@@ -189,6 +189,52 @@ async function checkLateToken(url: string): Promise<void> {
   same(await shop.query.all(), [4]);
 }
 
+/** A page was rendered with ann's answer, which is a plain number. Only she sees it. */
+function checkInitialAnswer(url: string): void {
+  const shop = new Shop(url, { token: () => new Promise(() => {}) });
+  const Answer = () => `${useLive(shop.live.millis, { time: new Date(1) }, { initial: 7 }).data}`;
+  const element = document.createElement("div");
+  const root = createRoot(element);
+  const shownTo = (user: string, provider: number) => {
+    flushSync(() =>
+      root.render(
+        <StrictMode>
+          <QuorateProvider client={shop} user={user} key={provider}>
+            <Answer key={user} />
+          </QuorateProvider>
+        </StrictMode>,
+      ),
+    );
+    return element.textContent;
+  };
+  same([shownTo("ann", 1), shownTo("ann", 2)], ["7", "7"]);
+  same([shownTo("bob", 2), shownTo("bob", 3)], ["undefined", "undefined"]);
+  root.unmount();
+}
+
+/** Strict mode closes a store once. Commands must work afterwards, even on a page without live queries. */
+async function checkPageWithOnlyCommands(url: string): Promise<void> {
+  const shop = new Shop(url, { token: async () => "dev:fay" });
+  let change: Shop["change"] | undefined;
+  function Button() {
+    [change] = useCommand(shop.change);
+    return null;
+  }
+  const root = createRoot(document.createElement("div"));
+  flushSync(() =>
+    root.render(
+      <StrictMode>
+        <QuorateProvider client={shop}>
+          <Button />
+        </QuorateProvider>
+      </StrictMode>,
+    ),
+  );
+  await change?.({ add: [1], remove: [] });
+  same(await shop.query.all(), [1]);
+  root.unmount();
+}
+
 /** Runs all checks against the node at `url`. */
 async function check([url, seed]: [string, number]): Promise<void> {
   let user = "ann";
@@ -208,6 +254,8 @@ async function check([url, seed]: [string, number]): Promise<void> {
   await checkDates(shop);
   await checkHydration(url);
   await checkLateToken(url);
+  checkInitialAnswer(url);
+  await checkPageWithOnlyCommands(url);
 
   // The first render has no notes. A skipped query has no data, and an invalid one has its error. In an array,
   // `same` does not tell `undefined` from `null`.
