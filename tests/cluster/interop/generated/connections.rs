@@ -82,12 +82,14 @@ async fn count_batches(binary: Option<PathBuf>) -> u64 {
 
 #[test]
 #[ignore = "tools"]
-fn typescript_client_speaks_http_over_sockets_unless_it_needs_fetch() {
+fn typescript_client_speaks_http_and_keeps_users_apart() {
     let project = Project::new();
     project.generate("client", &prebuilt("counter"), &[]);
     project.compile("client.ts");
-    project.copy(&["sockets.js"]);
-    succeed(&mut project.command("sockets.js"));
+    for file in ["sockets.js", "users.js"] {
+        project.copy(&[file]);
+        succeed(&mut project.command(file));
+    }
 }
 
 /// Starts a server that gives the same response to all requests. Returns its URL.

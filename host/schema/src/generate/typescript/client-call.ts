@@ -20,7 +20,7 @@ import { randomDigits, sleep } from "./platform.ts";
 import { CallRetries, TIMEOUT } from "./retries.ts";
 import type { CallRoute } from "./routes.ts";
 import { decode, encode, parse, resultShape, shapeOf } from "./shapes.ts";
-import type { ClientTokens, PendingToken } from "./tokens.ts";
+import type { ClientTokens, PendingToken, TokenCheck } from "./tokens.ts";
 
 /** No node takes a larger body. On a slow network, the node's refusal would come too late. */
 const BODY_BYTES_MAX = 4 << 20;
@@ -33,8 +33,6 @@ const KEYLESS_TIMEOUT_MAX = 240_000;
 
 /** The options of a call, and those that only a `QuorateStore` sets. */
 interface LinkOptions extends Options {
-  /** The command fails unless its token is that of this user. */
-  $user?: string | undefined;
   /** Gets each partition to which the call goes. */
   $onPartition?: (partition: PartitionClient) => void;
 }
@@ -57,6 +55,7 @@ class ClientCall {
   /** `/NAME`, or empty if the body is the whole command or query. */
   private readonly functionPath: string;
   private readonly options: LinkOptions;
+  private readonly tokenCheck: TokenCheck | undefined;
   private attempts = 0;
   private reservedTurns: Map<ClusterLink, QueuedCall> | undefined;
 
@@ -83,8 +82,9 @@ class ClientCall {
     if (kind === "command") {
       const outlastsItsNumber = timeout > KEYLESS_TIMEOUT_MAX;
       this.key = options.key || (outlastsItsNumber ? randomDigits() : "");
+      this.tokenCheck = tokens.check;
     }
-    this.token = tokens.first(options.$user);
+    this.token = this.checked(tokens.current({ wasRefused: false }));
   }
 
   /** The path for a request with only this call. */
@@ -224,7 +224,12 @@ class ClientCall {
   private nextToken(tokens: ClientTokens, { wasRefused }: { wasRefused: boolean }): PendingToken {
     if (this.kind === "query") return tokens.current({ wasRefused });
     if (!wasRefused) return this.token;
-    return tokens.renewed(this.token, { isFirstAttempt: this.attempts === 1 });
+    return this.checked(tokens.renewed(this.token, { isFirstAttempt: this.attempts === 1 }));
+  }
+
+  private checked(token: PendingToken): PendingToken {
+    // Only a token function gives a promise. A fixed token cannot change its user.
+    return this.tokenCheck && typeof token === "object" ? token.then(this.tokenCheck) : token;
   }
 }
 

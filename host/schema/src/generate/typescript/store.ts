@@ -26,7 +26,7 @@ import { RoutedSubscription, SUBSCRIPTIONS } from "./live-routing.ts";
 import type { PartitionClient } from "./partitions.ts";
 import { CallRoute, keyOfCall } from "./routes.ts";
 import type { PartitionScope } from "./scopes.ts";
-import { type ClientTokens, userOf } from "./tokens.ts";
+import { type ClientTokens, requireUser, type TokenCheck, userOf } from "./tokens.ts";
 
 /** Time for which an entry outlasts its last listener, in milliseconds. */
 const LINGER_TIME = 5_000;
@@ -106,6 +106,8 @@ class QuorateStore {
    * different user. The program creates a new store when the user changes.
    */
   private user: string | undefined;
+  /** The first token that `learnUser` has taken. A closed store sends commands only as its user. */
+  private firstToken: string | undefined;
   private isClosed = false;
 
   constructor(client: Quorate<never, unknown>) {
@@ -165,8 +167,12 @@ class QuorateStore {
     command: (...parts: Parts) => Promise<Result>,
     ...parts: Parts
   ): Promise<Result> {
-    const { standIn, effect } = this.standInFor(command);
-    const result = await command.apply(standIn, parts);
+    const check = this.newTokenCheck();
+    const { standIn, effect } = this.standInFor(command, check);
+    // `command` may be a function of the program, which calls the client without the stand-in.
+    const running = this.scope.tokens.withCheck(check, () => command.apply(standIn, parts));
+    this.learnUser();
+    const result = await running;
     const partitions = effect.partitions ?? this.scope.partitions();
     await Promise.all(partitions.map(({ live }) => this.waitForIndex(live, effect.index)));
     return result;
@@ -177,11 +183,9 @@ class QuorateStore {
    * returns neither, but it sends the command through `this.call`. So the store runs the method with a
    * stand-in as `this`, whose `call` records both in `effect`.
    */
-  private standInFor(command: object) {
+  private standInFor(command: object, check: TokenCheck) {
     // If `command` never uses `this.call`, the store waits for fresh answers from all partitions.
     const effect: { index: number; partitions?: PartitionClient[] } = { index: Infinity };
-    // The option `$user` makes the command fail unless its login token belongs to this user.
-    const $user = this.learnUser();
     const client = this.clientFor(command);
     const call = (path: string, content: unknown, returns: unknown, options?: LinkOptions) => {
       // `SCOPES_OF_COMMANDS` knows the methods of clients such as `shop.partition(2)`, with their scopes.
@@ -194,14 +198,19 @@ class QuorateStore {
         effect.index = commandIndex;
         options?.onIndex?.(commandIndex);
       };
-      return client.call(path, content, returns, { ...options, onIndex, $onPartition, $user });
+      return client.$scope.tokens.withCheck(check, () =>
+        client.call(path, content, returns, { ...options, onIndex, $onPartition }),
+      );
     };
     const standIn: object = Object.assign(Object.create(client), { call });
     return { standIn, effect };
   }
 
   /** Returns the store's client. For a method of one partition's client, the result has only that partition. */
-  private clientFor(command: object): { call(...parts: unknown[]): unknown } {
+  private clientFor(command: object): {
+    $scope: PartitionScope;
+    call(...parts: unknown[]): unknown;
+  } {
     const client = Object.create(this.client);
     const commandScope = SCOPES_OF_COMMANDS.get(command);
     if (commandScope !== undefined) client.$scope = this.scope.equivalentOf(commandScope);
@@ -226,10 +235,20 @@ class QuorateStore {
 
   /** Ends the lingering queries now, and each other query as soon as its last listener has gone. */
   close(): void {
-    // This is the last chance to learn the user, whom the store's remaining commands must run as.
-    this.learnUser();
     this.isClosed = true;
     for (const key of this.lingering.keys()) this.drop(key);
+  }
+
+  /** Returns the check that keeps a command, which begins now, from running as a later user. */
+  private newTokenCheck(): TokenCheck {
+    const user = this.isClosed ? undefined : this.learnUser();
+    return (token) => {
+      this.learnUser();
+      if (user !== undefined) return requireUser(token, user);
+      if (!this.isClosed || token === this.firstToken) return token;
+      // A closed store that has never learned its user sends nothing.
+      return requireUser(token, userOf(this.firstToken ?? ""));
+    };
   }
 
   /** Returns the user of the newest token. Tokens after `close` belong to the next store. */
@@ -237,6 +256,7 @@ class QuorateStore {
     const newest = this.scope.tokens.newest;
     if (!this.isClosed && newest !== undefined && newest !== this.seenToken) {
       this.seenToken = newest;
+      this.firstToken ??= newest.token;
       this.user = userOf(newest.token);
     }
     return this.user;
@@ -307,7 +327,10 @@ class QuorateStore {
     // With an `onError`, even an empty one, the subscription sets its field `error` at once when a node
     // refuses the stream. Without it, some refusals would show only after the timeout.
     const subscription = new LiveSubscription(prepared.query, prepared.read, { onError() {} });
-    subscription.onChange = onChange;
+    subscription.onChange = () => {
+      this.learnUser();
+      onChange();
+    };
     const routed = new RoutedSubscription(subscription, route);
     this.subscriptions.set(subscription, routed);
     routed.start();

@@ -12,7 +12,12 @@ import { harmlessFailure } from "./errors.ts";
 /** A fixed token, the promise of the token function, or `undefined` for a client without a token. */
 type PendingToken = string | undefined | Promise<string>;
 
+/** Returns the token if a command may be sent with it, and throws otherwise. */
+type TokenCheck = (token: string) => string;
+
 class ClientTokens {
+  /** Is set during `withCheck`. */
+  check: TokenCheck | undefined;
   /** The newest result of the token function. It is a new object after each call of the function. */
   newest: { readonly token: string } | undefined;
   private readonly source: QuorateClientOptions["token"];
@@ -33,12 +38,15 @@ class ClientTokens {
     return this.callTokenFunction(() => source(wasRefused));
   }
 
-  /** Returns the first token of a command. If `user` is known, the token must name that user. */
-  first(user: string | undefined): PendingToken {
-    const token = this.current({ wasRefused: false });
-    // Only a token function gives a promise. A fixed token cannot change its user.
-    if (user === undefined || typeof token !== "object") return token;
-    return token.then((knownToken) => requireUser(knownToken, user));
+  /** Runs `begin`. The commands that it makes before it returns must pass `check` with each token. */
+  withCheck<T>(check: TokenCheck, begin: () => T): T {
+    const outerCheck = this.check;
+    this.check = check;
+    try {
+      return begin();
+    } finally {
+      this.check = outerCheck;
+    }
   }
 
   /**
@@ -63,7 +71,9 @@ class ClientTokens {
   private async callTokenFunction(call: () => unknown): Promise<string> {
     let token: unknown;
     try {
-      token = await call();
+      token = call();
+      // Wait only for a promise, so that a plain token is in `newest` before the user can change.
+      if (typeof token === "object" && token !== null) token = await token;
     } catch (error) {
       throw harmlessFailure("no-token", `the token function failed: ${error}`, "call");
     }
@@ -112,4 +122,4 @@ function fromUtf8Bytes(bytes: string): string {
   return new TextDecoder().decode(Uint8Array.from(bytes, (byte) => byte.charCodeAt(0)));
 }
 
-export { ClientTokens, type PendingToken, userOf };
+export { ClientTokens, type PendingToken, requireUser, type TokenCheck, userOf };

@@ -1,0 +1,62 @@
+// Checks that a command of a `QuorateStore` runs as the user who made it, or not at all.
+//
+// connections.rs starts it with the generated client for `counter`. A mock of `fetch` stands in for the cluster.
+
+const { rejects, deepStrictEqual: same } = require("node:assert");
+const { test } = require("node:test");
+const { Counter, QuorateStore } = require("./client.js");
+
+const REFUSED = { type: "other-user", applied: "no" };
+
+/** Returns a client, its store, and the list of all tokens that are sent. The token `expired` is refused. */
+function connect(context, token) {
+  const sent = [];
+  context.mock.method(globalThis, "fetch", async (_, { headers }) => {
+    sent.push(headers.authorization.replace("Bearer ", ""));
+    if (sent.at(-1) !== "expired") return new Response('{"call":0,"status":200,"index":"1","body":1}\n');
+    return Response.json({ type: "urn:quorate:unauthorized", applied: "no" }, { status: 401 });
+  });
+  const counter = new Counter("http://127.0.0.1:1", { token });
+  return { counter, store: new QuorateStore(counter), sent };
+}
+
+test("a closed store that never learned its user sends nothing", async (context) => {
+  const { counter, store, sent } = connect(context, async () => "dev:bob");
+  const commands = [store.run(counter.add, 1), store.run(() => counter.add(1))];
+  store.close();
+  commands.push(store.run(counter.add, 1));
+  await Promise.all(commands.map((command) => rejects(command, REFUSED)));
+  same(sent, []);
+});
+
+for (const first of ["dev:ann", null]) {
+  test(`the closed store of ${first ?? "a visitor"} sends only as that user`, async (context) => {
+    let token = first;
+    const { counter, store, sent } = connect(context, async () => token);
+    await store.run(counter.add, 1);
+    // The next user's token is in use before the program closes the store.
+    token = "dev:bob";
+    await counter.query();
+    store.close();
+    await rejects(store.run(counter.add, 1), REFUSED);
+    token = first;
+    await store.run(counter.add, 1);
+    same(sent, [first ?? "visitor", "dev:bob", first ?? "visitor"]);
+  });
+}
+
+test("a command that has its token outlasts its store", async (context) => {
+  const { counter, store, sent } = connect(context, () => "dev:ann");
+  const command = store.run(counter.add, 1);
+  store.close();
+  await command;
+  same(sent, ["dev:ann"]);
+});
+
+test("a closed store does not replace a refused token with that of the next user", async (context) => {
+  const { counter, store, sent } = connect(context, (wasRefused) => (wasRefused ? "dev:bob" : "expired"));
+  const command = store.run(counter.add, 1);
+  store.close();
+  await rejects(command, REFUSED);
+  same(sent, ["expired"]);
+});
