@@ -86,7 +86,7 @@ fn typescript_client_speaks_http_and_keeps_users_apart() {
     let project = Project::new();
     project.generate("client", &prebuilt("counter"), &[]);
     project.compile("client.ts");
-    for file in ["sockets.js", "users.js"] {
+    for file in ["http.js", "users.js"] {
         project.copy(&[file]);
         succeed(&mut project.command(file));
     }

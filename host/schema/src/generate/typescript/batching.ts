@@ -16,7 +16,6 @@
 import { CallRequest, type CallResult, type RequestOwner } from "./call-request.ts";
 import type { ClientCall } from "./client-call.ts";
 import { AttemptFailure, timeoutFailure } from "./errors.ts";
-import { isFetchPlain } from "./fetch-setup.ts";
 import type { ClusterLink } from "./link.ts";
 import { builtinModule, randomDigits } from "./platform.ts";
 import type { CallRetries } from "./retries.ts";
@@ -52,13 +51,12 @@ const SENT_CALLS_MAX = 1024;
 const SEQUENCE_IDLE_MAX = 60_000;
 
 /**
- * Runs a callback after Node.js has handled the input that has arrived. `undefined` on other platforms,
- * and if the program has customised `fetch`. `setImmediate` is saved when this file is loaded, because a
- * test may later replace it with a fake timer.
+ * `yield` resolves after Node.js has handled the input that has arrived. `setImmediate` would do the
+ * same, but tests often replace that with a fake timer.
  */
-const afterArrivedInput = isFetchPlain()
-  ? builtinModule<{ setImmediate(callback: () => void): void }>("node:timers").setImmediate
-  : undefined;
+const nodeJsScheduler = builtinModule<{ scheduler?: { yield?(): Promise<void> } }>(
+  "node:timers/promises",
+)?.scheduler;
 
 /** A command or query in one queue. */
 interface QueuedCall {
@@ -291,8 +289,8 @@ class CallQueue implements RequestOwner {
     if (this.isFlushScheduled || this.pending.size === 0) return;
     this.isFlushScheduled = true;
     const hasSeveralCalls = this.pending.size > 1 && this.pending.size < MANY_CALLS;
-    if (hasSeveralCalls && afterArrivedInput) afterArrivedInput(() => this.flush());
-    else void Promise.resolve().then(() => this.flush());
+    const delay = hasSeveralCalls ? nodeJsScheduler?.yield?.() : undefined;
+    void Promise.resolve(delay).then(() => this.flush());
   }
 
   /**

@@ -98,6 +98,17 @@ interface QuorateClientOptions {
   ca?: string;
   /** Name in the certificate, if it lacks the host of the URL. Every node has the name `node`. */
   serverName?: string;
+  /** Sends all requests, in place of the global `fetch`. It cannot be combined with `ca` or `serverName`. */
+  fetch?: (
+    url: string,
+    request: {
+      method: string;
+      headers: Record<string, string>;
+      body: string;
+      signal: AbortSignal;
+      keepalive: boolean;
+    },
+  ) => Promise<globalThis.Response>;
   /**
    * Returns the addresses of a partition that a split has added, such as its path behind a proxy. By
    * default, and if it returns `undefined`, the client takes the addresses that the service names.

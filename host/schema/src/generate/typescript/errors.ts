@@ -232,11 +232,16 @@ function readProblem(
   return failure;
 }
 
-/** Reads an error of `fetch` or of a socket. Only Node.js tells its cause. */
+/** Match the error of a failed TLS handshake. In Deno, and partly in `node:https`, only the message tells. */
+const HANDSHAKE_CODES = /CERT|UNABLE_TO_VERIFY|WRONG_VERSION_NUMBER/;
+const HANDSHAKE_MESSAGES =
+  /\(Connect\): (invalid peer certificate|received corrupt message)|write EPROTO .*wrong version number/;
+
+/** Reads an error of `fetch` or of `node:https`. A browser does not tell its cause. */
 function connectionFailure(url: string, error: unknown): AttemptFailure {
   const cause = (error as { cause?: unknown } | undefined)?.cause ?? error;
   const { code, syscall } = (cause ?? {}) as { code?: unknown; syscall?: unknown };
-  if (/CERT|UNABLE_TO_VERIFY|WRONG_VERSION_NUMBER/.test(String(code))) {
+  if (HANDSHAKE_CODES.test(String(code)) || HANDSHAKE_MESSAGES.test(String(cause))) {
     const remedy = 'for the TLS of a node, pass `ca`, and perhaps `serverName: "node"`';
     return harmlessFailure("tls", `no TLS with ${url}: ${cause}; ${remedy}`, "node");
   }

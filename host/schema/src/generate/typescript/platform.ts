@@ -15,9 +15,9 @@ const platform = globalThis as unknown as {
 /** True in a browser. */
 const isPage = "isSecureContext" in platform && platform.process?.versions?.node === undefined;
 
-/** Returns a module of Node.js. The caller must know that this is Node.js 20.16 or later. */
-function builtinModule<T>(name: string): T {
-  return platform.process?.getBuiltinModule?.(name) as T;
+/** Returns a module of Node.js, or `undefined` in a browser and before Node.js 20.16. */
+function builtinModule<T>(name: string): T | undefined {
+  return platform.process?.getBuiltinModule?.(name) as T | undefined;
 }
 
 /** Resolves when `signal` is aborted. The signal must not be aborted yet. */

@@ -4,7 +4,7 @@
 // looked up only when it is needed, because the same file must also load in a browser.
 
 import { harmlessFailure } from "./errors.ts";
-import { platform } from "./platform.ts";
+import { builtinModule } from "./platform.ts";
 
 /** The parts of `node:https` that are used here. A client must compile without `@types/node`. */
 interface NodeJsHttps {
@@ -24,7 +24,7 @@ interface NodeJsResponse {
 
 /** Sends a request with the `options` of `node:https`, and returns the response as `fetch` would. */
 function fetchWithTls(url: string, options: object, body: string): Promise<globalThis.Response> {
-  const https = platform.process?.getBuiltinModule?.("node:https") as NodeJsHttps | undefined;
+  const https = builtinModule<NodeJsHttps>("node:https");
   if (https === undefined) {
     const message = "`ca` and `serverName` need Node.js 20.16; or set NODE_EXTRA_CA_CERTS";
     // Nothing was sent, and no other node would help, so this ends the whole call.

@@ -1,7 +1,7 @@
 // Sends single HTTP requests to nodes, with the headers that every request has.
 //
-// Commands, queries and acknowledgements use `exchange`, and go over sockets if they can (`sockets.ts`).
-// Everything else, such as streams, uses `post`, and goes through `fetch`.
+// All requests go through `fetch`, so the program's mocks, proxies and tracers apply to them. Only the
+// options for TLS need `node:https` (`tls.ts`).
 //
 // A transport belongs to a *link*, the client's connection to one cluster (`link.ts`). Each request names
 // its *place*: the partition that the node must belong to, such as `2 of 4`.
@@ -9,7 +9,6 @@
 import { harmlessFailure, readErrorResponse, timeoutFailure } from "./errors.ts";
 import type { ClusterLink } from "./link.ts";
 import { aborted } from "./platform.ts";
-import { SocketRoute } from "./sockets.ts";
 import { fetchWithTls } from "./tls.ts";
 
 /** Matches a character that HTTP does not allow in a header. */
@@ -35,7 +34,7 @@ interface ResponseHead {
   header(name: string): string | null;
 }
 
-/** A request with calls or an acknowledgement, and the receiver of its response. */
+/** A request with calls, and the receiver of its response. */
 interface CallExchange {
   /** The node's URL, without the path. */
   readonly url: string;
@@ -46,14 +45,12 @@ interface CallExchange {
   readonly onHead: (head: ResponseHead) => void;
   /** Gets each part of the body, as soon as it arrives. */
   readonly onText: (text: string) => void;
-  /** Ends the request. The transport sets this function, because an `AbortSignal` is slow to create. */
+  /** Ends the request. The transport sets this function. */
   abort?: (() => void) | undefined;
 }
 
 class HttpTransport {
   private readonly link: ClusterLink;
-  /** By URL. The value is `undefined` if the URL needs `fetch`. */
-  private readonly socketRoutes = new Map<string, SocketRoute | undefined>();
 
   constructor(link: ClusterLink) {
     this.link = link;
@@ -91,49 +88,17 @@ class HttpTransport {
 
   /** Acknowledges an event of a stream at the node `url`. Throws unless the node accepts that. */
   async acknowledge(url: string, id: string, signal: AbortSignal): Promise<void> {
-    const path = "/v1/ack";
-    const body = JSON.stringify({ id });
-    const { place, tokens } = this.link;
-    // Only `post` renews a token.
-    if (tokens.isRenewable) {
-      await this.post({ url: url + path, body, signal });
-      return;
-    }
-
-    const token = await tokens.current({ wasRefused: false });
-    if (signal.aborted) throw new Error("the stream was closed");
-    const exchange: CallExchange = {
-      url,
-      path,
-      headers: {},
-      body,
-      place,
-      onHead() {},
-      onText() {},
-    };
-    const abort = () => exchange.abort?.();
-    signal.addEventListener("abort", abort);
-    try {
-      const { ok, status } = await this.exchange(exchange, token);
-      if (!ok) throw new Error(`the acknowledgement has failed with the status ${status}`);
-    } finally {
-      signal.removeEventListener("abort", abort);
-    }
+    const response = await this.post({
+      url: `${url}/v1/ack`,
+      body: JSON.stringify({ id }),
+      signal,
+    });
+    // Read to the end, which frees the connection.
+    await response.text();
   }
 
   /** Sends a request once. Resolves at the end of the response, with any status. */
   async exchange(exchange: CallExchange, token: string | undefined): Promise<ResponseHead> {
-    const { url } = exchange;
-    const { socketRoutes } = this;
-    if (!socketRoutes.has(url)) socketRoutes.set(url, SocketRoute.to(url, this.link.options));
-    const sending = socketRoutes.get(url)?.send(exchange, this.headersOf(exchange, token));
-    // `fetch` takes over if the request cannot go over a socket.
-    if (sending === undefined) return this.exchangeByFetch(exchange, token);
-    // It also takes over if the result is `undefined`, which means that the response is a redirect.
-    return (await sending) ?? this.exchangeByFetch(exchange, token);
-  }
-
-  private async exchangeByFetch(exchange: CallExchange, token: string | undefined) {
     const abort = new AbortController();
     exchange.abort = () => abort.abort();
     const request = { ...exchange, url: exchange.url + exchange.path, signal: abort.signal };
@@ -160,13 +125,20 @@ class HttpTransport {
   private async send(request: NodeRequest, token: string | undefined) {
     const { url, body = "", signal, keepalive = false } = request;
     const headers = this.headersOf(request, token);
-    const { ca, serverName } = this.link.options;
+    const { ca, serverName, fetch: ownFetch } = this.link.options;
     const hasTlsOptions = (ca ?? serverName) !== undefined;
     if (hasTlsOptions && /^https:/i.test(url)) {
+      if (ownFetch !== undefined) {
+        const message =
+          "`ca` and `serverName` cannot apply to the option `fetch`; set up TLS in that function";
+        throw harmlessFailure("tls", message, "call");
+      }
+      // Some firewalls refuse a request without a user agent, and `node:https` sends none.
+      headers["user-agent"] = "node";
       const options = { method: "POST", headers, signal, ca, servername: serverName };
       return fetchWithTls(url, options, body);
     }
-    return fetch(url, { method: "POST", headers, signal, body, keepalive });
+    return (ownFetch ?? fetch)(url, { method: "POST", headers, signal, body, keepalive });
   }
 
   /** Returns all headers of a request, without the empty ones. Throws if a value is not allowed. */
