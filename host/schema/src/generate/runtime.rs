@@ -50,6 +50,7 @@ const TYPESCRIPT: &[&str] = sources!("typescript":
     "live-routing.ts",
     "stream-routing.ts",
     "tokens.ts",
+    "contexts.ts",
 );
 const REACT: &[&str] = sources!("react": "hooks.ts");
 const PYTHON: &[&str] = sources!("python":

@@ -13,6 +13,7 @@
 
 import type { QueuedCall } from "./batching.ts";
 import type { Options } from "./client.ts";
+import { CallContext } from "./contexts.ts";
 import { AttemptFailure, QuorateError } from "./errors.ts";
 import type { ClusterLink } from "./link.ts";
 import type { PartitionClient } from "./partitions.ts";
@@ -48,6 +49,7 @@ function appliedAtFirst(kind: "command" | "query", options: Options): "no" | "un
 class ClientCall {
   readonly body: string;
   readonly deadline: number;
+  readonly context: CallContext;
   /** The idempotency key, or empty. */
   key = "";
   token: PendingToken;
@@ -69,6 +71,7 @@ class ClientCall {
   ) {
     const { timeout = TIMEOUT } = options;
     const applied = appliedAtFirst(kind, options);
+    this.context = CallContext.current(tokens);
     this.kind = kind;
     this.functionPath = functionPath;
     this.options = options;
@@ -152,7 +155,7 @@ class ClientCall {
   private newTurn(link: ClusterLink): QueuedCall {
     const { kind, options } = this;
     const retries = new CallRetries(link, this.deadline, appliedAtFirst(kind, options));
-    return link.queueFor(kind, options).add(this, retries);
+    return link.queueFor(kind, options, this.context).add(this, retries);
   }
 
   /** Leaves a queue where the call has had no effect, and returns its turn at `link`. */

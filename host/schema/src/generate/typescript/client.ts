@@ -17,6 +17,7 @@
 // Several calls below pass `"no"`. If such a call throws, this becomes the field `applied` of the error,
 // which tells the program that no command took effect.
 
+import { CallContext } from "./contexts.ts";
 import { QuorateError } from "./errors.ts";
 import { LiveSubscription } from "./live.ts";
 import { RoutedSubscription } from "./live-routing.ts";
@@ -165,7 +166,7 @@ export class Quorate<C, N> {
    * the session.
    */
   stream(command: C, options: QuorateStreamOptions = {}): AsyncGenerator<N, void, void> {
-    return streamAlong(this.$route("command", "", command), command, options);
+    return streamAlong(this.$route(this.$scope, "command", "", command), command, options);
   }
 
   /**
@@ -225,7 +226,8 @@ export class Quorate<C, N> {
     const query = wholeQuery(path, content);
     const shape = resultShape("answer", path);
     const read = (answer: unknown) => variantOf(decode(answer, shape), returns);
-    const route = this.$route("query", path, content);
+    const scope = CallContext.current(this.$scope.tokens).liveScope(this.$scope);
+    const route = this.$route(scope, "query", path, content);
     return new RoutedSubscription(new LiveSubscription(query, read, options), route).loop();
   }
 
@@ -282,8 +284,13 @@ export class Quorate<C, N> {
   }
 
   /** Returns the object that chooses the partition for a live query or a stream. Throws if none fits. */
-  private $route(kind: "command" | "query", path: string, content: unknown): CallRoute {
-    const route = new CallRoute(this.$scope, keyOfCall(kind, path, content, "no"));
+  private $route(
+    scope: PartitionScope,
+    kind: "command" | "query",
+    path: string,
+    content: unknown,
+  ): CallRoute {
+    const route = new CallRoute(scope, keyOfCall(kind, path, content, "no"));
     // Choose once now, only to fail early. `undefined` leaves out the user's token, which is not needed.
     route.choose(undefined, "no");
     return route;

@@ -6,6 +6,7 @@
 import { CallQueue } from "./batching.ts";
 import type { Options, QuorateClientOptions } from "./client.ts";
 import { ClientCall } from "./client-call.ts";
+import { CallContext } from "./contexts.ts";
 import { AttemptFailure, type SplitOffPartition } from "./errors.ts";
 import { growingPatience, RequestPatience } from "./retries.ts";
 import { LinkSession } from "./session.ts";
@@ -39,9 +40,7 @@ class ClusterLink {
    */
   hasSequences: boolean | undefined;
   // Queries and unordered commands may overtake each other. Ordered commands keep the order of their calls.
-  private readonly queries = new CallQueue(this, "queries");
-  private readonly ordered = new CallQueue(this, "ordered");
-  private readonly unordered = new CallQueue(this, "unordered");
+  private readonly queues = new WeakMap<CallContext, Record<CallQueue["kind"], CallQueue>>();
   /** The URLs that have refused a batch, each with the time of the next try. */
   private readonly unbatchedUntil = new Map<string, number>();
 
@@ -129,10 +128,19 @@ class ClusterLink {
     return new ClientCall("command", path, content, options, this.tokens).runAt(this);
   }
 
-  queueFor(kind: "command" | "query", options: Options): CallQueue {
-    if (kind === "query") return this.queries;
+  queueFor(kind: "command" | "query", options: Options, context: CallContext): CallQueue {
+    let queues = this.queues.get(context);
+    if (queues === undefined) {
+      queues = {
+        queries: new CallQueue(this, "queries"),
+        ordered: new CallQueue(this, "ordered"),
+        unordered: new CallQueue(this, "unordered"),
+      };
+      this.queues.set(context, queues);
+    }
+    if (kind === "query") return queues.queries;
     const isOrdered = options.ordered ?? this.options.ordered ?? true;
-    return isOrdered ? this.ordered : this.unordered;
+    return isOrdered ? queues.ordered : queues.unordered;
   }
 
   /**
@@ -142,7 +150,9 @@ class ClusterLink {
    */
   reserveTurnsAt(link: ClusterLink): void {
     // Without a command in `before` at which to stop, this applies to the whole queue.
-    this.ordered.reserveTurnsAt(link, { before: undefined });
+    for (const context of CallContext.all(this.tokens)) {
+      this.queues.get(context)?.ordered.reserveTurnsAt(link, { before: undefined });
+    }
   }
 
   /**

@@ -1,6 +1,6 @@
 // Small helpers for timers, random numbers and generators, which work in both Node.js and browsers.
 
-/** The global object, with the parts that only one of the two platforms has. */
+/** The global object, with the parts that only some platforms have. */
 const platform = globalThis as unknown as {
   process?: {
     versions?: { node?: string };
@@ -8,6 +8,7 @@ const platform = globalThis as unknown as {
     on?(event: string, listener: () => void): void;
     getBuiltinModule?(name: string): unknown;
   };
+  WebSocketPair?: new () => { 0: { readyState: number } };
   location?: { href: string };
   addEventListener?(event: string, listener: (event: { persisted: boolean }) => void): void;
 };

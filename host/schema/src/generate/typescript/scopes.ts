@@ -12,7 +12,7 @@
 
 import { QuorateError } from "./errors.ts";
 import type { ClusterLink } from "./link.ts";
-import { PARTITIONS_MAX, type PartitionClient } from "./partitions.ts";
+import { PARTITIONS_MAX, PartitionClient } from "./partitions.ts";
 import type { ClientTokens } from "./tokens.ts";
 
 /** Restrictions of a scope. Without any, it reaches all partitions that it was given. */
@@ -125,6 +125,14 @@ class PartitionScope {
     while (2 * finalCount <= PARTITIONS_MAX) finalCount *= 2;
     const hash = keyHash % finalCount;
     return this.narrow(`hash ${hash}`, this.roots, { hash });
+  }
+
+  /** Returns a copy that shares no stream or queue with this scope, and learns of splits by itself. */
+  withOwnConnections(): PartitionScope {
+    const roots = this.roots.map(
+      ({ link, number, count }) => new PartitionClient(link.fork({}), number, count),
+    );
+    return new PartitionScope(roots, this.limits);
   }
 
   /** Returns a scope for a new session. Throws if there are several partitions to choose from. */

@@ -8,20 +8,20 @@
 // there on. A query may wait for its token too, but never in the line.
 
 import { appliedAtFirst, ClientCall, type LinkOptions } from "./client-call.ts";
+import type { CallContext } from "./contexts.ts";
 import { QuorateError } from "./errors.ts";
 import { sleep } from "./platform.ts";
 import { CallRoute, keyOfCall } from "./routes.ts";
 import type { PartitionScope } from "./scopes.ts";
-import type { ClientTokens } from "./tokens.ts";
 
 /** The longest time that a timer can have, in milliseconds. */
 const TIMER_TIME_MAX = 2 ** 31 - 1;
 
 /**
- * The line of each client, as a promise that resolves once all its waiting commands have joined their queues. A client
- * is identified by its `ClientTokens`, which it uses for all partitions. There is no entry while no command waits.
+ * The line of each context (`contexts.ts`), as a promise that resolves once all its waiting commands have joined their
+ * queues. There is no entry while no command waits.
  */
-const WAITING_COMMANDS = new WeakMap<ClientTokens, Promise<unknown>>();
+const WAITING_COMMANDS = new WeakMap<CallContext, Promise<unknown>>();
 
 /**
  * Runs a command or query in its partition. It starts at once, unless it must wait for its token or in the line.
@@ -42,24 +42,25 @@ function sendCall(
   // the partition key is the user's id, this result is not used, and the choice is repeated with the token.
   const partition = route.choose(undefined, applied);
   const call = new ClientCall(kind, path, content, options, tokens);
+  const { context, deadline } = call;
   // Only commands wait in the line. `earlier` resolves when all commands that are in it now have left.
-  const earlier = kind === "command" ? WAITING_COMMANDS.get(tokens) : undefined;
+  const earlier = kind === "command" ? WAITING_COMMANDS.get(context) : undefined;
   if (earlier === undefined) {
-    if (!route.needsUser) return call.runAlong(route, partition);
+    if (!route.needsUser) return context.keepUntil(call.runAlong(route, partition), deadline);
     // `call.token` is a promise while the token function runs. If it is not a promise, there is nothing to wait for.
     if (typeof call.token !== "object")
-      return call.runAlong(route, route.choose(call.token, applied));
+      return context.keepUntil(call.runAlong(route, route.choose(call.token, applied)), deadline);
   }
 
   const { signal } = options;
-  const leaveLine = kind === "command" ? joinLine(tokens) : undefined;
+  const leaveLine = kind === "command" ? joinLine(context) : undefined;
   // Waits for the token and for the earlier commands, but not beyond the call's deadline.
   const sendWhenReady = async () => {
     try {
       // If the token function fails, go on without a token, which selects the first partition. The attempt to send
       // the call then reports the failure, as it would with a single cluster.
       const knownToken = Promise.resolve(call.token).catch(() => undefined);
-      const timeLeft = call.deadline - Date.now();
+      const timeLeft = deadline - Date.now();
       const isReady = await settlesInTime(Promise.all([earlier, knownToken]), timeLeft, signal);
       const token = isReady ? await knownToken : undefined;
       if (signal?.aborted) throw new QuorateError("aborted", "the call was cancelled", applied);
@@ -71,22 +72,22 @@ function sendCall(
       leaveLine?.();
     }
   };
-  return sendWhenReady();
+  return context.keepUntil(sendWhenReady(), deadline);
 }
 
 /**
  * Puts a command at the end of the line, and returns the function with which it leaves. A later command goes on only
  * when this one and all before it have left.
  */
-function joinLine(tokens: ClientTokens): () => void {
+function joinLine(context: CallContext): () => void {
   let leave = () => {};
   const hasLeft = new Promise<void>((resolve) => {
     leave = resolve;
   });
-  const line: Promise<unknown> = Promise.all([WAITING_COMMANDS.get(tokens), hasLeft]).then(() => {
-    if (WAITING_COMMANDS.get(tokens) === line) WAITING_COMMANDS.delete(tokens);
+  const line: Promise<unknown> = Promise.all([WAITING_COMMANDS.get(context), hasLeft]).then(() => {
+    if (WAITING_COMMANDS.get(context) === line) WAITING_COMMANDS.delete(context);
   });
-  WAITING_COMMANDS.set(tokens, line);
+  WAITING_COMMANDS.set(context, line);
   return leave;
 }
 
