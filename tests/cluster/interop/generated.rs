@@ -13,6 +13,7 @@ mod proxies;
 mod random;
 mod released;
 mod repeats;
+mod runtimes;
 mod splits;
 mod values;
 mod web;

@@ -114,7 +114,8 @@ function encode(given: unknown, declared: JsonShape, applied: QuorateError["appl
   if (given instanceof Date && selectShape(given, declared) === "date") {
     return microsOf(given, applied);
   }
-  const value = isObject(given) && typeof given.toJSON === "function" ? given.toJSON() : given;
+  const toJson = isObject(given) ? (given as { toJSON?: unknown }).toJSON : undefined;
+  const value = typeof toJson === "function" ? toJson.call(given) : given;
   const shape = selectShape(value, declared);
   if (shape === "date") return microsOf(value, applied);
   if (typeof value === "bigint") return String(value);

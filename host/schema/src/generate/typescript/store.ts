@@ -139,7 +139,10 @@ class QuorateStore {
    * Returns a list that grows by pages, each of which is a live query. The query must have the arguments
    * `after` and `until`, which bound a page.
    */
-  pages<Args, T>(method: PageQuery<Args, T>, ...[args]: PageArguments<Args>) {
+  pages<Args, T>(
+    method: PageQuery<Args, T>,
+    ...[args]: PageArguments<Args>
+  ): QuorateSource<QuoratePagesState<T>> {
     const preparePage = (after?: string, until?: string) =>
       this.prepare(method, { ...args, after, until });
     const first = preparePage();
