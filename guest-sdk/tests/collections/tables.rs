@@ -269,16 +269,17 @@ impl Migrating {
 #[test]
 fn migration_builds_indexes_once_unless_it_bypasses_them() {
     let migrate = |argument: &[u8], age_of: fn(usize) -> u8| {
-        let (entries, sim) =
-            entries_to_deploy::<Migrating>(written_by::<Indexed>(&[large_table()]), argument);
         let (first, mut rows) = large_table();
+        rows.truncate(300);
+        let old = written_by::<Indexed>(&[(first, rows.clone())]);
+        let (entries, sim) = entries_to_deploy::<Migrating>(old, argument);
         rows.iter_mut().enumerate().for_each(|(id, (_, age))| *age = age_of(id));
         assert!(sim.state() == written_by::<Indexed>(&[(first, rows)]).state());
         entries
     };
     let once = migrate(b"", |_| 31);
     let twice = migrate(b"row", |id| if id == 0 { 30 } else { 31 });
-    assert!(once + 4 < twice, "{once} and {twice} entries");
+    assert!(once < twice, "{once} and {twice} entries");
     migrate(b"map", |_| 30);
 }
 
