@@ -6,7 +6,7 @@ mod template;
 
 use std::{sync::Arc, time::Duration};
 
-use quorate_protocol::{Capabilities, SessionId, SessionSecret};
+use quorate_protocol::{Capabilities, RequestId, SessionId, SessionSecret};
 
 #[cfg(feature = "typed")]
 pub(crate) use self::template::SessionTemplate;
@@ -27,6 +27,7 @@ pub struct ClientBuilder {
     capabilities: Capabilities,
     session_timeout: Option<Duration>,
     request_timeout: Duration,
+    reports_query_ids: bool,
     call_timeout: Duration,
     attempt_timeout: Duration,
     connect_timeout: Duration,
@@ -43,6 +44,7 @@ impl ClientBuilder {
             capabilities: Capabilities::default(),
             session_timeout: None,
             request_timeout: Duration::from_secs(10),
+            reports_query_ids: false,
             call_timeout: Duration::from_secs(30),
             attempt_timeout: Duration::from_secs(5),
             connect_timeout: Duration::from_secs(30),
@@ -76,6 +78,13 @@ impl ClientBuilder {
     /// on until `call_timeout`.
     pub fn request_timeout(mut self, timeout: Duration) -> Self {
         self.request_timeout = timeout;
+        self
+    }
+
+    /// Gives the [error of a rejected query](crate::CallError::Rejected) a `request_id`, by which
+    /// `quorate module logs --search` finds the query. By default, only the errors of commands have one.
+    pub fn report_query_ids(mut self) -> Self {
+        self.reports_query_ids = true;
         self
     }
 
@@ -185,6 +194,7 @@ impl ClientBuilder {
             // 0 asks for the cluster's default.
             session_timeout_ms: self.session_timeout.and_then(milliseconds).unwrap_or(0),
             request_timeout: self.request_timeout,
+            reports_query_ids: self.reports_query_ids,
             attempt_timeout: self.attempt_timeout,
             resume: self.resume,
         };
@@ -272,7 +282,8 @@ impl ClientBuilder {
     ) -> Result<QueryAnswer, StaleQueryError> {
         self.check()?;
         let correlation = randomness::first_correlation(&mut *self.randomness);
-        self.sessionless().query(correlation, payload).await
+        let request_id = if self.reports_query_ids { Some(RequestId(correlation)) } else { None };
+        self.sessionless().query(correlation, request_id, payload).await
     }
 
     fn sessionless(self) -> SessionlessClient {

@@ -23,8 +23,8 @@ pub enum CallError {
     /// [`CallRejection::Evicted`], after which that is unknown.
     #[error("rejected: {rejection}")]
     Rejected {
-        /// The id of the command or query. The node's log line for the call has it as `request`, so
-        /// `quorate module logs --search` finds it.
+        /// The id of the command, which the node's log line has as `request`. `None` for a query, unless the client
+        /// [reports its id](crate::ClientBuilder::report_query_ids).
         request_id: Option<RequestId>,
         /// Log index of the command. `None` for a query, and if the cluster answered without a log
         /// entry.

@@ -66,6 +66,7 @@ pub(crate) struct SessionConfig {
     pub(crate) session_timeout_ms: u32,
     /// Time after which an unanswered command or query is sent again.
     pub(crate) request_timeout: Duration,
+    pub(crate) reports_query_ids: bool,
     /// Time limit for each half of an attempt: opening the connection, and getting the session.
     pub(crate) attempt_timeout: Duration,
     /// The session of an earlier process to continue. `None` creates a new session.
@@ -246,6 +247,7 @@ impl Session {
             commands: Commands::new(config.request_timeout),
             queries: PendingQueries::new(
                 config.request_timeout,
+                config.reports_query_ids,
                 randomness::first_correlation(&mut *randomness),
             ),
             deliveries: DeliveryTracker::default(),

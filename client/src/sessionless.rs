@@ -4,7 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use quorate_protocol::{
-    Nonce,
+    Nonce, RequestId,
     v2::{ClientMessage, Consistency, ServerMessage},
 };
 use quorate_zmtp::tcp::first_success;
@@ -37,6 +37,7 @@ impl SessionlessClient {
     pub(crate) async fn query(
         &self,
         correlation: u64,
+        request_id: Option<RequestId>,
         payload: Vec<u8>,
     ) -> Result<QueryAnswer, StaleQueryError> {
         // The error for a query that is too large reports this size.
@@ -48,7 +49,7 @@ impl SessionlessClient {
                 if answered == correlation =>
             {
                 // Returns `None` if the outcome calls for a retry. `ask` then ignores it, and waits for other nodes.
-                query_result(correlation, applied_index, outcome, bytes)
+                query_result(request_id, applied_index, outcome, bytes)
             }
             _ => None,
         });

@@ -90,7 +90,7 @@ async fn errors_of_the_cli_and_the_rust_client_lead_to_their_lines() {
         assert_logged(&cluster, search.trim().trim_matches('"'), expected);
     }
 
-    let client = client(cluster.endpoints()).connect().await.unwrap();
+    let client = client(cluster.endpoints()).report_query_ids().connect().await.unwrap();
     let error = client.query_bytes(br#""p""#.to_vec()).await.unwrap_err();
     let CallError::Rejected { request_id: Some(id), .. } = error else { panic!("{error}") };
     assert_logged(&cluster, &id.to_string(), "query p failed");

@@ -136,7 +136,7 @@ impl Cluster {
 
     /// Returns the builder of a client that connects to `endpoints` with the identity and the tunnel.
     pub(crate) fn client(&self, endpoints: Vec<String>) -> ClientBuilder {
-        let builder = Client::builder(endpoints);
+        let builder = Client::builder(endpoints).report_query_ids();
         if self.tunnel().is_some() {
             return builder.transport(TunnelTransport(self.connector.clone()));
         }

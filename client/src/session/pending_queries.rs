@@ -63,6 +63,7 @@ struct PendingQuery {
 pub(super) struct PendingQueries {
     /// Silence after which a query is sent again.
     request_timeout: Duration,
+    reports_ids: bool,
     /// By correlation number. A topology request carries this number in its field `nonce`.
     queries: BTreeMap<u64, PendingQuery>,
     /// An index of `queries`, sorted by `send_at`.
@@ -75,9 +76,14 @@ pub(super) struct PendingQueries {
 }
 
 impl PendingQueries {
-    pub(super) fn new(request_timeout: Duration, first_correlation: u64) -> Self {
+    pub(super) fn new(
+        request_timeout: Duration,
+        reports_ids: bool,
+        first_correlation: u64,
+    ) -> Self {
         Self {
             request_timeout,
+            reports_ids,
             queries: BTreeMap::new(),
             send_times: BTreeSet::new(),
             deadlines: BTreeSet::new(),
@@ -170,6 +176,7 @@ impl PendingQueries {
         // Ignore an answer if the query has ended already, or if the number belongs to a topology request.
         let query = self.queries.get_mut(&correlation)?;
         let QueryKind::Module { payload, .. } = &query.kind else { return None };
+        let request_id = if self.reports_ids { Some(RequestId(correlation)) } else { None };
         let pause_min = match outcome {
             Outcome::NotLeader { leader } => return Some(RetryTarget::Leader(leader)),
             // `Fenced` means that a newer connection of the session has replaced this one.
@@ -177,7 +184,7 @@ impl PendingQueries {
             Outcome::Overloaded { retry_after_ms } => {
                 Duration::from_millis(u64::from(retry_after_ms)).min(RESEND_PAUSE_MAX)
             }
-            outcome => match query_result(correlation, applied_index, outcome, payload.len()) {
+            outcome => match query_result(request_id, applied_index, outcome, payload.len()) {
                 Some(result) => {
                     self.finish(correlation, result);
                     return None;
@@ -249,12 +256,11 @@ impl PendingQueries {
 /// Converts the outcome of a query whose payload had `bytes` bytes. Returns `None` if the query
 /// must be sent again.
 pub(crate) fn query_result(
-    correlation: u64,
+    request_id: Option<RequestId>,
     applied_index: LogIndex,
     outcome: Outcome,
     bytes: usize,
 ) -> Option<Result<QueryAnswer, CallError>> {
-    let request_id = Some(RequestId(correlation));
     let rejected =
         |rejection| Err(CallError::Rejected { request_id, commit_index: None, rejection });
     let not_applied = |reason| Err(CallError::NotApplied { reason });

@@ -63,6 +63,7 @@ impl TestSession {
             capabilities: Capabilities::from_iter([("worker", "v1")]),
             session_timeout_ms: SESSION_TIMEOUT_MS,
             request_timeout: REQUEST_TIMEOUT,
+            reports_query_ids: false,
             attempt_timeout: ATTEMPT_TIMEOUT,
             resume,
         };

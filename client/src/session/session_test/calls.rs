@@ -285,8 +285,7 @@ fn application_error_of_a_query_is_returned() {
         outcome: Outcome::ApplicationError { code: 4, payload: vec![] },
     });
     let rejection = CallRejection::Application { code: 4, payload: vec![] };
-    let request_id = Some(RequestId(correlation));
-    let error = CallError::Rejected { request_id, commit_index: None, rejection };
+    let error = CallError::Rejected { request_id: None, commit_index: None, rejection };
     assert_eq!(query.try_recv(), Ok(Err(error)));
 }
 
