@@ -4,9 +4,9 @@
 //! these writes apart from its `base`, which is the state before the activation. This activation is called the *trial*.
 
 use quorate_admin_api::{MigrationOutcome, MigrationReport};
-use quorate_core::keys;
 use quorate_core::records::NotActivated;
 use quorate_core::state::{Fault, Order, StateView, Value, Visit};
+use quorate_core::{keys, step};
 use quorate_upgrade::{Activation, Rebuild, TRIAL_INDEX, TrialState as _, WrittenCollections};
 use tokio::task::yield_now;
 
@@ -42,7 +42,7 @@ impl DryRun<'_> {
         let activation = self.activate(copy, rebuild).await?;
         let took = self.deps.driver.now().saturating_duration_since(started_at);
         report.milliseconds = took.as_secs_f64() * 1e3;
-        report.fuel_max = self.candidate.limits.module.fuel_per_command;
+        report.fuel_max = step::limits(&self.candidate.limits.module).fuel_per_command;
         report.keys_read = copy.keys_read();
         match activation {
             TrialActivation::Ended { fuel, failure, written } => {
