@@ -2,6 +2,12 @@
 
 import { type Infer, type Json, sequence, type Table, type Type, t, table } from "quorate";
 
+declare global {
+  interface QuorateChecks {
+    upgrades: true;
+  }
+}
+
 const Old = t.object({ name: t.string(), euros: t.uint() });
 const Middle = t.object({ name: t.string(), amount: t.string() });
 const Row = t

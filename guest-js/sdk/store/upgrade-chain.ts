@@ -55,14 +55,15 @@ type Verdict<Result, Row, Required> = [true, Required] extends [Overlaps<Result,
 
 type RequiredBy<Rows> = Rows extends RequiredFields<infer Names> ? Extract<Names, string> : never;
 
+declare global {
+  /** The check needs all upgrades in one chain of calls, which older projects may lack. So a project opts in. */
+  interface QuorateChecks {}
+}
+
 /** The table `Rows`, after an upgrade that returns `Result`. */
-export type Upgraded<Result, Rows, K, V> = IfFits<
-  Result,
-  V,
-  RequiredBy<Rows>,
-  Rows,
-  UpgradeReturnsWrongRow<Result, Rows, K, V>
->;
+export type Upgraded<Result, Rows, K, V> = QuorateChecks extends { upgrades: true }
+  ? IfFits<Result, V, RequiredBy<Rows>, Rows, UpgradeReturnsWrongRow<Result, Rows, K, V>>
+  : Rows;
 
 /** A table whose last upgrade returns `Result` instead of its row `V`. Correct that upgrade, or add the next one. */
 export interface UpgradeReturnsWrongRow<Result, Rows, K, V> {

@@ -1,0 +1,4 @@
+// Lets tsc check the result of each row upgrade.
+interface QuorateChecks {
+  upgrades: true;
+}
