@@ -47,6 +47,8 @@ const NO_CALLS: QuorateCommandState = { isPending: false, error: undefined };
 const NO_CONNECTION = { isConnected: undefined };
 /** All values that the `user` of a provider has had on this page. It stays empty on a server. */
 const PAGE_USERS = new Set<string | null | undefined>();
+/** The store that has shown an `initial` object. This also covers a new provider that names no user. */
+const FIRST_STORES = new WeakMap<object, QuorateStore>();
 /** True while the user is the first one, to whom the `initial` answers belong. */
 const FirstUserContext = React.createContext(false);
 const StoreContext = React.createContext<QuorateStore | undefined>(undefined);
@@ -104,7 +106,7 @@ function useLive<Parts extends unknown[], T>(
     args === skip ? undefined : store.query(query, ...([args] as LiveArguments<Parts>));
   const state = useSource(store, source, NO_ANSWER);
   const isWaiting = state.data === undefined && state.error === undefined;
-  const initialData = useInitial(source, options?.initial, isWaiting);
+  const initialData = useInitial(store, source, options?.initial, isWaiting);
   return React.useMemo(
     () => (initialData === undefined ? state : { ...state, data: initialData }),
     [state, initialData],
@@ -121,7 +123,7 @@ function usePages<Args, T>(
   const source = args === skip ? undefined : store.pages(query, ...([args] as PageArguments<Args>));
   const state = useSource(store, source, source === undefined ? SKIPPED_PAGES : NO_PAGES);
   const isWaiting = state.isLoading && state.items.length === 0;
-  const initialItems = useInitial(source, options?.initial, isWaiting)?.items;
+  const initialItems = useInitial(store, source, options?.initial, isWaiting)?.items;
   return React.useMemo(
     () => (initialItems === undefined ? state : { ...state, items: initialItems }),
     [state, initialItems],
@@ -177,15 +179,20 @@ function useSource<State>(
  * good when a live answer arrives, or when the query or the user changes.
  */
 function useInitial<Answer>(
+  store: QuorateStore,
   source: { readonly key: string } | undefined,
   answer: Answer | undefined,
   isWaiting: boolean,
 ): Answer | undefined {
   const key = source?.key;
   const isFirstUser = React.useContext(FirstUserContext);
-  const hasAnswer = answer !== undefined && key !== undefined;
+  const isOfOtherStore = (FIRST_STORES.get(Object(answer)) ?? store) !== store;
+  const hasAnswer = answer !== undefined && key !== undefined && !isOfOtherStore;
   // `first` keeps the answer of the first render, with the query that it belongs to.
-  const [first, setFirst] = React.useState(hasAnswer ? { key, answer } : undefined);
+  const [first, setFirst] = React.useState(hasAnswer ? { store, key, answer } : undefined);
+  React.useEffect(() => {
+    if (first !== undefined) FIRST_STORES.set(Object(first.answer), first.store);
+  }, [first]);
   if (first === undefined) return undefined;
   if (isWaiting && isFirstUser && first.key === key) return first.answer;
   // Forget the initial answer, so that it never comes back. React allows this update during a render.
