@@ -40,6 +40,8 @@ const Tag = {
   acknowledged: 4,
   timer: 5,
   migrationStep: 9,
+  /** Check the data, and also compare the indexes with their tables. */
+  checkData: 10,
   /** After a deployment: this session exists, but the module's data may lack it. */
   sessionExists: 12,
   /** After a deployment: the module's data has this session, but it has ended. */
@@ -248,10 +250,10 @@ export function exportsOf(
     }),
     quorate_migrate: migration(cx, "up", versions),
     quorate_migrate_down: migration(cx, "down", versions),
-    quorate_check_data: hook(
-      (tag, input) =>
-        `\0${tag === Tag.listEntries ? listEntries(input.bytes(), input.rest()) : checkData(input.rest())}`,
-    ),
+    quorate_check_data: hook((tag, input) => {
+      if (tag === Tag.listEntries) return `\0${listEntries(input.bytes(), input.rest())}`;
+      return `\0${checkData(input.rest(), tag === Tag.checkData)}`;
+    }),
     quorate_payload_from_json: conversion("from-json"),
     quorate_payload_to_json: conversion("to-json"),
     // `prepare` gets the previous version's description of its indexes, and the cursor of the step.

@@ -16,13 +16,20 @@ import { RECORDS } from "./table-record.ts";
 import { TOTALS } from "./totals.ts";
 
 const ENTRIES_MAX = 1000;
+/** A call that also runs the functions of indexes takes fewer entries. */
+const COMPARED_ENTRIES_MAX = 16;
 /** The name of an unknown collection is cut to this length. */
 const NAME_BYTES_MAX = 64;
 
-/** Decodes one part of the data, from the key `start` on. Throws a `Refusal` at the first entry that is invalid. */
-export function checkData(start: Bytes): Bytes {
+/**
+ * Decodes one part of the data, from the key `start` on. Throws a `Refusal` at the first entry that is invalid.
+ *
+ * Only nodes up to 0.1.4 ask for `comparesIndexes`. On those of 0.1.1, which rebuild no index, it is the only guard.
+ */
+export function checkData(start: Bytes, comparesIndexes: boolean): Bytes {
   // Scans to the end of the store (""), without flags. In the result, keys and values alternate.
-  const entries = host.scan(start, "", 0, ENTRIES_MAX);
+  const entries = host.scan(start, "", 0, comparesIndexes ? COMPARED_ENTRIES_MAX : ENTRIES_MAX);
+  if (comparesIndexes) compareIndexes(entries);
   const unknown = new Set<Bytes>();
   let decoded = 0;
   // Stays empty only if the scan has found nothing, which ends the check.
@@ -46,7 +53,7 @@ export function checkData(start: Bytes): Bytes {
     }
     next = after(entries[at - 2] as Bytes);
     if (owner) decoded += (at - firstAt) / 2;
-    else if (hasName && isIndex(name)) next = end;
+    else if (hasName && isIndex(name)) next = comparesIndexes ? next : end;
     else if (!belongsToLibrary(first)) unknown.add(name.slice(0, NAME_BYTES_MAX));
   }
   // The result: the number of decoded entries, the next key with its length, and the names of unknown collections.
@@ -62,6 +69,14 @@ export function listEntries(table: string, rows: Bytes): Bytes {
   const entries = registry.collections.find(({ name }) => name === table)?.listEntries?.(rows);
   if (entries === undefined) throw malformedPayload("check", `the module has no table ${table}`);
   return entries;
+}
+
+function compareIndexes(entries: Bytes[]): void {
+  for (let at = 0; at < entries.length; at += 2) {
+    for (const table of registry.collections) {
+      table.checkIndexes?.(entries[at] as Bytes, entries[at + 1] as Bytes);
+    }
+  }
 }
 
 /** Returns true if the module declares this index, or is clearing it. */

@@ -60,6 +60,8 @@ export interface Collection {
   readonly sessionsPrefix?: Bytes;
   /** Decodes a stored entry of the collection. */
   checkEntry(key: Bytes, value: Bytes): void;
+  /** Throws if this stored entry, which may be of any collection, shows that an index does not match the rows. */
+  checkIndexes?(key: Bytes, value: Bytes): void;
   /** Only for a table: checks these rows, and returns their index entries (check.ts). */
   listEntries?(rows: Bytes): Bytes;
   /** Describes the indexes for the next version of the module. */

@@ -19,6 +19,7 @@ import { atRow } from "./stored.ts";
 import { TableBackground } from "./table-background.ts";
 import { FieldTaken, fillerOf, type StoredIndex } from "./table-index.ts";
 import { readRecord, wasRebuiltByMigration } from "./table-record.ts";
+import { valueOfEntry } from "./totals.ts";
 
 const { fromLittleEndian } = host;
 
@@ -48,6 +49,21 @@ export class TableRebuild<K, V> implements Collection {
   checkEntry(key: Bytes, value: Bytes): void {
     this.keys.decode(key);
     this.values.decode(value);
+  }
+
+  checkIndexes(key: Bytes, value: Bytes): void {
+    const row = key.startsWith(this.keys.prefix) ? this.tryDecode(key, value) : undefined;
+    for (const index of this.indexes) {
+      const entries = row === undefined ? [] : index.entriesOf(key, row);
+      const amount = entries.length > 0 ? index.amountOf(row as V) : 0;
+      if (index.isStaged) continue;
+      const isStored = (entry: Bytes) =>
+        host.get(entry) === (index.totals ? valueOfEntry(amount, index.fieldBytes(entry, key)) : "");
+      const matches = key.startsWith(index.prefix) ? this.computes(index, key) : entries.every(isStored);
+      if (matches) continue;
+      const message = `the index ${index.name} does not match its table: upgrade the nodes`;
+      throw new Refusal(Refusal.MALFORMED_STATE, message);
+    }
   }
 
   listEntries(rows: Bytes): Bytes {

@@ -80,6 +80,12 @@ pub trait Collection<M: Module>: Sealed {
         false
     }
 
+    /// Fails if this stored entry, which may be of any collection, shows that an index does not match the rows.
+    #[doc(hidden)]
+    fn check_indexes(&self, _store: Store<'_>, _stored: &[u8], _value: &[u8]) -> Result<()> {
+        Ok(())
+    }
+
     /// Checks a stored row, and appends its index entries to the response of `check::list_entries`.
     #[doc(hidden)]
     fn list_entries(&self, stored: &[u8], value: &[u8], response: &mut Vec<u8>) -> Result<()> {

@@ -282,6 +282,27 @@ impl<K: Key, V, C: Codec<V>, M: Module> Collection<M> for Table<K, V, C> {
         self.entries.check_entry(key, value)
     }
 
+    fn check_indexes(&self, store: Store<'_>, stored: &[u8], value: &[u8]) -> Result<()> {
+        let is_row = self.entries.name().strip(stored).is_some();
+        for index in self.readable_indexes() {
+            let is_entry = stored.split(|byte| *byte == 0).next() == Some(index.name().as_bytes());
+            let mut matches = !is_entry || self.computes(store, index, stored);
+            if is_row && let Ok(row) = self.decode_row(stored, value) {
+                for entry in self.checked_entries(index, stored, &row)? {
+                    matches &= store.get(&entry.stored)? == Some(entry.value());
+                }
+            }
+            if !matches {
+                let message = format!(
+                    "the index {} does not match its table: upgrade the nodes",
+                    index.name()
+                );
+                return Err(Error::reserved(Error::MALFORMED_STATE, message));
+            }
+        }
+        Ok(())
+    }
+
     fn list_entries(&self, stored: &[u8], value: &[u8], response: &mut Vec<u8>) -> Result<()> {
         let row = self.decode_row(stored, value).map_err(|error| self.at_row(stored, &error))?;
         for index in self.indexes {

@@ -6,10 +6,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use quorate_core::data_check::{self, DataCheck};
-use quorate_core::keys;
 use quorate_core::memory::InMemoryState;
 use quorate_core::module::{ModuleReturn, Trap};
 use quorate_core::state::{Fault, StateView};
+use quorate_core::{keys, levels, query};
 
 use crate::balances::Balances;
 use crate::check::{Check, Findings, Scope, Unreadable};
@@ -58,7 +58,7 @@ pub(crate) fn read(
     reader.findings.is_complete =
         if new.is_described { reader.read_sections()? } else { reader.read_undescribed()? };
     if reader.findings.is_complete && new.description.lists_entries {
-        reader.judge_indexes();
+        reader.judge_indexes(query::levels(&**check.before)?.core >= levels::PREPARATION);
     }
     Ok(Some(reader.findings))
 }
@@ -99,7 +99,9 @@ impl Reader<'_> {
     fn module_compares_indexes(&self) -> bool {
         // The real data lacks the entries that the trial has written.
         let lacks_entries = self.check.scope.follows_a_check() && !self.check.written.is_empty();
-        !lacks_entries && self.findings.rebuild != Rebuild::Unproven
+        !self.new.description.lists_entries
+            && !lacks_entries
+            && self.findings.rebuild != Rebuild::Unproven
     }
 
     /// Lets a module with an unknown layout divide its data itself. Returns true if it has read everything.
@@ -315,8 +317,8 @@ impl Reader<'_> {
         read
     }
 
-    /// Adds each index that is not valid to the findings.
-    fn judge_indexes(&mut self) {
+    /// Adds each index that is not valid to the findings. `can_rebuild` is false beside a node of 0.1.1.
+    fn judge_indexes(&mut self, can_rebuild: bool) {
         let Rebuild::Named(rebuilt) = &mut self.findings.rebuild else { return };
         for index in
             self.new.description.collections.iter().filter(|collection| collection.is_index())
@@ -327,8 +329,8 @@ impl Reader<'_> {
                 is_compared && (!self.balances.is_zero(name) || self.uncompared.contains(name));
             // A staged index may be incomplete, and commands do not wait for it.
             let would_be_read = differs && !is_staged(index);
-            if self.plan.is_unchanged(name) {
-                // A deployment would trust this index, so it is damaged.
+            if self.plan.is_unchanged(name) || !can_rebuild {
+                // The activation would leave this index as it is.
                 if would_be_read {
                     let error = format!("the index {name} does not match its table");
                     self.findings.unreadable = Some(Unreadable { error, hint: DAMAGE_HINT });
