@@ -154,6 +154,13 @@ export function malformedState(collection: string, reason: string): Refusal {
   return new Refusal(Refusal.MALFORMED_STATE, `malformed state in "${collection}": ${reason}`);
 }
 
+/** The author's function for an index or a row upgrade has failed at a stored row. */
+export class FunctionFailed extends Refusal {
+  constructor(message: string) {
+    super(Refusal.MALFORMED_STATE, message);
+  }
+}
+
 /** Returns the refusal that `work` throws, if any. */
 export function refusalOf(work: () => unknown): Refusal | undefined {
   try {

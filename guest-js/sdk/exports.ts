@@ -16,8 +16,8 @@ import { adopt } from "./split/adoption.ts";
 import { describeSplit } from "./split/check.ts";
 import { findOwners } from "./split/sides.ts";
 import type { StateVersions } from "./state-versions.ts";
-import { describeBackgroundWork, describeIndexes, prepare } from "./store/activation.ts";
-import { checkData, listEntries } from "./store/check.ts";
+import { describeBackgroundWork, describeIndexes, prepare, readDescription } from "./store/activation.ts";
+import { checkData, errorOfCheck, listEntries } from "./store/check.ts";
 import { runCorrection } from "./store/correction.ts";
 import { runStep } from "./store/migration.ts";
 import { startSchedules } from "./store/schedules.ts";
@@ -28,6 +28,9 @@ import { fireTimer } from "./store/timers.ts";
 
 /** The reasons for the end of a session, by their number in the input. */
 const SESSION_ENDS: SessionEnd[] = ["other", "expired", "closed-by-client", "closed-by-module", "too-slow"];
+
+/** The host sets this bit in the flags if a description of the indexes precedes the argument of a migration. */
+const FLAG_DESCRIPTION = 4;
 
 /** The response of a migration that leaves the data as it is. */
 const UNCHANGED = "unchanged";
@@ -201,7 +204,8 @@ function migration(cx: Context, direction: "up" | "down", versions: StateVersion
     // Versions that differ only by upgrades of rows need no migration (state-versions.ts).
     if (direction === "up" && versions.upgradesFrom.includes(from)) return `\0${UNCHANGED}`;
     const migrate = direction === "up" ? versions.migrationFrom(from) : versions.migrationDownTo(to);
-    const nextCursor = runStep(cx, migrate, { from, to, argument: input.argument() }, cursor);
+    const previous = host.flags() & FLAG_DESCRIPTION ? readDescription(input.bytes()) : undefined;
+    const nextCursor = runStep(cx, migrate, { from, to, argument: input.argument() }, previous, cursor);
     return nextCursor === undefined ? "\0" : `\x02${nextCursor}`;
   });
 }
@@ -251,8 +255,12 @@ export function exportsOf(
     quorate_migrate: migration(cx, "up", versions),
     quorate_migrate_down: migration(cx, "down", versions),
     quorate_check_data: hook((tag, input) => {
-      if (tag === Tag.listEntries) return `\0${listEntries(input.bytes(), input.rest())}`;
-      return `\0${checkData(input.rest(), tag === Tag.checkData)}`;
+      try {
+        if (tag === Tag.listEntries) return `\0${listEntries(input.bytes(), input.rest())}`;
+        return `\0${checkData(input.rest(), tag === Tag.checkData)}`;
+      } catch (error) {
+        throw errorOfCheck(error);
+      }
     }),
     quorate_payload_from_json: conversion("from-json"),
     quorate_payload_to_json: conversion("to-json"),

@@ -14,7 +14,9 @@ import shop1 from "./modules/shop-1.ts";
 import shop2, { mails } from "./modules/shop-2.ts";
 import shop3 from "./modules/shop-3.ts";
 import shop4 from "./modules/shop-4.ts";
+import fragile from "./modules/shop-fragile.ts";
 import picky from "./modules/shop-picky.ts";
+import reading from "./modules/shop-reading.ts";
 import unmigrated from "./modules/shop-unmigrated.ts";
 import withUpgrade from "./modules/shop-upgraded.ts";
 
@@ -75,6 +77,37 @@ test("an exception of an index function is reported with its row, even if the in
   await sim.call.fill({ from: 2, to: 2, title: "lamp" });
   const cause = /lots-by-title: for the row 2 of lots, its function fails with RangeError: no lamps/;
   await assert.rejects(sim.upgrade(picky, { module: "shop-picky" }), cause);
+});
+
+test("a function that throws in the check gets no advice about types", async () => {
+  const sim = await start(0);
+  await sim.call.fill({ from: 2, to: 2, title: "lamp" });
+  await assert.rejects(sim.upgrade(picky, { module: "shop-picky" }), /correct the index or upgrade/);
+  await assert.rejects(sim.upgrade(fragile, { module: "shop-fragile" }), /correct the index or upgrade/);
+});
+
+test("an exception of a way back is reported with its row", async () => {
+  const sim = await (await start(3)).upgrade(fragile, { module: "shop-fragile" });
+  await sim.advance(100);
+  await assert.rejects(sim.upgrade(shop1, FIRST), /lots.*`back` fails with RangeError.*at the key 2/);
+});
+
+test("a deployment continues the filling of an unchanged staged index", async () => {
+  const sim = await (await start(9)).upgrade(picky, { module: "shop-picky" });
+  await sim.advance(3);
+  const begun = await sim.data();
+  await sim.upgrade(picky, { module: "shop-picky-again" });
+  assert.deepEqual(await sim.data(), begun);
+  await sim.advance(100);
+  const entries = (await sim.data()).filter(([key]) => key.startsWith("lots-by-"));
+  assert.deepEqual([entries.length, await sim.timers()], [9, []]);
+});
+
+test("a migration reads a new index only after converting its table", async () => {
+  const sim = await (await start(3)).upgrade(picky, { module: "shop-picky" });
+  await sim.advance(100);
+  await assert.rejects(sim.upgrade(reading, { module: "shop-reading" }), /lots-by-euros is not rebuilt yet/);
+  await sim.upgrade(reading, { module: "shop-reading", argument: "convert" });
 });
 
 test("a changed type without a migration is found", async () => {

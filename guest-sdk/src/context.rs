@@ -26,6 +26,8 @@ pub struct ReadContext<'a> {
     /// True if this is the reading part of a [`Context`], and false in a query.
     may_write: bool,
     is_migrating: bool,
+    /// The indexes that the running migration must not read yet.
+    pub(crate) unbuilt_indexes: Vec<Declaration>,
     /// Panics if the module uses a handle that it does not list. A *handle* is a constant such as `USERS: Map<..>`, and
     /// `#[module(collections(USERS))]` *lists* it, so that a deployment can check its data. Set only for a `#[module]`
     /// with the feature `strict`. It is a function pointer, because this type has no parameter for the module.
@@ -42,7 +44,15 @@ impl<'a> ReadContext<'a> {
             if must_list_all { Some(assert_listed::<M>) } else { None };
         let is_listed: Option<fn(&Declaration) -> bool> =
             if const { M::__DEFINITION.is_some() } { Some(is_listed::<M>) } else { None };
-        Self { host, header, may_write: false, is_migrating: false, assert_listed, is_listed }
+        Self {
+            host,
+            header,
+            may_write: false,
+            is_migrating: false,
+            unbuilt_indexes: Vec::new(),
+            assert_listed,
+            is_listed,
+        }
     }
 
     /// Returns true if the module is a `#[module]`, and does not list this handle.
@@ -234,6 +244,10 @@ impl<'a, M: Module> Context<'a, M> {
         self.read.assert_listed = None;
     }
 
+    pub(crate) fn set_unbuilt_indexes(&mut self, indexes: Vec<Declaration>) {
+        self.read.unbuilt_indexes = indexes;
+    }
+
     /// Panics if a `#[module]` stores a value under a name that no listed collection has. This applies even without the
     /// feature `strict`, but not in a migration.
     pub(crate) fn assert_may_fill(&self, handle: &Declaration) {
@@ -258,6 +272,7 @@ impl<'a, M: Module> Context<'a, M> {
         let mut inner = Context::new(host, self.read.header.clone());
         if self.read.is_migrating {
             inner.begin_migration();
+            inner.set_unbuilt_indexes(self.read.unbuilt_indexes.clone());
         }
         inner.is_handling_refusal = self.is_handling_refusal;
         inner.key_hash = self.key_hash;

@@ -150,12 +150,12 @@ fn operation<M: Module>(
             crate::per_partition::check_activation::<M>(cx)?;
             activation::prepare(cx, description, cursor)
         }
-        (Export::Migrate, Call::Migrate(step)) => {
+        (Export::Migrate, Call::Migrate { step, description }) => {
             checks::check_module::<M>()?;
             cx.begin_migration();
-            migration::migrate(cx, step)
+            migration::migrate(cx, step, description)
         }
-        (Export::MigrateDown, Call::Migrate(step)) => {
+        (Export::MigrateDown, Call::Migrate { step, .. }) => {
             cx.begin_migration();
             migration::migrate_down(cx, step)
         }

@@ -32,6 +32,8 @@ pub(crate) struct Header {
 const FLAG_FROZEN: u64 = 1;
 /// The bit for [`Header::is_step`].
 const FLAG_STEP: u64 = 2;
+/// Set if [`Call::Migrate`] has a description.
+const FLAG_DESCRIPTION: u64 = 4;
 
 /// Body of an input, after the header.
 #[derive(Debug, Clone)]
@@ -61,7 +63,11 @@ pub(crate) enum Call<'a> {
     Query {
         payload: &'a [u8],
     },
-    Migrate(MigrationStep<'a>),
+    Migrate {
+        step: MigrationStep<'a>,
+        /// Says which indexes were valid before the migration. Older nodes give none.
+        description: Option<&'a [u8]>,
+    },
     /// Check that the stored data can be decoded, from the key `start` on. This precedes a deployment.
     CheckData {
         compares_indexes: bool,
@@ -222,20 +228,15 @@ pub(crate) fn decode_input(input: &[u8]) -> Option<(Header, Call<'_>)> {
         6 => Call::Init { argument: reader.rest() },
         7 => Call::Query { payload: reader.rest() },
         // The first step of a migration has the tag 8, and the later steps have the tag 9.
-        8 => Call::Migrate(MigrationStep {
-            from: reader.u32()?,
-            to: reader.u32()?,
-            number: 0,
-            cursor: &[],
-            argument: reader.rest(),
-        }),
-        9 => Call::Migrate(MigrationStep {
-            from: reader.u32()?,
-            to: reader.u32()?,
-            number: reader.u32()?,
-            cursor: reader.bytes()?,
-            argument: reader.rest(),
-        }),
+        8 | 9 => {
+            let (from, to) = (reader.u32()?, reader.u32()?);
+            let (number, cursor) =
+                if tag == 9 { (reader.u32()?, reader.bytes()?) } else { (0, &[][..]) };
+            let description =
+                if flags & FLAG_DESCRIPTION == 0 { None } else { Some(reader.bytes()?) };
+            let step = MigrationStep { from, to, number, cursor, argument: reader.rest() };
+            Call::Migrate { step, description }
+        }
         10 => Call::CheckData { start: reader.rest(), compares_indexes: true },
         11 => Call::Prepare { description: reader.bytes()?, cursor: reader.rest() },
         12 => Call::SessionExists { capabilities: reader.capabilities()? },

@@ -54,11 +54,17 @@ function encodeFilling({ name }: IndexDescription): Bytes {
   return INDEX.encode(["", name, false]);
 }
 
+/** Takes the place of the table in a second record of an incomplete index, which has its options. */
+const resumable = (table: string) => `\0${table}`;
+
 /** Tells the next version which indexes this one keeps up to date. */
 export function describeIndexes(): Bytes {
   const descriptions = registry.collections.flatMap((collection) => {
     const { kept = [], filling = [] } = collection.describeIndexes?.() ?? {};
-    return [...kept.map((index) => encodeKept(collection.name, index)), ...filling.map(encodeFilling)];
+    return [
+      ...kept.map((index) => encodeKept(collection.name, index)),
+      ...filling.map((index) => encodeFilling(index) + encodeKept(resumable(collection.name), index)),
+    ];
   });
   return descriptions.length === 0 ? "" : descriptions.join("") + encodeKnowsTotals();
 }
@@ -72,7 +78,7 @@ export function describeBackgroundWork(): Bytes {
 }
 
 /** Reads the result of the previous module's `describeIndexes`. */
-function readDescription(description: Bytes): PreviousIndexes {
+export function readDescription(description: Bytes): PreviousIndexes {
   const listed = new Set<Bytes>();
   const all: { table: string; name: string }[] = [];
   const reader = { bytes: description, at: 0 };
@@ -82,10 +88,12 @@ function readDescription(description: Bytes): PreviousIndexes {
     if (table !== VALID && name !== "") all.push({ table: table.split("\0", 1)[0] as string, name });
   }
   const isConfirmed = (name: string) => listed.has(INDEX.encode([VALID, name, false]));
+  const isValid = (table: string, index: IndexDescription) =>
+    isConfirmed(index.name) && listed.has(encodeKept(table, index)) && !isClearing(index.name);
   return {
     all,
-    isValid: (table, index) =>
-      isConfirmed(index.name) && listed.has(encodeKept(table, index)) && !isClearing(index.name),
+    isValid,
+    isResumable: (table, index) => isValid(resumable(table), index),
     isFilling: (index) => listed.has(encodeFilling(index)),
     // An existing index must not gain totals if the previous module could not read it again after a rollback.
     preventsTotals: ({ name }) =>

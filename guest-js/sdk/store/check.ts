@@ -4,7 +4,7 @@
 // The host calls `checkData` with the empty key. The call decodes up to 1000 entries, each with the type of its
 // collection, and returns the key at which the next call begins. This repeats until the returned key is empty.
 
-import { malformedPayload } from "../errors.ts";
+import { FunctionFailed, malformedPayload, Refusal } from "../errors.ts";
 import { isLibraryKey } from "../place.ts";
 import { registry } from "../registry.ts";
 import { type Bytes, host } from "../runtime.ts";
@@ -69,6 +69,11 @@ export function listEntries(table: string, rows: Bytes): Bytes {
   const entries = registry.collections.find(({ name }) => name === table)?.listEntries?.(rows);
   if (entries === undefined) throw malformedPayload("check", `the module has no table ${table}`);
   return entries;
+}
+
+/** Changes the code of a failed function, because the host answers `MALFORMED_STATE` with advice about types. */
+export function errorOfCheck(error: unknown): unknown {
+  return error instanceof FunctionFailed ? new Refusal(Refusal.NOT_ENCODABLE, error.message) : error;
 }
 
 function compareIndexes(entries: Bytes[]): void {

@@ -45,6 +45,8 @@ export interface PreviousIndexes {
   isValid(table: string, index: IndexDescription): boolean;
   /** Returns true if the replaced module was still filling this index in the background. */
   isFilling(index: IndexDescription): boolean;
+  /** Returns true if it was filling the index with the same options, and the entries so far are valid. */
+  isResumable(table: string, index: IndexDescription): boolean;
   /**
    * Returns true if the replaced module has an index with this name, and its library is too old to know totals. The
    * index must then not gain totals, because that module could not read its entries after a rollback.

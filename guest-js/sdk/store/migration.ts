@@ -13,7 +13,8 @@ import { Refusal } from "../errors.ts";
 import { phase, registry } from "../registry.ts";
 import { type Bytes, host } from "../runtime.ts";
 import { Budget, STEP_BYTES, visit } from "./budget.ts";
-import { namedInMigration, prefixOf } from "./collection.ts";
+import { type IndexDescription, namedInMigration, type PreviousIndexes, prefixOf } from "./collection.ts";
+import { firstKey } from "./cursor.ts";
 import { deleteWithTotals } from "./leftovers.ts";
 import { changes, checkKey, put, remove } from "./store.ts";
 import { deleteRecord, noteRebuilds, requireOneVersion } from "./table-record.ts";
@@ -46,11 +47,15 @@ interface Progress {
   cursor?: string | undefined;
   /** True if the migration may have changed a table with indexes other than through the module's own declaration. */
   bypassesIndexes?: boolean;
+  /** The indexes that the migration must not read yet, as positions in `StepState.indexes`. */
+  unbuilt: number[];
 }
 
 /** The state of the running step. */
 interface StepState {
   progress: Progress;
+  /** The module's own indexes. A table that the migration declares stands for an earlier version. */
+  indexes: IndexDescription[];
   /** The stored key at which the current pass continues, or "" at its start. */
   from: Bytes;
   /** The names of the conversions that the author's function has called in this step. */
@@ -69,6 +74,30 @@ let runningStep: StepState | undefined;
 // *Effects* are the changes outside the store, such as timers and requests to clients.
 const changeCount = () => changes.writes + changes.effects;
 const misuse = (message: string) => new Refusal(Refusal.NO_MIGRATION, message);
+
+/** Returns the first value of `Progress.unbuilt`. Older nodes do not say which indexes are valid. */
+function unbuiltIndexes(previous: PreviousIndexes | undefined): number[] {
+  if (!previous) return [];
+  const isEmpty = (name: string) => firstKey(`${name}\0`) === undefined;
+  // A new table gets its index entries from the migration's own writes.
+  const areBuilt = registry.collections.flatMap(({ name, indexes }) =>
+    indexes.map((index) => previous.isValid(name, index) || (isEmpty(name) && isEmpty(index.name))),
+  );
+  return [...areBuilt.keys()].filter((at) => !areBuilt[at]);
+}
+
+/** Throws if the running migration would get wrong rows from this index. */
+export function requireBuilt(index: IndexDescription): void {
+  if (!runningStep?.progress.unbuilt.includes(runningStep.indexes.indexOf(index))) return;
+  const remedy = "first convert its table with `migrate`, which rebuilds its indexes";
+  throw misuse(`the index ${index.name} is not rebuilt yet: ${remedy}`);
+}
+
+/** Lets the rest of the migration read these indexes. */
+export function noteBuilt(built: readonly IndexDescription[]): void {
+  const { progress, indexes } = runningStep as StepState;
+  progress.unbuilt = progress.unbuilt.filter((at) => !built.includes(indexes[at] as IndexDescription));
+}
 
 /** Continues the conversion of a collection, unless an earlier step has finished it. */
 export function convert(name: string, passes: Pass[]): void {
@@ -166,12 +195,14 @@ export function runStep(
   cx: Context,
   migrate: Migration,
   step: Omit<MigrationStep, "cursor">,
-  saved: Bytes = '{"finished":[],"pass":0}\0',
+  previous: PreviousIndexes | undefined,
+  saved: Bytes = `${host.toJson({ finished: [], pass: 0, unbuilt: unbuiltIndexes(previous) })}\0`,
 ): Bytes | undefined {
   const end = saved.indexOf("\0");
   const progress = host.fromJson(saved.slice(0, end)) as Progress;
   const state: StepState = {
     progress,
+    indexes: registry.collections.flatMap(({ indexes }) => indexes),
     from: saved.slice(end + 1),
     called: [],
     budget: new Budget(STEP_BYTES),

@@ -9,7 +9,7 @@
 // the table last changed its type. So a table's versions can have gaps, such as 1, 2 and 5.
 
 import { synchronous } from "../context.ts";
-import { malformedState, Refusal } from "../errors.ts";
+import { FunctionFailed, malformedState, Refusal } from "../errors.ts";
 import { type Bytes, host } from "../runtime.ts";
 import type { AnyType } from "../types/type.ts";
 import { type Values, valuesOf } from "./collection.ts";
@@ -101,7 +101,7 @@ export class RowVersions<V> implements Values<V> {
     if (version === this.newest) return json;
     for (const [at, upgrade] of this.upgrades.entries()) {
       if (upgrade.version <= version) continue;
-      json = this.#convert(json, upgrade.oldValues, upgrade.forward, this.#valuesAfter(at));
+      json = this.#convert(json, upgrade.oldValues, upgrade.forward, this.#valuesAfter(at), "the upgrade");
       // Called only for its check that the row still fits into the store.
       withVersion(upgrade.version, json);
     }
@@ -134,7 +134,13 @@ export class RowVersions<V> implements Values<V> {
       if (upgrade.version > version) continue;
       // All upgrades after `target` are undone, so the row now has the version that this upgrade produces.
       if (upgrade.version <= target) return withVersion(upgrade.version, json);
-      json = this.#convert(json, this.#valuesAfter(at), upgrade.back as Conversion, upgrade.oldValues);
+      json = this.#convert(
+        json,
+        this.#valuesAfter(at),
+        upgrade.back as Conversion,
+        upgrade.oldValues,
+        "`back`",
+      );
     }
     return withVersion(this.oldest, json);
   }
@@ -148,13 +154,19 @@ export class RowVersions<V> implements Values<V> {
    * Runs the author's conversion on a row. An exception becomes a refusal instead of a trap, so that the check before a
    * deployment can name the row.
    */
-  #convert(json: Bytes, from: Values<unknown>, conversion: Conversion, to: Values<unknown>): Bytes {
+  #convert(
+    json: Bytes,
+    from: Values<unknown>,
+    conversion: Conversion,
+    to: Values<unknown>,
+    label: string,
+  ): Bytes {
     const row = from.decode(json) as never;
     try {
       return to.encode(synchronous(host.callPure(conversion, row, this.#impurity)));
     } catch (error) {
       if (error instanceof Refusal && error.code === Refusal.VALUE_TOO_LARGE) throw error;
-      throw malformedState(this.#table, `the upgrade fails with ${error}`);
+      throw new FunctionFailed(malformedState(this.#table, `${label} fails with ${error}`).message);
     }
   }
 

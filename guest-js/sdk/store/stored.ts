@@ -8,7 +8,7 @@
 // `Bytes` is a string with one character for each byte.
 
 import { percentEncoded } from "../bytes.ts";
-import { Refusal, refusalOf } from "../errors.ts";
+import { FunctionFailed, Refusal, refusalOf } from "../errors.ts";
 import { inspect } from "../inspect.ts";
 import { phase, registry } from "../registry.ts";
 import { type Bytes, host } from "../runtime.ts";
@@ -150,6 +150,7 @@ export function keyText(keys: Keys<unknown>, stored: Bytes): string {
 export function atRow(name: string, stored: Bytes, error: unknown): Refusal {
   const row = rowText(name, stored);
   const where = row === "" ? "" : `, at the key ${row}`;
+  if (error instanceof FunctionFailed) return new FunctionFailed(error.message + where);
   if (error instanceof Refusal) return new Refusal(error.code, error.message + where);
   return new Refusal(Refusal.MALFORMED_STATE, `reading ${name} fails with ${error}${where}`);
 }

@@ -114,6 +114,7 @@ export class TableBackground<K, V> {
     const oldest = this.#oldestStoredVersion();
     const unfilled = this.#indexes.filter((index) => index.isStaged && !previous.isValid(name, index));
     const record = { oldest, newest, filling: unfilled.map((index) => index.name), done: 0, total: 0 };
+    if (unfilled.every((index) => previous.isResumable(name, index)) && hasBegun(name, record)) return;
     writeRecord(name, record);
     record.filling.forEach(beginClearing);
     if (hasWork(record)) continueLater(name);
@@ -216,6 +217,14 @@ export class TableBackground<K, V> {
     if (!work && duplicates.length === 0) return undefined;
     return { table: this.#keys.name, work, duplicates, "more-duplicates": hasMore };
   }
+}
+
+/** Returns true if the stored record and the timer stand for exactly this filling, so that both can stay. */
+function hasBegun(table: string, { oldest, newest, filling }: TableRecord): boolean {
+  const begun = filling.length > 0 ? readRecord(table) : undefined;
+  if (begun?.oldest !== oldest || begun.newest !== newest) return false;
+  // The activation may have replaced the timer in order to clear a removed index.
+  return begun.filling.join("\0") === filling.join("\0") && removedIndexes().length === 0;
 }
 
 /** Returns a budget that also ends after this many rows, if a number is given. */

@@ -14,7 +14,8 @@
 // The table writes through `StoredIndex`, and the author reads through `Index`.
 
 import { type ReadContext, synchronous } from "../context.ts";
-import { malformedState, Refusal } from "../errors.ts";
+import { FunctionFailed, malformedState, Refusal } from "../errors.ts";
+import { phase } from "../registry.ts";
 import { type Bytes, host } from "../runtime.ts";
 import { adoption } from "../split/declarations.ts";
 import { BAD } from "../types/mismatch.ts";
@@ -24,6 +25,7 @@ import { type Keys, keysOf, type Values } from "./collection.ts";
 import { type Entry, firstKey, KEYS_ONLY } from "./cursor.ts";
 import { firstDuplicates, noteKey, updateNote } from "./duplicates.ts";
 import { storedTotalsOf, type TotalsOption } from "./index-totals.ts";
+import { requireBuilt } from "./migration.ts";
 import { type Bounds, Range, type Span, spanOf } from "./range.ts";
 import { checkKey, KEY_BYTES_MAX, put, remove } from "./store.ts";
 import { keyText } from "./stored.ts";
@@ -231,10 +233,7 @@ export class StoredIndex<F, K, V> {
     const start = `cannot fill the index ${this.name}`;
     const row = `${keyText(this.rowKeys, rowKey)} of ${this.rowKeys.name}`;
     if (!(error instanceof Refusal && CAUSES.has(error.code))) {
-      return new Refusal(
-        Refusal.MALFORMED_STATE,
-        `${start}: for the row ${row}, its function fails with ${error}`,
-      );
+      return new FunctionFailed(`${start}: for the row ${row}, its function fails with ${error}`);
     }
     const other = error instanceof FieldTaken && error.otherRow;
     const rows = other ? `${keyText(this.rowKeys, other)} or ${row}` : row;
@@ -391,12 +390,14 @@ export class Index<F, K, V> {
 
   /** Returns the keys of the rows. It reads the rows only if it must recognise repeats. */
   keys(_cx: ReadContext, bounds?: Bounds<F>): Range<K> {
+    if (phase.current === "migrating") requireBuilt(this.stored);
     const span = spanOf(this.stored.fields, bounds);
     if (this.stored.isEach && hasSeveralFields(span)) return this.rows(bounds, this.rowKeys.decode);
     return new Range(span, KEYS_ONLY, this.rowKeys.decode, (entry) => [this.rowKeyOf(entry, span), ""]);
   }
 
   private rows<T>(bounds: Bounds<F> | undefined, decode: (key: Bytes, value: Bytes) => T): Range<T> {
+    if (phase.current === "migrating") requireBuilt(this.stored);
     const span = spanOf(this.stored.fields, bounds);
     const rowOf = (entry: Bytes): Entry => {
       const key = this.rowKeyOf(entry, span);

@@ -12,7 +12,7 @@ import type { Collection, Keys, PreviousIndexes, Values } from "./collection.ts"
 import { walk } from "./cursor.ts";
 import { firstDuplicates, hasNotes } from "./duplicates.ts";
 import { beginClearing, continueClearing } from "./leftovers.ts";
-import { convert, forgetVersions, type Pass } from "./migration.ts";
+import { convert, forgetVersions, noteBuilt, type Pass } from "./migration.ts";
 import type { RowVersions } from "./row-versions.ts";
 import { KEY_BYTES_MAX, put } from "./store.ts";
 import { atRow } from "./stored.ts";
@@ -110,8 +110,12 @@ export class TableRebuild<K, V> implements Collection {
     if (!this.versions.goesBackTo(target)) return;
     const undo: Pass = (from, budget) =>
       visit(this.keys.prefix, from, budget, (key, value) => {
-        const undone = this.versions.undone(value, target);
-        if (undone !== undefined) put(key, undone);
+        try {
+          const undone = this.versions.undone(value, target);
+          if (undone !== undefined) put(key, undone);
+        } catch (error) {
+          throw atRow(this.name, key, error);
+        }
       });
     convert(this.name, [undo, forgetVersions(this.name)]);
   }
@@ -136,8 +140,11 @@ export class TableRebuild<K, V> implements Collection {
   }
 
   /** Rebuilds all readable indexes in a migration, whose later code may read them. */
-  readonly rebuildAll: Pass = (from, budget) =>
-    this.continueRebuilding(from === "" ? this.beginRebuilding(() => true) : from, budget);
+  readonly rebuildAll: Pass = (from, budget) => {
+    const next = this.continueRebuilding(from === "" ? this.beginRebuilding(() => true) : from, budget);
+    if (next === undefined) noteBuilt(this.indexes);
+    return next;
+  };
 
   /**
    * Returns the first *position* of a rebuild. A position has a byte for each index, which is 1 if the index is

@@ -8,6 +8,8 @@ function checkedTitle({ title }: { title: string }): string {
 }
 
 const Lot = t.object({ title: t.string(), euros: t.uint() });
-table("lots", t.uint(), Lot).index("byTitle", t.string(), checkedTitle, { staged: true });
+table("lots", t.uint(), Lot)
+  .index("byTitle", t.string(), checkedTitle, { staged: true, unique: true, totals: true })
+  .rowsPerStep(1);
 
 export default defineModule({ dropped: ["old-notes", "fee"] });

@@ -70,6 +70,11 @@ pub(super) fn unfinished(index: &str) -> IndexDescription {
     (String::new(), index.to_owned(), false)
 }
 
+/// Describes the options of an unfinished index, so that the next version can continue to fill it.
+pub(super) fn resumable((table, name, is_unique): &IndexDescription) -> IndexDescription {
+    (format!("\0{table}"), name.clone(), *is_unique)
+}
+
 /// Ends a description, and says that this library can read an index with totals. The libraries up to 0.1.3 cannot,
 /// because the entries of such an index have values.
 fn knows_totals() -> IndexDescription {
@@ -81,6 +86,10 @@ fn knows_totals() -> IndexDescription {
 pub struct PreviousIndexes(Vec<IndexDescription>);
 
 impl PreviousIndexes {
+    pub(super) fn decode(mut description: &[u8]) -> Self {
+        Self(std::iter::from_fn(|| IndexDescription::decode(&mut description)).collect())
+    }
+
     /// Returns the indexes of the replaced module.
     pub(super) fn all(&self) -> impl Iterator<Item = &IndexDescription> {
         self.0.iter().filter(|(table, name, _)| table != VALID && !name.is_empty())
@@ -140,11 +149,10 @@ pub(crate) fn describe_background_work<M: Module>(store: Store<'_>) -> Result<Re
 /// position of a collection in the module's list, followed by the position within that collection.
 pub(crate) fn prepare<M: Module>(
     cx: &mut Context<'_, M>,
-    mut description: &[u8],
+    description: &[u8],
     mut cursor: &[u8],
 ) -> Result<Returned> {
-    let indexes = std::iter::from_fn(|| IndexDescription::decode(&mut description));
-    let previous = PreviousIndexes(indexes.collect());
+    let previous = PreviousIndexes::decode(description);
     if cursor.is_empty() {
         removed_indexes::take_over(cx)?;
         table_record::forget_earlier_rebuilds(cx)?;

@@ -73,6 +73,12 @@ pub trait Collection<M: Module>: Sealed {
         Ok(())
     }
 
+    /// Returns the readable indexes that are not valid.
+    #[doc(hidden)]
+    fn invalid_indexes(&self, _store: Store<'_>, _previous: &PreviousIndexes) -> Vec<Declaration> {
+        Vec::new()
+    }
+
     /// Returns true if the collection has an index with this name.
     #[doc(hidden)]
     fn has_index(&self, name: &str) -> bool {

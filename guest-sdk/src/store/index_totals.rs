@@ -122,7 +122,6 @@ impl<I: Key, K: Key, V> Index<I, K, V> {
         cx: &ReadContext<'_>,
         read: impl FnOnce(StoredTotals<'_>) -> Result<Total>,
     ) -> Result<Totals> {
-        assert_readable(self);
         let name = self.name();
         let Some(kind) = self.totals_kind() else {
             panic!("the index {name:?} has no totals: add `.with_count()` or `.with_sum(..)`")
@@ -131,6 +130,7 @@ impl<I: Key, K: Key, V> Index<I, K, V> {
             !cx.is_migrating(),
             "a migration cannot read the totals of {name:?}, which are filled after it"
         );
+        assert_readable(cx, self);
         // Only the indexes that a table lists are kept up to date. Another constant could read wrong totals.
         assert!(
             !cx.is_unlisted(&self.declaration()),

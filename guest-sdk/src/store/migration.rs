@@ -20,8 +20,10 @@ use crate::error::{Error, Result};
 use crate::migration::{MigrationProgress, MigrationStep};
 use crate::module::Module;
 use crate::state_versions::StateVersions;
+use crate::store::activation::PreviousIndexes;
 use crate::store::budget::{Budget, visit};
-use crate::store::leftovers::delete_with_totals;
+use crate::store::declaration::Declaration;
+use crate::store::leftovers::{delete_with_totals, first_key, prefix_of};
 use crate::store::removed_indexes::is_declared_index;
 use crate::store::row_versions::split_version;
 use crate::store::table_background::still_converting;
@@ -88,8 +90,10 @@ struct Position {
 #[derive(Debug)]
 pub(crate) struct Conversions {
     /// Names of the finished collections, each followed by a zero byte. A migration across several
-    /// versions can have a name twice.
+    /// versions can have a name twice. The list also has the results of [`built_marker`].
     finished: Vec<u8>,
+    /// The module's indexes that are not valid, each with the name of its table.
+    invalid: Vec<(&'static str, Declaration)>,
     /// Position in the first unfinished conversion.
     position: Position,
     /// The collections for which this step has called a conversion so far.
@@ -128,6 +132,58 @@ impl Conversions {
             Err(error) => self.stop = Some(Stop::Failed(error)),
         }
     }
+}
+
+/// Returns the element of `finished` which says that all indexes of a table match its rows, even the invalid ones.
+fn built_marker(table: &str) -> Vec<u8> {
+    [&[1], table.as_bytes(), &[0]].concat()
+}
+
+/// Allows or forbids reads of the invalid indexes of a table, in this step and in later ones.
+pub(super) fn note_indexes_built<M: Module>(cx: &mut Context<'_, M>, table: &str, are_built: bool) {
+    let Some(state) = &mut cx.conversions else { return };
+    let marker = built_marker(table);
+    let elements = state.finished.split_inclusive(|byte| *byte == 0);
+    state.finished = elements.filter(|element| **element != *marker).flatten().copied().collect();
+    if are_built && state.invalid.iter().any(|(other, _)| *other == table) {
+        state.finished.extend(marker);
+    }
+    forbid_unbuilt_indexes(cx);
+}
+
+fn forbid_unbuilt_indexes<M: Module>(cx: &mut Context<'_, M>) {
+    let Some(state) = &cx.conversions else { return };
+    let mut unbuilt = Vec::new();
+    for (table, index) in &state.invalid {
+        let marker = built_marker(table);
+        if !state.finished.split_inclusive(|byte| *byte == 0).any(|element| *element == *marker) {
+            unbuilt.push(*index);
+        }
+    }
+    cx.set_unbuilt_indexes(unbuilt);
+}
+
+/// Forbids reads of the indexes that are not valid according to the host's description.
+fn guard_indexes<M: Module>(cx: &mut Context<'_, M>, description: &[u8], is_first_step: bool) {
+    let previous = PreviousIndexes::decode(description);
+    for collection in M::COLLECTIONS {
+        let table = collection.name();
+        let invalid = collection.invalid_indexes(cx.store(), &previous);
+        let is_empty =
+            |name: &str| first_key(cx.store(), &prefix_of(name), &prefix_of(name)).is_none();
+        // A new table gets its index entries from the migration's own writes.
+        let is_new = is_first_step
+            && !invalid.is_empty()
+            && is_empty(table)
+            && invalid.iter().all(|index| is_empty(index.name()));
+        if let Some(state) = &mut cx.conversions {
+            state.invalid.extend(invalid.into_iter().map(|index| (table, index)));
+        }
+        if is_new {
+            note_indexes_built(cx, table, true);
+        }
+    }
+    forbid_unbuilt_indexes(cx);
 }
 
 /// Reason why a conversion has returned an error.
@@ -268,6 +324,7 @@ impl<M: Module> Context<'_, M> {
         if let Some(state) = &mut self.conversions {
             state.note_change::<M>(new);
         }
+        note_indexes_built(self, new.0, false);
         each_entry(self, old, |cx, stored, value| {
             let moved = moved_key(cx, stored, old, new)?;
             cx.store_mut().put(&moved, value)?;
@@ -369,12 +426,20 @@ fn run<M: Module>(
 pub(crate) fn migrate<M: Module>(
     cx: &mut Context<'_, M>,
     step: MigrationStep<'_>,
+    description: Option<&[u8]>,
 ) -> Result<Returned> {
     // If the two versions differ only by upgrades of rows, there is nothing to migrate.
     if const { StateVersions::of::<M>().upgrades_from() }.contains(&step.from) {
         return Ok(Returned::Response(UNCHANGED.to_vec()));
     }
-    migration_step(cx, step, M::migrate_step).map(Returned::from)
+    let is_first_step = step.number == 0;
+    let progress = migration_step(cx, step, |cx, step| {
+        if let Some(description) = description {
+            guard_indexes(cx, description, is_first_step);
+        }
+        M::migrate_step(cx, step)
+    });
+    progress.map(Returned::from)
 }
 
 /// Runs a step of the export `quorate_migrate_down`, which migrates the data back for a rollback. The upgrades are
@@ -414,6 +479,7 @@ fn migration_step<M: Module>(
     cx.conversions = Some(Conversions {
         finished,
         position,
+        invalid: Vec::new(),
         called: Vec::new(),
         rebuilt: Vec::new(),
         budget: Budget::STEP,

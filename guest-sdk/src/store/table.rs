@@ -19,6 +19,7 @@ use crate::store::atomic::atomically;
 use crate::store::cursor::Bounds;
 use crate::store::declaration::is_listed;
 use crate::store::index_entry::EntryChanges;
+use crate::store::migration::note_indexes_built;
 use crate::store::row_versions::RowVersions;
 use crate::store::sealed::Sealed as _;
 use crate::store::table_index::assert_readable;
@@ -350,7 +351,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         let Some(listed) = listed else {
             panic!("the table {:?} lacks the index {name:?}", table.0)
         };
-        assert_readable(*listed);
+        assert_readable(cx, *listed);
         Rows::new(cx.store_for(&self.entries.declaration), &self.entries, *listed, bounds)
     }
 
@@ -393,6 +394,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
             && let Some(conversions) = &mut cx.conversions
         {
             conversions.rebuilt.push(self.entries.name().0);
+            note_indexes_built(cx, self.entries.name().0, true);
         }
         Ok(())
     }

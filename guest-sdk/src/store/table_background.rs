@@ -51,7 +51,7 @@ use crate::error::{Error, Result};
 use crate::host::{Entry, KeyRange, Level, Order, Parts};
 use crate::log;
 use crate::module::{Module, Timer};
-use crate::store::activation::PreviousIndexes;
+use crate::store::activation::{PreviousIndexes, resumable};
 use crate::store::budget::Budget;
 use crate::store::cursor::{after, past};
 use crate::store::row_versions::{split_version, with_version};
@@ -186,6 +186,9 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
             .filter(|index| !previous.is_valid(cx.store(), &self.describe(*index)));
         let filling = unfilled.map(|index| index.name().to_owned()).collect();
         let record = TableRecord { oldest, newest, filling, done: 0, total: 0 };
+        if self.can_resume::<M>(cx.store(), &record, previous)? {
+            return Ok(());
+        }
         record.write(cx, table)?;
         for index in &record.filling {
             leftovers::begin_clearing(cx, index)?;
@@ -194,6 +197,28 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
             begin_later(cx, table.0.as_bytes());
         }
         Ok(())
+    }
+
+    /// Returns true if the previous module has begun exactly this work, so that its record and timer can stay.
+    fn can_resume<M: Module>(
+        &self,
+        store: Store<'_>,
+        work: &TableRecord,
+        previous: &PreviousIndexes,
+    ) -> Result<bool> {
+        if work.filling.is_empty() {
+            return Ok(false);
+        }
+        let is_same = TableRecord::read(store, self.entries.name())?.is_some_and(|begun| {
+            begun.oldest == work.oldest
+                && begun.newest == work.newest
+                && begun.filling == work.filling
+        });
+        let has_valid_entries = self
+            .filling_indexes(work)
+            .all(|index| previous.is_valid(store, &resumable(&self.describe(index))));
+        // The activation may have replaced the timer in order to clear a removed index.
+        Ok(is_same && has_valid_entries && removed_indexes::list::<M>(store).is_empty())
     }
 
     /// Returns the oldest version that a stored row may have.

@@ -218,7 +218,7 @@ impl<I: Key, K: Key, V> Index<I, K, V> {
         cx: &'a ReadContext<'_>,
         field: &I,
     ) -> impl Iterator<Item = Result<K>> + use<'a, I, K, V> {
-        assert_readable(self);
+        assert_readable(cx, self);
         self.entries.prefix(cx, field).map(|entry| entry.map(|(_, key)| key))
     }
 
@@ -237,15 +237,19 @@ impl<I: Key, K: Key, V> Index<I, K, V> {
         cx: &'a ReadContext<'_>,
         bounds: impl RangeBounds<I>,
     ) -> SetRange<'a, (I, K)> {
-        assert_readable(self);
+        assert_readable(cx, self);
         let name = Name(self.name);
         SetRange::new(cx.store_for(&self.declaration()), name, Bounds::of_prefixes(name, &bounds))
     }
 }
 
-pub(super) fn assert_readable<K, V>(index: &dyn TableIndex<K, V>) {
+pub(super) fn assert_readable<K, V>(cx: &ReadContext<'_>, index: &dyn TableIndex<K, V>) {
     let name = index.name();
     assert!(!index.is_staged(), "the index {name:?} is staged: remove `.staged()` to read it");
+    assert!(
+        !cx.is_migrating() || !cx.unbuilt_indexes.contains(&index.declaration()),
+        "the index {name:?} is not rebuilt yet: first convert its table with `migrate`, which rebuilds its indexes"
+    );
 }
 
 handle!(Index<I, K, V>, |this| this.entries.declaration());

@@ -13,7 +13,7 @@ use crate::codec::Codec;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::module::Module;
-use crate::store::activation::{IndexDescription, PreviousIndexes, unfinished};
+use crate::store::activation::{IndexDescription, PreviousIndexes, resumable, unfinished};
 use crate::store::budget::{Budget, visit};
 use crate::store::check::with_key;
 use crate::store::correction::Correctable;
@@ -251,6 +251,7 @@ impl<K: Key, V, C: Codec<V>, M: Module> Collection<M> for Table<K, V, C> {
             let record = TableRecord::read(store, self.entries.name())?;
             if record.is_some_and(|record| record.filling.iter().any(|name| name == index.name())) {
                 described.push(unfinished(index.name()));
+                described.push(resumable(&self.describe(index)));
             } else if !index.is_unique() || !duplicates::has_notes(store, index.name())? {
                 described.push(self.describe(index));
             }
@@ -269,9 +270,23 @@ impl<K: Key, V, C: Codec<V>, M: Module> Collection<M> for Table<K, V, C> {
             return Ok(());
         }
         each_entry(cx, table, |cx, stored, value| {
-            let Some(undone) = versions.undone(table, value, target)? else { return Ok(()) };
+            let undone = versions.undone(table, value, target).map_err(|error| {
+                let message = format!("`back` of {} fails with {}", table.0, error.message());
+                self.at_row(stored, &Error::reserved(error.code(), message))
+            })?;
+            let Some(undone) = undone else { return Ok(()) };
             cx.store_mut().put(stored, &undone)
         })
+    }
+
+    fn invalid_indexes(&self, store: Store<'_>, previous: &PreviousIndexes) -> Vec<Declaration> {
+        let mut invalid = Vec::new();
+        for index in self.readable_indexes() {
+            if !previous.is_valid(store, &self.describe(index)) {
+                invalid.push(index.declaration());
+            }
+        }
+        invalid
     }
 
     fn has_index(&self, name: &str) -> bool {

@@ -23,4 +23,5 @@ mod tables;
 mod totals;
 mod typed_jobs;
 mod typescript;
+mod unfinished_indexes;
 mod workers;

@@ -56,6 +56,11 @@ pub(crate) fn set_step_flag(input: &mut [u8]) {
     input[HEADER_BYTES - 8] |= 2;
 }
 
+/// Sets bit 2 of the flags, which says that a description of the indexes precedes the argument of a migration.
+pub(crate) fn set_description_flag(input: &mut [u8]) {
+    input[HEADER_BYTES - 8] |= 4;
+}
+
 /// Fields of the input's header.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct CallHeader {

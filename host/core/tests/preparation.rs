@@ -123,6 +123,8 @@ fn leaders_description_loses_the_parts_that_the_migration_outdates() {
     let steps = calls.iter().filter(|call| call.tag() == tag::PREPARE);
     let descriptions: Vec<_> = steps.map(|call| &call.body()[..6]).collect();
     assert_eq!(descriptions, [b"\x02\0\0\0JL"; 2]);
+    let migration = calls.iter().find(|call| call.tag() == tag::MIGRATE).unwrap();
+    assert_eq!(&migration.body()[8..], b"\x03\0\0\0JKL", "the migration itself gets all parts");
 }
 
 #[test]

@@ -22,7 +22,7 @@ use crate::entry::DescriptionPart;
 use crate::keys::{self, TimerEvent};
 use crate::levels;
 use crate::module::{Export, ModuleHash, ModuleReturn, Trap};
-use crate::module_input::tag;
+use crate::module_input::{set_description_flag, tag};
 use crate::overlay::Overlay;
 use crate::records::{
     self, ActivationKind, ActiveModule, DeferredEffects, DeferredEvent, Migration,
@@ -149,7 +149,7 @@ impl EntryExecutor<'_> {
         if migration.direction == MigrationDirection::Prepare {
             return self.call_prepare(migration, input, CallChanges::default());
         }
-        let call = self.call_migration_step(migration, input.argument)?;
+        let call = self.call_migration_step(migration, input)?;
         if call.needs_next_step {
             return Ok(call);
         }
@@ -262,7 +262,7 @@ impl EntryExecutor<'_> {
     fn call_migration_step(
         &mut self,
         migration: &Migration,
-        argument: &[u8],
+        StepInput { argument, description }: StepInput<'_>,
     ) -> Result<CompletedCall, EarlyExit> {
         let Migration { number, cursor, .. } = migration;
         let mut body = Vec::with_capacity(16 + cursor.len() + argument.len());
@@ -277,12 +277,23 @@ impl EntryExecutor<'_> {
             body.extend_from_slice(cursor);
             tag::MIGRATE_STEP
         };
-        body.extend_from_slice(argument);
         let (module, export) = match (migration.direction, &self.active) {
             (MigrationDirection::Down, Some(active)) => (active.hash, Export::MigrateDown),
             _ => (migration.next.hash, Export::Migrate),
         };
-        Ok(self.call_export(module, export, tag, &body)?.require_success()?)
+        // A description has parts only if the new module's library expects it here.
+        let parts = description.filter(|parts| export == Export::Migrate && !parts.is_empty());
+        let call = self.call_export_with(module, export, tag, |input| {
+            input.extend_from_slice(&body);
+            if let Some(parts) = parts {
+                set_description_flag(input);
+                let length: usize = parts.iter().map(|part| part.bytes.len()).sum();
+                input.extend_from_slice(&(length as u32).to_le_bytes());
+                input.extend(parts.iter().flat_map(|part| &part.bytes));
+            }
+            input.extend_from_slice(argument);
+        })?;
+        Ok(call.require_success()?)
     }
 
     /// Commits the writes of a step that is not the last, and saves undo values. Stores its effects for the activation.

@@ -262,7 +262,18 @@ impl EntryExecutor<'_> {
         tag: u8,
         body: &[u8],
     ) -> Result<CompletedCall, Fault> {
-        let call = self.call(module, export, None, tag, |input| input.extend_from_slice(body))?;
+        self.call_export_with(module, export, tag, |input| input.extend_from_slice(body))
+    }
+
+    /// As [`Self::call_export`]. `write_body` gets the header, and appends the body.
+    pub(super) fn call_export_with(
+        &mut self,
+        module: ModuleHash,
+        export: Export,
+        tag: u8,
+        write_body: impl FnOnce(&mut Vec<u8>),
+    ) -> Result<CompletedCall, Fault> {
+        let call = self.call(module, export, None, tag, write_body)?;
         // Drop the instance, because the next call may be for a different module.
         self.module.instance = None;
         Ok(call)

@@ -1,0 +1,121 @@
+//! Tests deployments that meet an index which is not complete yet, and a rollback that fails at a row.
+
+use std::time::Duration;
+
+use quorate_guest::prelude::*;
+use quorate_guest::{MigrationProgress, MigrationStep, Upgrade};
+use quorate_sim::Sim;
+
+type Numbers = Table<u32, u32>;
+type ByNumber = Index<u32, u32, u32>;
+
+const KEPT: ByNumber = Index::new("kept", |row| Some(*row));
+const ADDED: ByNumber = Index::new("added", |row| Some(*row));
+const OF_NEW_TABLE: ByNumber = Index::new("of-new-table", |row| Some(*row));
+/// Only the first row has an entry, so the check finds this index valid before the filling ends.
+const STAGED: ByNumber = Index::new("staged", |row: &u32| (*row == 0).then_some(0_u32)).staged();
+const STAGED_UNIQUE: ByNumber =
+    Index::unique("staged", |row: &u32| (*row == 0).then_some(0_u32)).staged();
+const WIDEN: Upgrade<f64, u32> = Upgrade::new(2, |old: f64| old as u32).back(|_| f64::NAN);
+
+const PLAIN: Numbers = Table::new("numbers", &[&KEPT]);
+const EXTENDED: Numbers = Table::new("numbers", &[&KEPT, &ADDED]);
+const NEW_TABLE: Numbers = Table::new("new-table", &[&OF_NEW_TABLE]);
+const FILLING: Numbers = Table::new("numbers", &[&KEPT, &STAGED]).rows_per_step(1);
+const FILLING_UNIQUE: Numbers = Table::new("numbers", &[&KEPT, &STAGED_UNIQUE]).rows_per_step(1);
+const UPGRADED: Numbers = Table::new("numbers", &[&KEPT]).upgrades(&[&WIDEN]);
+
+macro_rules! version {
+    ($name:ident, $version:tt, $table:ident) => {
+        version!($name, $version, $table, {});
+    };
+    ($name:ident, $version:tt, $table:ident, { $($items:tt)* }) => {
+        struct $name;
+
+        impl Module for $name {
+            const STATE_VERSION: u32 = $version;
+            const COLLECTIONS: Collections<Self> = if $version == 1 { &[&$table] } else { &[&$table, &NEW_TABLE] };
+            type Codec = Json;
+            type Command = ();
+            type Response = ();
+            type Query = ();
+            type Answer = ();
+            type Request = ();
+
+            fn command(cx: &mut Context<Self>, (): ()) -> Result<()> {
+                (0..9).try_for_each(|key| $table.insert(cx, &key, &key))
+            }
+
+            fn query(_: &ReadContext, (): ()) -> Result<()> {
+                Ok(())
+            }
+
+            $($items)*
+        }
+
+        export_module!($name, name: "numbers");
+    };
+}
+
+version!(Plain, 1, PLAIN);
+version!(Filling, 1, FILLING);
+version!(FillingAgain, 1, FILLING);
+version!(FillingUnique, 1, FILLING_UNIQUE);
+version!(Reading, 2, EXTENDED, {
+    const MIGRATES_FROM: &'static [u32] = &[1];
+
+    fn migrate_step(cx: &mut Context<Self>, step: MigrationStep<'_>) -> Result<MigrationProgress> {
+        if step.number == 0 {
+            assert_eq!(KEPT.keys(cx, &1).count(), 1);
+            if step.argument == b"convert" {
+                EXTENDED.migrate(cx, |row: u32| row)?;
+            }
+            NEW_TABLE.insert(cx, &1, &1)?;
+            return Ok(MigrationProgress::More(Vec::new()));
+        }
+        assert_eq!(OF_NEW_TABLE.keys(cx, &1).count(), 1);
+        assert_eq!(ADDED.keys(cx, &1).count(), 1);
+        Ok(MigrationProgress::Done)
+    }
+});
+
+struct Upgraded;
+
+#[module(name = "numbers", state_version = 2, collections(UPGRADED))]
+impl Upgraded {
+    #[init]
+    fn start(cx: &mut Context<Self>, _argument: &[u8]) -> Result<()> {
+        UPGRADED.insert(cx, &7, &7)
+    }
+}
+
+fn start() -> Sim<Plain> {
+    let mut sim = Sim::builder().native::<Plain>().unwrap();
+    sim.machine().command_without_session(b"null").unwrap().unwrap();
+    sim
+}
+
+#[test]
+fn migration_reads_a_new_index_only_after_converting_its_table() {
+    start().upgrade_to::<Reading>(b"convert").unwrap();
+    let error = format!("{:?}", start().upgrade_to::<Reading>(b"").err().unwrap());
+    assert!(error.contains("added") && error.contains("is not rebuilt yet"), "{error}");
+}
+
+#[test]
+fn staged_fill_continues_only_with_the_same_options() {
+    let mut sim = start().upgrade_to::<Filling>(b"").unwrap();
+    sim.machine().advance(Duration::from_millis(3)).unwrap();
+    let begun = sim.machine().data();
+    let mut sim = sim.upgrade_to::<FillingAgain>(b"").unwrap();
+    assert_eq!(sim.machine().data(), begun);
+    let mut sim = sim.upgrade_to::<FillingUnique>(b"").unwrap();
+    assert_ne!(sim.machine().data(), begun);
+}
+
+#[test]
+fn failed_way_back_names_its_row() {
+    let sim = Sim::builder().native::<Upgraded>().unwrap();
+    let error = format!("{:?}", sim.upgrade_to::<Plain>(b"").err().unwrap());
+    assert!(error.contains("`back` of numbers") && error.contains("at the key 7"), "{error}");
+}
