@@ -9,6 +9,8 @@ use quorate_core::state::{Fault, StateView};
 
 use crate::change::DataChange;
 use crate::comparison::Comparison;
+use crate::compat;
+use crate::description::Collection;
 use crate::indexes::Rebuild;
 use crate::plan::Plan;
 use crate::reading;
@@ -96,6 +98,21 @@ impl Check<'_> {
     pub fn run(&self) -> Result<Option<Findings>, Fault> {
         let old = self.replaced_module()?;
         let new = Version::load(&**self.after, self.modules, self.new)?;
+        if let Scope::LaterWrites(changes) = self.scope
+            && !new.description.lists_entries
+            && new.description.collections.iter().any(Collection::is_index)
+        {
+            let changes = compat::with_earlier_entries(&new, changes)?;
+            return Check { scope: Scope::LaterWrites(&changes), ..*self }.run_stages(old, new);
+        }
+        self.run_stages(old, new)
+    }
+
+    fn run_stages(
+        &self,
+        old: Option<Version<'_>>,
+        new: Version<'_>,
+    ) -> Result<Option<Findings>, Fault> {
         let plan = Plan::new(self, old.as_ref(), &new)?;
         let Some(mut findings) = reading::read(self, &new, &plan)? else { return Ok(None) };
         if let Some(old) = old

@@ -11,9 +11,10 @@ use quorate_core::entry::{DescriptionPart, Operation};
 use quorate_core::memory::InMemoryState;
 use quorate_core::module::{ModuleHash, Modules};
 use quorate_core::state::{Fault, StateView};
-use quorate_core::{levels, query};
+use quorate_core::{levels, query, stored_modules};
 
 use crate::entries::data_prefix;
+use crate::plan::is_staged;
 use crate::version::Version;
 
 /// The indexes that an activation does not call valid.
@@ -68,7 +69,22 @@ impl Rebuild {
             return Ok(must_rebuild.then(Vec::new));
         }
         let old = Version::load(&**state, modules, old)?;
-        let kept = old.describe_indexes(Arc::clone(state))?;
+        let mut kept = old.describe_indexes(Arc::clone(state))?;
+        // A module waits for an index that the active one is still filling. A rollback must not depend on that module.
+        let newest_activation = stored_modules::activations(&**state)?.pop();
+        if newest_activation.is_some_and(|(_, activation)| activation.replaced == Some(new.hash)) {
+            let readable = new
+                .description
+                .collections
+                .iter()
+                .filter(|index| index.is_index() && !is_staged(index));
+            let filling: Vec<_> = readable.map(|index| record("", &index.name)).collect();
+            kept = records(&kept)
+                .filter(|listed| !filling.iter().any(|record| record == listed))
+                .flatten()
+                .copied()
+                .collect();
+        }
         let mut parts = vec![DescriptionPart { bytes: kept, unless_written: Vec::new() }];
         let unchanged = new.collections_equal_to(&old);
         for index in &new.description.collections {
@@ -79,7 +95,7 @@ impl Rebuild {
             };
             if is_valid {
                 parts.push(DescriptionPart {
-                    bytes: valid_record(&index.name),
+                    bytes: record("quorate.valid", &index.name),
                     unless_written: vec![data_prefix(&options.table), index.prefix()],
                 });
             }
@@ -93,7 +109,22 @@ pub(crate) fn can_describe(state: &dyn StateView) -> Result<bool, Fault> {
     Ok(query::levels(state)?.core >= levels::VALID_INDEXES)
 }
 
-/// Encodes `("quorate.valid", index, false)` like a key of the libraries.
-fn valid_record(index: &str) -> Vec<u8> {
-    [b"quorate.valid\0\x01", index.as_bytes(), b"\0\x01\0"].concat()
+/// Ends a string in a key of the libraries.
+const STRING_END: &[u8] = b"\0\x01";
+
+/// Encodes the record `(table, index, false)` of a description.
+fn record(table: &str, index: &str) -> Vec<u8> {
+    [table.as_bytes(), STRING_END, index.as_bytes(), STRING_END, &[0]].concat()
+}
+
+/// Splits a description into its records.
+fn records(mut description: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || {
+        let mut string_ends =
+            (0..description.len()).filter(|at| description[*at..].starts_with(STRING_END));
+        let length = string_ends.nth(1)? + STRING_END.len() + 1;
+        let (record, rest) = description.split_at_checked(length)?;
+        description = rest;
+        Some(record)
+    })
 }

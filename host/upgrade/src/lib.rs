@@ -52,6 +52,7 @@ mod change;
 mod check;
 mod collections;
 mod comparison;
+mod compat;
 pub mod declared;
 mod description;
 mod entries;

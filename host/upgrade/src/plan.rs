@@ -21,6 +21,8 @@ pub(crate) struct Plan<'a> {
     check: &'a Check<'a>,
     /// The collections and indexes whose code stays the same.
     unchanged: BTreeSet<String>,
+    /// The collections and indexes that the active module lacks.
+    added: BTreeSet<String>,
     /// The changes since a state that the new module has accepted.
     since: Option<&'a DataChanges>,
     changes_state_version: bool,
@@ -39,13 +41,25 @@ pub(crate) struct Section<'m> {
     pub(crate) view: Arc<dyn StateView>,
     pub(crate) range: KeyRange,
     pub(crate) task: Task<'m>,
-    /// True if `view` shows the changed keys with their earlier values.
-    pub(crate) is_earlier: bool,
+    pub(crate) rows: RowState,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RowState {
+    /// The rows stay as they are. The module must read them, and their entries must be in the index.
+    Current,
+    /// The module must read the rows, but their indexes are rebuilt anyway.
+    Migrated,
+    /// The rows await a migration, so the module need not read them. Their entries show if it may read an index.
+    Unmigrated,
+    /// The rows have changed since, so their entries must have left the index.
+    Earlier,
 }
 
 #[derive(Clone, Copy)]
 pub(crate) enum Task<'m> {
-    Decode,
+    /// `has_indexes` is false if the data lacks index entries that the trial has written.
+    Decode { has_indexes: bool },
     /// Decode the rows of this table, and compute their index entries.
     ListEntries(&'m str),
     /// Read the stored entries of an index.
@@ -67,8 +81,15 @@ impl<'a> Plan<'a> {
         let state_version = |state: &Arc<dyn StateView>| -> Result<_, Fault> {
             Ok(query::active_module(&**state)?.map(|active| active.manifest.state_version))
         };
+        let is_added = |name: &String| {
+            old.is_some_and(|old| {
+                old.is_described && old.description.find(name, Namespace::Data).is_none()
+            })
+        };
+        let names = new.description.collections.iter().map(|collection| collection.name.clone());
         Ok(Self {
             check,
+            added: names.filter(is_added).collect(),
             unchanged: new.collections_equal_to(old.unwrap_or(new)),
             since,
             changes_state_version: state_version(check.before)? != state_version(check.after)?,
@@ -115,12 +136,15 @@ impl<'a> Plan<'a> {
         let (Some(options), Rebuild::Named(rebuilt)) = (&index.index, rebuild) else {
             return false;
         };
-        // After such a write, the copy says nothing about the real index.
-        let is_written = written.contains(&index.name) || written.contains(&options.table);
+        // The library has rebuilt such an index by itself, so the copy says nothing about the real one.
+        let is_filled = written.contains(&index.name) && !written.contains(&options.table);
+        if is_filled || (written.contains(&index.name) && self.added.contains(&index.name)) {
+            return false;
+        }
         let has_unknown_past =
             options.staged && matches!(scope, Scope::Rollback { had_background_work: true, .. });
         let is_in_doubt = matches!(scope, Scope::Everything) || !self.is_unchanged(&index.name);
-        is_in_doubt && !is_written && !has_unknown_past && !rebuilt.contains(&index.name)
+        is_in_doubt && !has_unknown_past && !rebuilt.contains(&index.name)
     }
 
     /// Divides the data into the sections that `new` must read.
@@ -135,11 +159,11 @@ impl<'a> Plan<'a> {
         let (mut gap_start, data_end) = keys::module_data();
         for name in &names {
             let (start, end) = entries::data_range(name);
-            sections.extend(decoding(self.other_keys(), (gap_start, start)));
+            sections.extend(decoding(self.other_keys(), false, (gap_start, start)));
             sections.extend(self.sections_of(name, new)?);
             gap_start = end;
         }
-        sections.extend(decoding(self.other_keys(), (gap_start, data_end)));
+        sections.extend(decoding(self.other_keys(), false, (gap_start, data_end)));
         Ok(sections)
     }
 
@@ -168,7 +192,21 @@ impl<'a> Plan<'a> {
         {
             end = key_after(&first.0);
         }
-        Ok(decoding(view, (start, end)).into_iter().collect())
+        Ok(decoding(view, self.has_indexes(name, new), (start, end)).into_iter().collect())
+    }
+
+    /// Returns false if a check of later writes would miss entries that the trial has written for the table or index
+    /// `name`. The library of 0.1.3 does not say to which table an index belongs.
+    fn has_indexes(&self, name: &str, new: &Version<'_>) -> bool {
+        let options =
+            new.description.find(name, Namespace::Data).and_then(|own| own.index.as_ref());
+        let table = options.map_or(name, |options| &options.table);
+        let is_missing = |index: &Collection| {
+            let may_belong = index.is_index()
+                && index.index.as_ref().is_none_or(|options| options.table == table);
+            may_belong && self.check.written.contains(&index.name)
+        };
+        !self.check.scope.follows_a_check() || !new.description.collections.iter().any(is_missing)
     }
 
     fn sections_of_table<'m>(&self, table: &'m str, indexes: &[&Collection]) -> Vec<Section<'m>> {
@@ -188,22 +226,32 @@ impl<'a> Plan<'a> {
         let selection = self.select(self.is_migrated(table), is_unchanged);
 
         let mut sections = Vec::new();
-        let mut add_sections = |state, is_earlier| {
+        let mut add_sections = |state, rows| {
             let Some(view) = selection.view_of(state) else { return };
             let section = |name: &str, task| Section {
                 view: Arc::clone(&view),
                 range: entries::data_range(name),
                 task,
-                is_earlier,
+                rows,
             };
             sections.push(section(table, Task::ListEntries(table)));
-            sections.extend(compared.iter().map(|index| section(&index.name, Task::ReadIndex)));
+            if rows != RowState::Migrated {
+                sections.extend(compared.iter().map(|index| section(&index.name, Task::ReadIndex)));
+            }
         };
-        add_sections(self.check.after, false);
-        if let Selection::Changed(since) = selection
-            && !compared.is_empty()
-        {
-            add_sections(&since.earlier, true);
+        let rows = match scope {
+            Scope::LaterIndexEntries(_) => RowState::Unmigrated,
+            _ if self.is_migrated(table) => RowState::Migrated,
+            _ => RowState::Current,
+        };
+        add_sections(self.check.after, rows);
+        match selection {
+            _ if compared.is_empty() => {}
+            Selection::Changed(since) => add_sections(&since.earlier, RowState::Earlier),
+            _ if rows == RowState::Migrated => {
+                add_sections(self.check.before, RowState::Unmigrated)
+            }
+            _ => {}
         }
         sections
     }
@@ -222,8 +270,17 @@ impl Selection<'_> {
     }
 }
 
-fn decoding<'m>(view: Option<Arc<dyn StateView>>, range: KeyRange) -> Option<Section<'m>> {
-    Some(Section { view: view?, range, task: Task::Decode, is_earlier: false })
+fn decoding<'m>(
+    view: Option<Arc<dyn StateView>>,
+    has_indexes: bool,
+    range: KeyRange,
+) -> Option<Section<'m>> {
+    Some(Section {
+        view: view?,
+        range,
+        task: Task::Decode { has_indexes },
+        rows: RowState::Current,
+    })
 }
 
 pub(crate) fn is_staged(index: &Collection) -> bool {

@@ -12,11 +12,11 @@ use quorate_core::state::{Fault, StateView};
 use quorate_core::{keys, levels, query};
 
 use crate::balances::Balances;
-use crate::check::{Check, Findings, Scope, Unreadable};
+use crate::check::{Check, Findings, Unreadable};
 use crate::comparison::Comparison;
 use crate::entries::{self, Batches, Entry};
 use crate::indexes::{self, Rebuild};
-use crate::plan::{Plan, Section, Task, is_staged};
+use crate::plan::{Plan, RowState, Section, Task, is_staged};
 use crate::remedy::unreadable_hint;
 use crate::supervisor::Stage;
 use crate::version::{Version, smaller_batches};
@@ -97,11 +97,7 @@ type BatchResult = Result<ReadBatch, BatchFailure>;
 impl Reader<'_> {
     /// Returns true if the module compares its indexes itself, as the libraries up to 0.1.4 do.
     fn module_compares_indexes(&self) -> bool {
-        // The real data lacks the entries that the trial has written.
-        let lacks_entries = self.check.scope.follows_a_check() && !self.check.written.is_empty();
-        !self.new.description.lists_entries
-            && !lacks_entries
-            && self.findings.rebuild != Rebuild::Unproven
+        !self.new.description.lists_entries && self.findings.rebuild != Rebuild::Unproven
     }
 
     /// Lets a module with an unknown layout divide its data itself. Returns true if it has read everything.
@@ -110,8 +106,9 @@ impl Reader<'_> {
         let supervisor = self.check.supervisor;
         supervisor
             .begin(Stage::Decoding, entries::count(&*view, &keys::module_data(), supervisor)?);
-        let mut progress =
-            DataCheck { is_unprepared: !self.module_compares_indexes(), ..DataCheck::default() };
+        // The real data lacks the entries that the trial has written.
+        let is_unprepared = self.check.scope.follows_a_check() && !self.check.written.is_empty();
+        let mut progress = DataCheck { is_unprepared, ..DataCheck::default() };
         let mut has_more = true;
         let mut goes_on = true;
         while has_more && goes_on {
@@ -136,7 +133,7 @@ impl Reader<'_> {
         supervisor.begin(Stage::Decoding, counts.sum::<Result<_, _>>()?);
 
         let mut goes_on = true;
-        for section in &sections {
+        'sections: for section in &sections {
             let mut remaining = Batches::new(&*section.view, section.range.clone());
             while let Some(batches) = remaining.take(supervisor.batches_at_once())? {
                 if !goes_on {
@@ -146,9 +143,15 @@ impl Reader<'_> {
                 let results = supervisor
                     .map(&batches, |batch| self.read_batch(section, batch, with_indexes))?;
                 for (batch, result) in batches.iter().zip(results) {
-                    match result {
-                        Ok(read) => self.add(section, read),
-                        Err(failure) => self.handle_failure(section, batch, failure)?,
+                    match (result, section.task, section.rows) {
+                        (Ok(read), ..) => self.add(section, read),
+                        (_, Task::ListEntries(table), RowState::Unmigrated | RowState::Earlier) => {
+                            self.uncompared.extend(
+                                self.new.indexes_of(table).map(|index| index.name.as_str()),
+                            );
+                            continue 'sections;
+                        }
+                        (Err(failure), ..) => self.handle_failure(section, batch, failure)?,
                     }
                     if self.findings.unreadable.is_some() {
                         return Ok(false);
@@ -161,12 +164,14 @@ impl Reader<'_> {
     }
 
     fn add(&mut self, section: &Section<'_>, mut read: ReadBatch) {
-        if section.is_earlier {
-            read.balances.negate();
-        } else {
-            self.findings.values += read.values;
+        match section.rows {
+            RowState::Current | RowState::Migrated => self.findings.values += read.values,
+            RowState::Unmigrated => {}
+            RowState::Earlier => read.balances.negate(),
         }
-        self.balances.merge(read.balances);
+        if section.rows != RowState::Migrated {
+            self.balances.merge(read.balances);
+        }
         let room = data_check::UNKNOWN_MAX.saturating_sub(self.findings.unknown.len());
         self.findings.unknown.extend(read.unknown.into_iter().take(room));
     }
@@ -179,13 +184,6 @@ impl Reader<'_> {
         failure: BatchFailure,
     ) -> Result<(), Fault> {
         let scope = self.check.scope;
-        // The module need not read these rows in their present form.
-        if let Task::ListEntries(table) = section.task
-            && (section.is_earlier || matches!(scope, Scope::LaterIndexEntries(_)))
-        {
-            self.uncompared.extend(self.new.indexes_of(table).map(|index| index.name.as_str()));
-            return Ok(());
-        }
         // The libraries up to 0.1.4 refuse an index that differs, and can rebuild only all indexes at once.
         let may_rebuild_all = !self.new.description.lists_entries
             && self.plan.replaces_module
@@ -239,7 +237,9 @@ impl Reader<'_> {
         with_indexes: bool,
     ) -> Result<BatchResult, Fault> {
         let result = match section.task {
-            Task::Decode => self.decode(&section.view, batch, with_indexes)?,
+            Task::Decode { has_indexes } => {
+                self.decode(&section.view, batch, with_indexes && has_indexes)?
+            }
             Task::ListEntries(table) => self.list_entries(table, batch)?,
             Task::ReadIndex => Ok(self.read_index(batch)),
         };
@@ -324,9 +324,11 @@ impl Reader<'_> {
             self.new.description.collections.iter().filter(|collection| collection.is_index())
         {
             let name = index.name.as_str();
-            let is_compared = self.plan.compares(index);
-            let differs =
-                is_compared && (!self.balances.is_zero(name) || self.uncompared.contains(name));
+            let is_incomplete = self.uncompared.contains(name);
+            // A migration usually converts the rows that the module cannot read, and the trial has measured that.
+            let is_converted = is_incomplete && self.check.written.contains(name);
+            let is_compared = self.plan.compares(index) && !is_converted;
+            let differs = is_compared && (is_incomplete || !self.balances.is_zero(name));
             // A staged index may be incomplete, and commands do not wait for it.
             let would_be_read = differs && !is_staged(index);
             if self.plan.is_unchanged(name) || !can_rebuild {
