@@ -45,6 +45,8 @@ enum Version {
     /// The index leaves void invoices out.
     Voiding,
     WithNote,
+    /// The index is staged, and fails at a void invoice.
+    Stuck,
 }
 
 impl Version {
@@ -53,6 +55,9 @@ impl Version {
             Self::First => SOURCE.to_owned(),
             Self::ChangedLine => SOURCE.replace("cents === 0", "cents < 1"),
             Self::Voiding => SOURCE.replace("=> 0,", "=> (_invoice.isVoid ? undefined : 0),"),
+            Self::Stuck => SOURCE
+                .replace("=> 0, {", "=> (_invoice.isVoid ? -1 : 1), { staged: true,")
+                .replace("(cx) => invoices.revenue.sum(cx, { eq: 0 })", "() => 0"),
             Self::WithNote => SOURCE
                 .replace("/* field */", "note: t.string().optional()")
                 .replace("/* value */", "note: 'оплачено'"),
@@ -84,7 +89,13 @@ impl Shop {
         let cluster = Cluster::start_with(settings).await.unwrap();
         let project = Project::counter();
         let mut hashes = BTreeMap::new();
-        for version in [Version::ChangedLine, Version::Voiding, Version::WithNote, Version::First] {
+        for version in [
+            Version::ChangedLine,
+            Version::Voiding,
+            Version::WithNote,
+            Version::Stuck,
+            Version::First,
+        ] {
             project.set_module(&version.source());
             let file = project.build();
             hashes.insert(version, hash_of(&std::fs::read(&file).unwrap()).to_string());
@@ -110,12 +121,20 @@ impl Shop {
     }
 
     async fn post(&self, version: Version, action: &str, options: Value) -> String {
+        self.try_post(version, action, options).await.unwrap()
+    }
+
+    async fn try_post(
+        &self,
+        version: Version,
+        action: &str,
+        options: Value,
+    ) -> Result<String, String> {
         let path = format!("/v1/modules/{}/{action}", self.hashes[&version]);
         let node = self.cluster.ids()[0];
         let (status, body) =
             self.cluster.post_admin(node, &path, &options.to_string()).await.unwrap();
-        assert_eq!(status, 200, "{action} {version:?}: {body}");
-        body
+        if status == 200 { Ok(body) } else { Err(body) }
     }
 
     async fn check(&self, version: Version, accept: &[&str]) -> DataCheckReport {
@@ -154,6 +173,8 @@ async fn index_that_differs_only_after_the_check_is_rebuilt(shop: &mut Shop) {
     let report = shop.check(Version::Voiding, &[]).await;
     assert_eq!((report.values, report.warnings), (2 * INVOICES, vec![]));
     shop.set([500], VOID).await;
+    let refusal = shop.try_post(Version::Voiding, "activate", json!({})).await.unwrap_err();
+    assert!(refusal.contains("longer pause"), "{refusal}");
     shop.activate(Version::Voiding, json!({})).await;
 }
 
@@ -181,6 +202,14 @@ async fn accepting_a_loss_does_not_read_again(shop: &mut Shop) {
     shop.set([INVOICES + 1], PAID).await;
     let accepted = shop.check(Version::First, &["invoices.note"]).await;
     assert_eq!((accepted.values, accepted.error), (refused.values, None));
+    shop.activate(Version::First, json!({})).await;
+}
+
+async fn rollback_does_not_wait_for_a_staged_index(shop: &mut Shop) {
+    shop.set([700], VOID).await;
+    let error = shop.check(Version::Stuck, &[]).await.error.unwrap();
+    assert!(error.contains("invoices-revenue") && error.contains("700"), "{error}");
+    shop.post(Version::Stuck, "activate", json!({ "skip-data-check": true })).await;
     shop.activate(Version::First, json!({})).await;
 }
 
@@ -214,5 +243,6 @@ async fn deployment_reads_and_rebuilds_only_what_has_changed() {
     index_that_differs_only_after_the_check_is_rebuilt(&mut shop).await;
     rollback_reads_only_the_rows_written_since(&mut shop).await;
     accepting_a_loss_does_not_read_again(&mut shop).await;
+    rollback_does_not_wait_for_a_staged_index(&mut shop).await;
     sums_stay_right_through_random_deployments(&mut shop).await;
 }

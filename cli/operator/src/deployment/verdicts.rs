@@ -98,8 +98,10 @@ fn unreadable_data(module: &str, reason: &str, remedy: Option<&str>) -> CliError
     let remedy = remedy.unwrap_or(
         "give new fields a default, or increase the state version, and convert all values in a migration",
     );
-    CliError::new(Exit::MODULE_REJECTED, Slug::ModuleDataUnreadable, text)
-        .hint(format!("{}\n--skip-data-check deploys it anyway", one_line(remedy)))
+    CliError::new(Exit::MODULE_REJECTED, Slug::ModuleDataUnreadable, text).hint(format!(
+        "{}\n--skip-data-check deploys it anyway, unless an index refuses the row",
+        one_line(remedy)
+    ))
 }
 
 /// `changes` must not be empty.

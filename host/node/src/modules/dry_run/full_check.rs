@@ -18,7 +18,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_admin_api::{CheckStage, DataCheckReport, ExpectedPause};
+use quorate_core::module::Trap;
 use quorate_core::records::{Migration, NotActivated};
+use quorate_core::result::Response;
 use quorate_core::state::{Order, StateView, Visit};
 use quorate_core::{keys, query};
 use quorate_gateway::{ProposalHold, ProposalRefused};
@@ -46,8 +48,6 @@ const LONGEST_LAST_ROUND: Duration = Duration::from_secs(1);
 /// The last round repeats a whole migration only if the module has at most this many keys, and if the trial took at
 /// most [`LONGEST_LAST_ROUND`].
 const SMALL_DATA_KEYS: u64 = 1000;
-/// The operator has agreed to the pause of the first verdict. A later pass may need twice that, and this much more.
-const PAUSE_TOLERANCE_MS: u64 = 500;
 /// Interval at which a waiting check looks whether it can go on.
 const IDLE_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -130,15 +130,17 @@ impl<'a> FullCheck<'a> {
         let check = Self { deps, task, disk_had_room: !deps.reserve.is_low() };
         let dry_run = DryRun::new(deps, candidate, &check).await?;
         let mut rebuild = Rebuild::NONE;
-        let mut first_pause_ms = None;
+        let mut first_steps = None;
         for _ in 0..FULL_PASSES_MAX {
             let mut pass = check.full_pass(&dry_run, rebuild).await?;
             task.publish(pass.verdict.clone());
             check.wait_for_activation().await?;
             // `accepted` has the field paths whose changes the operator allows, with `--accept`.
             pass.verdict.clone().require_pass(&task.accepted())?;
-            let pause_ms = pass.verdict.pause.milliseconds;
-            if pause_ms > 2 * *first_pause_ms.get_or_insert(pause_ms) + PAUSE_TOLERANCE_MS {
+            // The operator has agreed to the pause of the first verdict. New rows may add a little to it.
+            let steps = pass.verdict.pause.steps;
+            let agreed_steps = *first_steps.get_or_insert(steps.max(1));
+            if steps > agreed_steps + agreed_steps / 10 {
                 return Err(Error::CheckUnfinished(
                     "the newest writes need a longer pause than it has announced",
                 ));
@@ -186,9 +188,14 @@ impl<'a> FullCheck<'a> {
                 self.wait_for_background_work(dry_run).await?;
                 continue;
             }
-            // A real activation that fails in a later step would make commands wait, and then be undone.
             let refusal = refusal(dry_run, &why);
-            if steps > 1 || !self.fails_at_once(dry_run)? {
+            if let Some(failure) = self.trapping_row(dry_run, &why)? {
+                return Err(Error::NotActivated(failure));
+            }
+            // A real activation that fails late would make commands wait for nothing.
+            let fails_late =
+                steps > 1 || why == NotActivated::Failed(Response::Trapped(Trap::OutOfFuel));
+            if fails_late || !self.fails_at_once(dry_run)? {
                 return Err(refusal);
             }
             // Let the real activation go ahead. It changes no data, and records the reason on all nodes.
@@ -196,6 +203,37 @@ impl<'a> FullCheck<'a> {
             let written = WrittenCollections::default();
             return Ok(FullPass { verdict, recheck: Recheck::Failure, checked, written, rebuild });
         }
+    }
+
+    /// Searches for the row at which the filling of an index has trapped. With a migration, the rows may be unreadable
+    /// for another reason.
+    fn trapping_row(
+        &self,
+        dry_run: &DryRun<'_>,
+        why: &NotActivated,
+    ) -> Result<Option<ActivationFailure>, Error> {
+        let (NotActivated::Failed(Response::Trapped(_)), Some(active)) =
+            (why, &dry_run.candidate.active)
+        else {
+            return Ok(None);
+        };
+        let copy = ScratchState::new(self.deps.state.view());
+        let manifest = query::load_module(&copy, &*dry_run.modules, dry_run.candidate.hash)?;
+        if manifest.state_version != active.manifest.state_version {
+            return Ok(None);
+        }
+        let written = WrittenCollections::default();
+        let data = CheckedData {
+            copy: &copy,
+            written: &written,
+            scope: Scope::Deployment,
+            rebuild: &Rebuild::Unproven,
+        };
+        let unreadable = dry_run.check_data(data)?.and_then(|findings| findings.unreadable);
+        Ok(unreadable.map(|row| ActivationFailure {
+            code: why.slug(),
+            message: format!("it cannot fill its indexes: {}", row.error),
+        }))
     }
 
     /// Returns true if an activation without a check would now fail in its first step.
@@ -392,7 +430,9 @@ impl<'a> FullCheck<'a> {
                 return Ok(false);
             };
             took = self.deps.driver.now().saturating_duration_since(started_at);
-            if took <= SHORT_ROUND || changed_keys <= SMALL_ROUND_KEYS {
+            if took <= SHORT_ROUND
+                || (changed_keys <= SMALL_ROUND_KEYS && took <= LONGEST_LAST_ROUND)
+            {
                 return Ok(true);
             }
             // Background work may write faster than the check reads, but it ends. So those rounds do not count.
