@@ -76,8 +76,13 @@ impl SimMachine {
             rebuild: &Rebuild::NONE,
             supervisor: &*self.library,
         };
-        let Some(findings) = self.require_pass(&check)? else { return Ok(first_try) };
-        let described = findings.rebuild.describe(activation, &before, &*self.library)?;
+        let rebuild = match self.require_pass(&check) {
+            Ok(Some(findings)) => findings.rebuild,
+            // A test can go on with unreadable data, as after `--skip-data-check`. `check_all_data` reports it.
+            Ok(None) | Err(StartError::Problem(Problem::UnreadableData(_))) => Rebuild::Unproven,
+            Err(error) => return Err(error),
+        };
+        let described = rebuild.describe(activation, &before, &*self.library)?;
         self.library.take_notes();
         Ok(described)
     }
