@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use quorate_admin_api::PauseChange;
 use quorate_core::query;
+use quorate_core::step::StepKind;
 use quorate_core::stored_modules::hash_of;
 use quorate_gateway::genesis::Genesis;
 use quorate_gateway::monitor::TimerDigest;
@@ -141,6 +142,12 @@ async fn flood(
 async fn check_is_contained(point: EntryPoint) {
     let seed = std::env::var("QUORATE_SEED").map_or(1, |seed| seed.parse().unwrap());
     let mut random = ChaCha12Rng::seed_from_u64(seed);
+    let mut limits = memory::limits().module;
+    limits.fuel_per_command = FUEL_PER_COMMAND;
+    if matches!(point, EntryPoint::BackgroundWork) {
+        limits = StepKind::Background.limits(&limits);
+    }
+    let three_operations = 3 * limits.fuel_per_command / FUEL_PER_COMMAND;
     for mistake in [ENDLESS_LOOP, LONG_LOOP, THROW, ENDLESS_LOG, SCHEDULE_AGAIN] {
         let case = format!("QUORATE_SEED={seed}, {point:?}, {mistake}");
         let cluster = good_cluster().await;
@@ -158,7 +165,8 @@ async fn check_is_contained(point: EntryPoint) {
             assert_eq!(other.call(request, payload('c')).await, done(), "{case}");
             let entries = host.last_entry() - entry;
             assert!(entries <= COMMAND_ENTRIES_MAX, "{case}: a command took {entries} entries");
-            assert!(spent(host) - fuel <= 3, "{case}: a command waited for {}", spent(host) - fuel);
+            let waited = spent(host) - fuel;
+            assert!(waited <= three_operations, "{case}: a command waited for {waited}");
         }
 
         let entry = host.last_entry();

@@ -18,7 +18,7 @@ use crate::module::{ModuleLimits, Trap};
 use crate::overlay::{Overlay, get_through, scan_through};
 use crate::records::{self, SessionProfile};
 use crate::state::{Fault, Order, StateView, Value, Visit};
-use crate::step::{self, StepKind, StepWork};
+use crate::step::{StepKind, StepWork};
 
 /// Prefix of the module's keys in the replicated state.
 pub const MODULE_DATA: u8 = 0x40;
@@ -198,7 +198,7 @@ impl CallContext {
 
     /// Sets the limits of the next call: those of a command, or those of a step.
     pub fn set_limits(&mut self, of_command: &ModuleLimits, step: Option<StepKind>) {
-        self.limits = if step.is_some() { step::limits(of_command) } else { of_command.clone() };
+        self.limits = step.map_or_else(|| of_command.clone(), |kind| kind.limits(of_command));
         self.step_end = step.map(|kind| StepEnd::AtShare(kind.share(of_command)));
     }
 

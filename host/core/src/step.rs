@@ -15,6 +15,8 @@ use crate::module_input::{self, tag};
 /// The limits of a step, as a multiple of those of a command. It covers the share, and then the removal of one row and
 /// the insertion of another.
 const HEADROOM: u64 = 4;
+/// The same for the fuel of a background step, which removes no row. Commands wait this long if the step loops.
+const BACKGROUND_HEADROOM: u64 = 2;
 
 /// The share of fuel while commands wait anyway. It takes about a tenth of a second.
 const FOREGROUND_FUEL: u64 = 128_000_000;
@@ -79,6 +81,15 @@ impl StepKind {
         }
     }
 
+    pub fn limits(self, of_command: &ModuleLimits) -> ModuleLimits {
+        let mut limits = limits(of_command);
+        if self == Self::Background {
+            let fuel = of_command.fuel_per_command.max(BACKGROUND_FUEL);
+            limits.fuel_per_command = fuel.saturating_mul(BACKGROUND_HEADROOM);
+        }
+        limits
+    }
+
     pub(crate) fn share(self, of_command: &ModuleLimits) -> StepWork {
         match self {
             Self::Foreground => StepWork {
@@ -96,8 +107,8 @@ impl StepKind {
     }
 }
 
-/// Returns the limits of a step. None is below its default for a command, because the library's own work does not
-/// shrink with the cluster's limits, and the data may be older than they are.
+/// Returns the limits of a foreground step. None is below its default for a command, because the library's own work
+/// does not shrink with the cluster's limits, and the data may be older than they are.
 pub fn limits(of_command: &ModuleLimits) -> ModuleLimits {
     let default = ModuleLimits::default();
     let raised = |limit: u64, min: u64| limit.saturating_mul(HEADROOM).max(min);

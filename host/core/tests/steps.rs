@@ -75,8 +75,8 @@ fn at_level(level: u32) -> Machine {
     machine
 }
 
-fn work_of_three_commands(key: &[u8]) -> Vec<Action> {
-    let fuel = 3 * ModuleLimits::default().fuel_per_command;
+fn work_of_two_commands(key: &[u8]) -> Vec<Action> {
+    let fuel = 2 * ModuleLimits::default().fuel_per_command;
     vec![Action::Burn(fuel - 1), Action::PutZeros(key.to_vec(), 5000)]
 }
 
@@ -86,8 +86,8 @@ fn deployment_exceeds_the_limits_of_a_command_only_from_the_level_of_steps() {
         let mut machine = at_level(level);
         let mut code = Code::new("2.0.0", 2);
         code.manifest.migrates_from = vec![1];
-        code.migrate = work_of_three_commands(b"migrated");
-        code.prepare = Some(work_of_three_commands(b"prepared"));
+        code.migrate = work_of_two_commands(b"migrated");
+        code.prepare = Some(work_of_two_commands(b"prepared"));
         machine.apply(chunks(&code));
         let result = machine.one(activate(Some(&Machine::first_module()), &code));
         assert_eq!(result == OperationResult::Activated { hash: code.hash() }, has_steps);
@@ -99,7 +99,7 @@ fn deployment_exceeds_the_limits_of_a_command_only_from_the_level_of_steps() {
 fn only_a_background_timer_exceeds_the_limits_of_a_command() {
     for (level, has_steps) in [(levels::STEPS - 1, false), (levels::STEPS, true)] {
         let mut machine = at_level(level);
-        let work = script(&work_of_three_commands(b"done"));
+        let work = script(&work_of_two_commands(b"done"));
         let keys = [BACKGROUND_TIMER, b"own"];
         let timers = keys.map(|key| Action::SetTimer(1, key.to_vec(), work.clone()));
         machine.apply(vec![create(1), command(1, 1, &timers)]);
