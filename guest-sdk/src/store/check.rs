@@ -23,7 +23,7 @@ use crate::wire::Reader;
 const CHECKED_ENTRIES: u32 = 1000;
 const CHECKED_BYTES: usize = 1 << 20;
 /// A call that also runs the functions of indexes takes fewer entries.
-const COMPARED_ENTRIES: u32 = 16;
+const COMPARED_ENTRIES: u32 = 64;
 /// Maximum length of the name of an unknown collection, in bytes. The rest is cut off.
 const NAME_BYTES_MAX: usize = 64;
 
@@ -62,7 +62,9 @@ pub(crate) fn check_data<M: Module>(
             continue;
         }
         let text = String::from_utf8_lossy(name);
-        if is_declared_index::<M>(&text) || is_clearing(store, &text) {
+        if compares_indexes && is_declared_index::<M>(&text) {
+            decoded_count += 1;
+        } else if is_declared_index::<M>(&text) || is_clearing(store, &text) {
             skipped_until = [name, &[1]].concat();
         } else {
             note_unknown_name(&mut unknown_names, name);
