@@ -106,10 +106,10 @@ impl Counter {
 #[tokio::test(start_paused = true)]
 async fn followers_can_wait_for_the_module_that_the_leader_has_activated() {
     let cluster = tally_cluster().await;
-    let follower = &cluster.hosts[&cluster.follower(cluster.leader().await)];
     let activated = deploy(&at_leader(&cluster).await, &Tally::second()).await.unwrap();
-    // The follower has received the activation, but has not applied it yet.
-    assert_ne!(active_module(follower), activated.hash);
+    // The commit needs only one follower, so the other one may still lack the entry.
+    let mut with_entry = cluster.hosts.values().filter(|host| host.last_entry() >= activated.index);
+    let follower = with_entry.find(|host| active_module(host) != activated.hash).unwrap();
     follower.group.apply_status().wait_for_activation().await;
     assert_eq!(active_module(follower), activated.hash);
 }
