@@ -138,8 +138,8 @@ impl<'a> FullCheck<'a> {
             // `accepted` has the field paths whose changes the operator allows, with `--accept`.
             pass.verdict.clone().require_pass(&task.accepted())?;
             // The operator has agreed to the pause of the first verdict. New rows may add a little to it.
-            let steps = pass.verdict.pause.steps;
-            let agreed_steps = *first_steps.get_or_insert(steps.max(1));
+            let steps = pass.verdict.pause.steps.max(1);
+            let agreed_steps = *first_steps.get_or_insert(steps);
             if steps > agreed_steps + agreed_steps / 10 {
                 return Err(Error::CheckUnfinished(
                     "the newest writes need a longer pause than it has announced",
