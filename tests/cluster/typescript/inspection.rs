@@ -93,8 +93,8 @@ async fn operator_sees_and_corrects_a_row_as_the_module_reads_it() {
     assert_eq!(text(&["data", "get", "boxes", "ann"]), CENTS);
     assert_eq!(text(&["data", "get", "boxes", "ann", "--raw"]), EUROS);
     assert_eq!(text(&["data", "list", "boxes"]).matches(&format!("  {CENTS}")).count(), 2);
-    assert_eq!(text(&["data", "export", "boxes"]).matches(CENTS).count(), 2);
-    assert!(text(&["data", "export", "boxes", "--raw"]).contains(EUROS));
+    assert_eq!(text(&["data", "export", "boxes", "--as-read"]).matches(CENTS).count(), 2);
+    assert!(text(&["data", "export", "boxes"]).contains(EUROS));
     let page = read(&cluster, "rows?collection=boxes").await;
     assert_eq!(page["rows"][0]["cells"]["price"]["text"], "1200");
     assert_fails(&set(EUROS, EUROS), 1, "value-changed");

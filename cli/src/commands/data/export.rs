@@ -34,9 +34,9 @@ pub(crate) struct DataExportArgs {
     /// Only this collection
     #[arg(value_parser = parse_collection)]
     collection: Option<String>,
-    /// Print the rows as they are stored, without running the module, which is faster
+    /// Print the rows as the module reads them, instead of as they are stored
     #[arg(long)]
-    raw: bool,
+    as_read: bool,
     #[command(flatten)]
     source: SourceArgs,
 }
@@ -48,7 +48,7 @@ pub(super) async fn run(args: &DataExportArgs, options: &GlobalArgs) -> Result {
         // The progress bar would mix with the lines.
         file.progress.end();
     }
-    let form = if args.raw { RowForm::Stored } else { RowForm::ReadByModule };
+    let form = if args.as_read { RowForm::ReadByModule } else { RowForm::Stored };
     let count = with_module(&mut file, form, |file, read| print_lines(file, collection, read))?;
     // The scan may have stopped early. Read the rest too, so that damage anywhere in the file is reported.
     file.check_rest()?;

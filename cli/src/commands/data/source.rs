@@ -117,7 +117,7 @@ pub(super) fn with_module<T>(
         }
     };
     let failed = |fault: Fault| {
-        CliError::host(fault.message).hint("`quorate data export --raw` needs no module")
+        CliError::host(fault.message).hint("`quorate data export` alone needs no module")
     };
     let mut reader = match &engine {
         Some(engine) => RowReader::new(&file.metadata, &**engine).map_err(failed)?,
