@@ -11,8 +11,8 @@ use quorate_core::result::OperationResult;
 use quorate_core::state::{Fault, StateView, Value};
 use quorate_core::{keys, query, stored_modules};
 
-/// Index of the activation and the queries of a trial. No entry of the log has it.
-pub const TRIAL_INDEX: u64 = u64::MAX - 1;
+/// Index of the activation and the queries of a trial. No entry of the log has it, and it is exact in JavaScript.
+pub const TRIAL_INDEX: u64 = 1 << 52;
 
 /// A copy of the state that a trial may change.
 pub trait TrialState {
