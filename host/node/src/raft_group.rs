@@ -478,6 +478,7 @@ fn module_manager(
         queries: queries.clone(),
         loader: loader.clone(),
         module_log,
+        metrics: Arc::clone(&node.metrics),
         history: Arc::new(History::new(node.state.clone(), Arc::clone(&node.apply_status))),
         local_node: node.local_node.clone(),
         transport: Arc::clone(&node.transport),

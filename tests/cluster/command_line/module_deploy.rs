@@ -240,7 +240,8 @@ async fn panic_of_a_migration_is_reported_with_file_and_line() {
     assert!(errors.contains(panic), "{errors}");
     cluster.equal_hash().await.unwrap();
 
-    // So do the description of the refused module, and the logs of all nodes.
+    // So do the description of the refused module, and the log of the leader. The failed activation was not
+    // proposed, because it might succeed at another time, without a check.
     let list = json(&cluster, &["module", "list"]);
     assert_eq!(list["refused"].as_array().unwrap().len(), 1, "{list}");
     let hash = list["refused"][0]["hash"].as_str().unwrap();
@@ -249,11 +250,7 @@ async fn panic_of_a_migration_is_reported_with_file_and_line() {
     assert!(shown.contains(panic), "{shown}");
     let logs = run(&cluster, &["module", "logs", "--module", &hash[..8]]);
     let logs = String::from_utf8(logs.stdout).unwrap();
-    for node in 1..=3 {
-        let mut lines = logs.lines();
-        let of_node = format!(" node {node} ");
-        assert!(lines.any(|line| line.contains(&of_node) && line.contains(panic)), "{logs}");
-    }
+    assert_eq!(logs.lines().filter(|line| line.contains(panic)).count(), 1, "{logs}");
     assert!(logs.contains("info: moving"), "{logs}");
     let trapped = "trapped in quorate_migrate: panicked (entry ";
     assert!(logs.contains(trapped), "{logs}");

@@ -14,7 +14,7 @@ use super::deployer::Deployer;
 use super::dry_run::migration_problem;
 use super::places::{check_clusters_differ, check_place, warn_of_partition_risks};
 use super::{DeployedModule, Deployment};
-use crate::{CliError, Cluster, Result, Slug};
+use crate::{CliError, Cluster, Exit, Result, Slug};
 
 /// A partition for [`deploy_in_turn`].
 #[derive(Debug, Clone, Copy)]
@@ -125,7 +125,12 @@ impl Deployment<'_> {
         let before = deployer.overview_before(self).await?;
         let is_active = self.has_hash(before.active.as_deref());
         if !is_active {
-            Box::pin(deployer.upload_and_check(self, before.active.clone())).await?;
+            let checked = Box::pin(deployer.upload_and_check(self, before.active.clone())).await;
+            // A failed migration has the same exit code here as in `try_migration`.
+            checked.map_err(|error| match error.slug() {
+                Slug::ModuleMigrationFailed => error.with_exit(Exit::MODULE_REJECTED),
+                _ => error,
+            })?;
         }
         let is_untouched = !is_active && before.migration.is_none();
         Ok(CheckedPartition { cluster, active: before.active, is_untouched })

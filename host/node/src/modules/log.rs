@@ -294,6 +294,20 @@ impl ModuleLog {
         newest_first.find(|failed| failed.index == index).cloned()
     }
 
+    /// Records an activation that has failed on a copy of the state, and takes over the lines of that `trial`.
+    pub(super) fn add_failed_trial(
+        &self,
+        failed: FailedActivation,
+        active: Option<ModuleHash>,
+        trial: &Self,
+    ) {
+        let last_line = *self.0.newest.borrow();
+        for line in trial.kept().after(0) {
+            self.report(line.module.into(), line.event.clone());
+        }
+        self.add_failed_activation(failed, active, last_line);
+    }
+
     /// Returns the message and the source line of the newest panic.
     pub(super) fn last_panic(&self) -> Option<String> {
         self.kept().after(0).rev().find_map(|logged| match &logged.event {

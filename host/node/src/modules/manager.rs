@@ -19,6 +19,7 @@ use quorate_raft::local_node::LocalNode;
 use quorate_raft::machine::ApplyStatus;
 use quorate_raft::network::Transport;
 use quorate_runtime::drive::{Driver, Instant};
+use quorate_runtime::metrics::Metrics;
 use quorate_storage::disk::Disk;
 use quorate_storage::log::LogStore;
 use quorate_storage::reserve::Reserve;
@@ -77,6 +78,7 @@ pub(crate) struct ManagerDeps {
     /// Compiles the stored modules on this node.
     pub(crate) loader: Loader,
     pub(crate) module_log: ModuleLog,
+    pub(crate) metrics: Arc<Metrics>,
     pub(crate) history: Arc<History>,
     pub(crate) local_node: LocalNode,
     pub(crate) transport: Arc<dyn Transport>,

@@ -55,8 +55,7 @@ impl CheckSubject {
 /// refused unless the operator accepts each finding.
 #[derive(Debug, Clone)]
 pub(super) struct Verdict {
-    /// `None` if the module does not export the function that checks data. Also `None` if the trial of its activation
-    /// fails in the first step: the real activation then reports the reason.
+    /// `None` if the module does not export the function that checks data.
     pub(super) data: Option<DataCheckReport>,
     /// The time that commands would wait during the activation, and its number of steps.
     pub(super) pause: ExpectedPause,

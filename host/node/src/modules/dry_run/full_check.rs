@@ -18,7 +18,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_admin_api::{CheckStage, DataCheckReport, ExpectedPause};
-use quorate_core::module::Trap;
 use quorate_core::records::{Migration, NotActivated};
 use quorate_core::result::Response;
 use quorate_core::state::{Order, StateView, Visit};
@@ -30,10 +29,10 @@ use tokio::task::yield_now;
 use super::check_task::{CheckTask, Clearance, Verdict};
 use super::data_check::{CheckedData, report_of};
 use super::{DryRun, DryRunCandidate, ScratchState, Watcher};
-use crate::modules::activation::Permit;
+use crate::modules::activation::{Permit, hook};
 use crate::modules::history::PastData;
 use crate::modules::manager::ManagerDeps;
-use crate::modules::{ActivationFailure, Error};
+use crate::modules::{ActivationFailure, Error, FailedActivation};
 
 /// The check fails after this many full passes.
 const FULL_PASSES_MAX: u32 = 10;
@@ -70,8 +69,6 @@ enum Recheck {
     Everything,
     /// The migration is too long to try again. The rounds only compare the indexes that it leaves alone.
     Indexes,
-    /// The activation failed in its first step. The round confirms that it still does.
-    Failure,
     /// The module exports no function that checks its data, so there are no rounds and no hold.
     Nothing,
 }
@@ -88,7 +85,7 @@ enum Round {
 /// The result of the activation on a copy of the state.
 enum Trial {
     Succeeded(TriedCopy),
-    Failed { why: NotActivated, steps: u32 },
+    Failed { why: NotActivated },
 }
 
 /// A copy of the state in which the new module is active.
@@ -138,7 +135,7 @@ impl<'a> FullCheck<'a> {
             // `accepted` has the field paths whose changes the operator allows, with `--accept`.
             pass.verdict.clone().require_pass(&task.accepted())?;
             // The operator has agreed to the pause of the first verdict. New rows may add a little to it.
-            let steps = pass.verdict.pause.steps.max(1);
+            let steps = pass.verdict.pause.steps;
             let agreed_steps = *first_steps.get_or_insert(steps);
             if steps > agreed_steps + agreed_steps / 10 {
                 return Err(Error::CheckUnfinished(
@@ -149,9 +146,7 @@ impl<'a> FullCheck<'a> {
                 return Ok(Permit::UNCHECKED);
             }
             if let Some(hold) = check.check_later_writes(&dry_run, &mut pass).await? {
-                let rebuild =
-                    if pass.recheck == Recheck::Failure { Rebuild::Unproven } else { pass.rebuild };
-                return Ok(Permit { hold: Some(hold), rebuild });
+                return Ok(Permit { hold: Some(hold), rebuild: pass.rebuild });
             }
             rebuild = pass.rebuild;
         }
@@ -174,12 +169,11 @@ impl<'a> FullCheck<'a> {
         loop {
             let checked = self.deps.history.remember();
             let has_work = has_background_work(&*checked)?;
-            let (why, steps) = match self.try_activation(dry_run, checked.clone(), &rebuild).await?
-            {
+            let why = match self.try_activation(dry_run, checked.clone(), &rebuild).await? {
                 Trial::Succeeded(copy) => {
                     return self.check_copy(dry_run, checked, copy, rebuild).await;
                 }
-                Trial::Failed { why, steps } => (why, steps),
+                Trial::Failed { why } => why,
             };
             // The active module is still converting rows or filling indexes, which is its *background work*. The new
             // module refuses to begin before that has ended. Wait, and try again.
@@ -189,19 +183,7 @@ impl<'a> FullCheck<'a> {
                 continue;
             }
             let refusal = refusal(dry_run, &why);
-            if let Some(failure) = self.trapping_row(dry_run, &why)? {
-                return Err(Error::NotActivated(failure));
-            }
-            // A real activation that fails late would make commands wait for nothing.
-            let fails_late =
-                steps > 1 || why == NotActivated::Failed(Response::Trapped(Trap::OutOfFuel));
-            if fails_late || !self.fails_at_once(dry_run)? {
-                return Err(refusal);
-            }
-            // Let the real activation go ahead. It changes no data, and records the reason on all nodes.
-            let verdict = Verdict { data: None, pause: ExpectedPause::default() };
-            let written = WrittenCollections::default();
-            return Ok(FullPass { verdict, recheck: Recheck::Failure, checked, written, rebuild });
+            return Err(self.trapping_row(dry_run, &why)?.map_or(refusal, Error::NotActivated));
         }
     }
 
@@ -236,15 +218,6 @@ impl<'a> FullCheck<'a> {
         }))
     }
 
-    /// Returns true if an activation without a check would now fail in its first step.
-    fn fails_at_once(&self, dry_run: &DryRun<'_>) -> Result<bool, Error> {
-        let copy = dry_run.copy_with_module(self.deps.state.view());
-        let mut activation =
-            Activation::new(&copy, dry_run.operation(&copy.base, &Rebuild::Unproven)?)?;
-        activation.step(&*dry_run.modules, self.deps.driver.random())?;
-        Ok(activation.failure.is_some())
-    }
-
     /// Runs the activation on a copy of `view`, up to the step after which commands would run again.
     async fn try_activation(
         &self,
@@ -275,7 +248,7 @@ impl<'a> FullCheck<'a> {
         let took = self.deps.driver.now().saturating_duration_since(started_at);
         let pause = ExpectedPause { milliseconds: took.as_millis() as u64, steps };
         Ok(match failure {
-            Some(why) => Trial::Failed { why, steps },
+            Some(why) => Trial::Failed { why },
             None => Trial::Succeeded(TriedCopy { state: copy, written, pause }),
         })
     }
@@ -364,7 +337,7 @@ impl<'a> FullCheck<'a> {
                 .await?
             {
                 Trial::Succeeded(copy) => copy.pause,
-                Trial::Failed { why, .. } => return Err(refusal(dry_run, &why)),
+                Trial::Failed { why } => return Err(refusal(dry_run, &why)),
             };
         }
 
@@ -449,11 +422,10 @@ impl<'a> FullCheck<'a> {
 
     /// Checks the writes since the previous round, or since the start of the full pass.
     async fn round(&self, dry_run: &DryRun<'_>, pass: &mut FullPass) -> Result<Round, Error> {
-        let has_passed = match pass.recheck {
-            Recheck::Everything => self.repeat_trial(dry_run, pass).await?,
-            Recheck::Failure => self.fails_at_once(dry_run)?,
-            _ => return self.check_changed_keys(dry_run, pass),
-        };
+        if pass.recheck != Recheck::Everything {
+            return self.check_changed_keys(dry_run, pass);
+        }
+        let has_passed = self.repeat_trial(dry_run, pass).await?;
         Ok(if has_passed { Round::Passed { changed_keys: 0 } } else { Round::NeedsFullPass })
     }
 
@@ -495,7 +467,23 @@ impl<'a> FullCheck<'a> {
     }
 }
 
+/// A failed trial never goes into the log: with another time or seed it might succeed there, without any check. So this
+/// node records the failure, with the lines of the trial.
 fn refusal(dry_run: &DryRun<'_>, why: &NotActivated) -> Error {
+    let DryRun { deps, candidate, module_log, .. } = dry_run;
+    let failed = FailedActivation {
+        index: deps.state.view().applied_index(),
+        module: candidate.hash,
+        code: why.slug(),
+        message: why.explain(hook(&candidate.operation)),
+        lines: Vec::new(),
+    };
+    deps.module_log.add_failed_trial(
+        failed,
+        candidate.active.as_ref().map(|active| active.hash),
+        module_log,
+    );
+    deps.metrics.count_upgrade(why.slug(), Duration::ZERO);
     Error::NotActivated(ActivationFailure {
         code: why.slug(),
         message: dry_run.explain_failure(why),
