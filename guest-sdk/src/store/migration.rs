@@ -79,8 +79,8 @@ impl SavedCursor {
 /// The progress of one conversion.
 #[derive(Debug, Default)]
 struct Position {
-    /// True once all values are converted, and only the rebuild of the indexes is left. It stays false in a conversion
-    /// that rebuilds no indexes, such as a rename.
+    /// True once all values are converted, and only the rebuild of the indexes is left.
+    /// The flag stays false in a conversion that rebuilds no indexes, such as a rename.
     is_converted: bool,
     /// The stored key at which to continue. Empty at the start.
     next_key: Vec<u8>,

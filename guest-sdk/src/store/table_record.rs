@@ -60,8 +60,8 @@ impl TableRecord {
     }
 }
 
-/// The record of the empty name exists only between a migration and the end of the preparation. It lists the tables
-/// whose readable indexes the migration has rebuilt: the log index as a u64, and the names with zero bytes between them.
+/// The record of the empty name exists only between a migration and the end of the preparation. It has the log index
+/// as a u64, and then the names of the tables whose readable indexes the migration has rebuilt, separated by zero bytes.
 const REBUILDS: Name = Name("");
 
 pub(super) fn note_rebuilds<M: Module>(cx: &mut Context<'_, M>, tables: &[&str]) -> Result<()> {

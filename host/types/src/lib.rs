@@ -94,7 +94,7 @@ impl Field {
     }
 }
 
-/// One alternative of a [`Type::OneOf`].
+/// An alternative of a [`Type::OneOf`].
 #[derive(Debug, Clone, PartialEq)]
 pub struct Variant {
     pub ty: Type,

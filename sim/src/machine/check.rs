@@ -87,8 +87,8 @@ impl SimMachine {
         Ok(described)
     }
 
-    /// Lets the active module read all its rows and indexes, as a dry run does. This finds damage in the collections
-    /// that a deployment skips.
+    /// Lets the active module read all its rows and indexes, as a dry run does.
+    /// A deployment skips unchanged collections, and so would miss damage in them.
     pub(super) fn check_all_data(&self) -> Result<(), StartError> {
         let state: Arc<dyn StateView> = self.state.clone();
         let check = Check {
