@@ -35,6 +35,7 @@ const TYPESCRIPT: &[&str] = sources!("typescript":
     "live-request.ts",
     "live-pages.ts",
     "store.ts",
+    "store-owner.ts",
     "streams.ts",
     "shapes.ts",
     "dates.ts",

@@ -60,3 +60,41 @@ test("a closed store does not replace a refused token with that of the next user
   await rejects(command, REFUSED);
   same(sent, ["expired"]);
 });
+
+test("the next user's token arrives just before the store is closed", async (context) => {
+  const { counter, store, sent } = connect(context, async () => "dev:bob");
+  setTimeout(() => store.close());
+  await rejects(store.run(counter.add, 1), REFUSED);
+  await rejects(store.run(counter.add, 1), REFUSED);
+  same(sent, []);
+});
+
+test("an open store compares its first token with the user that the program names", async (context) => {
+  const slowToken = () => new Promise((resolve) => setTimeout(resolve, 5, "dev:bob"));
+  const { counter, sent } = connect(context, slowToken);
+  await rejects(new QuorateStore(counter, { user: "ann" }).run(counter.add, 1), REFUSED);
+  await new QuorateStore(counter, { user: "bob" }).run(counter.add, 1);
+  // Any other name works once the store has its token.
+  const store = new QuorateStore(counter, { user: "bob@example.com" });
+  store.connection.subscribe(() => {});
+  await slowToken();
+  await store.run(counter.add, 1);
+  same(sent, ["dev:bob", "dev:bob"]);
+});
+
+test("a function that calls after an await keeps its user", async (context) => {
+  let token = "dev:ann";
+  const { counter, store, sent } = connect(context, () => token);
+  const addAfter = (promise) => promise.then(() => counter.add(1));
+  await store.run(addAfter, Promise.resolve());
+
+  let confirm;
+  const late = store.run(addAfter, new Promise((resolve) => (confirm = resolve)));
+  token = "dev:bob";
+  store.close();
+  await new QuorateStore(counter).run(counter.add, 1);
+  confirm();
+  await rejects(late, REFUSED);
+  await counter.add(1);
+  same(sent, ["dev:ann", "dev:bob", "dev:bob"]);
+});

@@ -45,10 +45,11 @@ const SKIPPED_PAGES = { ...NO_PAGES, isLoading: false };
 const NO_CALLS: QuorateCommandState = { isPending: false, error: undefined };
 /** The state of `useConnection` on a server. */
 const NO_CONNECTION = { isConnected: undefined };
-/** All values that the `user` of a provider has had on this page. It stays empty on a server. */
-const PAGE_USERS = new Set<string | null | undefined>();
-/** The store that has shown an `initial` object. This also covers a new provider that names no user. */
-const FIRST_STORES = new WeakMap<object, QuorateStore>();
+/**
+ * All users that the providers of this page have had. A provider without `user` may have any user, so it
+ * adds a symbol of its own. The set stays empty on a server.
+ */
+const PAGE_USERS = new Set<string | null | undefined | symbol>();
 /** True while the user is the first one, to whom the `initial` answers belong. */
 const FirstUserContext = React.createContext(false);
 const StoreContext = React.createContext<QuorateStore | undefined>(undefined);
@@ -61,7 +62,7 @@ function QuorateProvider(props: {
 }): React.ReactElement {
   "use no memo";
   const { client, user, children } = props;
-  const store = React.useMemo(() => new QuorateStore(client), [client, user]);
+  const store = React.useMemo(() => new QuorateStore(client, { user }), [client, user]);
   React.useEffect(() => {
     // Strict mode runs this effect again after its cleanup. A listener reopens the store.
     const unsubscribe = store.connection.subscribe(() => {});
@@ -79,13 +80,23 @@ function QuorateProvider(props: {
 function useIsFirstUser(props: { client: object; user?: string | null | undefined }): boolean {
   "use no memo";
   const { client, user } = props;
-  // A page may also mount a new provider for each user. A provider without `user` is not part of that.
-  const namesUser = "user" in props;
+  const [unnamed] = React.useState(() => Symbol());
+  const pageUser = "user" in props ? user : unnamed;
   React.useEffect(() => {
-    if (namesUser) PAGE_USERS.add(user);
-  }, [namesUser, user]);
+    PAGE_USERS.add(pageUser);
+  }, [pageUser]);
+  const isHydrating = React.useSyncExternalStore(
+    () => () => {},
+    () => false,
+    () => true,
+  );
   const [first, setFirst] = React.useState(() => {
-    const followsOtherUser = namesUser && [...PAGE_USERS].some((earlier) => earlier !== user);
+    // A page may mount a new provider for each user. But a provider that is hydrated late must match its
+    // HTML, which is on the screen already. Only two different names count in that case.
+    const followsOtherUser = [...PAGE_USERS].some((earlier) => {
+      const areNamed = typeof earlier !== "symbol" && pageUser !== unnamed;
+      return earlier !== pageUser && (areNamed || !isHydrating);
+    });
     return followsOtherUser ? undefined : { client, user };
   });
   if (first === undefined) return false;
@@ -106,7 +117,7 @@ function useLive<Parts extends unknown[], T>(
     args === skip ? undefined : store.query(query, ...([args] as LiveArguments<Parts>));
   const state = useSource(store, source, NO_ANSWER);
   const isWaiting = state.data === undefined && state.error === undefined;
-  const initialData = useInitial(store, source, options?.initial, isWaiting);
+  const initialData = useInitial(source, options?.initial, isWaiting);
   return React.useMemo(
     () => (initialData === undefined ? state : { ...state, data: initialData }),
     [state, initialData],
@@ -123,7 +134,7 @@ function usePages<Args, T>(
   const source = args === skip ? undefined : store.pages(query, ...([args] as PageArguments<Args>));
   const state = useSource(store, source, source === undefined ? SKIPPED_PAGES : NO_PAGES);
   const isWaiting = state.isLoading && state.items.length === 0;
-  const initialItems = useInitial(store, source, options?.initial, isWaiting)?.items;
+  const initialItems = useInitial(source, options?.initial, isWaiting)?.items;
   return React.useMemo(
     () => (initialItems === undefined ? state : { ...state, items: initialItems }),
     [state, initialItems],
@@ -179,20 +190,15 @@ function useSource<State>(
  * good when a live answer arrives, or when the query or the user changes.
  */
 function useInitial<Answer>(
-  store: QuorateStore,
   source: { readonly key: string } | undefined,
   answer: Answer | undefined,
   isWaiting: boolean,
 ): Answer | undefined {
   const key = source?.key;
   const isFirstUser = React.useContext(FirstUserContext);
-  const isOfOtherStore = (FIRST_STORES.get(Object(answer)) ?? store) !== store;
-  const hasAnswer = answer !== undefined && key !== undefined && !isOfOtherStore;
+  const hasAnswer = answer !== undefined && key !== undefined;
   // `first` keeps the answer of the first render, with the query that it belongs to.
-  const [first, setFirst] = React.useState(hasAnswer ? { store, key, answer } : undefined);
-  React.useEffect(() => {
-    if (first !== undefined) FIRST_STORES.set(Object(first.answer), first.store);
-  }, [first]);
+  const [first, setFirst] = React.useState(hasAnswer ? { key, answer } : undefined);
   if (first === undefined) return undefined;
   if (isWaiting && isFirstUser && first.key === key) return first.answer;
   // Forget the initial answer, so that it never comes back. React allows this update during a render.

@@ -11,7 +11,7 @@
 // If the shop has several partitions, each client has a *scope*: the partitions that it calls. `shop` has
 // all of them, and `shop.partition(2)` has one. The *route* of a query chooses one partition of a scope.
 
-import { type Quorate, type QuorateLiveQuery, SCOPES_OF_COMMANDS } from "./client.ts";
+import { Quorate, type QuorateLiveQuery, SCOPES_OF_COMMANDS } from "./client.ts";
 import type { LinkOptions } from "./client-call.ts";
 import { QuorateError } from "./errors.ts";
 import { type LiveConnection, LiveSubscription } from "./live.ts";
@@ -26,7 +26,8 @@ import { RoutedSubscription, SUBSCRIPTIONS } from "./live-routing.ts";
 import type { PartitionClient } from "./partitions.ts";
 import { CallRoute, keyOfCall } from "./routes.ts";
 import type { PartitionScope } from "./scopes.ts";
-import { type ClientTokens, requireUser, type TokenCheck, userOf } from "./tokens.ts";
+import { StoreOwner } from "./store-owner.ts";
+import type { TokenCheck } from "./tokens.ts";
 
 /** Time for which an entry outlasts its last listener, in milliseconds. */
 const LINGER_TIME = 5_000;
@@ -96,24 +97,16 @@ class QuorateStore {
   private readonly subscriptions = new Map<LiveSubscription, RoutedSubscription>();
   /** All running lists of pages, each with the route that its pages share. */
   private readonly lists = new Map<{ isChanging: boolean }, CallRoute>();
-  /**
-   * The last login token that `learnUser` has seen. It starts as the token that the client has already, so
-   * that `learnUser` ignores this token, which may be that of the previous user.
-   */
-  private seenToken: ClientTokens["newest"];
-  /**
-   * The user to whom the store belongs. Its commands fail if they would be sent with the token of a
-   * different user. The program creates a new store when the user changes.
-   */
-  private user: string | undefined;
-  /** The first token that `learnUser` has taken. A closed store sends commands only as its user. */
-  private firstToken: string | undefined;
-  private isClosed = false;
+  private readonly owner: StoreOwner;
 
-  constructor(client: Quorate<never, unknown>) {
+  /** `user` is the id of the user to whom the store belongs, or `null` for a visitor. */
+  constructor(
+    client: Quorate<never, unknown>,
+    { user }: { user?: string | null | undefined } = {},
+  ) {
     this.client = client;
     this.scope = (client as unknown as { $scope: PartitionScope }).$scope;
-    this.seenToken = this.scope.tokens.newest;
+    this.owner = new StoreOwner(this.scope.tokens, user);
     const start = () => ({ read: () => this.readConnection(), stop() {} });
     this.connection = this.source("connection", { isConnected: undefined }, start);
   }
@@ -170,15 +163,29 @@ class QuorateStore {
     command: (...parts: Parts) => Promise<Result>,
     ...parts: Parts
   ): Promise<Result> {
-    const check = this.newTokenCheck();
+    const check = this.owner.newTokenCheck();
     const { standIn, effect } = this.standInFor(command, check);
     // `command` may be a function of the program, which calls the client without the stand-in.
-    const running = this.scope.tokens.withCheck(check, () => command.apply(standIn, parts));
-    this.learnUser();
+    const begin = () => command.apply(standIn, parts);
+    const { tokens } = this.scope;
+    const running = this.isGenerated(command)
+      ? tokens.withCheck(check, begin)
+      : tokens.withLastingCheck(check, begin);
+    this.owner.learn();
     const result = await running;
     const partitions = effect.partitions ?? this.scope.partitions();
     await Promise.all(partitions.map(({ live }) => this.waitForIndex(live, effect.index)));
     return result;
+  }
+
+  /** Tells if a function is a generated method, which makes its command before any `await`. */
+  private isGenerated(command: object): boolean {
+    // The generated class extends `Quorate` directly. Its subclasses belong to the program.
+    let methods: object | null = this.client;
+    while (methods !== null && Object.getPrototypeOf(methods) !== Quorate.prototype) {
+      methods = Object.getPrototypeOf(methods);
+    }
+    return SCOPES_OF_COMMANDS.has(command) || hasMethod(methods, command);
   }
 
   /**
@@ -238,31 +245,8 @@ class QuorateStore {
 
   /** Ends the lingering queries now, and each other query as soon as its last listener has gone. */
   close(): void {
-    this.isClosed = true;
+    this.owner.isClosed = true;
     for (const key of this.lingering.keys()) this.drop(key);
-  }
-
-  /** Returns the check that keeps a command, which begins now, from running as a later user. */
-  private newTokenCheck(): TokenCheck {
-    const user = this.isClosed ? undefined : this.learnUser();
-    return (token) => {
-      this.learnUser();
-      if (user !== undefined) return requireUser(token, user);
-      if (!this.isClosed || token === this.firstToken) return token;
-      // A closed store that has never learned its user sends nothing.
-      return requireUser(token, userOf(this.firstToken ?? ""));
-    };
-  }
-
-  /** Returns the user of the newest token. Tokens after `close` belong to the next store. */
-  private learnUser(): string | undefined {
-    const newest = this.scope.tokens.newest;
-    if (!this.isClosed && newest !== undefined && newest !== this.seenToken) {
-      this.seenToken = newest;
-      this.firstToken ??= newest.token;
-      this.user = userOf(newest.token);
-    }
-    return this.user;
   }
 
   /** The store is disconnected if any query is, and otherwise connected if any query is. */
@@ -331,7 +315,7 @@ class QuorateStore {
     // refuses the stream. Without it, some refusals would show only after the timeout.
     const subscription = new LiveSubscription(prepared.query, prepared.read, { onError() {} });
     subscription.onChange = () => {
-      this.learnUser();
+      this.owner.learn();
       onChange();
     };
     const routed = new RoutedSubscription(subscription, route);
@@ -354,7 +338,7 @@ class QuorateStore {
     const get = () => (this.entries.get(key)?.state ?? initial) as State;
     const subscribe = (listener: () => void) => {
       // React may close a store and then use it again, as its strict mode does.
-      this.isClosed = false;
+      this.owner.open();
       this.stopLingering(key);
       const entry = this.entries.get(key) ?? {
         work: start(() => this.markChanged(key)),
@@ -378,7 +362,7 @@ class QuorateStore {
   /** Lets an entry linger, or drops it, after its last listener has gone. */
   private release(key: string, entry: StoreEntry, initial: object): void {
     const hasAnythingToKeep = entry.state !== initial;
-    if (hasAnythingToKeep && !this.isClosed) this.linger(key);
+    if (hasAnythingToKeep && !this.owner.isClosed) this.linger(key);
     else this.drop(key);
   }
 

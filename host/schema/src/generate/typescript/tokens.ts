@@ -13,13 +13,15 @@ import { harmlessFailure } from "./errors.ts";
 type PendingToken = string | undefined | Promise<string>;
 
 /** Returns the token if a command may be sent with it, and throws otherwise. */
-type TokenCheck = (token: string) => string;
+type TokenCheck = (token: string) => string | Promise<string>;
 
 class ClientTokens {
-  /** Is set during `withCheck`. */
-  check: TokenCheck | undefined;
   /** The newest result of the token function. It is a new object after each call of the function. */
-  newest: { readonly token: string } | undefined;
+  newest: { readonly token: string; readonly wasAwaited: boolean } | undefined;
+  /** Is set during `withCheck`. */
+  private ownCheck: TokenCheck | undefined;
+  /** The checks of all running calls of `withLastingCheck`. */
+  private readonly lastingChecks = new Set<TokenCheck>();
   private readonly source: QuorateClientOptions["token"];
 
   constructor(source: QuorateClientOptions["token"]) {
@@ -40,13 +42,40 @@ class ClientTokens {
 
   /** Runs `begin`. The commands that it makes before it returns must pass `check` with each token. */
   withCheck<T>(check: TokenCheck, begin: () => T): T {
-    const outerCheck = this.check;
-    this.check = check;
+    const outerCheck = this.ownCheck;
+    this.ownCheck = check;
     try {
       return begin();
     } finally {
-      this.check = outerCheck;
+      this.ownCheck = outerCheck;
     }
+  }
+
+  /**
+   * Like `withCheck`, for a function that may also make commands after an `await`. JavaScript does not tell
+   * where such a command comes from. So until `run` has ended, each command without a check of its own
+   * must name the user with whom `run` began.
+   */
+  async withLastingCheck<T>(check: TokenCheck, run: () => Promise<T>): Promise<T> {
+    const current = this.current({ wasRefused: false });
+    if (typeof current !== "object") return run();
+    const first = current.then(check);
+    // A failure matters only if a command follows.
+    first.catch(() => {});
+    const lastingCheck = async (token: string) => requireSameUser(token, await first);
+    this.lastingChecks.add(lastingCheck);
+    try {
+      return await this.withCheck(check, run);
+    } finally {
+      this.lastingChecks.delete(lastingCheck);
+    }
+  }
+
+  /** The check for a command that begins now. */
+  get check(): TokenCheck | undefined {
+    if (this.ownCheck !== undefined || this.lastingChecks.size === 0) return this.ownCheck;
+    const checks = [...this.lastingChecks];
+    return (token) => Promise.all(checks.map((check) => check(token))).then(() => token);
   }
 
   /**
@@ -70,10 +99,12 @@ class ClientTokens {
 
   private async callTokenFunction(call: () => unknown): Promise<string> {
     let token: unknown;
+    let wasAwaited: boolean;
     try {
       token = call();
       // Wait only for a promise, so that a plain token is in `newest` before the user can change.
-      if (typeof token === "object" && token !== null) token = await token;
+      wasAwaited = typeof token === "object" && token !== null;
+      if (wasAwaited) token = await token;
     } catch (error) {
       throw harmlessFailure("no-token", `the token function failed: ${error}`, "call");
     }
@@ -83,7 +114,7 @@ class ClientTokens {
     if (typeof token !== "string" || token === "") {
       throw harmlessFailure("no-token", "the token function returned no token", "call");
     }
-    this.newest = { token };
+    this.newest = { token, wasAwaited };
     return token;
   }
 }
@@ -93,6 +124,11 @@ function requireUser(token: string, user: string | undefined): string {
   if (user !== undefined && userOf(token) === user) return token;
   const message = "the user who made this command is no longer signed in";
   throw harmlessFailure("other-user", message, "call");
+}
+
+/** Returns `token` if it equals `earlier` or names the same user, and throws otherwise. */
+function requireSameUser(token: string, earlier: string): string {
+  return token === earlier ? token : requireUser(token, userOf(earlier));
 }
 
 /**
@@ -122,4 +158,4 @@ function fromUtf8Bytes(bytes: string): string {
   return new TextDecoder().decode(Uint8Array.from(bytes, (byte) => byte.charCodeAt(0)));
 }
 
-export { ClientTokens, type PendingToken, requireUser, type TokenCheck, userOf };
+export { ClientTokens, type PendingToken, requireSameUser, requireUser, type TokenCheck, userOf };

@@ -195,11 +195,11 @@ function checkInitialAnswer(url: string): void {
   const Answer = () => `${useLive(shop.live.millis, { time: new Date(1) }, { initial: 7 }).data}`;
   const element = document.createElement("div");
   const root = createRoot(element);
-  const shownTo = (user: string, provider: number) => {
+  const shownTo = (user: string | undefined, provider: number) => {
     flushSync(() =>
       root.render(
         <StrictMode>
-          <QuorateProvider client={shop} user={user} key={provider}>
+          <QuorateProvider client={shop} key={provider} {...(user === undefined ? {} : { user })}>
             <Answer key={user} />
           </QuorateProvider>
         </StrictMode>,
@@ -209,6 +209,8 @@ function checkInitialAnswer(url: string): void {
   };
   same([shownTo("ann", 1), shownTo("ann", 2)], ["7", "7"]);
   same([shownTo("bob", 2), shownTo("bob", 3)], ["undefined", "undefined"]);
+  // A new provider without `user` may be that of anybody.
+  same(shownTo(undefined, 4), "undefined");
   root.unmount();
 }
 
@@ -252,9 +254,9 @@ async function check([url, seed]: [string, number]): Promise<void> {
     );
 
   await checkDates(shop);
+  checkInitialAnswer(url);
   await checkHydration(url);
   await checkLateToken(url);
-  checkInitialAnswer(url);
   await checkPageWithOnlyCommands(url);
 
   // The first render has no notes. A skipped query has no data, and an invalid one has its error. In an array,

@@ -1,0 +1,92 @@
+// Keeps the commands of a store (`store.ts`) from running as the next user.
+//
+// A store belongs to one user, and the program closes it when the user changes. The store learns its user
+// from the results of the token function. If that function is asynchronous, even its first result may be
+// that of the next user, and may arrive just before the program closes the store.
+
+import { harmlessFailure } from "./errors.ts";
+import { sleep } from "./platform.ts";
+import {
+  type ClientTokens,
+  requireSameUser,
+  requireUser,
+  type TokenCheck,
+  userOf,
+} from "./tokens.ts";
+
+/** Time that a program gets to close a store after the next user's token has arrived, in milliseconds. */
+const STORE_CLOSING_TIME = 100;
+
+class StoreOwner {
+  isClosed = false;
+  private readonly tokens: ClientTokens;
+  /** The user as the program names them. This need not be the id in the token. */
+  private readonly namedUser: string | null | undefined;
+  /** The last token that `learn` has seen. At first, this may be the previous user's token. */
+  private seen: ClientTokens["newest"];
+  /** The user of the newest token. */
+  private user: string | undefined;
+  /** The first token. It is *certain* if it cannot be that of the next user. */
+  private first:
+    | { token: string; isCertain: boolean; isOwn: boolean | Promise<boolean> }
+    | undefined;
+  private hasAskedForToken = false;
+
+  constructor(tokens: ClientTokens, namedUser: string | null | undefined) {
+    this.tokens = tokens;
+    this.namedUser = namedUser;
+    this.seen = tokens.newest;
+  }
+
+  /** Also asks for a token, so that it is known before the first command of a named user. */
+  open(): void {
+    this.isClosed = false;
+    if (typeof this.namedUser !== "string" || this.hasAskedForToken) return;
+    this.hasAskedForToken = true;
+    const learn = () => this.learn();
+    void Promise.resolve(this.tokens.current({ wasRefused: false })).then(learn, learn);
+  }
+
+  /** Notes the newest token. Tokens that arrive while the store is closed belong to the next store. */
+  learn(): void {
+    const { newest } = this.tokens;
+    if (this.isClosed || newest === undefined || newest === this.seen) return;
+    const { token, wasAwaited } = newest;
+    this.seen = newest;
+    this.user = userOf(token);
+    if (this.first !== undefined) return;
+    const isCertain = !wasAwaited || this.user === undefined || this.user === this.namedUser;
+    const isOwn = isCertain || sleep(STORE_CLOSING_TIME, undefined).then(() => !this.isClosed);
+    this.first = { token, isCertain, isOwn };
+  }
+
+  /** Returns the check for a command that begins now. */
+  newTokenCheck(): TokenCheck {
+    this.learn();
+    const user = this.isClosed ? undefined : this.user;
+    // The user cannot change before the program's current task has ended.
+    let hasTaskEnded = false;
+    if (this.first === undefined) {
+      setTimeout(() => {
+        hasTaskEnded = true;
+      });
+    }
+    return async (token) => {
+      const hasWaitedForFirstToken = hasTaskEnded;
+      this.learn();
+      if (user !== undefined) return requireUser(token, user);
+      const { first } = this;
+      // A store that was closed before it knew its user sends nothing.
+      if (first === undefined || !(await first.isOwn)) return requireUser(token, undefined);
+      if (hasWaitedForFirstToken && !first.isCertain && this.namedUser !== undefined) {
+        const message = `the command was made for the user ${this.namedUser}, but the token has a different id`;
+        throw harmlessFailure("other-user", message, "call");
+      }
+      // A visitor may sign in for a command.
+      if (!this.isClosed && userOf(first.token) === undefined) return token;
+      return requireSameUser(token, first.token);
+    };
+  }
+}
+
+export { StoreOwner };
