@@ -46,11 +46,13 @@ pub(super) fn client(schema: &Schema, precision: Precision) -> String {
     format!("{heading}\n{runtime}\n{code}")
 }
 
-/// Fills two tables in the runtime's source. `_KEY_PATHS` says for each function which argument selects the partition
+/// Fills the tables in the runtime's source. `_KEY_PATHS` says for each function which argument selects the partition
 /// (its *partition key*). `_SHAPES` describes the module's types, and is filled only if values must be converted.
 fn fill_in_types(runtime: &str, schema: &Schema, precision: Precision) -> String {
     let key_paths = table_body(&schema.key_path_entries(), "    ");
     let runtime = fill_table(runtime, "_KEY_PATHS: dict[str, list[str] | str] = {", &key_paths);
+    let kinds = table_body(shapes::request_kinds(schema).as_slice(), "    ");
+    let runtime = fill_table(&runtime, "_REQUEST_KINDS: dict[str, list[str]] = {", &kinds);
     if !needs_shapes(schema, precision) {
         return runtime;
     }

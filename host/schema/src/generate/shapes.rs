@@ -59,6 +59,27 @@ pub(super) fn entries(schema: &Schema, language: Language, precision: Precision)
     entries
 }
 
+/// Returns the entry of the table with the kinds of requests, such as `"type": ["assign", "revoke"]` for an enum with
+/// the tag `type`. The key is empty for an enum without a tag. Other types have no kinds, and no entry.
+pub(super) fn request_kinds(schema: &Schema) -> Option<String> {
+    let entry = |tag: &str, kinds: Vec<String>| format!("{}: [{}]", quoted(tag), kinds.join(", "));
+    let operations = schema.operations(&schema.request);
+    if !operations.is_empty() {
+        return Some(entry("", operations.iter().map(|kind| quoted(kind.name)).collect()));
+    }
+    let Type::OneOf(variants) = schema.resolve(&schema.request) else { return None };
+    schema.fields(&variants.first()?.ty)?.iter().find_map(|tag| {
+        let kinds = variants.iter().map(|variant| {
+            let field = schema.fields(&variant.ty)?.iter().find(|field| field.name == tag.name)?;
+            match &field.ty {
+                Type::Constant(kind) if field.is_required => Some(quoted(kind)),
+                _ => None,
+            }
+        });
+        Some(entry(&tag.name, kinds.collect::<Option<_>>()?))
+    })
+}
+
 /// Writes shapes as literals of one language.
 struct Shapes<'a> {
     schema: &'a Schema,

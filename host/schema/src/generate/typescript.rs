@@ -123,6 +123,8 @@ fn fill_in_types(runtime: &str, schema: &Schema, precision: Precision) -> String
     let key_paths = table_body(&schema.key_path_entries(), "  ");
     let runtime = fill(runtime, "EXACT: boolean = false", &exact);
     let runtime = fill_table(&runtime, "SHAPES: Record<string, JsonShape> = {", &shapes);
+    let kinds = table_body(shapes::request_kinds(schema).as_slice(), "  ");
+    let runtime = fill_table(&runtime, "REQUEST_KINDS: Record<string, unknown[]> = {", &kinds);
     fill_table(&runtime, "KEY_PATHS: Record<string, string[] | \"user\"> = {", &key_paths)
 }
 

@@ -150,12 +150,9 @@ async def _async_session_requests(
 
     `command`, unless it is `None`, is sent once the first stream is open.
     """
-    # A worker, a client that runs the module's jobs, continues after the last event that it has
-    # handled. For other clients, this id is empty.
-    last_event_id = link.worker_position
     try:
         while not link.is_closed:
-            call = link.stream_call(last_event_id)
+            call = link.stream_call()
             has_brought_event = False
             with contextlib.closing(await _async_open_stream(call)) as response:
                 # Closing the link calls `disconnect`, which ends the wait for the next event.
@@ -166,10 +163,10 @@ async def _async_session_requests(
                     await _batched_exchange(link.command_call("", command, None))
                     command = None
                 async for event in _AsyncEvents(link, response, _EventParser(_read_session_event)):
-                    last_event_id = event.event_id
                     has_brought_event = True
-                    yield event.request
-                    if not await _async_acknowledge(call, last_event_id):
+                    if event.is_readable(is_worker=link.is_worker):
+                        yield event.request
+                    if not await _async_acknowledge(call, event.event_id):
                         # Open a new stream. Its `Last-Event-ID` acknowledges this event instead.
                         break
             # The stream has ended. Continue at the next node.

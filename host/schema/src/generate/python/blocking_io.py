@@ -209,10 +209,9 @@ def _session_requests(
     Each request is acknowledged when the program asks for the next one. `command`, unless it is
     `None`, is sent once the first stream is open.
     """
-    last_event_id = ""
     try:
         while not link.is_closed:
-            call = link.stream_call(last_event_id)
+            call = link.stream_call()
             has_brought_event = False
             with _open_stream(call) as response:
                 link.connected(response.headers["Quorate-Session"])
@@ -221,11 +220,12 @@ def _session_requests(
                     _exchange(link.command_call("", command, None))
                     command = None
                 for event in _read_events(link, response, _EventParser(_read_session_event)):
-                    last_event_id = event.event_id
                     has_brought_event = True
-                    yield event.request
+                    if event.is_readable(is_worker=link.is_worker):
+                        yield event.request
+                    link.note_handled(event.event_id)
                     try:
-                        _exchange(link.acknowledgement_call(call, last_event_id))
+                        _exchange(link.acknowledgement_call(call, event.event_id))
                     except QuorateError:
                         # The next stream begins after this event, which acknowledges it too.
                         break

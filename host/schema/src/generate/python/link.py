@@ -84,8 +84,8 @@ class _Link:
         self.is_closed = False
         #: True if this is the session of a worker, which gets the module's jobs as requests.
         self.is_worker = False
-        #: Id of the last event that the worker has handled. Its next loop continues after that event.
-        self.worker_position = ""
+        #: Id of the last event that the program has handled. Its next loop continues after that event.
+        self._last_event_id = ""
         #: Breaks the connection of the current stream.
         self.disconnect: abc.Callable[[], object] | None = None
         #: Closes the session when this link is garbage collected, or the program ends.
@@ -152,11 +152,11 @@ class _Link:
     def query_call(self, path: str, content: object) -> _Call:
         return _Call(self, "/v1/query" + path, _encode_payload(content, "query" + path), {})
 
-    def stream_call(self, last_event_id: str) -> _Call:
+    def stream_call(self) -> _Call:
         """Returns the call that opens a stream. The first stream creates the session."""
         capabilities = "" if self.session else self.capabilities
         headers = {
-            "Last-Event-ID": last_event_id,
+            "Last-Event-ID": self._last_event_id if self.session else "",
             "Quorate-Session": self.session,
             "Quorate-Capability": capabilities,
         }
@@ -218,6 +218,7 @@ class _Link:
         if session == self.session:
             return
         self.session = session
+        self._last_event_id = ""
         # The finalizer closes the session when this link is garbage collected. A reference to the link
         # would prevent that, so the finalizer gets a copy.
         twin = self.fork({})
@@ -225,8 +226,9 @@ class _Link:
         self._finalizer = weakref.finalize(self, _close_in_process, os.getpid(), twin)
 
     def note_handled(self, event_id: str) -> None:
-        if self.is_worker:
-            self.worker_position = event_id
+        # An id begins with its session. The loop of a closed session must not move the next session on.
+        if event_id.startswith(self.session.partition(":")[0]):
+            self._last_event_id = event_id
 
     def needs_acknowledgement(self, event_id: str) -> bool:
         if not self.is_worker:

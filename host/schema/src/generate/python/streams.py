@@ -5,11 +5,12 @@
 
 from __future__ import annotations
 
+import logging as _logging
 import typing as _typing
 from collections import abc
 from typing import Any, Generic, TypeVar
 
-from .errors import QuorateError
+from .errors import ADVICE, QuorateError
 from .shapes import _parse_result
 
 _Result = TypeVar("_Result")
@@ -21,6 +22,9 @@ _ServerEvent = dict[bytes, bytes]
 SILENCE_MAX = 15.0
 #: Maximum number of bytes that are read from a connection at once.
 _CHUNK_BYTES_MAX = 1 << 16
+#: The kinds of requests that this client knows, under the name of the field that has the kind. The name is
+#: empty for the forms `"kind"` and `{kind: content}`. The generator fills this table if requests are an enum.
+_REQUEST_KINDS: dict[str, list[str]] = {}
 
 
 class _SessionEvent(_typing.NamedTuple):
@@ -28,16 +32,42 @@ class _SessionEvent(_typing.NamedTuple):
 
     event_id: str
     request: Any
+    #: The reason why the program cannot read the request.
+    error: QuorateError | None = None
+
+    def is_readable(self, *, is_worker: bool) -> bool:
+        """Tells if the program gets this request. Otherwise logs that it is skipped."""
+        if self.error is None:
+            return True
+        if is_worker and self.error.type == "no-json":
+            # The request may be a job, so it cannot be skipped. Closing the session gives the job back.
+            raise self.error
+        _logging.getLogger("quorate").warning("skipped a request: %s", self.error)
+        return False
 
 
 def _read_session_event(event: _ServerEvent) -> list[_SessionEvent]:
     """Returns the request in an event of a session's stream, or nothing for a comment."""
     if not event:
         return []
+    event_id = event[b"id"].decode()
     # A node sends an event of the type `error` if the module cannot convert a request to JSON.
     if event.get(b"event") == b"error":
-        raise QuorateError("no-json", event[b"data"].decode(), "unknown")
-    return [_SessionEvent(event[b"id"].decode(), _parse_result(event[b"data"], "request", None))]
+        error = QuorateError("no-json", event[b"data"].decode(), "unknown")
+        return [_SessionEvent(event_id, None, error)]
+    request = _parse_result(event[b"data"], "request", None)
+    return [_SessionEvent(event_id, request, _unknown_kind_error(request))]
+
+
+def _unknown_kind_error(request: object) -> QuorateError | None:
+    for field, known in _REQUEST_KINDS.items():
+        names = list(request) if isinstance(request, dict) else [request]
+        # The requests of the library, such as typed jobs, are not part of the module's type.
+        is_of_library = any(str(name).startswith("quorate.") for name in names)
+        kinds = [request.get(field)] if field and isinstance(request, dict) else names
+        if not is_of_library and not any(kind in known for kind in kinds):
+            return QuorateError("other-module", f"the kind {kinds} is unknown{ADVICE}", "unknown")
+    return None
 
 
 class _EventParser(Generic[_Result]):

@@ -59,6 +59,8 @@ interface QuorateStreamOptions {
   timeout?: number;
   /** Ends the stream, and closes its session. */
   signal?: AbortSignal;
+  /** Learns of each request that is skipped because this client cannot read it. By default, that is printed. */
+  onSkipped?: (error: QuorateError) => void;
 }
 
 /** Options of a live query. */

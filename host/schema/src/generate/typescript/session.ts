@@ -13,13 +13,13 @@
 // Each session belongs to a *link*, the client's connection to one cluster (`link.ts`).
 
 import type { Options, QuorateStreamOptions } from "./client.ts";
-import { QuorateError } from "./errors.ts";
+import { ADVICE, QuorateError } from "./errors.ts";
 import { cancelCloseAtExit, closeAtExit } from "./exit.ts";
 import type { ClusterLink } from "./link.ts";
 import { reservePageConnection } from "./page-connections.ts";
 import { beforeReturn, isPage, setBackgroundTimeout, sleep } from "./platform.ts";
 import { tryEachNode } from "./retries.ts";
-import { decode, parse, shapeOf } from "./shapes.ts";
+import { decode, isObject, parse, shapeOf } from "./shapes.ts";
 import { type EventSocket, type ServerEvent, SILENCE_MAX, serverSentEvents } from "./streams.ts";
 
 /** Time limit for closing a session, in milliseconds. */
@@ -41,11 +41,11 @@ const WORKER_ACKNOWLEDGES_EVERY = 10;
  */
 const UNACKNOWLEDGED_CHARS_MAX = 16_000;
 
-/** The progress of a reader, which can outlast one loop over the events. */
-interface StreamCursor {
-  /** The id of the last event that the reader has handled. Empty before the first one. */
-  lastEventId: string;
-}
+/**
+ * The kinds of requests that this client knows, under the name of the field that has the kind. That name is
+ * empty for the forms `"kind"` and `{ kind: content }`. The generator fills this table if requests are an enum.
+ */
+const REQUEST_KINDS: Record<string, unknown[]> = {};
 
 /** The options of a loop over the events. */
 interface EventOptions extends Options {
@@ -68,6 +68,8 @@ class LinkSession {
   opening: Promise<void> | undefined;
   /** Is set from the call of `close` until the next stream begins a new session. */
   private closing: Promise<void> | undefined;
+  /** The id of the last event that the program has handled, in any loop. Empty before the first event. */
+  private lastEventId = "";
   private readonly link: ClusterLink;
   /** Each of these stops one loop of `requests`. */
   private readonly loops = new Set<AbortController>();
@@ -97,9 +99,14 @@ class LinkSession {
       session.loops.add(stop);
       try {
         isWaiting = true;
-        for await (const data of session.events(command, eventOptions)) {
+        for await (const event of session.events(command, eventOptions)) {
+          const request = readSessionRequest(event);
+          if (request instanceof QuorateError) {
+            (options.onSkipped ?? console.error)(request);
+            continue;
+          }
           isWaiting = false;
-          yield decode(parse(data), shapeOf("request")) as N;
+          yield decode(request, shapeOf("request")) as N;
           isWaiting = true;
         }
       } catch (error) {
@@ -145,25 +152,22 @@ class LinkSession {
   }
 
   /**
-   * Returns the data of the session's events, through one connection after another, and acknowledges
+   * Returns the session's events, through one connection after another, and acknowledges
    * them. Sends `command` after the first connection has opened, unless it is `undefined`.
    */
-  async *events(
-    command: unknown,
-    options: EventOptions,
-    cursor: StreamCursor = { lastEventId: "" },
-  ): AsyncGenerator<string, void, void> {
+  async *events(command: unknown, options: EventOptions): AsyncGenerator<ServerEvent, void, void> {
     if (this.closing !== undefined) {
       // The previous session is closed, so begin a new one.
       await this.closing.catch(() => {});
       this.closing = undefined;
       this.id = "";
+      this.lastEventId = "";
     }
     const { signal } = options;
     let unsentCommand = command;
     while (!signal.aborted) {
-      const socket = await this.connect(cursor.lastEventId, options);
-      const lastIdBefore = cursor.lastEventId;
+      const socket = await this.connect(this.lastEventId, options);
+      const lastIdBefore = this.lastEventId;
       const disconnect = () => socket.abort.abort();
       signal.addEventListener("abort", disconnect);
       try {
@@ -173,8 +177,10 @@ class LinkSession {
         if (unsentCommand !== undefined) await this.link.call("", unsentCommand, options);
         unsentCommand = undefined;
         for await (const event of serverSentEvents(socket)) {
-          yield event.data;
-          cursor.lastEventId = event.id;
+          yield event;
+          // After `close`, the field may belong to the next session.
+          if (signal.aborted) return;
+          this.lastEventId = event.id;
           if (!this.needsAcknowledgement(event)) continue;
           // If this fails, the next connection begins after the event, which acknowledges it too.
           const isAcknowledged = await this.acknowledge(socket, event.id);
@@ -186,7 +192,7 @@ class LinkSession {
       }
       // The stream has ended. Continue at the next node.
       this.link.node += 1;
-      if (cursor.lastEventId === lastIdBefore) await sleep(RECONNECT_BACKOFF, signal);
+      if (this.lastEventId === lastIdBefore) await sleep(RECONNECT_BACKOFF, signal);
     }
   }
 
@@ -251,6 +257,22 @@ class LinkSession {
   }
 }
 
+/** Returns the parsed request of an event, or the reason why the program cannot read it. */
+function readSessionRequest({ type, data }: ServerEvent): unknown {
+  if (type === "error") return new QuorateError("no-json", `skipped a request: ${data}`, "unknown");
+  const request = parse(data);
+  for (const [field, known] of Object.entries(REQUEST_KINDS)) {
+    const names = isObject(request) ? Object.keys(request) : [request];
+    // The requests of the library, such as typed jobs, are not part of the module's type.
+    if (String(names[0]).startsWith("quorate.")) break;
+    const kinds = field !== "" && isObject(request) ? [request[field]] : names;
+    if (kinds.some((kind) => known.includes(kind))) break;
+    const message = `skipped a request of the unknown kind \`${kinds[0]}\`${ADVICE}`;
+    return new QuorateError("other-module", message, "unknown");
+  }
+  return request;
+}
+
 /** Tells the cluster to close the session with this id. */
 async function endSession(link: ClusterLink, id: string): Promise<void> {
   // Without an id, no stream has opened, so there is no session to close.
@@ -269,4 +291,4 @@ async function endSession(link: ClusterLink, id: string): Promise<void> {
   }
 }
 
-export { CLOSE_TIME_MAX, endSession, LinkSession, type StreamCursor };
+export { CLOSE_TIME_MAX, endSession, LinkSession };

@@ -2,8 +2,6 @@
 //
 // An event consists of lines such as `id: 7` and `data: {…}`, and ends with an empty line.
 
-import { QuorateError } from "./errors.ts";
-
 /**
  * A node that is silent for this time counts as dead, in milliseconds. On an idle stream, a node sends
  * a comment (a line that begins with a colon) every 5 s.
@@ -23,7 +21,7 @@ interface EventSocket {
 
 interface ServerEvent {
   id: string;
-  /** Empty for an ordinary event. */
+  /** Empty for an ordinary event. `error` stands for a request that the node cannot convert to JSON. */
   type: string;
   data: string;
 }
@@ -50,8 +48,6 @@ async function* serverSentEvents(socket: EventSocket): AsyncGenerator<ServerEven
       if (line.startsWith("data: ")) event.data += line.slice("data: ".length);
       const isComplete = line === "" && event.data !== "";
       if (!isComplete) continue;
-      // A node sends the type `error` if the module cannot convert a request to JSON.
-      if (event.type === "error") throw new QuorateError("no-json", event.data, "unknown");
       yield event;
       event = { id: "", type: "", data: "" };
     }

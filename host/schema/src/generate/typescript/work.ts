@@ -16,7 +16,6 @@ import { failureReport, type JobReport, type JobRequest, WorkerAttempt } from ".
 import type { ClusterLink } from "./link.ts";
 import type { PartitionClient } from "./partitions.ts";
 import { aborted, setBackgroundTimeout, sleep } from "./platform.ts";
-import type { StreamCursor } from "./session.ts";
 import { decode, parse, shapeOf } from "./shapes.ts";
 
 /** An attempt at a job. */
@@ -215,12 +214,12 @@ class JobWorker {
     link: ClusterLink,
     signal: AbortSignal,
   ): Promise<void> {
-    // The cursor lives outside the loop, so that the stream after an error repeats no request.
-    const cursor: StreamCursor = { lastEventId: "" };
     const newestByJob = new Map<bigint, NewestAttempt>();
     while (!signal.aborted) {
       try {
-        for await (const data of link.session.events(undefined, { signal }, cursor)) {
+        for await (const { type, data } of link.session.events(undefined, { signal })) {
+          // The request may be a job, so it cannot be skipped. Closing the session gives the job back.
+          if (type === "error") throw new QuorateError("no-json", data, "unknown");
           const message = parse(data) as Record<string, JobRequest> | null;
           const request = message?.[this.tag];
           if (request) this.startAttempt(link, request, newestByJob);
