@@ -25,6 +25,7 @@ const TYPESCRIPT: &[&str] = sources!("typescript":
     "link.ts",
     "client-call.ts",
     "session.ts",
+    "deadline.ts",
     "transport.ts",
     "retries.ts",
     "platform.ts",

@@ -80,6 +80,7 @@ pub(super) fn client(schema: &Schema, language: Language, precision: Precision) 
     let members = class_members(&types, &class.name, &mut member_names);
     // If a command is called `closeSession`, the runtime's method of that name becomes `closeSession_`.
     let runtime = fill(&runtime, "closeSession", &member_names.add("closeSession"));
+    let runtime = fill(&runtime, "sessionDeadline", &member_names.add("sessionDeadline"));
     let runtime = fill_in_types(&runtime, schema, precision);
 
     let mut file = format!("// {}\n\n{runtime}\n", heading(schema, language, precision));

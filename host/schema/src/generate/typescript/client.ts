@@ -18,6 +18,7 @@
 // which tells the program that no command took effect.
 
 import { CallContext } from "./contexts.ts";
+import type { QuorateDeadline } from "./deadline.ts";
 import { QuorateError } from "./errors.ts";
 import { LiveSubscription } from "./live.ts";
 import { RoutedSubscription } from "./live-routing.ts";
@@ -154,6 +155,14 @@ export class Quorate<C, N> {
     const $scope = this.$scope.withSession(capabilities);
     // The result inherits the generated methods from this client.
     return Object.assign(Object.create(this), { $scope });
+  }
+
+  /**
+   * Returns the deadline of the open session, which passes before the cluster can let the session expire.
+   * Use a lock of the session only until then.
+   */
+  async sessionDeadline(): Promise<QuorateDeadline> {
+    return this.$scope.linkTo(this.$scope.onlyPartition("a session", "no")).session.deadline();
   }
 
   /** Ends `requests()`, and closes the session. The module releases its locks and jobs at once. */

@@ -14,6 +14,7 @@
 // and 3. If the module says that the job is no longer assigned to this session, the attempt is *lost*,
 // and reports nothing more about the job.
 
+import { type MovingDeadline, startStopwatch } from "./deadline.ts";
 import { QuorateError } from "./errors.ts";
 import type { ClusterLink } from "./link.ts";
 import { randomDigits, sleep } from "./platform.ts";
@@ -85,6 +86,10 @@ class WorkerAttempt {
   private readonly request: JobRequest;
   /** The attempt as the handler sees it. */
   private readonly job: QuorateJob;
+  /** Returns the milliseconds for which the lease certainly lasts. */
+  private leaseLeft = () => 0;
+  /** Is set once the handler has asked for it. */
+  private deadline: Promise<MovingDeadline> | undefined;
 
   constructor(worker: JobWorker, link: ClusterLink, request: JobRequest) {
     this.worker = worker;
@@ -95,10 +100,25 @@ class WorkerAttempt {
       key: request.key,
       attempt: Number(request.attempt),
       signal: this.lost.signal,
+      deadline: () => {
+        this.deadline ??= this.startDeadline();
+        return this.deadline;
+      },
       giveUp(reason: string): never {
         throw new JobGivenUp(reason);
       },
     };
+    this.lost.signal.addEventListener("abort", () => this.endDeadline());
+  }
+
+  private async startDeadline(): Promise<MovingDeadline> {
+    // Without an offer, the worker does not know when the lease began.
+    if (this.leaseLeft() <= 0) await this.send({ outcome: "running" });
+    return this.link.session.startDeadline(() => (this.isLost ? 0 : this.leaseLeft()));
+  }
+
+  private endDeadline(): void {
+    this.deadline?.then((deadline) => deadline.pass()).catch(() => {});
   }
 
   private get isLost(): boolean {
@@ -143,6 +163,7 @@ class WorkerAttempt {
 
     const report = await worker.runHandler(request.payload, this.job);
     clearInterval(renewals);
+    this.endDeadline();
     await this.reportOutcome(report);
   }
 
@@ -205,9 +226,13 @@ class WorkerAttempt {
   ): Promise<{ status: "taken" | "gone" | "dropped" } | { status: "refused"; error: unknown }> {
     const { worker } = this;
     const command = { job: this.job.id, ...report };
+    const elapsed = startStopwatch();
     for (;;) {
       try {
         await this.link.call(`/${worker.tag}`, command, { ...REPORT_OPTIONS, key });
+        const startsLease = report.outcome === "begun" || report.outcome === "running";
+        const lease = startsLease ? 1000 * Number(this.request["lease-seconds"]) : 0;
+        this.leaseLeft = () => lease - elapsed();
         return { status: "taken" };
       } catch (error) {
         const isNotAssigned = error instanceof QuorateError && error.code === NOT_ASSIGNED;

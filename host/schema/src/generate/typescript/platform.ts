@@ -9,6 +9,7 @@ const platform = globalThis as unknown as {
     getBuiltinModule?(name: string): unknown;
   };
   WebSocketPair?: new () => { 0: { readyState: number } };
+  performance?: { now(): number };
   location?: { href: string };
   addEventListener?(event: string, listener: (event: { persisted: boolean }) => void): void;
 };

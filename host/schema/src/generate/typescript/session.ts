@@ -13,6 +13,7 @@
 // Each session belongs to a *link*, the client's connection to one cluster (`link.ts`).
 
 import type { Options, QuorateStreamOptions } from "./client.ts";
+import { MovingDeadline } from "./deadline.ts";
 import { ADVICE, QuorateError } from "./errors.ts";
 import { cancelCloseAtExit, closeAtExit } from "./exit.ts";
 import type { ClusterLink } from "./link.ts";
@@ -73,6 +74,9 @@ class LinkSession {
   private readonly link: ClusterLink;
   /** Each of these stops one loop of `requests`. */
   private readonly loops = new Set<AbortController>();
+  /** The deadlines that have not passed, including those of jobs. */
+  private readonly deadlines = new Set<MovingDeadline>();
+  private ownDeadline: Promise<MovingDeadline> | undefined;
 
   constructor(link: ClusterLink) {
     this.link = link;
@@ -111,7 +115,11 @@ class LinkSession {
         }
       } catch (error) {
         // If `close` has stopped the loop, the error is only its consequence.
-        if (!stop.signal.aborted) throw error;
+        if (stop.signal.aborted) return;
+        if (error instanceof QuorateError && error.type === "session-ended") {
+          for (const deadline of session.deadlines) deadline.pass();
+        }
+        throw error;
       } finally {
         isWaiting = false;
         session.loops.delete(stop);
@@ -128,8 +136,30 @@ class LinkSession {
     });
   }
 
+  /** Returns the session's deadline. All callers share it until it has passed. */
+  deadline(): Promise<MovingDeadline> {
+    const start = () => this.startDeadline(() => Infinity);
+    const reuse = (known: MovingDeadline) => (known.hasPassed() ? start() : known);
+    this.ownDeadline = this.ownDeadline?.then(reuse, start) ?? start();
+    return this.ownDeadline;
+  }
+
+  /** Returns a new deadline, which never lies more than `limit()` milliseconds ahead. */
+  async startDeadline(limit: () => number): Promise<MovingDeadline> {
+    await this.opening;
+    if (this.id === "" || this.closing !== undefined) {
+      throw new QuorateError("no-session", "no session is open; `requests()` opens one", "no");
+    }
+    const deadline = new MovingDeadline(this.link, limit);
+    this.deadlines.add(deadline);
+    deadline.signal.addEventListener("abort", () => this.deadlines.delete(deadline));
+    await deadline.start();
+    return deadline;
+  }
+
   /** Ends all loops of `requests`, and closes the session in the cluster. */
   close(): Promise<void> {
+    for (const deadline of this.deadlines) deadline.pass();
     for (const loop of this.loops) loop.abort();
     this.closing ??= Promise.resolve(this.opening).then(() => endSession(this.link, this.id));
     cancelCloseAtExit(this);

@@ -11,6 +11,7 @@
 // The worker stops when its signal is aborted, or a cluster refuses it. It finishes the handlers that have
 // begun, and gives all other jobs back by closing its sessions.
 
+import type { QuorateDeadline } from "./deadline.ts";
 import { QuorateError } from "./errors.ts";
 import { failureReport, type JobReport, type JobRequest, WorkerAttempt } from "./job-attempt.ts";
 import type { ClusterLink } from "./link.ts";
@@ -28,6 +29,8 @@ interface QuorateJob {
   readonly attempt: number;
   /** Is aborted if the worker has lost the job, so that its result would be too late. */
   readonly signal: AbortSignal;
+  /** Returns a deadline that passes before the job's lease or the worker's session can expire. */
+  deadline(): Promise<QuorateDeadline>;
   /** Throws an error after which the job is not tried again. */
   giveUp(reason: string): never;
 }
