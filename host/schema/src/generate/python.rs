@@ -41,6 +41,7 @@ pub(super) fn client(schema: &Schema, precision: Precision) -> String {
     let runtime = runtime::python(&imports_for(&code));
     // The runtime has a method `close_session`. If a command has taken that name, the method becomes `close_session_`.
     let runtime = fill(&runtime, "close_session", &command_names.add("close_session"));
+    let runtime = fill(&runtime, "session_deadline", &command_names.add("session_deadline"));
     let runtime = fill_in_types(&runtime, schema, precision);
     let heading = docstring(&heading(schema, Language::Python, precision), "");
     format!("{heading}\n{runtime}\n{code}")

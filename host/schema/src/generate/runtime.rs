@@ -62,6 +62,7 @@ const PYTHON: &[&str] = sources!("python":
     "call.py",
     "live.py",
     "streams.py",
+    "deadline.py",
     "shapes.py",
     "tls.py",
     "sequences.py",

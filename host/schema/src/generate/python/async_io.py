@@ -178,6 +178,7 @@ async def _async_session_requests(
         if not link.is_closed:
             # If the error reports a split, remember the new partitions for later calls.
             partition.learn_split(error)
+            link.note_stream_error(error)
             raise
     except asyncio.CancelledError:
         # Cancelling the wait for a request closes the session, in the `finally` below.

@@ -238,6 +238,7 @@ def _session_requests(
         if not link.is_closed:
             # If the error names a split, later calls must know the new partition.
             partition.learn_split(error)
+            link.note_stream_error(error)
             raise
     finally:
         if link.is_closed:

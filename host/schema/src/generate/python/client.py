@@ -45,6 +45,7 @@ from .blocking_io import (
     _session_requests,
     _stream_requests,
 )
+from .deadline import _async_deadline, _Deadline
 from .errors import QuorateError
 from .link import _Link, _Token
 from .live import _LiveQuery
@@ -165,6 +166,16 @@ class Quorate(_Client, Generic[_Command, _Request]):
         for link in self._scope.links():
             _close_quietly(link)
 
+    def session_deadline(self) -> _Deadline:
+        """Returns the deadline of the open session. Use a lock of the session only until then.
+
+        The deadline passes before the cluster can let the session expire.
+        """
+        link = self._scope.link_to(self._scope.only_partition("a session", "no"))
+        if link.deadline is None or link.deadline.has_passed():
+            link.deadline = _Deadline(link, link.token)
+        return link.deadline
+
     def close_session(self) -> None:
         """Ends `requests()`, also in another thread, and closes the session.
 
@@ -245,6 +256,16 @@ class _AsyncQuorate(_Client, Generic[_Command, _Request]):
     async def __aexit__(self, *_: object) -> None:
         for link in self._scope.links():
             await _async_close_quietly(link)
+
+    async def session_deadline(self) -> _Deadline:
+        """Returns the deadline of the open session. Use a lock of the session only until then.
+
+        The deadline passes before the cluster can let the session expire.
+        """
+        link = self._scope.link_to(self._scope.only_partition("a session", "no"))
+        if link.deadline is None or link.deadline.has_passed():
+            link.deadline = await _async_deadline(link)
+        return link.deadline
 
     async def close_session(self) -> None:
         """Ends `requests()`, and closes the session.

@@ -17,11 +17,13 @@ from __future__ import annotations
 
 import asyncio
 import builtins as _builtins
+import threading as _threading
 import typing as _typing
 import uuid
 from typing import Any
 
 from .client import _AsyncQuorate
+from .deadline import _async_deadline, _Deadline, _Stopwatch
 from .errors import QuorateError
 from .work import _LOG, _JobWorker
 
@@ -49,6 +51,9 @@ class _GivenUpError(Exception):
 class _JobAttempt:
     """An attempt at a job."""
 
+    #: The worker's side of this attempt.
+    _runner: _WorkerAttempt
+
     def __init__(self, request: dict[str, Any]) -> None:
         #: Number of the job. After a restore from a backup, a different job may get the same number.
         self.id: int = request["id"]
@@ -58,6 +63,21 @@ class _JobAttempt:
         self.attempt: int = request["attempt"]
         #: Becomes true if the worker has lost the job, so that its result would be too late.
         self.is_lost = False
+
+    def __getstate__(self) -> dict[str, object]:
+        """A handler may pass its job to another process, but the worker stays behind."""
+        return {name: value for name, value in self.__dict__.items() if name != "_runner"}
+
+    def deadline(self) -> _Deadline:
+        """Returns a deadline that passes before the job's lease or the worker's session can expire."""
+        if _threading.current_thread() is self._runner.thread:
+            raise _builtins.RuntimeError("this would block the worker; await `async_deadline()`")
+        return asyncio.run_coroutine_threadsafe(self._runner.deadline(), self._runner.loop).result()
+
+    async def async_deadline(self) -> _Deadline:
+        """Like `deadline`, for an `async` handler."""
+        future = asyncio.run_coroutine_threadsafe(self._runner.deadline(), self._runner.loop)
+        return await asyncio.wrap_future(future)
 
     def give_up(self, reason: str) -> _typing.NoReturn:
         """Raises an error after which the job is not tried again."""
@@ -75,6 +95,26 @@ class _WorkerAttempt:
         self.session = session
         self._worker = worker
         self._request = request
+        self.job._runner = self
+        self.loop = asyncio.get_running_loop()
+        self.thread = _threading.current_thread()
+        #: Runs since the sending of the last report that has started the lease.
+        self._lease_began: _Stopwatch | None = None
+        self._has_ended = False
+        self._deadline: _Deadline | None = None
+
+    async def deadline(self) -> _Deadline:
+        if self._deadline is None:
+            # Without an offer, the worker does not know when the lease began.
+            if self._lease_began is None:
+                await self._send({"outcome": "running"})
+            self._deadline = await _async_deadline(self.session._scope.links()[0], self._lease_left)
+        return self._deadline
+
+    def _lease_left(self) -> float:
+        if self._lease_began is None or self._has_ended or self.job.is_lost:
+            return 0
+        return float(self._request["lease-seconds"]) - self._lease_began.elapsed()
 
     async def run(self) -> None:
         if self._request.get("offer"):
@@ -94,6 +134,7 @@ class _WorkerAttempt:
             report = {"outcome": outcome, "error": _error_text(error)}
         finally:
             renewals.cancel()
+            self._has_ended = True
         if report is not None:
             await self._report_outcome(report)
 
@@ -161,9 +202,12 @@ class _WorkerAttempt:
         """
         job = self.job
         worker = self._worker
+        sent = _Stopwatch()
         while not job.is_lost:
             try:
                 await self.session._call(f"/{worker.tag}", {"job": job.id, **report}, None, key)
+                if report["outcome"] in ("begun", "running"):
+                    self._lease_began = sent
                 return None
             except (_builtins.TypeError, ValueError) as error:
                 # The handler's result cannot be written as JSON.

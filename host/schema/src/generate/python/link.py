@@ -22,6 +22,7 @@ from typing import Any
 
 from .blocking_io import _close_in_process
 from .call import _PATIENCE, _STREAM_PATH, _Call
+from .deadline import _Deadline
 from .errors import QuorateError
 from .partitions import _Partition
 from .shapes import ABSENT, _encode_payload
@@ -82,6 +83,8 @@ class _Link:
         #: Value of the header `Quorate-Session`. Empty until the first stream has opened.
         self.session = ""
         self.is_closed = False
+        #: The deadline of the session, once the program has asked for it.
+        self.deadline: _Deadline | None = None
         #: True if this is the session of a worker, which gets the module's jobs as requests.
         self.is_worker = False
         #: Id of the last event that the program has handled. Its next loop continues after that event.
@@ -97,6 +100,7 @@ class _Link:
             **self.__dict__,
             "local": {},
             "_unbatched_until": {},
+            "deadline": None,
             "disconnect": None,
             "_finalizer": None,
         }
@@ -224,6 +228,10 @@ class _Link:
         twin = self.fork({})
         twin.session = session
         self._finalizer = weakref.finalize(self, _close_in_process, os.getpid(), twin)
+
+    def note_stream_error(self, error: QuorateError) -> None:
+        if self.deadline is not None:
+            self.deadline._note_error(error)
 
     def note_handled(self, event_id: str) -> None:
         # An id begins with its session. The loop of a closed session must not move the next session on.
