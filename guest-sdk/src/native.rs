@@ -7,6 +7,7 @@ use std::sync::Once;
 
 use crate::entry;
 use crate::module::Module;
+use crate::store::current_row::locate_panic;
 
 // `compat::native` has the deprecated names of earlier releases, such as `Ended` for `CallAborted`.
 pub use crate::compat::native::*;
@@ -115,8 +116,9 @@ fn record_panic(panic: &PanicHookInfo<'_>) -> bool {
             return false;
         };
         let location = panic.location();
+        let message = panic.payload_as_str().unwrap_or_default();
         *report = PanicReport {
-            message: panic.payload_as_str().unwrap_or_default().to_owned(),
+            message: locate_panic(message).unwrap_or_else(|| message.to_owned()),
             file: location.map_or(String::new(), |location| location.file().to_owned()),
             line: location.map_or(0, |location| location.line()),
         };

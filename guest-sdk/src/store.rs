@@ -18,6 +18,7 @@ pub(crate) mod check;
 mod collection;
 pub(crate) mod correction;
 pub(crate) mod cron;
+pub(crate) mod current_row;
 mod cursor;
 pub(crate) mod declaration;
 pub(crate) mod division;

@@ -17,6 +17,7 @@ use crate::store::activation::{IndexDescription, PreviousIndexes, resumable, unf
 use crate::store::budget::{Budget, visit};
 use crate::store::check::with_key;
 use crate::store::correction::Correctable;
+use crate::store::current_row::at_row;
 use crate::store::declaration::Declaration;
 use crate::store::division::Division;
 use crate::store::index_entry::IndexEntry;
@@ -270,7 +271,8 @@ impl<K: Key, V, C: Codec<V>, M: Module> Collection<M> for Table<K, V, C> {
             return Ok(());
         }
         each_entry(cx, table, |cx, stored, value| {
-            let undone = versions.undone(table, value, target).map_err(|error| {
+            let undo = || versions.undone(table, value, target);
+            let undone = at_row::<K, _>(table.0, stored, undo).map_err(|error| {
                 let message = format!("`back` of {} fails with {}", table.0, error.message());
                 self.at_row(stored, &Error::reserved(error.code(), message))
             })?;

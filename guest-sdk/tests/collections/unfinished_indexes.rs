@@ -16,7 +16,10 @@ const OF_NEW_TABLE: ByNumber = Index::new("of-new-table", |row| Some(*row));
 const STAGED: ByNumber = Index::new("staged", |row: &u32| (*row == 0).then_some(0_u32)).staged();
 const STAGED_UNIQUE: ByNumber =
     Index::unique("staged", |row: &u32| (*row == 0).then_some(0_u32)).staged();
-const WIDEN: Upgrade<f64, u32> = Upgrade::new(2, |old: f64| old as u32).back(|_| f64::NAN);
+const WIDEN: Upgrade<f64, u32> = Upgrade::new(2, |old: f64| old as u32).back(|row| {
+    assert!(row != 0, "no way back");
+    f64::NAN
+});
 
 const PLAIN: Numbers = Table::new("numbers", &[&KEPT]);
 const EXTENDED: Numbers = Table::new("numbers", &[&KEPT, &ADDED]);
@@ -87,6 +90,11 @@ impl Upgraded {
     fn start(cx: &mut Context<Self>, _argument: &[u8]) -> Result<()> {
         UPGRADED.insert(cx, &7, &7)
     }
+
+    #[command]
+    fn add_zero(cx: &mut Context<Self>) -> Result<()> {
+        UPGRADED.insert(cx, &3, &0)
+    }
 }
 
 fn start() -> Sim<Plain> {
@@ -118,4 +126,12 @@ fn failed_way_back_names_its_row() {
     let sim = Sim::builder().native::<Upgraded>().unwrap();
     let error = format!("{:?}", sim.upgrade_to::<Plain>(b"").err().unwrap());
     assert!(error.contains("`back` of numbers") && error.contains("at the key 7"), "{error}");
+}
+
+#[test]
+fn panic_on_the_way_back_names_its_row() {
+    let mut sim = Sim::builder().native::<Upgraded>().unwrap();
+    sim.machine().command_without_session(br#"{"add-zero":{}}"#).unwrap().unwrap();
+    let error = format!("{:?}", sim.upgrade_to::<Plain>(b"").err().unwrap());
+    assert!(error.contains("no way back, in numbers, at the key 3"), "{error}");
 }
