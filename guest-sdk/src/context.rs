@@ -13,6 +13,7 @@ use crate::ids::{self, Bucket};
 use crate::module::Module;
 use crate::random::{OwnPartition, Random};
 use crate::session::{SessionId, Timestamp};
+use crate::store::bypass;
 use crate::store::declaration::{Declaration, assert_listed, assert_name_listed, is_listed};
 use crate::store::migration::Conversions;
 use crate::store::{Store, StoreMut};
@@ -28,6 +29,8 @@ pub struct ReadContext<'a> {
     is_migrating: bool,
     /// The indexes that the running migration must not read yet.
     pub(crate) unbuilt_indexes: Vec<Declaration>,
+    /// The indexes whose table the migration has written through a different handle. `None` if reads are not guarded.
+    pub(crate) bypassed_indexes: Option<Vec<Declaration>>,
     /// Panics if the module uses a handle that it does not list. A *handle* is a constant such as `USERS: Map<..>`, and
     /// `#[module(collections(USERS))]` *lists* it, so that a deployment can check its data. Set only for a `#[module]`
     /// with the feature `strict`. It is a function pointer, because this type has no parameter for the module.
@@ -50,6 +53,7 @@ impl<'a> ReadContext<'a> {
             may_write: false,
             is_migrating: false,
             unbuilt_indexes: Vec::new(),
+            bypassed_indexes: None,
             assert_listed,
             is_listed,
         }
@@ -248,6 +252,10 @@ impl<'a, M: Module> Context<'a, M> {
         self.read.unbuilt_indexes = indexes;
     }
 
+    pub(crate) fn bypassed_indexes_mut(&mut self) -> &mut Option<Vec<Declaration>> {
+        &mut self.read.bypassed_indexes
+    }
+
     /// Panics if a `#[module]` stores a value under a name that no listed collection has. This applies even without the
     /// feature `strict`, but not in a migration.
     pub(crate) fn assert_may_fill(&self, handle: &Declaration) {
@@ -260,6 +268,7 @@ impl<'a, M: Module> Context<'a, M> {
     pub(crate) fn store_mut_for(&mut self, handle: &Declaration) -> StoreMut<'_> {
         // Call `store_for` only because it checks the handle.
         self.store_for(handle);
+        bypass::note_write(self, handle);
         self.store_mut()
     }
 
@@ -278,7 +287,9 @@ impl<'a, M: Module> Context<'a, M> {
         inner.key_hash = self.key_hash;
         // Lend the generator to the part, so that it does not repeat the numbers of this operation.
         std::mem::swap(&mut inner.random, &mut self.random);
+        inner.read.bypassed_indexes = self.read.bypassed_indexes.take();
         let result = part(&mut inner);
+        self.read.bypassed_indexes = inner.read.bypassed_indexes;
         self.random = inner.random;
         result
     }

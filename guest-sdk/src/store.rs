@@ -13,6 +13,7 @@
 pub(crate) mod activation;
 pub(crate) mod atomic;
 mod budget;
+pub(crate) mod bypass;
 mod byte_limit;
 pub(crate) mod check;
 mod collection;

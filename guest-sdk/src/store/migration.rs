@@ -28,7 +28,7 @@ use crate::store::removed_indexes::is_declared_index;
 use crate::store::row_versions::split_version;
 use crate::store::table_background::still_converting;
 use crate::store::table_record::{TableRecord, note_rebuilds};
-use crate::store::{EncodeKey, Key, Map, Name};
+use crate::store::{EncodeKey, Key, Map, Name, bypass};
 use crate::wire::Returned;
 
 /// Begins a [`SavedCursor`]. A cursor without this prefix is the author's own.
@@ -165,6 +165,10 @@ fn forbid_unbuilt_indexes<M: Module>(cx: &mut Context<'_, M>) {
 
 /// Forbids reads of the indexes that are not valid according to the host's description.
 fn guard_indexes<M: Module>(cx: &mut Context<'_, M>, description: &[u8], is_first_step: bool) {
+    if let Some(mut state) = cx.conversions.take() {
+        bypass::resume(cx, &mut state.finished);
+        cx.conversions = Some(state);
+    }
     let previous = PreviousIndexes::decode(description);
     for collection in M::COLLECTIONS {
         let table = collection.name();
@@ -274,6 +278,7 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
                 if let Some(next_key) = next {
                     return Ok(Some(Position { is_converted: false, next_key }));
                 }
+                bypass::note_write(cx, &self.declaration);
                 // All rows now have the newest version, so the record of the old versions is obsolete.
                 TableRecord::delete(cx, name)?;
                 // The rebuild of the indexes starts at the beginning.
@@ -326,6 +331,8 @@ impl<M: Module> Context<'_, M> {
         }
         note_indexes_built(self, new.0, false);
         each_entry(self, old, |cx, stored, value| {
+            bypass::set_bypassed(cx, old.0, true);
+            bypass::set_bypassed(cx, new.0, true);
             let moved = moved_key(cx, stored, old, new)?;
             cx.store_mut().put(&moved, value)?;
             cx.store_mut().delete(stored)
@@ -342,6 +349,7 @@ impl<M: Module> Context<'_, M> {
     pub fn delete_collection(&mut self, name: &'static str) -> Result<()> {
         let name = Name::new(name);
         run(self, name, |cx, position, budget| {
+            bypass::set_bypassed(cx, name.0, true);
             let next = delete_with_totals(cx, name.0, &position.next_key, budget, |_| true)?;
             if let Some(next_key) = next {
                 return Ok(Some(Position { is_converted: false, next_key }));
@@ -486,7 +494,8 @@ fn migration_step<M: Module>(
         stop: None,
     });
     let result = migrate(cx, MigrationStep { number: author_step, cursor: &author_cursor, ..step });
-    let state = cx.conversions.take().expect("a conversion puts the state back");
+    let mut state = cx.conversions.take().expect("a conversion puts the state back");
+    bypass::save(cx, &mut state.finished);
 
     // The next step of the migration will call the author's function with these values, unless the match changes them.
     let mut next = SavedCursor {

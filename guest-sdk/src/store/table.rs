@@ -16,6 +16,7 @@ use crate::error::Result;
 use crate::module::Module;
 use crate::store::activation::PreviousIndexes;
 use crate::store::atomic::atomically;
+use crate::store::bypass;
 use crate::store::cursor::Bounds;
 use crate::store::declaration::is_listed;
 use crate::store::index_entry::EntryChanges;
@@ -219,6 +220,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         for index in self.indexes {
             changes.add(cx.store(), *index, row_key, old_row.as_ref(), new_row.as_ref())?;
         }
+        bypass::note_write(cx, &self.entries.declaration);
         // Write the row before its index entries, because this write makes the last check: that of the row's size.
         match new_bytes {
             Some(bytes) => cx.store_mut().put(&stored_key, &bytes)?,
@@ -385,10 +387,12 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
     {
         // The rest of the migration may read the indexes, so they cannot wait for the preparation.
         let none_valid = PreviousIndexes::default();
-        self.entries
-            .convert(cx, convert, |cx, from, budget| self.rebuild(cx, &none_valid, from, budget))?;
         let is_own = is_listed::<M>(&self.entries.declaration)
             && self.indexes.iter().all(|index| is_listed::<M>(&index.declaration()));
+        self.entries.convert(cx, convert, |cx, from, budget| {
+            bypass::set_bypassed(cx, self.entries.name().0, !is_own);
+            self.rebuild(cx, &none_valid, from, budget)
+        })?;
         if is_own
             && !self.indexes.is_empty()
             && let Some(conversions) = &mut cx.conversions

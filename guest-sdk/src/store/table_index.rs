@@ -246,8 +246,9 @@ impl<I: Key, K: Key, V> Index<I, K, V> {
 pub(super) fn assert_readable<K, V>(cx: &ReadContext<'_>, index: &dyn TableIndex<K, V>) {
     let name = index.name();
     assert!(!index.is_staged(), "the index {name:?} is staged: remove `.staged()` to read it");
+    let mut stale = cx.unbuilt_indexes.iter().chain(cx.bypassed_indexes.iter().flatten());
     assert!(
-        !cx.is_migrating() || !cx.unbuilt_indexes.contains(&index.declaration()),
+        !stale.any(|stale| *stale == index.declaration()),
         "the index {name:?} is not rebuilt yet: first convert its table with `migrate`, which rebuilds its indexes"
     );
 }

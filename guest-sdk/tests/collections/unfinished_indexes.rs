@@ -81,6 +81,27 @@ version!(Reading, 2, EXTENDED, {
         Ok(MigrationProgress::Done)
     }
 });
+version!(Bypassing, 2, PLAIN, {
+    const MIGRATES_FROM: &'static [u32] = &[1];
+
+    fn migrate_step(cx: &mut Context<Self>, step: MigrationStep<'_>) -> Result<MigrationProgress> {
+        const OLD: Map<u32, u32> = Map::new("numbers");
+        match (step.number, step.argument) {
+            (0, b"insert") => OLD.insert(cx, &1, &2)?,
+            (0, b"delete") => cx.delete_collection("numbers")?,
+            (0, b"rebuild") => {
+                OLD.migrate(cx, |row: u32| 2 * row)?;
+                PLAIN.migrate(cx, |row: u32| row)?;
+            }
+            (0, _) => OLD.migrate(cx, |row: u32| 2 * row)?,
+            _ => {
+                assert_eq!(KEPT.keys(cx, &1).count(), 0);
+                return Ok(MigrationProgress::Done);
+            }
+        }
+        Ok(MigrationProgress::More(Vec::new()))
+    }
+});
 
 struct Upgraded;
 
@@ -108,6 +129,15 @@ fn migration_reads_a_new_index_only_after_converting_its_table() {
     start().upgrade_to::<Reading>(b"convert").unwrap();
     let error = format!("{:?}", start().upgrade_to::<Reading>(b"").err().unwrap());
     assert!(error.contains("added") && error.contains("is not rebuilt yet"), "{error}");
+}
+
+#[test]
+fn migration_cannot_read_an_index_that_it_has_bypassed() {
+    start().upgrade_to::<Bypassing>(b"rebuild").unwrap();
+    for way in ["insert", "delete", "convert"] {
+        let error = format!("{:?}", start().upgrade_to::<Bypassing>(way.as_bytes()).err().unwrap());
+        assert!(error.contains("is not rebuilt yet"), "{way}: {error}");
+    }
 }
 
 #[test]
