@@ -9,6 +9,7 @@ pub(crate) mod dropped_fields;
 mod inspector;
 mod numbers;
 pub(crate) mod time;
+mod variants;
 
 use std::fmt;
 
@@ -108,6 +109,12 @@ pub trait Codec<T> {
         Self::encode(value)
     }
 
+    /// Returns true only if `T` is an enum, and `bytes` are certainly a variant that `T` lacks.
+    #[doc(hidden)]
+    fn __is_unknown_variant(_bytes: &[u8]) -> bool {
+        false
+    }
+
     /// Decodes the JSON with which an operator corrects a stored value.
     #[doc(hidden)]
     fn __from_operator(json: &str) -> Result<T, Malformed> {
@@ -158,6 +165,10 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for Json {
 
     fn __encode_stored(value: &T) -> Result<(Vec<u8>, T)> {
         to_stored_json(value)
+    }
+
+    fn __is_unknown_variant(bytes: &[u8]) -> bool {
+        variants::is_unknown::<T>(bytes)
     }
 
     fn __from_operator(json: &str) -> Result<T, Malformed> {
