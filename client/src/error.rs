@@ -146,7 +146,7 @@ fn describe_payload(payload: &[u8]) -> String {
 
 /// Returns the payload if it is one short line of text that is safe to print. An error may quote the input of other
 /// users, who must not be able to send control characters to this terminal.
-fn printable(payload: &[u8]) -> Option<&str> {
+pub(crate) fn printable(payload: &[u8]) -> Option<&str> {
     const BYTES_MAX: usize = 2048;
     let text = str::from_utf8(payload).ok()?;
     let changes_text_direction =

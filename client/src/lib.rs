@@ -87,6 +87,8 @@ pub use requests::{ServerRequest, ServerRequests};
 pub use transport::PlainNodeTransport;
 pub use transport::{CurveTransport, NodeConnection, PlainTransport, Transport, ZmqTransport};
 #[cfg(feature = "typed")]
-pub use typed::TypedCallError;
+pub use typed::{
+    OutcomeOf, StaleQueries, TypedCallError, TypedRequest, TypedRequests, UnreadableRequest,
+};
 #[cfg(feature = "typed")]
 pub use worker::Worker;

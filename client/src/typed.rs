@@ -3,18 +3,26 @@
 //! There are two ways to call a module. With `#[module]`, each function becomes a method of the client, through the
 //! trait `Caller`. `Client::call` and `Client::query` instead take a value of the module's type `Command` or `Query`.
 
+mod callers;
+mod requests;
+
 use futures::future::BoxFuture;
 use quorate_guest::{Caller, Codec, Error, Malformed, Module, NamedError, TypedCall};
 
-use crate::{AppliedCommand, CallError, CallRejection, Client, QueryAnswer, ServerRequest};
+pub use self::callers::{OutcomeOf, StaleQueries};
+pub use self::requests::{TypedRequest, TypedRequests, UnreadableRequest};
+use crate::error::printable;
+use crate::{
+    AppliedCommand, CallError, CallRejection, Client, QueryAnswer, ServerRequest, StaleQueryError,
+};
 
 /// Error of a typed call.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TypedCallError {
-    /// The call failed.
-    #[error(transparent)]
-    Call(#[from] CallError),
+    /// The call failed. A named error of the module is displayed as its message.
+    #[error("{}", self.named_message().unwrap_or_else(|| .0.to_string()))]
+    Call(CallError),
     /// The codec of the module cannot encode the command or query. Nothing was sent.
     #[error("the module's codec cannot encode the payload")]
     NotEncodable,
@@ -31,9 +39,36 @@ pub enum TypedCallError {
     /// partition. Nothing was sent.
     #[error("the function has no key; call it on one of `partitions()`")]
     NoKey,
+    /// A command was called on [`StaleQueries`] of a builder. Nothing was sent.
+    #[error("a command needs a session; connect the client first")]
+    NoSession,
+    /// No node has answered a query without a session.
+    #[error(transparent)]
+    Unanswered(StaleQueryError),
+}
+
+impl From<CallError> for TypedCallError {
+    fn from(error: CallError) -> Self {
+        Self::Call(error)
+    }
+}
+
+impl From<StaleQueryError> for TypedCallError {
+    fn from(error: StaleQueryError) -> Self {
+        match error {
+            StaleQueryError::Refused(error) => Self::Call(error),
+            other => Self::Unanswered(other),
+        }
+    }
 }
 
 impl TypedCallError {
+    /// Returns the message of a named error, if it is safe to print.
+    fn named_message(&self) -> Option<String> {
+        let error = self.module_error().filter(|error| error.name().is_some())?;
+        printable(error.message().as_bytes()).map(str::to_owned)
+    }
+
     /// Returns the error of the module as a variant of `E`, if it is one.
     ///
     /// ```
@@ -174,7 +209,8 @@ impl Client {
 }
 
 impl ServerRequest {
-    /// Decodes the payload as a request of module `M`.
+    /// Decodes the payload as a request of module `M`. Unlike [`typed`](crate::ServerRequests::typed), this also fails
+    /// for a kind of request that only a different version of the module has.
     ///
     /// ```no_run
     /// # use quorate_guest::{Malformed, Module};
