@@ -71,7 +71,8 @@ impl RequestHandlers {
 
     /// Sets the handler for a capability.
     ///
-    /// The handler must call [`ServerRequest::ack`]. Otherwise the request is delivered again.
+    /// The handler must call [`ServerRequest::ack`]. Otherwise the request is delivered again,
+    /// and so are the later requests of all capabilities.
     pub fn on<F>(
         mut self,
         capability: impl Into<String>,
@@ -111,7 +112,10 @@ impl RequestHandlers {
             tokio::select! {
                 biased;
                 Some(capability) = running.next() => {
-                    let next = waiting.get_mut(&capability).and_then(VecDeque::pop_front);
+                    let next = waiting.get_mut(&capability).and_then(|queue| {
+                        queue.retain(ServerRequest::is_open);
+                        queue.pop_front()
+                    });
                     match next {
                         Some(request) => running.push(self.handle(capability, request)),
                         None => drop(waiting.remove(&capability)),

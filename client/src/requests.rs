@@ -1,14 +1,23 @@
 //! Requests from the cluster to a client.
 
 use std::{
+    future::poll_fn,
     pin::Pin,
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
 };
 
 use quorate_protocol::RequestId;
 use tokio::sync::mpsc;
 
-use crate::session::SessionEvent;
+use crate::session::{DeliveryId, SessionEvent, SharedDeliveries};
+
+/// A request that the application has not taken from the stream yet.
+#[derive(Debug)]
+pub(crate) struct QueuedRequest {
+    pub(crate) id: DeliveryId,
+    pub(crate) created_at: i64,
+    pub(crate) payload: Vec<u8>,
+}
 
 /// Stream of requests from the cluster, in order. From
 /// [`Client::requests`](crate::Client::requests).
@@ -16,14 +25,24 @@ use crate::session::SessionEvent;
 /// The stream ends with the session, even if the reader holds a clone of the client.
 #[derive(Debug)]
 pub struct ServerRequests {
-    pub(crate) receiver: mpsc::UnboundedReceiver<ServerRequest>,
+    receiver: mpsc::UnboundedReceiver<QueuedRequest>,
+    deliveries: SharedDeliveries,
+    feedback: mpsc::UnboundedSender<SessionEvent>,
 }
 
 impl ServerRequests {
+    pub(crate) fn new(
+        receiver: mpsc::UnboundedReceiver<QueuedRequest>,
+        deliveries: SharedDeliveries,
+        feedback: mpsc::UnboundedSender<SessionEvent>,
+    ) -> Self {
+        Self { receiver, deliveries, feedback }
+    }
+
     /// Waits for the next request. Returns `None` once the session has ended or the client was
     /// dropped. Cancel-safe.
     pub async fn next(&mut self) -> Option<ServerRequest> {
-        self.receiver.recv().await
+        poll_fn(|context| futures::Stream::poll_next(Pin::new(&mut *self), context)).await
     }
 }
 
@@ -31,14 +50,27 @@ impl futures::Stream for ServerRequests {
     type Item = ServerRequest;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.receiver.poll_recv(context)
+        while let Some(queued) = ready!(self.receiver.poll_recv(context)) {
+            if self.deliveries.lock().is_open(queued.id) {
+                return Poll::Ready(Some(ServerRequest {
+                    id: queued.id.request,
+                    created_at: queued.created_at,
+                    payload: queued.payload,
+                    delivery: queued.id,
+                    deliveries: self.deliveries.clone(),
+                    feedback: Some(self.feedback.clone()),
+                }));
+            }
+        }
+        Poll::Ready(None)
     }
 }
 
 /// Request from the cluster to this client.
 ///
 /// The cluster keeps a request until the client acknowledges it with [`ServerRequest::ack`]. If a
-/// request is dropped before that, it is delivered again later.
+/// request is dropped before that, the stream goes back to it: after about ten seconds, the stream
+/// repeats this request and all later ones, even those that the program has acknowledged.
 #[derive(Debug)]
 pub struct ServerRequest {
     /// Number of the request within its session: 1, 2, 3, ...
@@ -48,9 +80,11 @@ pub struct ServerRequest {
     pub created_at: i64,
     /// Payload, defined by the module.
     pub payload: Vec<u8>,
+    delivery: DeliveryId,
+    deliveries: SharedDeliveries,
     /// Channel to the client's task, `None` after `ack`. It is unbounded, but at most 64 requests
     /// are delivered without an acknowledgement.
-    pub(crate) feedback: Option<mpsc::UnboundedSender<SessionEvent>>,
+    feedback: Option<mpsc::UnboundedSender<SessionEvent>>,
 }
 
 impl ServerRequest {
@@ -74,16 +108,21 @@ impl ServerRequest {
     pub fn ack(mut self) {
         if let Some(feedback) = self.feedback.take() {
             // Without a client, the cluster sends the request again when the session is resumed.
-            let _ = feedback.send(SessionEvent::RequestHandled(self.id));
+            let _ = feedback.send(SessionEvent::RequestHandled(self.delivery));
         }
+    }
+
+    /// Returns false if the request needs no handling now, for example because an earlier request was dropped.
+    pub(crate) fn is_open(&self) -> bool {
+        self.deliveries.lock().is_open(self.delivery)
     }
 }
 
 impl Drop for ServerRequest {
     fn drop(&mut self) {
-        if let Some(feedback) = self.feedback.take()
-            && feedback.send(SessionEvent::RequestDropped(self.id)).is_ok()
-        {
+        let Some(feedback) = self.feedback.take() else { return };
+        let has_rewound = self.deliveries.lock().rewind(self.delivery);
+        if has_rewound && !feedback.is_closed() {
             tracing::warn!(id = %self.id, "a request was dropped without an acknowledgement");
         }
     }

@@ -40,7 +40,6 @@ use tokio::{
 use self::{
     backoff::Backoff,
     commands::{CallReply, Commands},
-    delivery_tracker::DeliveryTracker,
     endpoints::Endpoints,
     keep_alive::KeepAlive,
     late_attempts::UnansweredAttempts,
@@ -54,6 +53,7 @@ use crate::{
 };
 
 pub(crate) use commands::QueuedCommand;
+pub(crate) use delivery_tracker::{DeliveryId, SharedDeliveries};
 pub(crate) use endpoints::is_endpoint;
 pub(crate) use pending_queries::{QueryKind, query_result};
 
@@ -114,9 +114,7 @@ pub(crate) enum SessionEvent {
         reply: CloseReply,
     },
     /// The application acknowledged a request.
-    RequestHandled(RequestId),
-    /// The application dropped a request without an acknowledgement.
-    RequestDropped(RequestId),
+    RequestHandled(DeliveryId),
     ConnectionOpened,
     /// The connection could not be opened, or it ended. `None` if it ended without an error.
     ConnectionLost(Option<TransportError>),
@@ -134,14 +132,13 @@ impl SessionEvent {
             Self::Query { kind: QueryKind::Module { .. }, .. } => ClientEventKind::QueryRequested,
             Self::Disconnect { .. } => ClientEventKind::DisconnectRequested,
             Self::Close { .. } => ClientEventKind::CloseRequested,
-            Self::RequestHandled(id) => ClientEventKind::RequestHandled(*id),
+            Self::RequestHandled(id) => ClientEventKind::RequestHandled(id.request),
             Self::ConnectionOpened => ClientEventKind::ConnectionOpened,
             Self::ConnectionLost(_) => ClientEventKind::ConnectionLost,
             Self::TimerFired => ClientEventKind::TimeoutsChecked,
             Self::Outcome { .. }
             | Self::Query { kind: QueryKind::Topology { .. }, .. }
             | Self::Pending { .. }
-            | Self::RequestDropped(_)
             | Self::Received(_) => return None,
         })
     }
@@ -155,7 +152,7 @@ pub(crate) enum SessionAction {
     /// Close the connection, or stop opening it.
     Disconnect,
     /// Give a request from the cluster to the application. `created_at` is in milliseconds since 1970.
-    Deliver { id: RequestId, created_at: i64, payload: Vec<u8> },
+    Deliver { id: DeliveryId, created_at: i64, payload: Vec<u8> },
 }
 
 #[derive(Debug)]
@@ -216,7 +213,7 @@ pub(crate) struct Session {
     commands: Commands,
     queries: PendingQueries,
     /// The requests from the cluster that the application has got, and has handled.
-    deliveries: DeliveryTracker,
+    deliveries: SharedDeliveries,
     actions: Vec<SessionAction>,
     /// `None` once the session has ended.
     events: Option<broadcast::Sender<ClientEvent>>,
@@ -250,7 +247,7 @@ impl Session {
                 config.reports_query_ids,
                 randomness::first_correlation(&mut *randomness),
             ),
-            deliveries: DeliveryTracker::default(),
+            deliveries: SharedDeliveries::default(),
             actions: Vec::new(),
             events: Some(events),
             topology: None,
@@ -273,6 +270,10 @@ impl Session {
 
     pub(crate) fn topology(&self) -> Option<&Topology> {
         self.topology.as_ref()
+    }
+
+    pub(crate) fn deliveries(&self) -> SharedDeliveries {
+        self.deliveries.clone()
     }
 
     pub(crate) fn has_ended(&self) -> bool {
@@ -327,12 +328,11 @@ impl Session {
             }
             SessionEvent::Close { deadline, reply } => self.close(now, deadline, reply),
             SessionEvent::RequestHandled(id) => {
-                let can_acknowledge_more = self.deliveries.handled(id);
+                let can_acknowledge_more = self.deliveries.lock().handled(id);
                 if can_acknowledge_more {
                     self.acknowledge();
                 }
             }
-            SessionEvent::RequestDropped(id) => self.deliveries.dropped(id),
             SessionEvent::ConnectionOpened => self.connection_opened(now),
             SessionEvent::ConnectionLost(error) => self.connection_lost(now, error),
             SessionEvent::Received(frame) => self.received(now, &frame),
@@ -359,7 +359,7 @@ impl Session {
             SessionPhase::Connected { keep_alive, must_acknowledge } => {
                 if *must_acknowledge {
                     *must_acknowledge = false;
-                    let up_to = self.deliveries.acknowledged();
+                    let up_to = self.deliveries.lock().acknowledged();
                     return Some(ClientMessage::Acknowledge { up_to });
                 }
                 if let Some(timestamp) = keep_alive.take_due() {
@@ -458,7 +458,7 @@ impl Session {
     /// Schedules an acknowledgement of the handled requests. Their ids begin at 1, so 0 means that there are none.
     fn acknowledge(&mut self) {
         if let SessionPhase::Connected { must_acknowledge, .. } = &mut self.phase {
-            *must_acknowledge = self.deliveries.acknowledged() != RequestId(0);
+            *must_acknowledge = self.deliveries.lock().acknowledged() != RequestId(0);
         }
     }
 }

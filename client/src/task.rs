@@ -13,8 +13,9 @@ use tokio::{
 };
 
 use crate::{
-    ClientEvent, ConnectionState, NodeConnection, Randomness, ServerRequest, ServerRequests,
-    Topology, Transport, TransportError,
+    ClientEvent, ConnectionState, NodeConnection, Randomness, ServerRequests, Topology, Transport,
+    TransportError,
+    requests::QueuedRequest,
     session::{Session, SessionAction, SessionConfig, SessionCredentials, SessionEvent},
 };
 
@@ -53,12 +54,12 @@ pub(crate) fn start(
     let (state, state_receiver) = watch::channel(session.state());
     let (credentials, credentials_receiver) = watch::channel(session.credentials());
     let (topology, topology_receiver) = watch::channel(None);
+    let stream = ServerRequests::new(receiver, session.deliveries(), feedback);
     let task = ClientTask {
         session,
         transport,
         connection: ConnectionSlot::Empty,
         calls: queued_calls,
-        feedback,
         acknowledgements,
         requests: Some(requests),
         state,
@@ -72,7 +73,7 @@ pub(crate) fn start(
         credentials: credentials_receiver,
         topology: topology_receiver,
         events: weak_events,
-        requests: Arc::new(Mutex::new(Some(ServerRequests { receiver }))),
+        requests: Arc::new(Mutex::new(Some(stream))),
     }
 }
 
@@ -81,11 +82,9 @@ struct ClientTask {
     transport: Arc<dyn Transport>,
     connection: ConnectionSlot,
     calls: mpsc::Receiver<SessionEvent>,
-    /// Cloned into each [`ServerRequest`], to report that the application has handled it.
-    feedback: mpsc::UnboundedSender<SessionEvent>,
     acknowledgements: mpsc::UnboundedReceiver<SessionEvent>,
     /// `None` once the session has ended.
-    requests: Option<mpsc::UnboundedSender<ServerRequest>>,
+    requests: Option<mpsc::UnboundedSender<QueuedRequest>>,
     state: watch::Sender<ConnectionState>,
     credentials: watch::Sender<Option<SessionCredentials>>,
     topology: watch::Sender<Option<Topology>>,
@@ -161,12 +160,9 @@ impl ClientTask {
                 }
                 SessionAction::Disconnect => self.connection = ConnectionSlot::Empty,
                 SessionAction::Deliver { id, created_at, payload } => {
-                    let feedback = Some(self.feedback.clone());
-                    let request = ServerRequest { id, created_at, payload, feedback };
                     if let Some(requests) = &self.requests {
-                        // If the application dropped the stream, this drops the request, which
-                        // reports it as not handled.
-                        let _ = requests.send(request);
+                        // Fails if the application has dropped the stream. The cluster then keeps the request.
+                        let _ = requests.send(QueuedRequest { id, created_at, payload });
                     }
                 }
             }

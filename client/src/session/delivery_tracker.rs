@@ -1,19 +1,24 @@
-//! Delivery of requests from the cluster to the application: once, in order, and with cumulative
-//! acknowledgements.
+//! Delivery of requests from the cluster to the application: in order, and with cumulative acknowledgements.
+//!
+//! If the application drops a request, the stream *rewinds*: the tracker forgets this request and all later ones.
+//! The node sends them again, because they are not acknowledged.
 
-use std::collections::BTreeSet;
+use std::{
+    collections::VecDeque,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
 
 use quorate_protocol::{RequestId, v2::ReceivedRequest};
 
 /// Most requests that are delivered without an acknowledgement. A node sends at most 10, so only a
 /// node that breaks the protocol reaches this limit.
-const UNACKNOWLEDGED_MAX: u64 = 64;
+const UNACKNOWLEDGED_MAX: usize = 64;
 
 /// Treatment of a received request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Delivery {
     /// Give the request to the application.
-    Deliver,
+    Deliver(DeliveryId),
     /// Repeat the acknowledgement, which the cluster has not received.
     AcknowledgeAgain,
     /// Ignore the request, because the application has it already or an earlier one is missing. The
@@ -21,16 +26,38 @@ pub(super) enum Delivery {
     Ignore,
 }
 
+/// Tells apart the deliveries of a request before and after a rewind.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct DeliveryId {
+    pub(crate) request: RequestId,
+    /// Number of rewinds before this delivery.
+    pub(crate) rewinds: u64,
+}
+
+#[derive(Debug)]
+struct OpenDelivery {
+    id: DeliveryId,
+    is_handled: bool,
+}
+
+/// The tracker, shared by the client's task and the application. A drop must rewind the stream at once, because the
+/// application may ask for the next request before the task runs again.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct SharedDeliveries(Arc<Mutex<DeliveryTracker>>);
+
+impl SharedDeliveries {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, DeliveryTracker> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
 #[derive(Debug, Default)]
-pub(super) struct DeliveryTracker {
-    /// Id of the last delivered request.
-    delivered: u64,
+pub(crate) struct DeliveryTracker {
     /// All requests up to this id are acknowledged.
     acknowledged: u64,
-    /// Handled requests that wait for the acknowledgement of an earlier one.
-    handled: BTreeSet<u64>,
-    /// Requests that the application dropped. They are delivered again.
-    dropped: BTreeSet<u64>,
+    /// The delivered requests after `acknowledged`, in order and without gaps.
+    open: VecDeque<OpenDelivery>,
+    rewinds: u64,
     /// The session was continued, and no request has arrived over the new connection yet.
     is_new_connection: bool,
     newest: Option<ReceivedRequest>,
@@ -58,12 +85,16 @@ impl DeliveryTracker {
         if id <= self.acknowledged {
             return Delivery::AcknowledgeAgain;
         }
-        if id == self.delivered + 1 && id - self.acknowledged <= UNACKNOWLEDGED_MAX {
-            self.delivered = id;
-            self.newest = Some(received);
-            return Delivery::Deliver;
+        let is_next = id - self.acknowledged == self.open.len() as u64 + 1;
+        if !is_next || self.open.len() == UNACKNOWLEDGED_MAX {
+            return Delivery::Ignore;
         }
-        if self.dropped.remove(&id) { Delivery::Deliver } else { Delivery::Ignore }
+        if self.newest.is_none_or(|newest| newest.request < received.request) {
+            self.newest = Some(received);
+        }
+        let id = DeliveryId { request: received.request, rewinds: self.rewinds };
+        self.open.push_back(OpenDelivery { id, is_handled: false });
+        Delivery::Deliver(id)
     }
 
     /// Records that another connection serves the session.
@@ -73,35 +104,40 @@ impl DeliveryTracker {
 
     fn acknowledge_up_to(&mut self, id: u64) {
         self.acknowledged = self.acknowledged.max(id);
-        self.delivered = self.delivered.max(id);
-        self.handled.retain(|handled| *handled > id);
-        self.dropped.retain(|dropped| *dropped > id);
+        self.open.retain(|open| open.id.request.0 > id);
         self.advance();
     }
 
     fn advance(&mut self) {
-        while self.handled.remove(&(self.acknowledged + 1)) {
+        while self.open.pop_front_if(|open| open.is_handled).is_some() {
             self.acknowledged += 1;
         }
     }
 
-    /// Records that the application has handled a request. Returns true if there is something new
-    /// to acknowledge.
-    pub(super) fn handled(&mut self, id: RequestId) -> bool {
-        if id.0 <= self.acknowledged {
-            return false;
-        }
-        self.handled.insert(id.0);
-        let before = self.acknowledged;
-        self.advance();
-        self.acknowledged > before
+    fn position(&self, id: DeliveryId) -> Option<usize> {
+        self.open.iter().position(|open| open.id == id)
     }
 
-    /// Records that the application dropped a request without an acknowledgement.
-    pub(super) fn dropped(&mut self, id: RequestId) {
-        if id.0 > self.acknowledged {
-            self.dropped.insert(id.0);
-        }
+    /// Returns false if a rewind has cancelled the delivery, or if its request is acknowledged.
+    pub(crate) fn is_open(&self, id: DeliveryId) -> bool {
+        self.position(id).is_some()
+    }
+
+    /// Records that the application has handled a request. Returns true if there is something new
+    /// to acknowledge.
+    pub(super) fn handled(&mut self, id: DeliveryId) -> bool {
+        let Some(position) = self.position(id) else { return false };
+        self.open[position].is_handled = true;
+        self.advance();
+        position == 0
+    }
+
+    /// Rewinds the stream to a request that the application has dropped. Returns false if the delivery is not open.
+    pub(crate) fn rewind(&mut self, id: DeliveryId) -> bool {
+        let Some(position) = self.position(id) else { return false };
+        self.open.truncate(position);
+        self.rewinds += 1;
+        true
     }
 }
 
@@ -111,6 +147,11 @@ mod tests {
         Delivery::{AcknowledgeAgain, Deliver, Ignore},
         *,
     };
+
+    /// Returns the delivery of a request before any rewind.
+    fn first(id: u64) -> DeliveryId {
+        DeliveryId { request: RequestId(id), rewinds: 0 }
+    }
 
     fn received(
         tracker: &mut DeliveryTracker,
@@ -125,10 +166,10 @@ mod tests {
         let mut tracker = DeliveryTracker::default();
         assert_eq!(
             received(&mut tracker, [2, 1, 3, 2, 2]),
-            [Ignore, Deliver, Ignore, Deliver, Ignore]
+            [Ignore, Deliver(first(1)), Ignore, Deliver(first(2)), Ignore]
         );
         assert_eq!(tracker.acknowledged(), RequestId(0));
-        assert!(tracker.handled(RequestId(1)));
+        assert!(tracker.handled(first(1)));
         assert_eq!(received(&mut tracker, [0, 1, 2]), [AcknowledgeAgain, AcknowledgeAgain, Ignore]);
     }
 
@@ -136,29 +177,43 @@ mod tests {
     fn acknowledgement_covers_only_handled_requests() {
         let mut tracker = DeliveryTracker::default();
         received(&mut tracker, 1..=3);
-        assert!(!tracker.handled(RequestId(3)));
+        assert!(!tracker.handled(first(3)));
         assert_eq!(tracker.acknowledged(), RequestId(0));
-        assert!(tracker.handled(RequestId(1)));
+        assert!(tracker.handled(first(1)));
         assert_eq!(tracker.acknowledged(), RequestId(1));
-        assert!(tracker.handled(RequestId(2)));
+        assert!(tracker.handled(first(2)));
         assert_eq!(tracker.acknowledged(), RequestId(3));
-        assert!(!tracker.handled(RequestId(2)));
+        assert!(!tracker.handled(first(2)));
     }
 
     #[test]
-    fn dropped_request_is_delivered_again() {
+    fn rewind_cancels_only_the_later_deliveries() {
         let mut tracker = DeliveryTracker::default();
-        received(&mut tracker, 1..=2);
-        tracker.dropped(RequestId(1));
-        assert_eq!(received(&mut tracker, [2, 1, 1]), [Ignore, Deliver, Ignore]);
+        received(&mut tracker, 1..=5);
+        tracker.handled(first(3));
+        assert!(tracker.rewind(first(2)));
+        let again = |id| DeliveryId { rewinds: 1, ..first(id) };
+        assert_eq!(received(&mut tracker, [6, 1, 2]), [Ignore, Ignore, Deliver(again(2))]);
+        assert_eq!(tracker.newest().unwrap().request, RequestId(5));
+        assert_eq!(received(&mut tracker, 3..=5), [3, 4, 5].map(again).map(Deliver));
+        // The application still has the cancelled deliveries of 4 and 5.
+        assert!(!tracker.handled(first(4)));
+        assert!(!tracker.rewind(first(5)));
+        for id in [first(1), again(2), again(3)] {
+            assert!(tracker.handled(id));
+            assert_eq!(tracker.acknowledged(), id.request);
+        }
     }
 
     #[test]
     fn resumed_session_begins_with_the_first_request_of_the_node() {
         let mut tracker = DeliveryTracker::default();
         tracker.connected();
-        assert_eq!(received(&mut tracker, [7, 8, 10]), [Deliver, Deliver, Ignore]);
-        assert!(tracker.handled(RequestId(7)));
+        assert_eq!(
+            received(&mut tracker, [7, 8, 10]),
+            [Deliver(first(7)), Deliver(first(8)), Ignore]
+        );
+        assert!(tracker.handled(first(7)));
         assert_eq!(tracker.acknowledged(), RequestId(7));
     }
 
@@ -168,19 +223,18 @@ mod tests {
     fn acknowledgements_of_another_process_count() {
         let mut tracker = DeliveryTracker::default();
         received(&mut tracker, 1..=6);
-        tracker.dropped(RequestId(1));
-        tracker.handled(RequestId(2));
-        tracker.handled(RequestId(5));
+        tracker.handled(first(2));
+        tracker.handled(first(5));
         tracker.connected();
         assert_eq!(
             received(&mut tracker, [5, 6, 7, 8]),
-            [AcknowledgeAgain, Ignore, Deliver, Deliver]
+            [AcknowledgeAgain, Ignore, Deliver(first(7)), Deliver(first(8))]
         );
         assert_eq!(tracker.acknowledged(), RequestId(5));
         // The application still has these requests, but it does not matter any more.
-        assert!(!tracker.handled(RequestId(3)));
-        tracker.dropped(RequestId(4));
-        assert!(tracker.handled(RequestId(6)));
+        assert!(!tracker.handled(first(3)));
+        assert!(!tracker.rewind(first(4)));
+        assert!(tracker.handled(first(6)));
         assert_eq!(tracker.acknowledged(), RequestId(6));
     }
 
@@ -188,11 +242,11 @@ mod tests {
     fn reconnect_delivers_no_request_twice() {
         let mut tracker = DeliveryTracker::default();
         received(&mut tracker, 1..=3);
-        tracker.handled(RequestId(3));
+        tracker.handled(first(3));
         tracker.connected();
         assert_eq!(received(&mut tracker, [1, 2, 3]), [Ignore; 3]);
-        assert!(tracker.handled(RequestId(1)));
-        assert!(tracker.handled(RequestId(2)));
+        assert!(tracker.handled(first(1)));
+        assert!(tracker.handled(first(2)));
         assert_eq!(tracker.acknowledged(), RequestId(3));
     }
 
@@ -200,6 +254,6 @@ mod tests {
     fn unacknowledged_requests_are_limited() {
         let mut tracker = DeliveryTracker::default();
         let deliveries = received(&mut tracker, 1..=1000);
-        assert_eq!(deliveries.iter().filter(|delivery| **delivery == Deliver).count(), 64);
+        assert_eq!(deliveries.iter().filter(|delivery| **delivery != Ignore).count(), 64);
     }
 }

@@ -68,7 +68,7 @@ impl Session {
                 timeout_ms,
                 ..
             } if nonce == expected && self.credentials.is_some() => {
-                self.deliveries.connected();
+                self.deliveries.lock().connected();
                 self.session_granted(now, generation, last_executed, timeout_ms);
             }
             ServerMessage::SessionRejected { nonce, reason, leader, message }
@@ -283,8 +283,9 @@ impl Session {
 
     /// Handles a message from the module to this client.
     fn request_received(&mut self, id: RequestId, created_at: i64, payload: Vec<u8>) {
-        match self.deliveries.received(ReceivedRequest { request: id, created_at }) {
-            Delivery::Deliver => {
+        let delivery = self.deliveries.lock().received(ReceivedRequest { request: id, created_at });
+        match delivery {
+            Delivery::Deliver(id) => {
                 self.actions.push(SessionAction::Deliver { id, created_at, payload })
             }
             Delivery::AcknowledgeAgain => self.acknowledge(),

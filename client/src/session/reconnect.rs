@@ -155,7 +155,7 @@ impl Session {
             Some(SessionCredentials { session, secret }) => {
                 // Name the newest message that this client has received from the module. If the cluster does not know
                 // that message, it has lost data.
-                let received = self.deliveries.newest();
+                let received = self.deliveries.lock().newest();
                 ClientMessage::ContinueSession { session, secret, nonce, received }
             }
             None => ClientMessage::CreateSession {

@@ -135,6 +135,48 @@ async fn handlers_run_concurrently_and_each_keeps_the_order() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn no_request_overtakes_a_dropped_request() {
+    let (client, node, _nodes) = connected().await;
+    let mut requests = client.requests().unwrap();
+    request(&node, 1, "assign").await;
+    request(&node, 2, "revoke").await;
+    // The paused clock advances only once both requests wait in the stream.
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    drop(requests.next().await);
+    for id in [3, 1, 2, 3] {
+        request(&node, id, "").await;
+    }
+    for id in 1..=3 {
+        let request = requests.next().await.unwrap();
+        assert_eq!(request.id, RequestId(id));
+        request.ack();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn handler_keeps_the_order_after_a_failure() {
+    let (client, node, _nodes) = connected().await;
+    let (done, mut handled) = tokio::sync::mpsc::unbounded_channel();
+    let handlers = RequestHandlers::new(capability).on("shard", move |request| {
+        let done = done.clone();
+        async move {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            if request.payload != b"shard fails" {
+                done.send(request.id.0).unwrap();
+                request.ack();
+            }
+        }
+    });
+    tokio::spawn(handlers.serve(client.requests().unwrap()));
+    for first in ["shard fails", "shard works"] {
+        request(&node, 1, first).await;
+        request(&node, 2, "shard works").await;
+        tokio::time::sleep(Duration::from_secs(3)).await;
+    }
+    assert_eq!([handled.try_recv(), handled.try_recv()], [Ok(1), Ok(2)]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn request_without_a_handler_stops_serving() {
     let (client, node, _nodes) = connected().await;
     let handlers =

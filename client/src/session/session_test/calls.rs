@@ -297,7 +297,8 @@ fn reconnect_repeats_the_acknowledgement() {
         created_at: 5,
         payload: vec![],
     };
-    let deliver = |id| SessionAction::Deliver { id: RequestId(id), created_at: 5, payload: vec![] };
+    let delivery = |id| crate::session::DeliveryId { request: RequestId(id), rewinds: 0 };
+    let deliver = |id| SessionAction::Deliver { id: delivery(id), created_at: 5, payload: vec![] };
     // Request 3 comes out of order, and request 1 comes twice. Only 1 and 2 are delivered.
     for id in [1, 3, 2, 1] {
         test.receive(request(id));
@@ -305,9 +306,9 @@ fn reconnect_repeats_the_acknowledgement() {
     assert_eq!(test.actions(), [deliver(1), deliver(2)]);
     assert_eq!(test.sent(), []);
     // An acknowledgement covers all earlier requests, so that of 2 must wait for 1.
-    test.event(SessionEvent::RequestHandled(RequestId(2)));
+    test.event(SessionEvent::RequestHandled(delivery(2)));
     assert_eq!(test.sent(), []);
-    test.event(SessionEvent::RequestHandled(RequestId(1)));
+    test.event(SessionEvent::RequestHandled(delivery(1)));
     let acknowledge = [ClientMessage::Acknowledge { up_to: RequestId(2) }];
     assert_eq!(test.sent(), acknowledge);
     // The acknowledgement may have been lost with the old connection.
