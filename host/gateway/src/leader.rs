@@ -21,7 +21,7 @@ use super::reserved::WORKER_CAPABILITY;
 use super::source::Source;
 
 /// Time in which a *worker*, a client that runs jobs for the module, must reconnect after it has closed its connection.
-const WORKER_RETURN_TIME: Duration = Duration::from_secs(4);
+pub(super) const WORKER_RETURN_TIME: Duration = Duration::from_secs(4);
 
 /// Borrows the parts of the gateway that a leader needs.
 pub(super) struct Leader<'a> {

@@ -39,6 +39,7 @@ mod clients;
 mod connections;
 pub mod conversion_query;
 pub mod converter;
+mod deadline_query;
 mod deadlines;
 pub mod description;
 mod entry_results;

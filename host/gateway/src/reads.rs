@@ -14,7 +14,9 @@ use super::Gateway;
 use super::client_socket::ConnectionId;
 use super::clients::Clients;
 use super::handle::{CloseRefused, CloseReply, send_reply};
+use super::module_queries::Asker;
 use super::query_scheduler::PendingQuery;
+use super::reserved::session_in_deadline_query;
 use super::session_opening::Opening;
 
 /// Maximum number of ReadIndex rounds that run at the same time.
@@ -129,7 +131,12 @@ impl Gateway {
                 continue;
             }
             match read {
-                PendingRead::Query(query) => self.accept_query(query),
+                PendingRead::Query(query) => match session_in_deadline_query(&query.payload) {
+                    Some(session) if matches!(query.asker, Asker::Client(_)) => {
+                        leader.answer_deadline_query(query, session);
+                    }
+                    _ => self.accept_query(query),
+                },
                 PendingRead::OpenSession { connection, nonce, opening } => {
                     leader.open_confirmed_session(connection, nonce, opening);
                 }

@@ -5,16 +5,18 @@
 //! `quorate.`. To `core`, these are ordinary data. The gateway reads a few of them, so the names here must match those
 //! in both libraries.
 //!
-//! The gateway also intercepts three queries of clients, which never reach the module:
+//! The gateway also intercepts four queries of clients, which never reach the module:
 //!
 //! | payload | answered in |
 //! |---|---|
 //! | `{"quorate.describe":null}` | `description.rs` |
 //! | `{"quorate.convert":...}` | `conversion_query.rs` |
 //! | `{"quorate.after":INDEX}` | `waiting_queries.rs` |
+//! | `{"quorate.deadline":"SESSION"}` | `deadline_query.rs` |
 
 use quorate_core::context::MODULE_DATA;
 use quorate_core::state::{Fault, Order, StateView, Visit};
+use quorate_protocol::SessionId;
 use quorate_schema::Place;
 
 /// The key of the module's data under which the library stores the [`Place`] of the cluster: which partition of its
@@ -34,6 +36,7 @@ pub(crate) const WORKER_CAPABILITY: &str = "work-on";
 pub const DESCRIBE_QUERY: &[u8] = br#"{"quorate.describe":null}"#;
 pub(crate) const CONVERT_QUERY_PREFIX: &[u8] = br#"{"quorate.convert":"#;
 const AFTER_QUERY_PREFIX: &[u8] = br#"{"quorate.after":"#;
+const DEADLINE_QUERY_PREFIX: &str = r#"{"quorate.deadline":""#;
 const RESERVED_QUERY_PREFIX: &[u8] = br#"{"quorate."#;
 
 /// Returns true for a query that Quorate's own programs send, such as a relay or the CLI.
@@ -52,6 +55,17 @@ pub(crate) fn relay_function(payload: &[u8]) -> Option<&'static str> {
 pub(crate) fn index_in_after_query(payload: &[u8]) -> Option<u64> {
     let digits = payload.strip_prefix(AFTER_QUERY_PREFIX)?.strip_suffix(b"}")?;
     str::from_utf8(digits).ok()?.parse().ok()
+}
+
+/// Returns the query for the milliseconds in which a session certainly does not expire. It must not be stale.
+pub fn deadline_query(session: SessionId) -> Vec<u8> {
+    format!("{DEADLINE_QUERY_PREFIX}{session}\"}}").into_bytes()
+}
+
+/// Returns the session in a [`deadline_query`], or `None` for any other payload.
+pub(crate) fn session_in_deadline_query(payload: &[u8]) -> Option<SessionId> {
+    let session = payload.strip_prefix(DEADLINE_QUERY_PREFIX.as_bytes())?.strip_suffix(b"\"}")?;
+    str::from_utf8(session).ok()?.parse().ok()
 }
 
 /// Returns the place that the library has stored.

@@ -42,7 +42,7 @@ pub(super) struct LiveSession {
     pub(super) generation: Generation,
     pub(super) connection: Option<ConnectionId>,
     /// True while the expiry of the session is proposed, and has no result yet.
-    is_expiring: bool,
+    pub(super) is_expiring: bool,
     /// An administrator has closed the session, and its client is not told yet.
     pub(super) is_closed_by_administrator: bool,
     outbox: OutboxCursor,

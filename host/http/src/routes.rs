@@ -58,6 +58,8 @@ pub(crate) enum Route {
     Ack,
     /// Closes the session of a stream.
     Close,
+    /// Tells how long such a session certainly lasts.
+    Deadline,
     Schema,
     OpenApi,
 }
@@ -76,6 +78,7 @@ impl Route {
             "stream" => Some(Self::Stream),
             "ack" => Some(Self::Ack),
             "close" => Some(Self::Close),
+            "deadline" => Some(Self::Deadline),
             "schema" => Some(Self::Schema),
             _ => None,
         }
@@ -89,7 +92,12 @@ impl Route {
     fn is_open_to_users(self) -> bool {
         match self {
             Self::Call | Self::Query | Self::Calls | Self::Live => true,
-            Self::Stream | Self::Ack | Self::Close | Self::Schema | Self::OpenApi => false,
+            Self::Stream
+            | Self::Ack
+            | Self::Close
+            | Self::Deadline
+            | Self::Schema
+            | Self::OpenApi => false,
         }
     }
 
@@ -122,7 +130,7 @@ pub(crate) fn metrics_label(route: Option<Route>) -> &'static str {
         Some(Route::Stream) => "stream",
         Some(Route::Ack) => "ack",
         Some(Route::Close) => "close",
-        Some(Route::Schema | Route::OpenApi) | None => "other",
+        Some(Route::Deadline | Route::Schema | Route::OpenApi) | None => "other",
     }
 }
 
@@ -205,6 +213,7 @@ pub(crate) async fn dispatch(
         Route::Stream => Box::pin(streams::open(Arc::clone(api), request)).await,
         Route::Ack => Ok(streams::acknowledge(api, request.body)?.into_response()),
         Route::Close => Ok(Box::pin(streams::close(api, request)).await?.into_response()),
+        Route::Deadline => Box::pin(streams::deadline(api, request)).await,
         Route::Schema => Ok(Box::pin(schema::schema(api)).await?.into_response()),
         Route::OpenApi => Ok(Box::pin(schema::openapi(api)).await?.into_response()),
     }
@@ -226,7 +235,7 @@ fn check_access(sender: &Sender, route: Route, headers: &HeaderMap) -> Result<()
 
 fn no_such_path() -> Problem {
     let paths = "the paths are /v1/call, /v1/query, /v1/calls, /v1/live, /v1/stream, /v1/ack, \
-                 /v1/close, /v1/schema and /openapi.json";
+                 /v1/close, /v1/deadline, /v1/schema and /openapi.json";
     Problem::new(StatusCode::NOT_FOUND, "not-found", "no such path", paths)
 }
 

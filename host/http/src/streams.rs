@@ -9,9 +9,10 @@
 //! node holds the reader's session.
 //!
 //! This file opens and closes sessions. `streams/events.rs` sends the events, and `streams/acknowledgements.rs` serves
-//! `/v1/ack`.
+//! `/v1/ack`. `streams/deadline.rs` tells a reader how long its session lasts.
 
 mod acknowledgements;
+mod deadline;
 mod events;
 
 use std::collections::VecDeque;
@@ -33,6 +34,7 @@ use tokio::sync::Semaphore;
 
 use self::acknowledgements::AcknowledgedStreams;
 pub(crate) use self::acknowledgements::acknowledge;
+pub(crate) use self::deadline::deadline;
 use self::events::{EventId, EventStream};
 use crate::api::{Api, StartedApi};
 use crate::attempts::BEHIND;
