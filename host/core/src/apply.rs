@@ -29,7 +29,7 @@ use crate::overlay::Overlay;
 use crate::records::{
     ActiveModule, FeatureLevels, MembershipPlan, Migration, NotActivated, Record, StateMeta, read,
 };
-use crate::result::{EndReason, OperationResult, Refusal, Shortage};
+use crate::result::{EndReason, OperationResult, Refusal, Response, Shortage};
 use crate::split::{self, Split, SplitFailure, views};
 use crate::state::{Fault, KeyRange, Poison, StateView, Value};
 use crate::{keys, levels};
@@ -78,6 +78,8 @@ pub struct EntryResult {
     pub writes: BTreeMap<Vec<u8>, Option<Value>>,
     /// Result of each operation.
     pub results: Vec<OperationResult>,
+    /// The outputs of the operations that have any, by their position.
+    pub outputs: BTreeMap<u32, Vec<Output>>,
     /// Events that the leader needs in addition to the results.
     pub events: Vec<ApplyEvent>,
     /// Rolling hash after the entry.
@@ -87,6 +89,18 @@ pub struct EntryResult {
     /// Range of keys whose data the nodes must now compare with each other. An empty end means the end of all keys.
     pub consistency_check: Option<KeyRange>,
     pub stats: ApplyStats,
+}
+
+/// An action or failure of the module that an operation shows besides its result. Trials of a new module compare these.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Output {
+    Request {
+        session: SessionId,
+        payload: Value,
+    },
+    SessionClosed(SessionId),
+    /// A hook or timer has trapped, or has returned an error.
+    HookFailed(Response),
 }
 
 /// Change of a session or timer that the results do not show.
@@ -233,6 +247,7 @@ struct EntryExecutor<'a> {
     ending: VecDeque<(SessionId, EndReason)>,
     consistency_check: Option<KeyRange>,
     events: Vec<ApplyEvent>,
+    outputs: BTreeMap<u32, Vec<Output>>,
     stats: ApplyStats,
     meter: Option<Arc<dyn Meter>>,
 }
@@ -339,6 +354,7 @@ impl<'a> EntryExecutor<'a> {
             ending: VecDeque::new(),
             consistency_check: None,
             events: Vec::new(),
+            outputs: BTreeMap::new(),
             stats: ApplyStats::default(),
             meter,
         })
@@ -547,6 +563,7 @@ impl<'a> EntryExecutor<'a> {
             time_us: self.meta.time_us,
             writes: writes.into_writes(),
             results,
+            outputs: self.outputs,
             events: self.events,
             hash: self.meta.hash,
             consistency_check: self.consistency_check,

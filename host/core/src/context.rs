@@ -5,6 +5,7 @@
 //! entry, and the state before the entry. This file checks all limits of a call, for every kind of
 //! module.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -134,6 +135,10 @@ pub struct CallContext {
     operation: Option<OperationId>,
     /// Name of the client that makes a call without a session.
     client: Option<String>,
+    /// False below the level [`LIVE_SESSIONS`](crate::levels::LIVE_SESSIONS).
+    shows_sessions: bool,
+    /// The sessions that have begun (true) or ended (false) in this entry.
+    changed_sessions: BTreeMap<SessionId, bool>,
 }
 
 /// The point at which a step is spent.
@@ -169,6 +174,8 @@ impl CallContext {
             meter: None,
             operation: None,
             client: None,
+            shows_sessions: true,
+            changed_sessions: BTreeMap::new(),
         }
     }
 
@@ -180,6 +187,23 @@ impl CallContext {
     /// Leaves [`RECORD_BYTES`] out of the limits, as release 0.1.0 did ([`FIRST`](crate::levels::FIRST)).
     pub(crate) fn count_only_data(&mut self) {
         self.record_bytes = 0;
+    }
+
+    /// Returns true if the module may use [`CallContext::is_session_live`].
+    pub fn shows_sessions(&self) -> bool {
+        self.shows_sessions
+    }
+
+    pub(crate) fn set_shows_sessions(&mut self, shows_sessions: bool) {
+        self.shows_sessions = shows_sessions;
+    }
+
+    pub(crate) fn note_session_start(&mut self, session: SessionId) {
+        self.changed_sessions.insert(session, true);
+    }
+
+    pub(crate) fn note_session_end(&mut self, session: SessionId) {
+        self.changed_sessions.insert(session, false);
     }
 
     /// Sets the meter that measures the time in host functions.
@@ -281,6 +305,19 @@ impl CallContext {
         }
         let profile: Option<SessionProfile> = records::read(&*self.base, &keys::profile(session))?;
         Ok(profile.and_then(|profile| profile.client().map(str::to_owned)))
+    }
+
+    /// Returns true if a session has begun and not ended, even if the module has not handled these events yet.
+    ///
+    /// # Errors
+    /// [`Trap::NotAllowed`] with [`Access::Nothing`].
+    pub fn is_session_live(&self, session: SessionId) -> Result<bool, CallError> {
+        let _guard = self.measure();
+        self.require(Access::Reads)?;
+        match self.changed_sessions.get(&session) {
+            Some(is_live) => Ok(*is_live),
+            None => Ok(self.base.get(&keys::profile(session))?.is_some()),
+        }
     }
 
     /// Sets a key of the module.

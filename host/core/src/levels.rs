@@ -24,6 +24,7 @@
 //! | | request ids between nodes; see [`TRACE_IDS`] |
 //! | | steps that end by their work; see [`STEPS`] |
 //! | | the leader says which indexes are valid; see [`VALID_INDEXES`] |
+//! | | a module can ask whether a session lives; see [`LIVE_SESSIONS`] |
 
 /// Level of release 0.1.0. It differs from the next level in these rules:
 ///
@@ -106,6 +107,13 @@ pub const VALID_INDEXES: u32 = 9;
 
 /// Level from which a [step](crate::step) has higher limits than a command, and can ask when it should end.
 pub const STEPS: u32 = 9;
+
+/// Level that adds these rules for sessions:
+///
+/// - A module can ask whether a session lives.
+/// - A session stays if the new module fails at it after an upgrade or rollback.
+/// - A reinstall ends each session that has got a request.
+pub const LIVE_SESSIONS: u32 = 9;
 
 /// Newest level that this release supports.
 pub const NEWEST: u32 = 9;

@@ -77,6 +77,8 @@ pub struct CallHeader {
     /// Set while a split keeps commands waiting. Only the relay, which carries messages between clusters, may then run
     /// commands. This is bit 0 of the flags.
     pub is_frozen: bool,
+    /// Set if the module may ask whether a session lives. This is bit 3 of the flags.
+    pub shows_sessions: bool,
 }
 
 impl CallHeader {
@@ -90,7 +92,8 @@ impl CallHeader {
         input.extend_from_slice(&self.session.map_or([0; 16], |session| session.0));
         input.push(u8::from(self.session.is_some()));
         input.push(tag);
-        input.extend_from_slice(&u64::from(self.is_frozen).to_le_bytes());
+        let flags = u64::from(self.is_frozen) | u64::from(self.shows_sessions) << 3;
+        input.extend_from_slice(&flags.to_le_bytes());
         write_body(&mut input);
         input
     }

@@ -317,7 +317,7 @@ impl QueryTarget {
     pub fn of(state: &dyn StateView, index: u64, time_us: u64) -> Result<Option<Self>, Fault> {
         let Some(active) = active_module(state)? else { return Ok(None) };
         let time_us = time_us.max(meta(state)?.time_us);
-        let header = CallHeader { time_us, index, ..CallHeader::default() };
+        let header = CallHeader { time_us, index, shows_sessions: true, ..CallHeader::default() };
         Ok(Some(Self { module: active.hash, limits: limits(state)?, header }))
     }
 

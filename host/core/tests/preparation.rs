@@ -159,13 +159,34 @@ fn replay_continues_in_the_next_entry_while_commands_wait() {
     assert_eq!(session_calls(&machine), expected);
 }
 
+/// Returns a machine at this level, with session 1.
+fn with_session_at(level: u32) -> Machine {
+    let mut machine = Machine::at_first_level();
+    machine.one(raise_level(level));
+    machine.one(create(1));
+    machine
+}
+
 #[test]
-fn session_ends_if_the_module_fails_at_it() {
-    let mut machine = Machine::in_use();
-    machine.one(command(1, 2, &[put(b"hook/12", &script(&[Action::Fail(1)]))]));
-    begin(&mut machine, &prepared(&[vec![Action::Say(vec![1])]]));
-    assert_eq!(session_calls(&machine), [(tag::SESSION_EXISTS, 1), (tag::SESSION_EXPIRED, 1)]);
-    assert!(!machine.exists(1));
+fn session_stays_if_the_new_module_fails_at_it() {
+    for (level, stays) in [(levels::LIVE_SESSIONS - 1, false), (levels::LIVE_SESSIONS, true)] {
+        let mut machine = with_session_at(level);
+        machine.one(command(1, 1, &[put(b"hook/12", &script(&[Action::Fail(1)]))]));
+        begin(&mut machine, &prepared(&[vec![Action::Say(vec![1])]]));
+        assert_eq!(session_calls(&machine).contains(&(tag::SESSION_EXPIRED, 1)), !stays);
+        assert_eq!(machine.exists(1), stays);
+    }
+}
+
+#[test]
+fn worker_cannot_report_on_a_job_from_before_a_reinstall() {
+    for (level, is_refused) in [(levels::LIVE_SESSIONS - 1, false), (levels::LIVE_SESSIONS, true)] {
+        let mut machine = with_session_at(level);
+        machine.one(command(1, 1, &[Action::Request(vec![1], b"job".to_vec())]));
+        machine.one(acknowledge(1, 1));
+        reinstall(&mut machine, &[]);
+        assert_eq!(machine.one(command(1, 2, &[])) == refused(Refusal::NoSession), is_refused);
+    }
 }
 
 #[test]
@@ -181,7 +202,7 @@ fn reinstalled_module_gets_the_sessions_as_new_ones() {
 
 #[test]
 fn session_that_a_reinstalled_module_refuses_ends_without_an_event() {
-    let mut machine = Machine::in_use();
+    let mut machine = with_session_at(levels::NEWEST);
     reinstall(&mut machine, &[put(b"hook/2", &script(&[Action::Fail(1)]))]);
     assert_eq!(session_calls(&machine), [(tag::SESSION_CREATED, 1)]);
     assert!(!machine.exists(1));

@@ -91,7 +91,7 @@ fn query_gets_the_time_and_index_of_its_state() {
     assert_eq!(header[8..16], machine.index.to_le_bytes());
     assert_eq!(header[16..36], [0; 20], "position and seed");
     assert_eq!(header[36..54], [&[1; 16][..], &[1, tag::QUERY]].concat());
-    assert_eq!(header[54..], [0; 8]);
+    assert_eq!(header[54..], 8_u64.to_le_bytes(), "a query can ask whether a session lives");
     // Time goes on for the leader, also without new entries.
     let later = Machine::time_us(machine.index) + 5;
     let queried = QueryTarget::of(&*machine.state, machine.index, later).unwrap().unwrap();

@@ -91,7 +91,7 @@ fn deployment_exceeds_the_limits_of_a_command_only_from_the_level_of_steps() {
         machine.apply(chunks(&code));
         let result = machine.one(activate(Some(&Machine::first_module()), &code));
         assert_eq!(result == OperationResult::Activated { hash: code.hash() }, has_steps);
-        assert_eq!(machine.modules.take_calls()[0].flags(), if has_steps { 2 } else { 0 });
+        assert_eq!(machine.modules.take_calls()[0].flags() & 2, if has_steps { 2 } else { 0 });
     }
 }
 

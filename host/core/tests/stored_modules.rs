@@ -80,8 +80,9 @@ fn oldest_activations_are_forgotten() {
 }
 
 #[test]
-fn reinstallation_deletes_only_data_and_timers() {
+fn reinstallation_deletes_data_timers_and_sessions_with_requests() {
     let mut machine = Machine::in_use();
+    machine.apply(vec![create(2), command(2, 1, &[])]);
     let first = Machine::first_module();
     let code = another(&[put(b"made", b"1"), Action::SetTimer(5, b"n".to_vec(), Vec::new())]);
     machine.apply(chunks(&code));
@@ -90,7 +91,7 @@ fn reinstallation_deletes_only_data_and_timers() {
     assert_eq!(machine.one(reinstall(&first, &code)), activated);
     assert_eq!(
         machine.data(),
-        [(b"made".to_vec(), b"1".to_vec()), (b"seen/2/1".to_vec(), vec![0; 4])].into()
+        [(b"made".to_vec(), b"1".to_vec()), (b"seen/2/2".to_vec(), vec![0; 4])].into()
     );
     let timers = query::due_timers(&*machine.state, u64::MAX - 1, 9).unwrap();
     assert_eq!(timers.len(), 1, "the timer of the new module");
@@ -99,12 +100,12 @@ fn reinstallation_deletes_only_data_and_timers() {
     assert!(calls.iter().all(|call| call.module == code.hash()), "the old module is not called");
     assert_eq!((calls[0].module, calls[0].export), (code.hash(), Export::Init));
     assert_eq!(calls[0].body(), b"argument");
-    assert!(machine.exists(1));
-    let progress = query::session(&*machine.state, id(1)).unwrap().unwrap().1;
-    assert_eq!((progress.outbox, progress.cached_responses), (1, 1));
+    assert!(!machine.exists(1), "a request of the old module went to this session");
+    let progress = query::session(&*machine.state, id(2)).unwrap().unwrap().1;
+    assert_eq!(progress.cached_responses, 1);
     let known = stored_modules::activations(&*machine.state).unwrap();
     assert_eq!(known.last().unwrap().1.kind, ActivationKind::Reinstall);
-    machine.one(command(1, 2, &[put(b"k", b"new")]));
+    machine.one(command(2, 2, &[put(b"k", b"new")]));
     assert_eq!(machine.modules.take_calls()[0].module, code.hash());
 }
 
@@ -179,7 +180,7 @@ fn reinstallation_refuses_to_delete_too_much_data() {
     machine.one(command(1, 2, &[Action::Delete(b"k".to_vec())]));
     let activated = OperationResult::Activated { hash: code.hash() };
     assert_eq!(machine.one(reinstall(&first, &code)), activated);
-    assert!(machine.data().into_keys().eq([b"seen/2/1"]), "only the session is new");
+    assert!(machine.data().is_empty());
 }
 
 #[test]

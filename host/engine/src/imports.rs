@@ -42,6 +42,8 @@ const FLAG_DESCENDING: i32 = 1;
 const FLAG_KEYS_ONLY: i32 = 2;
 /// Asks whether the step is spent, and scans nothing. With an import of its own, older nodes would refuse the module.
 const FLAG_IS_STEP_SPENT: i32 = 4;
+/// Looks up the session whose id is the start of the range. A live session has one empty entry.
+const FLAG_SESSION: i32 = 8;
 
 /// Adds all host functions to `linker`.
 pub(crate) fn define(linker: &mut Linker<Guest>) -> Result<()> {
@@ -153,7 +155,8 @@ fn store_scan(
     if flags == FLAG_IS_STEP_SPENT {
         return is_step_spent(caller);
     }
-    if flags & !(FLAG_DESCENDING | FLAG_KEYS_ONLY) != 0 {
+    let is_for_session = flags == FLAG_SESSION && caller.data().context.shows_sessions();
+    if !is_for_session && flags & !(FLAG_DESCENDING | FLAG_KEYS_ONLY) != 0 {
         return Err(HostError::trap(Trap::BadArgument));
     }
     let is_descending = flags & FLAG_DESCENDING != 0;
@@ -184,7 +187,12 @@ fn store_scan(
         fuel,
     };
     let walked_before = guest.context.keys_walked();
-    if page.entries_max > 0 {
+    if page.entries_max > 0 && is_for_session {
+        let id = start.try_into().map_err(|_| HostError::trap(Trap::BadArgument))?;
+        if guest.context.is_session_live(SessionId(id)).map_err(HostError::from)? {
+            page.add(&[], &Value::default());
+        }
+    } else if page.entries_max > 0 {
         guest
             .context
             .scan(&start, end.as_deref(), order, &mut |key, value| page.add(key, value))

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use quorate_protocol::SessionId;
 
 use super::budget::EntryBudget;
-use super::{EntryExecutor, activation, check_migration_step};
+use super::{EntryExecutor, Output, activation, check_migration_step};
 use crate::context::{Access, CallContext, Effect, OperationId};
 use crate::keys::TimerEvent;
 use crate::meter::{ApplyPhase, Meter, PhaseGuard};
@@ -287,7 +287,8 @@ impl EntryExecutor<'_> {
         tag: u8,
         write_body: impl FnOnce(&mut Vec<u8>),
     ) -> Result<CompletedCall, Fault> {
-        let mut input = self.call_header(session).input(tag, write_body);
+        let header = self.call_header(session);
+        let mut input = header.input(tag, write_body);
         self.operation.calls += 1;
         // If the nodes panic at an operation, an operator can tell them to skip its module calls (`skip.rs`).
         if self.operation.skip.is_some() {
@@ -295,6 +296,7 @@ impl EntryExecutor<'_> {
         }
         let step = if self.level >= levels::STEPS { StepKind::mark(&mut input) } else { None };
         self.module.context.set_limits(&self.module.limits, step);
+        self.module.context.set_shows_sessions(header.shows_sessions);
         self.module.call(self.operation.id, module, export, &input)
     }
 
@@ -309,7 +311,9 @@ impl EntryExecutor<'_> {
         let seed = half_hash(&source);
         // True while a split makes commands and timers wait.
         let is_frozen = self.is_frozen();
-        CallHeader { time_us: self.meta.time_us, index, position, seed, session, is_frozen }
+        let shows_sessions = self.level >= levels::LIVE_SESSIONS;
+        let time_us = self.meta.time_us;
+        CallHeader { time_us, index, position, seed, session, is_frozen, shows_sessions }
     }
 
     /// Takes over the writes and effects of a call.
@@ -361,6 +365,7 @@ impl EntryExecutor<'_> {
         let is_success = matches!(call.response, Response::Success(_));
         if !is_success {
             self.count_hook_failure();
+            self.add_output(Output::HookFailed(call.response));
         }
         self.commit_call(call.changes)?;
         // A hook that an operator had skipped counts as a success. Otherwise the caller would repeat it, and the nodes
@@ -368,7 +373,11 @@ impl EntryExecutor<'_> {
         Ok(is_success || self.operation.skip.is_some())
     }
 
-    fn count_hook_failure(&mut self) {
+    pub(super) fn add_output(&mut self, output: Output) {
+        self.outputs.entry(self.operation.id.position).or_default().push(output);
+    }
+
+    pub(super) fn count_hook_failure(&mut self) {
         self.meta.hook_failures += 1;
         self.stats.hook_failures += 1;
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use quorate_protocol::{Generation, RequestId, SessionId};
 
-use super::{ApplyEvent, EarlyExit, EntryExecutor};
+use super::{ApplyEvent, EarlyExit, EntryExecutor, Output};
 use crate::keys;
 use crate::module_input::tag;
 use crate::records::{OutboxEntry, PayloadId, PayloadReferences, SessionProgress};
@@ -36,6 +36,7 @@ impl EntryExecutor<'_> {
         for session in sessions.into_iter().map(SessionId).collect::<BTreeSet<_>>() {
             let Some(progress) = self.enqueue(session, &request)? else { continue };
             references += 1;
+            self.add_output(Output::Request { session, payload: payload.clone() });
             if progress.outbox > self.limits.outbox_requests_max
                 || progress.outbox_bytes > self.limits.outbox_bytes_max
             {

@@ -18,8 +18,8 @@ impl EntryExecutor<'_> {
     /// Deletes the data and timers of the active module, and installs the module `hash`, whose `init` gets `argument`.
     /// Fails unless the active module is `expected`.
     ///
-    /// Sessions, cached responses and requests to clients stay. The new module is told of each session as if it were
-    /// new.
+    /// Sessions that have got a request end. The others stay with their cached responses, and the new module is told of
+    /// each as if it were new.
     pub(super) fn reinstall(
         &mut self,
         expected: ModuleHash,

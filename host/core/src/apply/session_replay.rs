@@ -15,12 +15,14 @@
 //!
 //! A *reinstall* is an activation that deletes the old module's data. So each live session is then reported as new,
 //! with `SESSION_CREATED` (tag 2). If the module rejects a session, the session ends without a further call.
+//! From `levels::LIVE_SESSIONS` on, a session that has got a request ends instead, because its client may still act on
+//! that request. For example, a worker's report on the deleted job 1 would end the new job 1.
 //!
 //! After any other activation, there is a replay only if the module asks for it ([`requested_by`]). The module then
 //! gets these calls, and responds to each with the next larger id in its data, or with nothing:
 //!
 //! - `SESSION_EXISTS` (tag 12). As with tag 2, the input has the *capabilities* with which the client has described
-//!   itself. If the call fails, the session is closed.
+//!   itself. If the call fails, the session stays. Below `levels::LIVE_SESSIONS`, the session is closed.
 //! - `SESSION_GONE` (tag 13), which has no further input.
 
 use quorate_protocol::SessionId;
@@ -28,11 +30,11 @@ use quorate_protocol::SessionId;
 use super::module_calls::CompletedCall;
 use super::sessions::write_capabilities;
 use super::{EntryExecutor, MIGRATION_STEPS_MAX};
-use crate::keys;
 use crate::module_input::tag;
 use crate::records::{self, ActivationKind, Migration, Record as _, SessionProfile, SessionReplay};
 use crate::result::{EndReason, Response};
 use crate::state::{Fault, Visit, key_after};
+use crate::{keys, levels};
 
 /// Returns the replay that the new module asks for in the last step of preparing its data, if any. To ask, the module
 /// responds with the byte 1, followed by the smallest session id in its data, if there is one.
@@ -71,6 +73,12 @@ impl EntryExecutor<'_> {
             return Ok(());
         };
         let is_reinstalled = replay.kind == ActivationKind::Reinstall;
+        // Move past this session even if the call fails. Only a success can name the module's next session.
+        let mut next = SessionReplay { last: Some(session), ..replay };
+        if is_reinstalled && self.level >= levels::LIVE_SESSIONS && self.has_got_request(session)? {
+            migration.cursor = next.to_bytes();
+            return self.end_replayed_session(session, is_reinstalled);
+        }
         let call = match fate {
             SessionFate::Live(profile) => {
                 let tag = if is_reinstalled { tag::SESSION_CREATED } else { tag::SESSION_EXISTS };
@@ -82,16 +90,21 @@ impl EntryExecutor<'_> {
         };
         self.commit_call(call.changes)?;
 
-        // Move past this session even if the call has failed. Only a success can name the module's next session.
-        let mut next = SessionReplay { last: Some(session), ..replay };
         match call.response {
             // After a reinstall, the module's data has no sessions to name.
             Response::Success(_) if is_reinstalled => {}
             Response::Success(response) => next.known = session_in(&response),
-            _ => self.end_failed_session(session, is_reinstalled)?,
+            _ if !is_reinstalled && self.level >= levels::LIVE_SESSIONS => {
+                self.count_hook_failure()
+            }
+            _ => self.end_replayed_session(session, is_reinstalled)?,
         }
         migration.cursor = next.to_bytes();
         Ok(())
+    }
+
+    fn has_got_request(&mut self, session: SessionId) -> Result<bool, Fault> {
+        Ok(self.records.progress(session)?.is_some_and(|progress| progress.last_request.0 > 0))
     }
 
     /// Returns the lower of two ids after `replay.last`: the next live session, and the next one in the module's data.
@@ -112,8 +125,8 @@ impl EntryExecutor<'_> {
         Ok(next_in_data.map(|gone| NextSession { session: gone, fate: SessionFate::Gone }))
     }
 
-    /// Ends a session whose call has failed, unless an operator has told the cluster to skip this step.
-    fn end_failed_session(
+    /// Ends a session that the new module does not get, unless an operator has told the cluster to skip this step.
+    fn end_replayed_session(
         &mut self,
         session: SessionId,
         is_reinstalled: bool,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use quorate_protocol::{Generation, SessionId};
 
-use super::{ApplyEvent, EarlyExit, EntryExecutor};
+use super::{ApplyEvent, EarlyExit, EntryExecutor, Output};
 use crate::entry::NewSession;
 use crate::keys::{self, TimerEvent};
 use crate::module_input::tag;
@@ -54,6 +54,7 @@ impl EntryExecutor<'_> {
             self.records.put(keys::creation_key(&new.creation_key), &session);
         }
         self.meta.sessions += 1;
+        self.module.context.note_session_start(session);
         let call = self.call_event(Some(session), tag::SESSION_CREATED, |input| {
             write_capabilities(input, &new.capabilities);
         })?;
@@ -171,6 +172,9 @@ impl EntryExecutor<'_> {
         let Some((progress, profile)) = self.session(session)? else { return Ok(()) };
         self.delete_session(session, &profile, progress)?;
         self.events.push(ApplyEvent::SessionEnded(session, reason));
+        if reason == EndReason::ClosedByModule {
+            self.add_output(Output::SessionClosed(session));
+        }
         let mut body = vec![reason as u8];
         write_capabilities(&mut body, &profile.capabilities);
         // The session is gone even if the hook fails. The module must not miss that, so it gets the
@@ -181,7 +185,7 @@ impl EntryExecutor<'_> {
         Ok(())
     }
 
-    /// Ends an existing session that a new module has refused. The module never had the session, so it
+    /// Ends an existing session at a reinstall. The new module never had the session, so it
     /// gets no event.
     pub(super) fn reject_session(&mut self, session: SessionId) -> Result<(), Fault> {
         let Some((progress, profile)) = self.session(session)? else { return Ok(()) };
@@ -205,6 +209,7 @@ impl EntryExecutor<'_> {
         let newest = progress.last_request;
         self.delete_requests(session, &mut progress, newest)?;
         self.meta.sessions -= 1;
+        self.module.context.note_session_end(session);
         Ok(())
     }
 }

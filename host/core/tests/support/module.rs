@@ -286,7 +286,7 @@ impl ScriptRun<'_> {
             // A command in JSON is not a script, but stands for a command that the SDK handles itself. Respond with the
             // flags, so that a test can check them. They are 1 while a split has frozen the cluster.
             (Export::Apply, tag::COMMAND) if call.body().starts_with(b"{") => {
-                self.run(&[Action::Say(vec![call.flags()])])
+                self.run(&[Action::Say(vec![call.flags() & 1])])
             }
             (Export::Apply, tag::DESCRIBE_SPLIT) => self.run(&splitting::describe()),
             (Export::Apply, tag::FIND_OWNERS) => self.run(&splitting::find_owners(call.body())),
