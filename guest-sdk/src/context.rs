@@ -19,6 +19,15 @@ use crate::store::migration::Conversions;
 use crate::store::{Store, StoreMut};
 use crate::wire::{self, Header};
 
+/// A hook in which the collections treat the entries of one session differently.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum SessionHook {
+    /// The session has ended, but the hook still sees its entries, to pass them on.
+    Expired(SessionId),
+    /// `session_created` checks an existing session again, and must not meet the entries from its first run.
+    CreatedAgain(SessionId),
+}
+
 /// Context of a query: reads the store, but changes nothing.
 pub struct ReadContext<'a> {
     host: &'a dyn Host,
@@ -27,6 +36,7 @@ pub struct ReadContext<'a> {
     /// True if this is the reading part of a [`Context`], and false in a query.
     may_write: bool,
     is_migrating: bool,
+    session_hook: Option<SessionHook>,
     /// The indexes that the running migration must not read yet.
     pub(crate) unbuilt_indexes: Vec<Declaration>,
     /// The indexes whose table the migration has written through a different handle. `None` if reads are not guarded.
@@ -52,6 +62,7 @@ impl<'a> ReadContext<'a> {
             header,
             may_write: false,
             is_migrating: false,
+            session_hook: None,
             unbuilt_indexes: Vec::new(),
             bypassed_indexes: None,
             assert_listed,
@@ -94,6 +105,23 @@ impl<'a> ReadContext<'a> {
     /// Asks the host whether this step has done its share of work. Returns `None` if the host cannot say.
     pub(crate) fn is_step_spent(&self) -> Option<bool> {
         if self.header.is_step { Some(self.host.is_step_spent()) } else { None }
+    }
+
+    /// Returns true if a session may own something. An older host cannot be asked, so its sessions count as live outside
+    /// their expiry hook.
+    pub(crate) fn is_live(&self, session: SessionId) -> bool {
+        self.session_hook != Some(SessionHook::Expired(session))
+            && (!self.header.shows_sessions || self.host.is_session_live(session))
+    }
+
+    /// Returns true if reads return the stored entries of a session. The entries of an ended session stay stored until
+    /// its hook has succeeded, and their removal may take several operations.
+    pub(crate) fn sees_entries_of(&self, session: SessionId) -> bool {
+        self.session_hook == Some(SessionHook::Expired(session)) || self.is_live(session)
+    }
+
+    pub(crate) fn is_created_again(&self, session: SessionId) -> bool {
+        self.session_hook == Some(SessionHook::CreatedAgain(session))
     }
 
     /// Returns the host, unless this is a query.
@@ -219,6 +247,8 @@ pub struct Context<'a, M> {
     pub(crate) is_handling_refusal: bool,
     /// The hash of the running call's partition key, such as the customer `ann`. See [`Context::random`] for its use.
     pub(crate) key_hash: Option<u32>,
+    /// Set by the default [`Module::session_adopted`], so that `session_created` decides on a new worker.
+    pub(crate) checks_new_worker: bool,
     module: PhantomData<fn() -> M>,
 }
 
@@ -233,6 +263,7 @@ impl<'a, M: Module> Context<'a, M> {
             has_written: false,
             is_handling_refusal: false,
             key_hash: None,
+            checks_new_worker: false,
             module: PhantomData,
         }
     }
@@ -246,6 +277,10 @@ impl<'a, M: Module> Context<'a, M> {
     pub(crate) fn begin_migration(&mut self) {
         self.read.is_migrating = true;
         self.read.assert_listed = None;
+    }
+
+    pub(crate) fn begin_session_hook(&mut self, hook: SessionHook) {
+        self.read.session_hook = Some(hook);
     }
 
     pub(crate) fn set_unbuilt_indexes(&mut self, indexes: Vec<Declaration>) {
@@ -285,6 +320,7 @@ impl<'a, M: Module> Context<'a, M> {
         }
         inner.is_handling_refusal = self.is_handling_refusal;
         inner.key_hash = self.key_hash;
+        inner.read.session_hook = self.read.session_hook;
         // Lend the generator to the part, so that it does not repeat the numbers of this operation.
         std::mem::swap(&mut inner.random, &mut self.random);
         inner.read.bypassed_indexes = self.read.bypassed_indexes.take();

@@ -13,7 +13,7 @@ use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::codec::{self, Codec, CodecName, Json, Malformed};
-use crate::context::{Context, ReadContext};
+use crate::context::{Context, ReadContext, SessionHook};
 use crate::error::{Error, Result};
 use crate::functions::checks;
 use crate::host::Host;
@@ -222,6 +222,7 @@ fn session_event<M: Module>(
             Ok(EMPTY_RESPONSE)
         }
         Call::SessionExpired { reason, capabilities } => {
+            cx.begin_session_hook(SessionHook::Expired(session));
             M::session_expired(cx, session, reason, &capabilities)?;
             session_hooks::end(cx, session, reason)?;
             Ok(EMPTY_RESPONSE)

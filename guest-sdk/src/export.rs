@@ -223,6 +223,7 @@ pub mod wasm {
     const SCAN_DESCENDING: u32 = 1;
     const SCAN_KEYS_ONLY: u32 = 2;
     const SCAN_IS_STEP_SPENT: u32 = 4;
+    const SCAN_SESSION: u32 = 8;
 
     /// The host functions of a WebAssembly module.
     struct Imports;
@@ -331,6 +332,15 @@ pub mod wasm {
                 assert!(needed > out.capacity(), "the host keeps to the ABI");
                 out.reserve_exact(needed);
             }
+        }
+
+        fn is_session_live(&self, session: SessionId) -> bool {
+            let id = session.to_bytes();
+            let mut entry = [0; 8];
+            let out = entry.as_mut_ptr();
+            let end = std::ptr::null();
+            // SAFETY: the pointers belong to arrays of the given length, and `end` is empty.
+            unsafe { imports::store_scan(id.as_ptr(), 16, end, 0, SCAN_SESSION, 1, out, 8) != 0 }
         }
 
         fn is_step_spent(&self) -> bool {

@@ -89,6 +89,11 @@ pub trait Host {
         let _ = session;
         None
     }
+    /// Returns true if a session has begun and not ended. The module asks only if the header of its input allows that.
+    fn is_session_live(&self, session: SessionId) -> bool {
+        let _ = session;
+        true
+    }
     /// Returns true if this step of some long work has done its share. The module asks only if the header of its input
     /// says that the call is a step.
     fn is_step_spent(&self) -> bool {

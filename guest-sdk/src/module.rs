@@ -12,7 +12,7 @@ use crate::migration::{MigrationProgress, MigrationStep};
 use crate::session::{Capabilities, SessionEnd, SessionId, Timestamp};
 use crate::store::row_versions::RowVersions;
 use crate::store::typed_jobs::DoneJob;
-use crate::store::{Collections, FailedJob, atomic};
+use crate::store::{Collections, FailedJob};
 
 /// Stands for `JsonSchema`, which only the build with the feature `schema` requires.
 #[cfg(not(feature = "schema"))]
@@ -194,9 +194,8 @@ pub trait Module: Sized + 'static {
     /// When this version becomes active, its [`Jobs`](crate::Jobs) and [`Sessions`](crate::Sessions) learn of the
     /// existing sessions. This function is called for each session that is new to one of these collections.
     ///
-    /// The default implementation calls [`Module::session_created`], so that a session which that function would refuse
-    /// cannot become a worker for jobs. The changes of the call are dropped, because an earlier version of the module
-    /// already ran the function when the session began.
+    /// By default, every session continues. Before a session becomes a worker for jobs, [`Module::session_created`] checks
+    /// it again, and the changes of that call are dropped. A session that fails this check gets none of the new jobs.
     ///
     /// # Errors
     /// The session is closed.
@@ -205,7 +204,9 @@ pub trait Module: Sized + 'static {
         session: SessionId,
         capabilities: &Capabilities,
     ) -> Result<()> {
-        atomic::without_changes(cx, |cx| Self::session_created(cx, session, capabilities))
+        let _ = (session, capabilities);
+        cx.checks_new_worker = true;
+        Ok(())
     }
 
     /// Called after a session has ended. Its pending requests are already deleted.

@@ -26,6 +26,8 @@ pub(crate) struct Header {
     pub(crate) is_frozen: bool,
     /// True if the call is a step of some long work, and the host can say when it should end.
     pub(crate) is_step: bool,
+    /// True if the host can say whether a session lives.
+    pub(crate) shows_sessions: bool,
 }
 
 /// The bit for [`Header::is_frozen`] in the flags.
@@ -34,6 +36,8 @@ const FLAG_FROZEN: u64 = 1;
 const FLAG_STEP: u64 = 2;
 /// Set if [`Call::Migrate`] has a description.
 const FLAG_DESCRIPTION: u64 = 4;
+/// The bit for [`Header::shows_sessions`].
+const FLAG_SESSIONS: u64 = 8;
 
 /// Body of an input, after the header.
 #[derive(Debug, Clone)]
@@ -205,7 +209,9 @@ pub(crate) fn decode_input(input: &[u8]) -> Option<(Header, Call<'_>)> {
     let flags = reader.u64()?;
     let is_frozen = flags & FLAG_FROZEN != 0;
     let is_step = flags & FLAG_STEP != 0;
-    let header = Header { time, index, position, seed, session, is_frozen, is_step };
+    let shows_sessions = flags & FLAG_SESSIONS != 0;
+    let header =
+        Header { time, index, position, seed, session, is_frozen, is_step, shows_sessions };
     let call = match tag {
         1 => Call::Command { payload: reader.rest() },
         2 => Call::SessionCreated { capabilities: reader.capabilities()? },

@@ -223,6 +223,11 @@ impl Host for ContextHost<'_> {
         value_or_abort(client)
     }
 
+    fn is_session_live(&self, session: quorate_guest::SessionId) -> bool {
+        let is_live = self.context.borrow().is_session_live(SessionId(session.to_bytes()));
+        value_or_abort(is_live)
+    }
+
     fn is_step_spent(&self) -> bool {
         // Native code uses no fuel, so only its writes and scans count.
         let is_spent = self.context.borrow_mut().is_step_spent(u64::MAX);

@@ -151,6 +151,10 @@ impl Host for Journal<'_> {
         self.host.session_client(session)
     }
 
+    fn is_session_live(&self, session: SessionId) -> bool {
+        self.host.is_session_live(session)
+    }
+
     fn is_step_spent(&self) -> bool {
         self.host.is_step_spent()
     }

@@ -160,6 +160,12 @@ pub trait Collection<M: Module>: Sealed {
         Ok(false)
     }
 
+    /// Returns true if `begin` only lists a session, and grants it nothing.
+    #[doc(hidden)]
+    fn lists_every_session(&self) -> bool {
+        false
+    }
+
     /// Removes the entries of an ended session. Returns false if some are left for a later call.
     #[doc(hidden)]
     fn end(&self, cx: &mut Context<'_, M>, session: SessionId, reason: SessionEnd) -> Result<bool> {

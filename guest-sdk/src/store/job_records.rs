@@ -426,7 +426,7 @@ impl<J: Serialize + DeserializeOwned> JobRecords<J> {
             if self.is_typed { self.typed_capability() } else { job.capability.clone() };
         for entry in self.free().prefix(cx, &(FREE, capability)) {
             let ((_, _, session), ()) = entry?;
-            if job.worker != Some(session) {
+            if job.worker != Some(session) && cx.is_live(session) {
                 return Ok(Some(session));
             }
         }

@@ -366,6 +366,7 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
         let mut limit = MOVED_AT_ONCE;
         while worker.is_free()
             && let Some(waiting) = self.records.oldest_waiting(self.cx, &worker.capabilities)?
+            && self.cx.is_live(worker.session)
         {
             if limit.is_reached() {
                 // Continue in another operation.

@@ -9,14 +9,14 @@
 //! stores. Only the module can tell which ids its collections store, so each call responds with the next such id.
 //! If sessions 1 and 3 are live, and the collections store 2 and 3, the calls are: 1 exists, 2 is gone, 3 exists.
 
-use crate::context::Context;
+use crate::context::{Context, SessionHook};
 use crate::error::Result;
 use crate::host::{Level, Order};
 use crate::log;
 use crate::module::{Module, Timer};
 use crate::session::{Capabilities, SessionEnd, SessionId};
 use crate::store::Key as _;
-use crate::store::atomic::atomically;
+use crate::store::atomic::{atomically, without_changes};
 use crate::store::cursor::past;
 use crate::store::schedules;
 use crate::wire::Returned;
@@ -95,22 +95,36 @@ pub(super) fn check_listed<M: Module>(name: &str) {
     );
 }
 
-/// Adds an existing session to the collections that lack it. If a collection has added it, this calls the module's hook
-/// `session_adopted`. After an error, the session is closed. Responds with the next session id in the data.
+/// Adds an existing session to the collections that lack it, as [`Module::session_adopted`] describes. Responds with
+/// the next session id in the data.
 pub(crate) fn session_exists<M: Module>(
     cx: &mut Context<'_, M>,
     session: SessionId,
     capabilities: &Capabilities,
 ) -> Result<Returned> {
+    let mut is_newly_listed = false;
+    for collection in M::COLLECTIONS.iter().filter(|collection| collection.lists_every_session()) {
+        is_newly_listed |= collection.begin(cx, session, capabilities)?;
+    }
+    let mut must_close = false;
     let adopted = atomically(cx, |cx| {
-        if begin(cx, session, capabilities)? {
-            M::session_adopted(cx, session, capabilities)?;
+        let is_new_worker = begin(cx, session, capabilities)?;
+        if is_newly_listed || is_new_worker {
+            M::session_adopted(cx, session, capabilities).inspect_err(|_| must_close = true)?;
+        }
+        if is_new_worker && cx.checks_new_worker {
+            cx.begin_session_hook(SessionHook::CreatedAgain(session));
+            without_changes(cx, |cx| M::session_created(cx, session, capabilities))?;
         }
         Ok(())
     });
-    if let Err(error) = adopted {
-        log!(cx, Level::Warn, "closing session {session}, which this module refuses: {error}");
-        cx.close_session(session);
+    match adopted {
+        Ok(()) => {}
+        Err(error) if must_close => {
+            log!(cx, Level::Warn, "closing session {session}, which this module refuses: {error}");
+            cx.close_session(session);
+        }
+        Err(error) => log!(cx, Level::Warn, "session {session} gets none of the new jobs: {error}"),
     }
     session_after(cx, session).map(Returned::Response)
 }

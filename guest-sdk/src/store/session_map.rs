@@ -22,8 +22,8 @@ use crate::store::{Collection, Key, Map, Set, handle};
 /// A map whose entries end with the session that owns them, for locks and presence:
 /// `const LOCKS: SessionMap<String, u64> = SessionMap::new("locks")`.
 ///
-/// List it in [`Module::COLLECTIONS`]. The end of a session removes up to 1,000 of its entries or 4 MiB, and a timer
-/// removes the rest right afterwards.
+/// List the map in `#[module(collections(..))]`. Only a live session owns entries: when a session ends, all its keys are
+/// free at once. Only its `#[session_expired]` hook still sees them, and can pass them on with [`SessionMap::insert`].
 ///
 /// ```
 /// # use quorate_guest::prelude::*;
@@ -31,48 +31,32 @@ use crate::store::{Collection, Key, Map, Set, handle};
 /// /// The editor of each document.
 /// const EDITORS: SessionMap<String, String> = SessionMap::new("editors");
 ///
-/// #[derive(Serialize, Deserialize, JsonSchema)]
-/// enum Command {
-///     Open { document: String, name: String },
-///     Close { document: String },
-/// }
-///
 /// struct Documents;
 ///
-/// impl Module for Documents {
-///     const COLLECTIONS: Collections<Self> = &[&EDITORS];
-///     // ...
-/// #     const STATE_VERSION: u32 = 1;
-/// #     type Codec = Json;
-/// #     type Command = Command;
-/// #     type Response = bool;
-/// #     type Query = String;
-/// #     type Answer = Option<String>;
-/// #     type Request = ();
+/// #[module(name = "documents", collections(EDITORS))]
+/// impl Documents {
 ///     /// Returns false if somebody else has the document.
-///     fn command(cx: &mut Context<Self>, command: Command) -> Result<bool> {
+///     #[command]
+///     fn edit(cx: &mut Context<Self>, document: String, name: String) -> Result<bool> {
 ///         let session = cx.require_session()?;
-///         match command {
-///             Command::Open { document, name } => EDITORS.insert(cx, session, &document, &name),
-///             Command::Close { document } => EDITORS.remove(cx, session, &document),
-///         }
+///         EDITORS.insert(cx, session, &document, &name)
 ///     }
 ///
-///     fn query(cx: &ReadContext, document: String) -> Result<Option<String>> {
+///     #[query]
+///     fn editor(cx: &ReadContext, document: String) -> Result<Option<String>> {
 ///         Ok(EDITORS.get(cx, &document)?.map(|(_, name)| name))
 ///     }
 /// }
 ///
-/// # export_module!(Documents, name: "documents");
 /// let mut sim = Sim::native::<Documents>();
-/// let (ann, bob) = (sim.session(&[]), sim.session(&[]));
-/// let open = |name: &str| Command::Open { document: "plan".into(), name: name.into() };
-/// assert!(sim.call(ann, open("Ann"))?);
-/// assert!(!sim.call(bob, open("Bob"))?);
+/// let ann = sim.session(&[]);
+/// let bob = sim.session(&[]);
+/// assert!(sim.by(ann).edit("plan", "Ann")?);
+/// assert!(!sim.by(bob).edit("plan", "Bob")?);
 /// // Ann's machine fails.
 /// sim.expire(ann);
-/// assert!(sim.call(bob, open("Bob"))?);
-/// assert_eq!(sim.query("plan".to_owned())?.as_deref(), Some("Bob"));
+/// assert!(sim.by(bob).edit("plan", "Bob")?);
+/// assert_eq!(sim.editor("plan")?.as_deref(), Some("Bob"));
 /// # Ok::<(), quorate_sim::Failure>(())
 /// ```
 pub struct SessionMap<K, V> {
@@ -93,6 +77,10 @@ const READ_AT_ONCE: ByteLimit = ByteLimit::new(4 << 20);
 struct Released {
     was_owner: bool,
     bytes_read: usize,
+}
+
+fn is_visible(cx: &ReadContext<'_>, owner: SessionId) -> bool {
+    cx.sees_entries_of(owner) && !cx.is_created_again(owner)
 }
 
 impl<K, V> SessionMap<K, V> {
@@ -122,11 +110,12 @@ impl<K: Key + Clone, V: Serialize + DeserializeOwned> SessionMap<K, V> {
     /// [`Error::KEY_TOO_LONG`](crate::Error::KEY_TOO_LONG),
     /// [`Error::MALFORMED_STATE`](crate::Error::MALFORMED_STATE).
     pub fn get(&self, cx: &ReadContext<'_>, key: &K) -> Result<Option<(SessionId, V)>> {
-        self.entries().get(cx, &(ENTRY, key.clone()))
+        let entry = self.entries().get(cx, &(ENTRY, key.clone()))?;
+        Ok(entry.filter(|(owner, _)| is_visible(cx, *owner)))
     }
 
-    /// Sets the value of `key` for a session. Returns false, and changes nothing, if another session
-    /// owns the key.
+    /// Sets the value of `key` for a session. Returns false, and changes nothing, if this session has ended, or if
+    /// another live session owns the key.
     ///
     /// # Errors
     /// As [`Map::insert`].
@@ -139,12 +128,17 @@ impl<K: Key + Clone, V: Serialize + DeserializeOwned> SessionMap<K, V> {
     ) -> Result<bool> {
         // This panics if `Module::COLLECTIONS` lacks the map, because its entries would then outlive their sessions.
         check_listed::<M>(self.declaration.name.0);
-        if self.get(cx, key)?.is_some_and(|(owner, _)| owner != session) {
+        let entry = self.entries().get(cx, &(ENTRY, key.clone()))?;
+        let other_owner = entry.map(|(owner, _)| owner).filter(|owner| *owner != session);
+        if !cx.is_live(session) || other_owner.is_some_and(|owner| cx.is_live(owner)) {
             return Ok(false);
         }
         let name = self.declaration.name;
-        // Collect both writes first, so that an error changes nothing.
+        // Collect all writes first, so that an error changes nothing.
         let mut writes = Writes::default();
+        if let Some(ended) = other_owner {
+            writes.delete(name.key(&(BY_SESSION, ended, key)))?;
+        }
         writes.put(name.key(&(BY_SESSION, session, key)), Vec::new())?;
         let stored = name.key(&(ENTRY, key));
         // Refuse a key that could not be decoded again.
@@ -167,7 +161,7 @@ impl<K: Key + Clone, V: Serialize + DeserializeOwned> SessionMap<K, V> {
         session: SessionId,
         key: &K,
     ) -> Result<bool> {
-        Ok(self.release(cx, session, key)?.was_owner)
+        Ok(is_visible(cx, session) && self.release(cx, session, key)?.was_owner)
     }
 
     /// Removes a key, if this session owns it.
@@ -234,12 +228,24 @@ impl<K: Key + Clone, V: Serialize + DeserializeOwned> SessionMap<K, V> {
         &self,
         cx: &'a ReadContext<'_>,
     ) -> impl Iterator<Item = Result<(K, SessionId, V)>> + use<'a, K, V> {
+        let cx: &'a ReadContext<'a> = cx;
         let entries = self.entries().prefix(cx, &ENTRY);
-        entries.map(|entry| entry.map(|((_, key), (session, value))| (key, session, value)))
+        entries
+            .filter(|entry| entry.as_ref().map_or(true, |(_, (owner, _))| is_visible(cx, *owner)))
+            .map(|entry| entry.map(|((_, key), (session, value))| (key, session, value)))
     }
 
     /// Returns the keys that a session owns, in order.
     pub fn keys<'a>(
+        &self,
+        cx: &'a ReadContext<'_>,
+        session: SessionId,
+    ) -> impl Iterator<Item = Result<K>> + use<'a, K, V> {
+        let is_visible = is_visible(cx, session);
+        self.stored_keys(cx, session).take_while(move |_| is_visible)
+    }
+
+    fn stored_keys<'a>(
         &self,
         cx: &'a ReadContext<'_>,
         session: SessionId,
@@ -290,7 +296,8 @@ where
     /// Removes a batch of the entries of an ended session. Returns true if none is left. Otherwise a timer of
     /// `session_hooks.rs` calls this function again.
     fn end(&self, cx: &mut Context<'_, M>, session: SessionId, _: SessionEnd) -> Result<bool> {
-        let keys: Vec<K> = self.keys(cx, session).take(REMOVED_AT_ONCE).collect::<Result<_>>()?;
+        let keys: Vec<K> =
+            self.stored_keys(cx, session).take(REMOVED_AT_ONCE).collect::<Result<_>>()?;
         let mut limit = READ_AT_ONCE;
         for key in &keys {
             if limit.is_reached() {

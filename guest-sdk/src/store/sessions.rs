@@ -12,7 +12,7 @@ use crate::store::{Collection, Map, handle};
 /// The sessions that exist, with their capabilities:
 /// `const SESSIONS: Sessions = Sessions::new("sessions")`.
 ///
-/// List it in [`Module::COLLECTIONS`].
+/// List the collection in `#[module(collections(..))]`. An ended session is visible only to its `#[session_expired]` hook.
 ///
 /// ```
 /// # use quorate_guest::prelude::*;
@@ -21,18 +21,11 @@ use crate::store::{Collection, Map, handle};
 ///
 /// struct Chat;
 ///
-/// impl Module for Chat {
-///     const COLLECTIONS: Collections<Self> = &[&SESSIONS];
-///     // ...
-/// #     const STATE_VERSION: u32 = 1;
-/// #     type Codec = Json;
-/// #     type Command = (String, String);
-/// #     type Response = usize;
-/// #     type Query = ();
-/// #     type Answer = ();
-/// #     type Request = String;
+/// #[module(name = "chat", collections(SESSIONS), request = String)]
+/// impl Chat {
 ///     /// Sends a text to all sessions in a room. Returns the number of sessions.
-///     fn command(cx: &mut Context<Self>, (room, text): (String, String)) -> Result<usize> {
+///     #[command]
+///     fn say(cx: &mut Context<Self>, room: String, text: String) -> Result<usize> {
 ///         let mut listeners = Vec::new();
 ///         for entry in SESSIONS.with(cx, "room") {
 ///             let (session, value) = entry?;
@@ -43,17 +36,16 @@ use crate::store::{Collection, Map, handle};
 ///         cx.send_to(&listeners, &text)?;
 ///         Ok(listeners.len())
 ///     }
-/// #     fn query(_: &ReadContext, _: ()) -> Result<()> { Ok(()) }
 /// }
 ///
-/// # export_module!(Chat, name: "chat");
 /// let mut sim = Sim::native::<Chat>();
 /// let ann = sim.session(&[("room", "lobby")]);
 /// let bob = sim.session(&[("room", "attic")]);
 /// let cid = sim.session(&[("room", "lobby")]);
 /// sim.expire(cid);
-/// assert_eq!(sim.call(bob, ("lobby".to_owned(), "hello".to_owned())), Ok(1));
+/// assert_eq!(sim.by(bob).say("lobby", "hello")?, 1);
 /// assert_eq!(sim.requests(ann), ["hello"]);
+/// # Ok::<(), quorate_sim::Failure>(())
 /// ```
 pub struct Sessions {
     declaration: Declaration,
@@ -94,7 +86,8 @@ impl Sessions {
         cx: &ReadContext<'_>,
         session: SessionId,
     ) -> Result<Option<Capabilities>> {
-        self.by_session().get(cx, &(BY_SESSION, session))
+        let stored = self.by_session().get(cx, &(BY_SESSION, session))?;
+        Ok(stored.filter(|_| cx.sees_entries_of(session)))
     }
 
     /// Returns all sessions that have the capability `name`, with its value, in order of their ids.
@@ -103,10 +96,13 @@ impl Sessions {
         cx: &'a ReadContext<'_>,
         name: &str,
     ) -> impl Iterator<Item = Result<(SessionId, String)>> + use<'a> {
+        let cx: &'a ReadContext<'a> = cx;
         let key = |id: u8| (BY_CAPABILITY, name.to_owned(), SessionId::from_bytes([id; 16]));
         // From the smallest to the largest session id.
         let entries = self.by_capability().range(cx, key(0)..=key(0xff));
-        entries.map(|entry| entry.map(|((_, _, session), value)| (session, value)))
+        entries.map(|entry| entry.map(|((_, _, session), value)| (session, value))).filter(
+            |entry| entry.as_ref().map_or(true, |(session, _)| cx.sees_entries_of(*session)),
+        )
     }
 }
 
@@ -161,8 +157,13 @@ impl<M: Module> Collection<M> for Sessions {
         Ok(true)
     }
 
+    fn lists_every_session(&self) -> bool {
+        true
+    }
+
     fn end(&self, cx: &mut Context<'_, M>, session: SessionId, _: SessionEnd) -> Result<bool> {
-        for name in self.capabilities(cx, session)?.unwrap_or_default().into_keys() {
+        let stored = self.by_session().get(cx, &(BY_SESSION, session))?;
+        for name in stored.unwrap_or_default().into_keys() {
             self.by_capability().remove(cx, &(BY_CAPABILITY, name, session))?;
         }
         self.by_session().remove(cx, &(BY_SESSION, session))?;

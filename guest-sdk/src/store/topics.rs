@@ -15,52 +15,35 @@ use crate::store::{Collection, Key, Set, SetRange, handle};
 
 /// Subscriptions of sessions to topics: `const PRICES: Topics<String> = Topics::new("prices")`.
 ///
-/// A subscription ends with its session. For this, list the topics in [`Module::COLLECTIONS`].
+/// List the topics in `#[module(collections(..))]`. A subscription ends with its session, and is then visible only to the
+/// `#[session_expired]` hook of that session.
 ///
 /// ```
 /// # use quorate_guest::prelude::*;
 /// # use quorate_sim::Sim;
 /// const ROOMS: Topics<String> = Topics::new("rooms");
 ///
-/// #[derive(Serialize, Deserialize, JsonSchema)]
-/// enum Command {
-///     Join(String),
-///     Say(String, String),
-/// }
-///
 /// struct Chat;
 ///
-/// impl Module for Chat {
-///     const COLLECTIONS: Collections<Self> = &[&ROOMS];
-///     // ...
-/// #     const STATE_VERSION: u32 = 1;
-/// #     type Codec = Json;
-/// #     type Command = Command;
-/// #     type Response = ();
-/// #     type Query = ();
-/// #     type Answer = ();
-/// #     type Request = String;
-///     fn command(cx: &mut Context<Self>, command: Command) -> Result<()> {
-///         match command {
-///             Command::Join(room) => {
-///                 let session = cx.require_session()?;
-///                 ROOMS.subscribe(cx, session, &room).map(drop)
-///             }
-///             Command::Say(room, text) => ROOMS.publish(cx, &room, &text),
-///         }
+/// #[module(name = "chat", collections(ROOMS), request = String)]
+/// impl Chat {
+///     #[command]
+///     fn join(cx: &mut Context<Self>, room: String) -> Result<bool> {
+///         let session = cx.require_session()?;
+///         ROOMS.subscribe(cx, session, &room)
 ///     }
-/// #     fn query(_: &ReadContext, _: ()) -> Result<()> { Ok(()) }
+///
+///     #[command]
+///     fn say(cx: &mut Context<Self>, room: String, text: String) -> Result<()> {
+///         ROOMS.publish(cx, &room, &text)
+///     }
 /// }
 ///
-/// # export_module!(Chat, name: "chat");
 /// let mut sim = Sim::native::<Chat>();
-/// let (ann, bob) = (sim.session(&[]), sim.session(&[]));
-/// let say = |text: &str| Command::Say("lobby".to_owned(), text.to_owned());
-/// sim.call(ann, Command::Join("lobby".to_owned()))?;
-/// sim.call(bob, say("hello"))?;
+/// let ann = sim.session(&[]);
+/// sim.by(ann).join("lobby")?;
+/// sim.say("lobby", "hello")?;
 /// assert_eq!(sim.requests(ann), ["hello"]);
-/// sim.expire(ann);
-/// sim.call(bob, say("anybody there?"))?;
 /// # Ok::<(), quorate_sim::Failure>(())
 /// ```
 pub struct Topics<T> {
@@ -96,7 +79,7 @@ impl<T> Topics<T> {
 }
 
 impl<T: Key + Clone> Topics<T> {
-    /// Subscribes a session to a topic. Returns false if it was subscribed already.
+    /// Subscribes a session to a topic. Returns false if it was subscribed already, or has ended.
     ///
     /// # Errors
     /// [`Error::KEY_TOO_LONG`](crate::Error::KEY_TOO_LONG).
@@ -108,6 +91,9 @@ impl<T: Key + Clone> Topics<T> {
     ) -> Result<bool> {
         // Panic unless the module lists this collection. Otherwise the subscription would outlive its session.
         check_listed::<M>(self.declaration.name.0);
+        if !cx.is_live(session) {
+            return Ok(false);
+        }
         // Both keys have the same length. So if the first write succeeds, the second one does too.
         self.by_topic().insert(cx, &((BY_TOPIC, topic.clone()), session))?;
         self.by_session().insert(cx, &((BY_SESSION, session), topic.clone()))
@@ -118,6 +104,15 @@ impl<T: Key + Clone> Topics<T> {
     /// # Errors
     /// [`Error::KEY_TOO_LONG`](crate::Error::KEY_TOO_LONG).
     pub fn unsubscribe<M: Module>(
+        &self,
+        cx: &mut Context<'_, M>,
+        session: SessionId,
+        topic: &T,
+    ) -> Result<bool> {
+        Ok(cx.sees_entries_of(session) && self.delete(cx, session, topic)?)
+    }
+
+    fn delete<M: Module>(
         &self,
         cx: &mut Context<'_, M>,
         session: SessionId,
@@ -138,12 +133,23 @@ impl<T: Key + Clone> Topics<T> {
         topic: &T,
         request: &M::Request,
     ) -> Result<()> {
-        let sessions: Vec<SessionId> = self.sessions(cx, topic).collect::<Result<_>>()?;
+        // The host skips ended sessions, so the library need not ask about each subscriber.
+        let sessions: Vec<SessionId> = self.stored_sessions(cx, topic).collect::<Result<_>>()?;
         cx.send_to(&sessions, request)
     }
 
     /// Returns the sessions that are subscribed to a topic, in order of their ids.
     pub fn sessions<'a>(
+        &self,
+        cx: &'a ReadContext<'_>,
+        topic: &T,
+    ) -> impl Iterator<Item = Result<SessionId>> + use<'a, T> {
+        let cx: &'a ReadContext<'a> = cx;
+        self.stored_sessions(cx, topic)
+            .filter(|entry| entry.as_ref().map_or(true, |session| cx.sees_entries_of(*session)))
+    }
+
+    fn stored_sessions<'a>(
         &self,
         cx: &'a ReadContext<'_>,
         topic: &T,
@@ -158,6 +164,15 @@ impl<T: Key + Clone> Topics<T> {
 
     /// Returns the topics to which a session is subscribed, in order.
     pub fn topics<'a>(
+        &self,
+        cx: &'a ReadContext<'_>,
+        session: SessionId,
+    ) -> impl Iterator<Item = Result<T>> + use<'a, T> {
+        let is_visible = cx.sees_entries_of(session);
+        self.stored_topics(cx, session).take_while(move |_| is_visible)
+    }
+
+    fn stored_topics<'a>(
         &self,
         cx: &'a ReadContext<'_>,
         session: SessionId,
@@ -206,9 +221,9 @@ impl<T: Key + Clone, M: Module> Collection<M> for Topics<T> {
     /// Removes a batch of the subscriptions of an ended session. Returns true if none is left.
     fn end(&self, cx: &mut Context<'_, M>, session: SessionId, _: SessionEnd) -> Result<bool> {
         let topics: Vec<T> =
-            self.topics(cx, session).take(REMOVED_AT_ONCE).collect::<Result<_>>()?;
+            self.stored_topics(cx, session).take(REMOVED_AT_ONCE).collect::<Result<_>>()?;
         for topic in &topics {
-            self.unsubscribe(cx, session, topic)?;
+            self.delete(cx, session, topic)?;
         }
         // A full batch may have left more subscriptions.
         Ok(topics.len() < REMOVED_AT_ONCE)

@@ -195,9 +195,11 @@ fn large_entries_of_a_session_end_in_several_operations() {
     }
     sim.expire(ann);
     // One operation removes locks until it has read 4 MiB, which takes five of the six. A timer removes the last one.
-    assert_eq!(sim.locks(), Ok(1));
-    sim.advance(MOMENT);
+    let stores_locks = |sim: &Sim<Queue>| sim.state().keys().any(|key| key.starts_with(b"locks\0"));
+    assert!(stores_locks(&sim));
     assert_eq!(sim.locks(), Ok(0));
+    sim.advance(MOMENT);
+    assert!(!stores_locks(&sim));
 }
 
 #[test]
@@ -205,12 +207,14 @@ fn worker_that_is_older_than_the_collection_gets_jobs_if_the_module_accepts_it()
     let mut sim = Sim::native::<Before>();
     let stranger = sim.session(&[("do", "v1"), ("stranger", "")]);
     let worker = sim.session(WORKER);
-    // The activation checks each existing session with `session_created`, and closes those that it refuses.
+    // The activation checks each existing session with `session_created`. A refused session stays, without jobs.
     let mut sim = sim.upgrade_to::<Queue>(b"").unwrap();
-    assert!(!sim.has_session(stranger));
-    assert_eq!(sim.workers(), Ok((1, 0)), "the changes of the check are dropped");
+    assert!(sim.has_session(stranger));
+    assert_eq!(sim.workers(), Ok((2, 0)), "the changes of the check are dropped");
     sim.submit("mail", 1).unwrap();
     assert_eq!(sim.requests(worker)[0].payload, "mail");
+    sim.submit("letter", 1).unwrap();
+    assert!(sim.requests(stranger).is_empty());
 }
 
 #[test]
