@@ -8,6 +8,7 @@ mod declarations;
 mod exact_values;
 mod halves;
 mod handled_errors;
+mod live_sessions;
 mod lost_data;
 mod meanings;
 mod model;
