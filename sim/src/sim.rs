@@ -36,6 +36,8 @@ pub enum Untyped {}
 pub struct Sim<M = Untyped> {
     machine: SimMachine,
     checks: Checks,
+    /// For each session, the number of the last request that has waited through an upgrade.
+    last_old_requests: BTreeMap<SessionId, u64>,
     module: PhantomData<fn() -> M>,
 }
 
@@ -101,7 +103,7 @@ impl Sim {
 /// Methods that do not depend on the payload types.
 impl<M> Sim<M> {
     pub(crate) fn of(machine: SimMachine, checks: Checks) -> Self {
-        Self { machine, checks, module: PhantomData }
+        Self { machine, checks, last_old_requests: BTreeMap::new(), module: PhantomData }
     }
 
     /// Returns the underlying [`SimMachine`], whose methods return a [`Problem`] instead of
@@ -381,8 +383,8 @@ impl<M> Sim<M> {
         self.activate(code, argument)
     }
 
-    /// Upgrades to the native module `N`, as [`Sim::upgrade`] does. `argument` is passed to the
-    /// migration.
+    /// Upgrades or rolls back to the native module `N`, as [`Sim::upgrade`] does, but without the feature `wasm`.
+    /// `argument` is passed to the migration.
     ///
     /// # Errors
     /// As [`Sim::upgrade`].
@@ -405,8 +407,10 @@ impl<M> Sim<M> {
         code: &[u8],
         argument: &[u8],
     ) -> Result<Sim<N>, Box<UpgradeFailed<M>>> {
+        let last_request = |session| Some((session, self.requests_bytes(session).last()?.id));
+        let last_old_requests = self.sessions().into_iter().filter_map(last_request).collect();
         match self.machine.upgrade(code, argument) {
-            Ok(()) => Ok(Sim::of(self.machine, self.checks)),
+            Ok(()) => Ok(Sim { last_old_requests, ..Sim::of(self.machine, self.checks) }),
             Err(StartError::Problem(problem)) => panic!("{problem}"),
             Err(why) => Err(Box::new(UpgradeFailed { why, sim: self })),
         }
@@ -484,11 +488,32 @@ impl<M: Module> Sim<M> {
 
     /// Returns the unacknowledged requests of a session, oldest first. Empty if the session does
     /// not exist.
+    ///
+    /// A request that has waited through an upgrade keeps its old form. Like the Rust client, this method skips such a
+    /// request if `M` lacks its variant. [`Sim::requests_bytes`] returns all requests, with their numbers.
+    ///
+    /// # Panics
+    /// If `M` cannot read an old request for another reason. A cluster refuses such an upgrade with `breaks-clients`.
     #[track_caller]
     pub fn requests(&self, session: SessionId) -> Vec<M::Request> {
-        let requests = self.requests_bytes(session);
-        let decoded = |request: Request| self.decoded::<M::Request>("request", &request.payload);
-        requests.into_iter().map(decoded).collect()
+        let last_old = self.last_old_requests.get(&session).copied().unwrap_or(0);
+        let mut requests = Vec::new();
+        for Request { id, payload } in self.requests_bytes(session) {
+            if id > last_old {
+                requests.push(self.decoded::<M::Request>("request", &payload));
+                continue;
+            }
+            match <M::Codec as Codec<M::Request>>::decode(&payload) {
+                Ok(request) => requests.push(request),
+                Err(_) if <M::Codec as Codec<M::Request>>::__is_unknown_variant(&payload) => {}
+                Err(error) => panic!(
+                    "the upgrade breaks clients: the request {} has waited in its old form, and the new version \
+                     cannot read it: {error}. Give each new field a default, with #[serde(default)]",
+                    divergence::text(&payload)
+                ),
+            }
+        }
+        requests
     }
 
     /// Encodes a payload. `kind` names it in a panic, for example as "command".

@@ -262,3 +262,49 @@ fn changed_type_without_a_new_state_version_is_found() {
     sim.call(session, "tea".to_owned()).unwrap();
     let _ = sim.upgrade_to::<ForgottenVersion>(b"");
 }
+
+/// Defines a version of a module that sends each order back to its caller, as a request.
+macro_rules! orders {
+    ($name:ident, $order:ident { $($variants:tt)* }) => {
+        #[derive(Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+        enum $order { $($variants)* }
+
+        struct $name;
+
+        #[module(name = "orders", request = $order)]
+        impl $name {
+            #[command(unnamed)]
+            fn order(cx: &mut Context<Self>, order: $order) -> Result<()> {
+                cx.send(cx.require_session()?, &order)
+            }
+        }
+    };
+}
+
+orders!(FirstOrders, FirstOrder { Assign { shard: u32 } });
+orders!(WiderOrders, WiderOrder { Assign { shard: u32, #[serde(default)] epoch: u32 }, Drain });
+orders!(BreakingOrders, BreakingOrder { Assign { shard: u32, epoch: u32 } });
+
+#[test]
+fn waiting_requests_are_read_after_an_upgrade_and_a_rollback() {
+    let mut sim = Sim::native::<FirstOrders>();
+    let agent = sim.session(&[]);
+    sim.by(agent).order(FirstOrder::Assign { shard: 1 }).unwrap();
+
+    let mut sim = sim.upgrade_to::<WiderOrders>(&[]).unwrap();
+    assert_eq!(sim.requests(agent), [WiderOrder::Assign { shard: 1, epoch: 0 }]);
+    sim.by(agent).order(WiderOrder::Drain).unwrap();
+    sim.by(agent).order(WiderOrder::Assign { shard: 2, epoch: 9 }).unwrap();
+
+    let sim = sim.upgrade_to::<FirstOrders>(&[]).unwrap();
+    assert_eq!(sim.requests(agent), [1, 2].map(|shard| FirstOrder::Assign { shard }));
+}
+
+#[test]
+#[should_panic(expected = "Give each new field a default")]
+fn unreadable_waiting_request_is_reported_with_its_remedy() {
+    let mut sim = Sim::native::<FirstOrders>();
+    let agent = sim.session(&[]);
+    sim.by(agent).order(FirstOrder::Assign { shard: 1 }).unwrap();
+    sim.upgrade_to::<BreakingOrders>(&[]).unwrap().requests(agent);
+}
