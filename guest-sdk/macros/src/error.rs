@@ -127,7 +127,8 @@ fn parse_variants(input: &DeriveInput) -> Result<Vec<Variant>> {
         let fields = variant.fields.iter().filter_map(|field| {
             let ident = field.ident.clone()?;
             let ty = field.ty.clone();
-            Some(Field { ident, ty, description: field::description(&field.attrs), default: None })
+            let description = field::description(&field.attrs);
+            Some(Field { ident, aliases: Vec::new(), ty, description, default: None })
         });
         variants.push(Variant {
             name: ident.unraw().to_string().to_kebab_case(),

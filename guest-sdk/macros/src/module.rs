@@ -360,6 +360,7 @@ impl Function {
             parameters = without_sender(&self.ident, parameters)?;
         }
         self.parameters = parameters.iter().copied().map(parameter).collect::<Result<_>>()?;
+        field::check_aliases(&self.parameters)?;
         self.key = key.map(|key| key.in_parameters(&self.parameters)).transpose()?;
         Ok(())
     }
@@ -507,10 +508,14 @@ fn has_arguments(attribute: &Attribute) -> bool {
 }
 
 /// Returns true for an attribute that `#[module]` defines.
-fn is_ours(attribute: &Attribute) -> bool {
+pub(crate) fn is_ours(attribute: &Attribute) -> bool {
     let name = text_of(attribute.path());
     ["command", "query", "message"].contains(&name.as_str())
         || HOOKS.iter().any(|(hook, _)| *hook == name)
+}
+
+fn is_call(attribute: &Attribute) -> bool {
+    attribute.path().is_ident("command") || attribute.path().is_ident("query")
 }
 
 /// In a function of the module, removes the attributes that the compiler does not know, and adds `#[inline(never)]`.
@@ -518,15 +523,17 @@ fn replace_attributes(function: &mut ImplItemFn) {
     if !function.attrs.iter().any(is_ours) {
         return;
     }
+    let has_arguments_by_name = function.attrs.iter().any(is_call);
     function.attrs.retain(|attribute| !is_ours(attribute));
     // A node refuses WebAssembly with very large functions, so the dispatcher must not inline all the others.
     function.attrs.push(syn::parse_quote!(#[inline(never)]));
-    // The compiler allows neither doc comments nor `#[default]` on a parameter.
+    // The compiler allows no doc comment, `#[default]` or `#[serde]` on a parameter.
     for input in &mut function.sig.inputs {
         if let FnArg::Typed(parameter) = input {
             parameter.attrs.retain(|attribute| {
                 let path = attribute.path();
-                !path.is_ident("doc") && !path.is_ident("default")
+                let is_alias = has_arguments_by_name && path.is_ident("serde");
+                !path.is_ident("doc") && !path.is_ident("default") && !is_alias
             });
         }
     }
@@ -598,7 +605,7 @@ fn is_mutable_context(ty: &Type) -> bool {
     reference.mutability.is_some() && is_named(&reference.elem, "Context")
 }
 
-/// Reads a parameter that clients send, with its doc comment and its `#[default]` or `#[default(100)]`.
+/// Reads a parameter that clients send, with its doc comment, its aliases and its `#[default]` or `#[default(100)]`.
 pub(crate) fn parameter(parameter: &PatType) -> Result<Field> {
     let Pat::Ident(pattern) = &*parameter.pat else {
         let text = "a parameter needs a plain name, because clients send it by this name";
@@ -618,7 +625,8 @@ pub(crate) fn parameter(parameter: &PatType) -> Result<Field> {
         Some(attribute) => Some(attribute.meta.require_list()?.tokens.clone()),
     };
     let description = field::description(&parameter.attrs);
-    Ok(Field { ident: pattern.ident.clone(), ty: ty.clone(), description, default })
+    let aliases = field::aliases(&parameter.attrs)?;
+    Ok(Field { ident: pattern.ident.clone(), aliases, ty: ty.clone(), description, default })
 }
 
 /// Returns `T` of a function that returns `Result<T>`.

@@ -317,7 +317,8 @@ impl<'de> Visitor<'de> for FieldsVisitor {
 
     fn visit_map<A: MapAccess<'de>>(self, mut object: A) -> Result<Self::Value, A::Error> {
         let find = |name: &str| {
-            self.0.iter().position(|field| field.name == name).ok_or_else(|| {
+            let has_name = |field: &Field| field.name == name || field.aliases.contains(&name);
+            self.0.iter().position(has_name).ok_or_else(|| {
                 let names = self.0.iter().map(|field| field.name);
                 format!("unknown field `{name}`, {}", Expected(names))
             })

@@ -177,7 +177,11 @@ fn object(
     let mut properties = Map::new();
     let mut required = Vec::new();
     for member in fields {
-        properties.insert(member.name.to_owned(), field(member, generator));
+        let mut property = field(member, generator);
+        if !member.aliases.is_empty() {
+            property["x-aliases"] = member.aliases.into();
+        }
+        properties.insert(member.name.to_owned(), property);
         if is_required(member) {
             required.push(member.name);
         }

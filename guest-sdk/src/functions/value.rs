@@ -153,6 +153,8 @@ impl ValueType {
 pub struct Field {
     /// The name in Rust and in JSON.
     pub name: &'static str,
+    /// Earlier names of a parameter, which clients may still use.
+    pub aliases: &'static [&'static str],
     /// The doc comment.
     pub description: &'static str,
     /// The type.
