@@ -149,7 +149,7 @@ pub use work::{JobAttempt, JobError};
 ///
 /// | attribute | further parameters |
 /// |---|---|
-/// | `#[command]`, `#[query]` | any [`Payload`]. Clients may leave out an `Option`, and a parameter with `#[default]` or `#[default(100)]` |
+/// | `#[command]`, `#[query]` | any [`Payload`]. Clients may leave out an `Option`, and a parameter with `#[default]` or `#[default(100)]`. `#[serde(alias = "old")]` keeps an old name of a parameter |
 /// | `#[timer(TIMERS)]` | the key of the timer |
 /// | `#[schedule("0 8 * * MON")]` | the planned [`Timestamp`]. The expression is that of cron, in UTC unless it begins with `CRON_TZ=Europe/Berlin` or another zone |
 /// | `#[job_done(JOBS)]` | a [`Job`] of [`TypedJobs`], and the result of its worker |
@@ -196,7 +196,8 @@ pub use work::{JobAttempt, JobError};
 /// clients, to all users, and to visitors, who have not signed in.
 ///
 /// For `impl Bank`, the macro also writes the trait `BankCalls`, with which a [`Caller`] calls these functions.
-/// [`ModuleError`] has an example.
+/// [`ModuleError`] has an example. The macro warns if a method of a client or the simulator, such as `close`, would
+/// run instead of a function. `BankCalls::close(&client)` always calls the module.
 pub use quorate_guest_macros::module;
 
 /// Gives the errors of a module names, codes and fields.

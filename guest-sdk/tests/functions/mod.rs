@@ -2,6 +2,7 @@
 //! cluster calls at an event. Most hooks of `Shop` append a line to `NOTES`, so that a test sees what has run.
 
 mod arguments;
+mod names;
 mod types;
 mod users;
 
