@@ -21,29 +21,22 @@ use crate::store::{Collection, Name, handle};
 /// # use quorate_sim::Sim;
 /// const HIGHEST: Item<u64> = Item::new("highest");
 ///
-/// /// Returns the highest number so far.
-/// fn update(cx: &mut Context<Highest>, number: u64) -> Result<u64> {
-///     let highest = HIGHEST.get(cx)?.unwrap_or(0).max(number);
-///     HIGHEST.set(cx, &highest)?;
-///     Ok(highest)
+/// struct Highest;
+///
+/// #[module(collections(HIGHEST))]
+/// impl Highest {
+///     /// Returns the highest number so far.
+///     #[command]
+///     fn update(cx: &mut Context<Self>, number: u64) -> Result<u64> {
+///         let highest = HIGHEST.get(cx)?.unwrap_or(0).max(number);
+///         HIGHEST.set(cx, &highest)?;
+///         Ok(highest)
+///     }
 /// }
-/// # struct Highest;
-/// # impl Module for Highest {
-/// #     const STATE_VERSION: u32 = 1;
-/// #     type Codec = Json;
-/// #     type Command = u64;
-/// #     type Response = u64;
-/// #     type Query = ();
-/// #     type Answer = ();
-/// #     type Request = ();
-/// #     fn command(cx: &mut Context<Self>, number: u64) -> Result<u64> { update(cx, number) }
-/// #     fn query(_: &ReadContext, _: ()) -> Result<()> { Ok(()) }
-/// # }
-/// # export_module!(Highest, name: "highest");
+///
 /// let mut sim = Sim::native::<Highest>();
-/// let session = sim.session(&[]);
-/// assert_eq!(sim.call(session, 7), Ok(7));
-/// assert_eq!(sim.call(session, 3), Ok(7));
+/// assert_eq!(sim.update(7), Ok(7));
+/// assert_eq!(sim.update(3), Ok(7));
 /// ```
 pub struct Item<V, C = Json> {
     pub(super) declaration: Declaration,

@@ -59,49 +59,35 @@ use crate::store::{Collection, FailedJob, Job, JobTotals, handle};
 ///
 /// const MAILS: Jobs<Mail> = Jobs::new("mails");
 ///
-/// #[derive(Serialize, Deserialize, JsonSchema)]
-/// enum Command {
-///     SignUp { address: String },
-///     /// A worker has sent a mail.
-///     Done { job: u64 },
-///     /// A worker could not send a mail.
-///     Failed { job: u64, error: String },
-/// }
-///
 /// struct Club;
 ///
-/// impl Module for Club {
-///     const COLLECTIONS: Collections<Self> = &[&MAILS];
-///     type Request = Job<Mail>;
-///     // ...
-/// #     const STATE_VERSION: u32 = 1;
-/// #     type Codec = Json;
-/// #     type Command = Command;
-/// #     type Response = ();
-/// #     type Query = ();
-/// #     type Answer = u64;
-///     fn command(cx: &mut Context<Self>, command: Command) -> Result<()> {
-///         match command {
-///             Command::SignUp { address } => {
-///                 let mail = Mail { to: address, text: "Welcome!".to_owned() };
-///                 MAILS.submit(cx, Job::new("mailer=v1", mail)).map(drop)
-///             }
-///             Command::Done { job } => MAILS.finish(cx, job).map(drop),
-///             Command::Failed { job, error } => MAILS.fail(cx, job, &error),
-///         }
+/// #[module(collections(MAILS), request = Job<Mail>)]
+/// impl Club {
+///     #[command]
+///     fn sign_up(cx: &mut Context<Self>, address: String) -> Result<()> {
+///         let mail = Mail { to: address, text: "Welcome!".to_owned() };
+///         MAILS.submit(cx, Job::new("mailer=v1", mail)).map(drop)
 ///     }
-/// #     fn query(cx: &ReadContext, _: ()) -> Result<u64> { Ok(MAILS.totals(cx)?.running) }
+///
+///     /// A worker has sent a mail.
+///     #[command]
+///     fn done(cx: &mut Context<Self>, job: u64) -> Result<()> {
+///         MAILS.finish(cx, job).map(drop)
+///     }
+///
+///     /// A worker could not send a mail.
+///     #[command]
+///     fn failed(cx: &mut Context<Self>, job: u64, error: String) -> Result<()> {
+///         MAILS.fail(cx, job, &error)
+///     }
 /// }
 ///
-/// # export_module!(Club, name: "club");
 /// let mut sim = Sim::native::<Club>();
-/// let client = sim.session(&[]);
 /// let worker = sim.session(&[("mailer", "v1")]);
-/// sim.call(client, Command::SignUp { address: "ann@example.org".to_owned() })?;
+/// sim.sign_up("ann@example.org")?;
 /// let job = &sim.requests(worker)[0];
 /// assert_eq!(job.payload.to, "ann@example.org");
-/// sim.call(worker, Command::Done { job: job.id })?;
-/// # assert_eq!(sim.query(())?, 0);
+/// sim.by(worker).done(job.id)?;
 /// # Ok::<(), quorate_sim::Failure>(())
 /// ```
 ///

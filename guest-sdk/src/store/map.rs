@@ -30,40 +30,30 @@ use crate::store::{Collection, EncodeKey, HasPrefix, Key, Name, handle};
 /// # use quorate_sim::Sim;
 /// const PRICES: Map<String, u64> = Map::new("prices");
 ///
-/// /// Sets a price. Returns the prices of this article and the next nine.
-/// fn set(cx: &mut Context<Shop>, (article, price): (String, u64)) -> Result<Vec<(String, u64)>> {
-///     PRICES.insert(cx, &article, &price)?;
-///     PRICES.range(cx, article..).take(10).collect()
-/// }
-/// # struct Shop;
-/// # impl Module for Shop {
-/// #     const STATE_VERSION: u32 = 1;
-/// #     type Codec = Json;
-/// #     type Command = (String, u64);
-/// #     type Response = Vec<(String, u64)>;
-/// #     type Query = ();
-/// #     type Answer = Option<String>;
-/// #     type Request = ();
-/// #     fn command(cx: &mut Context<Self>, command: Self::Command) -> Result<Self::Response> {
-/// #         set(cx, command)
-/// #     }
-/// #     fn query(cx: &ReadContext, _: ()) -> Result<Option<String>> { last_article(cx) }
-/// # }
+/// struct Shop;
 ///
-/// /// Returns the largest key. It reads no values.
-/// fn last_article(cx: &ReadContext) -> Result<Option<String>> {
-///     PRICES.keys::<String>(cx, ..).descending().next().transpose()
+/// #[module(collections(PRICES))]
+/// impl Shop {
+///     /// Sets a price. Returns the prices of this article and the next nine.
+///     #[command]
+///     fn set(cx: &mut Context<Self>, article: String, price: u64) -> Result<Vec<(String, u64)>> {
+///         PRICES.insert(cx, &article, &price)?;
+///         PRICES.range(cx, article..).take(10).collect()
+///     }
+///
+///     /// Returns the largest key, without reading any value.
+///     #[query]
+///     fn last_article(cx: &ReadContext) -> Result<Option<String>> {
+///         PRICES.keys::<String>(cx, ..).descending().next().transpose()
+///     }
 /// }
 ///
-/// # export_module!(Shop, name: "shop");
 /// let mut sim = Sim::native::<Shop>();
-/// let session = sim.session(&[]);
 /// for (article, price) in [("ale", 3), ("cup", 4), ("bun", 2)] {
-///     sim.call(session, (article.to_owned(), price))?;
+///     sim.set(article, price)?;
 /// }
-/// let prices = sim.call(session, ("bun".to_owned(), 1))?;
-/// assert_eq!(prices, [("bun".to_owned(), 1), ("cup".to_owned(), 4)]);
-/// assert_eq!(sim.query(())?.as_deref(), Some("cup"));
+/// assert_eq!(sim.set("bun", 1)?, [("bun".to_owned(), 1), ("cup".to_owned(), 4)]);
+/// assert_eq!(sim.last_article()?.as_deref(), Some("cup"));
 /// # Ok::<(), quorate_sim::Failure>(())
 /// ```
 pub struct Map<K, V, C = Json> {

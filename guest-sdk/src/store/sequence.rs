@@ -27,33 +27,25 @@ use crate::store::{Collection, Item, handle};
 /// const IDS: Sequence = Sequence::new("ids");
 /// const NOTES: Map<u64, String> = Map::new("notes");
 ///
-/// fn add(cx: &mut Context<Notes>, note: String) -> Result<u64> {
-///     let id = IDS.next(cx)?;
-///     if note.is_empty() {
-///         return Err(Error::new(1, "the note is empty"));
+/// struct Notes;
+///
+/// #[module(collections(IDS, NOTES))]
+/// impl Notes {
+///     #[command]
+///     fn add(cx: &mut Context<Self>, note: String) -> Result<u64> {
+///         let id = IDS.next(cx)?;
+///         if note.is_empty() {
+///             return Err(Error::new(1, "the note is empty"));
+///         }
+///         NOTES.insert(cx, &id, &note)?;
+///         Ok(id)
 ///     }
-///     NOTES.insert(cx, &id, &note)?;
-///     Ok(id)
 /// }
-/// # struct Notes;
-/// # impl Module for Notes {
-/// #     const STATE_VERSION: u32 = 1;
-/// #     type Codec = Json;
-/// #     type Command = String;
-/// #     type Response = u64;
-/// #     type Query = ();
-/// #     type Answer = u64;
-/// #     type Request = ();
-/// #     fn command(cx: &mut Context<Self>, note: String) -> Result<u64> { add(cx, note) }
-/// #     fn query(cx: &ReadContext, _: ()) -> Result<u64> { IDS.last(cx) }
-/// # }
-/// # export_module!(Notes, name: "notes");
+///
 /// let mut sim = Sim::native::<Notes>();
-/// let session = sim.session(&[]);
-/// assert_eq!(sim.query(()), Ok(0));
-/// assert_eq!(sim.call(session, "first".to_owned()), Ok(1));
-/// assert!(sim.call(session, String::new()).is_err());
-/// assert_eq!(sim.call(session, "second".to_owned()), Ok(2));
+/// assert_eq!(sim.add("first"), Ok(1));
+/// assert!(sim.add("").is_err());
+/// assert_eq!(sim.add("second"), Ok(2));
 /// ```
 pub struct Sequence {
     last: Item<u64>,

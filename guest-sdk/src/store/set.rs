@@ -22,32 +22,23 @@ use crate::store::{Collection, EncodeKey, HasPrefix, Key, Map, handle};
 /// # use quorate_sim::Sim;
 /// const MEMBERS: Set<(String, u64)> = Set::new("members");
 ///
-/// /// Adds a member to a group. Returns the first ten members.
-/// fn join(cx: &mut Context<Groups>, (group, member): (String, u64)) -> Result<Vec<u64>> {
-///     MEMBERS.insert(cx, &(group.clone(), member))?;
-///     let members = MEMBERS.prefix(cx, group.as_str()).take(10);
-///     members.map(|key| Ok(key?.1)).collect()
+/// struct Groups;
+///
+/// #[module(collections(MEMBERS))]
+/// impl Groups {
+///     /// Adds a member to a group. Returns the first ten members.
+///     #[command]
+///     fn join(cx: &mut Context<Self>, group: String, member: u64) -> Result<Vec<u64>> {
+///         MEMBERS.insert(cx, &(group.clone(), member))?;
+///         let members = MEMBERS.prefix(cx, group.as_str()).take(10);
+///         members.map(|key| Ok(key?.1)).collect()
+///     }
 /// }
-/// # struct Groups;
-/// # impl Module for Groups {
-/// #     const STATE_VERSION: u32 = 1;
-/// #     type Codec = Json;
-/// #     type Command = (String, u64);
-/// #     type Response = Vec<u64>;
-/// #     type Query = ();
-/// #     type Answer = ();
-/// #     type Request = ();
-/// #     fn command(cx: &mut Context<Self>, command: Self::Command) -> Result<Vec<u64>> {
-/// #         join(cx, command)
-/// #     }
-/// #     fn query(_: &ReadContext, _: ()) -> Result<()> { Ok(()) }
-/// # }
-/// # export_module!(Groups, name: "groups");
+///
 /// let mut sim = Sim::native::<Groups>();
-/// let session = sim.session(&[]);
-/// sim.call(session, ("chess".to_owned(), 12))?;
-/// sim.call(session, ("go".to_owned(), 3))?;
-/// assert_eq!(sim.call(session, ("chess".to_owned(), 7))?, [7, 12]);
+/// sim.join("chess", 12)?;
+/// sim.join("go", 3)?;
+/// assert_eq!(sim.join("chess", 7)?, [7, 12]);
 /// # Ok::<(), quorate_sim::Failure>(())
 /// ```
 pub struct Set<K> {

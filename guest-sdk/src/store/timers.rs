@@ -17,8 +17,8 @@ use crate::{ids, place};
 
 /// Timers with keys of one type, which can also repeat: `const HOLDS: Timers<u64> = Timers::new("holds")`.
 ///
-/// In [`Module::timer`], call [`Timers::fired`] of each handle to find out whose timer it is. If `Module::timer` fails,
-/// the cluster calls it again, so a repeating timer does not get lost.
+/// A due timer calls the function with `#[timer(HOLDS)]`. If the function fails, the cluster calls it again, so a
+/// repeating timer does not get lost. Without `#[module]`, call [`Timers::fired`] of each handle in [`Module::timer`].
 ///
 /// ```
 /// # use quorate_guest::prelude::*;
@@ -31,46 +31,43 @@ use crate::{ids, place};
 ///
 /// struct Shop;
 ///
-/// impl Module for Shop {
-///     // ...
-/// #     const STATE_VERSION: u32 = 1;
-/// #     type Codec = Json;
-/// #     type Command = (u64, String);
-/// #     type Response = ();
-/// #     type Query = u64;
-/// #     type Answer = Option<String>;
-/// #     type Request = ();
-///     fn init(cx: &mut Context<Self>, _: &[u8]) -> Result<()> {
+/// #[module(collections(OFFERS))]
+/// impl Shop {
+///     #[init]
+///     fn start(cx: &mut Context<Self>) -> Result<()> {
 ///         CLEANING.repeat(cx, &(), Duration::from_secs(3600));
 ///         Ok(())
 ///     }
 ///
-///     fn command(cx: &mut Context<Self>, (number, text): (u64, String)) -> Result<()> {
-///         OFFERS.insert(cx, &number, &text)?;
-///         OFFER_ENDS.set(cx, &number, cx.time().after(Duration::from_secs(60)));
+///     #[timer(CLEANING)]
+///     fn clean(cx: &mut Context<Self>) -> Result<()> {
+///         log!(cx, Level::Info, "cleaning up");
 ///         Ok(())
 ///     }
 ///
-///     fn timer(cx: &mut Context<Self>, timer: Timer<'_>) -> Result<()> {
-///         if let Some(number) = OFFER_ENDS.fired(cx, &timer)? {
-///             OFFERS.remove(cx, &number)?;
-///         }
-///         if CLEANING.fired(cx, &timer)?.is_some() {
-///             log!(cx, Level::Info, "cleaning up");
-///         }
-///         Ok(())
+///     #[command]
+///     fn add_offer(cx: &mut Context<Self>, number: u64, text: String) -> Result<()> {
+///         OFFER_ENDS.set(cx, &number, cx.time().after(Duration::from_secs(60)));
+///         OFFERS.insert(cx, &number, &text)
 ///     }
-/// #     fn query(cx: &ReadContext, number: u64) -> Result<Option<String>> { OFFERS.get(cx, &number) }
+///
+///     #[timer(OFFER_ENDS)]
+///     fn end_offer(cx: &mut Context<Self>, number: u64) -> Result<()> {
+///         OFFERS.remove(cx, &number).map(drop)
+///     }
+///
+///     #[query]
+///     fn offer(cx: &ReadContext, number: u64) -> Result<Option<String>> {
+///         OFFERS.get(cx, &number)
+///     }
 /// }
 ///
-/// # export_module!(Shop, name: "shop");
 /// let mut sim = Sim::native::<Shop>();
-/// let session = sim.session(&[]);
-/// sim.call(session, (7, "tea".to_owned()))?;
+/// sim.add_offer(7, "tea")?;
 /// sim.advance(Duration::from_secs(59));
-/// assert_eq!(sim.query(7)?.as_deref(), Some("tea"));
+/// assert_eq!(sim.offer(7)?.as_deref(), Some("tea"));
 /// sim.advance(Duration::from_secs(1));
-/// assert_eq!(sim.query(7)?, None);
+/// assert_eq!(sim.offer(7)?, None);
 /// # Ok::<(), quorate_sim::Failure>(())
 /// ```
 pub struct Timers<K> {
