@@ -157,33 +157,26 @@ impl<'a> ReadContext<'a> {
     /// # use quorate_sim::Sim;
     /// const BALANCE: Item<u64> = Item::new("balance");
     ///
-    /// fn deposit(cx: &mut Context<Account>, amount: u64) -> Result<u64> {
-    ///     if cx.caller().as_deref() != Some("billing") {
-    ///         return Err(Error::new(403, "only billing may do this"));
+    /// struct Account;
+    ///
+    /// #[module(collections(BALANCE))]
+    /// impl Account {
+    ///     #[command]
+    ///     fn deposit(cx: &mut Context<Self>, amount: u64) -> Result<u64> {
+    ///         if cx.caller().as_deref() != Some("billing") {
+    ///             return Err(Error::new(403, "only billing may do this"));
+    ///         }
+    ///         let balance = BALANCE.get(cx)?.unwrap_or(0) + amount;
+    ///         BALANCE.set(cx, &balance)?;
+    ///         Ok(balance)
     ///     }
-    ///     let balance = BALANCE.get(cx)?.unwrap_or(0) + amount;
-    ///     BALANCE.set(cx, &balance)?;
-    ///     Ok(balance)
     /// }
-    /// # struct Account;
-    /// # impl Module for Account {
-    /// #     const STATE_VERSION: u32 = 1;
-    /// #     type Codec = Json;
-    /// #     type Command = u64;
-    /// #     type Response = u64;
-    /// #     type Query = ();
-    /// #     type Answer = ();
-    /// #     type Request = ();
-    /// #     fn command(cx: &mut Context<Self>, amount: u64) -> Result<u64> { deposit(cx, amount) }
-    /// #     fn query(_: &ReadContext, _: ()) -> Result<()> { Ok(()) }
-    /// # }
-    /// # export_module!(Account, name: "account");
+    ///
     /// let mut sim = Sim::native::<Account>();
     /// let billing = sim.session(&[("quorate.client", "billing")]);
     /// let stranger = sim.session(&[]);
-    /// assert_eq!(sim.call(billing, 5)?, 5);
-    /// assert!(sim.call(stranger, 5).is_err());
-    /// # Ok::<(), quorate_sim::Failure>(())
+    /// assert_eq!(sim.by(billing).deposit(5), Ok(5));
+    /// assert!(sim.by(stranger).deposit(5).is_err());
     /// ```
     pub fn caller(&self) -> Option<String> {
         // For the host, the id of all zeros stands for a sender without a session.
@@ -363,33 +356,22 @@ impl<'a, M: Module> Context<'a, M> {
     /// # use std::time::Duration;
     /// const EVENTS: Map<Uuid, String> = Map::new("events");
     ///
-    /// fn record(cx: &mut Context<Events>, text: String) -> Result<Uuid> {
-    ///     let id = cx.uuid_v7();
-    ///     EVENTS.insert(cx, &id, &text)?;
-    ///     Ok(id)
+    /// struct Events;
+    ///
+    /// #[module(collections(EVENTS))]
+    /// impl Events {
+    ///     #[command]
+    ///     fn record(cx: &mut Context<Self>, text: String) -> Result<Uuid> {
+    ///         let id = cx.uuid_v7();
+    ///         EVENTS.insert(cx, &id, &text)?;
+    ///         Ok(id)
+    ///     }
     /// }
-    /// # struct Events;
-    /// # impl Module for Events {
-    /// #     const STATE_VERSION: u32 = 1;
-    /// #     type Codec = Json;
-    /// #     type Command = String;
-    /// #     type Response = Uuid;
-    /// #     type Query = ();
-    /// #     type Answer = Vec<(Uuid, String)>;
-    /// #     type Request = ();
-    /// #     fn command(cx: &mut Context<Self>, text: String) -> Result<Uuid> { record(cx, text) }
-    /// #     fn query(cx: &ReadContext, _: ()) -> Result<Self::Answer> {
-    /// #         EVENTS.range::<Uuid>(cx, ..).collect()
-    /// #     }
-    /// # }
-    /// # export_module!(Events, name: "events");
+    ///
     /// let mut sim = Sim::native::<Events>();
-    /// let session = sim.session(&[]);
-    /// let first = sim.call(session, "first".to_owned())?;
+    /// let first = sim.record("first")?;
     /// sim.advance(Duration::from_millis(1));
-    /// let second = sim.call(session, "second".to_owned())?;
-    /// assert!(first < second);
-    /// assert_eq!(sim.query(())?[1], (second, "second".to_owned()));
+    /// assert!(first < sim.record("second")?);
     /// # Ok::<(), quorate_sim::Failure>(())
     /// ```
     #[cfg(feature = "uuid")]
@@ -416,29 +398,19 @@ impl<'a, M: Module> Context<'a, M> {
     /// ```
     /// # use quorate_guest::prelude::*;
     /// # use quorate_sim::Sim;
-    /// /// Sends a text to another session.
-    /// fn post(cx: &mut Context<Post>, (to, text): (SessionId, String)) -> Result<()> {
-    ///     cx.send(to, &text)
+    /// struct Post;
+    ///
+    /// #[module(request = String)]
+    /// impl Post {
+    ///     #[command]
+    ///     fn post(cx: &mut Context<Self>, to: SessionId, text: String) -> Result<()> {
+    ///         cx.send(to, &text)
+    ///     }
     /// }
-    /// # struct Post;
-    /// # impl Module for Post {
-    /// #     const STATE_VERSION: u32 = 1;
-    /// #     type Codec = Json;
-    /// #     type Command = (SessionId, String);
-    /// #     type Response = ();
-    /// #     type Query = ();
-    /// #     type Answer = ();
-    /// #     type Request = String;
-    /// #     fn command(cx: &mut Context<Self>, command: Self::Command) -> Result<()> {
-    /// #         post(cx, command)
-    /// #     }
-    /// #     fn query(_: &ReadContext, _: ()) -> Result<()> { Ok(()) }
-    /// # }
-    /// # export_module!(Post, name: "post");
+    ///
     /// let mut sim = Sim::native::<Post>();
-    /// let ann = sim.session(&[]);
     /// let bob = sim.session(&[]);
-    /// sim.call(ann, (bob, "hello".to_owned()))?;
+    /// sim.post(bob, "hello")?;
     /// assert_eq!(sim.requests(bob), ["hello"]);
     /// sim.acknowledge(bob, 1)?;
     /// assert!(sim.requests(bob).is_empty());
@@ -469,6 +441,8 @@ impl<'a, M: Module> Context<'a, M> {
     ///
     /// A timer with the same key is replaced. A key has at most 256 bytes, and a payload at most
     /// 64 KiB. Otherwise the operation traps.
+    ///
+    /// This method is for a module that implements [`Module`] by hand. With `#[module]`, use [`Timers`](crate::Timers).
     ///
     /// ```
     /// # use quorate_guest::prelude::*;

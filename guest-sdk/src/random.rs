@@ -10,29 +10,22 @@ use crate::ids::Bucket;
 /// ```
 /// # use quorate_guest::prelude::*;
 /// # use quorate_sim::Sim;
-/// /// Rolls up to 100 dice.
-/// fn roll(cx: &mut Context<Dice>, dice: u32) -> Result<Vec<u64>> {
-///     let random = cx.random();
-///     Ok((0..dice.min(100)).map(|_| 1 + random.below(6)).collect())
+/// struct Dice;
+///
+/// #[module]
+/// impl Dice {
+///     /// Rolls up to 100 dice.
+///     #[command]
+///     fn roll(cx: &mut Context<Self>, dice: u32) -> Result<Vec<u64>> {
+///         let random = cx.random();
+///         Ok((0..dice.min(100)).map(|_| 1 + random.below(6)).collect())
+///     }
 /// }
-/// # struct Dice;
-/// # impl Module for Dice {
-/// #     const STATE_VERSION: u32 = 1;
-/// #     type Codec = Json;
-/// #     type Command = u32;
-/// #     type Response = Vec<u64>;
-/// #     type Query = ();
-/// #     type Answer = ();
-/// #     type Request = ();
-/// #     fn command(cx: &mut Context<Self>, dice: u32) -> Result<Vec<u64>> { roll(cx, dice) }
-/// #     fn query(_: &ReadContext, _: ()) -> Result<()> { Ok(()) }
-/// # }
-/// # export_module!(Dice, name: "dice");
+///
 /// let mut sim = Sim::native::<Dice>();
-/// let session = sim.session(&[]);
-/// let rolled = sim.call(session, 50)?;
+/// let rolled = sim.roll(50)?;
 /// assert!(rolled.iter().all(|dice| (1..=6).contains(dice)));
-/// assert_ne!(rolled, sim.call(session, 50)?);
+/// assert_ne!(rolled, sim.roll(50)?);
 /// # Ok::<(), quorate_sim::Failure>(())
 /// ```
 #[derive(Debug, Clone)]

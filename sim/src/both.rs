@@ -11,26 +11,18 @@
 /// use quorate_sim::Sim;
 /// # use quorate_guest::prelude::*;
 /// # struct Counter;
-/// # impl Module for Counter {
-/// #     const STATE_VERSION: u32 = 1;
-/// #     type Codec = Json;
-/// #     type Command = u64;
-/// #     type Response = u64;
-/// #     type Query = ();
-/// #     type Answer = u64;
-/// #     type Request = ();
-/// #     fn command(_: &mut Context<Self>, command: u64) -> Result<u64> { Ok(command) }
-/// #     fn query(_: &ReadContext, _: ()) -> Result<u64> { Ok(0) }
+/// # #[module]
+/// # impl Counter {
+/// #     #[query]
+/// #     fn value(_: &ReadContext) -> Result<u64> { Ok(0) }
 /// # }
-/// # export_module!(Counter, name: "counter");
 ///
 /// quorate_sim::native_and_wasm!(Counter, "target/wasm32-unknown-unknown/release/counter.wasm", [
 ///     counter_starts_at_zero,
 /// ]);
 ///
 /// fn counter_starts_at_zero(start: fn() -> Sim<Counter>) {
-///     let mut sim = start();
-///     assert_eq!(sim.query(()), Ok(0));
+///     assert_eq!(start().value(), Ok(0));
 /// }
 /// # fn main() {}
 /// ```

@@ -32,38 +32,24 @@ use crate::sim::Untyped;
 /// Settings of a simulation. The defaults are those of a new cluster.
 ///
 /// ```
-/// use std::time::Duration;
 /// use quorate_guest::prelude::*;
 /// use quorate_sim::Sim;
 ///
 /// struct Echo;
 ///
-/// impl Module for Echo {
-///     const STATE_VERSION: u32 = 1;
-///     type Codec = Json;
-///     type Command = String;
-///     type Response = String;
-///     type Query = ();
-///     type Answer = String;
-///     type Request = ();
-///
-///     fn command(_: &mut Context<Self>, command: String) -> Result<String> {
-///         Ok(command)
-///     }
-///
-///     fn query(_: &ReadContext, _: ()) -> Result<String> {
-///         Ok(String::new())
+/// #[module]
+/// impl Echo {
+///     #[command]
+///     fn echo(_: &mut Context<Self>, text: String) -> Result<String> {
+///         Ok(text)
 ///     }
 /// }
-///
-/// export_module!(Echo, name: "echo");
 ///
 /// let mut sim = Sim::builder()
 ///     .limits(|limits| limits.module.response_bytes_max = 10)
 ///     .native::<Echo>()?;
-/// let bob = sim.session(&[]);
-/// assert_eq!(sim.call(bob, "short".to_owned())?, "short");
-/// let failed = sim.call(bob, "much too long".to_owned()).unwrap_err();
+/// assert_eq!(sim.echo("short")?, "short");
+/// let failed = sim.echo("much too long").unwrap_err();
 /// assert_eq!(failed.trap().map(|trap| trap.slug()), Some("response-limit"));
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```

@@ -37,30 +37,13 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
     /// ```
     /// # use quorate_guest::prelude::*;
     /// # use quorate_sim::Sim;
-    /// # macro_rules! module {
-    /// #     ($name:ident, $version:literal, $map:ident, $value:ty, $($migration:tt)*) => {
-    /// #         struct $name;
-    /// #         impl Module for $name {
-    /// #             const STATE_VERSION: u32 = $version;
-    /// #             type Codec = Json;
-    /// #             type Command = (String, $value);
-    /// #             type Response = ();
-    /// #             type Query = String;
-    /// #             type Answer = Option<$value>;
-    /// #             type Request = ();
-    /// #             fn command(cx: &mut Context<Self>, command: Self::Command) -> Result<()> {
-    /// #                 $map.insert(cx, &command.0, &command.1)
-    /// #             }
-    /// #             fn query(cx: &ReadContext, name: String) -> Result<Self::Answer> {
-    /// #                 $map.get(cx, &name)
-    /// #             }
-    /// #             $($migration)*
-    /// #         }
-    /// #         export_module!($name, name: "scores");
-    /// #     };
-    /// # }
     /// # const POINTS: Map<String, u64> = Map::new("scores");
-    /// # module!(One, 1, POINTS, u64,);
+    /// # struct Old;
+    /// # #[module(collections(POINTS))]
+    /// # impl Old {
+    /// #     #[init]
+    /// #     fn start(cx: &mut Context<Self>) -> Result<()> { POINTS.insert(cx, "ann", &5) }
+    /// # }
     /// #[derive(Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
     /// struct Score {
     ///     points: u64,
@@ -70,22 +53,24 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
     /// // Version 1 stored numbers in this map, as JSON.
     /// const SCORES: Map<String, Score> = Map::new("scores");
     ///
-    /// # module!(Two, 2, SCORES, Score,
-    /// # const MIGRATES_FROM: &'static [u32] = &[1];
-    /// fn migrate(cx: &mut Context<Self>, _from: u32, _argument: &[u8]) -> Result<()> {
-    ///     let mut next = Some(Vec::new());
-    ///     while let Some(from) = next {
-    ///         let convert = |_: &String, points: u64| Ok(Score { points, games: 1 });
-    ///         next = SCORES.migrate_values::<_, _, Json>(cx, &from, 1000, convert)?.next;
+    /// struct Scores;
+    ///
+    /// #[module(state_version = 2, collections(SCORES))]
+    /// impl Scores {
+    ///     #[migrate(from = 1)]
+    ///     fn count_games(cx: &mut Context<Self>) -> Result<()> {
+    ///         let mut next = Some(Vec::new());
+    ///         while let Some(from) = next {
+    ///             let convert = |_: &String, points: u64| Ok(Score { points, games: 1 });
+    ///             next = SCORES.migrate_values::<_, _, Json>(cx, &from, 1000, convert)?.next;
+    ///         }
+    ///         Ok(())
     ///     }
-    ///     Ok(())
+    /// #     #[query]
+    /// #     fn score(cx: &ReadContext) -> Result<Option<Score>> { SCORES.get(cx, "ann") }
     /// }
-    /// # );
-    /// # let mut sim = Sim::native::<One>();
-    /// # let session = sim.session(&[]);
-    /// # sim.call(session, ("ann".to_owned(), 5)).unwrap();
-    /// # let mut sim = sim.upgrade_to::<Two>(b"").unwrap();
-    /// # assert_eq!(sim.query("ann".to_owned()), Ok(Some(Score { points: 5, games: 1 })));
+    /// # let mut sim = Sim::native::<Old>().upgrade_to::<Scores>(&[]).unwrap();
+    /// # assert_eq!(sim.score(), Ok(Some(Score { points: 5, games: 1 })));
     /// ```
     ///
     /// # Errors
@@ -128,37 +113,31 @@ impl<K, V, C> Map<K, V, C> {
     ///
     /// ```
     /// # use quorate_guest::prelude::*;
+    /// # use quorate_sim::Sim;
     /// const JOBS: Map<u64, String> = Map::new("jobs");
     /// // The name of this map in version 1.
     /// const TASKS: Map<u64, String> = Map::new("tasks");
-    ///
-    /// fn migrate<M: Module>(cx: &mut Context<M>) -> Result<()> {
-    ///     while JOBS.move_from(cx, &TASKS, 1000)? > 0 {}
-    ///     Ok(())
-    /// }
-    /// # struct Jobs;
-    /// # impl Module for Jobs {
-    /// #     const STATE_VERSION: u32 = 1;
-    /// #     type Codec = Json;
-    /// #     type Command = ();
-    /// #     type Response = Option<String>;
-    /// #     type Query = ();
-    /// #     type Answer = ();
-    /// #     type Request = ();
-    /// #     fn init(cx: &mut Context<Self>, _: &[u8]) -> Result<()> {
-    /// #         TASKS.insert(cx, &7, &"old".into())
-    /// #     }
-    /// #     fn command(cx: &mut Context<Self>, _: ()) -> Result<Option<String>> {
-    /// #         migrate(cx)?;
-    /// #         JOBS.get(cx, &7)
-    /// #     }
-    /// #     fn query(_: &ReadContext, _: ()) -> Result<()> { Ok(()) }
+    /// # struct Old;
+    /// # #[module(collections(TASKS))]
+    /// # impl Old {
+    /// #     #[init]
+    /// #     fn start(cx: &mut Context<Self>) -> Result<()> { TASKS.insert(cx, &7, &"old".into()) }
     /// # }
-    /// # export_module!(Jobs, name: "jobs");
-    /// # let mut sim = quorate_sim::Sim::native::<Jobs>();
-    /// # let session = sim.session(&[]);
-    /// # assert_eq!(sim.call(session, ()).unwrap().as_deref(), Some("old"));
-    /// # assert_eq!(sim.state().len(), 1);
+    ///
+    /// struct Planner;
+    ///
+    /// #[module(state_version = 2, collections(JOBS))]
+    /// impl Planner {
+    ///     #[migrate(from = 1)]
+    ///     fn rename_tasks(cx: &mut Context<Self>) -> Result<()> {
+    ///         while JOBS.move_from(cx, &TASKS, 1000)? > 0 {}
+    ///         Ok(())
+    ///     }
+    /// #     #[query]
+    /// #     fn job(cx: &ReadContext) -> Result<Option<String>> { JOBS.get(cx, &7) }
+    /// }
+    /// # let mut sim = Sim::native::<Old>().upgrade_to::<Planner>(&[]).unwrap();
+    /// # assert_eq!(sim.job().unwrap().as_deref(), Some("old"));
     /// ```
     ///
     /// # Errors
