@@ -21,7 +21,7 @@ use tokio::runtime::Runtime;
 pub use crate::compat::blocking::*;
 use crate::{
     AppliedCommand, CallError, ClientBuilder, CloseError, ConnectError, ConnectionState,
-    QueryAnswer, ServerRequest, Topology,
+    QueryAnswer, ServerRequest, SessionDeadline, Topology,
 };
 
 /// Blocking form of [`crate::Client`]. Clones share the session.
@@ -157,6 +157,12 @@ impl Client {
     #[must_use]
     pub fn session(&self) -> Option<(SessionId, SessionSecret)> {
         self.client.session()
+    }
+
+    /// The same as [`crate::Client::session_deadline`]. Call [`SessionDeadline::has_passed`] before each step of work.
+    #[must_use]
+    pub fn session_deadline(&self) -> SessionDeadline {
+        self.client.session_deadline()
     }
 
     /// Blocking form of [`crate::Client::pending`].

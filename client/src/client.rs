@@ -15,7 +15,7 @@ use tokio::{
 
 use crate::{
     CallError, ClientBuilder, ClientEvents, CloseError, ConnectError, NotAppliedReason,
-    ServerRequests,
+    ServerRequests, SessionDeadline,
     session::{QueryKind, QueuedCommand, SessionEvent},
     task::TaskHandle,
 };
@@ -412,6 +412,27 @@ impl Client {
     #[must_use]
     pub fn session(&self) -> Option<(SessionId, SessionSecret)> {
         self.task.credentials.borrow().map(|credentials| (credentials.session, credentials.secret))
+    }
+
+    /// Returns the deadline of the session, which moves on with each confirmed keep-alive. A client that is cut off
+    /// does not hear of the expiry of its session. So stop using the session's locks when the deadline passes.
+    ///
+    /// ```
+    /// # use quorate_doctests::run_example;
+    /// # async fn use_the_lock() {}
+    /// # run_example(async |client, _| {
+    /// tokio::select! {
+    ///     // After a pause of the process, look at the deadline first.
+    ///     biased;
+    ///     () = client.session_deadline().passed() => println!("the lock may be lost"),
+    ///     () = use_the_lock() => println!("done"),
+    /// }
+    /// # Ok(())
+    /// # });
+    /// ```
+    #[must_use]
+    pub fn session_deadline(&self) -> SessionDeadline {
+        SessionDeadline { confirmation: self.task.confirmation.clone() }
     }
 
     /// Returns the number of commands that wait for an outcome, sent or not. Cancel-safe.

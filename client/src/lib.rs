@@ -54,6 +54,7 @@ mod partitions;
 mod randomness;
 mod requests;
 mod session;
+mod session_deadline;
 mod sessionless;
 mod task;
 mod transport;
@@ -83,6 +84,7 @@ pub use quorate_zmtp::curve;
 pub use quorate_zmtp::tcp::connect_tcp;
 pub use randomness::{OsRandomness, Randomness, SeededRandomness};
 pub use requests::{ServerRequest, ServerRequests};
+pub use session_deadline::SessionDeadline;
 #[doc(hidden)]
 pub use transport::PlainNodeTransport;
 pub use transport::{CurveTransport, NodeConnection, PlainTransport, Transport, ZmqTransport};

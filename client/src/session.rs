@@ -16,6 +16,7 @@
 
 mod backoff;
 mod commands;
+mod confirmations;
 mod delivery_tracker;
 mod endpoints;
 mod keep_alive;
@@ -40,6 +41,7 @@ use tokio::{
 use self::{
     backoff::Backoff,
     commands::{CallReply, Commands},
+    confirmations::Confirmations,
     endpoints::Endpoints,
     keep_alive::KeepAlive,
     late_attempts::UnansweredAttempts,
@@ -50,6 +52,7 @@ use crate::{
     AttemptError, CallError, ClientEvent, ClientEventKind, CloseError, ConnectError,
     ConnectionState, SessionEndReason, Topology, TransportError,
     randomness::{self, Randomness},
+    session_deadline::Confirmation,
 };
 
 pub(crate) use commands::QueuedCommand;
@@ -210,6 +213,7 @@ pub(crate) struct Session {
     /// Calls of `connect` that have succeeded, but were not answered yet. See [`Session::take_connected_waiters`].
     connected_waiters: Vec<ConnectReply>,
     close: Option<PendingClose>,
+    confirmations: Confirmations,
     commands: Commands,
     queries: PendingQueries,
     /// The requests from the cluster that the application has got, and has handled.
@@ -241,6 +245,7 @@ impl Session {
             connect_waiters: Vec::new(),
             connected_waiters: Vec::new(),
             close: None,
+            confirmations: Confirmations::default(),
             commands: Commands::new(config.request_timeout),
             queries: PendingQueries::new(
                 config.request_timeout,
@@ -270,6 +275,11 @@ impl Session {
 
     pub(crate) fn topology(&self) -> Option<&Topology> {
         self.topology.as_ref()
+    }
+
+    /// Returns the newest confirmation of the session, unless the session has ended or is being closed.
+    pub(crate) fn confirmation(&self) -> Option<Confirmation> {
+        self.confirmations.newest().filter(|_| self.end().is_none())
     }
 
     pub(crate) fn deliveries(&self) -> SharedDeliveries {
@@ -354,6 +364,7 @@ impl Session {
             SessionPhase::RequestingSession { message, .. } => {
                 let message = message.take()?;
                 self.attempts.sent(now);
+                self.confirmations.session_requested(now);
                 Some(*message)
             }
             SessionPhase::Connected { keep_alive, must_acknowledge } => {
@@ -363,6 +374,7 @@ impl Session {
                     return Some(ClientMessage::Acknowledge { up_to });
                 }
                 if let Some(timestamp) = keep_alive.take_due() {
+                    self.confirmations.keep_alive_sent(now, timestamp);
                     return Some(ClientMessage::KeepAlive { timestamp });
                 }
                 // A closing session sends `CloseSession` once for each connection, and no more commands or queries.

@@ -17,6 +17,7 @@ use crate::{
     TransportError,
     requests::QueuedRequest,
     session::{Session, SessionAction, SessionConfig, SessionCredentials, SessionEvent},
+    session_deadline::Confirmation,
 };
 
 /// Calls that wait for the task. Further callers wait until there is room.
@@ -32,6 +33,7 @@ pub(crate) struct TaskHandle {
     pub(crate) state: watch::Receiver<ConnectionState>,
     pub(crate) credentials: watch::Receiver<Option<SessionCredentials>>,
     pub(crate) topology: watch::Receiver<Option<Topology>>,
+    pub(crate) confirmation: watch::Receiver<Option<Confirmation>>,
     /// Closed once the session has ended.
     pub(crate) events: broadcast::WeakSender<ClientEvent>,
     /// `None` once the application has taken the stream.
@@ -54,6 +56,7 @@ pub(crate) fn start(
     let (state, state_receiver) = watch::channel(session.state());
     let (credentials, credentials_receiver) = watch::channel(session.credentials());
     let (topology, topology_receiver) = watch::channel(None);
+    let (confirmation, confirmation_receiver) = watch::channel(None);
     let stream = ServerRequests::new(receiver, session.deliveries(), feedback);
     let task = ClientTask {
         session,
@@ -65,6 +68,7 @@ pub(crate) fn start(
         state,
         credentials,
         topology,
+        confirmation,
     };
     tokio::spawn(task.run());
     TaskHandle {
@@ -72,6 +76,7 @@ pub(crate) fn start(
         state: state_receiver,
         credentials: credentials_receiver,
         topology: topology_receiver,
+        confirmation: confirmation_receiver,
         events: weak_events,
         requests: Arc::new(Mutex::new(Some(stream))),
     }
@@ -88,6 +93,7 @@ struct ClientTask {
     state: watch::Sender<ConnectionState>,
     credentials: watch::Sender<Option<SessionCredentials>>,
     topology: watch::Sender<Option<Topology>>,
+    confirmation: watch::Sender<Option<Confirmation>>,
 }
 
 impl ClientTask {
@@ -192,6 +198,7 @@ impl ClientTask {
                 is_changed
             });
         }
+        update(&self.confirmation, self.session.confirmation());
         update(&self.credentials, self.session.credentials());
         update(&self.state, self.session.state());
         // Compared first: a clone of all members in each round would be wasteful.

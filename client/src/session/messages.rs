@@ -116,6 +116,7 @@ impl Session {
         self.queries.connected(now);
         let timeout = Duration::from_millis(u64::from(timeout_ms));
         self.backoff.set_delay_max((timeout / PAUSES_PER_SESSION_TIMEOUT).min(RECONNECT_PAUSE_MAX));
+        self.confirmations.session_granted(timeout, &self.config.capabilities);
         let keep_alive = KeepAlive::new(now, timeout);
         self.phase = SessionPhase::Connected { keep_alive, must_acknowledge: false };
         // An acknowledgement or a close may have been lost with the old connection, so both are sent again.
@@ -233,6 +234,7 @@ impl Session {
                 if let SessionPhase::Connected { keep_alive, .. } = &mut self.phase {
                     keep_alive.answered(now, timestamp);
                 }
+                self.confirmations.keep_alive_answered(timestamp);
                 self.node_works();
             }
             ServerMessage::ServerRequest { request, created_at, payload } => {

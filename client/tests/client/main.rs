@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a failed test panics")]
 
 mod client;
+mod deadline;
 mod observation;
 mod partitions;
 mod support;
