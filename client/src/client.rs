@@ -130,6 +130,7 @@ impl Client {
     ///
     /// # Errors
     /// - [`ConnectError::NoSession`] if the session was refused or has ended.
+    /// - [`ConnectError::IdentityRequired`] if all reachable nodes require encryption.
     /// - [`ConnectError::TimedOut`] after the connect timeout. The client keeps trying.
     pub async fn connect(&self) -> Result<(), ConnectError> {
         let deadline = deadline(self.connect_timeout);

@@ -270,6 +270,13 @@ pub enum ConnectError {
     /// The tokio runtime of the client was shut down.
     #[error("the client has stopped")]
     Stopped,
+    /// The cluster is secure, and the client lacks a [`CurveTransport`](crate::CurveTransport). An existing
+    /// [`Client`](crate::Client) keeps trying.
+    #[error("{endpoint} accepts only encrypted connections, so this client needs an identity")]
+    IdentityRequired {
+        /// Endpoint of a node that has refused the connection.
+        endpoint: String,
+    },
 }
 
 /// Error of a stale query, which any node answers from its own data, without a session.
@@ -330,6 +337,17 @@ pub struct TransportError {
     /// The cause.
     pub source: Arc<dyn std::error::Error + Send + Sync>,
 }
+
+impl TransportError {
+    pub(crate) fn requires_encryption(&self) -> bool {
+        let cause = self.source.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref);
+        cause.is_some_and(|cause| cause.is::<EncryptionRequired>())
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("the node accepts only encrypted connections")]
+pub(crate) struct EncryptionRequired;
 
 /// Errors with the same text are equal.
 impl PartialEq for TransportError {

@@ -46,7 +46,7 @@ use self::{
     keep_alive::KeepAlive,
     late_attempts::UnansweredAttempts,
     pending_queries::PendingQueries,
-    reconnect::RetryTarget,
+    reconnect::{FirstContact, RetryTarget},
 };
 use crate::{
     AttemptError, CallError, ClientEvent, ClientEventKind, CloseError, ConnectError,
@@ -199,6 +199,7 @@ pub(crate) struct Session {
     open_timeout: Duration,
     /// The error of the last attempt, for a call of `connect` that times out.
     last_error: AttemptError,
+    first_contact: FirstContact,
     /// Random, and equal in all attempts to create the session, so that a repeat gets the same session.
     creation_key: CreationKey,
     /// `None` until the session is created.
@@ -238,6 +239,7 @@ impl Session {
             backoff: Backoff::new(reconnect::RECONNECT_PAUSE_MAX),
             open_timeout: reconnect::OPEN_TIMEOUT_MIN,
             last_error: AttemptError::Pending,
+            first_contact: FirstContact::Pending,
             creation_key: randomness::creation_key(&mut *randomness),
             credentials: config.resume,
             generation: Generation(0),

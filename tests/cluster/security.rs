@@ -38,7 +38,8 @@ async fn only_clients_with_a_known_key_connect() {
     billing.call_bytes(kv::set("a", "1")).await.unwrap();
 
     let plain = Client::builder(cluster.endpoints()).transport(ZmqTransport);
-    assert_refused(plain, "a client without a key").await;
+    let refused = plain.connect().await;
+    assert!(matches!(refused, Err(ConnectError::IdentityRequired { .. })), "{refused:?}");
     let cluster_key = std::fs::read_to_string(cluster.keys().join("cluster.pub")).unwrap();
     let unknown = CurveTransport::new(cluster_key.trim().parse().unwrap(), SecretKey::generate());
     let unknown = Client::builder(cluster.endpoints()).transport(unknown);

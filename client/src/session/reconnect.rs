@@ -47,6 +47,18 @@ pub(super) enum RetryTarget {
     SameEndpointLater,
 }
 
+/// Tells if this client lacks an identity. A single refusal does not prove that, because a cluster turns on encryption
+/// one node at a time.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum FirstContact {
+    Pending,
+    /// No node has accepted a connection, and this endpoint has required encryption in the current round.
+    Refused {
+        endpoint: String,
+    },
+    Accepted,
+}
+
 impl Session {
     pub(super) fn connect(&mut self, now: Instant, deadline: Instant, reply: ConnectReply) {
         match &self.phase {
@@ -145,6 +157,7 @@ impl Session {
     /// Asks for the session over the new connection.
     pub(super) fn connection_opened(&mut self, now: Instant) {
         if matches!(self.phase, SessionPhase::Connecting { .. }) {
+            self.first_contact = FirstContact::Accepted;
             self.request_session(now);
         }
     }
@@ -247,6 +260,12 @@ impl Session {
         if !is_leader_gone {
             self.failures += 1;
         }
+        if let AttemptError::Transport(error) = &error
+            && error.requires_encryption()
+            && self.first_contact == FirstContact::Pending
+        {
+            self.first_contact = FirstContact::Refused { endpoint: error.endpoint.clone() };
+        }
         self.last_error = error;
         if matches!(self.phase, SessionPhase::Connecting { .. }) {
             // If this endpoint is a named leader, remember that it is unreachable. When a follower names it again, the
@@ -256,6 +275,13 @@ impl Session {
     }
 
     fn pause_before_next_round(&mut self, now: Instant) {
+        if let FirstContact::Refused { endpoint } = &self.first_contact {
+            for (_, reply) in self.connect_waiters.drain(..) {
+                let endpoint = endpoint.clone();
+                let _ = reply.send(Err(ConnectError::IdentityRequired { endpoint }));
+            }
+            self.first_contact = FirstContact::Pending;
+        }
         let until = now + self.backoff.next(&mut *self.randomness);
         // Try all endpoints again after the pause, since any of them may be the leader by then.
         self.failures = 0;

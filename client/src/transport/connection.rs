@@ -17,6 +17,7 @@ use tokio::{
 };
 
 use super::NodeConnection;
+use crate::error::EncryptionRequired;
 
 /// Free room in the buffer before each read from the socket.
 const READ_BYTES: usize = 16 << 10;
@@ -65,9 +66,8 @@ impl ZmtpConnection {
                 return Err(io::Error::new(io::ErrorKind::UnexpectedEof, text));
             }
             let advanced = advance(&mut input, &mut output).map_err(|error| match error {
-                ProtocolError::UnsupportedMechanism { .. } => {
-                    let text = "the node accepts only encrypted connections";
-                    io::Error::new(io::ErrorKind::Unsupported, text)
+                ProtocolError::UnsupportedMechanism { name, .. } if name == "CURVE" => {
+                    io::Error::new(io::ErrorKind::Unsupported, EncryptionRequired)
                 }
                 error => io::Error::other(error),
             });

@@ -127,6 +127,13 @@ async fn error_says_that_the_node_requires_encryption() {
         start_node(ServerSecurity { keys, clients: BTreeSet::new(), accepts_plain: false });
     let endpoint = format!("tcp://{}", node.local_address());
     assert_fails(&endpoint, io::ErrorKind::Unsupported, "only encrypted connections").await;
+
+    // The last endpoint is a node that is down, which must not hide the cause.
+    let down = TcpSocket::new_v4().unwrap();
+    down.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let endpoints = [endpoint.clone(), format!("tcp://{}", down.local_addr().unwrap())];
+    let error = quorate_client::Client::builder(endpoints).connect().await.unwrap_err();
+    assert_eq!(error, quorate_client::ConnectError::IdentityRequired { endpoint });
 }
 
 #[tokio::test]
