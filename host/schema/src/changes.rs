@@ -8,20 +8,20 @@
 //! There are two sources of evidence. [`comparison`] compares the types in the two schemas. [`trial`]
 //! runs examples through the code of both modules, which shows what a schema leaves out.
 //!
-//! The check also covers who may call each function ([`access`]), the messages between services ([`services`]), and the
-//! jobs of workers.
+//! The check also covers who may call each function ([`access`]), the messages between services ([`services`]), the
+//! [`requests`] to sessions, and the jobs of workers.
 
 mod access;
 mod comparison;
 mod direction;
 pub(crate) mod examples;
 mod fingerprint;
+mod requests;
 mod services;
 mod trial;
 
 use std::fmt;
 
-use quorate_core::module::PayloadKind;
 use serde::{Deserialize, Serialize};
 
 use self::comparison::{Comparison, Reader};
@@ -36,7 +36,7 @@ use crate::{Schema, Type, compat};
 pub enum Impact {
     /// Some calls fail, or clients do not understand the result.
     Breaks,
-    /// Clients that handle only the known variants miss something.
+    /// Some clients may fail at a single value, such as a result with a new variant.
     MayBreak,
     Safe,
 }
@@ -122,8 +122,7 @@ impl Interface<'_> {
                 let calls = to_module.compare_payloads(kind, &mut changes);
                 to_clients.compare_results(kind, &calls, &mut changes);
             }
-            // A request is a message that the module sends to a client's session.
-            to_clients.compare_payloads(PayloadKind::Request, &mut changes);
+            requests::compare(&to_module, &to_clients, &mut changes);
             to_clients.compare_errors(&mut changes);
             services::compare_messages(old_schema, new_schema, &mut changes);
             compare_jobs(&to_module, &to_clients, &mut changes);

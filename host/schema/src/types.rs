@@ -273,7 +273,7 @@ fn object(keywords: &Map<String, Value>) -> Type {
     for (name, schema) in properties.into_iter().flatten() {
         fields.push(Field {
             name: name.clone(),
-            aliases: Vec::new(),
+            aliases: strings(&schema["x-aliases"]),
             ty: parse(schema),
             is_required: required.contains(name),
             description: description(schema),

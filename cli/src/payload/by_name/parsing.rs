@@ -76,14 +76,15 @@ fn parse_fields(
         let Some((field_name, text)) = assignment.split_once('=') else {
             return Err(format!("expected FIELD=VALUE, not `{assignment}`"));
         };
-        let Some(field) = fields.iter().find(|field| field.name == field_name) else {
+        let Some(field) = fields.iter().find(|field| field.names().any(|name| name == field_name))
+        else {
             let suggestion = suggestion(field_name, fields.iter().map(|field| field.name.as_str()));
             return Err(format!("{name} has no field `{field_name}`{suggestion}"));
         };
         let Some(value) = parse_value(schema, &field.ty, text) else {
             return Err(format!("expected {}, not `{assignment}`", field_usage(schema, field)));
         };
-        if object.insert(field_name.to_owned(), value).is_some() {
+        if object.insert(field.name.clone(), value).is_some() {
             return Err(format!("the field `{field_name}` is given twice"));
         }
     }

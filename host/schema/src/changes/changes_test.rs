@@ -6,6 +6,7 @@
 
 use std::marker::PhantomData;
 
+use quorate_core::module::PayloadKind;
 use schemars::JsonSchema;
 use schemars::generate::SchemaSettings;
 use serde::de::DeserializeOwned;
@@ -543,5 +544,45 @@ fn change_in_a_nested_field_names_the_whole_path() {
     assert_eq!(
         command_changes(&filled, &empty),
         ["breaks command put field `outer.inner` is gone"]
+    );
+}
+
+#[test]
+fn each_version_must_read_the_requests_of_the_other() {
+    fn changes<Old: Payload, New: Payload>() -> String {
+        lines(&between::<Old, New>(PayloadKind::Request, ["json"; 2])).join(", ")
+    }
+    payloads! {
+        enum First { Assign { shard: u32 } }
+        enum NewKind { Assign { shard: u32 }, Drain }
+        enum NewField { Assign { shard: u32, epoch: u32 } }
+        enum NewDefault { Assign { shard: u32, #[serde(default)] epoch: u32 } }
+    }
+    assert_eq!(changes::<First, First>(), "");
+    assert_eq!(changes::<First, NewDefault>(), "");
+    assert_eq!(changes::<First, NewKind>(), "breaks request Drain is new");
+    assert_eq!(changes::<Vec<First>, Vec<NewKind>>(), "breaks request can also be `Drain`");
+    assert_eq!(
+        changes::<NewKind, First>(),
+        "may break waiting request Drain is unknown to new clients"
+    );
+    for found in [changes::<First, NewField>(), changes::<Vec<First>, Vec<NewField>>()] {
+        assert!(found.starts_with("breaks waiting request"), "{found}");
+        assert!(found.contains("missing field `epoch`"), "{found}");
+    }
+}
+
+#[test]
+fn declared_alias_of_an_argument_needs_no_trial() {
+    let old = put(json!({ "from": { "type": "string" } }), &["from"]);
+    let renamed = |ty| put(json!({ "payer": { "type": ty, "x-aliases": ["from"] } }), &["payer"]);
+    assert_eq!(command_changes(&old, &renamed("string")), [""; 0]);
+    assert_eq!(
+        command_changes(&old, &renamed("number")),
+        ["breaks command put field `from` is number instead of text"]
+    );
+    assert_eq!(
+        answer_changes(&renamed("string"), &old),
+        ["breaks answer put field `payer` is gone"]
     );
 }

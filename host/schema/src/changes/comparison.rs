@@ -124,7 +124,7 @@ impl<'a> Comparison<'a> {
         let received_fields = self.receiver.fields(received)?;
         let sent_fields = self.sender.fields(sent)?;
         let unknown =
-            sent_fields.iter().find(|field| find_field(received_fields, &field.name).is_none())?;
+            sent_fields.iter().find(|field| self.counterpart(received_fields, field).is_none())?;
         let text = format!("is refused by `deny_unknown_fields` of {name}");
         Some(Mismatch::breaks(text).in_new_field(&unknown.name))
     }
@@ -249,7 +249,7 @@ impl<'a> Comparison<'a> {
             return Some(mismatch);
         }
         worst(sent.iter().map(|field| {
-            let mismatch = match find_field(received, &field.name) {
+            let mismatch = match self.counterpart(received, field) {
                 Some(counterpart) => self.compare(&field.ty, &counterpart.ty, depth)?,
                 None if self.reader == Reader::Module => Mismatch::breaks("is gone"),
                 // Clients ignore new fields.
@@ -263,7 +263,8 @@ impl<'a> Comparison<'a> {
     fn find_missing_field(&self, sent: &[Field], received: &[Field]) -> Option<Mismatch> {
         for required in received.iter().filter(|field| field.is_required) {
             let name = required.name.as_str();
-            let mismatch = match (find_field(sent, name), self.reader) {
+            let source = sent.iter().find(|field| self.is_read_as(field, required));
+            let mismatch = match (source, self.reader) {
                 (Some(field), _) if field.is_required => continue,
                 (Some(_), Reader::Module) => {
                     Mismatch::breaks("has no default any more").in_field(name)
@@ -275,6 +276,16 @@ impl<'a> Comparison<'a> {
             return Some(mismatch);
         }
         None
+    }
+
+    fn counterpart(&self, received: &'a [Field], sent: &Field) -> Option<&'a Field> {
+        received.iter().find(|field| self.is_read_as(sent, field))
+    }
+
+    /// A module also reads a field under its aliases, but a generated client does not.
+    fn is_read_as(&self, sent: &Field, received: &Field) -> bool {
+        sent.name == received.name
+            || (self.reader == Reader::Module && received.aliases.contains(&sent.name))
     }
 
     fn unknown_variant(&self, name: &str) -> Mismatch {
@@ -297,10 +308,6 @@ impl<'a> Comparison<'a> {
             Reader::Client => format!("is {sent} instead of {received}"),
         })
     }
-}
-
-fn find_field<'a>(fields: &'a [Field], name: &str) -> Option<&'a Field> {
-    fields.iter().find(|field| field.name == name)
 }
 
 /// Returns true for the variants of an enum, which may be optional: each is null, `"name"` or `{"name":content}`.
