@@ -152,10 +152,10 @@ test("new jobs learn the existing sessions, and the end of those that they misse
   const sim = await old.upgrade(shop2, SECOND);
   await sim.call.mail("hello");
   assert.equal((await worker.receive(mails)).length, 1);
-  // The deployment has run `sessionCreated` for both existing sessions, only to check them. It has closed the outdated
-  // session, which the hook refused, and has dropped the hook's writes.
-  await assert.rejects(outdated.close(), /refused/);
-  assert.deepEqual(await sim.query.visits("closed-by-module"), [["closed-by-module", 1]]);
+  // The deployment has run `sessionCreated` for both existing sessions, only to check them. The refused session
+  // stays, and the hook's writes are dropped.
+  await outdated.close();
+  assert.deepEqual(await sim.query.visits("closed-by-module"), []);
   assert.deepEqual(await sim.query.visits("session"), []);
 
   // The session ends while the active version has no jobs. Afterwards its job waits again, and still has both of its
@@ -167,6 +167,15 @@ test("new jobs learn the existing sessions, and the end of those that they misse
     (await sim.query.mails()).map((job) => [job.state, job.attemptsLeft]),
     [["waiting", 2]],
   );
+});
+
+test("an ended worker gets no job while its hook fails", async () => {
+  const sim = await (await start(0)).upgrade(shop2, SECOND);
+  const ended = await sim.session({ mailer: "v1", stuck: "yes" });
+  await assert.rejects(ended.expire(), /not yet/);
+  await sim.call.mail("hello");
+  const worker = await sim.session({ mailer: "v1" });
+  assert.equal((await worker.receive(mails)).length, 1);
 });
 
 // shop-1, shop-3 and shop-4 have the state versions 1, 2 and 4. shop-4 has migrations from 1 and from 2, but only the

@@ -25,7 +25,7 @@ import { checkEmpty, keysOf, prefixOf, type Values, valuesOf } from "./collectio
 import { cursor, firstKey, KEYS_ONLY } from "./cursor.ts";
 import type { Job, JobState, JobTotals } from "./job.ts";
 import type { Span } from "./range.ts";
-import { past, put, remove, valueTooLarge } from "./store.ts";
+import { isLive, past, put, remove, valueTooLarge } from "./store.ts";
 
 const { fromIntegerKey, fromKeyAs, get, scan, toIntegerKey, toKeyAs, toStringKey } = host;
 
@@ -293,12 +293,15 @@ export class JobRecords<J> {
    */
   freeWorker(capability: string, except: string | null): Bytes | undefined {
     const prefix = this.prefix + FREE + toStringKey(this.capability ?? capability);
-    // The last 16 bytes of a key are the session.
-    if (except === null) return firstKey(prefix)?.slice(-16);
-    // Read two keys, because the first may be that of `except`.
-    const next = cursor(prefix, past(prefix), KEYS_ONLY, 2);
-    const first = next()?.[0].slice(-16);
-    return first === fromUuid(except) ? next()?.[0].slice(-16) : first;
+    const skipped = except === null ? undefined : fromUuid(except);
+    let key = firstKey(prefix);
+    while (key !== undefined) {
+      // The last 16 bytes of a key are the session.
+      const session = key.slice(-16);
+      if (session !== skipped && isLive(session)) return session;
+      key = cursor(past(key), past(prefix), KEYS_ONLY, 1)()?.[0];
+    }
+    return undefined;
   }
 
   worker(session: Bytes): Worker | undefined {

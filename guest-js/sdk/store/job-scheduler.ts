@@ -31,7 +31,7 @@ import { cursor } from "./cursor.ts";
 import type { Job } from "./job.ts";
 import { idKeys, idOf, isFree, type JobRecords, LOST_PER_SLOT_MAX, type Worker } from "./job-records.ts";
 import type { CapabilityList } from "./session-hooks.ts";
-import { cancelTimer, remove, setTimer } from "./store.ts";
+import { cancelTimer, isLive, remove, setTimer } from "./store.ts";
 
 export const CAPABILITY_BYTES_MAX = 256;
 /**
@@ -316,7 +316,7 @@ export abstract class JobScheduler<J> implements Collection {
     let limit: ByteLimit | undefined;
     while (isFree(worker)) {
       const key = this.records.oldestWaiting(worker.capabilities);
-      if (key === undefined) return;
+      if (key === undefined || !isLive(fromUuid(worker.session))) return;
       limit ??= new ByteLimit(MOVED_BYTES_MAX);
       if (limit.isReached) {
         setTimer(this.assignTimer + fromUuid(worker.session), host.time());

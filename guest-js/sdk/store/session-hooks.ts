@@ -63,8 +63,8 @@ export function continueEnd(cx: Context, { key, payload }: FiredTimer): boolean 
 
 /**
  * Adds a live session to the collections that lack it. If there is such a collection, `check`, which is the author's
- * `sessionCreated`, may refuse the session. The session is then closed. The writes of `check` are dropped, because an
- * earlier version of the module ran that hook when the session began.
+ * `sessionCreated`, may refuse the session. The session then stays, but gets none of the new jobs. The writes of
+ * `check` are dropped, because an earlier version of the module ran that hook when the session began.
  */
 export function adopt(
   cx: Context,
@@ -77,10 +77,7 @@ export function adopt(
       if (begin(cx, session, capabilities)) withoutChanges(() => check(capabilities));
     }),
   );
-  if (refusal) {
-    console.warn(`closing session ${toUuid(session)}, which this module refuses: ${refusal.message}`);
-    cx.closeSession(toUuid(session));
-  }
+  if (refusal) console.warn(`session ${toUuid(session)} gets none of the new jobs: ${refusal.message}`);
   return sessionAfter(session);
 }
 

@@ -19,6 +19,16 @@ const CANCEL_TIMER = "\x03";
 // `emit` adds an effect, and `changes` counts the writes and effects.
 export const { put, delete: remove, emit, changes } = host;
 
+/** The host sets this bit in the flags of a call if it knows `SCAN_SESSION`. */
+const FLAG_SESSIONS = 8;
+/** With this flag, a scan finds one entry if its start is the id of a live session. */
+const SCAN_SESSION = 8;
+
+/** Returns true if a session has not ended. An older host cannot be asked, so all its sessions count as live. */
+export function isLive(session: Bytes): boolean {
+  return !(host.flags() & FLAG_SESSIONS) || host.scan(session, "", SCAN_SESSION, 1).length > 0;
+}
+
 export function checkKey(key: Bytes): Bytes {
   if (key.length <= KEY_BYTES_MAX) return key;
   throw new Refusal(

@@ -132,6 +132,9 @@ export default defineModule({
     visits.add(cx, ["session", 1]);
     if (capabilities.mailer === "v0") throw new Refusal(4, "too old");
   },
-  sessionExpired: (cx, _, reason) => visits.add(cx, [reason, 1]),
+  sessionExpired(cx, _, reason, capabilities) {
+    if (capabilities.stuck) throw new Refusal(5, "not yet");
+    visits.add(cx, [reason, 1]);
+  },
   requestAcknowledged: (cx, _, upTo) => visits.add(cx, ["acknowledged", upTo]),
 });
