@@ -213,14 +213,17 @@ pub struct ReplayReport {
     pub diverged_at: Option<u64>,
     /// True if all commands since the flush were replayed, and no hash differed from that of the node's real state.
     pub complete: bool,
-    /// The reason for leaving out commands since the flush.
+    /// The reason for leaving out recent calls.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stopped_because: Option<String>,
     /// Number of commands from before the flush that were repeated on the newest state.
     pub repeated: u64,
     /// Number of recent queries that were repeated on the newest state.
     pub queries: u64,
-    /// Number of different answers.
+    /// Number of timers and hooks that were compared.
+    #[serde(default)]
+    pub events: u64,
+    /// Number of calls with a different answer, request or failure.
     pub differing: u64,
     /// The first few different answers.
     pub differences: Vec<AnswerDifference>,
@@ -242,7 +245,8 @@ pub struct ReplayReport {
 /// The answers of both modules to one command or query. `compat.rs` implements `Serialize`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 pub struct AnswerDifference {
-    /// The call that was answered: a command as `INDEX:POSITION` in the log, or a query as the module displays it.
+    /// The call that was answered: an operation as `INDEX:POSITION` in the log, a query as the module displays it, or
+    /// the description of a timer or hook that has not run yet.
     pub to: String,
     /// The answer of the active module, as that module displays it, or else in hexadecimal.
     pub was: String,

@@ -1,4 +1,4 @@
-//! Runs archived commands with a new module, and compares its answers with those that clients got.
+//! Runs archived commands with a new module, and compares its answers, requests and failures with the original ones.
 //!
 //! The archive is replayed as usual, which gives the original answers. Each entry is also applied to a copy of the
 //! state in which the new module, the *candidate*, is active. The copy is made at the first command, and the
@@ -14,7 +14,7 @@ use quorate_core::records::NotActivated;
 use quorate_core::result::Response;
 use quorate_core::state::{StateView, Value};
 use quorate_core::{query, split, stored_modules};
-use quorate_trial::{Comparison, PayloadText, is_request};
+use quorate_trial::{Comparison, PayloadText, is_event, is_request};
 use quorate_upgrade::{Activation, Rebuild, TrialState};
 
 use crate::archive::Archive;
@@ -32,13 +32,13 @@ pub struct Candidate<'a> {
     pub argument: &'a [u8],
 }
 
-/// A command that the candidate answers differently.
+/// An operation at which the candidate has a different answer, request or failure.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Difference {
     pub origin: Origin,
-    /// The answer that the client got.
+    /// The original behaviour.
     pub was: String,
-    /// The candidate's answer.
+    /// The candidate's behaviour.
     pub would: String,
 }
 
@@ -48,6 +48,8 @@ pub struct Summary {
     /// The entries that were replayed. There are several ranges if the archive has gaps.
     pub searched: Vec<RangeInclusive<u64>>,
     pub compared: u64,
+    /// Timers and hooks that were compared too.
+    pub events: u64,
     pub differing: u64,
     /// Answers that only have new fields, which clients ignore.
     pub extended: u64,
@@ -150,7 +152,8 @@ impl Trial<'_> {
         }
         let requests =
             entry.operations.iter().filter(|operation| is_request(operation)).count() as u64;
-        if self.copy.is_none() && requests > 0 {
+        let events = entry.operations.iter().filter(|operation| is_event(operation)).count() as u64;
+        if self.copy.is_none() && requests + events > 0 {
             self.make_copy(step).await?;
         }
         let Some(CandidateState { scratch, comparison }) = &self.copy else {
@@ -161,13 +164,13 @@ impl Trial<'_> {
         // A command may name the module that it is meant for, and the candidate would refuse it. So let such commands
         // name the candidate.
         comparison.address(&mut entry);
-        let candidate_results =
-            scratch.apply(engine, step.result.index, &entry, step.skips)?.results;
+        let candidate_results = scratch.apply(engine, step.result.index, &entry, step.skips)?;
         scratch.state.wait_for_capacity().await?;
         self.summary.compared += requests;
+        self.summary.events += events;
 
         let mut differences = Vec::new();
-        for found in comparison.differences(&entry, &step.result.results, &candidate_results) {
+        for found in comparison.differences(&entry, step.result, &candidate_results) {
             if found.is_extended {
                 self.summary.extended += 1;
                 continue;
@@ -178,8 +181,8 @@ impl Trial<'_> {
             let operation = &entry.operations[found.position as usize];
             differences.push(Difference {
                 origin: Origin::of(step, found.position, operation, engine)?,
-                was: text(comparison.replaced).result(found.was),
-                would: text(comparison.new).result(found.would),
+                was: text(comparison.replaced).observation(&found.was),
+                would: text(comparison.new).observation(&found.would),
             });
         }
         Ok(differences)

@@ -1,8 +1,9 @@
-//! Compares the answers of two modules to the same commands. `was` is the answer that the replaced module gave, and
-//! `would` is the answer that the new module would give. A *trial* finds the latter: it runs the new module on past
-//! commands, with a copy of the state.
+//! Compares all that two modules show for the same operations. `was` belongs to the replaced module, and `would` to the
+//! new module. A *trial* finds the latter: it runs the new module on past operations, with a copy of the state.
 
+use quorate_core::apply::{EntryResult, Output};
 use quorate_core::entry::{Entry, Operation};
+use quorate_core::keys::TimerEvent;
 use quorate_core::module::ModuleHash;
 use quorate_core::query;
 use quorate_core::result::{OperationResult, Response};
@@ -20,14 +21,37 @@ pub struct Comparison {
     added_fields: Option<AddedFields>,
 }
 
-/// An operation whose client would get a different answer.
+/// The parts of an operation that can be seen from outside the module.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Observation<'a> {
+    /// `None` if the result does not depend on the author's code, or reaches no application.
+    pub result: Option<&'a OperationResult>,
+    /// Sorted by session, because no client sees the order between two sessions.
+    pub outputs: Vec<&'a Output>,
+}
+
+impl<'a> Observation<'a> {
+    fn of(operation: &Operation, position: u32, applied: &'a EntryResult) -> Self {
+        let has_result = is_request(operation) || is_timer_of_author(operation);
+        let result = applied.results.get(position as usize).filter(|_| has_result);
+        let mut outputs: Vec<_> = applied.outputs.get(&position).into_iter().flatten().collect();
+        outputs.sort_by_key(|output| match output {
+            Output::Request { session, .. } | Output::SessionClosed(session) => Some(*session),
+            Output::HookFailed(_) => None,
+        });
+        Self { result, outputs }
+    }
+}
+
+/// An operation with a different answer, request or failure.
 #[derive(Debug)]
 pub struct Difference<'a> {
     /// Position of the operation in its entry.
     pub position: u32,
-    pub was: &'a OperationResult,
-    pub would: &'a OperationResult,
-    /// The answer only has more fields, which clients ignore.
+    /// The outputs that both modules share at the start are left out.
+    pub was: Observation<'a>,
+    pub would: Observation<'a>,
+    /// The answer and the requests only have more fields, which clients ignore.
     pub is_extended: bool,
 }
 
@@ -72,25 +96,46 @@ impl Comparison {
         }
     }
 
-    /// Compares the results that both modules have for an entry.
+    /// Compares the operations of an entry that both modules have applied.
     pub fn differences<'a>(
         &'a self,
         entry: &'a Entry,
-        was: &'a [OperationResult],
-        would: &'a [OperationResult],
+        was: &'a EntryResult,
+        would: &'a EntryResult,
     ) -> impl Iterator<Item = Difference<'a>> {
-        let operations = (0..).zip(&entry.operations);
-        let results = was.iter().zip(would);
-        operations.zip(results).filter_map(|((position, operation), (was, would))| {
-            if !is_request(operation) || was == would {
+        (0..).zip(&entry.operations).filter_map(|(position, operation)| {
+            let mut was = Observation::of(operation, position, was);
+            let mut would = Observation::of(operation, position, would);
+            // The new module may forbid an operator's correction.
+            if was == would || matches!(operation, Operation::OperatorCommand { .. }) {
                 return None;
             }
-            let is_extended = match (payload_of(was), payload_of(would)) {
-                (Some(was), Some(would)) => self.is_extended(was, would),
-                _ => false,
-            };
+            let shared = was
+                .outputs
+                .iter()
+                .zip(&would.outputs)
+                .take_while(|(was, would)| was == would)
+                .count();
+            was.outputs.drain(..shared);
+            would.outputs.drain(..shared);
+            let is_extended = self.only_adds_fields(&was, &would);
             Some(Difference { position, was, would, is_extended })
         })
+    }
+
+    fn only_adds_fields(&self, was: &Observation<'_>, would: &Observation<'_>) -> bool {
+        let payloads = was.result.and_then(payload_of).zip(would.result.and_then(payload_of));
+        let keeps_result = was.result == would.result
+            || payloads.is_some_and(|(was, would)| self.is_extended(was, would));
+        let keeps_outputs = was.outputs.iter().zip(&would.outputs).all(|pair| match pair {
+            (was, would) if was == would => true,
+            (
+                Output::Request { session, payload: was },
+                Output::Request { session: receiver, payload: would },
+            ) => session == receiver && self.is_extended(was, would),
+            _ => false,
+        });
+        keeps_result && keeps_outputs && was.outputs.len() == would.outputs.len()
     }
 
     /// Returns true if the payload `would` is the payload `was` with fields added.
@@ -102,8 +147,25 @@ impl Comparison {
     }
 }
 
-/// Returns true if a client gets the result of the operation. Only these results are compared. Others may well differ,
-/// such as the result of uploading the new module, or of a correction that the new module forbids.
+/// Returns true for an *event*: an operation that runs a timer or hook of the module, and has no answer.
+pub fn is_event(operation: &Operation) -> bool {
+    matches!(
+        operation,
+        Operation::FireTimer { .. }
+            | Operation::CloseSession { .. }
+            | Operation::ExpireSession { .. }
+            | Operation::Acknowledge { .. }
+    )
+}
+
+/// Returns true for a timer that both modules must fire. A key that begins with a zero byte belongs to the library,
+/// which may divide its work differently in each build.
+fn is_timer_of_author(operation: &Operation) -> bool {
+    let Operation::FireTimer { name, .. } = operation else { return false };
+    matches!(TimerEvent::from_name(name), Some(TimerEvent::Module(key)) if !key.starts_with(&[0]))
+}
+
+/// Returns true if a client gets the module's answer to the operation.
 pub fn is_request(operation: &Operation) -> bool {
     match operation {
         Operation::Command { payload, .. } | Operation::KeyedCommand { payload, .. } => {
@@ -131,8 +193,11 @@ fn payload_of(result: &OperationResult) -> Option<&[u8]> {
 
 #[cfg(test)]
 mod tests {
+    use quorate_core::apply::ApplyStats;
     use quorate_core::entry::KeyedCommandHeader;
+    use quorate_protocol::SessionId;
     use quorate_protocol::v2::KeyLifetime;
+    use serde_json::json;
 
     use super::*;
 
@@ -149,6 +214,45 @@ mod tests {
         };
         let operations = vec![Operation::KeyedCommand { header, payload: Vec::new() }];
         Entry { time_us: 0, seed: [0; 16], operations }
+    }
+
+    #[test]
+    fn requests_are_compared_in_the_order_of_each_session() {
+        let applied = |requests: &[(u8, &str)]| {
+            let outputs = requests.iter().map(|(session, json)| Output::Request {
+                session: SessionId([*session; 16]),
+                payload: json.as_bytes().into(),
+            });
+            EntryResult {
+                index: 1,
+                time_us: 0,
+                writes: [].into(),
+                results: vec![OperationResult::Done],
+                outputs: [(0, outputs.collect())].into(),
+                events: Vec::new(),
+                hash: [0; 32],
+                migration_step: None,
+                consistency_check: None,
+                stats: ApplyStats::default(),
+            }
+        };
+        let added = AddedFields::between(&json!({}), &json!({ "properties": { "new": {} } }));
+        let module = ModuleHash([1; 32]);
+        let comparison = Comparison { replaced: module, new: module, added_fields: Some(added) };
+        let entry = entry_for(1);
+        let was = applied(&[(1, "7"), (1, "8"), (2, "{}")]);
+        // `None` stands for no difference.
+        let is_extended = |would: &[(u8, &str)]| {
+            comparison
+                .differences(&entry, &was, &applied(would))
+                .next()
+                .map(|found| found.is_extended)
+        };
+        assert_eq!(is_extended(&[(2, "{}"), (1, "7"), (1, "8")]), None);
+        assert_eq!(is_extended(&[(1, "7"), (1, "8"), (2, r#"{"new":1}"#)]), Some(true));
+        assert_eq!(is_extended(&[(1, "7"), (1, "8"), (3, r#"{"new":1}"#)]), Some(false));
+        assert_eq!(is_extended(&[(1, "8"), (1, "7"), (2, "{}")]), Some(false));
+        assert_eq!(is_extended(&[(1, "7"), (1, "8")]), Some(false));
     }
 
     #[test]

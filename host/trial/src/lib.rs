@@ -1,7 +1,7 @@
 //! Tries a module on past commands, for dry runs and `quorate backup compare`.
 //!
 //! The caller activates the new module on a copy of the state, and provides the entries. A [`Comparison`] finds the
-//! answers that differ from those of the previous module.
+//! answers, requests and failures that differ from those of the previous module.
 //!
 //! This crate is internal: its API may change in any release.
 
@@ -9,5 +9,5 @@ mod added_fields;
 mod comparison;
 mod payload_text;
 
-pub use comparison::{Comparison, Difference, is_request};
+pub use comparison::{Comparison, Difference, Observation, is_event, is_request};
 pub use payload_text::PayloadText;

@@ -1,10 +1,15 @@
 //! Shows payloads and results as text, for the report of a dry run or of `quorate backup compare`. A payload may be
 //! binary, so only its module can convert it to JSON.
 
+use quorate_core::apply::Output;
 use quorate_core::module::{ModuleHash, ModuleLimits, ModuleReturn, PayloadKind};
-use quorate_core::result::{OperationResult, Response};
+use quorate_core::result::{OperationResult, Refusal, Response};
 use quorate_engine::Engine;
 
+use crate::Observation;
+
+/// Further outputs of an operation are only counted.
+const OUTPUTS_MAX: usize = 3;
 /// Time for a module to convert one payload, in ticks of [`Engine::advance_epoch`]. On a node, a tick is 100 ms.
 const CONVERSION_TICKS: u64 = 5;
 
@@ -30,10 +35,39 @@ impl PayloadText<'_> {
         self.truncate(json.unwrap_or_else(|| hex::encode(payload)))
     }
 
-    pub fn result(&self, result: &OperationResult) -> String {
-        let OperationResult::Responded { response, .. } = result else {
-            return self.truncate(format!("{result:?}"));
-        };
+    pub fn observation(&self, Observation { result, outputs }: &Observation<'_>) -> String {
+        let mut parts: Vec<_> = result.iter().map(|result| self.result(result)).collect();
+        parts.extend(outputs.iter().take(OUTPUTS_MAX).map(|output| self.output(output)));
+        if outputs.len() > OUTPUTS_MAX {
+            parts.push(format!("and {} more", outputs.len() - OUTPUTS_MAX));
+        }
+        if parts.is_empty() { "succeeded".to_owned() } else { parts.join("; ") }
+    }
+
+    fn output(&self, output: &Output) -> String {
+        match output {
+            Output::Request { session, payload } => {
+                format!("sent {} to {session}", self.payload(PayloadKind::Request, payload))
+            }
+            Output::SessionClosed(session) => format!("closed session {session}"),
+            Output::HookFailed(response) => format!("hook failed, {}", self.response(response)),
+        }
+    }
+
+    fn result(&self, result: &OperationResult) -> String {
+        match result {
+            OperationResult::Responded { response, .. } => self.response(response),
+            OperationResult::Created { .. } => "session accepted".to_owned(),
+            OperationResult::Rejected(response) => {
+                format!("session refused, {}", self.response(response))
+            }
+            OperationResult::Fired => "timer fired".to_owned(),
+            OperationResult::Refused(Refusal::Superseded) => "did not run".to_owned(),
+            _ => self.truncate(format!("{result:?}")),
+        }
+    }
+
+    fn response(&self, response: &Response) -> String {
         match response {
             Response::Success(payload) => self.payload(PayloadKind::Response, payload),
             Response::ApplicationError { code, payload } => {

@@ -21,7 +21,7 @@ use crate::terminal::output::{print, print_json, print_result};
 
 pub(crate) const HELP: &str = "\
 Activates the module on a copy of the data at the start time, with its migration, and runs all later
-commands there. Exits with code 6 if a client would have got another answer. The cluster is not
+commands there. Exits with code 6 if an answer, request or failure differs. The cluster is not
 involved. JSON has a line for each difference, and then one with the numbers.
 
 Examples:
@@ -77,13 +77,14 @@ pub(crate) async fn run(args: &BackupCompareArgs, options: &GlobalArgs) -> Resul
     host.progress.end();
     warn_of_damage(&archive);
 
-    let Summary { searched, compared, differing, extended, skipped } = &summary;
+    let Summary { searched, compared, events, differing, extended, skipped } = &summary;
     let numbers = json!({
         "compared": compared, "differing": differing, "extended": extended, "skipped": skipped,
+        "events": events,
     });
     print_result(&numbers, |_| summary_text(&summary), options)?;
     if *differing > 0 {
-        let text = "the new module gives different answers to clients";
+        let text = "the new module gives different answers, requests or failures";
         return Err(CliError::new(Exit::MODULE_REJECTED, Slug::ModuleAnswersDiffer, text)
             .hint("the first difference may be the cause of later ones"));
     }
@@ -106,9 +107,10 @@ impl DifferenceOutput {
     }
 }
 
-fn summary_text(Summary { searched, compared, differing, extended, skipped }: &Summary) -> String {
+fn summary_text(summary: &Summary) -> String {
+    let Summary { searched, compared, events, differing, extended, skipped } = summary;
     let entries = describe_searched(searched);
-    let mut text = format!("{differing} of {compared} answers differ, in {entries}");
+    let mut text = format!("{differing} of {} operations differ, in {entries}", compared + events);
     if *extended > 0 {
         text += &format!("\n{extended} answers only have new fields");
     }

@@ -15,6 +15,7 @@ mod check_task;
 mod client_changes;
 mod data_check;
 mod full_check;
+mod future_events;
 mod replay;
 mod replay_comparison;
 mod scratch_state;

@@ -208,6 +208,17 @@ impl ModuleLog {
         }
     }
 
+    /// Returns the operations of the Raft log at which `module` has trapped.
+    pub(super) fn trapped_operations(&self, module: ModuleHash) -> Vec<OperationId> {
+        let kept = self.kept();
+        let traps = kept.lines.values().filter(|line| {
+            line.module == module && matches!(line.event, Diagnostic::Trapped { .. })
+        });
+        let mut operations: Vec<_> = traps.filter_map(|line| line.operation).collect();
+        operations.dedup();
+        operations
+    }
+
     /// Returns why the last run of the timer with this key has failed, if the log still has that line.
     pub fn failure_of_timer(&self, key: &[u8]) -> Option<String> {
         let kept = self.kept();

@@ -9,15 +9,20 @@
 //!   *repeated* on the newest state, as if clients sent them again. Recent queries run on that state too. If the replay
 //!   was incomplete, the commands since the flush are also repeated.
 //!
-//! [`ReplayComparison`] executes them, and compares the answers.
+//! A timer or the end of a session may be rare, and a timer that has fired cannot be repeated. So at last, a sample of
+//! the waiting timers fires, and a sample of the live sessions expires.
+//!
+//! [`ReplayComparison`] executes all these, and compares the answers, requests and failures.
 
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_admin_api::ReplayReport;
-use quorate_core::entry::Entry;
+use quorate_core::context::OperationId;
+use quorate_core::entry::{Entry, Operation};
 use quorate_core::state::{Fault, StateView};
+use quorate_runtime::drive::Instant;
 use quorate_storage::log::{EntryKind, LogEntry};
 use quorate_trial::is_request;
 use quorate_upgrade::Rebuild;
@@ -28,6 +33,10 @@ use crate::modules::error::Error;
 
 /// Time for each of the two parts.
 const REPLAY_TIME_MAX: Duration = Duration::from_secs(10);
+/// Further time for the queries, and again for waiting timers and live sessions, so that slow commands cannot hide them.
+const SAMPLE_TIME_MAX: Duration = Duration::from_secs(3);
+/// Number of older commands that are repeated because the active module has trapped at them.
+const REPEATED_TRAPS_MAX: usize = 8;
 /// Number of entries from before the flush whose commands are repeated.
 const REPEATED_ENTRIES_MAX: u64 = 256;
 /// Maximum number of entries that are searched for commands to repeat. It is larger than the limit above, because many
@@ -153,36 +162,98 @@ impl DryRun<'_> {
         mut comparison: ReplayComparison<'_>,
         report: &mut ReplayReport,
     ) -> Result<(), Error> {
+        // A reinstall is meant to delete timers, and to end sessions.
+        let keeps_data = !matches!(self.candidate.operation, Operation::Reinstall { .. });
+        if keeps_data {
+            comparison.report_ended_sessions(report)?;
+        }
+        self.repeat_recent_operations(&mut comparison, report).await?;
+        let deadline = self.deps.driver.now() + SAMPLE_TIME_MAX;
+        for query in self.deps.queries.recent() {
+            if self.has_time(deadline, report) {
+                comparison.compare_query(&query, report);
+            }
+        }
+        if keeps_data {
+            let deadline = self.deps.driver.now() + SAMPLE_TIME_MAX;
+            for event in comparison.future_events()? {
+                if self.has_time(deadline, report) {
+                    comparison.compare_future_event(event, report)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns true if another call may be compared. Otherwise says in the report that calls were left out.
+    fn has_time(&self, deadline: Instant, report: &mut ReplayReport) -> bool {
+        let has_time = self.deps.driver.now() < deadline && !self.is_cancelled();
+        if !has_time {
+            report.stopped_because =
+                Some("there was no time to compare all recent calls".to_owned());
+        }
+        has_time
+    }
+
+    async fn repeat_recent_operations(
+        &self,
+        comparison: &mut ReplayComparison<'_>,
+        report: &mut ReplayReport,
+    ) -> Result<(), Error> {
         let deadline = self.deps.driver.now() + REPLAY_TIME_MAX;
-        let must_stop = || self.deps.driver.now() >= deadline || self.is_cancelled();
         // `report.from` is the first entry after the flush. A complete replay has covered everything from there on.
         // Otherwise those entries are repeated too.
         let end = if report.complete { report.from } else { self.applied_end() };
         let mut next = self.first_repeated_index(report.from).await?;
-        while next < end && !must_stop() {
+        for id in self.traps_before(next) {
+            if let Some(operation) = self.read_operation(id).await?
+                && self.has_time(deadline, report)
+            {
+                comparison.repeat(id, operation, report)?;
+            }
+        }
+        while next < end {
             let entries = self.read_some_entries(next..end).await?;
             let Some(last) = entries.last() else { break };
             next = last.position.index + 1;
-            for entry in entries {
-                if entry.kind == EntryKind::Normal && !must_stop() {
-                    let index = entry.position.index;
-                    comparison.repeat_commands(index, decode(&entry.content)?, report)?;
+            for entry in entries.iter().filter(|entry| entry.kind == EntryKind::Normal) {
+                let index = entry.position.index;
+                for (position, operation) in (0..).zip(decode(&entry.content)?.operations) {
+                    if !self.has_time(deadline, report) {
+                        return Ok(());
+                    }
+                    comparison.repeat(OperationId { index, position }, operation, report)?;
                 }
             }
         }
-        for query in self.deps.queries.recent() {
-            if !must_stop() {
-                comparison.compare_query(&query, report);
-            }
-        }
         Ok(())
+    }
+
+    /// Returns the newest operations before the entry `end` at which the active module has trapped. The new module often
+    /// corrects exactly these, and other traffic soon pushes them out of the recent entries.
+    fn traps_before(&self, end: u64) -> Vec<OperationId> {
+        let Some(active) = &self.candidate.active else { return Vec::new() };
+        let indexes = self.oldest_repeatable_index()..end;
+        let mut traps = self.deps.module_log.trapped_operations(active.hash);
+        traps.retain(|id| indexes.contains(&id.index));
+        traps.split_off(traps.len().saturating_sub(REPEATED_TRAPS_MAX))
+    }
+
+    /// Returns `None` if the log no longer has the operation.
+    async fn read_operation(&self, id: OperationId) -> Result<Option<Operation>, Fault> {
+        match self.read_some_entries(id.index..id.index + 1).await?.first() {
+            Some(entry) if entry.kind == EntryKind::Normal => {
+                Ok(decode(&entry.content)?.operations.into_iter().nth(id.position as usize))
+            }
+            _ => Ok(None),
+        }
     }
 
     /// Returns the index at which the last [`REPEATED_ENTRIES_MAX`] entries with client requests before `end` begin. If
     /// there are fewer, returns the oldest index that was searched.
     async fn first_repeated_index(&self, end: u64) -> Result<u64, Fault> {
         const WANTED: usize = REPEATED_ENTRIES_MAX as usize;
-        let oldest = self.oldest_searched_index(end);
+        let oldest = end.saturating_sub(SEARCHED_ENTRIES_MAX).max(self.oldest_repeatable_index());
         let mut found = Vec::new();
         // The log can only be read forwards, so the search goes back one window at a time.
         let mut window_end = end;
@@ -203,12 +274,11 @@ impl DryRun<'_> {
         Ok(oldest)
     }
 
-    /// Returns how far back from `end` the search for commands to repeat may go.
-    fn oldest_searched_index(&self, end: u64) -> u64 {
+    fn oldest_repeatable_index(&self) -> u64 {
         // Do not go back to an operation that an operator has skipped. It has panicked once, and would panic again.
         let after_skips = self.newest_skipped_index().map_or(0, |index| index + 1);
         let first_in_log = self.deps.log.bounds().first;
-        end.saturating_sub(SEARCHED_ENTRIES_MAX).max(after_skips).max(first_in_log)
+        after_skips.max(first_in_log)
     }
 
     /// Returns the indexes of the entries in `window` that have a *request*: a command of a client, or the creation of

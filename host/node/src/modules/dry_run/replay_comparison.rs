@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use quorate_admin_api::{AnswerDifference, ReplayReport};
 use quorate_core::apply::EntryResult;
+use quorate_core::context::OperationId;
 use quorate_core::entry::{CommandHeader, Entry, Operation, RequestNumbering};
 use quorate_core::module::{MALFORMED_PAYLOAD, ModuleHash, PayloadKind, Trap};
 use quorate_core::records::{Record as _, SessionProfile, SessionProgress, half_hash};
@@ -21,9 +22,10 @@ use quorate_gateway::module_queries::{Asker, Queries, QueryRequest};
 use quorate_protocol::v2::Outcome;
 use quorate_protocol::{CreationKey, RequestId, SessionId};
 use quorate_raft::NodeFailure;
-use quorate_trial::{Comparison, Difference, PayloadText, is_request};
+use quorate_trial::{Comparison, Difference, PayloadText, is_event, is_request};
 use quorate_upgrade::{TRIAL_INDEX, TrialState as _};
 
+use super::future_events::{self, FutureEvent};
 use super::{DryRun, ScratchState};
 use crate::modules::error::Error;
 
@@ -90,42 +92,85 @@ impl<'a> ReplayComparison<'a> {
             report.compared_hashes += 1;
         }
         count_replayed(&entry, &was, &would, report);
-        for difference in self.comparison.differences(&entry, &was.results, &would.results) {
-            self.add_command_difference(index, &difference, report);
+        for difference in self.comparison.differences(&entry, &was, &would) {
+            self.report_difference(
+                &format!("{index}:{}", difference.position),
+                &difference,
+                report,
+            );
         }
         Ok(())
     }
 
-    /// Repeats the commands of the earlier entry `index`. Each one runs as a new command, in an entry of its own.
-    pub(super) fn repeat_commands(
+    /// Repeats an earlier command or event of a session. The operation runs as a new one, in an entry of its own.
+    pub(super) fn repeat(
         &mut self,
-        index: u64,
-        entry: Entry,
+        OperationId { index, position }: OperationId,
+        operation: Operation,
         report: &mut ReplayReport,
-    ) -> Result<(), Error> {
-        for (position, operation) in (0..).zip(entry.operations) {
-            // Only commands of clients, and the creation of their sessions, are repeated.
-            if !is_request(&operation) {
-                continue;
+    ) -> Result<(), Fault> {
+        if !is_request(&operation) && !is_event(&operation) {
+            return Ok(());
+        }
+        let Some(repeated) = self.as_new_operation(operation)? else { return Ok(()) };
+        let is_command = is_request(&repeated) && !matches!(repeated, Operation::CreateSession(_));
+        let entry = self.new_entry(repeated);
+        if is_command && self.calls_withdrawn_function(index, &entry)? {
+            return Ok(());
+        }
+        report.repeated += u64::from(is_command);
+        self.compare_new_entry(&format!("{index}:{position}"), entry, report)
+    }
+
+    pub(super) fn future_events(&self) -> Result<Vec<FutureEvent>, Fault> {
+        future_events::sample(&self.old)
+    }
+
+    pub(super) fn compare_future_event(
+        &mut self,
+        event: FutureEvent,
+        report: &mut ReplayReport,
+    ) -> Result<(), Fault> {
+        let entry = self.new_entry(event.operation);
+        self.compare_new_entry(&event.description, entry, report)
+    }
+
+    /// Reports the sessions that the activation has ended. Call this before any operation is repeated.
+    pub(super) fn report_ended_sessions(&self, report: &mut ReplayReport) -> Result<(), Fault> {
+        for (session, _) in query::session_summaries(&self.old)? {
+            if query::session(&self.new, session)?.is_none() {
+                let is_extended = false;
+                add_difference(report, is_extended, || AnswerDifference {
+                    to: format!("session {session}"),
+                    was: "open".to_owned(),
+                    would: "closed by the deployment".to_owned(),
+                });
             }
-            let Some(repeated) = self.as_new_operation(operation)? else { continue };
-            let is_command = !matches!(repeated, Operation::CreateSession(_));
-            let seed = self.dry_run.deps.driver.random();
-            // The replicated clock never goes back, so an entry with the time 0 only advances it by a microsecond.
-            let mut new_entry = Entry { time_us: 0, seed, operations: vec![repeated] };
-            if self.calls_withdrawn_function(index, &new_entry)? {
-                continue;
-            }
-            if is_command {
-                report.repeated += 1;
-            }
-            let BothResults { was, would } = self.apply_to_both(self.next_index, &mut new_entry)?;
-            self.next_index += 1;
-            for difference in self.comparison.differences(&new_entry, &was.results, &would.results)
-            {
-                // The report names the original command, by its entry and its position there.
-                self.add_command_difference(index, &Difference { position, ..difference }, report);
-            }
+        }
+        Ok(())
+    }
+
+    fn new_entry(&self, operation: Operation) -> Entry {
+        // The replicated clock never goes back, so an entry with the time 0 only advances it by a microsecond.
+        let time_us = match operation {
+            Operation::FireTimer { due_us, .. } => due_us,
+            _ => 0,
+        };
+        Entry { time_us, seed: self.dry_run.deps.driver.random(), operations: vec![operation] }
+    }
+
+    /// Runs an entry that the log does not have. `name` stands for its operation in the report.
+    fn compare_new_entry(
+        &mut self,
+        name: &str,
+        mut entry: Entry,
+        report: &mut ReplayReport,
+    ) -> Result<(), Fault> {
+        let BothResults { was, would } = self.apply_to_both(self.next_index, &mut entry)?;
+        self.next_index += 1;
+        report.events += count_events(&entry, &was);
+        for difference in self.comparison.differences(&entry, &was, &would) {
+            self.report_difference(name, &difference, report);
         }
         Ok(())
     }
@@ -174,6 +219,21 @@ impl<'a> ReplayComparison<'a> {
             // A session that has ended is created again, because its commands may need its client and capabilities.
             Operation::CreateSession(new) if query::session(&self.old, new.session)?.is_none() => {
                 Some(Operation::CreateSession(new))
+            }
+            Operation::CloseSession { session, ref mut generation }
+            | Operation::ExpireSession { session, ref mut generation } => {
+                let Some((_, progress)) = query::session(&self.old, session)? else {
+                    return Ok(None);
+                };
+                *generation = progress.generation;
+                Some(operation)
+            }
+            Operation::Acknowledge { session, .. } => {
+                query::session(&self.old, session)?.map(|(_, progress)| Operation::Acknowledge {
+                    session,
+                    generation: progress.generation,
+                    up_to: progress.last_request,
+                })
             }
             _ => None,
         })
@@ -247,16 +307,16 @@ impl<'a> ReplayComparison<'a> {
         });
     }
 
-    fn add_command_difference(
+    fn report_difference(
         &self,
-        index: u64,
+        name: &str,
         difference: &Difference<'_>,
         report: &mut ReplayReport,
     ) {
         add_difference(report, difference.is_extended, || AnswerDifference {
-            to: format!("{index}:{}", difference.position),
-            was: self.payload_text(self.comparison.replaced).result(difference.was),
-            would: self.payload_text(self.comparison.new).result(difference.would),
+            to: name.to_owned(),
+            was: self.payload_text(self.comparison.replaced).observation(&difference.was),
+            would: self.payload_text(self.comparison.new).observation(&difference.would),
         });
     }
 
@@ -276,6 +336,7 @@ fn count_replayed(
     report: &mut ReplayReport,
 ) {
     report.entries += 1;
+    report.events += count_events(entry, was);
     report.fuel_was += was.stats.fuel;
     report.fuel_would += would.stats.fuel;
     report.traps_was += was.stats.traps.len() as u64;
@@ -285,6 +346,12 @@ fn count_replayed(
             report.commands += 1;
         }
     }
+}
+
+fn count_events(entry: &Entry, was: &EntryResult) -> u64 {
+    let results = entry.operations.iter().zip(&was.results);
+    let events = results.filter(|(operation, _)| is_event(operation));
+    events.filter(|(_, result)| !matches!(result, OperationResult::Refused(_))).count() as u64
 }
 
 fn show_answer(answer: &Outcome, text: &PayloadText<'_>) -> String {
