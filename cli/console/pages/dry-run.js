@@ -129,7 +129,7 @@ function differences(title, shown, total) {
 
 /** @param {string} text A query, or the log position of a command as `INDEX:POSITION`. */
 const request = (text) =>
-  /^\d+:\d+$/.test(text) ? `command in log entry ${text}` : create("code", {}, text);
+  /^\d+:\d+$/.test(text) ? `operation in log entry ${text}` : create("code", {}, text);
 
 /**
  * Highlights the part of `text` that differs from `other`: all words except their common prefix and suffix.

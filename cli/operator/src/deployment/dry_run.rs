@@ -19,7 +19,7 @@ use crate::leader::LeaderClient;
 use crate::{AdminClient, CliError, Exit, Result, Slug, UnconfirmedPolicy};
 
 /// Additional time for the migration and the replay, for which the leader has fixed limits.
-const MIGRATION_AND_REPLAY_TIME: Duration = Duration::from_secs(60);
+const MIGRATION_AND_REPLAY_TIME: Duration = Duration::from_secs(66);
 
 /// Lets the leader try the module. `argument` is for its migration or `init` function. The check of the data may take
 /// as long as `settings.wait`.
@@ -108,12 +108,12 @@ fn replay_problem(replay: &ReplayReport) -> Option<CliError> {
     }
     let text = match replay.differing {
         0 => return None,
-        1 => "the new module gives a different answer to a client".to_owned(),
-        count => format!("the new module gives {count} different answers to clients"),
+        1 => "the new module gives a different answer, request or failure".to_owned(),
+        count => format!("the new module gives {count} different answers, requests or failures"),
     };
     let error = CliError::new(Exit::MODULE_REJECTED, Slug::ModuleAnswersDiffer, text);
     Some(
-        error.hint("the cluster is unchanged; if you want these answers, deploy without --dry-run"),
+        error.hint("the cluster is unchanged; if you want these changes, deploy without --dry-run"),
     )
 }
 

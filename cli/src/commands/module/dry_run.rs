@@ -113,6 +113,9 @@ fn add_replay(replay: &ReplayReport, fields: &mut Fields) {
     let ReplayReport { commands, repeated, queries, differing, .. } = replay;
     let has_no_calls =
         [commands, repeated, queries, differing].into_iter().all(|count| *count == 0);
+    if replay.events > 0 {
+        fields.push(("hooks and timers", format!("{} compared", replay.events)));
+    }
     if has_no_calls && replay.diverged_at.is_none() {
         let text = "NOTHING was compared, because there were no recent commands or queries";
         fields.push(("answers", text.to_owned()));
