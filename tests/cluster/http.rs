@@ -377,6 +377,65 @@ async fn any_node_closes_a_session_with_all_its_subscriptions() {
     assert_eq!(post(&cluster, follower, "/v1/stream", &session, "").await.0, 404);
 }
 
+#[tokio::test]
+async fn deadline_needs_a_live_session_and_a_majority() {
+    let mut cluster = start("kv", false).await;
+    let leader = cluster.wait_for_leader().await.unwrap();
+    let follower = cluster.follower().await.unwrap();
+    let ask = async |session: &str| {
+        let answered = wait_for("a leader answers", async || {
+            let (status, body) = post(&cluster, follower, "/v1/deadline", session, "").await;
+            (status != 503).then_some(body)
+        });
+        answered.await.unwrap()
+    };
+    let address = cluster.http_address(leader);
+    let agent = RawStream::open(address, "/v1/stream", "", "").await;
+    let time = ask(&agent.session_header()).await["milliseconds"].as_u64().unwrap();
+    assert!((4_001..=90_000).contains(&time), "{time}");
+
+    // A worker's session expires 4 s after its connection has closed.
+    let worker =
+        RawStream::open(address, "/v1/stream", "Quorate-Capability: work-on=a\r\n", "").await;
+    let session = worker.session_header();
+    assert!(ask(&session).await["milliseconds"].as_u64().unwrap() <= 4_000);
+    assert_eq!(post(&cluster, leader, "/v1/close", &session, "").await.0, 204);
+    assert_eq!(ask(&session).await["type"], "urn:quorate:session-ended");
+
+    for node in cluster.ids().into_iter().filter(|node| *node != leader) {
+        cluster.kill_node(node).unwrap();
+    }
+    assert_eq!(post(&cluster, leader, "/v1/deadline", &agent.session_header(), "").await.0, 503);
+}
+
+#[tokio::test]
+async fn waiting_request_keeps_its_meaning_through_an_upgrade() {
+    let directory = tempfile::tempdir().unwrap();
+    // The new module refuses the old JSON, and would misread the old binary payload as 8.
+    for (codec, new_conversion) in [("json", r"\01\01\00\00\00?"), ("raw", r"\008    ")] {
+        let write = |name: &str, conversion: &str| {
+            let text = include_str!("greeter.wat")
+                .replace("CODEC", codec)
+                .replace("CONVERTED", conversion);
+            let file = directory.path().join(name);
+            std::fs::write(&file, wat::parse_str(text).unwrap()).unwrap();
+            file.display().to_string()
+        };
+        let module = write("old.wasm", r"\007    ");
+        let settings = Settings { nodes: 1, module, http: true, ..Settings::default() };
+        let cluster = Cluster::start_with(settings).await.unwrap();
+        let address = cluster.http_address(cluster.ids()[0]);
+        let path = "/v1/stream?ack=client";
+        let session = RawStream::open(address, path, "", "").await.session_header();
+
+        let new = write("new.wasm", new_conversion);
+        let deployed =
+            cluster.quorate_command(&["module", "deploy", &new, "--yes"]).output().unwrap();
+        assert!(deployed.status.success(), "{deployed:?}");
+        RawStream::open(address, path, &session, "").await.read_until(".1\ndata: 7").await;
+    }
+}
+
 /// Adds 1 until `stop`, at one node after the other, from the position `first` on. Returns the number of successes, and
 /// the idempotency keys that the nodes have generated for commands whose outcome is unknown.
 async fn add_until(

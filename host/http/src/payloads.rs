@@ -9,10 +9,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::StatusCode;
+use quorate_client::ServerRequest;
 use quorate_core::module::{Export, ModuleHash, PayloadKind};
-use quorate_core::stored_modules;
+use quorate_core::{query, stored_modules};
 use quorate_gateway::converter::ConversionError;
 use quorate_protocol::limits::COMMAND_BYTES_MAX;
+use quorate_protocol::{RequestId, SessionId};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
@@ -230,6 +232,50 @@ impl Cluster {
                 result => return result,
             }
         }
+    }
+
+    /// Returns the JSON of a request to a session. An earlier module may have sent it.
+    pub(crate) async fn decode_request(
+        &self,
+        session: SessionId,
+        request: &ServerRequest,
+    ) -> Result<String, ConversionError> {
+        let payload = request.payload.as_slice();
+        let decode_at = |index| self.decode(PayloadKind::Request, payload.to_vec(), index);
+        // A typed job is of use only if the active module knows it.
+        if payload.starts_with(br#"{"quorate."#) {
+            return decode_at(None).await;
+        }
+        let view = self.view_with_newest_module().await;
+        let is_json = self.converter.active_module(&view)?.module.manifest.codec == "json";
+        drop(view);
+        if is_json && let Ok(json) = serde_json::from_slice::<&RawValue>(payload) {
+            // The active module fills in new fields. If it refuses the request, the reader may still know the old form.
+            return match decode_at(None).await {
+                Err(ConversionError::Refused(_)) => Ok(json.get().replace(['\r', '\n'], " ")),
+                result => result,
+            };
+        }
+        // Binary payloads have no names, so a different module could misread them without any error.
+        decode_at(self.activation_of_sender(session, request.id)?).await
+    }
+
+    /// Returns the log index at which the module that sent a request became active. Returns `None` if this node has not
+    /// applied the request yet, and so no later activation either.
+    fn activation_of_sender(
+        &self,
+        session: SessionId,
+        id: RequestId,
+    ) -> Result<Option<u64>, ConversionError> {
+        let view = self.state.view();
+        let stored = query::outbox(&*view, session, id, 1, usize::MAX)?;
+        let Some(stored) = stored.first().filter(|stored| stored.id == id) else { return Ok(None) };
+        // The replicated time grows with each entry.
+        let activations = stored_modules::activations(&*view)?;
+        let sender =
+            activations.iter().rfind(|(_, activation)| activation.time_us <= stored.created_us);
+        // The index 0 precedes all activations, so its module counts as forgotten.
+        Ok(Some(sender.map_or(0, |(index, _)| *index)))
     }
 
     /// Describes the active module, as in `counter 1.2.0`.

@@ -13,7 +13,7 @@ use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{IntoResponse as _, Response};
 use futures::{Stream, StreamExt as _};
 use quorate_client::{Client, ServerRequest, ServerRequests};
-use quorate_core::module::PayloadKind;
+use quorate_gateway::converter::ConversionError;
 use quorate_protocol::v2::SessionClaim;
 use quorate_protocol::{RequestId, SessionId};
 use tokio::sync::watch;
@@ -121,7 +121,6 @@ impl EventStream {
         let StartedApi { cluster, streams, .. } = api.started().ok()?;
         let request = self.next_request().await?;
         let event = Event::default().id(format!("{}{}", self.id_prefix, request.id));
-        let payload = request.payload.clone();
         // This node's active module converts the payload to JSON. But the leader may already run a newer module,
         // which has sent this request. So first wait until this node has activated the leader's module.
         if let Some((index, _)) = cluster.apply_status.index_with_leaders_module() {
@@ -129,8 +128,10 @@ impl EventStream {
         }
         // Only a few events are converted to JSON at a time, so that threads remain for commands and queries.
         let _conversion_permit = streams.conversions.acquire().await;
-        let event = match cluster.decode(PayloadKind::Request, payload, None).await {
+        let event = match cluster.decode_request(self.id, &request).await {
             Ok(json) => event.data(json),
+            // This node is at fault, so the reader must get the request from a different node.
+            Err(ConversionError::Fault(_) | ConversionError::NoModule) => return None,
             Err(error) => event.event("error").data(error.to_string()),
         };
         if self.acknowledgements.is_some() {
