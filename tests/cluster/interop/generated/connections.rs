@@ -92,6 +92,17 @@ fn typescript_client_speaks_http_and_keeps_users_apart() {
     }
 }
 
+#[test]
+#[ignore = "tools"]
+fn agents_get_requests_in_order_and_learn_their_deadline() {
+    let project = Project::new();
+    project.generate("client", &prebuilt("kv"), &[]);
+    project.compile("client.ts");
+    project.copy(&["agents/node.js", "agents/agent.py"]);
+    let python = project.command("agent.py");
+    succeed(project.command("node.js").arg(python.get_program()).args(python.get_args()));
+}
+
 /// Starts a server that gives the same response to all requests. Returns its URL.
 fn serve(status: u16, body: &'static str) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();

@@ -50,6 +50,7 @@ for _ in kv.stream(WATCH):
 with kv.session() as session:
     assert next(session.requests(WATCH)) == FIRST
     assert put(session) is None
+    assert not session.session_deadline().has_passed()
 assert put(session) == ("session-ended", "no")
 
 # Closing a session ends a read that waits in another thread.

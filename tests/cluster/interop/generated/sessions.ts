@@ -47,6 +47,7 @@ async function main(): Promise<void> {
   const session = kv.session();
   const changes = session.requests();
   same((await Promise.all([changes.next(), session.watch({ key: "ts" })]))[0], first);
+  same((await session.sessionDeadline()).hasPassed(), false);
   await kv.set({ key: "ts", value: "2" });
   same((await changes.next()).value, { value: { key: "ts", value: "2" } });
   same(await Promise.all([changes.next(), session.closeSession()]), [end, undefined]);
