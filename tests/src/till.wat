@@ -57,7 +57,7 @@
     (call $number (call $add (local.get $letter) (i32.const 1))))
   (func $read_slowly (result i64)
     (local $left i32)
-    (local.set $left (select (i32.const 1) (i32.const 300000000) (call $read (i32.const 99))))
+    (local.set $left (select (i32.const 1) (i32.const 150000000) (call $read (i32.const 99))))
     (loop $wait (br_if $wait (local.tee $left (i32.sub (local.get $left) (i32.const 1)))))
     (call $number (call $read (i32.const 99))))
   (func $query (param $letter i32) (result i64)

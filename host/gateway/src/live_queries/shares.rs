@@ -26,6 +26,8 @@ const DEBT_FACTOR: u32 = 10;
 const VISITOR_DEBT_FACTOR: u32 = 2;
 /// A share may have this much debt, and still get its turn. So a short stall of the thread delays no answer.
 const DEBT_MAX: Duration = Duration::from_millis(500);
+/// Limit of the debt. A stream that waits twice as long ends, because its node then counts as overloaded.
+const DEBT_CEILING: Duration = Duration::from_secs(5);
 /// Backoff after a turn that was too slow, which means that it has exceeded `TURN_TIME_MAX` of `turns.rs`.
 pub(super) const TOO_SLOW_BACKOFF: Duration = Duration::from_secs(1);
 /// A turn that is too slow ends the subscription. But the cause may be a stall of the node, and not the query. So once
@@ -99,7 +101,8 @@ impl Share {
             Lane::Visitors => VISITOR_DEBT_FACTOR,
         };
         let mut time = self.0.time.lock();
-        time.in_debt_until = time.in_debt_until.max(ended) + (ended - began) * factor;
+        let until = time.in_debt_until.max(ended) + (ended - began) * factor;
+        time.in_debt_until = until.min(ended + DEBT_CEILING);
     }
 
     /// Returns true if a turn that was too slow may be repeated. A short backoff then replaces its debt.
@@ -161,16 +164,26 @@ mod tests {
     use super::*;
 
     #[test]
+    fn query_within_its_time_limit_runs_again_before_its_stream_gives_up() {
+        let start = Driver::simulation(0, 0).now();
+        let ended = start + Duration::from_millis(1500);
+        let share = Share::of_client(start);
+        share.count_turn(start, ended);
+        assert!(share.must_wait(ended + Duration::from_secs(4)));
+        assert!(!share.must_wait(ended + Duration::from_secs(5)));
+    }
+
+    #[test]
     fn one_slow_turn_in_a_minute_is_forgiven() {
         let start = Driver::simulation(0, 0).now();
         let at = |seconds| start + Duration::from_secs(seconds);
         let share = Share::of_user(start);
-        // A turn of 2 s adds 20 s of debt. The first time, a backoff of 1 s replaces that debt.
+        // A turn of 2 s takes the debt to its ceiling. The first time, a backoff of 1 s replaces that debt.
         share.count_turn(at(0), at(2));
         assert!(share.forgive(at(2)) && share.must_wait(at(2)) && !share.must_wait(at(3)));
-        // The second time, the debt stays, and has drained at 25 s.
+        // The second time, the debt stays, and has drained at 10 s.
         share.count_turn(at(3), at(5));
-        assert!(!share.forgive(at(5)) && share.must_wait(at(24)) && !share.must_wait(at(26)));
+        assert!(!share.forgive(at(5)) && share.must_wait(at(9)) && !share.must_wait(at(10)));
         // A minute after the first slow turn, the share is like a new one.
         assert!(share.has_debt(at(61)) && !share.has_debt(at(62)));
         assert!(share.forgive(at(62)));
