@@ -508,10 +508,13 @@ impl Metrics {
     /// Records an activation. `outcome` is `activated` or the slug of the reason for the failure,
     /// and `took` is the time to apply the entry.
     pub fn count_upgrade(&self, outcome: &'static str, took: Duration) {
-        let outcome = Slug(outcome);
-        let label = UpgradeOutcome { outcome };
-        self.module_activations.get_or_create(&label).inc();
+        self.count_upgrade_outcome(outcome);
         observe(&self.module_activation_duration, took);
+    }
+
+    /// Records no time, because a failed trial has no log entry.
+    pub fn count_upgrade_outcome(&self, outcome: &'static str) {
+        self.module_activations.get_or_create(&UpgradeOutcome { outcome: Slug(outcome) }).inc();
     }
 
     /// Returns the series of a function. New ones begin at zero.

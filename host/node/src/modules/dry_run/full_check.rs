@@ -483,7 +483,7 @@ fn refusal(dry_run: &DryRun<'_>, why: &NotActivated) -> Error {
         candidate.active.as_ref().map(|active| active.hash),
         module_log,
     );
-    deps.metrics.count_upgrade(why.slug(), Duration::ZERO);
+    deps.metrics.count_upgrade_outcome(why.slug());
     Error::NotActivated(ActivationFailure {
         code: why.slug(),
         message: dry_run.explain_failure(why),
