@@ -12,14 +12,15 @@ use std::time::Duration;
 use quorate_core::entry::Operation;
 use quorate_core::stored_modules::hash_of;
 use quorate_gateway::ProposalRefused;
-use quorate_node::modules::{ActivationRequest, ModuleManager};
+use quorate_node::modules::{ActivationRequest, ModuleManager, Quorum};
 use quorate_protocol::v2::Outcome;
+use quorate_tests::kv;
 use quorate_tests::tally::{Tally, counted};
 use rand_chacha::ChaCha12Rng;
 use rand_core::{Rng as _, SeedableRng as _};
 use tokio::time::{sleep, timeout};
 
-use crate::memory::{ClientConnection, Cluster};
+use crate::memory::{ClientConnection, Cluster, KV};
 use crate::modules::{active_module, at_leader, leader, request};
 
 /// A module that expects values of this size can read those of the active module.
@@ -111,6 +112,29 @@ async fn next_leader_checks_the_data_again() {
     cluster.start_node(old_leader, disk).await;
     let error = at_leader(&cluster).await.check_and_activate(&activation, &[]).await.unwrap_err();
     assert_eq!(error.code(), "module-data-unreadable");
+}
+
+#[tokio::test(start_paused = true)]
+async fn rollback_at_a_new_leader_reads_only_the_rows_written_since() {
+    const EMPTY_CUSTOM_SECTION: &[u8] = b"\0\x02\x01x";
+    let mut cluster = Cluster::start().await;
+    let (mut client, _) = cluster.create_session().await;
+    for number in 1..=20 {
+        client.call(number, kv::set(&number.to_string(), "old")).await;
+    }
+    let manager = at_leader(&cluster).await;
+    let next = manager.upload([KV, EMPTY_CUSTOM_SECTION].concat()).await.unwrap().hash;
+    assert!(manager.check(&request(next), true, &[]).await.unwrap().data.unwrap().values >= 20);
+    manager.check_and_activate(&request(next), &[]).await.unwrap();
+    client.call(21, kv::set("1", "new")).await;
+
+    drop(manager);
+    let old_leader = cluster.leader().await;
+    cluster.stop_node(old_leader).await;
+    let manager = cluster.hosts[&cluster.new_leader(old_leader).await].group.modules();
+    let rollback = ActivationRequest { quorum: Quorum::Majority, ..request(hash_of(KV)) };
+    let values = manager.check(&rollback, true, &[]).await.unwrap().data.unwrap().values;
+    assert!((1..=3).contains(&values), "{values}");
 }
 
 #[tokio::test(start_paused = true)]

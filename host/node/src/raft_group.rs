@@ -126,7 +126,6 @@ impl RaftGroup {
             is_drained: Arc::default(),
         };
         let formation = Formation::new(node.clone(), Arc::clone(&genesis));
-        let peer_service = peer_service(&members, formation.clone(), loader.clone(), peers.hurried);
 
         // The parts that serve clients.
         let monitor =
@@ -144,6 +143,9 @@ impl RaftGroup {
         // The part that serves deployments.
         let module_manager =
             module_manager(&node, &gateway_handle, &engine, &queries, &loader, module_log);
+        let history = module_manager.history();
+        let peer_service =
+            peer_service(&members, formation.clone(), loader.clone(), history, peers.hurried);
 
         // The background tasks. `stop_tasks` ends them.
         let maintenance = Maintenance {
@@ -507,6 +509,7 @@ fn peer_service(
     members: &Members,
     formation: Formation,
     loader: Loader,
+    history: Arc<History>,
     hurried: HurriedPeers,
 ) -> PeerService {
     let node = &members.node;
@@ -523,7 +526,10 @@ fn peer_service(
         disk: Arc::clone(&node.disk),
         reserve: node.reserve.clone(),
         modules: Arc::clone(&node.modules),
-        module_readiness: Arc::new(move |hash| loader.readiness(hash)),
+        module_readiness: Arc::new(move |hash| {
+            history.expect_deployment();
+            loader.readiness(hash)
+        }),
         // A new node joins either with a token (`add_member`), or in a seat, a stable position in the cluster.
         add_member: Arc::new(move |request| {
             let members = members_for_joins.clone();

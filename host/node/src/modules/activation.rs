@@ -148,15 +148,8 @@ impl ModuleManager {
         };
         let operation = self.deps.driver.blocking(describe).await?;
         let history = self.history();
-        let replaced = self.deps.driver.blocking(move || history.before_activation()).await?;
-        let proposed = self.propose_during(hold, operation).await?;
-        if matches!(
-            proposed.result,
-            OperationResult::Activated { .. } | OperationResult::Stepped { .. }
-        ) {
-            self.deps.history.set_replaced(replaced);
-        }
-        Ok(proposed)
+        self.deps.driver.blocking(move || history.remember_active_module()).await?;
+        self.propose_during(hold, operation).await
     }
 
     /// Turns the result of the applied entry into the answer, and waits for a migration that it has begun. `hook_name`

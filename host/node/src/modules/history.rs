@@ -3,8 +3,11 @@
 //! A check reads one state for minutes, and a rollback compares with the state at the last deployment. A view of the
 //! database would do for both, but no freed page is reused while it exists. So a [`PastData`] keeps the earlier values
 //! of the changed keys in memory, and reads all others from a recent view.
+//!
+//! Each node remembers the data before a deployment, because any of them may lead when the rollback comes.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -37,13 +40,15 @@ pub(crate) struct History {
     state: StateStore,
     apply_status: Arc<ApplyStatus>,
     followed: Mutex<Vec<Weak<PastData>>>,
-    has_followed: Notify,
-    replaced: Mutex<Option<ReplacedModule>>,
+    wake: Notify,
+    expects_deployment: AtomicBool,
+    /// Oldest first. It has at most the active module and the previous one.
+    accepted: Mutex<Vec<AcceptedData>>,
 }
 
-/// The data that a module had when this node activated the next one.
+/// The data at a moment when this module was active.
 #[derive(Debug, Clone)]
-pub(super) struct ReplacedModule {
+pub(super) struct AcceptedData {
     hash: ModuleHash,
     pub(super) data: Arc<PastData>,
     pub(super) had_background_work: bool,
@@ -55,8 +60,9 @@ impl History {
             state,
             apply_status,
             followed: Mutex::default(),
-            has_followed: Notify::new(),
-            replaced: Mutex::default(),
+            wake: Notify::new(),
+            expects_deployment: AtomicBool::new(false),
+            accepted: Mutex::default(),
         }
     }
 
@@ -66,31 +72,55 @@ impl History {
         struct ForgetAtStop<'a>(&'a History);
         impl Drop for ForgetAtStop<'_> {
             fn drop(&mut self) {
-                self.0.replaced.lock().take();
+                self.0.accepted.lock().clear();
             }
         }
         let _forget = ForgetAtStop(&self);
+        let mut is_needed = false;
         loop {
-            self.has_followed.notified().await;
-            let mut is_needed = true;
-            while is_needed {
-                driver.sleep(COLLECT_INTERVAL).await;
-                let history = Arc::clone(&self);
-                is_needed = driver.blocking(move || history.catch_up()).await;
+            tokio::select! {
+                biased;
+                () = self.wake.notified() => {}
+                () = driver.sleep(COLLECT_INTERVAL), if is_needed => {}
             }
+            let history = Arc::clone(&self);
+            is_needed = driver.blocking(move || history.catch_up()).await;
         }
+    }
+
+    /// Lets the task call [`Self::remember_active_module`], for a caller that must not block.
+    pub(crate) fn expect_deployment(&self) {
+        self.expects_deployment.store(true, Ordering::Relaxed);
+        self.wake.notify_one();
     }
 
     /// Returns false if no past is remembered any more.
     fn catch_up(&self) -> bool {
+        if let Err(fault) = self.update_accepted() {
+            tracing::warn!(%fault, "the next rollback must read all rows");
+            self.accepted.lock().clear();
+        }
         let mut followed = self.followed.lock();
         self.collect(&mut followed);
         // A rollback then reads all rows, which is better than a file that keeps growing.
-        self.replaced.lock().take_if(|replaced| !replaced.data.0.read().has_all_values());
+        self.accepted.lock().retain(|accepted| accepted.data.0.read().has_all_values());
         if followed.is_empty() {
             self.apply_status.changed_data().pause();
         }
         !followed.is_empty()
+    }
+
+    fn update_accepted(&self) -> Result<(), Fault> {
+        if self.expects_deployment.swap(false, Ordering::Relaxed) {
+            self.remember_active_module()?;
+        }
+        let mut accepted = self.accepted.lock();
+        if accepted.len() > 1 {
+            let active = query::active_module(&*self.state.view())?.map(|active| active.hash);
+            let previous = accepted.iter().rposition(|accepted| Some(accepted.hash) != active);
+            accepted.drain(..previous.unwrap_or(0));
+        }
+        Ok(())
     }
 
     /// Remembers the newest state. Each earlier [`PastData`] then knows all changes up to it. Blocks.
@@ -98,28 +128,27 @@ impl History {
         let mut followed = self.followed.lock();
         let past = Arc::new(PastData::new(self.collect(&mut followed)));
         followed.push(Arc::downgrade(&past));
-        self.has_followed.notify_one();
+        self.wake.notify_one();
         past
     }
 
     /// Remembers the data of the active module, which is about to be replaced. Blocks.
-    pub(super) fn before_activation(&self) -> Result<Option<ReplacedModule>, Fault> {
+    pub(super) fn remember_active_module(&self) -> Result<(), Fault> {
         let data = self.remember();
         let (Some(active), None) = (query::active_module(&*data)?, query::migration(&*data)?)
         else {
-            return Ok(None);
+            return Ok(());
         };
         let had_background_work = !background::timers(&*data)?.is_empty();
         data.release_view();
-        Ok(Some(ReplacedModule { hash: active.hash, data, had_background_work }))
+        let mut accepted = self.accepted.lock();
+        accepted.retain(|accepted| accepted.hash != active.hash);
+        accepted.push(AcceptedData { hash: active.hash, data, had_background_work });
+        Ok(())
     }
 
-    pub(super) fn set_replaced(&self, module: Option<ReplacedModule>) {
-        *self.replaced.lock() = module;
-    }
-
-    pub(super) fn replaced(&self, hash: ModuleHash) -> Option<ReplacedModule> {
-        self.replaced.lock().clone().filter(|replaced| replaced.hash == hash)
+    pub(super) fn accepted_by(&self, hash: ModuleHash) -> Option<AcceptedData> {
+        self.accepted.lock().iter().find(|accepted| accepted.hash == hash).cloned()
     }
 
     /// Passes the newest changes to each past, and returns the view after them.

@@ -310,11 +310,11 @@ impl<'a> FullCheck<'a> {
     ) -> Result<FullPass, Error> {
         let TriedCopy { state, written, mut pause } = copy;
         checked.release_view();
-        let replaced = self.deps.history.replaced(dry_run.candidate.hash);
-        let changes = replaced.as_ref().and_then(|replaced| replaced.data.changes());
-        let scope = match (replaced, &changes) {
-            (Some(replaced), Some(since)) => {
-                Scope::Rollback { since, had_background_work: replaced.had_background_work }
+        let accepted = self.deps.history.accepted_by(dry_run.candidate.hash);
+        let changes = accepted.as_ref().and_then(|accepted| accepted.data.changes());
+        let scope = match (accepted, &changes) {
+            (Some(accepted), Some(since)) => {
+                Scope::Rollback { since, had_background_work: accepted.had_background_work }
             }
             _ => Scope::Deployment,
         };
