@@ -9,7 +9,7 @@ use quorate_core::state::{Fault, Order, StateView, Value, Visit};
 
 use crate::check::DataChanges;
 use crate::entries::{self, Batches};
-use crate::version::{Version, smaller_batches};
+use crate::version::{Fuel, Version, smaller_batches};
 use crate::views::{BatchView, ChangedView};
 
 /// Adds the earlier index entries of the changed rows to `changes`. Such an entry may be stale for the new module,
@@ -31,7 +31,11 @@ pub(crate) fn with_earlier_entries(
                 let batch = InMemoryState(part.iter().cloned().collect());
                 let view = Arc::new(BatchView { whole: lookups.clone(), batch });
                 let mut progress = DataCheck::default();
-                while progress.add(new.check_data(&progress.input(), view.clone(), 1)?) {}
+                while progress.add(new.check_data(
+                    &progress.input(),
+                    view.clone(),
+                    Fuel::ForRows(1),
+                )?) {}
             }
         }
     }

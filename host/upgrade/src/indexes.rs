@@ -71,8 +71,7 @@ impl Rebuild {
         let old = Version::load(&**state, modules, old)?;
         let mut kept = old.describe_indexes(Arc::clone(state))?;
         // A module waits for an index that the active one is still filling. A rollback must not depend on that module.
-        let newest_activation = stored_modules::activations(&**state)?.pop();
-        if newest_activation.is_some_and(|(_, activation)| activation.replaced == Some(new.hash)) {
+        if is_previous_module(&**state, new.hash)? {
             let readable = new
                 .description
                 .collections
@@ -102,6 +101,11 @@ impl Rebuild {
         }
         Ok(Some(parts))
     }
+}
+
+pub(crate) fn is_previous_module(state: &dyn StateView, hash: ModuleHash) -> Result<bool, Fault> {
+    let newest = stored_modules::activations(state)?.pop();
+    Ok(newest.is_some_and(|(_, activation)| activation.replaced == Some(hash)))
 }
 
 /// Returns false while the cluster has a node of release 0.1.4 or earlier.

@@ -12,9 +12,9 @@ use quorate_core::state::{Fault, KeyRange, StateView, key_after};
 
 use crate::check::{Check, DataChanges, Scope};
 use crate::description::{Collection, Namespace};
-use crate::entries;
-use crate::indexes::Rebuild;
-use crate::version::Version;
+use crate::entries::{self, Entry};
+use crate::indexes::{Rebuild, is_previous_module};
+use crate::version::{Fuel, Version};
 use crate::views::ChangedView;
 
 pub(crate) struct Plan<'a> {
@@ -23,6 +23,8 @@ pub(crate) struct Plan<'a> {
     unchanged: BTreeSet<String>,
     /// The collections and indexes that the active module lacks.
     added: BTreeSet<String>,
+    /// The key prefixes of the tables that gain an index or a row upgrade. Empty in a rollback.
+    with_new_functions: Vec<Vec<u8>>,
     /// The changes since a state that the new module has accepted.
     since: Option<&'a DataChanges>,
     changes_state_version: bool,
@@ -87,14 +89,38 @@ impl<'a> Plan<'a> {
             })
         };
         let names = new.description.collections.iter().map(|collection| collection.name.clone());
+        let mut with_new_functions = Vec::new();
+        if new.description.lists_entries && !is_previous_module(&**check.before, new.hash)? {
+            for table in &new.description.collections {
+                let earlier =
+                    old.and_then(|old| old.description.find(&table.name, table.namespace()));
+                let is_upgraded =
+                    earlier.is_some_and(|earlier| earlier.version() < table.version());
+                if is_upgraded || new.indexes_of(&table.name).any(|index| is_added(&index.name)) {
+                    with_new_functions.push(table.rows_prefix());
+                }
+            }
+        }
         Ok(Self {
             check,
+            with_new_functions,
             added: names.filter(is_added).collect(),
             unchanged: new.collections_equal_to(old.unwrap_or(new)),
             since,
             changes_state_version: state_version(check.before)? != state_version(check.after)?,
             replaces_module: old.is_some(),
         })
+    }
+
+    /// A new function must handle each row with the fuel of a command, or no command could change that row again.
+    /// All other code gets plenty, so that a row near the limit cannot block a deployment.
+    pub(crate) fn fuel_for(&self, batch: &[Entry]) -> Fuel {
+        let (first_key, _) = &batch[0];
+        if self.with_new_functions.iter().any(|prefix| first_key.starts_with(prefix)) {
+            Fuel::OfCommand { rows: batch.len() }
+        } else {
+            Fuel::ForRows(batch.len())
+        }
     }
 
     pub(crate) fn is_unchanged(&self, name: &str) -> bool {
@@ -215,14 +241,8 @@ impl<'a> Plan<'a> {
         if compared.is_empty() && matches!(scope, Scope::LaterIndexEntries(_)) {
             return Vec::new();
         }
-        // The trial has tested all rows against an index that it has filled.
-        let is_tested = |index: &&Collection| {
-            let is_filled = !scope.follows_a_check()
-                && !is_staged(index)
-                && self.check.written.contains(&index.name);
-            is_filled || self.is_unchanged(&index.name)
-        };
-        let is_unchanged = self.is_unchanged(table) && indexes.iter().all(is_tested);
+        let is_unchanged =
+            self.is_unchanged(table) && indexes.iter().all(|index| self.is_unchanged(&index.name));
         let selection = self.select(self.is_migrated(table), is_unchanged);
 
         let mut sections = Vec::new();

@@ -19,7 +19,7 @@ use crate::indexes::{self, Rebuild};
 use crate::plan::{Plan, RowState, Section, Task, is_staged};
 use crate::remedy::unreadable_hint;
 use crate::supervisor::Stage;
-use crate::version::{Version, smaller_batches};
+use crate::version::{Fuel, Version, smaller_batches};
 use crate::views::BatchView;
 
 /// The libraries' error code for a value that does not have its type.
@@ -35,7 +35,9 @@ pub(crate) fn read(
     plan: &Plan<'_>,
 ) -> Result<Option<Findings>, Fault> {
     let no_data = Arc::new(InMemoryState::default());
-    if new.check_data(&DataCheck::default().input(), no_data, 0)? == Err(Trap::NoSuchExport) {
+    if new.check_data(&DataCheck::default().input(), no_data, Fuel::ForRows(0))?
+        == Err(Trap::NoSuchExport)
+    {
         return Ok(None);
     }
     let findings = Findings {
@@ -112,8 +114,11 @@ impl Reader<'_> {
         let mut has_more = true;
         let mut goes_on = true;
         while has_more && goes_on {
-            has_more =
-                progress.add(self.new.check_data(&progress.input(), Arc::clone(&view), 1)?);
+            has_more = progress.add(self.new.check_data(
+                &progress.input(),
+                Arc::clone(&view),
+                Fuel::ForRows(1),
+            )?);
             goes_on = supervisor.goes_on(progress.values - self.findings.values);
             self.findings.values = progress.values;
         }
@@ -279,7 +284,8 @@ impl Reader<'_> {
         let mut progress = DataCheck { is_unprepared: !with_indexes, ..DataCheck::default() };
         let mut has_more = true;
         while has_more && progress.next.as_slice() <= last_key {
-            let outcome = self.new.check_data(&progress.input(), view.clone(), batch.len())?;
+            let outcome =
+                self.new.check_data(&progress.input(), view.clone(), self.plan.fuel_for(batch))?;
             match response_of(outcome, batch) {
                 Ok(response) => has_more = progress.add(Ok(ModuleReturn::Success(response))),
                 Err(failure) => return Ok(Err(failure)),
@@ -298,8 +304,11 @@ impl Reader<'_> {
     fn list_entries(&self, table: &str, batch: &[Entry]) -> Result<BatchResult, Fault> {
         let input =
             data_check::rows_input(table, batch.iter().map(|row| (module_key(row), &*row.1)));
-        let outcome =
-            self.new.check_data(&input, Arc::new(InMemoryState::default()), batch.len())?;
+        let outcome = self.new.check_data(
+            &input,
+            Arc::new(InMemoryState::default()),
+            self.plan.fuel_for(batch),
+        )?;
         Ok(response_of(outcome, batch).and_then(|response| {
             let mut read = self.result_for(batch);
             data_check::visit_entries(&response, |key, value| read.balances.add(key, value))

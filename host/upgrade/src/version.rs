@@ -33,6 +33,15 @@ const ROW_FUEL_FACTOR: u64 = 4;
 /// A value may be larger than the cluster's limit for a response.
 pub(crate) const RESPONSE_BYTES_MAX: u64 = 8 << 20;
 
+/// The fuel for a call.
+#[derive(Clone, Copy)]
+pub(crate) enum Fuel {
+    /// Plenty for this number of rows.
+    ForRows(usize),
+    /// Like `ForRows`, but at most the fuel of a command.
+    OfCommand { rows: usize },
+}
+
 /// A loaded module, and its description of the collections and types that it stores.
 pub(crate) struct Version<'a> {
     modules: &'a dyn Modules,
@@ -221,17 +230,18 @@ impl<'a> Version<'a> {
     /// Returns the module's description of the indexes that it keeps in `state`. It is empty if the module fails.
     pub(crate) fn describe_indexes(&self, state: Arc<dyn StateView>) -> Result<Vec<u8>, Fault> {
         let input = CallHeader::default().input(tag::DESCRIBE, |_| {});
-        Ok(success(self.call(Export::Prepare, &input, state, 1)?).unwrap_or_default())
+        Ok(success(self.call(Export::Prepare, &input, state, Fuel::ForRows(1))?)
+            .unwrap_or_default())
     }
 
-    /// Calls `quorate_check_data` for this number of rows.
+    /// Calls `quorate_check_data`.
     pub(crate) fn check_data(
         &self,
         input: &[u8],
         state: Arc<dyn StateView>,
-        rows: usize,
+        fuel: Fuel,
     ) -> Result<Result<ModuleReturn, Trap>, Fault> {
-        self.call(Export::CheckData, input, state, rows)
+        self.call(Export::CheckData, input, state, fuel)
     }
 
     /// Returns true if the module lists this index when it is asked to describe its indexes.
@@ -251,7 +261,7 @@ impl<'a> Version<'a> {
         // release 0.1.1 traps at that flag. Then try again without the flag, because such a module ignores them anyway.
         for is_unprepared in [true, false] {
             let mut check = DataCheck { is_unprepared, ..DataCheck::default() };
-            let outcome = self.check_data(&check.input(), state.clone(), 1)?;
+            let outcome = self.check_data(&check.input(), state.clone(), Fuel::ForRows(1))?;
             if outcome.is_ok() {
                 check.add(outcome);
                 return Ok(Some(check));
@@ -274,7 +284,8 @@ impl<'a> Version<'a> {
     /// Calls the module over empty data. Returns `None` if the call fails.
     fn ask(&self, tag: u8, body: &[u8], rows: usize) -> Result<Option<Vec<u8>>, Fault> {
         let input = CallHeader::default().input(tag, |input| input.extend_from_slice(body));
-        Ok(success(self.call(Export::Apply, &input, Arc::new(InMemoryState::default()), rows)?))
+        let no_data = Arc::new(InMemoryState::default());
+        Ok(success(self.call(Export::Apply, &input, no_data, Fuel::ForRows(rows))?))
     }
 
     fn call(
@@ -282,10 +293,15 @@ impl<'a> Version<'a> {
         export: Export,
         input: &[u8],
         state: Arc<dyn StateView>,
-        rows: usize,
+        fuel: Fuel,
     ) -> Result<Result<ModuleReturn, Trap>, Fault> {
-        let row_fuel = self.limits.fuel_per_command.max(BATCH_FUEL).saturating_mul(ROW_FUEL_FACTOR);
-        let fuel = if rows == 1 { row_fuel } else { BATCH_FUEL };
+        let of_command = self.limits.fuel_per_command;
+        let fuel = match fuel {
+            Fuel::ForRows(1) => of_command.max(BATCH_FUEL).saturating_mul(ROW_FUEL_FACTOR),
+            Fuel::ForRows(_) => BATCH_FUEL,
+            Fuel::OfCommand { rows: 1 } => of_command,
+            Fuel::OfCommand { .. } => of_command.min(BATCH_FUEL),
+        };
         let mut context = CallContext::new(state, Access::Reads, self.limits.clone());
         let mut instance = self.modules.instantiate(self.hash, &self.limits)?;
         Ok(instance.call(export, input, fuel, &mut context)?.outcome)

@@ -47,6 +47,8 @@ enum Version {
     WithNote,
     /// The index is staged, and fails at a void invoice.
     Stuck,
+    /// A second index loops once for each cent.
+    Costly,
 }
 
 impl Version {
@@ -58,6 +60,10 @@ impl Version {
             Self::Stuck => SOURCE
                 .replace("=> 0, {", "=> (_invoice.isVoid ? -1 : 1), { staged: true,")
                 .replace("(cx) => invoices.revenue.sum(cx, { eq: 0 })", "() => 0"),
+            Self::Costly => SOURCE.replace(
+                "Invoice)\n",
+                "Invoice).index('slow', t.uint(), ({ cents }) => { while (cents > 0) cents--; return 0; })",
+            ),
             Self::WithNote => SOURCE
                 .replace("/* field */", "note: t.string().optional()")
                 .replace("/* value */", "note: 'оплачено'"),
@@ -90,6 +96,7 @@ impl Shop {
         let project = Project::counter();
         let mut hashes = BTreeMap::new();
         for version in [
+            Version::Costly,
             Version::ChangedLine,
             Version::Voiding,
             Version::WithNote,
@@ -213,6 +220,16 @@ async fn rollback_does_not_wait_for_a_staged_index(shop: &mut Shop) {
     shop.activate(Version::First, json!({})).await;
 }
 
+/// A step of the trial has enough fuel for the first row, but a command has not. The second row stops the trial too.
+async fn new_index_that_is_too_costly_names_its_row(shop: &mut Shop) {
+    for cents in [10_000_000, 1 << 40] {
+        shop.set([77], Invoice { cents, is_void: false }).await;
+        let refusal = shop.try_post(Version::Costly, "activate", json!({})).await.unwrap_err();
+        assert!(refusal.contains("out-of-fuel, in invoices, at the key 77"), "{refusal}");
+        assert_eq!(refusal.contains("cannot fill its indexes"), cents == 1 << 40, "{refusal}");
+    }
+}
+
 /// Writes a few invoices before each check, and between the check and the activation.
 async fn sums_stay_right_through_random_deployments(shop: &mut Shop) {
     shop.set(0..INVOICES + 2, Invoice { cents: 0, is_void: false }).await;
@@ -245,4 +262,5 @@ async fn deployment_reads_and_rebuilds_only_what_has_changed() {
     accepting_a_loss_does_not_read_again(&mut shop).await;
     rollback_does_not_wait_for_a_staged_index(&mut shop).await;
     sums_stay_right_through_random_deployments(&mut shop).await;
+    new_index_that_is_too_costly_names_its_row(&mut shop).await;
 }
