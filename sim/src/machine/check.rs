@@ -7,6 +7,7 @@ use std::sync::Arc;
 use quorate_core::entry::Operation;
 use quorate_core::memory::InMemoryState;
 use quorate_core::module::ModuleHash;
+use quorate_core::records::NotActivated;
 use quorate_core::state::{StateView, Value};
 use quorate_upgrade::{
     Activation, Check, Findings, Rebuild, Scope, Supervisor, TrialState, Unreadable,
@@ -14,6 +15,7 @@ use quorate_upgrade::{
 };
 
 use super::SimMachine;
+use super::modules::not_activated;
 use crate::failure::{Problem, StartError};
 use crate::library::Library;
 use crate::notes::Note;
@@ -47,7 +49,7 @@ impl Supervisor for Library {
 impl SimMachine {
     /// Tries the `activation` of the uploaded module `new`. Returns the operation that a leader would then propose.
     pub(super) fn check_activation(
-        &self,
+        &mut self,
         new: ModuleHash,
         activation: Operation,
     ) -> Result<Operation, StartError> {
@@ -55,14 +57,13 @@ impl SimMachine {
         let first_try = Rebuild::NONE.describe(activation.clone(), &before, &*self.library)?;
         let copy =
             StateCopy { state: RefCell::new(Arc::clone(&self.state)), written: RefCell::default() };
-        let mut trial = Activation::new(&copy, first_try.clone())?;
+        self.library.take_notes();
+        let mut trial = Activation::new(&copy, first_try)?;
         while trial.step(&*self.library, self.entry_seed(self.index + 1))?
             && trial.failure.is_none()
         {}
-        if trial.failure.is_some() {
-            // The real activation fails too, and gives the test the module's log lines.
-            self.library.take_notes();
-            return Ok(first_try);
+        if let Some(why) = trial.failure {
+            return Err(self.refusal(why));
         }
         let written_keys = copy.written.take();
         let check = Check {
@@ -85,6 +86,18 @@ impl SimMachine {
         let described = rebuild.describe(activation, &before, &*self.library)?;
         self.library.take_notes();
         Ok(described)
+    }
+
+    /// Explains a failed trial, and keeps its log lines for the test.
+    fn refusal(&mut self, why: NotActivated) -> StartError {
+        let mut detail = None;
+        for note in self.library.take_notes() {
+            match note {
+                Note::Logged(level, text) => self.logged.push((level, text)),
+                Note::Trapped(text) => detail = Some(text),
+            }
+        }
+        not_activated(why, "the migration", detail.as_deref())
     }
 
     /// Lets the active module read all its rows and indexes, as a dry run does.

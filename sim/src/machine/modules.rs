@@ -346,7 +346,7 @@ fn without_meta(state: &InMemoryState) -> impl PartialEq + '_ {
 
 /// Describes a refused activation. `hook` names the function of the module that may have failed, and is empty if
 /// none has run. `detail` describes a trap.
-fn not_activated(why: NotActivated, hook: &str, detail: Option<&str>) -> StartError {
+pub(super) fn not_activated(why: NotActivated, hook: &str, detail: Option<&str>) -> StartError {
     let mut text = why.explain(hook);
     if let (NotActivated::Failed(Response::Trapped(_)), Some(detail)) = (&why, detail) {
         text = format!("{text} ({detail})");
