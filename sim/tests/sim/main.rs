@@ -11,6 +11,7 @@ mod partitions;
 mod places;
 mod probe;
 mod random_modules;
+mod released_checks;
 mod released_modules;
 mod released_upgrades;
 mod rerouting;

@@ -305,3 +305,34 @@ impl CheckTask {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::stored_modules::hash_of;
+    use quorate_runtime::drive::Driver;
+    use quorate_upgrade::DataChange;
+
+    use super::*;
+
+    #[test]
+    fn types_refuse_a_slow_check_early_but_never_pass_it() {
+        let start = Driver::simulation(0, 0).now();
+        let subject = CheckSubject { active_since: 1, hash: hash_of(b""), argument: Vec::new() };
+        let task = CheckTask::new(subject, start);
+        let place = "cards".to_owned();
+        let mut report = DataCheckReport::default();
+        report.set_changes(vec![DataChange {
+            place: place.clone(),
+            text: "lost".into(),
+            remedy: String::new(),
+        }]);
+        task.publish_early(Verdict { data: Some(report), pause: ExpectedPause::default() });
+        assert!(task.deliver(&[]).is_none(), "a quick check reports all findings together");
+
+        task.keep_alive(start + EARLY_VERDICT_AFTER);
+        let verdict = task.deliver(&[]).unwrap().unwrap();
+        assert!(matches!(verdict.require_pass(&[]), Err(Error::LosesData(_))));
+        let accepted = [place];
+        assert!(task.can_serve_check(&accepted) && task.deliver(&accepted).is_none());
+    }
+}

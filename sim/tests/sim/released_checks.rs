@@ -1,0 +1,65 @@
+//! The check of later writes, for a module whose library compares its indexes itself.
+
+use std::sync::Arc;
+
+use quorate_core::context::MODULE_DATA;
+use quorate_core::keys;
+use quorate_core::memory::InMemoryState;
+use quorate_core::module::{ModuleLimits, Modules as _};
+use quorate_core::records::{ActiveModule, Record as _};
+use quorate_core::state::StateView;
+use quorate_core::stored_modules::hash_of;
+use quorate_engine::{Config, Engine};
+use quorate_sim::Sim;
+use quorate_upgrade::{Check, DataChanges, Rebuild, Scope, Supervisor, WrittenCollections};
+
+use crate::released_modules::read;
+
+struct OneThread;
+
+impl Supervisor for OneThread {
+    fn last_panic(&self) -> Option<String> {
+        None
+    }
+}
+
+#[test]
+fn stale_entry_of_a_changed_row_is_found_although_nothing_has_written_it() {
+    let code = read("tests/releases/0.1.4/modules/shop.wasm");
+    let mut sim = Sim::builder().code(&code).unwrap();
+    let session = sim.session(&[]);
+    sim.call_bytes(session, br#"{"place":{"customer":"ann","cents":5}}"#).unwrap();
+    let data = sim.state().into_iter();
+    let earlier = InMemoryState(
+        data.map(|(key, value)| ([&[MODULE_DATA], &*key].concat(), value.into())).collect(),
+    );
+    let row = earlier.0.keys().find(|key| key[1..].starts_with(b"orders\0")).unwrap().clone();
+    let mut without_row = earlier.clone();
+    without_row.0.remove(&row);
+
+    let engine = Engine::new(Config::default()).unwrap();
+    engine.load(hash_of(&code), &code, &ModuleLimits::default()).unwrap().unwrap();
+    // The check reads nothing for the module that is active already, so any other module must be.
+    let other = read("tests/releases/0.1.4/modules/counter-c.wasm");
+    let manifest = engine.load(hash_of(&other), &other, &ModuleLimits::default()).unwrap().unwrap();
+    let active = ActiveModule { hash: hash_of(&other), index: 1, manifest };
+    let changes = DataChanges { earlier: Arc::new(earlier.clone()), keys: Arc::new([row].into()) };
+    let error_in = |mut state: InMemoryState| {
+        state.0.insert(keys::ACTIVE_MODULE.to_vec(), active.to_bytes().into());
+        let state: Arc<dyn StateView> = Arc::new(state);
+        let check = Check {
+            modules: &engine,
+            new: hash_of(&code),
+            before: &state,
+            after: &state,
+            is_written: &|_| false,
+            written: &WrittenCollections::default(),
+            scope: Scope::LaterWrites(&changes),
+            rebuild: &Rebuild::NONE,
+            supervisor: &OneThread,
+        };
+        check.run().unwrap().unwrap().unreadable.map(|unreadable| unreadable.error)
+    };
+    assert_eq!(error_in(earlier), None);
+    assert!(error_in(without_row).unwrap().contains("by-day"));
+}
