@@ -107,6 +107,8 @@ test("a migration reads a new index only after converting its table", async () =
   const sim = await (await start(3)).upgrade(picky, { module: "shop-picky" });
   await sim.advance(100);
   await assert.rejects(sim.upgrade(reading, { module: "shop-reading" }), /lots-by-euros is not rebuilt yet/);
+  const bypassing = sim.upgrade(reading, { module: "shop-reading", argument: "bypass" });
+  await assert.rejects(bypassing, /lots-by-title is not rebuilt yet/);
   await sim.upgrade(reading, { module: "shop-reading", argument: "convert" });
 });
 

@@ -2,13 +2,14 @@
 
 import { type Context, type Ignored, type ReadContext, synchronous } from "../context.ts";
 import { Refusal } from "../errors.ts";
+import { phase } from "../registry.ts";
 import { type Bytes, shortcut } from "../runtime.ts";
 import { declareOwnedKeys, type RowOwnerOptions } from "../split/declarations.ts";
 import type { AnyType, KeyType } from "../types/type.ts";
 import { declareCollection, type Values, valuesOf } from "./collection.ts";
 import { declareEditable, type EditOptions } from "./editable.ts";
 import { Keyed } from "./keyed.ts";
-import { forgetVersions } from "./migration.ts";
+import { forgetVersions, watchWrites } from "./migration.ts";
 import { changedFields, type Patch } from "./patch.ts";
 import { type Bounds, Range } from "./range.ts";
 import { withoutVersion } from "./row-versions.ts";
@@ -145,6 +146,7 @@ export function map<K, V>(
   options?: EditOptions & RowOwnerOptions<NoInfer<K>, NoInfer<V>>,
 ): StoredMap<K, V> {
   const rows = new DeclaredMap(name, key, value, options);
+  if (phase.current === "migrating") watchWrites(name, rows);
   declareEditable({ name, options, rows });
   return rows;
 }

@@ -56,6 +56,8 @@ interface StepState {
   progress: Progress;
   /** The module's own indexes. A table that the migration declares stands for an earlier version. */
   indexes: IndexDescription[];
+  /** False in a rollback and on older nodes, where a migration may read any index. */
+  guardsIndexes: boolean;
   /** The stored key at which the current pass continues, or "" at its start. */
   from: Bytes;
   /** The names of the conversions that the author's function has called in this step. */
@@ -97,6 +99,30 @@ export function requireBuilt(index: IndexDescription): void {
 export function noteBuilt(built: readonly IndexDescription[]): void {
   const { progress, indexes } = runningStep as StepState;
   progress.unbuilt = progress.unbuilt.filter((at) => !built.includes(indexes[at] as IndexDescription));
+}
+
+/** Runs a change that goes around the module's own table `name`. If it writes, the table's indexes are stale. */
+function bypassing<T>(name: string, change: () => T): T {
+  const writes = changes.writes;
+  try {
+    return change();
+  } finally {
+    if (runningStep?.guardsIndexes && changes.writes !== writes) {
+      const { progress, indexes } = runningStep;
+      const stale = registry.collections.find((table) => table.name === name)?.indexes ?? [];
+      progress.unbuilt = [...new Set([...progress.unbuilt, ...stale.map((index) => indexes.indexOf(index))])];
+    }
+  }
+}
+
+/** Watches the writes of a map or table that a migration has declared, because they update none of the module's indexes. */
+export function watchWrites(name: string, rows: object): void {
+  if (!registry.collections.some((table) => table.name === name && table.indexes.length > 0)) return;
+  const methods = rows as Record<string, ((...args: unknown[]) => unknown) | undefined>;
+  for (const method of ["set", "insert", "delete", "deleteRange", "migrate", "renameFrom"]) {
+    const write = methods[method];
+    if (write) methods[method] = (...args) => bypassing(name, () => write.apply(rows, args));
+  }
 }
 
 /** Continues the conversion of a collection, unless an earlier step has finished it. */
@@ -153,14 +179,14 @@ export function rename(oldName: string, name: string, then: Pass[] = []): void {
     remove(key);
   };
   const moveAll: Pass = (from, budget) => visit(old, from, budget, move);
-  convert(name, [moveAll, forgetVersions(oldName), ...then]);
+  bypassing(oldName, () => convert(name, [moveAll, forgetVersions(oldName), ...then]));
 }
 
 /** In a migration: deletes all entries of a collection or index of another version. The rules of `migrate` apply. */
 export function deleteCollection(_cx: Context, name: string): void {
   const prefix = prefixOf(name);
   const removeAll: Pass = (from, budget) => deleteWithTotals(name, from || prefix, budget);
-  convert(name, [removeAll, forgetVersions(name)]);
+  bypassing(name, () => convert(name, [removeAll, forgetVersions(name)]));
 }
 
 /**
@@ -203,6 +229,7 @@ export function runStep(
   const state: StepState = {
     progress,
     indexes: registry.collections.flatMap(({ indexes }) => indexes),
+    guardsIndexes: previous !== undefined,
     from: saved.slice(end + 1),
     called: [],
     budget: new Budget(STEP_BYTES),

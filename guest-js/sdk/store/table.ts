@@ -12,6 +12,7 @@
 
 import { type Context, type ReadContext, synchronous } from "../context.ts";
 import { partitioning } from "../place.ts";
+import { phase } from "../registry.ts";
 import { type Bytes, host, shortcut } from "../runtime.ts";
 import { declareOwnedKeys, type RowOwnerOptions } from "../split/declarations.ts";
 import { kebabCase, type RequiredFields } from "../types/object.ts";
@@ -22,7 +23,7 @@ import { declareEditable, type EditOptions } from "./editable.ts";
 import { type TotalsMethods, type TotalsOption, totalsMethods } from "./index-totals.ts";
 import { isClearing } from "./leftovers.ts";
 import { StoredMap } from "./map.ts";
-import type { Pass } from "./migration.ts";
+import { type Pass, watchWrites } from "./migration.ts";
 import { type Bounds, clamped } from "./range.ts";
 import { RowVersions } from "./row-versions.ts";
 import { Sequence } from "./sequence.ts";
@@ -423,6 +424,7 @@ export function table(
     key instanceof Sequence
       ? new Table(name, key.type, value, key, options)
       : new Table(name, key, value, undefined, options);
+  if (phase.current === "migrating") watchWrites(name, rows);
   declareEditable({ name, options, rows, indexes: Table.indexesOf(rows as Table<unknown, unknown>) });
   return rows;
 }

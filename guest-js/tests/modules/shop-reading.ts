@@ -16,6 +16,7 @@ export default defineModule({
       if (!lots.byTitle.find(cx, "lot 1")) throw new Error("the valid index lacks a row");
       if (cursor === undefined) {
         if (argument === "convert") lots.migrate(cx, Lot, (lot) => lot);
+        if (argument === "bypass") table("lots", t.uint(), Lot).patch(cx, 1, { title: "other" });
         bids.set(cx, 1, 1);
         return { cursor: "read" };
       }
