@@ -35,6 +35,8 @@ const CHANGE_AN_OBJECT = names("assign defineProperty defineProperties deletePro
 const ASSIGNMENT = /^(put_field|put_array_el|insert[23]|to_propkey2|dup2|delete)$/;
 /** The instructions with which the call of a method takes it from the stack. `perm3` is for spread arguments. */
 const METHOD_CALL = /^((tail_)?call_method|perm3)$/;
+/** The instructions that store a value, or hand it to other code. */
+const KEEPS_A_VALUE = /^((put|set)_(loc|arg|var)|(tail_)?call|return|define_field|array_from|dup$)/;
 
 // Numbers of QuickJS.
 const CAPTURED_BY_OUTER = 2;
@@ -79,10 +81,26 @@ function changesProperty(site) {
   return METHOD_CALL.test(next.name) && CHANGE_AN_OBJECT.has(methodBefore(site));
 }
 
+/**
+ * Returns true if the expression that begins at `site` keeps an object of the built-ins or passes it on, as
+ * `const text = String.prototype` does. Any code may then change that object.
+ *
+ * @param {import("./heap.mjs").Heap} heap @param {Value | undefined} value The result of `site`. @param {Site} site
+ * @returns {boolean}
+ */
+function leaksObject(heap, value, site) {
+  if (typeof value !== "number") return false;
+  const { kind, properties } = heap.object(value);
+  const next = consumerOf(site);
+  if (next.name !== "get_field") return kind !== "function" && KEEPS_A_VALUE.test(next.name);
+  return leaksObject(heap, properties.find(({ name }) => name === next.atom)?.values[0], next);
+}
+
 export class Constants {
-  /** True if a function assigns to the global object or to a built-in. */
+  /** True if a function assigns to the global object, or may change a built-in. */
   changesBuiltIns = false;
   #heap;
+  #globals;
   /** The addresses of the variables that a function may assign. */
   #assigned = new Set();
   /** The instructions that read a variable. @type {(address: number) => Site[]} */
@@ -92,6 +110,8 @@ export class Constants {
   /** @param {import("./heap.mjs").Heap} heap */
   constructor(heap) {
     this.#heap = heap;
+    const { properties } = heap.object(heap.roots.global);
+    this.#globals = new Map(properties.map(({ name, values }) => [name, values[0]]));
     for (const { code, variables } of heap.roots.functions.map(heap.object)) {
       this.#scan(
         heap.code(code),
@@ -107,6 +127,16 @@ export class Constants {
     return this.#verdicts.get(address);
   }
 
+  /** Returns true if a function may change one of these objects through a variable. @param {Map<Value, number>} objects */
+  changesAnyOf(objects) {
+    const variables = this.#heap.roots.functions.flatMap((address) => this.#heap.object(address).variables);
+    return variables.some(
+      ({ address, value }) =>
+        objects.has(value) &&
+        this.#reads(address).some((site) => changesProperty(site) || leaksObject(this.#heap, value, site)),
+    );
+  }
+
   /** Notes the uses of variables in a function and its inner functions. @param {Code} code @param {number[]} variables */
   #scan(code, variables) {
     for (const [at, { name, atom, operand }] of code.instructions.entries()) {
@@ -118,6 +148,8 @@ export class Constants {
         for (const variable of variables) this.#assigned.add(variable);
       } else if (name.includes("_var") && (BUILT_INS.has(atom) || atom === "'globalThis")) {
         this.changesBuiltIns ||= !name.startsWith("get_var") || changesProperty({ code, at });
+        const builtIn = BUILT_INS.has(atom) ? this.#globals.get(atom) : undefined;
+        this.changesBuiltIns ||= leaksObject(this.#heap, builtIn, { code, at });
       }
     }
     for (const constant of code.constants) {

@@ -49,7 +49,7 @@ export function writeFingerprints(heap, toolchain, memory) {
     ...prototypes,
     ...globals.flatMap(({ name, values }) => [name, ...values]),
   ]);
-  if (!builtIns) return;
+  if (!builtIns || constants.changesAnyOf(builtIns.numbers)) return;
 
   const [output, ...subjects] = heap.object(requests).slots;
   const start = Number(heap.object(Number(output)).slots[0]);

@@ -226,10 +226,13 @@ test("settings, built-ins and the library change each fingerprint", async () => 
   const fingerprintWith = async (options) => (await build(cases, options)).fingerprints[0];
   const plain = await build(cases);
   assert.ok(plain.code.equals((await build(cases)).code), "a build is reproducible");
-  assert.equal(
-    await fingerprintWith({ before: "globalThis.kept = (f) => { String.prototype.trim = f; };" }),
-    undefined,
-  );
+  for (const before of [
+    "globalThis.kept = (f) => { String.prototype.trim = f; };",
+    "globalThis.kept = (f) => { const text = String.prototype; f(); text.trim = f; };",
+    "const math = Math; globalThis.kept = (f) => { math.round = f; };",
+  ]) {
+    assert.equal(await fingerprintWith({ before }), undefined, before);
+  }
   const all = [
     plain.fingerprints[0],
     await fingerprintWith({ strict: true }),
