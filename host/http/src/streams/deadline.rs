@@ -24,8 +24,8 @@ pub(crate) async fn deadline(api: &Api, request: &ApiRequest<'_>) -> Result<Resp
     client.require(|caller| caller.may_query)?;
     let claim = read_session(request.headers.get(SESSION_HEADER))?;
     let claim = claim.ok_or_else(|| Problem::invalid("the header Quorate-Session is missing"))?;
-    // Deadlines came with the same level as trace ids. An older leader would pass the query to the module.
-    if !api.has_level(levels::TRACE_IDS) {
+    // An older leader would pass the query to the module.
+    if !api.has_level(levels::LIVE_SESSIONS) {
         let detail = "a deadline needs an upgrade of all nodes";
         return Err(Problem::new(StatusCode::NOT_FOUND, "not-found", "no such path", detail));
     }

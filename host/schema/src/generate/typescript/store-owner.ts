@@ -2,7 +2,7 @@
 //
 // A store belongs to one user, and the program closes it when the user changes. The store learns its user
 // from the results of the token function. If that function is asynchronous, even its first result may be
-// that of the next user, and may arrive just before the program closes the store.
+// the next user's token, and may arrive just before the program closes the store.
 
 import { harmlessFailure } from "./errors.ts";
 import { sleep } from "./platform.ts";
