@@ -8,7 +8,7 @@ use std::convert::Infallible;
 use std::time::{Duration, UNIX_EPOCH};
 
 use humantime_serde::re::humantime::format_rfc3339_millis;
-use quorate_client::ServerRequest;
+use quorate_client::{Client, ConnectionState, ServerRequest};
 use quorate_core::module::PayloadKind;
 use quorate_operator::escape::one_line;
 use quorate_operator::{CallKind, Cluster, Session, call_error};
@@ -106,9 +106,25 @@ pub(crate) async fn stream(
             Err(error)
         }
         exit = signals.next() => Ok(exit),
+        never = report_deadline(&session.client) => match never {},
     };
     session.close().await;
     result
+}
+
+/// Warns whenever the deadline of the session passes. The stream goes on, because the session may survive an outage.
+async fn report_deadline(client: &Client) -> Infallible {
+    loop {
+        client.session_deadline().passed().await;
+        // A session that has certainly ended is reported as an error instead.
+        if *client.state().borrow() != ConnectionState::Disconnected {
+            eprintln!("warning: the session's deadline has passed, so its locks may be lost");
+        }
+        while client.session_deadline().has_passed() {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        eprintln!("the cluster has confirmed the session again");
+    }
 }
 
 /// Sends the command, and prints requests until an error occurs.
