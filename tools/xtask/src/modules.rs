@@ -19,7 +19,8 @@ use sha2::{Digest, Sha256};
 use crate::{comments, module_c, workspace};
 
 /// The prebuilt modules in Rust. The package of `NAME` is `quorate-module-NAME`.
-const MODULES: [&str; 6] = ["counter", "hotel", "hotel-2", "kv", "probe", "work-queue"];
+const MODULES: [&str; 8] =
+    ["counter", "hotel", "hotel-2", "kv", "probe", "shards", "shards-2", "work-queue"];
 
 /// File in `modules/prebuilt` with a digest of the sources that were built or compared last.
 const SOURCES: &str = "SOURCES";
@@ -182,7 +183,7 @@ pub(crate) fn compare(module: &str, script_owner: &str, built: &Path) -> Result<
 fn sources_dir(module: &str) -> PathBuf {
     let parent = match module {
         "probe" => "modules",
-        "hotel" | "hotel-2" => "modules/examples",
+        "hotel" | "hotel-2" | "shards" | "shards-2" => "modules/examples",
         _ => "modules/built-in",
     };
     workspace::root().join(parent).join(module)
