@@ -58,6 +58,7 @@ mod process;
 mod randomness;
 mod run;
 mod server_requests;
+mod shards;
 mod trace;
 mod workload;
 
