@@ -8,4 +8,5 @@ mod observation;
 mod partitions;
 mod support;
 mod transports;
+mod typed;
 mod zmq;
