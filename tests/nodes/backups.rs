@@ -950,3 +950,16 @@ async fn comparison_shows_each_different_answer() {
     let (summary, _) = differences(&backup, &third).await.unwrap();
     assert_eq!((summary.skipped, summary.compared, summary.differing), (4, 1, 0));
 }
+
+#[tokio::test(start_paused = true)]
+async fn comparison_shows_a_hook_that_would_fail() {
+    let (cluster, backup) = start().await;
+    let (mut client, _) = cluster.create_session().await;
+    client.ask(quorate_protocol::v2::ClientMessage::CloseSession).await;
+    call_and_copy(&cluster, &backup).await;
+    let candidate = Tally { hook: quorate_tests::tally::TRAPS_AT_SESSION_END, ..Tally::new(1, 1) };
+    let (summary, found) = differences(&backup, &candidate).await.unwrap();
+    let [Difference { was, would, .. }] = &*found else { panic!("{found:?}") };
+    assert_eq!((summary.events, &**was), (1, "succeeded"));
+    assert!(would.starts_with("hook failed, trapped"), "{would}");
+}

@@ -28,7 +28,7 @@ use quorate_admin_api::{DryRunReport, MigrationOutcome, Mode, Transition};
 use quorate_core::stored_modules::hash_of;
 use quorate_node::modules::ModuleManager;
 use quorate_protocol::v2::{ClientMessage, Outcome, ServerMessage};
-use quorate_tests::tally::{CANNOT_DECODE_X, PANICS, Tally, counted};
+use quorate_tests::tally::{CANNOT_DECODE_X, PANICS, TRAPS_AT_SESSION_END, Tally, counted};
 
 /// Time limit for the check that the new module can decode the stored data.
 pub(crate) const CHECK_TIME: Duration = Duration::from_secs(10);
@@ -352,4 +352,57 @@ async fn data_check_without_time_is_incomplete() {
     let check = report.data_check.unwrap();
     // Even without time, the check reads one of the two values.
     assert_eq!((check.values, check.complete, check.error), (1, false, None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn dry_run_tries_waiting_timers_and_the_end_of_live_sessions() {
+    // Each command sets the timer `t`, for the distant future.
+    let decode = "(i32.store8 (i32.const 3000) (i32.const 2))
+        (i64.store (i32.const 3001) (i64.const 0x10000000000000))
+        (i64.store (i32.const 3009) (i64.const 0x7400000001))
+        (call $emit (i32.const 3000) (i32.const 14))";
+    let (cluster, mut client) = start(&[], &Arc::default()).await;
+    let manager = at_leader(&cluster).await;
+    let active = Tally { decode, ..Tally::new(1, 1) };
+    crate::modules::deploy(&manager, &active).await.unwrap();
+    client.call(1, b"a".to_vec()).await;
+    for (hook, expected) in [
+        ("nop", vec![]),
+        (TRAPS_AT_SESSION_END, vec!["end of "]),
+        ("unreachable", vec!["timer t", "end of "]),
+    ] {
+        let replay = dry_run(&manager, &Tally { hook, ..active.clone() }).await.replay.unwrap();
+        let found: Vec<_> = replay.differences.iter().map(|shown| &shown.to[..7]).collect();
+        assert_eq!((replay.events, found), (2, expected), "{replay:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn dry_run_shows_a_different_request_beside_an_equal_answer() {
+    // Each command sends the byte 7 to its session, whose id is at address 65572.
+    let decode = "(i64.store (i32.const 3000) (i64.const 0x101))
+        (memory.copy (i32.const 3005) (i32.const 65572) (i32.const 16))
+        (i32.store8 (i32.const 3021) (i32.const 7))
+        (call $emit (i32.const 3000) (i32.const 22))";
+    let (cluster, _client) = start(&["a"], &Arc::default()).await;
+    let sender = Tally { decode, ..Tally::new(1, 1) };
+    let replay = dry_run(&at_leader(&cluster).await, &sender).await.replay.unwrap();
+    let [shown] = &*replay.differences else { panic!("{replay:?}") };
+    assert!(shown.would.starts_with(&format!("{}; sent 07 to ", shown.was)), "{shown:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn dry_run_shows_a_corrected_trap_after_much_other_traffic() {
+    let decode = "(if (i32.eq (i32.load8_u (i32.const 65598)) (i32.const 120)) (then unreachable))";
+    let (cluster, mut client) = start(&[], &Arc::default()).await;
+    let manager = at_leader(&cluster).await;
+    crate::modules::deploy(&manager, &Tally { decode, ..Tally::new(1, 1) }).await.unwrap();
+    client.call(1, b"x".to_vec()).await;
+    for request in 2..=260 {
+        client.call(request, b"a".to_vec()).await;
+    }
+    leader(&cluster).await.group.state().flush_memtable().await.unwrap();
+    let replay = dry_run(&manager, &Tally::new(1, 1)).await.replay.unwrap();
+    let [shown] = &*replay.differences else { panic!("{replay:?}") };
+    assert!(shown.was.starts_with("trapped"), "{shown:?}");
 }

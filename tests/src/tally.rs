@@ -17,6 +17,8 @@ pub struct Tally {
     pub migrate_down: &'static str,
     /// Code that runs at the start of each command and query.
     pub decode: &'static str,
+    /// Code that runs in each hook and timer.
+    pub hook: &'static str,
     /// Code for the number that a command adds to a count.
     pub step: &'static str,
     /// Length of a value that the module can decode. `None` if it cannot check its data. Its values have 8
@@ -37,6 +39,7 @@ impl Tally {
             migrate: "",
             migrate_down: "",
             decode: "",
+            hook: "",
             step: "(i64.const 1)",
             value_bytes: None,
             padding: 0,
@@ -65,6 +68,7 @@ impl Tally {
             )
             .replace("{VALUE_BYTES}", &self.value_bytes.unwrap_or(8).to_string())
             .replace("{DECODE}", self.decode)
+            .replace("{HOOK}", self.hook)
             .replace("{STEP}", self.step)
             .replace("{MIGRATE}", self.migrate)
             .replace("{DOWN}", self.migrate_down);
@@ -104,6 +108,9 @@ pub fn counted(version: u8, count: u64) -> Vec<u8> {
 pub const PANICS: &str = "
     (call $abort (i32.const 256) (i32.const 15) (i32.const 288) (i32.const 12) (i32.const 17))
     (unreachable)";
+/// A hook that traps at the end of a session.
+pub const TRAPS_AT_SESSION_END: &str =
+    "(if (i32.eq (i32.load8_u (i32.const 65589)) (i32.const 3)) (then unreachable))";
 /// Code that loops for ever.
 pub const LOOPS: &str = "(loop $ever (br $ever))";
 /// Code that returns an invalid outcome.
