@@ -195,7 +195,7 @@ pub trait Module: Sized + 'static {
     /// existing sessions. This function is called for each session that is new to one of these collections.
     ///
     /// By default, every session continues. Before a session becomes a worker for jobs, [`Module::session_created`] checks
-    /// it again, and the changes of that call are dropped. A session that fails this check gets none of the new jobs.
+    /// the session again, and the changes of that call are dropped. A refused session gets none of the new jobs.
     ///
     /// # Errors
     /// The session is closed.

@@ -159,7 +159,7 @@ pub fn is_event(operation: &Operation) -> bool {
 }
 
 /// Returns true for a timer that both modules must fire. A key that begins with a zero byte belongs to the library,
-/// which may divide its work differently in each build.
+/// and each build may divide that work differently.
 fn is_timer_of_author(operation: &Operation) -> bool {
     let Operation::FireTimer { name, .. } = operation else { return false };
     matches!(TimerEvent::from_name(name), Some(TimerEvent::Module(key)) if !key.starts_with(&[0]))

@@ -16,7 +16,7 @@
 //! A *reinstall* is an activation that deletes the old module's data. So each live session is then reported as new,
 //! with `SESSION_CREATED` (tag 2). If the module rejects a session, the session ends without a further call.
 //! From `levels::LIVE_SESSIONS` on, a session that has got a request ends instead, because its client may still act on
-//! that request. For example, a worker's report on the deleted job 1 would end the new job 1.
+//! the request. For example, a worker's report on the deleted job 1 would end the new job 1.
 //!
 //! After any other activation, there is a replay only if the module asks for it ([`requested_by`]). The module then
 //! gets these calls, and responds to each with the next larger id in its data, or with nothing:
