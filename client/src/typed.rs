@@ -6,6 +6,8 @@
 mod callers;
 mod requests;
 
+use std::panic::{RefUnwindSafe, UnwindSafe};
+
 use futures::future::BoxFuture;
 use quorate_guest::{Caller, Codec, Error, Malformed, Module, NamedError, TypedCall};
 
@@ -46,6 +48,10 @@ pub enum TypedCallError {
     #[error(transparent)]
     Unanswered(StaleQueryError),
 }
+
+// Released programs rely on these traits. The boxed cause in `Unanswered` is only displayed.
+impl UnwindSafe for TypedCallError {}
+impl RefUnwindSafe for TypedCallError {}
 
 impl From<CallError> for TypedCallError {
     fn from(error: CallError) -> Self {
