@@ -47,37 +47,32 @@ use crate::store::{
 ///     Index::unique("users-by-email", |user| Some(user.email.clone()));
 /// const BY_CITY: Index<String, u64, User> = Index::new("users-by-city", |user| user.city.clone());
 ///
-/// # struct Users;
-/// # impl Module for Users {
-/// #     const STATE_VERSION: u32 = 1;
-/// #     type Codec = Json;
-/// #     type Command = (u64, User);
-/// #     type Response = ();
-/// #     type Query = String;
-/// #     type Answer = Vec<u64>;
-/// #     type Request = ();
-/// fn command(cx: &mut Context<Self>, (id, user): (u64, User)) -> Result<()> {
-///     USERS.insert(cx, &id, &user)
+/// struct Users;
+///
+/// #[module(collections(USERS))]
+/// impl Users {
+///     #[command]
+///     fn save(cx: &mut Context<Self>, id: u64, email: String, city: String) -> Result<()> {
+///         USERS.insert(cx, &id, &User { email, city: Some(city) })
+///     }
+///
+///     #[query]
+///     fn living_in(cx: &ReadContext, city: String) -> Result<Vec<u64>> {
+///         BY_CITY.keys(cx, &city).collect()
+///     }
 /// }
 ///
-/// fn query(cx: &ReadContext, city: String) -> Result<Vec<u64>> {
-///     BY_CITY.keys(cx, &city).collect()
-/// }
-/// # }
-/// # export_module!(Users, name: "users");
 /// let mut sim = Sim::native::<Users>();
-/// let session = sim.session(&[]);
-/// let user = |email: &str, city: &str| User { email: email.into(), city: Some(city.into()) };
-/// sim.call(session, (1, user("ann@example.org", "Bern")))?;
-/// sim.call(session, (2, user("bob@example.org", "Bern")))?;
-/// sim.call(session, (2, user("bob@example.org", "Rome")))?;
-/// assert_eq!(sim.query("Bern".to_owned())?, [1]);
-/// let refused = sim.call(session, (3, user("ann@example.org", "Oslo"))).unwrap_err();
+/// sim.save(1, "ann@example.org", "Bern")?;
+/// sim.save(2, "bob@example.org", "Bern")?;
+/// sim.save(2, "bob@example.org", "Rome")?;
+/// assert_eq!(sim.living_in("Bern")?, [1]);
+/// let refused = sim.save(3, "ann@example.org", "Oslo").unwrap_err();
 /// assert_eq!(refused.code(), Some(Error::NOT_UNIQUE));
 /// # Ok::<(), quorate_sim::Failure>(())
 /// ```
 ///
-/// List the table in [`Module::COLLECTIONS`]. A deployment then fills a new or changed index, or is
+/// List the table in `collections`. A deployment then fills a new or changed index, or is
 /// refused if the rows do not fit into it.
 pub struct Table<K: 'static, V: 'static, C = Json> {
     /// The rows. The entries of the indexes are stored apart, under the name of each index.
