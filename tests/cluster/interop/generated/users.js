@@ -70,16 +70,29 @@ test("the next user's token arrives just before the store is closed", async (con
 });
 
 test("an open store compares its first token with the user that the program names", async (context) => {
-  const slowToken = () => new Promise((resolve) => setTimeout(resolve, 5, "dev:bob"));
-  const { counter, sent } = connect(context, slowToken);
-  await rejects(new QuorateStore(counter, { user: "ann" }).run(counter.add, 1), REFUSED);
-  await new QuorateStore(counter, { user: "bob" }).run(counter.add, 1);
-  // Any other name works once the store has its token.
-  const store = new QuorateStore(counter, { user: "bob@example.com" });
-  store.connection.subscribe(() => {});
-  await slowToken();
-  await store.run(counter.add, 1);
-  same(sent, ["dev:bob", "dev:bob"]);
+  const bob = `header.${btoa('{"sub":"bob","name":"Bob B."}')}.signature`;
+  context.mock.timers.enable({ apis: ["Date"], now: Date.now() });
+  let delay = 2_000;
+  const { counter, sent } = connect(context, async () => {
+    context.mock.timers.tick(delay);
+    return bob;
+  });
+  const addAs = (user) => new QuorateStore(counter, { user }).run(counter.add, 1);
+  await rejects(addAs("ann"), REFUSED);
+  for (const user of ["bob", "Bob B.", null]) await addAs(user);
+  delay = 200;
+  await addAs("any name, if the token is quick");
+  same(sent, [bob, bob, bob, bob]);
+});
+
+test("a function may let a visitor sign in before its command", async (context) => {
+  let token = null;
+  const { counter, store, sent } = connect(context, () => token);
+  await store.run(async () => {
+    token = await Promise.resolve("dev:ann");
+    await counter.add(1);
+  });
+  same(sent, ["dev:ann"]);
 });
 
 test("a function that calls after an await keeps its user", async (context) => {

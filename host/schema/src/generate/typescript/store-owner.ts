@@ -8,6 +8,7 @@ import { harmlessFailure } from "./errors.ts";
 import { sleep } from "./platform.ts";
 import {
   type ClientTokens,
+  mentionsUser,
   requireSameUser,
   requireUser,
   type TokenCheck,
@@ -16,6 +17,8 @@ import {
 
 /** Time that a program gets to close a store after the next user's token has arrived, in milliseconds. */
 const STORE_CLOSING_TIME = 100;
+/** A token that takes longer than this may come from a new sign-in, in milliseconds. */
+const SIGN_IN_TIME_MIN = 1_000;
 
 class StoreOwner {
   isClosed = false;
@@ -55,7 +58,7 @@ class StoreOwner {
     this.seen = newest;
     this.user = userOf(token);
     if (this.first !== undefined) return;
-    const isCertain = !wasAwaited || this.user === undefined || this.user === this.namedUser;
+    const isCertain = !wasAwaited || this.user === undefined || mentionsUser(token, this.namedUser);
     const isOwn = isCertain || sleep(STORE_CLOSING_TIME, undefined).then(() => !this.isClosed);
     this.first = { token, isCertain, isOwn };
   }
@@ -64,21 +67,17 @@ class StoreOwner {
   newTokenCheck(): TokenCheck {
     this.learn();
     const user = this.isClosed ? undefined : this.user;
-    // The user cannot change before the program's current task has ended.
-    let hasTaskEnded = false;
-    if (this.first === undefined) {
-      setTimeout(() => {
-        hasTaskEnded = true;
-      });
-    }
+    const beganAt = Date.now();
+    let awaitsFirstToken = this.first === undefined;
     return async (token) => {
-      const hasWaitedForFirstToken = hasTaskEnded;
+      const mayFollowSignIn = awaitsFirstToken && Date.now() - beganAt > SIGN_IN_TIME_MIN;
+      awaitsFirstToken = false;
       this.learn();
       if (user !== undefined) return requireUser(token, user);
       const { first } = this;
       // A store that was closed before it knew its user sends nothing.
       if (first === undefined || !(await first.isOwn)) return requireUser(token, undefined);
-      if (hasWaitedForFirstToken && !first.isCertain && this.namedUser !== undefined) {
+      if (mayFollowSignIn && !first.isCertain && typeof this.namedUser === "string") {
         const message = `the command was made for the user ${this.namedUser}, but the token has a different id`;
         throw harmlessFailure("other-user", message, "call");
       }

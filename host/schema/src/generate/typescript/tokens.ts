@@ -62,7 +62,11 @@ class ClientTokens {
     const first = current.then(check);
     // A failure matters only if a command follows.
     first.catch(() => {});
-    const lastingCheck = async (token: string) => requireSameUser(token, await first);
+    const lastingCheck = async (token: string) => {
+      const earlier = await first;
+      // A visitor may sign in for a command.
+      return earlier === "visitor" ? token : requireSameUser(token, earlier);
+    };
     this.lastingChecks.add(lastingCheck);
     try {
       return await this.withCheck(check, run);
@@ -143,13 +147,25 @@ function userOf(token: string): string | undefined {
       fromUtf8Bytes(escapes.replace(/%(..)/g, (_, hex) => String.fromCharCode(Number(`0x${hex}`))));
     return name.replace(/(%[0-9a-f]{2})+/gi, decodeEscapes);
   }
+  const { sub } = claimsOfToken(token);
+  return typeof sub === "string" ? sub : undefined;
+}
+
+/** Tells if a token has this id, or has it in any other claim, such as an email address. */
+function mentionsUser(token: string, user: string | null | undefined): boolean {
+  return (
+    typeof user === "string" &&
+    [userOf(token), ...Object.values(claimsOfToken(token))].includes(user)
+  );
+}
+
+function claimsOfToken(token: string): Record<string, unknown> {
   try {
     const [, base64Url = ""] = token.split(".");
     const base64 = base64Url.replace(/-/g, "+").replace(/_/g, "/");
-    const claims = JSON.parse(fromUtf8Bytes(atob(base64)));
-    return typeof claims.sub === "string" ? claims.sub : undefined;
+    return Object(JSON.parse(fromUtf8Bytes(atob(base64))));
   } catch {
-    return undefined;
+    return {};
   }
 }
 
@@ -158,4 +174,12 @@ function fromUtf8Bytes(bytes: string): string {
   return new TextDecoder().decode(Uint8Array.from(bytes, (byte) => byte.charCodeAt(0)));
 }
 
-export { ClientTokens, type PendingToken, requireSameUser, requireUser, type TokenCheck, userOf };
+export {
+  ClientTokens,
+  mentionsUser,
+  type PendingToken,
+  requireSameUser,
+  requireUser,
+  type TokenCheck,
+  userOf,
+};
