@@ -3,12 +3,16 @@
 use std::{
     collections::{BTreeMap, VecDeque},
     fmt,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use quorate_protocol::RequestId;
 
-use crate::{ServerRequest, ServerRequests};
+use crate::{ServerRequest, ServerRequests, session::UNACKNOWLEDGED_MAX};
 
 type Handler = Box<dyn Fn(ServerRequest) -> BoxFuture<'static, ()> + Send>;
 type Router = Box<dyn Fn(&ServerRequest) -> Option<String> + Send>;
@@ -72,7 +76,7 @@ impl RequestHandlers {
     /// Sets the handler for a capability.
     ///
     /// The handler must call [`ServerRequest::ack`]. Otherwise the request is delivered again,
-    /// and so are the later requests of all capabilities.
+    /// and so are the later requests of its capability. New requests of other capabilities wait for it.
     pub fn on<F>(
         mut self,
         capability: impl Into<String>,
@@ -107,6 +111,7 @@ impl RequestHandlers {
         let mut running = FuturesUnordered::new();
         // Requests that wait for the running one. A capability has an entry while it is busy.
         let mut waiting: BTreeMap<String, VecDeque<ServerRequest>> = BTreeMap::new();
+        let mut started = StartedRequests::default();
         let mut result = None;
         loop {
             tokio::select! {
@@ -117,7 +122,7 @@ impl RequestHandlers {
                         queue.pop_front()
                     });
                     match next {
-                        Some(request) => running.push(self.handle(capability, request)),
+                        Some(request) => running.push(self.handle(capability, request, &mut started)),
                         None => drop(waiting.remove(&capability)),
                     }
                 }
@@ -129,7 +134,7 @@ impl RequestHandlers {
                             Some(queue) => queue.push_back(request),
                             None => {
                                 waiting.insert(capability.clone(), VecDeque::new());
-                                running.push(self.handle(capability, request));
+                                running.push(self.handle(capability, request, &mut started));
                             }
                         },
                     },
@@ -153,10 +158,53 @@ impl RequestHandlers {
     }
 
     /// Runs the handler, and returns the capability that is free again.
-    fn handle(&self, capability: String, request: ServerRequest) -> BoxFuture<'static, String> {
+    fn handle(
+        &self,
+        capability: String,
+        request: ServerRequest,
+        started: &mut StartedRequests,
+    ) -> BoxFuture<'static, String> {
+        if !started.begin(&capability, &request) {
+            request.ack();
+            return async { capability }.boxed();
+        }
         let handler = self.handlers.get(&capability).or(self.fallback.as_ref());
         let handler = handler.expect("`capability` returns only names with a handler");
         handler(request).map(|()| capability).boxed()
+    }
+}
+
+/// The newest requests that handlers have got. A dropped request rewinds the whole stream, but the other capabilities
+/// must not repeat their work.
+#[derive(Default)]
+struct StartedRequests(BTreeMap<RequestId, StartedRequest>);
+
+struct StartedRequest {
+    capability: String,
+    is_acknowledged: Arc<AtomicBool>,
+}
+
+impl StartedRequests {
+    /// Returns false if the handler has acknowledged this request before.
+    fn begin(&mut self, capability: &str, request: &ServerRequest) -> bool {
+        if self
+            .0
+            .get(&request.id)
+            .is_some_and(|earlier| earlier.is_acknowledged.load(Ordering::Relaxed))
+        {
+            return false;
+        }
+        // The later requests of this capability must follow the repeat again.
+        self.0.retain(|id, other| *id < request.id || other.capability != capability);
+        let is_acknowledged = Arc::clone(&request.is_acknowledged);
+        self.0.insert(
+            request.id,
+            StartedRequest { capability: capability.to_owned(), is_acknowledged },
+        );
+        if self.0.len() > UNACKNOWLEDGED_MAX {
+            self.0.pop_first();
+        }
+        true
     }
 }
 

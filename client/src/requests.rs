@@ -3,6 +3,10 @@
 use std::{
     future::poll_fn,
     pin::Pin,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     task::{Context, Poll, ready},
 };
 
@@ -59,6 +63,7 @@ impl futures::Stream for ServerRequests {
                     delivery: queued.id,
                     deliveries: self.deliveries.clone(),
                     feedback: Some(self.feedback.clone()),
+                    is_acknowledged: Arc::default(),
                 }));
             }
         }
@@ -85,6 +90,8 @@ pub struct ServerRequest {
     /// Channel to the client's task, `None` after `ack`. It is unbounded, but at most 64 requests
     /// are delivered without an acknowledgement.
     feedback: Option<mpsc::UnboundedSender<SessionEvent>>,
+    /// Set by `ack`, even if a rewind has cancelled this delivery.
+    pub(crate) is_acknowledged: Arc<AtomicBool>,
 }
 
 impl ServerRequest {
@@ -106,6 +113,7 @@ impl ServerRequest {
     /// # });
     /// ```
     pub fn ack(mut self) {
+        self.is_acknowledged.store(true, Ordering::Relaxed);
         if let Some(feedback) = self.feedback.take() {
             // Without a client, the cluster sends the request again when the session is resumed.
             let _ = feedback.send(SessionEvent::RequestHandled(self.delivery));

@@ -56,7 +56,7 @@ use crate::{
 };
 
 pub(crate) use commands::QueuedCommand;
-pub(crate) use delivery_tracker::{DeliveryId, SharedDeliveries};
+pub(crate) use delivery_tracker::{DeliveryId, SharedDeliveries, UNACKNOWLEDGED_MAX};
 pub(crate) use endpoints::is_endpoint;
 pub(crate) use pending_queries::{QueryKind, query_result};
 

@@ -12,7 +12,7 @@ use quorate_protocol::{RequestId, v2::ReceivedRequest};
 
 /// Most requests that are delivered without an acknowledgement. A node sends at most 10, so only a
 /// node that breaks the protocol reaches this limit.
-const UNACKNOWLEDGED_MAX: usize = 64;
+pub(crate) const UNACKNOWLEDGED_MAX: usize = 64;
 
 /// Treatment of a received request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -80,7 +80,7 @@ async fn slow_reader_misses_events_and_does_not_block_the_client() {
     assert!(matches!(events.next().await, Some(Ok(_))));
 }
 
-async fn request(node: &TestNode, id: u64, payload: &str) {
+pub(crate) async fn request(node: &TestNode, id: u64, payload: &str) {
     node.send(ServerMessage::ServerRequest {
         request: RequestId(id),
         created_at: 0,
@@ -174,6 +174,30 @@ async fn handler_keeps_the_order_after_a_failure() {
         tokio::time::sleep(Duration::from_secs(3)).await;
     }
     assert_eq!([handled.try_recv(), handled.try_recv()], [Ok(1), Ok(2)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn failure_repeats_no_request_of_another_capability() {
+    let (client, node, _nodes) = connected().await;
+    let (done, mut handled) = tokio::sync::mpsc::unbounded_channel();
+    let handlers = RequestHandlers::new(capability)
+        .on("failing", |request| async move {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            drop(request);
+        })
+        .on("shard", move |request| {
+            done.send(request.id.0).unwrap();
+            async { request.ack() }
+        });
+    tokio::spawn(handlers.serve(client.requests().unwrap()));
+    for last in [2, 3] {
+        request(&node, 1, "failing job").await;
+        for id in 2..=last {
+            request(&node, id, "shard order").await;
+        }
+        tokio::time::sleep(Duration::from_secs(3)).await;
+    }
+    assert_eq!([handled.try_recv(), handled.try_recv()], [Ok(2), Ok(3)]);
 }
 
 #[tokio::test(start_paused = true)]
