@@ -47,6 +47,7 @@ pub struct Worker {
     /// The worker follows splits up to this number of partitions.
     count_max: u32,
     concurrency: usize,
+    stops_at_deadline: bool,
     /// `None` if signals stop the worker.
     stop: Option<BoxFuture<'static, ()>>,
 }
@@ -55,7 +56,14 @@ impl Worker {
     /// Creates a worker. It calls `builder` for each of its sessions.
     pub fn new(builder: impl Fn() -> ClientBuilder + Send + Sync + 'static) -> Self {
         let builder = Box::new(move |_: Place| builder());
-        Self { builder, first_count: 1, count_max: 1, concurrency: 1, stop: None }
+        Self {
+            builder,
+            first_count: 1,
+            count_max: 1,
+            concurrency: 1,
+            stops_at_deadline: false,
+            stop: None,
+        }
     }
 
     /// Creates a worker for all partitions of a service. It calls `builder` for each of its sessions, with the number of
@@ -70,7 +78,14 @@ impl Worker {
         builder: impl Fn(u32) -> ClientBuilder + Send + Sync + 'static,
     ) -> Self {
         let builder = Box::new(move |place: Place| place.expected_by(builder(place.partition)));
-        Self { builder, first_count: count, count_max: count, concurrency: 1, stop: None }
+        Self {
+            builder,
+            first_count: count,
+            count_max: count,
+            concurrency: 1,
+            stops_at_deadline: false,
+            stop: None,
+        }
     }
 
     /// Like [`Worker::partitioned`], but follows `quorate service split`. `count_max` is the number of partitions that
@@ -98,6 +113,12 @@ impl Worker {
         Self { concurrency, ..self }
     }
 
+    /// Drops the running handlers at the [deadline](crate::SessionDeadline) of their session, so before its expiry can
+    /// give their jobs to another worker. Their attempts fail. About three seconds without a leader are enough for that.
+    pub fn stop_at_deadline(self) -> Self {
+        Self { stops_at_deadline: true, ..self }
+    }
+
     /// Stops the worker when `stop` completes. By default, SIGTERM or Ctrl-C stops it.
     pub fn until(self, stop: impl Future<Output = ()> + Send + 'static) -> Self {
         Self { stop: Some(stop.boxed()), ..self }
@@ -117,7 +138,7 @@ impl Worker {
         jobs: &TypedJobs<J, R>,
         handler: impl Fn(J, JobAttempt) -> F,
     ) -> Result<(), ConnectError> {
-        let Self { builder, first_count, count_max, concurrency, stop } = self;
+        let Self { builder, first_count, count_max, concurrency, stops_at_deadline, stop } = self;
         check_partition_count(count_max as usize)?;
         let handles_signals = stop.is_none();
         let is_stopping = watch::Sender::new(false);
@@ -128,6 +149,7 @@ impl Worker {
                 place,
                 slots: concurrency,
                 handles_signals,
+                stops_at_deadline,
                 jobs,
                 handler: &handler,
             };

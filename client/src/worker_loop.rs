@@ -28,6 +28,9 @@ pub use self::reports::{
 };
 use crate::{Client, ConnectionState, ServerRequests};
 
+/// The error of an attempt that was stopped at the deadline of its session.
+pub const CUT_OFF: &str = "the worker was cut off from the cluster";
+
 /// The parts in which workers differ: how they connect, how they run a job, and how they stop.
 pub trait WorkerAdapter {
     /// An open session with the cluster.

@@ -95,6 +95,9 @@ pub(crate) struct WorkArgs {
     /// Time without contact after which other workers get the jobs
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = parse_timeout)]
     session_timeout: Duration,
+    /// Kill running jobs if the cluster is silent, before the session can expire
+    #[arg(long)]
+    stop_at_deadline: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -260,7 +263,12 @@ async fn serve(
         drop(stop_jobs);
         exit
     };
-    let runner = JobRunner { action, format: options.output, stopped };
+    let runner = JobRunner {
+        action,
+        format: options.output,
+        stops_at_deadline: args.stop_at_deadline,
+        stopped,
+    };
     let adapter = CliAdapter { args, cluster, runner, options };
     run_worker(&adapter, first_session, stop).await
 }

@@ -14,6 +14,18 @@ const UNANSWERED_MAX: usize = 2;
 const WORKER_CAPABILITY: &str = "work-on";
 const WORKER_RETURN_TIME: Duration = Duration::from_secs(4);
 
+/// Returns the shortest time after a keep-alive at which a session can expire. A resumed session may be that of a worker,
+/// unless the program repeats its capabilities.
+pub(super) fn certain_lifetime(
+    timeout: Duration,
+    capabilities: &Capabilities,
+    is_resumed: bool,
+) -> Duration {
+    let may_be_worker =
+        capabilities.0.contains_key(WORKER_CAPABILITY) || (is_resumed && capabilities.0.is_empty());
+    if may_be_worker { timeout.min(WORKER_RETURN_TIME) } else { timeout }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Confirmations {
     session_requested: Option<ClockReading>,
@@ -32,9 +44,7 @@ impl Confirmations {
         self.keep_alives.clear();
     }
 
-    pub(super) fn session_granted(&mut self, timeout: Duration, capabilities: &Capabilities) {
-        let is_worker = capabilities.0.contains_key(WORKER_CAPABILITY);
-        let timeout = if is_worker { timeout.min(WORKER_RETURN_TIME) } else { timeout };
+    pub(super) fn session_granted(&mut self, timeout: Duration) {
         self.newest = self.session_requested.map(|asked| Confirmation { asked, timeout });
     }
 

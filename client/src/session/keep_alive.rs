@@ -20,6 +20,9 @@ pub(super) struct KeepAlive {
     answer_time: Duration,
     /// Time of the next keep-alive, or the end of the time to answer the last one.
     next_at: Instant,
+    /// Time from an answer to an *early* keep-alive, which only moves a short deadline on. Its answer may take any time.
+    early_interval: Option<Duration>,
+    early_at: Option<Instant>,
     /// Begin of the silence. `None` if the node does not owe an answer.
     silent_since: Option<Instant>,
     /// Time that the largest unanswered message may take to reach the node.
@@ -37,6 +40,8 @@ impl KeepAlive {
             interval,
             answer_time: (interval / 4).min(ANSWER_TIME_MAX),
             next_at: now + interval,
+            early_interval: None,
+            early_at: None,
             silent_since: None,
             transfer_time: Duration::ZERO,
             unanswered: 0,
@@ -45,8 +50,16 @@ impl KeepAlive {
         }
     }
 
+    pub(super) fn send_early(&mut self, now: Instant, interval: Duration) {
+        self.early_interval = Some(interval);
+        self.early_at = Some(now + interval);
+    }
+
     /// Schedules a keep-alive if it is time. Returns true if the node has failed to answer two.
     pub(super) fn tick(&mut self, now: Instant) -> bool {
+        if self.early_at.take_if(|at| *at <= now).is_some() {
+            self.is_due = true;
+        }
         if now < self.wake_at() {
             return false;
         }
@@ -78,6 +91,7 @@ impl KeepAlive {
         if timestamp > 0 && timestamp <= self.last_timestamp {
             self.unanswered = 0;
             self.next_at = now + self.interval;
+            self.early_at = self.early_interval.map(|interval| now + interval);
         }
     }
 
@@ -94,10 +108,11 @@ impl KeepAlive {
     /// Returns the time at which [`KeepAlive::tick`] must be called.
     pub(super) fn wake_at(&self) -> Instant {
         let silence_max = self.transfer_time + self.answer_time.min(SILENCE_MAX);
-        match self.silent_since {
+        let regular = match self.silent_since {
             Some(since) if self.unanswered == 0 => self.next_at.min(since + silence_max),
             _ => self.next_at,
-        }
+        };
+        self.early_at.map_or(regular, |early| early.min(regular))
     }
 }
 

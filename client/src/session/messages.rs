@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use super::{
     Session, SessionAction, SessionCredentials, SessionPhase,
+    confirmations::certain_lifetime,
     delivery_tracker::Delivery,
     keep_alive::KeepAlive,
     reconnect::{RECONNECT_PAUSE_MAX, RetryTarget},
@@ -116,8 +117,13 @@ impl Session {
         self.queries.connected(now);
         let timeout = Duration::from_millis(u64::from(timeout_ms));
         self.backoff.set_delay_max((timeout / PAUSES_PER_SESSION_TIMEOUT).min(RECONNECT_PAUSE_MAX));
-        self.confirmations.session_granted(timeout, &self.config.capabilities);
-        let keep_alive = KeepAlive::new(now, timeout);
+        let lifetime =
+            certain_lifetime(timeout, &self.config.capabilities, self.config.resume.is_some());
+        self.confirmations.session_granted(lifetime);
+        let mut keep_alive = KeepAlive::new(now, timeout);
+        if lifetime < timeout {
+            keep_alive.send_early(now, lifetime / 4);
+        }
         self.phase = SessionPhase::Connected { keep_alive, must_acknowledge: false };
         // An acknowledgement or a close may have been lost with the old connection, so both are sent again.
         self.acknowledge();

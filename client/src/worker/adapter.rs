@@ -17,7 +17,9 @@ use tokio::time::sleep;
 
 use super::signals::wait_for_stop_signal;
 use crate::partitions::place::Place;
-use crate::worker_loop::{Reporter as _, TypedReporter, WorkerAdapter, renew_until_failure};
+use crate::worker_loop::{
+    CUT_OFF, Reporter as _, TypedReporter, WorkerAdapter, renew_until_failure,
+};
 use crate::{CallError, Client, ClientBuilder, ConnectError, ServerRequests};
 
 /// Time between the end of a session and the attempt to open a new one.
@@ -32,6 +34,7 @@ pub(super) struct TypedAdapter<'a, J, R, H> {
     pub(super) slots: usize,
     /// True if a signal stops the worker. A second signal then ends the wait for the running jobs.
     pub(super) handles_signals: bool,
+    pub(super) stops_at_deadline: bool,
     /// The module's declaration of the jobs. Its methods with `__` are hidden from users, and exist for this file.
     pub(super) jobs: &'a TypedJobs<J, R>,
     pub(super) handler: &'a H,
@@ -101,6 +104,9 @@ where
         let handling = async { (self.handler)(payload?, attempt).await };
         let mut reports = tokio::select! {
             biased;
+            () = client.session_deadline().passed(), if self.stops_at_deadline => {
+                self.jobs.__reports(reporter.job, Err(CUT_OFF.into()))
+            }
             handled = AssertUnwindSafe(handling).catch_unwind() => {
                 let result = handled.unwrap_or_else(|_panic| Err("the worker panicked".into()));
                 self.jobs.__reports(reporter.job, result)

@@ -1,11 +1,17 @@
 //! Tests the deadline of a session. The fake nodes grant a timeout of 30 s, so a confirmation lasts 27 s.
 
+use std::future::pending;
+use std::sync::Mutex;
 use std::time::Duration;
 
+use quorate_client::Worker;
 use quorate_client::protocol::v2::{ClientMessage, ServerMessage, SessionCloseReason};
+use quorate_guest::TypedJobs;
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::support::{builder, connect, connected};
+use crate::observation::request;
+use crate::support::{SECRET, SESSION, builder, connect, connected};
 
 #[tokio::test(start_paused = true)]
 async fn deadline_counts_from_sending_the_confirmed_keep_alive() {
@@ -63,7 +69,44 @@ async fn deadline_passes_before_a_close_reaches_the_node() {
 
 #[tokio::test(start_paused = true)]
 async fn deadline_of_a_worker_allows_for_its_early_expiry() {
-    let (builder, nodes) = builder(&["tcp://a:1"]);
-    let (client, _node, _nodes) = connect((builder.capability("work-on", "mails"), nodes)).await;
-    assert!(client.session_deadline().remaining() < Duration::from_secs(4));
+    for is_resumed in [false, true] {
+        let (builder, nodes) = builder(&["tcp://a:1"]);
+        let builder = if is_resumed {
+            builder.resume(SESSION, SECRET)
+        } else {
+            builder.capability("work-on", "mails")
+        };
+        let (client, node, _nodes) = connect((builder, nodes)).await;
+        assert!(client.session_deadline().remaining() < Duration::from_secs(4));
+        tokio::spawn(node.serve());
+        assert!(
+            timeout(Duration::from_secs(100), client.session_deadline().passed()).await.is_err()
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn worker_drops_its_handler_at_the_deadline_if_asked_to() {
+    const MAILS: TypedJobs<u64, ()> = TypedJobs::new("mails");
+    let (builder, mut nodes) = builder(&["tcp://a:1"]);
+    let builder = Mutex::new(Some(builder));
+    let worker = Worker::new(move || builder.lock().unwrap().take().unwrap());
+    // The handler holds a sender for as long as it runs.
+    let (started, mut handlers) = mpsc::unbounded_channel();
+    let working = worker.stop_at_deadline().until(pending()).run(&MAILS, |_, _| async {
+        let (_running, ended) = oneshot::channel::<()>();
+        started.send(ended).unwrap();
+        pending().await
+    });
+    let silent_node = async {
+        let mut node = nodes.recv().await.unwrap();
+        node.grant().await;
+        let job = r#"{"quorate.jobs.mails":{"id":7,"key":"k","attempt":1,"lease-seconds":60,"payload":1}}"#;
+        request(&node, 1, job).await;
+        timeout(Duration::from_secs(4), handlers.recv().await.unwrap()).await
+    };
+    tokio::select! {
+        result = working => panic!("{result:?}"),
+        ended = silent_node => assert!(ended.is_ok()),
+    }
 }

@@ -186,6 +186,21 @@ async fn paused_worker_continues_with_a_new_session() {
 
 #[tokio::test]
 #[ignore = "soak"]
+async fn worker_without_a_cluster_kills_its_command_at_the_deadline() {
+    let (cluster, folder, submitter) = set_up().await;
+    submit(&submitter, "a", 600).await;
+    let command = "touch started/$$; exec sleep 600";
+    let options = ["--exec", command, "--session-timeout", "5s", "--stop-at-deadline"];
+    let _worker = start_worker(&cluster, folder.path(), "w", &options);
+    let pid = wait_for_starts(folder.path(), 1).await.remove(0);
+    drop(cluster);
+    // A process that has ended has no executable, even before its parent has waited for it.
+    wait_until("the command ends", async || fs::read_link(format!("/proc/{pid}/exe")).is_err())
+        .await;
+}
+
+#[tokio::test]
+#[ignore = "soak"]
 async fn failed_commands_are_recorded_and_repeated() {
     let (cluster, folder, submitter) = set_up().await;
     // Each command fails in its own way. The job's error must start with the given text.

@@ -8,7 +8,9 @@
 //! which sends the module the commands for these steps.
 
 use quorate_client::Client;
-use quorate_client::worker_loop::{Reporter, TypedReporter, is_not_assigned, renew_until_failure};
+use quorate_client::worker_loop::{
+    CUT_OFF, Reporter, TypedReporter, is_not_assigned, renew_until_failure,
+};
 use tokio::sync::watch;
 
 use super::command;
@@ -36,6 +38,7 @@ pub(super) enum Action {
 pub(super) struct JobRunner<'a> {
     pub(super) action: &'a Action,
     pub(super) format: Format,
+    pub(super) stops_at_deadline: bool,
     /// The channel is closed when the worker must stop.
     pub(super) stopped: watch::Receiver<()>,
 }
@@ -54,27 +57,34 @@ impl JobRunner<'_> {
                     is_offer: job.is_offer,
                     lease_seconds: job.lease_seconds,
                 };
-                self.run_with(job, &reporter).await
+                self.run_with(client, job, &reporter).await
             }
             // The module has declared the job with `Jobs`, and defines the commands for the reports itself.
             JobKind::Capability => {
                 let reporter = CommandReporter { client, job, format: CommandFormat::Current };
-                self.run_with(job, &reporter).await
+                self.run_with(client, job, &reporter).await
             }
             // The work-queue of release 0.1.0 has such commands too, in an older format.
             JobKind::Old(old) => {
                 let reporter = CommandReporter { client, job, format: CommandFormat::Old(old) };
-                self.run_with(job, &reporter).await
+                self.run_with(client, job, &reporter).await
             }
         }
     }
 
-    async fn run_with(&self, job: &Job, reporter: &impl ResultReporter) -> Result<JobEnd> {
+    async fn run_with(
+        &self,
+        client: &Client,
+        job: &Job,
+        reporter: &impl ResultReporter,
+    ) -> Result<JobEnd> {
         if !reporter.confirm().await {
             return Ok(JobEnd::without_error(JobOutcome::Late));
         }
         // If this worker loses the job, the future of the work is dropped, which kills a running shell command.
         let result = tokio::select! {
+            biased;
+            () = client.session_deadline().passed(), if self.stops_at_deadline => WorkResult::Failed(CUT_OFF.to_owned()),
             result = self.work(job, reporter) => result?,
             () = renew_until_lost(job, reporter) => return Ok(JobEnd::without_error(JobOutcome::Late)),
         };
