@@ -94,6 +94,16 @@ impl Interface<'_> {
     /// Returns the changes from this version to `new`, the worst first. Unless both versions have a
     /// schema, only the codecs are compared.
     pub fn changes_to(&self, new: &Self) -> Vec<Change> {
+        self.changes(new, Impact::Breaks)
+    }
+
+    /// Like [`Self::changes_to`], for a rollback. Clients have known the requests of `previous` before, so a kind of
+    /// request that returns does not close the way back.
+    pub fn changes_back_to(&self, previous: &Self) -> Vec<Change> {
+        self.changes(previous, Impact::MayBreak)
+    }
+
+    fn changes(&self, new: &Self, of_unreadable_request: Impact) -> Vec<Change> {
         let mut changes = Changes::default();
         if self.codec != new.codec {
             let text = format!("is {} instead of {}", new.codec, self.codec);
@@ -122,7 +132,7 @@ impl Interface<'_> {
                 let calls = to_module.compare_payloads(kind, &mut changes);
                 to_clients.compare_results(kind, &calls, &mut changes);
             }
-            requests::compare(&to_module, &to_clients, &mut changes);
+            requests::compare(&to_module, &to_clients, of_unreadable_request, &mut changes);
             to_clients.compare_errors(&mut changes);
             services::compare_messages(old_schema, new_schema, &mut changes);
             compare_jobs(&to_module, &to_clients, &mut changes);

@@ -103,7 +103,8 @@ impl Rebuild {
     }
 }
 
-pub(crate) fn is_previous_module(state: &dyn StateView, hash: ModuleHash) -> Result<bool, Fault> {
+/// Returns true if the active module has replaced this module.
+pub fn is_previous_module(state: &dyn StateView, hash: ModuleHash) -> Result<bool, Fault> {
     let newest = stored_modules::activations(state)?.pop();
     Ok(newest.is_some_and(|(_, activation)| activation.replaced == Some(hash)))
 }

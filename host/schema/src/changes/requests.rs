@@ -13,20 +13,26 @@ use crate::Type;
 
 const WAITING: &str = "waiting request";
 
-/// Checks that the clients of each version can read the requests of the other version.
+/// Checks that the clients of each version can read the requests of the other version. `impact` is that of an unknown
+/// variant, and of an unreadable waiting request.
 pub(super) fn compare(
     old_to_new: &Direction<'_>,
     new_to_old: &Direction<'_>,
+    impact: Impact,
     changes: &mut Changes,
 ) {
     let mut found = Changes::default();
     new_to_old.compare_payloads(Request, &mut found);
     // A deployment cannot know whether the running clients skip an unknown variant.
     for change in found.list.iter_mut().filter(|change| change.impact == Impact::MayBreak) {
-        change.impact = Impact::Breaks;
+        change.impact = impact;
     }
     changes.list.append(&mut found.list);
-    compare_waiting(old_to_new, changes);
+    compare_waiting(old_to_new, &mut found);
+    for change in found.list.iter_mut().filter(|change| change.impact == Impact::Breaks) {
+        change.impact = impact;
+    }
+    changes.list.append(&mut found.list);
 }
 
 fn compare_waiting(direction: &Direction<'_>, changes: &mut Changes) {

@@ -12,6 +12,7 @@ use quorate_core::module::{
 use quorate_core::state::Fault;
 use quorate_gateway::reserved::stored_place;
 use quorate_schema::{Change, Converter, Interface, Schema};
+use quorate_upgrade::is_previous_module;
 
 use super::DryRun;
 use crate::modules::Error;
@@ -38,7 +39,11 @@ impl DryRun<'_> {
         self.modules.load(old.hash, old.code, &self.candidate.limits.module)??;
         let old = ModuleConverter::new(self, old);
         let new = ModuleConverter::new(self, new);
-        let mut changes = old.interface().changes_to(&new.interface());
+        let mut changes = if is_previous_module(&*self.deps.state.view(), new.version.hash)? {
+            old.interface().changes_back_to(&new.interface())
+        } else {
+            old.interface().changes_to(&new.interface())
+        };
 
         // Some changes matter only if the service has several partitions. `place.count` is their number.
         let place = stored_place(&*self.deps.state.view())?;
