@@ -354,16 +354,17 @@ async fn data_check_without_time_is_incomplete() {
     assert_eq!((check.values, check.complete, check.error), (1, false, None));
 }
 
+/// Code that sets the timer `t`, for the distant future.
+const SETS_A_TIMER: &str = "(i32.store8 (i32.const 3000) (i32.const 2))
+    (i64.store (i32.const 3001) (i64.const 0x10000000000000))
+    (i64.store (i32.const 3009) (i64.const 0x7400000001))
+    (call $emit (i32.const 3000) (i32.const 14))";
+
 #[tokio::test(start_paused = true)]
 async fn dry_run_tries_waiting_timers_and_the_end_of_live_sessions() {
-    // Each command sets the timer `t`, for the distant future.
-    let decode = "(i32.store8 (i32.const 3000) (i32.const 2))
-        (i64.store (i32.const 3001) (i64.const 0x10000000000000))
-        (i64.store (i32.const 3009) (i64.const 0x7400000001))
-        (call $emit (i32.const 3000) (i32.const 14))";
     let (cluster, mut client) = start(&[], &Arc::default()).await;
     let manager = at_leader(&cluster).await;
-    let active = Tally { decode, ..Tally::new(1, 1) };
+    let active = Tally { decode: SETS_A_TIMER, ..Tally::new(1, 1) };
     crate::modules::deploy(&manager, &active).await.unwrap();
     client.call(1, b"a".to_vec()).await;
     for (hook, expected) in [
@@ -405,4 +406,41 @@ async fn dry_run_shows_a_corrected_trap_after_much_other_traffic() {
     let replay = dry_run(&manager, &Tally::new(1, 1)).await.replay.unwrap();
     let [shown] = &*replay.differences else { panic!("{replay:?}") };
     assert!(shown.was.starts_with("trapped"), "{shown:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_kind_of_request_breaks_clients_except_in_a_rollback() {
+    const FIRST: &[u8] = include_bytes!("../../modules/prebuilt/shards.wasm");
+    const WITH_NEW_KIND: &[u8] = include_bytes!("../../modules/prebuilt/shards-2.wasm");
+    let cluster = Cluster::start_alone().await;
+    let manager = at_leader(&cluster).await;
+    let deploy = async |code: &[u8]| {
+        let hash = manager.upload(code.to_vec()).await.unwrap().hash;
+        manager.activate(&crate::modules::request(hash)).await.unwrap();
+    };
+    let worst_change = async || {
+        let report =
+            manager.dry_run(WITH_NEW_KIND.to_vec(), Mode::Auto, Vec::new(), CHECK_TIME).await;
+        report.unwrap().changes[0].to_string()
+    };
+    deploy(FIRST).await;
+    assert!(worst_change().await.starts_with("breaks     request"));
+    deploy(WITH_NEW_KIND).await;
+    deploy(FIRST).await;
+    assert!(worst_change().await.starts_with("may break  request"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn dry_run_shows_a_failing_timer_that_only_the_new_module_sets() {
+    let (cluster, _client) = start(&["a"], &Arc::default()).await;
+    let manager = at_leader(&cluster).await;
+    for (hook, is_shown) in [("nop", false), ("unreachable", true)] {
+        let module = Tally { hook, decode: SETS_A_TIMER, ..Tally::new(1, 1) };
+        let replay = dry_run(&manager, &module).await.replay.unwrap();
+        assert_eq!(
+            replay.differences.iter().any(|shown| shown.to == "timer t"),
+            is_shown,
+            "{replay:?}"
+        );
+    }
 }

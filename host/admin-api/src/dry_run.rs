@@ -71,6 +71,9 @@ pub struct DryRunReport {
     /// Null if the migration failed, or if the module does not export `quorate_check_data`.
     pub data_check: Option<DataCheckReport>,
     pub replay: Option<ReplayReport>,
+    /// As in [`CheckReport`]. Absent if there are none, and on nodes of 0.1.4 and older.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub changes: Vec<Change>,
 }
 
 /// The effect of an activation on the data.

@@ -7,6 +7,7 @@ use quorate_admin_api::{
     AnswerDifference, DataCheckReport, DryRunReport, MigrationOutcome, MigrationReport,
     ReplayReport, Transition,
 };
+use quorate_schema::{Change, Impact};
 
 use crate::terminal::output::{format_fields, short_hash};
 
@@ -33,7 +34,18 @@ pub(super) fn format_report(report: &DryRunReport) -> String {
     if let Some(replay) = &report.replay {
         add_replay(replay, &mut fields);
     }
+    add_breaking_changes(&report.changes, &mut fields);
     format_fields(&fields)
+}
+
+fn add_breaking_changes(changes: &[Change], fields: &mut Fields) {
+    let breaking = changes.iter().filter(|change| change.impact == Impact::Breaks);
+    let lines: Fields =
+        breaking.map(|change| ("", format!("{}: {}", change.place, change.text))).collect();
+    if !lines.is_empty() {
+        fields.push(("clients", "the deployment needs --break-clients".to_owned()));
+        fields.extend(lines);
+    }
 }
 
 fn describe_transition(transition: &Transition) -> &str {
@@ -192,6 +204,7 @@ mod tests {
             active: Some("cd".repeat(32)),
             active_version: Some("0.1.0".to_owned()),
             transition: Transition::Migrate,
+            changes: Vec::new(),
             migration: Some(MigrationReport {
                 as_of: 1207,
                 outcome: MigrationOutcome::Success,

@@ -40,6 +40,7 @@ use super::error::Error;
 use super::log::ModuleLog;
 use super::manager::{ManagerDeps, ModuleManager};
 pub(super) use check::Checks;
+use client_changes::ModuleVersion;
 use data_check::{CheckedData, report_of};
 use replay_comparison::ReplayComparison;
 use scratch_state::ScratchState;
@@ -101,6 +102,13 @@ impl ModuleManager {
         }
         let mut report =
             self.initial_report(hash, &code, &manifest, active.as_ref(), transition)?;
+        let mut replaced = None;
+        if let Some(active) = active
+            .clone()
+            .filter(|active| active.hash != hash && active.manifest.name == manifest.name)
+        {
+            replaced = Some((self.code(active.hash).await?, active));
+        }
         let candidate = DryRunCandidate {
             hash,
             code,
@@ -113,6 +121,11 @@ impl ModuleManager {
         self.on_own_thread(guard, move |watcher| async move {
             let dry_run = DryRun::new(&deps, &candidate, &watcher).await?;
             dry_run.fill_report(&mut report).await?;
+            if let Some((code, active)) = &replaced {
+                let old = ModuleVersion { hash: active.hash, manifest: &active.manifest, code };
+                let new = ModuleVersion { hash, manifest: &manifest, code: &candidate.code };
+                report.changes = dry_run.client_changes(old, new)?;
+            }
             Ok(report)
         })
         .await
@@ -171,6 +184,7 @@ impl ModuleManager {
             migration: None,
             data_check: None,
             replay: None,
+            changes: Vec::new(),
         })
     }
 }

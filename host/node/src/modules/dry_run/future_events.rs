@@ -30,7 +30,7 @@ pub(super) fn sample(state: &dyn StateView) -> Result<Vec<FutureEvent>, Fault> {
     Ok(events)
 }
 
-fn timers(state: &dyn StateView) -> Result<Vec<FutureEvent>, Fault> {
+pub(super) fn timers(state: &dyn StateView) -> Result<Vec<FutureEvent>, Fault> {
     let mut events = Vec::new();
     let mut counts = BTreeMap::<Vec<u8>, usize>::new();
     for DueTimer { name, due_us } in query::due_timers(state, u64::MAX - 1, SEARCHED_TIMERS_MAX)? {

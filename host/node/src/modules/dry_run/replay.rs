@@ -176,9 +176,15 @@ impl DryRun<'_> {
         }
         if keeps_data {
             let deadline = self.deps.driver.now() + SAMPLE_TIME_MAX;
+            let new_timers = comparison.new_timers()?;
             for event in comparison.future_events()? {
                 if self.has_time(deadline, report) {
                     comparison.compare_future_event(event, report)?;
+                }
+            }
+            for timer in new_timers {
+                if self.has_time(deadline, report) {
+                    comparison.try_new_timer(timer, report)?;
                 }
             }
         }

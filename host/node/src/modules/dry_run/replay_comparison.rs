@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use quorate_admin_api::{AnswerDifference, ReplayReport};
-use quorate_core::apply::EntryResult;
+use quorate_core::apply::{EntryResult, Output};
 use quorate_core::context::OperationId;
 use quorate_core::entry::{CommandHeader, Entry, Operation, RequestNumbering};
 use quorate_core::module::{MALFORMED_PAYLOAD, ModuleHash, PayloadKind, Trap};
@@ -124,6 +124,32 @@ impl<'a> ReplayComparison<'a> {
 
     pub(super) fn future_events(&self) -> Result<Vec<FutureEvent>, Fault> {
         future_events::sample(&self.old)
+    }
+
+    /// Returns a sample of the timers that only the new module has set, as for a changed schedule.
+    pub(super) fn new_timers(&self) -> Result<Vec<FutureEvent>, Fault> {
+        let old = future_events::timers(&self.old)?;
+        let mut new = future_events::timers(&self.new)?;
+        new.retain(|timer| old.iter().all(|other| other.operation != timer.operation));
+        Ok(new)
+    }
+
+    /// Reports only a failure, because the active module has nothing to compare with.
+    pub(super) fn try_new_timer(
+        &mut self,
+        timer: FutureEvent,
+        report: &mut ReplayReport,
+    ) -> Result<(), Fault> {
+        let mut entry = self.new_entry(timer.operation);
+        let BothResults { was, would } = self.apply_to_both(self.next_index, &mut entry)?;
+        self.next_index += 1;
+        for difference in self.comparison.differences(&entry, &was, &would) {
+            if difference.would.outputs.iter().any(|output| matches!(output, Output::HookFailed(_)))
+            {
+                self.report_difference(&timer.description, &difference, report);
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn compare_future_event(
