@@ -9,6 +9,7 @@
 from __future__ import annotations
 
 import asyncio
+import builtins as _builtins
 import math as _math
 import threading as _threading
 import time
@@ -122,7 +123,17 @@ class _Deadline:
 async def _async_deadline(
     link: _Link, limit: abc.Callable[[], float] = lambda: _math.inf
 ) -> _Deadline:
-    # The token function may need this event loop, so the thread gets its result. The call is never sent.
-    call = link.query_call("", ABSENT)
-    await _async_ask_for_token(call)
-    return await asyncio.to_thread(_Deadline, link, call.token, limit)
+    loop = asyncio.get_running_loop()
+
+    async def current_token() -> str | None:
+        # This call is never sent.
+        call = link.query_call("", ABSENT)
+        await _async_ask_for_token(call)
+        return call.token
+
+    def token_for_thread() -> str | None:
+        return asyncio.run_coroutine_threadsafe(current_token(), loop).result()
+
+    # The program's token function may need this event loop.
+    token: _Token = token_for_thread if _builtins.callable(link.token) else link.token
+    return await asyncio.to_thread(_Deadline, link, token, limit)
