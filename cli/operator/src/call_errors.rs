@@ -168,6 +168,7 @@ pub(crate) fn connect_error(error: &ConnectError, discovery: &Discovery) -> CliE
                 None => CliError::new(Exit::REFUSED, Slug::SessionRefused, error.to_string()),
             }
         }
+        ConnectError::IdentityRequired { .. } => CliError::unreachable(error.to_string()),
         ConnectError::NoEndpoints
         | ConnectError::InvalidEndpoint { .. }
         | ConnectError::InvalidCapabilities(_)
