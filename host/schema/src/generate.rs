@@ -1,7 +1,7 @@
 //! Generates typed clients in TypeScript and Python.
 //!
 //! A client is a single file in two parts. The *runtime* is the same for all modules: it talks to the
-//! HTTP API, and retries. Its sources are in the directories `typescript/`, `react/` and `python/`.
+//! HTTP API, and retries. Its sources are in the directories `client-ts/` and `client-py/`.
 //! The *generated code* has the module's types, and a method for each command and query.
 //!
 //! A program must compile with every later client of the same module. So a name or a type that a

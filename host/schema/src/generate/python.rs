@@ -1,6 +1,6 @@
 //! Assembles a client in Python: the runtime, the module's types, and its classes.
 //!
-//! The *runtime* is the code in `python/`, which is the same for all modules.
+//! The *runtime* is the code in `client-py/`, which is the same for all modules.
 //!
 //! For a module `kv`, the file has the blocking class `Kv` and the class `AsyncKv` for asyncio. Each
 //! command is a method of these classes. Queries, live queries and workers are *groups*: classes of

@@ -2,7 +2,7 @@
 //!
 //! The *runtime* is the part of a client that is the same for all modules.
 //!
-//! The files in `typescript/`, `react/` and `python/` are valid source files that import each other, so that linters
+//! The files in `client-ts/` and `client-py/` are valid source files that import each other, so that linters
 //! and type checkers can read them where they are. To be joined, they must follow three rules:
 //!
 //! - Blank lines must separate imports and lists of exports from other code, because `join` drops whole paragraphs.
@@ -15,11 +15,11 @@ use std::collections::BTreeSet;
 
 macro_rules! sources {
     ($directory:literal: $($file:literal),+ $(,)?) => {
-        &[$(include_str!(concat!($directory, "/", $file))),+]
+        &[$(include_str!(concat!("../../../../", $directory, "/", $file))),+]
     };
 }
 
-const TYPESCRIPT: &[&str] = sources!("typescript":
+const TYPESCRIPT: &[&str] = sources!("client-ts/src":
     "client.ts",
     "errors.ts",
     "link.ts",
@@ -54,8 +54,8 @@ const TYPESCRIPT: &[&str] = sources!("typescript":
     "tokens.ts",
     "contexts.ts",
 );
-const REACT: &[&str] = sources!("react": "hooks.ts");
-const PYTHON: &[&str] = sources!("python":
+const REACT: &[&str] = sources!("client-ts/react": "hooks.ts");
+const PYTHON: &[&str] = sources!("client-py/quorate_client":
     "client.py",
     "errors.py",
     "link.py",

@@ -1,6 +1,6 @@
 //! Assembles a client in TypeScript: the runtime, the module's types, its errors, and its class.
 //!
-//! The *runtime* is the code in `typescript/`, which is the same for all modules. It shares one file,
+//! The *runtime* is the code in `client-ts/`, which is the same for all modules. It shares one file,
 //! and so one namespace, with the generated code. If the module has a name that the runtime uses too,
 //! such as `Map`, the file declares `Map_`, and exports it as `Map`. So a change of the runtime never
 //! changes what programs import.

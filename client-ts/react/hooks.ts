@@ -1,4 +1,4 @@
-// Hooks for React 18 and later. They read the *sources* of a `QuorateStore` (`typescript/store.ts`):
+// Hooks for React 18 and later. They read the *sources* of a `QuorateStore` (`../src/store.ts`):
 // live values with `get` and `subscribe`. `QuorateProvider` creates a new store for each user.
 //
 // On a server and during hydration, the hooks ignore the store: they return an empty state, or the
@@ -8,14 +8,14 @@
 // Compiler would remove such dependencies, and the directive "use no memo" keeps it from doing so.
 
 import * as React from "react";
-import type { Quorate } from "../typescript/client.ts";
+import type { Quorate } from "../src/client.ts";
 import {
   NO_PAGES,
   type PageAnswer,
   type PageArguments,
   type PageQuery,
   type QuoratePagesState,
-} from "../typescript/live-pages.ts";
+} from "../src/live-pages.ts";
 import {
   type LiveArguments,
   type LiveMethod,
@@ -23,7 +23,7 @@ import {
   type QuorateLiveState,
   type QuorateSource,
   QuorateStore,
-} from "../typescript/store.ts";
+} from "../src/store.ts";
 
 interface QuorateCommandState {
   readonly isPending: boolean;
