@@ -30,6 +30,7 @@ Examples:
   quorate new mine --template empty";
 
 const README: &str = include_str!("../../templates/README.md");
+const GITATTRIBUTES: &str = include_str!("../../templates/gitattributes");
 const GITIGNORE: &str = include_str!("../../templates/gitignore");
 
 /// Maximum length of the name of a module.
@@ -228,6 +229,7 @@ fn crate_files(template: &Template, name: &str) -> BTreeMap<String, String> {
         files.insert((*path).to_owned(), fill(text, template, name));
     }
     files.insert("README.md".to_owned(), fill(README, template, name));
+    files.insert(".gitattributes".to_owned(), GITATTRIBUTES.to_owned());
     files.insert(".gitignore".to_owned(), GITIGNORE.to_owned());
     files.insert("Cargo.lock".to_owned(), LOCK.to_owned());
     for (path, text) in SDK {

@@ -24,6 +24,7 @@ pub(super) fn files(template: &str, name: &str) -> BTreeMap<String, String> {
             files.insert((*path).to_owned(), (*text).to_owned());
         }
     }
+    files.insert(".gitattributes".to_owned(), super::GITATTRIBUTES.to_owned());
     // A web page does not depend on the language of its module, so it is taken from the template in Rust.
     if let Some(in_rust) = TEMPLATES.iter().find(|in_rust| in_rust.name == template) {
         for (path, text) in in_rust.files.iter().filter(|(path, _)| path.starts_with("web/")) {
@@ -52,7 +53,9 @@ mod tests {
         assert!(templates().contains("counter"));
         for template in templates() {
             let files = files(template, "my-own");
-            for path in [".gitignore", "tsconfig.json", "src/module.ts", "sdk/host.d.ts"] {
+            for path in
+                [".gitattributes", ".gitignore", "tsconfig.json", "src/module.ts", "sdk/host.d.ts"]
+            {
                 assert!(files.contains_key(path), "{template} has no {path}");
             }
             assert!(files.keys().any(|path| path.ends_with(".test.ts")), "{template}");
