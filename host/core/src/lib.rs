@@ -6,6 +6,14 @@
 //! and [`module::Modules`] runs the module.
 //!
 //! This crate is internal: its API may change in any release, except what `quorate-sim` exports.
+//!
+//! # Invariants of commands without a session
+//!
+//! - The response to an idempotency key is kept for at least five minutes, or an hour if a client chose it. Idempotency
+//!   keys age only by minutes that a leader has measured on its monotonic clock (`host/core/src/idempotency.rs`).
+//! - A numbered command runs only after the one that it names, and never after a later one. Only `core` decides this.
+//! - A numbered command whose response may have expired is refused (`host/core/src/apply/sequence_memory.rs`).
+//! - The filters over idempotency keys change no result (`host/core/src/idempotency/filters.rs`).
 
 pub mod access;
 pub mod apply;

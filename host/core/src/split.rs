@@ -11,6 +11,20 @@
 //! When few changed keys are left, the source *freezes*: commands wait, so that the steps can catch up. Each freeze
 //! begins an *attempt*. A successful attempt ends with the *switch*, after which each cluster serves its half.
 //! Otherwise the source *thaws*, and serves all its data as before.
+//!
+//! # Invariants
+//!
+//! - Until a source switches, the split changes no data that its module sees, except through the hooks for ended
+//!   sessions. Undoing only deletes.
+//! - When a source is ready and its target has its last parcel, each row, timer and job is in exactly one half,
+//!   unless it is shared. No message waits in the source.
+//! - Partition 1 switches only if all clusters are ready in its *attempt*, the number of its last freeze. Another
+//!   source gives an attempt up only after partition 1, or before it is ready.
+//! - Each operation names the split, and the attempt or the parcel that it expects. A late or repeated one has no
+//!   effect.
+//! - An answer comes from the place that its request names, or it is an error. A target answers no query before its
+//!   switch.
+//! - The two halves of a summed item add up to its value in the source, or the target refuses the last parcel.
 
 use std::fmt;
 use std::sync::Arc;

@@ -10,6 +10,16 @@
 //!
 //! A third task regularly *confirms* with a ReadIndex that this node is up to date. Without that, a node that is cut
 //! off from the cluster would keep showing old answers as if nothing had changed.
+//!
+//! A query reads through a view that records ranges of keys (`host/core/src/read_set.rs`). While a node has
+//! subscriptions, its apply thread collects the changed keys (`host/raft/src/machine/changed_keys.rs`).
+//!
+//! # Invariants
+//!
+//! - The changed keys are exactly those between two views: one lock covers the commit of an entry, and taking keys and
+//!   view.
+//! - All marked queries of a stream run over one view, or none of their answers is sent.
+//! - The apply thread never waits for a query or a subscriber.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

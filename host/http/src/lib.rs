@@ -9,6 +9,13 @@
 //! [`server`] and [`cors`] also serve the admin API, and backups and the CLI use [`outbound`].
 //!
 //! This crate is internal: its API may change in any release.
+//!
+//! # Batches and connections
+//!
+//! Generated clients batch calls into one request (`host/http/src/batch.rs`), and number their commands
+//! (`host/core/src/apply/sequences.rs`). One link opens all connections to the leader (`host/http/src/link.rs`): in
+//! memory on the leader, and otherwise over a socket. For each HTTP stream, the node holds a session. Up to 64 of them
+//! share a socket, as channels. The gateway treats all three kinds alike.
 
 mod api;
 mod attempts;

@@ -13,6 +13,13 @@
 //!
 //! `users/keys.rs` has the provider's keys, `users/signatures.rs` the algorithms, `users/claims.rs` the rules for the
 //! content of a token, and `users/quotas.rs` the limits for each user.
+//!
+//! # Invariants
+//!
+//! - A user reaches only the module's exports for users, and only the routes for which `Route::is_open_to_users` is
+//!   true.
+//! - A module gets the query of a visitor only if its own schema calls this query public.
+//! - Only nodes may name a user. No configuration turns test users on.
 
 use std::sync::{Arc, Once};
 

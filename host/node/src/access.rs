@@ -4,6 +4,11 @@
 //! which operators change with `quorate access`. The list also records revoked keys, and it overrides the file.
 //!
 //! `certificate` ties the TLS certificate of an operator to an admitted key. `change` checks a change of the list.
+//!
+//! # Invariant
+//!
+//! - A node confirms a version of the list of clients only when it uses it and has flushed it. A revocation beats the
+//!   file.
 
 mod certificate;
 mod change;

@@ -5,6 +5,12 @@
 //!
 //! [`missing_vote`] is a further check that only `/readyz` makes. `read_index.rs` proves that the node's data is
 //! current, and `reporting.rs` is the task that publishes the verdict.
+//!
+//! # Invariants
+//!
+//! - A follower catches up, or says that it is unhealthy. A stream without progress is replaced
+//!   (`host/raft/src/network/stalls.rs`).
+//! - A snapshot for an operator is confirmed like a query, unless the operator accepts a stale one.
 
 mod read_index;
 mod reporting;

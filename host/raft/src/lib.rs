@@ -1,6 +1,13 @@
 //! Replicates the log with openraft, and applies committed entries to the state.
 //!
 //! This crate is internal: its API may change in any release.
+//!
+//! # Optimisations
+//!
+//! - The leader runs an entry while it is replicated, and holds the results until the commit (`machine/early_run.rs`).
+//! - The leader's apply thread creates the module's next instance between two entries (`machine/instance_turnover.rs`).
+//! - A busy leader batches its commits, and the entries for a follower that the majority does not need
+//!   (`network/pacing.rs`).
 
 pub mod encoding;
 mod handle;

@@ -2,6 +2,12 @@
 //!
 //! Only this file proposes an `OperatorCommand`. The module checks the correction when the entry is applied,
 //! and `core` stores its response under the idempotency key. So a repeat gets the same response, from any leader.
+//!
+//! # Invariants
+//!
+//! - Only an `OperatorCommand` reaches the module with the tag of a correction.
+//! - The library writes the row through its collection, and only if it has the value that the operator saw
+//!   (`guest-sdk/src/store/correction.rs`).
 
 use axum::http::StatusCode;
 use axum::{Extension, Json};

@@ -5,6 +5,16 @@
 //!
 //! A new node joins with an *invitation* (`invited.rs`), or in a *seat*, a stable position that the leader opens for it
 //! (`seats.rs`). Both expire if no node uses them in time.
+//!
+//! # Invariants
+//!
+//! - An id is never used again, not even for the same host with another data directory.
+//! - The leader changes the voters only if the voters that answer are a majority before and after the change.
+//! - A removed node keeps its vote until the membership without it is committed.
+//! - The random id of a data directory lives only in its log. So a node that has lost its log is another node.
+//! - A node gets a vote only if it has the data, and supports the levels of the cluster.
+//! - A seat gets its next id only after its node has been silent for 30 s (`host/node/src/tasks/members/seats.rs`).
+//! - Only files without a cluster, a vote or an entry are ever removed automatically.
 
 mod invited;
 mod next_step;

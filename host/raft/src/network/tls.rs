@@ -6,6 +6,12 @@
 //! - Its host names. Only clients of the HTTP API check these. So other nodes still accept a node that has moved.
 //! - Its identity: `node-2` for one node id, or `seat-2` for all ids of a [seat](crate::seat). A seat is a stable
 //!   position in the cluster, whose node gets a new id with each new data directory.
+//!
+//! # Invariants
+//!
+//! - A node that calls another one must have a certificate for the id that it claims.
+//! - A node checks the certificate of the other side before it sends anything.
+//! - A certificate for a seat is valid for each id whose remainder by 1,000 is this seat.
 
 use std::fmt;
 use std::io;
