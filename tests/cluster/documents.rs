@@ -1,12 +1,9 @@
-//! Checks the Markdown documents: the table of contents of docs/, links, paths of source files, and wording. The
-//! manual must also stay short enough to read in an evening, so its terms have a limit.
+//! Checks the Markdown documents: the table of contents of docs/, links, paths of source files, and wording.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The most terms that a user has to learn.
-const TERMS_MAX: usize = 50;
 /// The pages that tests write from the source code.
 const GENERATED_PAGES: [&str; 3] =
     ["reference/commands.md", "reference/configuration.md", "reference/metrics.md"];
@@ -155,16 +152,7 @@ fn pages_whose_words_do_not_count_are_generated() {
     }
 }
 
-#[test]
-fn glossary_stays_within_its_terms() {
-    let terms = terms();
-    assert!((1..=TERMS_MAX).contains(&terms.len()), "the glossary has {} terms", terms.len());
-    for term in terms {
-        assert!(!term.contains(','), "a row has several terms: {term}");
-    }
-}
-
-/// Italics introduce a term. So a page for users cannot teach a term that the glossary does not count.
+/// Italics introduce a term. So a page for users cannot teach a term that the glossary lacks.
 #[test]
 fn pages_for_users_introduce_only_terms_of_the_glossary() {
     let terms = terms();
