@@ -19,7 +19,7 @@ use crate::leader::LeaderClient;
 use crate::{AdminClient, CliError, Exit, Result, Slug, UnconfirmedPolicy};
 
 /// Additional time for the migration and the replay, for which the leader has fixed limits.
-const MIGRATION_AND_REPLAY_TIME: Duration = Duration::from_secs(66);
+const MIGRATION_AND_REPLAY_TIME: Duration = Duration::from_secs(72);
 
 /// Lets the leader try the module. `argument` is for its migration or `init` function. The check of the data may take
 /// as long as `settings.wait`.

@@ -15,6 +15,7 @@ const TIMERS_PER_COLLECTION_MAX: usize = 8;
 const TIMERS_MAX: usize = 64;
 const SESSIONS_MAX: usize = 32;
 
+#[derive(PartialEq, Eq)]
 pub(super) struct FutureEvent {
     pub(super) description: String,
     pub(super) operation: Operation,

@@ -27,6 +27,7 @@ use quorate_storage::log::{EntryKind, LogEntry};
 use quorate_trial::is_request;
 use quorate_upgrade::Rebuild;
 
+use super::future_events::FutureEvent;
 use super::trial_migration::TrialActivation;
 use super::{DryRun, ReplayComparison, ScratchState};
 use crate::modules::error::Error;
@@ -90,8 +91,29 @@ impl DryRun<'_> {
         if let Some(why) = self.activate_for_replay(&copy, rebuild).await? {
             return Ok(Some(format!("on the state of the last flush, {why}")));
         }
-        let comparison = ReplayComparison::new(self, copy)?;
-        self.replay_entries(&comparison, indexes, report).await
+        let mut comparison = ReplayComparison::new(self, copy)?;
+        // The timers that the activation sets are tried later, on the newest state.
+        let of_activation = comparison.new_timers()?;
+        let stopped_because = self.replay_entries(&comparison, indexes, report).await?;
+        let mut timers = comparison.new_timers()?;
+        timers.retain(|timer| !of_activation.contains(timer));
+        self.try_timers(timers, &mut comparison, report)?;
+        Ok(stopped_because.or(report.stopped_because.take()))
+    }
+
+    fn try_timers(
+        &self,
+        timers: Vec<FutureEvent>,
+        comparison: &mut ReplayComparison<'_>,
+        report: &mut ReplayReport,
+    ) -> Result<(), Error> {
+        let deadline = self.deps.driver.now() + SAMPLE_TIME_MAX;
+        for timer in timers {
+            if self.has_time(deadline, report) {
+                comparison.try_new_timer(timer, report)?;
+            }
+        }
+        Ok(())
     }
 
     /// Activates the new module on `copy`. Returns the reason if that is not possible.
@@ -182,11 +204,7 @@ impl DryRun<'_> {
                     comparison.compare_future_event(event, report)?;
                 }
             }
-            for timer in new_timers {
-                if self.has_time(deadline, report) {
-                    comparison.try_new_timer(timer, report)?;
-                }
-            }
+            self.try_timers(new_timers, &mut comparison, report)?;
         }
         Ok(())
     }

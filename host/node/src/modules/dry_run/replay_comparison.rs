@@ -130,7 +130,7 @@ impl<'a> ReplayComparison<'a> {
     pub(super) fn new_timers(&self) -> Result<Vec<FutureEvent>, Fault> {
         let old = future_events::timers(&self.old)?;
         let mut new = future_events::timers(&self.new)?;
-        new.retain(|timer| old.iter().all(|other| other.operation != timer.operation));
+        new.retain(|timer| !old.contains(timer));
         Ok(new)
     }
 
