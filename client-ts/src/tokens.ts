@@ -53,7 +53,7 @@ class ClientTokens {
 
   /**
    * Like `withCheck`, for a function that may also make commands after an `await`. JavaScript does not tell
-   * where such a command comes from. So until `run` has ended, each command without a check of its own
+   * the origin of such a command. So until `run` has ended, each command without a check of its own
    * must name the user with whom `run` began.
    */
   async withLastingCheck<T>(check: TokenCheck, run: () => Promise<T>): Promise<T> {

@@ -48,7 +48,7 @@ pub(super) enum RetryTarget {
 }
 
 /// Tells if this client lacks an identity. A single refusal does not prove that, because a cluster turns on encryption
-/// one node at a time.
+/// node by node.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum FirstContact {
     Pending,
