@@ -98,7 +98,7 @@ impl DryRun<'_> {
         let mut timers = comparison.new_timers()?;
         timers.retain(|timer| !of_activation.contains(timer));
         self.try_timers(timers, &mut comparison, report)?;
-        Ok(stopped_because.or(report.stopped_because.take()))
+        Ok(stopped_because.or_else(|| report.stopped_because.take()))
     }
 
     fn try_timers(
