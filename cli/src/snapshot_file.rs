@@ -13,7 +13,6 @@ use std::fs::File;
 use std::io::{self, IsTerminal as _, Read as _, Write as _};
 use std::path::Path;
 
-use quorate_admin_api::data::ModuleData;
 use quorate_core::codec::Record as _;
 use quorate_core::context::MODULE_DATA;
 use quorate_core::memory::InMemoryState;
@@ -24,6 +23,7 @@ use quorate_core::snapshot::{
 use quorate_core::state::Visit;
 use quorate_core::{keys, query, split, stored_modules};
 use quorate_operator::Progress as _;
+use quorate_rows::ModuleData;
 
 use self::problems::{first_chunk_problem, problem_at_ends, refusal, unreadable};
 use crate::error::{CliError, Result};

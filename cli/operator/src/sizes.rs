@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_admin_api::data::COLLECTIONS_MAX;
 use quorate_admin_api::{
     CollectionInfo, CollectionSize, Collections, DataAt, SizePage, SizeSelection,
 };
+use quorate_rows::COLLECTIONS_MAX;
 use serde::Serialize;
 use tokio::time::Instant;
 

@@ -50,7 +50,7 @@ pub(crate) fn run(command: &DataCommand, options: &GlobalArgs) -> Result {
 }
 
 fn parse_collection(name: &str) -> Result<String, String> {
-    quorate_admin_api::data::collection_prefix(name).map(|_| name.to_owned())
+    quorate_rows::collection_prefix(name).map(|_| name.to_owned())
 }
 
 /// Returns the error for a collection without keys. With empty output instead, a script would not notice a misspelled

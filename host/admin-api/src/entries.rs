@@ -1,4 +1,4 @@
-//! The JSON of `/v1/data`: the collections of the module, and their keys and values as text. [`crate::data`] has the
+//! The JSON of `/v1/data`: the collections of the module, and their keys and values as text. `quorate-rows` has the
 //! rules for this text.
 //!
 //! `GET /v1/data[?stale=true]` returns the [`Collections`]. `GET /v1/data/entries` takes the parameters of an
@@ -27,6 +27,9 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::text;
+
+/// A list shows this many characters of a value.
+pub const SHORT_CHARS: usize = 200;
 
 /// Largest `limit` of an [`EntrySelection`].
 pub const PAGE_ENTRIES_MAX: usize = 1000;
@@ -158,4 +161,33 @@ pub enum ValueFormat {
     /// A format of a later release.
     #[serde(untagged)]
     Unknown(String),
+}
+
+impl Entry {
+    /// Cuts a long value, for a list.
+    pub fn shortened(self) -> Self {
+        Self { stored: None, ..self }.cut_after(SHORT_CHARS)
+    }
+
+    /// Keeps at most `chars_max` characters of the value.
+    pub fn cut_after(mut self, chars_max: usize) -> Self {
+        for text in self.read.iter_mut().chain([&mut self.value]) {
+            if let Some((end, _)) = text.char_indices().nth(chars_max) {
+                *text = text[..end].to_owned();
+                self.cut = true;
+            }
+        }
+        self
+    }
+
+    /// Returns the value for people. It may contain control characters.
+    ///
+    /// The mark of an unreadable row is part of the text, so that a script cannot take the row for a valid one.
+    pub fn value_text(&self) -> String {
+        let mark = if self.unreadable.is_some() { "unreadable: " } else { "" };
+        let is_hex = self.read.is_none() && self.format == ValueFormat::Hex;
+        let start = if is_hex { "0x" } else { "" };
+        let end = if self.cut { format!("... ({} bytes)", self.bytes) } else { String::new() };
+        format!("{mark}{start}{}{end}", self.read.as_ref().unwrap_or(&self.value))
+    }
 }

@@ -15,7 +15,6 @@ mod application;
 mod backup;
 pub mod compat;
 mod corrections;
-pub mod data;
 mod dry_run;
 mod entries;
 mod errors;

@@ -44,12 +44,12 @@ impl SuspectTime {
     }
 
     /// Returns `None` if the number is not suspect.
-    pub(crate) fn new(field_path: String, number: u64) -> Option<Self> {
+    pub fn new(field_path: String, number: u64) -> Option<Self> {
         Some(Self { field_path, number, unit: likely_unit(number)? })
     }
 
     /// Returns the time that was probably meant, in microseconds.
-    pub(crate) fn meant_micros(&self) -> u64 {
+    pub fn meant_micros(&self) -> u64 {
         let scaled = u128::from(self.number) * u128::from(MICROSECONDS_PER_SECOND);
         (scaled / u128::from(self.unit.per_second)) as u64
     }

@@ -1,7 +1,6 @@
 //! Describes an operation of the log for people: when it ran, who sent it, and what it asked for. `backup history`
 //! and `backup compare` print this next to each change or difference.
 
-use quorate_admin_api::data::show_value;
 use quorate_core::correction;
 use quorate_core::entry::Operation;
 use quorate_core::keys::{BACKGROUND_TIMER, TimerEvent};
@@ -10,6 +9,7 @@ use quorate_core::query;
 use quorate_core::records::CLIENT_CAPABILITY;
 use quorate_core::state::{Fault, StateView};
 use quorate_engine::Engine;
+use quorate_rows::show_value;
 use quorate_trial::PayloadText;
 
 use crate::replay::Step;

@@ -7,11 +7,11 @@
 
 use clap::Args;
 use quorate_admin_api::Entry;
-use quorate_admin_api::data::stored_keys;
 use quorate_backup::history::{Change, history};
 use quorate_backup::time::Moment;
 use quorate_backup::{Archive, Reader};
 use quorate_operator::Progress as _;
+use quorate_rows::{show_entry, stored_keys};
 use serde::Serialize;
 
 use super::location::ArchiveArgs;
@@ -113,7 +113,7 @@ async fn search(
         let change = ChangeOutput {
             origin: origin.into(),
             timeline: archive.timeline.to_string(),
-            value: value.map(|value| Entry::new(&key, &value)),
+            value: value.map(|value| show_entry(&key, &value)),
         };
         count += 1;
         let needs_header = count == 1;

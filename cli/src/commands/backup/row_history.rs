@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use quorate_admin_api::Entry;
-use quorate_admin_api::data::stored_keys;
 use quorate_backup::history::Change;
 use quorate_backup::recent_changes::{ChangeSelection, OperationPosition, recent_changes};
 use quorate_backup::time;
@@ -16,6 +15,7 @@ use quorate_core::state::Value as StoredValue;
 use quorate_node::THREAD_STACK_BYTES;
 use quorate_operator::Cluster;
 use quorate_operator::backup::Present;
+use quorate_rows::{show_entry, stored_keys};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::sync::{Mutex, oneshot};
@@ -202,7 +202,7 @@ impl From<Change> for ChangeOutput {
         if let Some((end, _)) = origin.command.char_indices().nth(TEXT_CHARS_MAX) {
             origin.command.replace_range(end.., "…");
         }
-        let entry = |stored: StoredValue| Entry::new(&key, &stored).cut_after(TEXT_CHARS_MAX);
+        let entry = |stored: StoredValue| show_entry(&key, &stored).cut_after(TEXT_CHARS_MAX);
         Self { origin: origin.into(), before: previous.map(entry), after: value.map(entry) }
     }
 }

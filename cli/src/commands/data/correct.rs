@@ -170,7 +170,7 @@ async fn correct_row(
     options: &GlobalArgs,
 ) -> Result {
     // Report a mistake in the arguments before the question.
-    request.to_correction().map_err(CliError::input)?;
+    quorate_rows::correction::from_request(&request).map_err(CliError::input)?;
     let cluster = options.cluster()?;
     let row = read_row(&cluster, &request).await?;
     let name = row_name(&request);
@@ -329,7 +329,7 @@ mod tests {
         let row = Entry {
             format: ValueFormat::Text,
             value: value.to_owned(),
-            ..Entry::new(b"notes\0", b"")
+            ..quorate_rows::show_entry(b"notes\0", b"")
         };
         let expected = |text: &str| expected_value(text, Some(&row)).value;
         assert_eq!(expected(r"a\u200e\u007f\u0085\u000d"), value);

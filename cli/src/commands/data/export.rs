@@ -4,11 +4,11 @@
 use std::io::{self, IsTerminal as _};
 
 use clap::Args;
-use quorate_admin_api::data::{ModuleData as _, collection_of, collection_prefix, show_value};
 use quorate_admin_api::{Entry, ValueFormat, split_row_version};
 use quorate_core::state::Visit;
 use quorate_operator::Progress as _;
 use quorate_operator::escape::one_line;
+use quorate_rows::{ModuleData as _, collection_of, collection_prefix, show_row, show_value};
 use serde_json::json;
 
 use super::source::{ReadRow, RowForm, SourceArgs, note_index, with_module};
@@ -80,7 +80,7 @@ fn print_lines(
         // The prefix is not enough to select the keys: it is empty for `-`, the name for keys without a collection.
         if collection.is_none_or(|name| name == collection_of(stored_key)) {
             printed = read(stored_key, value)
-                .map(|reading| buffer += &line(&Entry::as_read(stored_key, value, reading)));
+                .map(|reading| buffer += &line(&show_row(stored_key, value, reading)));
             count += 1;
         }
         if buffer.len() >= BUFFER_BYTES {
@@ -147,7 +147,7 @@ mod tests {
         ] {
             let expected = format!("{{\"collection\":\"a\",\"key\":\"k\",{field}}}\n");
             // This is the stored form of the key `k` in the collection `a`.
-            assert_eq!(line(&Entry::new(b"a\0k\0\x01", value)), expected);
+            assert_eq!(line(&quorate_rows::show_entry(b"a\0k\0\x01", value)), expected);
         }
     }
 }

@@ -2,9 +2,9 @@
 
 use clap::Args;
 use clap::builder::RangedU64ValueParser;
-use quorate_admin_api::data::NO_COLLECTION;
 use quorate_admin_api::{Collections, Entries, EntrySelection, PAGE_ENTRIES_MAX};
 use quorate_operator::escape::one_line;
+use quorate_rows::NO_COLLECTION;
 
 use super::source::{RowForm, SourceArgs, note_index};
 use super::{no_collection, parse_collection};

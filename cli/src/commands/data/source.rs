@@ -5,10 +5,10 @@ use std::io::{self, Write as _};
 use std::path::PathBuf;
 
 use clap::Args;
-use quorate_admin_api::data::{RowReader, RowReading};
-use quorate_admin_api::{DataAt, Entries, EntrySelection, data};
+use quorate_admin_api::{DataAt, Entries, EntrySelection};
 use quorate_core::state::Fault;
 use quorate_operator::{AdminClient, CountedCollections, RequestError, UnconfirmedPolicy};
+use quorate_rows::{RowReader, RowReading};
 
 use crate::error::{CliError, Result, Slug};
 use crate::module_file::admission::engine_for;
@@ -36,7 +36,8 @@ impl SourceArgs {
             async |node: AdminClient| node.count_collections(self.stale, options.timeout).await;
         // In a file, all keys are counted.
         let effort_max = u64::MAX;
-        self.read(options, |file| Ok(data::collections(file, effort_max)?.into()), ask).await
+        self.read(options, |file| Ok(quorate_rows::collections(file, effort_max)?.into()), ask)
+            .await
     }
 
     pub(super) async fn entries(
@@ -48,7 +49,7 @@ impl SourceArgs {
         let selection = EntrySelection { stale: self.stale, ..selection };
         let ask = async |node: AdminClient| node.rows(&selection).await;
         let read_file = |file: &mut SnapshotFile| {
-            with_module(file, form, |file, read| data::entries(file, &selection, read))
+            with_module(file, form, |file, read| quorate_rows::entries(file, &selection, read))
         };
         self.read(options, read_file, ask).await
     }

@@ -346,7 +346,8 @@ impl Simulation {
             Step::Call(message) => self.send(&message, PayloadKind::Command),
             Step::Query(message) => self.send(&message, PayloadKind::Query),
             Step::Correct { request } => {
-                let mut correction = request.to_correction().map_err(Outcome::Problem)?;
+                let mut correction =
+                    quorate_rows::correction::from_request(&request).map_err(Outcome::Problem)?;
                 correction.seen = machine.value_to_correct(&correction)?;
                 without_value(machine.correct(&correction))
             }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use quorate_admin_api::{Collections, data, rfc3339};
+use quorate_admin_api::{Collections, rfc3339};
 use quorate_core::query;
 use quorate_core::records::ActiveModule;
 use quorate_core::state::Fault;
@@ -54,7 +54,7 @@ pub(crate) fn run(args: &SnapshotInspectArgs, options: &GlobalArgs) -> Result {
     let mut file = SnapshotFile::open(&args.file, options)?;
     // Without a limit on the effort, every key of each collection is counted.
     let effort_max = u64::MAX;
-    let data = data::collections(&mut file, effort_max)?;
+    let data = quorate_rows::collections(&mut file, effort_max)?;
     file.check_rest()?;
     file.progress.end();
     let output = InspectOutput::new(&file, data).map_err(|fault| file.refusal(&fault.message))?;

@@ -2,13 +2,13 @@
 //! collections that it declares.
 
 use axum::Json;
-use quorate_admin_api::data::{Application, ReadError, RowReader};
 use quorate_admin_api::{
     Catalog, DataAt, ErrorCode, JobPage, JobSelection, RowPage, RowSelection, TimerPage,
     TimerSelection,
 };
 use quorate_core::query;
 use quorate_gateway::monitor::TimerDigest;
+use quorate_rows::{Application, ReadError, RowReader};
 
 use super::error::{HttpError, Reply};
 use super::request::{Freshness, Params};

@@ -11,7 +11,6 @@
 
 use axum::http::StatusCode;
 use axum::{Extension, Json};
-use quorate_admin_api::data::{RowReader, field_bytes};
 use quorate_admin_api::{Corrected, CorrectionAction, CorrectionRequest, ErrorCode};
 use quorate_core::correction::{self, CONFIRMATION, Correction, UNSUPPORTED, VALUE_CHANGED};
 use quorate_core::entry::{KeyedCommandHeader, Operation};
@@ -22,6 +21,8 @@ use quorate_core::state::StateView;
 use quorate_core::{levels, query};
 use quorate_gateway::ProposalRefused;
 use quorate_protocol::v2::KeyLifetime;
+use quorate_rows::correction::{check_times, from_request, has_seen_other_version};
+use quorate_rows::{RowReader, field_bytes};
 use quorate_upgrade::declared::Declared;
 
 use super::access::Operator;
@@ -46,7 +47,7 @@ pub(super) async fn correct(
     Extension(operator): Extension<Operator>,
     JsonBody(request): JsonBody<CorrectionRequest>,
 ) -> Reply<Corrected> {
-    let correction = request.to_correction().map_err(HttpError::invalid)?;
+    let correction = from_request(&request).map_err(HttpError::invalid)?;
     // The fingerprint tells a repeat from another correction with the same key. It covers only the request, because
     // `prepare` adds facts that the first attempt changes.
     let fingerprint = half_hash(&correction.to_payload());
@@ -106,8 +107,8 @@ fn prepare(
     // The name alone is not enough: timers may share it with a map, and only the map can be corrected.
     let is_target = |other: &&Declared| other.name == request.collection && other.is_editable;
     if let Some(collection) = collections.iter().find(is_target) {
-        request.check_times(collection).map_err(HttpError::invalid)?;
-        if request.has_seen_other_version(collection) {
+        check_times(request, collection).map_err(HttpError::invalid)?;
+        if has_seen_other_version(request, collection) {
             // No JSON is empty, so the module will say that the row has changed. This node must not say so itself,
             // because the request may repeat a correction that was made before the deployment.
             correction.seen = Some(Vec::new());

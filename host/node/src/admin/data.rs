@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use axum::Json;
 use quorate_admin_api::{
-    Collections, DataAt, Entries, EntrySelection, PAGE_ENTRIES_MAX, SizePage, SizeSelection, data,
+    Collections, DataAt, Entries, EntrySelection, PAGE_ENTRIES_MAX, SizePage, SizeSelection,
 };
 use quorate_core::query;
 use quorate_core::state::{Fault, StateView};
@@ -24,7 +24,7 @@ pub(super) async fn collections(
     admin: Admin,
     Params(Freshness { stale }): Params<Freshness>,
 ) -> Reply<DataAt<Collections>> {
-    read(&admin, stale, |state| data::collections(state, COUNTED_KEYS_MAX)).await
+    read(&admin, stale, |state| quorate_rows::collections(state, COUNTED_KEYS_MAX)).await
 }
 
 pub(super) async fn sizes(
@@ -39,7 +39,7 @@ pub(super) async fn sizes(
     read(&admin, stale, move |state| {
         let declared = if rows { manager.declared_collections(&**state)? } else { None };
         let end = driver.now() + SIZE_PAGE_TIME;
-        data::sizes(state, &start, &declared.unwrap_or_default(), || driver.now() >= end)
+        quorate_rows::sizes(state, &start, &declared.unwrap_or_default(), || driver.now() >= end)
     })
     .await
 }
@@ -49,7 +49,7 @@ pub(super) async fn entries(
     Params(selection): Params<EntrySelection>,
 ) -> Reply<DataAt<Entries>> {
     // The first two calls only validate the name of the collection and the limit.
-    data::collection_prefix(&selection.collection).map_err(HttpError::invalid)?;
+    quorate_rows::collection_prefix(&selection.collection).map_err(HttpError::invalid)?;
     page_limit(Some(selection.limit), PAGE_ENTRIES_MAX)?;
     if selection.key.is_some() && (selection.prefix.is_some() || selection.after.is_some()) {
         return Err(HttpError::invalid("key cannot be combined with prefix or after"));
@@ -57,7 +57,7 @@ pub(super) async fn entries(
     let manager = admin.group()?.modules().clone();
     read(&admin, selection.stale, move |state| {
         let mut reader = manager.row_reader(&**state)?;
-        data::entries(state, &selection, |key, value| reader.read(key, value))
+        quorate_rows::entries(state, &selection, |key, value| reader.read(key, value))
     })
     .await
 }

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use quorate_admin_api::data::show_value;
 use quorate_core::entry::Operation;
 use quorate_core::keys::TimerEvent;
 use quorate_core::query::{self, DueTimer};
 use quorate_core::state::{Fault, StateView};
+use quorate_rows::show_value;
 
 /// The sample comes from this many of the earliest timers.
 const SEARCHED_TIMERS_MAX: usize = 10_000;

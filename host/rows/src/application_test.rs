@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use quorate_admin_api::{JobSelection, JobStage, RowSelection, TimerFilter, TimerSelection};
 use quorate_core::codec::Record as _;
 use quorate_core::keys::{self, TimerEvent};
 use quorate_core::levels;
@@ -13,9 +14,8 @@ use quorate_core::records::{FeatureLevels, Timer};
 use quorate_upgrade::declared::{Column, Declared, IndexOptions};
 use serde_json::{Value, json};
 
-use super::application::state_key;
-use super::{Application, KeyTypes, ReadError, RowReader};
-use crate::{JobSelection, JobStage, RowSelection, TimerFilter, TimerSelection};
+use crate::application::state_key;
+use crate::{Application, KeyTypes, ReadError, RowReader};
 
 const SECOND_US: u64 = 1_000_000;
 

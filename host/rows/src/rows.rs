@@ -7,18 +7,18 @@
 
 use std::collections::BTreeMap;
 
+use quorate_admin_api::{Excerpt, RowContent, RowInfo, RowPage, RowSelection, SHORT_CHARS};
 use quorate_core::state::{Fault, Order};
 use quorate_upgrade::declared::Declared;
 use quorate_upgrade::split_row_version;
 use serde_json::value::RawValue;
 
-use super::application::{key_types, rows_prefix, undeclared};
-use super::pages::{Page, PageRequest, Span, past};
-use super::{
-    Application, KeyTypes, NO_COLLECTION, ReadError, RowReader, SHORT_CHARS, collection_prefix,
-    show_key, show_value,
+use crate::application::{key_types, rows_prefix, undeclared};
+use crate::pages::{Page, PageRequest, Span, past};
+use crate::{
+    Application, KeyTypes, NO_COLLECTION, ReadError, RowReader, collection_prefix, show_key,
+    show_value,
 };
-use crate::{Excerpt, RowContent, RowInfo, RowPage, RowSelection};
 
 impl Application {
     pub fn rows(

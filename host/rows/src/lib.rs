@@ -10,9 +10,12 @@
 //!
 //! The functions in this file need only the stored bytes. [`Application`] also uses what the module declares about
 //! its collections, to show columns, indexes, jobs and timers.
+//!
+//! This crate is internal: its API may change in any release.
 
 mod application;
 mod catalog;
+pub mod correction;
 mod jobs;
 mod key_text;
 mod key_types;
@@ -21,11 +24,11 @@ mod reading;
 mod rows;
 mod timers;
 
+use quorate_admin_api::{Entry, ValueFormat};
 use quorate_core::correction::KeyMeaning;
 use quorate_upgrade::split_row_version;
 use serde::de::IgnoredAny;
 
-use crate::{Entry, ValueFormat};
 pub use application::{Application, ReadError, field_bytes};
 pub use key_types::KeyTypes;
 pub use quorate_upgrade::reader::{RowReader, RowReading};
@@ -35,8 +38,6 @@ pub use reading::{COLLECTIONS_MAX, ModuleData, collections, entries, sizes};
 pub const NO_COLLECTION: &str = "-";
 
 const NAME_BYTES_MAX: usize = 64;
-/// A list shows this many characters of a value.
-const SHORT_CHARS: usize = 200;
 
 /// Returns the prefix that all stored keys of a collection share.
 ///
@@ -121,61 +122,33 @@ pub fn show_value(value: &[u8]) -> (ValueFormat, String) {
     }
 }
 
-impl Entry {
-    pub fn new(stored: &[u8], value: &[u8]) -> Self {
-        let (collection, key) = show_key(stored);
-        let (format, text) = show_value(value);
-        Self {
-            collection,
-            key,
-            format,
-            value: text,
-            bytes: value.len(),
-            cut: false,
-            read: None,
-            stored: None,
-            unreadable: None,
-        }
+/// Shows a key and its value as they are stored.
+pub fn show_entry(stored: &[u8], value: &[u8]) -> Entry {
+    let (collection, key) = show_key(stored);
+    let (format, text) = show_value(value);
+    Entry {
+        collection,
+        key,
+        format,
+        value: text,
+        bytes: value.len(),
+        cut: false,
+        read: None,
+        stored: None,
+        unreadable: None,
     }
+}
 
-    /// Shows a row together with the module's reading of it.
-    pub fn as_read(stored: &[u8], value: &[u8], reading: RowReading) -> Self {
-        let text = |json: &[u8]| String::from_utf8_lossy(json).into_owned();
-        let upgraded = reading.upgraded(value);
-        let entry = Self::new(stored, upgraded.unwrap_or(value));
-        Self {
-            read: reading.rewritten.as_deref().map(|row| text(split_row_version(row).1)),
-            stored: upgraded.map(|_| text(value)),
-            unreadable: reading.failure,
-            ..entry
-        }
-    }
-
-    /// Cuts a long value, for a list.
-    pub fn shortened(self) -> Self {
-        Self { stored: None, ..self }.cut_after(SHORT_CHARS)
-    }
-
-    /// Keeps at most `chars_max` characters of the value.
-    pub fn cut_after(mut self, chars_max: usize) -> Self {
-        for text in self.read.iter_mut().chain([&mut self.value]) {
-            if let Some((end, _)) = text.char_indices().nth(chars_max) {
-                *text = text[..end].to_owned();
-                self.cut = true;
-            }
-        }
-        self
-    }
-
-    /// Returns the value for people. It may contain control characters.
-    ///
-    /// The mark of an unreadable row is part of the text, so that a script cannot take the row for a valid one.
-    pub fn value_text(&self) -> String {
-        let mark = if self.unreadable.is_some() { "unreadable: " } else { "" };
-        let is_hex = self.read.is_none() && self.format == ValueFormat::Hex;
-        let start = if is_hex { "0x" } else { "" };
-        let end = if self.cut { format!("... ({} bytes)", self.bytes) } else { String::new() };
-        format!("{mark}{start}{}{end}", self.read.as_ref().unwrap_or(&self.value))
+/// Shows a row together with the module's reading of it.
+pub fn show_row(stored: &[u8], value: &[u8], reading: RowReading) -> Entry {
+    let text = |json: &[u8]| String::from_utf8_lossy(json).into_owned();
+    let upgraded = reading.upgraded(value);
+    let entry = show_entry(stored, upgraded.unwrap_or(value));
+    Entry {
+        read: reading.rewritten.as_deref().map(|row| text(split_row_version(row).1)),
+        stored: upgraded.map(|_| text(value)),
+        unreadable: reading.failure,
+        ..entry
     }
 }
 

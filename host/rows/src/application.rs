@@ -13,7 +13,7 @@ use quorate_core::context::MODULE_DATA;
 use quorate_core::state::{Fault, StateView};
 use quorate_upgrade::declared::Declared;
 
-use super::KeyTypes;
+use crate::KeyTypes;
 
 /// The *libraries*, the SDKs for Rust and TypeScript, keep records of their own. Their names begin with this prefix.
 const LIBRARY_PREFIX: &str = "quorate.";
@@ -42,18 +42,18 @@ impl From<Fault> for ReadError {
 }
 
 impl Application {
-    pub(super) fn declarations(&self) -> impl Iterator<Item = &Declared> {
+    pub(crate) fn declarations(&self) -> impl Iterator<Item = &Declared> {
         self.declared.iter().flatten()
     }
 
     /// Finds a collection or an index. Skips the declarations of timers, because timers have a separate namespace.
-    pub(super) fn find(&self, name: &str) -> Option<&Declared> {
+    pub(crate) fn find(&self, name: &str) -> Option<&Declared> {
         self.declarations().find(|declared| declared.name == name && declared.kind != "timers")
     }
 }
 
 /// Returns `None` if the types are unknown.
-pub(super) fn key_types(declared: &Declared) -> Option<KeyTypes> {
+pub(crate) fn key_types(declared: &Declared) -> Option<KeyTypes> {
     KeyTypes::new(declared.key.as_deref()?)
 }
 
@@ -65,18 +65,18 @@ pub fn field_bytes(index: &Declared, entry: &[u8]) -> Option<usize> {
 }
 
 /// Returns the state key that consists of the name of a collection, a zero byte, and `rest`.
-pub(super) fn state_key(name: &str, rest: &[u8]) -> Vec<u8> {
+pub(crate) fn state_key(name: &str, rest: &[u8]) -> Vec<u8> {
     [&[MODULE_DATA], name.as_bytes(), &[0], rest].concat()
 }
 
 /// Returns the prefix of the state keys of the rows, or of the entries of an index. A collection that also stores
 /// bookkeeping, such as one of jobs, begins the keys of its rows with a `row_marker`.
-pub(super) fn rows_prefix(declared: &Declared) -> Vec<u8> {
+pub(crate) fn rows_prefix(declared: &Declared) -> Vec<u8> {
     state_key(&declared.name, &declared.row_marker)
 }
 
 /// Stands in for the declaration of a collection that has data, but that the module does not declare.
-pub(super) fn undeclared(name: &str) -> Declared {
+pub(crate) fn undeclared(name: &str) -> Declared {
     Declared {
         name: name.to_owned(),
         kind: "unknown".to_owned(),
@@ -85,6 +85,6 @@ pub(super) fn undeclared(name: &str) -> Declared {
     }
 }
 
-pub(super) fn is_library_name(name: &str) -> bool {
+pub(crate) fn is_library_name(name: &str) -> bool {
     name.starts_with(LIBRARY_PREFIX)
 }

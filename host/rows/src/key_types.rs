@@ -8,7 +8,7 @@ use chrono::{DateTime, Datelike as _, NaiveDate, SecondsFormat, Utc};
 use quorate_protocol::SessionId;
 
 /// Ends a string, or bytes of any length.
-pub(super) const END: [u8; 2] = [0, 1];
+pub(crate) const END: [u8; 2] = [0, 1];
 /// Stands for a zero byte inside such a value, so that the byte cannot be mistaken for the [`END`].
 const ESCAPED_ZERO: [u8; 2] = [0, 0xff];
 
@@ -17,7 +17,7 @@ const ESCAPED_ZERO: [u8; 2] = [0, 0xff];
 pub struct KeyTypes(Vec<PartType>);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum PartType {
+pub(crate) enum PartType {
     Unsigned {
         bytes: usize,
     },
@@ -130,7 +130,7 @@ fn split_at_commas(mut text: &str) -> Option<Vec<String>> {
 }
 
 impl PartType {
-    pub(super) fn named(name: &str) -> Option<Self> {
+    pub(crate) fn named(name: &str) -> Option<Self> {
         Some(match name {
             "u8" => Self::Unsigned { bytes: 1 },
             "u16" => Self::Unsigned { bytes: 2 },
@@ -168,7 +168,7 @@ impl PartType {
         }
     }
 
-    pub(super) fn decode(self, encoded: &mut &[u8]) -> Option<String> {
+    pub(crate) fn decode(self, encoded: &mut &[u8]) -> Option<String> {
         Some(match self {
             Self::Unsigned { bytes } => take_unsigned(encoded, bytes)?.to_string(),
             Self::Signed { bytes } => take_signed(encoded, bytes)?.to_string(),
@@ -198,7 +198,7 @@ impl PartType {
         })
     }
 
-    pub(super) fn encode(self, text: &str) -> Option<Vec<u8>> {
+    pub(crate) fn encode(self, text: &str) -> Option<Vec<u8>> {
         match self {
             Self::Unsigned { bytes } => encode_unsigned(text.parse().ok()?, bytes),
             Self::Signed { bytes } => encode_signed(text.parse().ok()?, bytes),
@@ -254,7 +254,7 @@ fn sign_offset(bytes: usize) -> u128 {
     1 << (8 * bytes - 1)
 }
 
-pub(super) fn escaped(bytes: &[u8]) -> Vec<u8> {
+pub(crate) fn escaped(bytes: &[u8]) -> Vec<u8> {
     let between_zeros: Vec<&[u8]> = bytes.split(|byte| *byte == 0).collect();
     [between_zeros.join(&ESCAPED_ZERO[..]), END.to_vec()].concat()
 }
@@ -278,7 +278,7 @@ fn take_escaped(encoded: &mut &[u8]) -> Option<Vec<u8>> {
     }
 }
 
-pub(super) fn parse_hex(text: &str) -> Option<Vec<u8>> {
+pub(crate) fn parse_hex(text: &str) -> Option<Vec<u8>> {
     hex::decode(text.strip_prefix("0x")?).ok()
 }
 

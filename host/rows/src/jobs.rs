@@ -7,16 +7,16 @@
 //! - The record of a worker has the ids of the jobs that it runs.
 //! - Pausing and running jobs each have a timer whose key ends with the id.
 
+use quorate_admin_api::{Excerpt, JobCounts, JobInfo, JobPage, JobSelection, JobStage, rfc3339};
 use quorate_core::keys::{self, TimerEvent};
 use quorate_core::records::{self, Timer};
 use quorate_core::state::{Fault, Order};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use super::application::state_key;
-use super::pages::{PageRequest, Span};
-use super::{Application, ReadError};
-use crate::{Excerpt, JobCounts, JobInfo, JobPage, JobSelection, JobStage, rfc3339};
+use crate::application::state_key;
+use crate::pages::{PageRequest, Span};
+use crate::{Application, ReadError};
 
 // The byte after the name of the collection says which kind of record a key has.
 const JOB: u8 = 0;
@@ -79,7 +79,7 @@ impl Application {
     }
 
     /// Reads the counters that the library keeps for a collection of jobs: six big-endian `u64` in one record.
-    pub(super) fn job_counts(&self, name: &str) -> Result<JobCounts, Fault> {
+    pub(crate) fn job_counts(&self, name: &str) -> Result<JobCounts, Fault> {
         let workers = Span::with_prefix(state_key(name, &[WORKER])).count(&*self.state)?.keys;
         // The counters are stored under the collection's prefix alone.
         let Some(totals) = self.state.get(&state_key(name, &[]))? else {

@@ -8,7 +8,7 @@
 
 use quorate_core::correction::{ANY_TYPES, KeyMeaning};
 
-use super::key_types::{END, PartType, escaped, parse_hex};
+use crate::key_types::{END, PartType, escaped, parse_hex};
 
 /// The name of the type of strings, as the SDKs call it.
 const STRING: &str = "string";
@@ -51,7 +51,7 @@ struct ParsedField {
 }
 
 /// Returns the fields of an encoded key, with commas between them.
-pub(super) fn show(key: &[u8]) -> String {
+pub(crate) fn show(key: &[u8]) -> String {
     // A key that is exactly one string needs no guessing, unless the string begins with a control character. That byte
     // may be a small integer instead.
     if let Some(Field { text: string, bytes, .. }) = guess_string(key)
@@ -156,7 +156,7 @@ fn is_visible(text: &str) -> bool {
 }
 
 /// Returns the encoded keys that `text` may mean. The first one is the inverse of [`show`].
-pub(super) fn meanings(text: &str) -> Vec<Vec<u8>> {
+pub(crate) fn meanings(text: &str) -> Vec<Vec<u8>> {
     let mut keys = Vec::new();
     for meaning in typed_meanings(text) {
         if !keys.contains(&meaning.bytes) {
@@ -171,7 +171,7 @@ pub(super) fn meanings(text: &str) -> Vec<Vec<u8>> {
 /// 1. the fields as [`show`] writes them, here a `u64`,
 /// 2. one string with the whole text,
 /// 3. an integer of any other type, such as `42u32`.
-pub(super) fn typed_meanings(text: &str) -> Vec<KeyMeaning> {
+pub(crate) fn typed_meanings(text: &str) -> Vec<KeyMeaning> {
     let literal = if text.is_empty() { Some(Vec::new()) } else { parse(text) };
     let mut candidates: Vec<Vec<ParsedField>> = Vec::new();
     candidates.extend(literal);
@@ -205,7 +205,7 @@ fn joined(fields: &[ParsedField]) -> Vec<u8> {
 
 /// Returns the prefixes of the encoded keys that begin with `text`. A string at the end of the text may
 /// go on, unless a comma follows it: `ann` also finds `anna`, but `ann,` does not.
-pub(super) fn prefixes(text: &str) -> Vec<Vec<u8>> {
+pub(crate) fn prefixes(text: &str) -> Vec<Vec<u8>> {
     // The text may be a list of fields, or the start of one string that contains commas or looks like a number.
     let as_fields = prefix_of_fields(text);
     let as_string = without_string_end(&escaped(text.as_bytes()));
@@ -276,7 +276,7 @@ fn parse_integer(field: &str, type_name: &'static str) -> Option<ParsedField> {
 }
 
 /// Shows a key that does not have the SDK's encoding: as text if it is readable, and otherwise in hexadecimal.
-pub(super) fn show_plain(key: &[u8]) -> String {
+pub(crate) fn show_plain(key: &[u8]) -> String {
     match str::from_utf8(key) {
         Ok(text) if is_visible(text) && parse_hex(text).is_none() => text.to_owned(),
         _ => format!("0x{}", hex::encode(key)),
@@ -284,6 +284,6 @@ pub(super) fn show_plain(key: &[u8]) -> String {
 }
 
 /// Returns the inverse of [`show_plain`].
-pub(super) fn parse_plain(text: &str) -> Vec<u8> {
+pub(crate) fn parse_plain(text: &str) -> Vec<u8> {
     parse_hex(text).unwrap_or_else(|| text.into())
 }

@@ -6,13 +6,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use quorate_admin_api::{Catalog, CatalogCollection, CatalogIndex, Described};
 use quorate_core::state::Fault;
 use quorate_upgrade::declared::Declared;
 
-use super::application::{is_library_name, key_types, rows_prefix, undeclared};
-use super::pages::{COUNT_EFFORT_MAX, KeyCount, Span};
-use super::{Application, collections};
-use crate::{Catalog, CatalogCollection, CatalogIndex, Described};
+use crate::application::{is_library_name, key_types, rows_prefix, undeclared};
+use crate::pages::{COUNT_EFFORT_MAX, KeyCount, Span};
+use crate::{Application, collections};
 
 /// The declarations of these kinds have no rows of their own.
 const KINDS_WITHOUT_ROWS: [&str; 3] = ["index", "sessions", "timers"];

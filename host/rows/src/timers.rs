@@ -10,16 +10,16 @@
 //! The state has each timer under its *event*, which is what the module gets when the timer fires: usually these bytes,
 //! and otherwise the end of a session. If the module fails at an event, the timer is *failing*, and fires again later.
 
+use quorate_admin_api::{TimerFilter, TimerInfo, TimerKind, TimerPage, TimerSelection, rfc3339};
 use quorate_core::function::SCHEDULE_PREFIX;
 use quorate_core::keys::{self, TimerEvent};
 use quorate_core::records::{self, Timer};
 use quorate_core::state::{Fault, Order};
 use quorate_core::{levels, query};
 
-use super::application::{is_library_name, key_types};
-use super::pages::{PageRequest, Span};
-use super::{Application, NO_COLLECTION, ReadError, collection_of, key_text, show_key};
-use crate::{TimerFilter, TimerInfo, TimerKind, TimerPage, TimerSelection, rfc3339};
+use crate::application::{is_library_name, key_types};
+use crate::pages::{PageRequest, Span};
+use crate::{Application, NO_COLLECTION, ReadError, collection_of, key_text, show_key};
 
 /// The purpose of a timer, as its event shows it.
 struct Purpose {
@@ -67,7 +67,7 @@ impl Application {
     }
 
     /// Fails if the cluster still has the feature level of release 0.1.0, which stores timers in a different format.
-    pub(super) fn check_timers_are_readable(&self) -> Result<(), ReadError> {
+    pub(crate) fn check_timers_are_readable(&self) -> Result<(), ReadError> {
         if query::levels(&*self.state)?.core == levels::FIRST {
             return Err(ReadError::FirstLevel);
         }

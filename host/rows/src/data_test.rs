@@ -9,13 +9,13 @@
 use std::sync::Arc;
 
 use proptest::prelude::*;
+use quorate_admin_api::{CollectionSize, EntrySelection};
 use quorate_core::context::MODULE_DATA;
 use quorate_core::memory::InMemoryState;
 use quorate_core::state::StateView;
 use quorate_upgrade::declared::Declared;
 
 use super::*;
-use crate::{CollectionSize, EntrySelection};
 
 /// Returns the stored key that this text means literally: `42` is a `u64`, although a search also tries other types.
 fn stored(collection: &str, key: &str) -> Vec<u8> {
@@ -109,7 +109,7 @@ fn value_is_json_text_or_hexadecimal() {
     assert_eq!(show_value(br#"{"a": 1}"#), (ValueFormat::Json, r#"{"a": 1}"#.to_owned()));
     assert_eq!(show_value(b"two\nlines"), (ValueFormat::Text, "two\nlines".to_owned()));
     assert_eq!(show_value(b"\x01a"), (ValueFormat::Hex, "0161".to_owned()));
-    let long = Entry::new(b"a\0", "ä".repeat(201).as_bytes()).shortened();
+    let long = show_entry(b"a\0", "ä".repeat(201).as_bytes()).shortened();
     assert_eq!(long.value_text(), "ä".repeat(200) + "... (402 bytes)");
 }
 

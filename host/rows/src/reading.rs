@@ -6,13 +6,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use quorate_admin_api::{CollectionInfo, Collections, Entries, Entry, EntrySelection, SizePage};
 use quorate_core::context::MODULE_DATA;
 use quorate_core::keys;
 use quorate_core::state::{Fault, Order, StateView, Visit};
 use quorate_upgrade::declared::Declared;
 
-use super::{NO_COLLECTION, RowReading, collection_of, key_text, stored_keys, stored_prefixes};
-use crate::{CollectionInfo, Collections, Entries, Entry, EntrySelection, SizePage};
+use crate::{
+    NO_COLLECTION, RowReading, collection_of, key_text, show_row, stored_keys, stored_prefixes,
+};
 
 /// A list has at most this many collections. Without the SDK, each key of a module may look like another collection.
 pub const COLLECTIONS_MAX: usize = 1000;
@@ -51,7 +53,7 @@ impl ModuleData for Arc<dyn StateView> {
 }
 
 /// Returns the work of reading an entry: 1 for a small one, and 1 more for every 4 KiB.
-pub(super) fn effort(value: &[u8]) -> u64 {
+pub(crate) fn effort(value: &[u8]) -> u64 {
     1 + value.len() as u64 / 4096
 }
 
@@ -174,7 +176,7 @@ pub fn entries<D: ModuleData>(
     }
     let mut entries = Vec::new();
     if let Some((key, value)) = by_rank.into_values().next() {
-        entries.push(Entry::as_read(key, &value, read(key, &value)?));
+        entries.push(show_row(key, &value, read(key, &value)?));
     }
     Ok(Entries { entries, interpreted: true, next: None })
 }
@@ -218,7 +220,7 @@ fn page<D: ModuleData>(
             }
             // The prefix of `NO_COLLECTION` is empty, so its scan also meets the keys of all collections.
             if collection_of(stored) == collection {
-                let entry = read(stored, value).map(|row| Entry::as_read(stored, value, row));
+                let entry = read(stored, value).map(|row| show_row(stored, value, row));
                 entries.push(entry.map(Entry::shortened));
             }
             spent += effort(value);
@@ -246,7 +248,7 @@ fn cursor_of(collection: &str, last_read: &[u8]) -> String {
         // stored key, because the next page must continue exactly there.
         return key_text::show_plain(last_read);
     }
-    let (_collection, key) = super::show_key(last_read);
+    let (_collection, key) = crate::show_key(last_read);
     key
 }
 

@@ -2,43 +2,43 @@
 //!
 //! A page ends with a *cursor*, which is its last key in hexadecimal. The next page begins after this key.
 
+use quorate_admin_api::PAGE_ENTRIES_MAX;
 use quorate_core::state::{Fault, Order, StateView, Value, Visit, key_after};
 
-use super::ReadError;
-use super::reading::effort;
-use crate::PAGE_ENTRIES_MAX;
+use crate::ReadError;
+use crate::reading::effort;
 
 const DEFAULT_LIMIT: usize = 100;
 /// A page ends after this much [`effort`], even if it is not full. Each key costs 1, plus 1 for each 4 KiB of its
 /// value.
 const PAGE_EFFORT_MAX: u64 = 10_000;
 /// [`Span::count`] ends after this much [`effort`].
-pub(super) const COUNT_EFFORT_MAX: u64 = 1000;
+pub(crate) const COUNT_EFFORT_MAX: u64 = 1000;
 
 /// The keys from `start` up to, but without, `end`.
 #[derive(Debug)]
-pub(super) struct Span {
-    pub(super) start: Vec<u8>,
-    pub(super) end: Vec<u8>,
+pub(crate) struct Span {
+    pub(crate) start: Vec<u8>,
+    pub(crate) end: Vec<u8>,
 }
 
-pub(super) struct PageRequest<'a> {
+pub(crate) struct PageRequest<'a> {
     /// The cursor of the previous page.
-    pub(super) after: Option<&'a str>,
-    pub(super) limit: Option<usize>,
-    pub(super) order: Order,
+    pub(crate) after: Option<&'a str>,
+    pub(crate) limit: Option<usize>,
+    pub(crate) order: Order,
 }
 
-pub(super) struct Page<T> {
-    pub(super) items: Vec<T>,
+pub(crate) struct Page<T> {
+    pub(crate) items: Vec<T>,
     /// The cursor, if the span has more keys.
-    pub(super) next: Option<String>,
+    pub(crate) next: Option<String>,
 }
 
-pub(super) struct KeyCount {
-    pub(super) keys: u64,
+pub(crate) struct KeyCount {
+    pub(crate) keys: u64,
     /// True if there are more keys than were counted.
-    pub(super) more: bool,
+    pub(crate) more: bool,
 }
 
 struct Found {
@@ -48,7 +48,7 @@ struct Found {
 
 /// Returns the smallest key that is larger than all keys with this prefix. Such a key exists, because no key of the
 /// replicated state begins with the byte 0xff.
-pub(super) fn past(prefix: &[u8]) -> Vec<u8> {
+pub(crate) fn past(prefix: &[u8]) -> Vec<u8> {
     let mut end = prefix.to_vec();
     while end.last() == Some(&u8::MAX) {
         end.pop();
@@ -60,11 +60,11 @@ pub(super) fn past(prefix: &[u8]) -> Vec<u8> {
 }
 
 impl Span {
-    pub(super) fn with_prefix(prefix: Vec<u8>) -> Self {
+    pub(crate) fn with_prefix(prefix: Vec<u8>) -> Self {
         Self { end: past(&prefix), start: prefix }
     }
 
-    pub(super) fn count(&self, state: &dyn StateView) -> Result<KeyCount, Fault> {
+    pub(crate) fn count(&self, state: &dyn StateView) -> Result<KeyCount, Fault> {
         let mut count = KeyCount { keys: 0, more: false };
         let mut spent = 0;
         state.scan(&self.start, Some(&self.end), Order::Ascending, &mut |_, value| {
@@ -81,7 +81,7 @@ impl Span {
 
     /// Returns the next page. `items_of` gets each key with its value, and returns the items for it, if any. The items
     /// of one key stay together, so a page can exceed its limit.
-    pub(super) fn page<T, Items: IntoIterator<Item = T>>(
+    pub(crate) fn page<T, Items: IntoIterator<Item = T>>(
         mut self,
         state: &dyn StateView,
         request: &PageRequest<'_>,
