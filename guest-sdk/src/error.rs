@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use quorate_layout::codes;
+
 use crate::codec::Malformed;
 
 mod named;
@@ -32,55 +34,55 @@ pub struct Error {
 
 impl Error {
     /// First code that is reserved for this crate.
-    pub const RESERVED: u32 = 0xffff_0000;
+    pub const RESERVED: u32 = codes::RESERVED;
     /// A command, query or other payload cannot be decoded.
-    pub const MALFORMED_PAYLOAD: u32 = 0xffff_0001;
+    pub const MALFORMED_PAYLOAD: u32 = codes::MALFORMED_PAYLOAD;
     /// A stored key or value cannot be decoded. The module's types changed without a migration.
-    pub const MALFORMED_STATE: u32 = 0xffff_0002;
+    pub const MALFORMED_STATE: u32 = codes::MALFORMED_STATE;
     /// A key or value cannot be encoded, or would not be read as it was written.
-    pub const NOT_ENCODABLE: u32 = 0xffff_0003;
+    pub const NOT_ENCODABLE: u32 = codes::NOT_ENCODABLE;
     /// An encoded key is longer than 1024 bytes.
-    pub const KEY_TOO_LONG: u32 = 0xffff_0004;
+    pub const KEY_TOO_LONG: u32 = codes::KEY_TOO_LONG;
     /// An encoded value is longer than 1 MiB.
-    pub const VALUE_TOO_LARGE: u32 = 0xffff_0005;
+    pub const VALUE_TOO_LARGE: u32 = codes::VALUE_TOO_LARGE;
     /// The module does not implement this migration.
-    pub const NO_MIGRATION: u32 = 0xffff_0006;
+    pub const NO_MIGRATION: u32 = codes::NO_MIGRATION;
     /// A [`Sequence`](crate::Sequence) has no more numbers.
-    pub const SEQUENCE_EXHAUSTED: u32 = 0xffff_0007;
+    pub const SEQUENCE_EXHAUSTED: u32 = codes::SEQUENCE_EXHAUSTED;
     /// The command needs a session, and its sender has none.
-    pub const NO_SESSION: u32 = 0xffff_0008;
+    pub const NO_SESSION: u32 = codes::NO_SESSION;
     /// Another entry of a [`Table`](crate::Table) has the same field in a unique index.
-    pub const NOT_UNIQUE: u32 = 0xffff_0009;
+    pub const NOT_UNIQUE: u32 = codes::NOT_UNIQUE;
     /// This job of [`Jobs`](crate::Jobs) is not, or no longer, assigned to the session.
-    pub const NOT_ASSIGNED: u32 = 0xffff_000a;
+    pub const NOT_ASSIGNED: u32 = codes::NOT_ASSIGNED;
     /// The capability of a new [`Job`](crate::Job) has no value, or more than 256 bytes.
-    pub const INVALID_CAPABILITY: u32 = 0xffff_000b;
+    pub const INVALID_CAPABILITY: u32 = codes::INVALID_CAPABILITY;
     /// The sender may not do this. The HTTP API answers with status 403.
-    pub const FORBIDDEN: u32 = 0xffff_000c;
+    pub const FORBIDDEN: u32 = codes::FORBIDDEN;
     /// [`Map::patch`](crate::Map::patch) has found no entry with this key.
-    pub const NO_ROW: u32 = 0xffff_000d;
+    pub const NO_ROW: u32 = codes::NO_ROW;
     /// The key of a command or query belongs to a different partition. The error's message says which.
-    pub const WRONG_PARTITION: u32 = 0xffff_000e;
+    pub const WRONG_PARTITION: u32 = codes::WRONG_PARTITION;
     /// Too many messages of an [`Outbox`](crate::Outbox) wait for their receiver.
-    pub const OUTBOX_FULL: u32 = 0xffff_000f;
+    pub const OUTBOX_FULL: u32 = codes::OUTBOX_FULL;
     /// An operator has returned the message to its sender. The message had no effect on the receiver.
-    pub const RETURNED: u32 = 0xffff_0010;
+    pub const RETURNED: u32 = codes::RETURNED;
     /// The cluster is not the expected partition ([`Place`](crate::Place)), or cannot become that partition.
-    pub const WRONG_PLACE: u32 = 0xffff_0011;
+    pub const WRONG_PLACE: u32 = codes::WRONG_PLACE;
     /// A command about the messages between two partitions does not fit their state, such as skipping an unknown one.
-    pub const WRONG_PAIR_STATE: u32 = 0xffff_0012;
+    pub const WRONG_PAIR_STATE: u32 = codes::WRONG_PAIR_STATE;
     /// The new module cannot start until the background work on a table has finished. A deployment waits for that.
-    pub const WORK_PENDING: u32 = 0xffff_0013;
+    pub const WORK_PENDING: u32 = codes::WORK_PENDING;
     /// The module has passed on an error of another type; see [`Error::other`].
-    pub const OTHER: u32 = 0xffff_0014;
+    pub const OTHER: u32 = codes::OTHER;
     /// An operator wants to correct a row or job, but it has changed since the operator saw it.
-    pub const VALUE_CHANGED: u32 = 0xffff_0015;
+    pub const VALUE_CHANGED: u32 = codes::VALUE_CHANGED;
     /// The key of a call is the id of a row that a split has moved. [`Error::moved_hash`] says where to.
-    pub const MOVED: u32 = 0xffff_0018;
+    pub const MOVED: u32 = codes::MOVED;
     /// The module cannot be split, because it does not say where all its data goes. See [`Owner`](crate::Owner).
-    pub const NO_OWNER: u32 = 0xffff_0019;
+    pub const NO_OWNER: u32 = codes::NO_OWNER;
     /// The service is being split, and the command had no effect. Send it again.
-    pub const FROZEN: u32 = 0xffff_001a;
+    pub const FROZEN: u32 = codes::FROZEN;
 
     /// Creates an error. The client receives `message` as UTF-8.
     ///

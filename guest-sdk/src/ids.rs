@@ -21,12 +21,13 @@
 //! The random id of a message, and the idempotency key of a job, only record the bucket. They get a *stamp*: their last
 //! two hexadecimal digits are replaced with the number of the bucket. [`stamped`] says why.
 
+use quorate_layout::place::{PARTITIONS_MAX, hash_bytes, key_hash};
 use serde::Serialize;
 
 use crate::context::Context;
 use crate::error::Result;
 use crate::module::Module;
-use crate::place::{self, PARTITIONS_MAX};
+use crate::place;
 use crate::random::OwnPartition;
 use crate::store::Key;
 
@@ -70,7 +71,7 @@ impl Bucket {
     /// Counts up from `start`, which is a decimal number or a UUID, and returns the first id that is in the bucket.
     fn first_id_from(self, start: String, radix: usize) -> String {
         let mut id = start.into_bytes();
-        while place::hash_bytes(&id) % self.divisor != self.remainder {
+        while hash_bytes(&id) % self.divisor != self.remainder {
             increment(&mut id, radix);
         }
         String::from_utf8(id).expect("an id is ASCII")
@@ -180,7 +181,7 @@ impl<M: Module> Context<'_, M> {
     ) -> Result<T> {
         let key = place::key_text(&key)?;
         place::check_key(self.place()?.as_ref(), &key)?;
-        with_key(self, Some(place::hash(&key)), work)
+        with_key(self, Some(key_hash(&key)), work)
     }
 }
 
@@ -191,7 +192,7 @@ mod tests {
 
     fn bucket_of(key: &str, count: u32) -> Bucket {
         let partition = OwnPartition { number: partition_of(key, count), count };
-        Bucket::of(place::hash(key), partition).unwrap()
+        Bucket::of(key_hash(key), partition).unwrap()
     }
 
     #[test]

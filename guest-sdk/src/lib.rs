@@ -106,10 +106,11 @@ pub use context::{Context, ReadContext};
 pub use error::{Error, NamedError, Result};
 pub use functions::{Caller, Payload, TypedCall, present};
 pub use host::{Level, Order};
-pub use messages::protocol::Peer;
 pub use migration::{MigrationProgress, MigrationStep};
 pub use module::{Module, Timer};
-pub use place::{Place, partition_of};
+pub use place::partition_of;
+pub use quorate_layout::messages::Peer;
+pub use quorate_layout::place::Place;
 pub use random::Random;
 #[cfg(feature = "decimal")]
 pub use rust_decimal::{self, Decimal};
@@ -294,8 +295,7 @@ pub mod __private {
     pub use crate::manifest::Manifest;
     #[cfg(not(target_arch = "wasm32"))]
     pub use crate::messages::relay;
-    pub use crate::messages::{MessageHandler, MessageType, Messaging, RefusalHandler, protocol};
-    pub use crate::place::{PARTITIONS_MAX, PLACE_KEY, placed_argument};
+    pub use crate::messages::{MessageHandler, MessageType, Messaging, RefusalHandler};
     pub use crate::split::forwards::IdOf;
     pub use crate::state_versions::{refuse_jump, refuse_skipped_upgrade};
     pub use crate::store::cron::{Cron, TimeZone};
@@ -303,5 +303,5 @@ pub mod __private {
     pub use crate::store::schedules::Schedule;
     pub use crate::store::stored::key_types;
     pub use crate::store::typed_jobs::DoneJob;
-    pub use crate::work::{CONFIRMS_CAPABILITY, JobReports, SLOTS_CAPABILITY, SLOTS_MAX, WORK_ON};
+    pub use crate::work::{JobReports, SLOTS_MAX};
 }

@@ -10,31 +10,31 @@
 //!
 //! # The specification
 //!
-//! The libraries for Rust and TypeScript have the same calls and the same stored bytes. These files in `messages/`
-//! specify them:
+//! The libraries for Rust and TypeScript have the same calls and the same stored bytes. These files specify them:
 //!
 //! | file | specifies |
 //! |---|---|
-//! | `protocol.rs` | the JSON of each call, and who may send it |
-//! | `records.rs` | the stored keys and values |
-//! | `pairs.rs` | what each call does at the sender |
-//! | `inbox.rs` | what a delivery does at the receiver |
-//! | `pairs/rerouting.rs` | what happens after the receiver was split |
-//! | `relay.rs` | the order in which a relay makes the calls |
+//! | `layout/src/messages.rs` | the JSON of each call, and who may send it |
+//! | `layout/src/pairs.rs` | the stored keys and values |
+//! | `messages/pairs.rs` | what each call does at the sender |
+//! | `messages/inbox.rs` | what a delivery does at the receiver |
+//! | `messages/pairs/rerouting.rs` | what happens after the receiver was split |
+//! | `messages/relay.rs` | the order in which a relay makes the calls |
 
 pub(crate) mod inbox;
 pub(crate) mod pairs;
-pub mod protocol;
 pub(crate) mod records;
 #[cfg(not(target_arch = "wasm32"))]
 pub mod relay;
 #[cfg(feature = "schema")]
 pub(crate) mod schema;
 
+use quorate_layout::key::encoded_key;
+use quorate_layout::messages::{Command, OutboxStatus, Peer, Query};
+use quorate_layout::names::{self, HALVED, INBOX, MOVED, PAIRS, PLACE, QUEUE, UNUSED};
 use serde::de::DeserializeOwned;
 
 use self::pairs::Verdict;
-use self::protocol::{Command, OutboxStatus, Peer, Query};
 use crate::codec::{from_json, to_json};
 use crate::context::{Context, ReadContext};
 use crate::error::{Error, Result};
@@ -107,7 +107,8 @@ pub(crate) fn is_reserved<M: Module>(payload: &[u8]) -> bool {
         return false;
     }
     let Some(fields) = payload.trim_ascii_start().strip_prefix(b"{") else { return false };
-    fields.trim_ascii_start().starts_with(b"\"quorate.")
+    let name = fields.trim_ascii_start().strip_prefix(b"\"");
+    name.is_some_and(|name| name.starts_with(names::PREFIX.as_bytes()))
 }
 
 /// Returns true if a stored key belongs to this library's own records of messages, of splits, or of the cluster's
@@ -116,9 +117,8 @@ pub(crate) fn is_own_key<M: Module>(key: &[u8]) -> bool {
     if const { M::__MESSAGING.is_none() } {
         return false;
     }
-    let Some(rest) = key.strip_prefix(b"quorate.") else { return false };
-    let names = ["place\0", "unused\0", "pairs\0", "queue\0", "inbox\0", "halved\0", "moved\0"];
-    names.iter().any(|name| rest.starts_with(name.as_bytes()))
+    let own = [PLACE, UNUSED, PAIRS, QUEUE, INBOX, HALVED, MOVED];
+    own.iter().any(|name| encoded_key(name, key).is_some())
 }
 
 /// Runs a reserved command.

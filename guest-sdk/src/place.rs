@@ -1,5 +1,5 @@
-//! The place of a cluster in its service, and the partition of a key. docs/internals/module-abi.md, "Partitions",
-//! specifies the hash.
+//! Stores the place of a cluster in its service, and checks the partition of a key. `layout/src/place.rs` has the
+//! stored data and the hash.
 //!
 //! Suppose that the service `bank` has four partitions, each of which is a Raft cluster of its own. A hash of the
 //! *partition key* of a call selects the partition: `alice` belongs to partition 3. Each cluster stores its [`Place`],
@@ -9,16 +9,6 @@
 //! `bank 2 of 4`, where no client would find this account. So such a cluster begins with a *marker*, a stored key that
 //! says "I am still unused, and may take any place". The first call whose writes may depend on the place, such as a
 //! command or the delivery of a message, deletes the marker ([`rely_on`]).
-//!
-//! # Stored data
-//!
-//! ```text
-//! quorate.place\0     {"service":"bank","partition":2,"count":4}
-//! quorate.unused\0    true
-//! ```
-//!
-//! These are the keys and values of the place and the marker. The JSON has no white space, and its fields are in this
-//! order. A service has at most 64 partitions. Its name has 1 to 64 of the characters `a-z`, `0-9`, `-` and `_`.
 //!
 //! # How a cluster gets its place
 //!
@@ -37,9 +27,11 @@
 //!   part by listing it in `per_partition(..)`.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
-use serde::{Deserialize, Serialize};
+use quorate_layout::place::{
+    HALVED_KEY, PARTITIONS_MAX, PLACE_KEY, Place, UNUSED_KEY, key_hash, partition_of_hash,
+};
+use serde::Serialize;
 use serde_json::value::RawValue;
 
 use crate::codec::{from_json, to_json};
@@ -49,53 +41,6 @@ use crate::host::Order;
 use crate::messages::records;
 use crate::module::Module;
 use crate::per_partition;
-
-/// Stored key of the [`Place`], whose value is JSON.
-pub const PLACE_KEY: &[u8] = b"quorate.place\0";
-/// Stored key of the marker, which says that a cluster without a place is still unused.
-const UNUSED_KEY: &[u8] = b"quorate.unused\0";
-/// Exists in each partition that a split has produced. The host stores it.
-const HALVED_KEY: &[u8] = b"quorate.halved\0";
-/// Maximum number of partitions of a service.
-pub const PARTITIONS_MAX: u32 = 64;
-
-/// Says which partition of which service a cluster is.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Place {
-    /// The name of the service.
-    pub service: String,
-    /// The number of this partition, from 1.
-    pub partition: u32,
-    /// The number of partitions of the service.
-    pub count: u32,
-}
-
-impl Place {
-    /// Returns true if the key with this hash belongs to this partition.
-    pub(crate) fn owns(&self, hash: u32) -> bool {
-        hash % self.count + 1 == self.partition
-    }
-
-    /// Fails if a cluster with the `stored` place cannot act as `self`. A cluster without a place
-    /// can act only as the single partition of a service.
-    pub(crate) fn check(&self, stored: Option<&Self>) -> Result<(), String> {
-        match stored {
-            Some(stored) if stored != self => Err(format!("the cluster is {stored}, not {self}")),
-            None if self.count > 1 => Err(format!(
-                "the cluster has no place yet, so it is not {self}: deploy to the whole service"
-            )),
-            _ => Ok(()),
-        }
-    }
-}
-
-/// Shows `bank 2 of 4`.
-impl fmt::Display for Place {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {} of {}", self.service, self.partition, self.count)
-    }
-}
 
 /// Returns the partition of a key, from 1 to `count`. Give an integer as its decimal digits.
 ///
@@ -109,23 +54,7 @@ impl fmt::Display for Place {
 /// # Panics
 /// If `count` is 0.
 pub fn partition_of(key: &str, count: u32) -> u32 {
-    hash(key) % count + 1
-}
-
-pub(crate) fn hash(key: &str) -> u32 {
-    hash_bytes(key.as_bytes())
-}
-
-/// FNV-1a, and then the finalizer of MurmurHash3, without which the low bits would be weak.
-pub(crate) fn hash_bytes(key: &[u8]) -> u32 {
-    let mut hash: u32 = 0x811c_9dc5;
-    for byte in key {
-        // Ignore the case: clients may write a UUID in upper case, and the module reads it as the same UUID.
-        hash = (hash ^ u32::from(byte.to_ascii_lowercase())).wrapping_mul(0x0100_0193);
-    }
-    hash = (hash ^ (hash >> 16)).wrapping_mul(0x85eb_ca6b);
-    hash = (hash ^ (hash >> 13)).wrapping_mul(0xc2b2_ae35);
-    hash ^ (hash >> 16)
+    partition_of_hash(key_hash(key), count)
 }
 
 impl ReadContext<'_> {
@@ -145,15 +74,6 @@ impl ReadContext<'_> {
         let key = key_text(&key)?;
         Ok(check_key(self.place()?.as_ref(), &key).is_ok())
     }
-}
-
-/// Returns true if `name` is a valid name for a service or a message.
-pub(crate) const fn is_name(name: &[u8]) -> bool {
-    let mut rest = name;
-    while let [b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_', tail @ ..] = rest {
-        rest = tail;
-    }
-    rest.is_empty() && matches!(name.len(), 1..=64)
 }
 
 /// Returns the string that is hashed for a partition key.
@@ -183,7 +103,7 @@ pub(crate) fn key_in(mut json: &str, path: &str) -> Result<String> {
 
 /// Fails if `key` belongs to another partition.
 pub(crate) fn check_key(place: Option<&Place>, key: &str) -> Result<()> {
-    check_hash(place, hash(key))
+    check_hash(place, key_hash(key))
 }
 
 /// As [`check_key`], for the key with this hash.
@@ -194,7 +114,7 @@ pub(crate) fn check_hash(place: Option<&Place>, hash: u32) -> Result<()> {
         return Ok(());
     }
     let count = place.count;
-    let owner = hash % count + 1;
+    let owner = partition_of_hash(hash, count);
     let text = format!("the key belongs to partition {owner} of {count}, and this is {place}");
     Err(Error::reserved(Error::WRONG_PARTITION, text))
 }
@@ -222,7 +142,7 @@ pub(crate) fn rely_on(cx: &ReadContext<'_>) -> Result<Option<Place>> {
     Ok(place)
 }
 
-/// Stores the place if the argument of the installation has one (see [`placed_argument`]), and the
+/// Stores the place if the argument of the installation has one (see `placed_argument`), and the
 /// marker otherwise. Returns the argument for the module's `init`.
 #[inline(never)]
 pub(crate) fn install<'a, M: Module>(
@@ -243,19 +163,10 @@ pub(crate) fn install<'a, M: Module>(
     Ok(init_argument)
 }
 
-/// Returns the argument of an installation that stores the place before `init` gets `argument`.
-pub fn placed_argument(place: &Place, argument: &[u8]) -> Vec<u8> {
-    let json = serde_json::to_vec(place).expect("a place has JSON");
-    [PLACE_KEY, &json, &[0], argument].concat()
-}
-
 /// Stores the place, for the installation or the command `quorate.place`. Repeating the same place changes nothing.
 pub(crate) fn set<M: Module>(cx: &mut Context<'_, M>, place: &Place) -> Result<()> {
     let refuse = |text| Error::reserved(Error::WRONG_PLACE, text);
-    let is_valid = is_name(place.service.as_bytes())
-        && place.count <= PARTITIONS_MAX
-        && (1..=place.count).contains(&place.partition);
-    if !is_valid {
+    if !place.is_valid() {
         return Err(refuse(format!(
             "a place needs a service name of a-z, 0-9, - and _, and a valid partition number out of at most {PARTITIONS_MAX} partitions"
         )));
@@ -296,7 +207,7 @@ mod tests {
 
     #[test]
     fn partitions_are_those_of_the_golden_cases() {
-        #[derive(Deserialize)]
+        #[derive(serde::Deserialize)]
         struct Case {
             key: String,
             partitions: BTreeMap<u32, u32>,

@@ -308,7 +308,7 @@ impl Name {
 
     /// Returns the encoded key in a stored one, or `None` if it belongs to another collection.
     fn strip(self, stored: &[u8]) -> Option<&[u8]> {
-        stored.strip_prefix(self.0.as_bytes())?.strip_prefix(&[0])
+        quorate_layout::key::encoded_key(self.0, stored)
     }
 
     /// Decodes a stored key of this collection.

@@ -45,30 +45,23 @@
 use std::collections::VecDeque;
 use std::fmt::Display;
 
+use quorate_layout::calls::JOB_CALL;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-/// Name of the capability that says which typed jobs a worker takes.
-pub const WORK_ON: &str = "work-on";
-/// Name of the capability with the number of jobs that a worker takes at a time.
-pub const SLOTS_CAPABILITY: &str = "work-slots";
-/// Name of the capability of a worker that confirms each job before it begins. Any value counts.
-pub const CONFIRMS_CAPABILITY: &str = "work-confirms";
 /// Maximum number of jobs that a worker takes at a time.
 pub const SLOTS_MAX: usize = 32;
 /// Maximum length of an error text, in bytes. The rest is cut off.
 pub(crate) const ERROR_BYTES_MAX: usize = 1024;
-/// Start of each attempt and each report. The name of the jobs follows.
-pub(crate) const TAG: &str = r#"{"quorate.jobs."#;
 
 /// Wraps the content of an attempt or a report for the jobs with this name.
 pub(crate) fn tagged(jobs: &str, json: &[u8]) -> Vec<u8> {
-    [TAG.as_bytes(), jobs.as_bytes(), b"\":", json, b"}"].concat()
+    [JOB_CALL, jobs.as_bytes(), b"\":", json, b"}"].concat()
 }
 
 /// The reverse of [`tagged`]. Returns `None` if the message does not belong to these jobs.
 pub(crate) fn content<'a>(jobs: &str, message: &'a [u8]) -> Option<&'a [u8]> {
-    let rest = message.strip_prefix(TAG.as_bytes())?.strip_prefix(jobs.as_bytes())?;
+    let rest = message.strip_prefix(JOB_CALL)?.strip_prefix(jobs.as_bytes())?;
     rest.strip_prefix(b"\":")?.trim_ascii_end().strip_suffix(b"}")
 }
 

@@ -21,10 +21,10 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::time::Duration;
 
-use quorate_guest::__private::PARTITIONS_MAX;
-use quorate_guest::__private::protocol::{Command, GiveUp};
 use quorate_guest::__private::relay::{PairId, Request};
 use quorate_guest::{Caller, Error, Module, Peer, Place, TypedCall, User, partition_of};
+use quorate_layout::messages::{Command, GiveUp};
+use quorate_layout::place::PARTITIONS_MAX;
 
 use self::clusters::Clusters;
 pub use self::relays::Faults;

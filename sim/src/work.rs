@@ -4,8 +4,9 @@
 //! A *job* is work that the module hands to a client, such as sending a mail. A *report* is the command with which the
 //! worker tells the module the outcome. The module then runs its function with `#[job_done]` or `#[job_failed]`.
 
-use quorate_guest::__private::{JobReports, WORK_ON};
+use quorate_guest::__private::JobReports;
 use quorate_guest::{JobAttempt, JobError, Payload, SessionId, TypedJobs};
+use quorate_layout::names::{CLIENT_CAPABILITY, WORKER_CAPABILITY};
 
 use crate::failure::Failure;
 use crate::sim::Sim;
@@ -29,10 +30,10 @@ impl<M> Sim<M> {
     ) -> Result<usize, Failure> {
         let (jobs_name, worker_name) = jobs.__names();
         // This capability of the session asks the module for the jobs. It sends each job as a request.
-        let mut capabilities = vec![(WORK_ON, jobs_name)];
+        let mut capabilities = vec![(WORKER_CAPABILITY, jobs_name)];
         // The module may give these jobs only to the client with a certain name.
         if let Some(client) = worker_name {
-            capabilities.push(("quorate.client", client));
+            capabilities.push((CLIENT_CAPABILITY, client));
         }
         let session = self.try_session(&capabilities)?;
 

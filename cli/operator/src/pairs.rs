@@ -18,8 +18,8 @@ mod stored;
 #[cfg(test)]
 mod test_states;
 
-use quorate_guest::__private::protocol::OWN_SERVICE;
-pub use quorate_guest::__private::protocol::{BATCH_MESSAGES_MAX, Batch, Message, Pair, Peer};
+use quorate_layout::messages::OWN_SERVICE;
+pub use quorate_layout::messages::{BATCH_MESSAGES_MAX, Batch, Message, Pair, Peer};
 
 pub use self::agreement::{Agreement, PairRecords};
 pub use self::loss::{Loss, Side};

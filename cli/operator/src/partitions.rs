@@ -156,14 +156,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nodes_and_the_library_agree_on_the_key_of_the_place() {
-        // Nodes and the module's library each define the most partitions, and the key under which a cluster stores
-        // which partition it is.
-        assert_eq!(quorate_schema::PARTITIONS_MAX, quorate_guest::__private::PARTITIONS_MAX);
-        assert_eq!(quorate_gateway::reserved::PLACE_KEY, quorate_guest::__private::PLACE_KEY);
-    }
-
-    #[test]
     fn key_is_found_by_the_schema() {
         // `key` is the path to the partition key in the function's argument. An empty path means the whole argument.
         let function = |name: &str, key: serde_json::Value| {

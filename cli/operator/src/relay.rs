@@ -23,9 +23,9 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use futures::future::{join, join_all, select_all};
-use quorate_guest::__private::protocol::OutboxStatus;
 use quorate_guest::__private::relay::{PairId, to_check};
 use quorate_guest::Place;
+use quorate_layout::messages::OutboxStatus;
 use tokio::sync::watch;
 use tokio::time::sleep;
 

@@ -29,7 +29,7 @@ use futures::future::{join_all, try_join_all};
 use hyper::Uri;
 use quorate_client::ClientBuilder;
 use quorate_client::worker_loop::run_worker;
-use quorate_guest::__private::{CONFIRMS_CAPABILITY, SLOTS_CAPABILITY, WORK_ON};
+use quorate_layout::names::{CONFIRMS_CAPABILITY, SLOTS_CAPABILITY, WORKER_CAPABILITY};
 use tokio::sync::watch;
 
 use self::adapter::CliAdapter;
@@ -120,8 +120,10 @@ fn parse_capability(text: &str) -> Result<Capability, String> {
         return Err("a name must have 1 to 128 bytes, and a version 1 to 64".to_owned());
     }
     // `configure_session` sets these two capabilities itself.
-    if name == WORK_ON {
-        return Err(format!("{WORK_ON} is reserved; use `quorate work {version}` instead"));
+    if name == WORKER_CAPABILITY {
+        return Err(format!(
+            "{WORKER_CAPABILITY} is reserved; use `quorate work {version}` instead"
+        ));
     }
     if name == SLOTS_CAPABILITY {
         return Err(format!("{SLOTS_CAPABILITY} is reserved; use --jobs instead"));
@@ -149,7 +151,8 @@ impl WorkArgs {
         if let Some(name) = &self.name {
             // Ask for the typed jobs with this name. Also promise to confirm each job before it begins. The module then
             // withdraws a job that this worker does not confirm within a few seconds.
-            builder = builder.capability(WORK_ON, name).capability(CONFIRMS_CAPABILITY, "yes");
+            builder =
+                builder.capability(WORKER_CAPABILITY, name).capability(CONFIRMS_CAPABILITY, "yes");
         }
         builder
             .capability(SLOTS_CAPABILITY, self.jobs.to_string())

@@ -1,6 +1,6 @@
 //! The *place* of a cluster in its service, such as partition 2 of 4, and the places that a split makes of it.
 
-use quorate_guest::__private::PARTITIONS_MAX;
+use quorate_layout::place::PARTITIONS_MAX;
 
 use crate::{ClientBuilder, ConnectError, SessionEndReason};
 

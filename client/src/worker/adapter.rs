@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
-use quorate_guest::__private::{CONFIRMS_CAPABILITY, SLOTS_CAPABILITY, WORK_ON};
 use quorate_guest::{JobAttempt, JobError, Payload, TypedJobs};
+use quorate_layout::names::{CONFIRMS_CAPABILITY, SLOTS_CAPABILITY, WORKER_CAPABILITY};
 use tokio::time::sleep;
 
 use super::signals::wait_for_stop_signal;
@@ -72,7 +72,7 @@ where
             // Capabilities are the names and values with which a session is opened. These tell the module which jobs
             // the worker takes, that it confirms each job before it begins, and how many it takes at a time.
             let builder = (self.builder)(self.place)
-                .capability(WORK_ON, name)
+                .capability(WORKER_CAPABILITY, name)
                 .capability(CONFIRMS_CAPABILITY, "yes")
                 .capability(SLOTS_CAPABILITY, self.slots.to_string())
                 .without_event_queue();

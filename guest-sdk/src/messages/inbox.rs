@@ -13,9 +13,13 @@
 //! - No handler can run, for example because the message is unreadable. The pair is then *stopped*: neither 8 nor 9 is
 //!   taken, and the response says why.
 
-use super::protocol::{
+use quorate_layout::messages::{
     Delivered, Delivery, Message, Misplaced, OWN_SERVICE, Peer, Receipt, Refusal,
 };
+use quorate_layout::names::INBOX;
+use quorate_layout::pairs::receipt_key;
+use quorate_layout::place::Place;
+
 use super::{MessageHandler, TEXT_BYTES_MAX, records, returned, shortened};
 use crate::codec::check_numbers;
 use crate::codec::dropped_fields::{self, UnknownNull};
@@ -24,11 +28,10 @@ use crate::error::{Error, Result};
 use crate::functions::Values;
 use crate::ids;
 use crate::module::Module;
-use crate::place::{self, Place};
+use crate::place;
 use crate::split::forwards;
 use crate::store::atomic::atomically;
 
-const INBOX: &str = "quorate.inbox";
 /// The receiver takes no more messages while it keeps this many refusals. The limit lets a receipt
 /// fit into a stored value and into a command.
 const REFUSALS_MAX: usize = 100;
@@ -54,7 +57,7 @@ pub(super) fn deliver<M: Module>(
     let place = place::stored(cx)?;
     to.check(place.as_ref()).map_err(|why| Error::reserved(Error::WRONG_PLACE, why))?;
 
-    let key = records::key(INBOX, &from.service, from.partition);
+    let key = receipt_key(&from.service, from.partition);
     let old_receipt = records::get(cx, &key)?.unwrap_or_else(|| Receipt {
         service: from.service.clone(),
         partition: from.partition,

@@ -20,39 +20,26 @@
 
 mod rerouting;
 
-use serde::{Deserialize, Serialize};
-use serde_json::value::RawValue;
-
-use super::protocol::{
+use quorate_layout::messages::{
     Acknowledgement, BATCH_MESSAGES_MAX, Batch, BatchQuery, GiveUp, Message, Pair, Peer, Receipt,
     Route, UNROUTED,
 };
+use quorate_layout::names::PAIRS;
+use quorate_layout::pairs::{Queued, pair_key};
+use quorate_layout::place::{PARTITIONS_MAX, key_hash, partition_of_hash};
+use serde_json::value::RawValue;
+
 use super::{RefusalHandler, records, returned, shortened};
 use crate::context::{Context, ReadContext};
 use crate::error::{Error, Result};
 use crate::functions::Values;
 use crate::ids;
 use crate::module::Module;
-use crate::place::{self, PARTITIONS_MAX};
+use crate::place;
 use crate::store::atomic::atomically;
 
-const PAIRS: &str = "quorate.pairs";
-const QUEUE: &str = "quorate.queue";
 /// A batch ends once its bodies reach this number of bytes.
 const BATCH_BYTES: usize = 256 << 10;
-
-/// A waiting message, as the queue stores it. Its body is stored apart, in its *outbox*: the collection for the
-/// messages of its type. So a deployment checks the type of the body, as it does for any collection.
-#[derive(Serialize, Deserialize)]
-struct Queued {
-    name: String,
-    /// A random id, by which both sides notice a restore from a backup.
-    mark: String,
-    /// When the message was sent, in microseconds since 1970.
-    time: u64,
-    /// The hash of its partition key, or 0 without a key.
-    hash: u32,
-}
 
 /// An operator's decision on a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,213 +58,192 @@ enum Popped {
     PairStopped,
 }
 
-/// The storage of a pair's queue. An `offset` counts the waiting messages from 0. In the example, the message at offset
-/// 0 has the number 6, which is `done.number + 1`. Its stored keys use a separate counter, the *slot* `first + offset`,
-/// so that [`resume`] can renumber the messages without moving them.
-impl Pair {
-    fn load(cx: &ReadContext<'_>, service: &str, partition: u32) -> Result<Self> {
-        records::check_peer(service, partition)?;
-        let stored = records::get(cx, &records::key(PAIRS, service, partition))?;
-        Ok(stored.unwrap_or_else(|| Self {
-            service: service.to_owned(),
-            partition,
-            ..Self::default()
-        }))
-    }
+// An `offset` counts the waiting messages from 0. In the example, the message at offset 0 has the number 6.
 
-    fn save<M: Module>(&self, cx: &mut Context<'_, M>) -> Result<()> {
-        records::put(cx, &records::key(PAIRS, &self.service, self.partition), self)
-    }
+fn load(cx: &ReadContext<'_>, service: &str, partition: u32) -> Result<Pair> {
+    records::check_peer(service, partition)?;
+    let stored = records::get(cx, &pair_key(service, partition))?;
+    Ok(stored.unwrap_or_else(|| Pair { service: service.to_owned(), partition, ..Pair::default() }))
+}
 
-    /// Sets `since` to the time of the first waiting message, saves the pair, and returns it.
-    fn save_with_since<M: Module>(mut self, cx: &mut Context<'_, M>) -> Result<Self> {
-        self.since = if self.waiting == 0 { 0 } else { self.message_at(cx, 0)?.time };
-        self.save(cx)?;
-        Ok(self)
-    }
+fn save<M: Module>(cx: &mut Context<'_, M>, pair: &Pair) -> Result<()> {
+    records::put(cx, &pair_key(&pair.service, pair.partition), pair)
+}
 
-    fn queue_key(&self, offset: u64) -> Vec<u8> {
-        let mut key = records::key(QUEUE, &self.service, self.partition);
-        key.extend((self.first + offset).to_be_bytes());
-        key
-    }
+/// Sets `since` to the time of the first waiting message, saves the pair, and returns it.
+fn save_with_since<M: Module>(cx: &mut Context<'_, M>, mut pair: Pair) -> Result<Pair> {
+    pair.since = if pair.waiting == 0 { 0 } else { message_at(cx, &pair, 0)?.time };
+    save(cx, &pair)?;
+    Ok(pair)
+}
 
-    /// Returns the stored key of a body. It belongs to the collection of the outbox, whose name is `SERVICE/NAME`.
-    fn body_key(&self, name: &str, offset: u64) -> Vec<u8> {
-        let partition = self.partition as u8;
-        let slot = (self.first + offset).to_be_bytes();
-        [self.service.as_bytes(), b"/", name.as_bytes(), &[0, partition], &slot].concat()
-    }
+fn message_at(cx: &ReadContext<'_>, pair: &Pair, offset: u64) -> Result<Queued> {
+    records::get(cx, &pair.queue_key(offset))?.ok_or_else(|| missing(pair, offset))
+}
 
-    fn message_at(&self, cx: &ReadContext<'_>, offset: u64) -> Result<Queued> {
-        records::get(cx, &self.queue_key(offset))?.ok_or_else(|| self.missing(offset))
-    }
+fn mark_at(cx: &ReadContext<'_>, pair: &Pair, offset: u64) -> Option<String> {
+    message_at(cx, pair, offset).ok().map(|message| message.mark)
+}
 
-    fn mark_at(&self, cx: &ReadContext<'_>, offset: u64) -> Option<String> {
-        self.message_at(cx, offset).ok().map(|message| message.mark)
-    }
+fn missing(pair: &Pair, offset: u64) -> Error {
+    let text = format!("message {} is no longer stored", pair.done.number + offset + 1);
+    Error::reserved(Error::MALFORMED_STATE, text)
+}
 
-    fn missing(&self, offset: u64) -> Error {
-        let text = format!("message {} is no longer stored", self.done.number + offset + 1);
-        Error::reserved(Error::MALFORMED_STATE, text)
+/// Appends a message, and saves the pair.
+fn push<M: Module>(
+    cx: &mut Context<'_, M>,
+    pair: &mut Pair,
+    message: &Queued,
+    body: &[u8],
+) -> Result<()> {
+    cx.store_mut().put(&pair.body_key(&message.name, pair.waiting), body)?;
+    records::put(cx, &pair.queue_key(pair.waiting), message)?;
+    if pair.waiting == 0 {
+        pair.since = message.time;
     }
+    pair.waiting += 1;
+    save(cx, pair)
+}
 
-    /// Appends a message, and saves the pair.
-    fn push<M: Module>(
-        &mut self,
-        cx: &mut Context<'_, M>,
-        message: &Queued,
-        body: &[u8],
-    ) -> Result<()> {
-        cx.store_mut().put(&self.body_key(&message.name, self.waiting), body)?;
-        records::put(cx, &self.queue_key(self.waiting), message)?;
-        if self.waiting == 0 {
-            self.since = message.time;
+/// Removes the first message. The caller saves the pair. `skip` and `give_back` count the messages at the head that
+/// an operator has skipped or returned, so they shrink too.
+fn pop<M: Module>(
+    cx: &mut Context<'_, M>,
+    pair: &mut Pair,
+    message: &Queued,
+    is_refused: bool,
+) -> Result<()> {
+    cx.store_mut().delete(&pair.body_key(&message.name, 0))?;
+    cx.store_mut().delete(&pair.queue_key(0))?;
+    pair.done.advance(&message.mark, is_refused);
+    pair.first += 1;
+    pair.waiting -= 1;
+    pair.skip = pair.skip.saturating_sub(1);
+    pair.give_back = pair.give_back.saturating_sub(1);
+    pair.stopped = None;
+    pair.found = None;
+    Ok(())
+}
+
+/// Removes the first message. If it was refused, and no operator has skipped it, the module's `#[refused]`
+/// function runs first. If that fails, the message stays, and the pair is stopped.
+#[inline(never)]
+fn pop_or_stop<M: Module>(
+    cx: &mut Context<'_, M>,
+    pair: &mut Pair,
+    handlers: &[RefusalHandler<M>],
+    refusal: Option<Error>,
+) -> Result<Popped> {
+    let message = message_at(cx, pair, 0)?;
+    let is_refused = refusal.is_some();
+    if let Some(error) = refusal
+        && pair.skip == 0
+    {
+        // The handler may send to this pair, so save it before, and load it again afterwards.
+        save(cx, pair)?;
+        // `send` has recorded the hash of the sending command's partition key in the last digits of the mark. Run
+        // the handler with that hash, so that any ids which it generates belong to the same partition (`ids.rs`).
+        let handled = ids::with_key(cx, ids::hash_in_stamp(&message.mark), |cx| {
+            run_refusal_handler(cx, pair, handlers, &message.name, error)
+        });
+        if let Err(why) = handled {
+            let number = pair.done.number + 1;
+            let name = &message.name;
+            let text = format!("cannot handle the refusal of message {number} ({name}): {why}");
+            pair.stopped = Some(shortened(text));
+            return Ok(Popped::PairStopped);
         }
-        self.waiting += 1;
-        self.save(cx)
+        *pair = load(cx, &pair.service, pair.partition)?;
     }
+    pop(cx, pair, &message, is_refused)?;
+    Ok(Popped::Removed)
+}
 
-    /// Removes the first message. The caller saves the pair. `skip` and `give_back` count the messages at the head that
-    /// an operator has skipped or returned, so they shrink too.
-    fn pop<M: Module>(
-        &mut self,
-        cx: &mut Context<'_, M>,
-        message: &Queued,
-        is_refused: bool,
-    ) -> Result<()> {
-        cx.store_mut().delete(&self.body_key(&message.name, 0))?;
-        cx.store_mut().delete(&self.queue_key(0))?;
-        self.done.advance(&message.mark, is_refused);
-        self.first += 1;
-        self.waiting -= 1;
-        self.skip = self.skip.saturating_sub(1);
-        self.give_back = self.give_back.saturating_sub(1);
-        self.stopped = None;
-        self.found = None;
-        Ok(())
-    }
-
-    /// Removes the first message. If it was refused, and no operator has skipped it, the module's `#[refused]`
-    /// function runs first. If that fails, the message stays, and the pair is stopped.
-    #[inline(never)]
-    fn pop_or_stop<M: Module>(
-        &mut self,
-        cx: &mut Context<'_, M>,
-        handlers: &[RefusalHandler<M>],
-        refusal: Option<Error>,
-    ) -> Result<Popped> {
-        let message = self.message_at(cx, 0)?;
-        let is_refused = refusal.is_some();
-        if let Some(error) = refusal
-            && self.skip == 0
-        {
-            // The handler may send to this pair, so save it before, and load it again afterwards.
-            self.save(cx)?;
-            // `send` has recorded the hash of the sending command's partition key in the last digits of the mark. Run
-            // the handler with that hash, so that any ids which it generates belong to the same partition (`ids.rs`).
-            let handled = ids::with_key(cx, ids::hash_in_stamp(&message.mark), |cx| {
-                self.run_refusal_handler(cx, handlers, &message.name, error)
-            });
-            if let Err(why) = handled {
-                let number = self.done.number + 1;
-                let name = &message.name;
-                let text = format!("cannot handle the refusal of message {number} ({name}): {why}");
-                self.stopped = Some(shortened(text));
-                return Ok(Popped::PairStopped);
-            }
-            *self = Self::load(cx, &self.service, self.partition)?;
+/// Removes the first `count` messages, which the receiver has taken. Ends early if a refusal stops the pair.
+fn pop_taken<M: Module>(
+    cx: &mut Context<'_, M>,
+    pair: &mut Pair,
+    handlers: &[RefusalHandler<M>],
+    receipt: &Receipt,
+    count: u64,
+) -> Result<()> {
+    for _ in 0..count {
+        let number = pair.done.number + 1;
+        let refusal = receipt.refusals.iter().find(|refusal| refusal.number == number);
+        let error =
+            refusal.map(|refusal| Error::from_payload(refusal.code, refusal.error.as_bytes()));
+        if pop_or_stop(cx, pair, handlers, error)? == Popped::PairStopped {
+            break;
         }
-        self.pop(cx, &message, is_refused)?;
-        Ok(Popped::Removed)
     }
+    Ok(())
+}
 
-    /// Removes the first `count` messages, which the receiver has taken. Ends early if a refusal stops the pair.
-    fn pop_taken<M: Module>(
-        &mut self,
-        cx: &mut Context<'_, M>,
-        handlers: &[RefusalHandler<M>],
-        receipt: &Receipt,
-        count: u64,
-    ) -> Result<()> {
-        for _ in 0..count {
-            let number = self.done.number + 1;
-            let refusal = receipt.refusals.iter().find(|refusal| refusal.number == number);
-            let error =
-                refusal.map(|refusal| Error::from_payload(refusal.code, refusal.error.as_bytes()));
-            if self.pop_or_stop(cx, handlers, error)? == Popped::PairStopped {
-                break;
-            }
-        }
-        Ok(())
-    }
+/// Passes the first message to its `#[refused]` function. A failure changes nothing.
+fn run_refusal_handler<M: Module>(
+    cx: &mut Context<'_, M>,
+    pair: &Pair,
+    handlers: &[RefusalHandler<M>],
+    name: &str,
+    error: Error,
+) -> Result<(), String> {
+    let outbox = format!("{}/{name}", pair.service);
+    let handler = handlers.iter().find(|handler| handler.message.name == outbox);
+    let handler = handler.ok_or_else(|| format!("the module has no outbox {outbox}"))?;
+    let json = cx.host().get(&pair.body_key(name, 0)).ok_or("it is no longer stored")?;
+    let body = handler.message.ty.decode(&String::from_utf8_lossy(&json))?;
+    let body = Values::new(vec![body]);
+    cx.is_handling_refusal = true;
+    let result = atomically(cx, |cx| (handler.run)(cx, body, error));
+    cx.is_handling_refusal = false;
+    result.map_err(|error| error.to_string())
+}
 
-    /// Passes the first message to its `#[refused]` function. A failure changes nothing.
-    fn run_refusal_handler<M: Module>(
-        &self,
-        cx: &mut Context<'_, M>,
-        handlers: &[RefusalHandler<M>],
-        name: &str,
-        error: Error,
-    ) -> Result<(), String> {
-        let outbox = format!("{}/{name}", self.service);
-        let handler = handlers.iter().find(|handler| handler.message.name == outbox);
-        let handler = handler.ok_or_else(|| format!("the module has no outbox {outbox}"))?;
-        let json = cx.host().get(&self.body_key(name, 0)).ok_or("it is no longer stored")?;
-        let body = handler.message.ty.decode(&String::from_utf8_lossy(&json))?;
-        let body = Values::new(vec![body]);
-        cx.is_handling_refusal = true;
-        let result = atomically(cx, |cx| (handler.run)(cx, body, error));
-        cx.is_handling_refusal = false;
-        result.map_err(|error| error.to_string())
-    }
+/// Stops the pair, and stores in `found` the position from which [`resume`] will continue. Usually, that is the
+/// receiver's position, 8 in the example, so that the waiting messages get the numbers from 9 on.
+fn stop_for_disagreement(cx: &ReadContext<'_>, pair: &mut Pair, receipt: &Receipt) {
+    // The sides may have the same messages, and differ only in which ones were refused. The receiver has then
+    // taken 6 to 8 already, and would run them again under their new numbers. In this case only, `position_at`
+    // returns a position: still 5, but with the receiver's checksum of refusals.
+    let same_number = receipt.position_at(&pair.done, |offset| mark_at(cx, pair, offset));
+    pair.found = Some(same_number.unwrap_or_else(|| receipt.last.clone()));
+    pair.stopped = Some(disagreement(pair, receipt));
+}
 
-    /// Stops the pair, and stores in `found` the position from which [`resume`] will continue. Usually, that is the
-    /// receiver's position, 8 in the example, so that the waiting messages get the numbers from 9 on.
-    fn stop_for_disagreement(&mut self, cx: &ReadContext<'_>, receipt: &Receipt) {
-        // The sides may have the same messages, and differ only in which ones were refused. The receiver has then
-        // taken 6 to 8 already, and would run them again under their new numbers. In this case only, `position_at`
-        // returns a position: still 5, but with the receiver's checksum of refusals.
-        let same_number = receipt.position_at(&self.done, |offset| self.mark_at(cx, offset));
-        self.found = Some(same_number.unwrap_or_else(|| receipt.last.clone()));
-        self.stopped = Some(self.disagreement(receipt));
+/// Explains to operators why a receipt does not match this pair.
+fn disagreement(pair: &Pair, receipt: &Receipt) -> String {
+    let done = pair.done.number;
+    let last = receipt.last.number;
+    let forced = pair.forced;
+    // `forced` is the first message that an operator has removed without asking the receiver, or 0 if there is
+    // none. Only the messages before it count as confirmed.
+    let confirmed = if forced > 0 { forced - 1 } else { done };
+    // A side that knows no message at all may also be a new cluster.
+    let cause = if last == 0 && confirmed > 0 {
+        "the receiver was restored from an older backup, or replaced by an empty cluster"
+    } else if done == 0 {
+        "the sender was restored from an older backup, or replaced by an empty cluster"
+    } else if last < confirmed {
+        "the receiver was restored from an older backup"
+    } else if last > done + pair.waiting || receipt.settled > confirmed {
+        // The sender has forgotten something: either messages that the receiver has taken, or confirmations.
+        // `settled` is the sender's `done` as the receiver has last seen it, so the sender was once that far.
+        "the sender was restored from an older backup"
+    } else if forced > 0 {
+        // The receiver answers again, after an operator has removed messages without it.
+        "the receiver is back"
+    } else {
+        "the two sides know different messages, so one was restored from an older backup"
+    };
+    let mut text = format!(
+        "{cause}: the receiver has taken {last} messages, and the sender has {confirmed} confirmed and {} waiting",
+        pair.waiting
+    );
+    if forced > 0 {
+        text += &format!("; the messages {forced} to {done} were given up without the receiver");
     }
-
-    /// Explains to operators why a receipt does not match this pair.
-    fn disagreement(&self, receipt: &Receipt) -> String {
-        let done = self.done.number;
-        let last = receipt.last.number;
-        let forced = self.forced;
-        // `forced` is the first message that an operator has removed without asking the receiver, or 0 if there is
-        // none. Only the messages before it count as confirmed.
-        let confirmed = if forced > 0 { forced - 1 } else { done };
-        // A side that knows no message at all may also be a new cluster.
-        let cause = if last == 0 && confirmed > 0 {
-            "the receiver was restored from an older backup, or replaced by an empty cluster"
-        } else if done == 0 {
-            "the sender was restored from an older backup, or replaced by an empty cluster"
-        } else if last < confirmed {
-            "the receiver was restored from an older backup"
-        } else if last > done + self.waiting || receipt.settled > confirmed {
-            // The sender has forgotten something: either messages that the receiver has taken, or confirmations.
-            // `settled` is the sender's `done` as the receiver has last seen it, so the sender was once that far.
-            "the sender was restored from an older backup"
-        } else if forced > 0 {
-            // The receiver answers again, after an operator has removed messages without it.
-            "the receiver is back"
-        } else {
-            "the two sides know different messages, so one was restored from an older backup"
-        };
-        let mut text = format!(
-            "{cause}: the receiver has taken {last} messages, and the sender has {confirmed} confirmed and {} waiting",
-            self.waiting
-        );
-        if forced > 0 {
-            text +=
-                &format!("; the messages {forced} to {done} were given up without the receiver");
-        }
-        text
-    }
+    text
 }
 
 /// Adds the message `name` to the pair of its partition key. Fails with `OUTBOX_FULL` (`0xffff000f`) if `capacity`
@@ -291,13 +257,16 @@ pub(crate) fn send<M: Module>(
     body: &[u8],
     capacity: u64,
 ) -> Result<()> {
-    let hash = key.map_or(0, place::hash);
-    let unrouted = Pair::load(cx, service, UNROUTED)?;
+    let hash = key.map_or(0, key_hash);
+    let unrouted = load(cx, service, UNROUTED)?;
     // `count` is the number of the service's partitions, or 0 while it is unknown. Even if it is known, the message
     // must not overtake those that are not routed yet.
     let can_route = unrouted.count > 0 && unrouted.waiting == 0;
-    let mut pair =
-        if can_route { Pair::load(cx, service, hash % unrouted.count + 1)? } else { unrouted };
+    let mut pair = if can_route {
+        load(cx, service, partition_of_hash(hash, unrouted.count))?
+    } else {
+        unrouted
+    };
     // A `#[refused]` function may exceed the capacity. If it failed here, its message would stay, and the outbox could
     // never drain.
     if pair.waiting >= capacity && !cx.is_handling_refusal {
@@ -309,7 +278,7 @@ pub(crate) fn send<M: Module>(
     // `#[refused]` function can later generate ids for the same partition (`ids.rs`).
     let mark = ids::stamped(cx, format!("{random:016x}"));
     let message = Queued { name: name.to_owned(), mark, time: cx.time().as_micros(), hash };
-    pair.push(cx, &message, body)
+    push(cx, &mut pair, &message, body)
 }
 
 pub(super) fn all(cx: &ReadContext<'_>) -> Result<Vec<Pair>> {
@@ -322,19 +291,19 @@ pub(super) fn all(cx: &ReadContext<'_>) -> Result<Vec<Pair>> {
 /// `MALFORMED_STATE` (`0xffff0002`). But a message that an operator has skipped or returned gets the body `null`.
 #[inline(never)]
 pub(super) fn batch(cx: &ReadContext<'_>, query: &BatchQuery) -> Result<Batch> {
-    let pair = Pair::load(cx, &query.service, query.partition)?;
+    let pair = load(cx, &query.service, query.partition)?;
     let limit = u64::from(query.limit.min(BATCH_MESSAGES_MAX));
     let skipped_or_returned = pair.skip.max(pair.give_back);
     let mut messages = Vec::new();
     let mut bytes = 0;
     for offset in 0..pair.waiting.min(limit) {
-        let Queued { name, mark, time, .. } = pair.message_at(cx, offset)?;
+        let Queued { name, mark, time, .. } = message_at(cx, &pair, offset)?;
         // A migration may have deleted the body.
         let body: Box<RawValue> = match records::get(cx, &pair.body_key(&name, offset))? {
             Some(body) => body,
             // An operator has skipped or returned this message, so no handler gets it, and `null` will do.
             None if offset < skipped_or_returned => Box::default(),
-            None if offset == 0 => return Err(pair.missing(offset)),
+            None if offset == 0 => return Err(missing(&pair, offset)),
             // End the batch before this message. Once it is the first one, the query fails.
             None => break,
         };
@@ -356,7 +325,7 @@ pub(super) fn batch(cx: &ReadContext<'_>, query: &BatchQuery) -> Result<Batch> {
 pub(super) fn route<M: Module>(cx: &mut Context<'_, M>, route: &Route) -> Result<Pair> {
     let service = &route.service;
     let count = route.count;
-    let mut unrouted = Pair::load(cx, service, UNROUTED)?;
+    let mut unrouted = load(cx, service, UNROUTED)?;
     if !(1..=PARTITIONS_MAX).contains(&count) {
         return Err(wrong_state(format!("a service has 1 to {PARTITIONS_MAX} partitions")));
     }
@@ -366,14 +335,14 @@ pub(super) fn route<M: Module>(cx: &mut Context<'_, M>, route: &Route) -> Result
         unrouted.stopped = Some(format!(
             "{service} now has {count} partitions, but messages still wait for its former ones"
         ));
-        return unrouted.save_with_since(cx);
+        return save_with_since(cx, unrouted);
     }
     // A cluster that is not a partition records that it has acted as the only one, so it cannot become one of several.
     place::rely_on(cx)?;
     unrouted.count = count;
     unrouted.stopped = None;
     route_batch(cx, &mut unrouted, route)?;
-    unrouted.save_with_since(cx)
+    save_with_since(cx, unrouted)
 }
 
 /// Moves the first messages of `unrouted` to the pairs for their keys. The caller saves `unrouted`.
@@ -385,10 +354,10 @@ fn route_batch<M: Module>(
     let limit = u64::from(route.limit.min(BATCH_MESSAGES_MAX));
     let mut bytes = 0;
     for moved in 0..unrouted.waiting.min(limit) {
-        let message = unrouted.message_at(cx, 0)?;
+        let message = message_at(cx, unrouted, 0)?;
         let Some(body) = cx.store().get(&unrouted.body_key(&message.name, 0))? else {
             if moved == 0 {
-                return Err(unrouted.missing(0));
+                return Err(missing(unrouted, 0));
             }
             // The next call will report the missing body.
             break;
@@ -397,10 +366,10 @@ fn route_batch<M: Module>(
             break;
         }
         bytes += body.len();
-        let mut target = Pair::load(cx, &route.service, message.hash % route.count + 1)?;
-        target.push(cx, &message, &body)?;
+        let mut target = load(cx, &route.service, partition_of_hash(message.hash, route.count))?;
+        push(cx, &mut target, &message, &body)?;
         let is_refused = false;
-        unrouted.pop(cx, &message, is_refused)?;
+        pop(cx, unrouted, &message, is_refused)?;
     }
     Ok(())
 }
@@ -427,19 +396,19 @@ pub(super) fn acknowledge<M: Module>(
     handlers: &[RefusalHandler<M>],
     report: Acknowledgement,
 ) -> Result<Pair> {
-    let mut pair = Pair::load(cx, &report.service, report.partition)?;
+    let mut pair = load(cx, &report.service, report.partition)?;
     // `after` was the pair's position when the relay read its batch. A stale receipt could look like a disagreement.
     if report.after != pair.done {
         return Ok(pair);
     }
     let Some(receipt) = report.receipt else {
         pair.stopped = report.stopped.map(shortened);
-        return pair.save_with_since(cx);
+        return save_with_since(cx, pair);
     };
 
-    let Some(taken) = receipt.taken_after(&pair.done, |offset| pair.mark_at(cx, offset)) else {
-        pair.stop_for_disagreement(cx, &receipt);
-        return pair.save_with_since(cx);
+    let Some(taken) = receipt.taken_after(&pair.done, |offset| mark_at(cx, &pair, offset)) else {
+        stop_for_disagreement(cx, &mut pair, &receipt);
+        return save_with_since(cx, pair);
     };
 
     // The two sides agree. That ends a stop that came from a disagreement, or any stop if nothing waits.
@@ -449,7 +418,7 @@ pub(super) fn acknowledge<M: Module>(
         pair.stopped = None;
     }
     // `taken` counts the waiting messages that the receiver has taken: 3 in the example.
-    pair.pop_taken(cx, handlers, &receipt, taken.min(report.limit.into()))?;
+    pop_taken(cx, &mut pair, handlers, &receipt, taken.min(report.limit.into()))?;
     // The receiver has stopped at the first message that it has not taken. Its reason, and its list of messages that a
     // split has moved `elsewhere`, apply only once that message is at the head.
     if pair.done == receipt.last {
@@ -460,7 +429,7 @@ pub(super) fn acknowledge<M: Module>(
             pair.stopped = report.stopped.map(shortened);
         }
     }
-    pair.save_with_since(cx)
+    save_with_since(cx, pair)
 }
 
 /// Runs `quorate.skip` or `quorate.return`, which give up the waiting messages up to the number `up_to`.
@@ -477,7 +446,7 @@ pub(super) fn give_up<M: Module>(
     order: &GiveUp,
     verdict: Verdict,
 ) -> Result<Pair> {
-    let mut pair = Pair::load(cx, &order.service, order.partition)?;
+    let mut pair = load(cx, &order.service, order.partition)?;
     let count = order.up_to.saturating_sub(pair.done.number);
     if count == 0 {
         return Ok(pair);
@@ -501,7 +470,7 @@ pub(super) fn give_up<M: Module>(
             Verdict::Return => pair.give_back = pair.give_back.max(count),
         }
     }
-    pair.save_with_since(cx)
+    save_with_since(cx, pair)
 }
 
 /// Skips or returns the first `count` messages at once, but at most one batch. The caller saves the pair.
@@ -517,7 +486,7 @@ fn remove_without_receiver<M: Module>(
             Verdict::Skip => None,
             Verdict::Return => Some(returned()),
         };
-        if pair.pop_or_stop(cx, handlers, refusal)? == Popped::PairStopped {
+        if pop_or_stop(cx, pair, handlers, refusal)? == Popped::PairStopped {
             break;
         }
         // Remember the first message that has left without asking its receiver. An unrouted one has no receiver yet.
@@ -531,14 +500,14 @@ fn remove_without_receiver<M: Module>(
 /// Runs `quorate.resume`: ends a disagreement by continuing from `found`, the position that [`acknowledge`] has stored.
 /// Fails with `WRONG_PAIR_STATE` if there is none.
 pub(super) fn resume<M: Module>(cx: &mut Context<'_, M>, to: &Peer) -> Result<Pair> {
-    let mut pair = Pair::load(cx, &to.service, to.partition)?;
+    let mut pair = load(cx, &to.service, to.partition)?;
     let Some(found) = pair.found.take() else {
         return Err(wrong_state("this pair was not stopped by a restore".to_owned()));
     };
     pair.done = found;
     pair.stopped = None;
     pair.forced = 0;
-    pair.save_with_since(cx)
+    save_with_since(cx, pair)
 }
 
 fn wrong_state(text: String) -> Error {

@@ -1,30 +1,7 @@
 //! Reads and writes the JSON records that the library keeps in the module's data for messages between clusters.
-//!
-//! For example, partition 1 of the service `orders` sends the message `charge` to partition 2 of `billing`. Each side
-//! names the other one in its keys. Below, `0` is a zero byte, and the partition number is one byte too. SLOT is a
-//! big-endian u64 that orders the waiting messages.
-//!
-//! ```text
-//! at the sender:
-//!   quorate.pairs 0 billing 0 2        how far the delivery has got: a `Pair` of protocol.rs
-//!   quorate.queue 0 billing 0 2 SLOT   a waiting message: {"name":"charge","mark":"...","time":TIME,"hash":HASH}
-//!   billing/charge 0 2 SLOT            the body of that message, at most 128 KiB
-//! at the receiver:
-//!   quorate.inbox 0 orders 0 1         how far it has received: a `Receipt` of protocol.rs
-//! ```
-//!
-//! `mark` is the random id of the message, and `hash` is the hash of its partition key.
-//!
-//! # Rules for other libraries
-//!
-//! The library for TypeScript must store the same bytes, so it follows these rules too:
-//!
-//! - The JSON has no white space, and its fields have the order of the Rust type.
-//! - A new `Pair` has 0 in its counters, an empty mark, and `null` in its optional fields. Its field `stopped`, the
-//!   reason why the delivery has stopped, has at most 1 KiB.
-//! - The module describes `billing/charge` to the host as a collection of the kind `outbox`, with keys of the type
-//!   `(u8, u64)`. So a deployment can check that the new module reads the waiting bodies.
+//! `layout/src/pairs.rs` specifies them.
 
+use quorate_layout::place::{PARTITIONS_MAX, is_name};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -33,17 +10,10 @@ use crate::context::{Context, ReadContext};
 use crate::error::{Error, Result};
 use crate::host::Order;
 use crate::module::Module;
-use crate::place::{PARTITIONS_MAX, is_name};
 
 /// Limits of one scan in [`all`].
 const SCAN_ENTRIES: u32 = 1000;
 const SCAN_BYTES: usize = 32 << 10;
-
-/// Returns the key `name 0 SERVICE 0 PARTITION`, where `name` is for example `quorate.pairs`. The partition number fits
-/// into one byte, because it is at most [`PARTITIONS_MAX`].
-pub(super) fn key(name: &str, service: &str, partition: u32) -> Vec<u8> {
-    [name.as_bytes(), &[0], service.as_bytes(), &[0, partition as u8]].concat()
-}
 
 /// Fails if the cluster at the other end has an invalid service name or partition number. Partitions count from 1, but
 /// 0 is allowed too: a sender queues messages under 0 until it knows how many partitions their receiver has.

@@ -25,14 +25,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::Serialize;
-use serde::de::DeserializeOwned;
-
-use super::protocol::{
+use quorate_layout::messages::{
     Acknowledgement, BATCH_MESSAGES_MAX, Batch, BatchQuery, Command, Delivered, Delivery,
     OWN_SERVICE, OutboxStatus, Pair, Peer, Position, Query, Receipt, Route, UNROUTED,
 };
-use crate::place::Place;
+use quorate_layout::place::Place;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 /// Identifies a pair among those of all senders.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -10,6 +10,8 @@
 //!   *forward*, a record that leads from the id 7 to the hash of `ann`. For this, the half that does not keep the order
 //!   may get the note too, without the value.
 
+use quorate_layout::place::Place;
+
 use super::note::Note;
 use super::owner::Origin;
 use super::parts::{self, Part};
@@ -17,7 +19,7 @@ use super::{AS_IN_ABI, no_owner, sums};
 use crate::context::{Context, ReadContext};
 use crate::error::{Error, Result};
 use crate::module::Module;
-use crate::place::{self, Place};
+use crate::place;
 use crate::store::division::OwnedRows;
 use crate::wire::Reader;
 

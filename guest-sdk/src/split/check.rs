@@ -7,8 +7,10 @@
 //! - `total` has the rule `Summed`: each half adds it up from its own accounts. For that, `accounts` must declare with
 //!   `adds_to` what each row adds to `total`.
 
+use quorate_layout::key::{collection_in, collection_prefix};
+
 use super::no_owner;
-use super::parts::{Part, SKIPPED_RECORDS, name_in, prefix_of};
+use super::parts::{Part, SKIPPED_RECORDS};
 use crate::context::ReadContext;
 use crate::error::{Error, Result};
 use crate::host::Order;
@@ -61,7 +63,8 @@ pub(super) fn describe<M: Module>(cx: &ReadContext<'_>) -> Result<Vec<u8>> {
     }
     check_background_work::<M>(cx)?;
 
-    let summed_keys: Vec<_> = summed_items::<M>().iter().map(|name| prefix_of(name)).collect();
+    let summed_keys: Vec<_> =
+        summed_items::<M>().iter().map(|name| collection_prefix(name)).collect();
     let mut response = vec![CAN_SPLIT];
     push_list(&mut response, &skipped);
     push_list(&mut response, &summed_keys);
@@ -83,12 +86,12 @@ fn summed_items<M: Module>() -> Vec<String> {
 /// Returns the prefixes of the keys that no half needs, because it builds them itself, or begins without them.
 fn skipped_prefixes<M: Module>() -> Vec<Vec<u8>> {
     // `SKIPPED_RECORDS` names the library's own records, such as the totals of indexes and the queue of messages.
-    let mut prefixes = Vec::from(SKIPPED_RECORDS.map(prefix_of));
+    let mut prefixes = Vec::from(SKIPPED_RECORDS.map(collection_prefix));
     for collection in M::COLLECTIONS {
         let division = collection.division();
         for stored in collection.stored() {
             if matches!(division, Division::Skipped) || stored.kind() == "index" {
-                prefixes.push(prefix_of(stored.name()));
+                prefixes.push(collection_prefix(stored.name()));
             }
         }
         if let Division::Jobs(jobs) = division {
@@ -149,7 +152,7 @@ fn unknown_names<M: Module>(cx: &ReadContext<'_>, skipped: &[Vec<u8>]) -> Result
         let max_bytes = 0;
         let first = cx.store().scan(&start, &[], Order::Ascending, 1, max_bytes)?;
         let Some((key, _)) = first.first() else { break };
-        let name = name_in(key);
+        let name = collection_in(key);
         let name = &name[..name.len().min(NAME_BYTES_MAX)];
         let is_skipped = skipped.iter().any(|prefix| key.starts_with(prefix));
         // `Part::of` fails if the key belongs to nothing that the module or the library knows.

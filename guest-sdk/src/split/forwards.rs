@@ -18,6 +18,9 @@
 //! If the hash of a forward belongs to another partition, a call fails with `MOVED` (`0xffff0018`) and the payload
 //! `{"error":"moved","message":"...","fields":{"hash":HASH}}`.
 
+use quorate_layout::key::stored_key;
+use quorate_layout::names;
+use quorate_layout::place::{Place, key_hash};
 use serde::Deserialize;
 
 use crate::context::{Context, ReadContext};
@@ -25,11 +28,8 @@ use crate::error::{Error, Result};
 use crate::host::KEY_BYTES_MAX;
 use crate::messages::records;
 use crate::module::Module;
-use crate::place::{self, Place};
+use crate::place;
 use crate::store::division::Owned;
-
-/// The name of the collection, a zero byte and the text of the id follow this prefix. The value is the owner's hash.
-const FORWARDS: &[u8] = b"quorate.moved\0";
 
 /// The option `id_of` of a command, query or message: says whether its partition key is the id of a row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,8 +52,8 @@ pub(super) struct Id {
 
 impl Id {
     fn new(collection: &str, text: &str) -> Self {
-        let forward_key = [FORWARDS, collection.as_bytes(), &[0], text.as_bytes()].concat();
-        Self { hash: place::hash(text), forward_key }
+        let forward_key = stored_key(names::MOVED, &stored_key(collection, text.as_bytes()));
+        Self { hash: key_hash(text), forward_key }
     }
 
     /// Returns the id of the row with this stored key, if the keys of its collection are ids.
@@ -83,7 +83,7 @@ fn forward_of(cx: &ReadContext<'_>, key: &str, id_of: IdOf) -> Result<Option<u32
 
 /// Returns the hash that selects the partition for the key of a call or message.
 pub(crate) fn hash_of(cx: &ReadContext<'_>, key: &str, id_of: IdOf) -> Result<u32> {
-    Ok(forward_of(cx, key, id_of)?.unwrap_or_else(|| place::hash(key)))
+    Ok(forward_of(cx, key, id_of)?.unwrap_or_else(|| key_hash(key)))
 }
 
 /// As [`hash_of`], but fails if the call belongs to another partition than `place`. The error is `MOVED` if a forward
@@ -95,7 +95,7 @@ pub(crate) fn own_hash_of(
     id_of: IdOf,
 ) -> Result<u32> {
     let Some(hash) = forward_of(cx, key, id_of)? else {
-        let hash = place::hash(key);
+        let hash = key_hash(key);
         place::check_hash(place, hash)?;
         return Ok(hash);
     };

@@ -3,11 +3,13 @@
 //! The module's author gives each entry an [`Owner`]. That is either a partition key, or a row that the entry
 //! *follows*. For example, a reminder follows its order, and the order names its customer as the partition key.
 
+use quorate_layout::key::collection_in;
+use quorate_layout::place::key_hash;
 use serde::Serialize;
 
 use super::forwards::Id;
 use super::no_owner;
-use super::parts::{Part, name_in};
+use super::parts::Part;
 use crate::context::ReadContext;
 use crate::error::Result;
 use crate::module::Module;
@@ -72,7 +74,7 @@ impl Owner {
         for _ in 0..=FOLLOWED_ROWS_MAX {
             let key = match target {
                 Target::Key(text) => {
-                    return Ok(Trail { hash: Some(place::hash(&text?)), origin, ids, row_keys });
+                    return Ok(Trail { hash: Some(key_hash(&text?)), origin, ids, row_keys });
                 }
                 Target::Row(key) => key,
             };
@@ -80,7 +82,7 @@ impl Owner {
             ids.extend(Id::of_row(rows, &key));
             row_keys.push(key.clone());
             let Some(value) = cx.store().get(&key)? else {
-                let hash = rows.partition_key(&key).as_deref().map(place::hash);
+                let hash = rows.partition_key(&key).as_deref().map(key_hash);
                 return Ok(Trail { hash, origin: Origin::MissingRow, ids, row_keys });
             };
             target = rows.owner(&key, &value)?.0;
@@ -120,6 +122,6 @@ fn followed_rows<M: Module>(key: &[u8]) -> Result<&'static dyn OwnedRows<M>> {
     {
         return Ok(rows);
     }
-    let name = name_in(key).escape_ascii();
+    let name = collection_in(key).escape_ascii();
     Err(no_owner(format!("it follows a row of {name}, whose rows have no owner")))
 }

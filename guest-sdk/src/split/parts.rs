@@ -4,6 +4,9 @@
 //! A split divides a partition into two halves. The *staying* half remains in its cluster, and the *moving* half goes
 //! to a new one.
 
+use quorate_layout::key::{collection_in, encoded_key};
+use quorate_layout::names;
+
 use super::no_owner;
 use crate::error::{Error, Result};
 use crate::module::Module;
@@ -11,22 +14,22 @@ use crate::store::division::{Division, OwnedJobs, OwnedRows, Rule};
 
 /// The library's own records that both halves need. `quorate.tables` has the versions of the rows in each table, and
 /// `quorate.moved` leads from the id of a row to the partition that has the row.
-const COPIED_RECORDS: [&str; 2] = ["quorate.tables", "quorate.moved"];
+const COPIED_RECORDS: [&str; 2] = [names::TABLES, names::MOVED];
 /// The progress of the messages that this partition has sent and received. The moving half needs none, because other
 /// partitions know it as a new sender and receiver.
-const STAYING_RECORDS: [&str; 2] = ["quorate.pairs", "quorate.inbox"];
+const STAYING_RECORDS: [&str; 2] = [names::PAIRS, names::INBOX];
 /// The library's own records that neither half gets.
 pub(super) const SKIPPED_RECORDS: [&str; 6] = [
     // These three say which partition a cluster is (`place.rs`). The old values do not hold for a half.
-    "quorate.place",
-    "quorate.unused",
-    "quorate.halved",
+    names::PLACE,
+    names::UNUSED,
+    names::HALVED,
     // Each half computes the counts and sums of its indexes from its own rows.
-    "quorate.totals",
+    names::TOTALS,
     // These notes about duplicate values serve only an index that is not in use yet.
-    "quorate.duplicates",
+    names::DUPLICATES,
     // The queue of outgoing messages must be empty before a split can finish.
-    "quorate.queue",
+    names::QUEUE,
 ];
 
 /// The way in which a split treats a stored entry.
@@ -80,26 +83,16 @@ pub(super) fn unknown() -> Error {
 }
 
 pub(super) fn has_name(key: &[u8], name: &str) -> bool {
-    key.strip_prefix(name.as_bytes()).is_some_and(|rest| rest.starts_with(&[0]))
+    encoded_key(name, key).is_some()
 }
 
 pub(super) fn has_any_name(key: &[u8], names: &[&str]) -> bool {
     names.iter().any(|name| has_name(key, name))
 }
 
-/// Returns the name with which a stored key begins.
-pub(super) fn name_in(key: &[u8]) -> &[u8] {
-    key.split(|byte| *byte == 0).next().unwrap_or_default()
-}
-
-/// Returns the prefix of all stored keys of a collection.
-pub(super) fn prefix_of(name: &str) -> Vec<u8> {
-    [name.as_bytes(), &[0]].concat()
-}
-
 /// Adds to an error the entry or timer that it is about.
 pub(super) fn about<M: Module>(key: &[u8], error: &Error) -> Error {
-    let name = name_in(key).escape_ascii();
+    let name = collection_in(key).escape_ascii();
     let mut types = M::COLLECTIONS.iter().flat_map(|collection| collection.stored());
     let subject = match types.find_map(|stored| stored.row_text(key)) {
         Some(row) if !row.is_empty() => format!("{name} at the key {row}"),

@@ -13,6 +13,9 @@
 
 use std::mem;
 
+use quorate_layout::names::SCHEDULE_PREFIX;
+use quorate_layout::place::partition_of_hash;
+
 use super::check::push_list;
 use super::forwards::Id;
 use super::note::Note;
@@ -23,7 +26,6 @@ use crate::context::ReadContext;
 use crate::error::Result;
 use crate::module::Module;
 use crate::store::division::{Division, Owned, OwnedJobs, Rule};
-use crate::store::schedules;
 use crate::wire::{self, Reader};
 
 /// In the host's request, a byte precedes each key. This value marks a timer, and any other value a stored entry.
@@ -167,7 +169,7 @@ impl Source<'_> {
 
     fn answer_for_timer<M: Module>(&self, key: &[u8]) -> Result<Answer> {
         // A schedule runs in each partition.
-        if key.starts_with(schedules::PREFIX.as_bytes()) {
+        if key.starts_with(SCHEDULE_PREFIX.as_bytes()) {
             return Ok(Side::Both.into());
         }
         // A timer whose key begins with a zero byte belongs to the library, and continues its work for a session.
@@ -256,14 +258,13 @@ impl Source<'_> {
     /// Returns the hash for an entry that follows a missing row. The entry goes where calls for that row go, which
     /// `call_hash` says. If that hash is absent, or belongs to another partition, the entry stays.
     fn hash_without_owner(&self, call_hash: Option<u32>) -> u32 {
-        // A hash selects the partition `hash % count + 1`.
         let staying_hash = self.partition - 1;
         call_hash.filter(|hash| self.side_of(*hash).is_some()).unwrap_or(staying_hash)
     }
 
     /// Returns the half that owns a hash once the count has doubled. `None` for a hash of another partition.
     fn side_of(&self, hash: u32) -> Option<Side> {
-        match hash % (2 * self.count) + 1 {
+        match partition_of_hash(hash, 2 * self.count) {
             partition if partition == self.partition => Some(Side::Stays),
             partition if partition == self.partition + self.count => Some(Side::Moves),
             _ => None,
@@ -274,7 +275,7 @@ impl Source<'_> {
     fn require_side_of(&self, hash: u32) -> Result<Side> {
         self.side_of(hash).ok_or_else(|| {
             let Self { partition, count, .. } = *self;
-            let other = hash % count + 1;
+            let other = partition_of_hash(hash, count);
             no_owner(format!(
                 "it is in partition {partition} of {count}, but its owner belongs to partition {other}: declare the key for which it was written"
             ))

@@ -4,8 +4,9 @@
 //!
 //! Despite its name, `no_owner` builds the error for any reason why the data cannot be split.
 
+use quorate_layout::key::collection_prefix;
+
 use super::no_owner;
-use super::parts::prefix_of;
 use crate::context::Context;
 use crate::error::Result;
 use crate::messages::records;
@@ -22,13 +23,13 @@ pub(super) fn replace_row<M: Module>(
 ) -> Result<()> {
     if let Some(old) = old {
         for amount in rows.amounts(key, old)? {
-            add(cx, &prefix_of(amount.item), -amount.value)?;
+            add(cx, &collection_prefix(amount.item), -amount.value)?;
         }
     }
     if let Some(new) = new {
         for amount in rows.amounts(key, new)? {
             check_sign::<M>(&amount)?;
-            add(cx, &prefix_of(amount.item), amount.value)?;
+            add(cx, &collection_prefix(amount.item), amount.value)?;
         }
     }
     Ok(())
@@ -47,7 +48,7 @@ fn check_sign<M: Module>(amount: &Amount) -> Result<()> {
         return Ok(());
     }
     let item = amount.item;
-    let key = prefix_of(item);
+    let key = collection_prefix(item);
     // The item is signed if it can decode the value -1. `check_entry` returns `None` for all other collections.
     let mut collections = M::COLLECTIONS.iter();
     match collections.find_map(|collection| collection.check_entry(&key, b"-1")) {

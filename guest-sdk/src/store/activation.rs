@@ -46,6 +46,8 @@
 //! ("quorate.valid", "by-city", false)   added by the host: the new module computes the stored entries
 //! ```
 
+use quorate_layout::names::VALID_INDEX;
+
 use crate::context::Context;
 use crate::error::Result;
 use crate::module::Module;
@@ -55,9 +57,6 @@ use crate::store::session_hooks::session_after;
 use crate::store::stored_type::quoted;
 use crate::store::{EncodeKey, Key, Store, leftovers, removed_indexes, table_record};
 use crate::wire::Returned;
-
-/// Takes the place of the table in the records that the host adds to a description.
-const VALID: &str = "quorate.valid";
 
 /// The name of a table, the name of its index, and whether the index is unique. It is a tuple
 /// because module versions exchange it in the encoding of keys. For an index with totals, a zero byte and their kind
@@ -92,12 +91,13 @@ impl PreviousIndexes {
 
     /// Returns the indexes of the replaced module.
     pub(super) fn all(&self) -> impl Iterator<Item = &IndexDescription> {
-        self.0.iter().filter(|(table, name, _)| table != VALID && !name.is_empty())
+        self.0.iter().filter(|(table, name, _)| table != VALID_INDEX && !name.is_empty())
     }
 
     pub(super) fn is_valid(&self, store: Store<'_>, index: &IndexDescription) -> bool {
         let (_, name, _) = index;
-        let is_confirmed = self.0.iter().any(|(table, other, _)| table == VALID && other == name);
+        let is_confirmed =
+            self.0.iter().any(|(table, other, _)| table == VALID_INDEX && other == name);
         is_confirmed && self.0.contains(index) && !leftovers::is_clearing(store, name)
     }
 

@@ -11,6 +11,7 @@
 //! The compiler copies each generic function for each type of row. To keep modules small, most checks are not generic,
 //! and work on bytes and JSON.
 
+use quorate_layout::tables::split_version;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -23,7 +24,7 @@ use crate::module::Module;
 use crate::place;
 use crate::store::index_entry::delete_entry;
 use crate::store::job_scheduler::{Delivery, JobScheduler};
-use crate::store::row_versions::{RowVersions, split_version};
+use crate::store::row_versions::RowVersions;
 use crate::store::sealed::Sealed as _;
 use crate::store::stored::key_types;
 use crate::store::stored_type::quoted;

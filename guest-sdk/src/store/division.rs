@@ -11,6 +11,7 @@
 
 use std::fmt::Debug;
 
+use quorate_layout::jobs::{KEY, RESULT, WAITING};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -21,9 +22,9 @@ use crate::ids;
 use crate::module::Module;
 use crate::split::{Owner, no_owner};
 use crate::store::index_entry::EntryChanges;
-use crate::store::job_records::{KEY, RESULT, Removal, WAITING};
+use crate::store::job_records::Removal;
 use crate::store::sealed::Sealed;
-use crate::store::table_record::TableRecord;
+use crate::store::table_record;
 use crate::store::{Job, JobState, Jobs, Key, Map, Name, Set, Store, Table, Timers};
 use crate::wire::{self, Reader};
 
@@ -174,7 +175,7 @@ pub trait HasRows<K>: Sealed {
 
 /// Returns true if a table is converting its rows, or filling an index.
 pub(crate) fn has_background_work(store: Store<'_>, table: &'static str) -> Result<bool> {
-    Ok(TableRecord::read(store, Name(table))?.is_some_and(|record| record.has_work()))
+    Ok(table_record::read(store, Name(table))?.is_some_and(|record| record.has_work()))
 }
 
 impl<K: Key, V, C: Codec<V>> Owned for Map<K, V, C> {

@@ -8,6 +8,8 @@
 //! The *field* is the value by which the index finds a row. An index entry has the key `INDEX 0 FIELD ROW_KEY`. Its
 //! note has the key `quorate.duplicates 0 INDEX 0 FIELD`, and an empty value. Each `0` is a zero byte.
 
+use quorate_layout::names;
+
 use crate::context::Context;
 use crate::error::Result;
 use crate::host::{Entry, KEY_BYTES_MAX, Order};
@@ -15,7 +17,7 @@ use crate::module::Module;
 use crate::store::cursor::past;
 use crate::store::{Name, Store};
 
-pub(super) const NOTES: Name = Name("quorate.duplicates");
+pub(super) const NOTES: Name = Name(names::DUPLICATES);
 /// Size limits of the scans for notes, and for two index entries.
 const NOTES_SCAN_BYTES: usize = 16 << 10;
 const ENTRIES_SCAN_BYTES: usize = 4 << 10;

@@ -1,19 +1,11 @@
-//! Reads and writes the stored records of one collection of jobs. `job_scheduler.rs` decides what to change.
-//!
-//! Suppose that job 7 is to resize an image. It asks for the *capability* `resize=v1`, and waits for a *worker*: a
-//! client session that has announced this capability. The job has these records, after the prefix of the collection:
-//!
-//! - `(JOB, 7)` is the key of the job itself.
-//! - `((WAITING, "resize=v1"), 7)` is a key without a value, which exists while the job waits. A worker's next job is
-//!   found by scanning these keys. [`FAILED`] and [`FREE`] are such indexes too, for failed jobs and for free workers.
-//! - The prefix alone is the key of the *totals*, which count the jobs in each state.
-//!
-//! These are the *plain* jobs of the collection `Jobs`. The *typed* jobs of `TypedJobs` have the same records, and also
-//! [`KEY`] and [`RESULT`]. For typed jobs, the library chooses the capability, and any worker can take any job.
+//! Reads and writes the stored records of one collection of jobs. `job_scheduler.rs` decides what to change, and
+//! `layout/src/jobs.rs` specifies the records.
 
 use std::marker::PhantomData;
 use std::ops::{Bound, RangeBounds};
 
+use quorate_layout::jobs::{Counters, FAILED, FREE, JOB, KEY, RESULT, WAITING, WORKER};
+use quorate_layout::names::WORKER_CAPABILITY;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -26,30 +18,12 @@ use crate::session::{SessionId, Timestamp};
 use crate::store::byte_limit::ByteLimit;
 use crate::store::declaration::Declaration;
 use crate::store::{Item, Job, JobState, JobTotals, Map, Name};
-use crate::work::WORK_ON;
 
 /// Maximum size of a new job in JSON.
 const JOB_BYTES_MAX: usize = 128 << 10;
 /// Keeps jobs away from a worker that hangs. A worker *loses* a job if it does not report in time. One that runs two
 /// jobs at a time has two *slots*, and so gets no more jobs after it has lost six in a row.
 const LOST_PER_SLOT_MAX: u32 = 3;
-
-// The kinds of records, and what follows the kind in their keys.
-
-/// A job, with its id.
-pub(super) const JOB: u8 = 0;
-/// A waiting job, with its capability and id.
-pub(super) const WAITING: u8 = 1;
-/// A failed job, with its id.
-pub(super) const FAILED: u8 = 2;
-/// A worker, with its session.
-const WORKER: u8 = 3;
-/// A worker that can take another job. [`FreeKey`] describes the whole key.
-const FREE: u8 = 4;
-/// The idempotency key of a typed job, with its id.
-pub(super) const KEY: u8 = 5;
-/// The result of a typed job that the module has not taken yet, with its id.
-pub(super) const RESULT: u8 = 6;
 
 /// The key of a [`FREE`] record: `((FREE, capability), (number of jobs, since), session)`, with `since` from the
 /// [`Worker`]. So the first worker with a capability is the least busy one, and gets the next job.
@@ -103,24 +77,19 @@ impl JobTotals {
     }
 }
 
-/// Stores the totals as six big-endian `u64`.
+/// Stores the totals as [`Counters`].
 struct Numbers;
 
 impl Codec<JobTotals> for Numbers {
     fn encode(totals: &JobTotals) -> Result<Vec<u8>> {
         let JobTotals { submitted, waiting, pausing, running, failed, finished } = *totals;
-        let numbers = [submitted, waiting, pausing, running, failed, finished];
-        Ok(numbers.map(u64::to_be_bytes).concat())
+        Ok(Counters { submitted, waiting, pausing, running, failed, finished }.encode())
     }
 
     fn decode(bytes: &[u8]) -> Result<JobTotals, Malformed> {
-        let numbers = bytes.as_chunks().0.iter().map(|number| u64::from_be_bytes(*number));
-        match numbers.collect::<Vec<_>>()[..] {
-            [submitted, waiting, pausing, running, failed, finished] => {
-                Ok(JobTotals { submitted, waiting, pausing, running, failed, finished })
-            }
-            _ => Err(Malformed::new("expected six numbers")),
-        }
+        let Counters { submitted, waiting, pausing, running, failed, finished } =
+            Counters::decode(bytes).ok_or_else(|| Malformed::new("expected six numbers"))?;
+        Ok(JobTotals { submitted, waiting, pausing, running, failed, finished })
     }
 }
 
@@ -200,7 +169,7 @@ impl<J> JobRecords<J> {
 
     /// Returns the capability of all workers of typed jobs, such as `work-on=charges`.
     pub(super) fn typed_capability(&self) -> String {
-        format!("{WORK_ON}={}", self.name.0)
+        format!("{WORKER_CAPABILITY}={}", self.name.0)
     }
 
     /// Deletes the records with the data of a job. The caller updates the totals and the indexes.

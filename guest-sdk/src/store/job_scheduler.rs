@@ -18,6 +18,8 @@
 
 use std::time::Duration;
 
+use quorate_layout::jobs::{FAILED, JOB};
+use quorate_layout::names::{ASSIGN_TIMER, SLOTS_CAPABILITY};
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
@@ -29,16 +31,14 @@ use crate::module::{Module, Timer};
 use crate::session::{Capabilities, SessionEnd, SessionId};
 use crate::store::byte_limit::ByteLimit;
 use crate::store::cursor::Bounds;
-use crate::store::job_records::{FAILED, JOB, JobRecords, Removal, Worker, ids_after};
+use crate::store::job_records::{JobRecords, Removal, Worker, ids_after};
 use crate::store::{FailedJob, Job, JobState, Timers};
-use crate::work::{ERROR_BYTES_MAX, SLOTS_CAPABILITY, SLOTS_MAX};
+use crate::work::{ERROR_BYTES_MAX, SLOTS_MAX};
 use crate::{ids, log};
 
 /// Limits the total size of the jobs that one command or timer gives to a worker, or takes from it. A later timer moves
 /// the rest.
 const MOVED_AT_ONCE: ByteLimit = ByteLimit::new(64 << 10);
-/// Prefix of the timer that gives a worker more jobs. The collection and the session follow.
-const ASSIGN_TIMER: &[u8] = b"\0assign\0";
 /// Marks the timer that restarts the timers of all jobs after a deployment, one batch at a time. The key of a timer is
 /// usually the id of a job. The key `RESTART_FLAG | id` instead means: restart the next batch of jobs after `id`.
 /// Older releases take that key for the id of a job, find no such job, and ignore the timer.

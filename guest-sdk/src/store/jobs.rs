@@ -1,6 +1,7 @@
 //! [`Jobs`]: a queue of work that clients do for a module. This is the author's API. The rules are in
 //! `job_scheduler.rs`, and the stored form is in `job_records.rs`.
 
+use quorate_layout::jobs::{FAILED, JOB};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -17,7 +18,7 @@ use crate::store::atomic::atomically;
 use crate::store::correction::Correctable;
 use crate::store::declaration::Declaration;
 use crate::store::division::Division;
-use crate::store::job_records::{FAILED, JOB, JobRecords, Removal, Worker, ids_after};
+use crate::store::job_records::{JobRecords, Removal, Worker, ids_after};
 use crate::store::job_scheduler::{CAPABILITY_BYTES_MAX, Delivery, JobScheduler};
 use crate::store::migration::each_entry;
 use crate::store::session_hooks::check_listed;

@@ -6,6 +6,8 @@
 //! - `key_field("bool", decode)` calls `decode`. During the check before a deployment, it also records the name, so
 //!   that the host can compare how two versions of a module read a stored key (`stored.rs`).
 
+use quorate_layout::key::{decode_bytes, encode_bytes, flip_sign};
+
 use crate::session::{SessionId, Timestamp};
 use crate::store::stored::key_field;
 
@@ -93,18 +95,23 @@ macro_rules! unsigned {
 
 unsigned!(u8, u16, u32, u64, u128);
 
-/// `MIN` has only the sign bit, so `^ MIN` flips that bit. Negative numbers then sort before the others.
 macro_rules! signed {
     ($($type:ty),*) => {$(
         impl EncodeKey for $type {
             fn encode(&self, out: &mut Vec<u8>) {
-                out.extend_from_slice(&(self ^ Self::MIN).to_be_bytes());
+                let mut bytes = self.to_be_bytes();
+                flip_sign(&mut bytes);
+                out.extend_from_slice(&bytes);
             }
         }
 
         impl Key for $type {
             fn decode(encoded: &mut &[u8]) -> Option<Self> {
-                key_field(stringify!($type), || Some(Self::from_be_bytes(take(encoded)?) ^ Self::MIN))
+                key_field(stringify!($type), || {
+                    let mut bytes = take(encoded)?;
+                    flip_sign(&mut bytes);
+                    Some(Self::from_be_bytes(bytes))
+                })
             }
 
             fn __types() -> Vec<String> {
@@ -203,17 +210,6 @@ impl Key for Timestamp {
     }
 }
 
-/// Encodes bytes of any length: escapes each `00` as `00 ff`, and ends with `00 01`.
-fn encode_bytes(bytes: &[u8], out: &mut Vec<u8>) {
-    for &byte in bytes {
-        out.push(byte);
-        if byte == 0 {
-            out.push(0xff);
-        }
-    }
-    out.extend_from_slice(&[0, 1]);
-}
-
 /// Finds keys of the type `Vec<u8>`. A key of the type `[u8; N]` has a different encoding, so a slice cannot find it.
 impl EncodeKey for [u8] {
     fn encode(&self, out: &mut Vec<u8>) {
@@ -234,21 +230,6 @@ impl Key for Vec<u8> {
 
     fn __types() -> Vec<String> {
         one_part("bytes")
-    }
-}
-
-/// The reverse of [`encode_bytes`]. Returns `None` if the bytes end before `00 01`, or have an invalid escape.
-fn decode_bytes(encoded: &mut &[u8]) -> Option<Vec<u8>> {
-    let mut bytes = Vec::new();
-    loop {
-        match take(encoded)? {
-            [0] => match take(encoded)? {
-                [0xff] => bytes.push(0),
-                [1] => return Some(bytes),
-                _ => return None,
-            },
-            [byte] => bytes.push(byte),
-        }
     }
 }
 

@@ -14,6 +14,8 @@
 //!
 //! An *upgrade* is something else: it converts a table's rows when they are read (`row_versions.rs`).
 
+use quorate_layout::tables::split_version;
+
 use crate::codec::Codec;
 use crate::context::{Context, ReadContext};
 use crate::error::{Error, Result};
@@ -25,9 +27,8 @@ use crate::store::budget::{Budget, visit};
 use crate::store::declaration::Declaration;
 use crate::store::leftovers::{delete_with_totals, first_key, prefix_of};
 use crate::store::removed_indexes::is_declared_index;
-use crate::store::row_versions::split_version;
 use crate::store::table_background::still_converting;
-use crate::store::table_record::{TableRecord, note_rebuilds};
+use crate::store::table_record::{self, note_rebuilds};
 use crate::store::{EncodeKey, Key, Map, Name, bypass};
 use crate::wire::Returned;
 
@@ -280,7 +281,7 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
                 }
                 bypass::note_write(cx, &self.declaration);
                 // All rows now have the newest version, so the record of the old versions is obsolete.
-                TableRecord::delete(cx, name)?;
+                table_record::delete(cx, name)?;
                 // The rebuild of the indexes starts at the beginning.
                 from.clear();
             }
@@ -293,7 +294,7 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
 /// Fails while a table has rows of several versions, because a migration would take them all for one type. The table's
 /// *record* says which versions its rows may have (`table_background.rs`).
 pub(super) fn require_one_version(cx: &ReadContext<'_>, name: Name) -> Result<()> {
-    match TableRecord::read(cx.store(), name)? {
+    match table_record::read(cx.store(), name)? {
         Some(record) if record.is_converting() => Err(still_converting(name)),
         _ => Ok(()),
     }
@@ -354,7 +355,7 @@ impl<M: Module> Context<'_, M> {
             if let Some(next_key) = next {
                 return Ok(Some(Position { is_converted: false, next_key }));
             }
-            TableRecord::delete(cx, name)?;
+            table_record::delete(cx, name)?;
             Ok(None)
         })
     }
@@ -389,7 +390,7 @@ pub(super) fn each_entry<M: Module>(
         if let Some(next_key) = visit(cx, name, &position.next_key, budget, each)? {
             return Ok(Some(Position { is_converted: false, next_key }));
         }
-        TableRecord::delete(cx, name)?;
+        table_record::delete(cx, name)?;
         Ok(None)
     })
 }

@@ -5,13 +5,15 @@
 
 use std::marker::PhantomData;
 
+use quorate_layout::place::is_name;
+
 use crate::codec::Json;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::functions::{Payload, ValueType, Values};
 use crate::messages::{MessageType, pairs};
 use crate::module::Module;
-use crate::place::{is_name, key_in};
+use crate::place::key_in;
 use crate::store::declaration::Declaration;
 use crate::store::division::Division;
 use crate::store::stored::Stored;

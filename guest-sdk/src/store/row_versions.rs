@@ -12,6 +12,7 @@ use std::borrow::Cow;
 use std::fmt;
 use std::panic::RefUnwindSafe;
 
+use quorate_layout::tables::{VersionedRow, split_version, with_version};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -299,27 +300,4 @@ impl RowVersions {
         }
         Ok(VersionedRow { version, json })
     }
-}
-
-/// The two parts of a stored row.
-pub(super) struct VersionedRow<'a> {
-    pub(super) version: u32,
-    pub(super) json: &'a [u8],
-}
-
-/// Returns the stored form of a row.
-pub(super) fn with_version(version: u32, json: Vec<u8>) -> Vec<u8> {
-    if version == 1 { json } else { [format!("v{version} ").as_bytes(), &json].concat() }
-}
-
-/// The reverse of [`with_version`].
-pub(super) fn split_version(stored: &[u8]) -> VersionedRow<'_> {
-    parse_version(stored).unwrap_or(VersionedRow { version: 1, json: stored })
-}
-
-fn parse_version(stored: &[u8]) -> Option<VersionedRow<'_>> {
-    let rest = stored.strip_prefix(b"v")?;
-    let space = rest.iter().position(|byte| *byte == b' ')?;
-    let version = str::from_utf8(&rest[..space]).ok()?.parse().ok()?;
-    Some(VersionedRow { version, json: &rest[space + 1..] })
 }

@@ -10,6 +10,8 @@
 //! schedule with this name and expression, and if the due time still matches the expression in its time zone. The
 //! rules of the time zones come from `tools/time_zones.py`.
 
+use quorate_layout::names::SCHEDULE_PREFIX;
+
 use crate::context::Context;
 use crate::error::Result;
 use crate::module::{Module, Timer};
@@ -20,8 +22,6 @@ use crate::store::division::Division;
 use crate::store::stored::Stored;
 use crate::store::{Collection, sealed};
 
-/// Prefix of the timers. The name of the function and the due minute follow.
-pub(crate) const PREFIX: &str = "quorate:schedule ";
 const MINUTE_MICROS: u64 = 60_000_000;
 
 /// A function with `#[schedule]`.
@@ -43,7 +43,7 @@ impl<M: Module> Schedule<M> {
     /// Each deployment sets the timer for the next run. If that timer exists already, it has the same key and is
     /// replaced, so the run happens once. The timer of an overdue run has a different key, so it stays.
     fn key(&self, due: Timestamp) -> String {
-        format!("{PREFIX}{} {}", self.name, due.as_micros() / MINUTE_MICROS)
+        format!("{SCHEDULE_PREFIX}{} {}", self.name, due.as_micros() / MINUTE_MICROS)
     }
 
     /// Returns the first time that matches the expression, in a later minute than `time`.
@@ -57,7 +57,7 @@ impl<M: Module> Schedule<M> {
 impl<M: Module> sealed::Sealed for Schedule<M> {
     fn declaration(&self) -> Declaration {
         // The trait requires a declaration, but the author declares no constant for a schedule. So all share this one.
-        const { Declaration::new(PREFIX) }
+        const { Declaration::new(SCHEDULE_PREFIX) }
     }
 }
 

@@ -9,6 +9,8 @@
 //! stores. Only the module can tell which ids its collections store, so each call responds with the next such id.
 //! If sessions 1 and 3 are live, and the collections store 2 and 3, the calls are: 1 exists, 2 is gone, 3 exists.
 
+use quorate_layout::names::{SCHEDULE_PREFIX, SESSION_END_TIMER};
+
 use crate::context::{Context, SessionHook};
 use crate::error::Result;
 use crate::host::{Level, Order};
@@ -18,15 +20,11 @@ use crate::session::{Capabilities, SessionEnd, SessionId};
 use crate::store::Key as _;
 use crate::store::atomic::{atomically, without_changes};
 use crate::store::cursor::past;
-use crate::store::schedules;
 use crate::wire::Returned;
 
 /// Maximum number of entries that a collection removes at once when a session ends.
 pub(super) const REMOVED_AT_ONCE: usize = 1000;
-/// Prefix of the timer that removes the remaining entries of an ended session. It cannot collide with the author's
-/// [`Timers`](crate::Timers), whose keys never begin with a zero byte.
-const END_TIMER: &[u8] = b"\0session-end\0";
-/// Payload of that timer if the client has closed the session. Collections treat all other reasons alike.
+/// Payload of a [`SESSION_END_TIMER`] if the client has closed the session. Collections treat all other reasons alike.
 const CLOSED_BY_CLIENT: &[u8] = b"closed";
 
 /// Tells all collections that a session has begun. Returns true if one of them has added it.
@@ -63,12 +61,12 @@ pub(crate) fn end<M: Module>(
 fn end_later<M: Module>(cx: &mut Context<'_, M>, session: SessionId, reason: SessionEnd) {
     let payload = if reason == SessionEnd::ClosedByClient { CLOSED_BY_CLIENT } else { b"" };
     let now = cx.time();
-    cx.set_timer([END_TIMER, &session.to_bytes()].concat(), now, payload);
+    cx.set_timer([SESSION_END_TIMER, &session.to_bytes()].concat(), now, payload);
 }
 
 /// Handles a timer of the library. Returns false if the timer belongs to the author's code.
 pub(crate) fn timer<M: Module>(cx: &mut Context<'_, M>, timer: &Timer<'_>) -> Result<bool> {
-    if let Some(id) = timer.key.strip_prefix(END_TIMER).and_then(|id| id.try_into().ok()) {
+    if let Some(id) = timer.key.strip_prefix(SESSION_END_TIMER).and_then(|id| id.try_into().ok()) {
         let is_closed = timer.payload == CLOSED_BY_CLIENT;
         let reason = if is_closed { SessionEnd::ClosedByClient } else { SessionEnd::Other };
         end(cx, SessionId::from_bytes(id), reason)?;
@@ -83,7 +81,7 @@ pub(crate) fn timer<M: Module>(cx: &mut Context<'_, M>, timer: &Timer<'_>) -> Re
         }
     }
     // Drop the timer of a schedule that has since been changed or removed.
-    Ok(timer.key.starts_with(schedules::PREFIX.as_bytes()))
+    Ok(timer.key.starts_with(SCHEDULE_PREFIX.as_bytes()))
 }
 
 /// Panics if the module does not list a collection, which would then keep the entries of ended sessions.

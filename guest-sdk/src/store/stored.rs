@@ -14,12 +14,14 @@
 use std::cell::Cell;
 use std::fmt::Debug;
 
+use quorate_layout::tables::with_version;
+
 use crate::codec::time::as_stored;
 use crate::codec::{Codec, Raw};
 use crate::module::Module;
 use crate::state_versions::StateVersions;
 use crate::store::correction::allows_edits;
-use crate::store::row_versions::{RowVersions, with_version};
+use crate::store::row_versions::RowVersions;
 use crate::store::stored_type::quoted;
 use crate::store::{Key, Name, TableIndex};
 

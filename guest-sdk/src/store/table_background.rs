@@ -45,6 +45,9 @@
 
 use std::time::Duration;
 
+use quorate_layout::names::{BACKGROUND_TIMER, REPAIR_TIMER};
+use quorate_layout::tables::{TableRecord, split_version, with_version};
+
 use crate::codec::Codec;
 use crate::context::{Context, ReadContext};
 use crate::error::{Error, Result};
@@ -54,16 +57,10 @@ use crate::module::{Module, Timer};
 use crate::store::activation::{PreviousIndexes, resumable};
 use crate::store::budget::Budget;
 use crate::store::cursor::{after, past};
-use crate::store::row_versions::{split_version, with_version};
 use crate::store::stored_type::quoted;
-use crate::store::table_record::TableRecord;
+use crate::store::table_record;
 use crate::store::{Key, Name, Store, Table, TableIndex, duplicates, leftovers, removed_indexes};
 
-/// Prefix of the timer's key. The name of the table follows. The payload is a [`Position`]. By this prefix, the leader
-/// recognises background work. It runs one such timer at a time, and none if a disk is almost full.
-const BACKGROUND_TIMER: &[u8] = b"\0background\0";
-/// The libraries up to 0.1.4 may have left such a timer, which is dropped.
-const REPAIR_TIMER: &[u8] = b"\0repair\0";
 /// The shortest time between two steps. While clients send commands, the leader waits longer, so that they go first.
 const STEP_PAUSE: Duration = Duration::from_millis(1);
 /// Limits of one scan. Counting the rows of a scan is one unit of work.
@@ -152,7 +149,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
     pub(super) fn check_row_versions(&self, store: Store<'_>) -> Result<()> {
         let table = self.entries.name();
         let versions = self.entries.versions;
-        let Some(record) = TableRecord::read(store, table)? else { return Ok(()) };
+        let Some(record) = table_record::read(store, table)? else { return Ok(()) };
         // The versions in the record do not matter if no row is left.
         let is_empty = last_key(store, &table.prefix()).is_none();
         if is_empty {
@@ -189,7 +186,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         if self.can_resume::<M>(cx.store(), &record, previous)? {
             return Ok(());
         }
-        record.write(cx, table)?;
+        table_record::write(cx, table, &record)?;
         for index in &record.filling {
             leftovers::begin_clearing(cx, index)?;
         }
@@ -209,7 +206,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         if work.filling.is_empty() {
             return Ok(false);
         }
-        let is_same = TableRecord::read(store, self.entries.name())?.is_some_and(|begun| {
+        let is_same = table_record::read(store, self.entries.name())?.is_some_and(|begun| {
             begun.oldest == work.oldest
                 && begun.newest == work.newest
                 && begun.filling == work.filling
@@ -231,7 +228,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
             return Ok(newest);
         }
         // A table without a record has rows of version 1.
-        let recorded = TableRecord::read(store, table)?.map_or(1, |record| record.oldest);
+        let recorded = table_record::read(store, table)?.map_or(1, |record| record.oldest);
         Ok(recorded.clamp(versions.oldest(), newest))
     }
 
@@ -243,7 +240,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         budget: &mut Budget,
     ) -> Result<bool> {
         let table = self.entries.name();
-        let record = TableRecord::read(cx.store(), table)?.filter(TableRecord::has_work);
+        let record = table_record::read(cx.store(), table)?.filter(TableRecord::has_work);
         let Some(mut record) = record else { return Ok(true) };
         let mut position = Position::decode(payload).unwrap_or_default();
         let mut is_cleared = true;
@@ -259,7 +256,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         } else {
             continue_later(cx, table.0.as_bytes(), &position);
         }
-        record.write(cx, table)?;
+        table_record::write(cx, table, &record)?;
         Ok(is_done)
     }
 
@@ -370,7 +367,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
                 duplicates.push(format!(r#"{{"index":{index},"rows":[{one},{other}]}}"#));
             }
         }
-        let record = TableRecord::read(store, table)?.filter(TableRecord::has_work);
+        let record = table_record::read(store, table)?.filter(TableRecord::has_work);
         if record.is_none() && duplicates.is_empty() {
             return Ok(None);
         }

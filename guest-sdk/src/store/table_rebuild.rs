@@ -23,7 +23,7 @@ use crate::store::division::Division;
 use crate::store::index_entry::IndexEntry;
 use crate::store::migration::each_entry;
 use crate::store::stored::Stored;
-use crate::store::table_record::{TableRecord, was_rebuilt_by_migration};
+use crate::store::table_record::{self, was_rebuilt_by_migration};
 use crate::store::{Collection, Key, Name, Store, Table, TableIndex, duplicates, leftovers};
 use crate::wire::push_bytes;
 
@@ -249,7 +249,7 @@ impl<K: Key, V, C: Codec<V>, M: Module> Collection<M> for Table<K, V, C> {
         let mut described: Vec<_> =
             self.readable_indexes().map(|index| self.describe(index)).collect();
         for index in self.staged_indexes() {
-            let record = TableRecord::read(store, self.entries.name())?;
+            let record = table_record::read(store, self.entries.name())?;
             if record.is_some_and(|record| record.filling.iter().any(|name| name == index.name())) {
                 described.push(unfinished(index.name()));
                 described.push(resumable(&self.describe(index)));

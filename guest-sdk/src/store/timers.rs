@@ -3,9 +3,12 @@
 use std::marker::PhantomData;
 use std::time::Duration;
 
+use quorate_layout::place::key_hash;
+
 use crate::codec::Malformed;
 use crate::context::Context;
 use crate::error::{Error, Result};
+use crate::ids;
 use crate::module::{Module, Timer};
 use crate::session::Timestamp;
 use crate::split::Owner;
@@ -13,7 +16,6 @@ use crate::store::declaration::Declaration;
 use crate::store::division::Division;
 use crate::store::stored::Stored;
 use crate::store::{Collection, EncodeKey, Key, Name, handle};
-use crate::{ids, place};
 
 /// Timers with keys of one type, which can also repeat: `const HOLDS: Timers<u64> = Timers::new("holds")`.
 ///
@@ -205,7 +207,7 @@ impl<K: Key> Timers<K> {
     ) -> Option<u32> {
         let Some(owner) = self.owner else {
             let partition_key = ids::partition_key_in::<K>(encoded_key?)?;
-            return Some(place::hash(&partition_key));
+            return Some(key_hash(&partition_key));
         };
         // `owned_by` may name a row, such as an order. `follow` then looks up that row's partition key, such as its
         // customer. The timer must fire even if this lookup fails, so its error is ignored.

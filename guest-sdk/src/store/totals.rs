@@ -41,13 +41,15 @@
 
 use std::ops::{Add, Sub};
 
+use quorate_layout::names;
+
 use crate::error::{Error, Result};
 use crate::host::{Entry, Host, KEY_BYTES_MAX, KeyRange, Order, Parts};
 use crate::store::cursor::{Bounds, after, past};
 use crate::store::integer_pair::IntegerPair;
 use crate::store::{Name, check_key};
 
-pub(super) const TOTALS: Name = Name("quorate.totals");
+pub(super) const TOTALS: Name = Name(names::TOTALS);
 
 /// The top level has one node for about 260,000 fields.
 const TOP_LEVEL: u8 = 6;

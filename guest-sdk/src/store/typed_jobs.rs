@@ -17,6 +17,11 @@ use std::any::{Any, TypeId};
 use std::marker::PhantomData;
 use std::ops::Deref;
 
+use quorate_layout::calls::JOB_CALL;
+use quorate_layout::jobs::{JOB, KEY, RESULT};
+use quorate_layout::names::{
+    CLIENT_CAPABILITY, CONFIRMS_CAPABILITY, SLOTS_CAPABILITY, WORKER_CAPABILITY,
+};
 #[cfg(feature = "schema")]
 use schemars::SchemaGenerator;
 use serde::Deserialize;
@@ -36,15 +41,12 @@ use crate::store::atomic::atomically;
 use crate::store::correction::Correctable;
 use crate::store::declaration::Declaration;
 use crate::store::division::Division;
-use crate::store::job_records::{JOB, JobRecords, KEY, RESULT, Removal, Worker};
+use crate::store::job_records::{JobRecords, Removal, Worker};
 use crate::store::job_scheduler::{Delivery, JobScheduler};
 use crate::store::session_hooks::check_listed;
 use crate::store::stored::Stored;
 use crate::store::{Collection, Job, Jobs, Map, handle};
-use crate::work::{
-    self, CONFIRMS_CAPABILITY, JobAttempt, JobError, JobReports, Outcome, Report, SLOTS_CAPABILITY,
-    WORK_ON,
-};
+use crate::work::{self, JobAttempt, JobError, JobReports, Outcome, Report};
 use crate::{Json, log, wire};
 
 /// Jobs with the payload `J`, whose worker is one function that returns `R`. They need
@@ -116,7 +118,7 @@ pub(crate) struct Untagged<'a, M: Module> {
 
 /// Removes the tag from a command or request. Returns `None` unless it belongs to typed jobs of this module.
 pub(crate) fn untag<M: Module>(message: &[u8]) -> Option<Untagged<'_, M>> {
-    if !message.starts_with(work::TAG.as_bytes()) {
+    if !message.starts_with(JOB_CALL) {
         return None;
     }
     for collection in M::COLLECTIONS {
@@ -461,7 +463,7 @@ impl<J: Payload, R: Payload, M: Module> Collection<M> for TypedJobs<J, R> {
     }
 
     /// Adds a new session as a worker, if it asks for these jobs. A client opens its session with *capabilities*, which
-    /// are names with values. For example, `work-on=charges` (`WORK_ON`) asks for the jobs `charges`.
+    /// are names with values. For example, `work-on=charges` (`WORKER_CAPABILITY`) asks for the jobs `charges`.
     fn begin(
         &self,
         cx: &mut Context<'_, M>,
@@ -469,20 +471,19 @@ impl<J: Payload, R: Payload, M: Module> Collection<M> for TypedJobs<J, R> {
         capabilities: &Capabilities,
     ) -> Result<bool> {
         let name = self.own_name();
-        if capabilities.get(WORK_ON).is_none_or(|wanted| wanted != name) {
+        if capabilities.get(WORKER_CAPABILITY).is_none_or(|wanted| wanted != name) {
             return Ok(false);
         }
-        // The node sets `quorate.client` to the name of an authenticated client.
-        if let (Some(worker), Some(client)) = (self.worker, capabilities.get("quorate.client"))
+        if let (Some(worker), Some(client)) = (self.worker, capabilities.get(CLIENT_CAPABILITY))
             && worker != client
         {
             let text = format!("only the client {worker} may work on {name}");
             return Err(Error::reserved(Error::FORBIDDEN, text));
         }
-        // The scheduler matches jobs against each capability that it gets. Typed jobs need only `WORK_ON`, and the
+        // The scheduler matches jobs against each capability that it gets. Typed jobs need only `WORKER_CAPABILITY`, and the
         // number of jobs that the worker takes at a time.
         let mut relevant = capabilities.clone();
-        relevant.retain(|key, _| key == WORK_ON || key == SLOTS_CAPABILITY);
+        relevant.retain(|key, _| key == WORKER_CAPABILITY || key == SLOTS_CAPABILITY);
         let confirms = capabilities.contains_key(CONFIRMS_CAPABILITY);
         self.scheduler(cx).begin(session, &relevant, confirms)
     }

@@ -214,7 +214,7 @@ fn new_row_needs_a_partition_key_that_this_partition_owns() {
     for partition in [1, 2] {
         // Start the bank as one of two partitions. A cluster learns this *place* from the argument of its installation.
         let place = quorate_guest::Place { service: "bank".to_owned(), partition, count: 2 };
-        let argument = quorate_guest::__private::placed_argument(&place, b"");
+        let argument = quorate_layout::place::placed_argument(&place, b"");
         let mut sim = Sim::builder().argument(argument).native::<Bank>().unwrap();
         let without_key = sim.as_operator().set("accounts", &name, "5");
         assert_refused(without_key, Error::WRONG_PARTITION, "needs its partition key");

@@ -18,8 +18,8 @@ use quorate_core::query;
 use quorate_core::records::NotActivated;
 use quorate_core::result::{OperationResult, Response};
 use quorate_core::stored_modules::hash_of;
-use quorate_guest::__private::placed_argument;
 use quorate_guest::native::ExportedModule;
+use quorate_layout::place::placed_argument;
 use quorate_upgrade::background;
 
 use super::{SimMachine, SimResult, clients, failure_of};

@@ -6,9 +6,9 @@ use std::any::Any;
 use std::collections::BTreeMap;
 use std::fmt;
 
-use quorate_guest::__private::protocol::{OutboxStatus, Query, Receipt};
 use quorate_guest::__private::relay::Request;
 use quorate_guest::Place;
+use quorate_layout::messages::{OutboxStatus, Query, Receipt};
 use serde::de::DeserializeOwned;
 
 use crate::failure::Failure;

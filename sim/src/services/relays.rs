@@ -10,9 +10,9 @@
 use std::collections::BTreeMap;
 
 use quorate_core::result::Refusal;
-use quorate_guest::__private::protocol::{OutboxStatus, Query};
 use quorate_guest::__private::relay::{Courier, Outcome, PairId, Request, Step, to_check};
 use quorate_guest::Place;
+use quorate_layout::messages::{OutboxStatus, Query};
 
 use super::clusters::Clusters;
 use crate::failure::Failure;

@@ -5,7 +5,7 @@
 //! delivered. It then *switches* to its new partitions. After that, the split is *settling*, until the old partitions
 //! have deleted the data that has moved.
 
-use quorate_guest::__private::PARTITIONS_MAX;
+use quorate_layout::place::PARTITIONS_MAX;
 
 use super::clusters::Cluster;
 use super::{Service, Services};

@@ -15,8 +15,8 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::time::Duration;
 
-use quorate_guest::__private::WORK_ON;
 use quorate_guest::{Error, JobError, partition_of};
+use quorate_layout::names::WORKER_CAPABILITY;
 use quorate_sim::{Failure, Refusal, Service, Services, Sim};
 use rand_chacha::ChaCha8Rng;
 use rand_core::{Rng as _, SeedableRng as _};
@@ -235,7 +235,7 @@ impl Trial {
             // Connect a worker for the mails, which takes a job and never reports. It keeps the job until the job's
             // time limit (its *lease*) expires, or the split ends the worker's session.
             26..=28 => {
-                unless_paused(self.any_partition().try_session(&[(WORK_ON, "mails")]));
+                unless_paused(self.any_partition().try_session(&[(WORKER_CAPABILITY, "mails")]));
             }
             // During the ledger's pause, the shop's messages cannot be delivered. So the error is ignored.
             29..=35 => drop(self.services.deliver()),

@@ -58,8 +58,10 @@ fn sources_digest() -> Result<String> {
         ["prebuilt/SHA256SUMS", "examples/counter-c/counter.c", "examples/counter-c/quorate.h"]
             .map(|file| root.join("modules").join(file))
             .to_vec();
-    let library = root.join("guest-sdk");
-    add_files(&library, &mut files)?;
+    let library = ["guest-sdk", "layout"].map(|folder| root.join(folder));
+    for folder in &library {
+        add_files(folder, &mut files)?;
+    }
     for module in MODULES {
         add_files(&sources_dir(module), &mut files)?;
     }
@@ -67,7 +69,7 @@ fn sources_digest() -> Result<String> {
     let mut hasher = Sha256::new();
     for file in files {
         let mut bytes = read(&file)?;
-        if file.starts_with(&library) {
+        if library.iter().any(|folder| file.starts_with(folder)) {
             bytes = comments::remove(&file, str::from_utf8(&bytes)?)?.into_bytes();
         }
         hasher.update(file.strip_prefix(&root)?.to_string_lossy().as_bytes());

@@ -12,7 +12,7 @@ use quorate_admin_api::{
     ModuleOverview,
 };
 use quorate_core::stored_modules::{chunks, hash_of};
-use quorate_guest::__private::placed_argument;
+use quorate_layout::place::placed_argument;
 use quorate_schema::{Interface, Place, Schema};
 use tokio::time::{Instant, sleep};
 

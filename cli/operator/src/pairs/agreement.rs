@@ -12,9 +12,7 @@ use std::collections::BTreeMap;
 
 use quorate_core::split::{self, Role};
 use quorate_core::state::StateView;
-use quorate_guest::__private::protocol::{
-    BATCH_MESSAGES_MAX, OWN_SERVICE, Pair, Receipt, UNROUTED,
-};
+use quorate_layout::messages::{BATCH_MESSAGES_MAX, OWN_SERVICE, Pair, Receipt, UNROUTED};
 use quorate_schema::Place;
 
 use super::{real_service, stored};

@@ -7,7 +7,7 @@ use std::cmp::Ordering;
 use std::fmt;
 use std::ops::RangeInclusive;
 
-use quorate_guest::__private::protocol::Pair;
+use quorate_layout::messages::Pair;
 
 use super::{receiver_of, show_receiver};
 use crate::{CliError, Exit, Result, Slug};

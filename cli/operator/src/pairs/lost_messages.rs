@@ -13,7 +13,7 @@
 use std::collections::BTreeMap;
 
 use quorate_backup::{Archive, Host, KeyWrite, key_writes};
-use quorate_guest::__private::protocol::{Command, Message, OWN_SERVICE, Pair, Peer, Receipt};
+use quorate_layout::messages::{Command, Message, OWN_SERVICE, Pair, Peer, Receipt};
 use quorate_schema::Place;
 use serde::Serialize;
 

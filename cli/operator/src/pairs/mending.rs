@@ -10,7 +10,7 @@
 
 use futures::future::join_all;
 use quorate_gateway::reserved::STRANDED;
-use quorate_guest::__private::protocol::{
+use quorate_layout::messages::{
     Batch, BatchQuery, Command, GiveUp, OutboxStatus, Pair, Peer, Query, UNROUTED,
 };
 use serde::Serialize;

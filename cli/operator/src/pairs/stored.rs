@@ -7,7 +7,7 @@
 use quorate_core::context::MODULE_DATA;
 use quorate_core::state::{Fault, StateView, Visit};
 use quorate_gateway::reserved::{scan_collection, stored_place};
-use quorate_guest::__private::protocol::{Message, Pair, Peer, Receipt};
+use quorate_layout::messages::{Message, Pair, Peer, Receipt};
 use quorate_schema::Place;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;

@@ -4,7 +4,7 @@
 //! Messages count from 1, and message 3 has the body `3`. Its *mark*, which is normally a random id, is `m3`.
 
 use quorate_core::memory::InMemoryState;
-use quorate_guest::__private::protocol::{Pair, Peer, Position, Receipt};
+use quorate_layout::messages::{Pair, Peer, Position, Receipt};
 use quorate_schema::Place;
 use serde::Serialize;
 use serde_json::json;

@@ -18,9 +18,9 @@ use quorate_core::module::Trap;
 use quorate_gateway::description::{DESCRIBE_QUERY, Description};
 use quorate_gateway::place::{PLACE_CAPABILITY, WRONG_PLACE};
 use quorate_gateway::reserved::STRANDED;
-use quorate_guest::__private::protocol::{OutboxStatus, Query, Receipt};
 use quorate_guest::__private::relay::{Outcome, Request};
 use quorate_guest::Place;
+use quorate_layout::messages::{OutboxStatus, Query, Receipt};
 use tokio::time::{sleep, timeout};
 
 use crate::{CliError, Cluster, Result};

@@ -7,8 +7,8 @@
 use std::time::Duration;
 
 use futures::future::join;
-use quorate_guest::__private::protocol::Command;
 use quorate_guest::__private::relay::{Outcome, PairId, Request};
+use quorate_layout::messages::Command;
 use tokio::time::sleep;
 
 use super::Relay;

@@ -5,8 +5,8 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use quorate_guest::__private::protocol::Pair;
 use quorate_guest::Place;
+use quorate_layout::messages::Pair;
 use quorate_operator::relay::Outboxes;
 
 /// A gauge that has a value for each pair.
@@ -79,7 +79,7 @@ fn age_of_oldest_message(pair: &Pair) -> Duration {
 
 #[cfg(test)]
 mod tests {
-    use quorate_guest::__private::protocol::OutboxStatus;
+    use quorate_layout::messages::OutboxStatus;
 
     use super::*;
 

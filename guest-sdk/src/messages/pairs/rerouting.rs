@@ -13,13 +13,15 @@
 //!
 //! A delayed copy of the batch still has C as number 3. That is harmless, because the receiver stops at B again.
 
-use super::{BATCH_BYTES, Queued, wrong_state};
+use quorate_layout::messages::{BATCH_MESSAGES_MAX, Misplaced, Pair};
+use quorate_layout::pairs::Queued;
+use quorate_layout::place::{PARTITIONS_MAX, count_before_splits, partition_of_hash};
+
+use super::{BATCH_BYTES, load, message_at, push, wrong_state};
 use crate::context::{Context, ReadContext};
 use crate::error::Result;
-use crate::messages::protocol::{BATCH_MESSAGES_MAX, Misplaced, Pair};
 use crate::messages::records;
 use crate::module::Module;
-use crate::place::PARTITIONS_MAX;
 
 /// A message in the *head* of a pair: the part of the queue up to the last misplaced message.
 struct Waiting {
@@ -41,7 +43,7 @@ pub(super) fn reroute<M: Module>(
 ) -> Result<()> {
     let is_valid = count <= PARTITIONS_MAX
         && (1..=count).contains(&pair.partition)
-        && listed.iter().all(|message| owner_of(message.hash, count) != pair.partition);
+        && listed.iter().all(|message| partition_of_hash(message.hash, count) != pair.partition);
     if !is_valid {
         return Err(wrong_state("the listed messages belong to no other partition".to_owned()));
     }
@@ -85,8 +87,8 @@ fn requeue_head<M: Module>(
     for Waiting { message, body, new_hash } in head {
         if let Some(hash) = new_hash {
             let partition = next_partition(pair.partition, hash, count);
-            let mut target = Pair::load(cx, &pair.service, partition)?;
-            target.push(cx, &Queued { hash, ..message }, &body)?;
+            let mut target = load(cx, &pair.service, partition)?;
+            push(cx, &mut target, &Queued { hash, ..message }, &body)?;
             // The message at which the receiver has stopped is gone, so forget any earlier reason for a stop.
             pair.stopped = None;
         } else {
@@ -113,7 +115,7 @@ fn read_head(
     let mut bytes = 0;
     for offset in 0..pair.waiting.min(limit.min(BATCH_MESSAGES_MAX).into()) {
         let [next, later @ ..] = listed else { break };
-        let message = pair.message_at(cx, offset)?;
+        let message = message_at(cx, pair, offset)?;
         let is_listed = message.mark == next.mark;
         let is_outdated = offset == 0 && !is_listed;
         if is_outdated || bytes >= BATCH_BYTES {
@@ -139,18 +141,13 @@ fn read_head(
 fn next_partition(partition: u32, hash: u32, count: u32) -> u32 {
     // `staying_hash` is one that `partition` never gives away. So `hash` has left as soon as their owners differ.
     let staying_hash = partition - 1;
-    let has_left = |count: u32| owner_of(hash, count) != owner_of(staying_hash, count);
-    // Begin with the smallest count from which doubling leads to `count`: 1 for 8, and 3 for 12.
-    let mut earlier_count = count >> count.trailing_zeros();
+    let has_left =
+        |count: u32| partition_of_hash(hash, count) != partition_of_hash(staying_hash, count);
+    let mut earlier_count = count_before_splits(count);
     while earlier_count < count && !has_left(earlier_count) {
         earlier_count *= 2;
     }
-    owner_of(hash, earlier_count)
-}
-
-/// Returns the partition to which a hash belongs, if there are `count` partitions.
-fn owner_of(hash: u32, count: u32) -> u32 {
-    hash % count + 1
+    partition_of_hash(hash, earlier_count)
 }
 
 #[cfg(test)]

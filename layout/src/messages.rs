@@ -112,7 +112,7 @@ pub struct Position {
 
 impl Position {
     /// Moves past the next message.
-    pub(super) fn advance(&mut self, mark: &str, is_refused: bool) {
+    pub fn advance(&mut self, mark: &str, is_refused: bool) {
         self.number += 1;
         mark.clone_into(&mut self.mark);
         if is_refused {
@@ -207,7 +207,7 @@ impl Receipt {
     ///
     /// Returns `None` if the receiver is behind `after`, has taken different messages since, or has
     /// already forgotten refusals that came after it.
-    pub(super) fn position_at(
+    pub fn position_at(
         &self,
         after: &Position,
         mark_at: impl FnOnce(u64) -> Option<String>,
