@@ -6,7 +6,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use quorate_schema::{Language, Precision, Schema};
+use quorate_generator::{Language, Precision};
+use quorate_schema::Schema;
 use serde::Serialize;
 use tokio::time::Instant;
 
@@ -117,8 +118,7 @@ pub(crate) async fn run(args: &GenerateArgs, options: &GlobalArgs) -> Result {
         }
     };
     let precision = args.precision();
-    let client = schema
-        .client(args.language.into(), precision)
+    let client = quorate_generator::client(&schema, args.language.into(), precision)
         .map_err(|error| CliError::input(error.to_string()))?;
     if precision == Precision::Loose && !args.check {
         warn_of_loose_types(&schema, args.language.into());
@@ -155,7 +155,7 @@ fn is_up_to_date(file: &Path, client: &str) -> bool {
 
 /// Lists the fields whose types a client without `--exact` cannot express.
 fn warn_of_loose_types(schema: &Schema, language: Language) {
-    let loose_fields = schema.loose_places(language);
+    let loose_fields = quorate_generator::loose_places(schema, language);
     let limits = match language {
         Language::TypeScript | Language::React => {
             "a call with an integer above 2^53 fails, and flattened fields are not checked; \

@@ -13,8 +13,8 @@
 //! command gets a `response`, and a query gets an `answer`. Both are called *results*. A `request` goes from the module
 //! to a client. `$defs` has the named types.
 //!
-//! This file parses the JSON into a [`Schema`], and looks things up in it. The rest of the crate generates clients
-//! (`generate`), describes the HTTP API (`openapi`), and finds changes that break clients (`changes`).
+//! This file parses the JSON into a [`Schema`], and looks things up in it. The rest of the crate describes the
+//! HTTP API (`openapi`), and finds changes that break clients (`changes`).
 //!
 //! The two sections below are a reference for the rest of the format.
 //!
@@ -57,8 +57,8 @@
 mod assemble;
 mod changes;
 mod compat;
+mod error_classes;
 mod function_names;
-mod generate;
 mod openapi;
 mod payload_kind;
 mod per_partition;
@@ -78,15 +78,15 @@ use serde_json::Value;
 
 pub use assemble::append;
 pub use changes::{Change, Converter, Impact, Interface};
+pub use error_classes::may_be_python_built_in;
 pub use function_names::{FunctionNames, function_name};
-pub use generate::{Language, Precision};
+pub use payload_kind::{CALL_KINDS, kind_name, result_kind};
 pub use per_partition::PartitionProblem;
 pub use place::{PARTITIONS_MAX, Place};
 pub use quorate_types::{Field, Type, Variant};
 pub use section::SECTION;
+pub use timestamps::TIMESTAMP_DESCRIPTIONS;
 pub use types::{Definition, NamedError};
-
-use crate::payload_kind::{CALL_KINDS, kind_name, result_kind};
 
 /// Longest chain of type names that is followed. The limit stops a type that is defined as itself.
 const NAME_CHAIN_MAX: usize = 16;
@@ -104,8 +104,6 @@ pub enum Error {
     Present,
     #[error("two types are named `{0}`; rename one with #[schemars(rename = \"...\")]")]
     SameName(String),
-    #[error("the module cannot have a typed client: {0}")]
-    NoClient(String),
 }
 
 /// The schema of a module.
@@ -180,6 +178,11 @@ impl Operation<'_> {
     /// Returns true for the operation's name, and for each old name that the module declares.
     pub fn has_name(&self, name: &str) -> bool {
         self.name == name || self.variant.aliases.iter().any(|alias| alias == name)
+    }
+
+    /// Returns true if the partition key is the id of the calling user.
+    pub fn is_keyed_by_user(&self) -> bool {
+        types::is_keyed_by_user(&self.variant.schema)
     }
 }
 
@@ -298,7 +301,7 @@ impl Schema {
     }
 
     /// Returns the named payloads of one kind. The list is empty if their type is not an enum.
-    fn operations_of(&self, kind: PayloadKind) -> Vec<Operation<'_>> {
+    pub fn operations_of(&self, kind: PayloadKind) -> Vec<Operation<'_>> {
         self.operations(self.payload_type(kind))
     }
 
@@ -379,8 +382,13 @@ impl Schema {
         self.operations(results).into_iter().find(|result| result.name == name)
     }
 
+    /// Returns the result types that commands and queries declare, by their kind and name.
+    pub fn declared_results(&self) -> &BTreeMap<(PayloadKind, String), Type> {
+        &self.results
+    }
+
     /// Like [`Self::result_of`], for a command or query of this schema.
-    fn result_variant(
+    pub fn result_variant(
         &self,
         kind: PayloadKind,
         operation: &Operation<'_>,
@@ -390,7 +398,7 @@ impl Schema {
 
     /// Returns the most exact type for the result of a command or query: the type that it declares,
     /// or else the variant that it names, or else the type of all responses or answers.
-    fn result_type(&self, kind: PayloadKind, operation: &Operation<'_>) -> &Type {
+    pub fn result_type(&self, kind: PayloadKind, operation: &Operation<'_>) -> &Type {
         if let Some(declared) = self.results.get(&(kind, operation.name.to_owned())) {
             return declared;
         }
@@ -447,7 +455,7 @@ fn parse_results(document: &Value) -> BTreeMap<(PayloadKind, String), Type> {
 }
 
 /// Percent-encodes a name, so that it is one segment of a URL's path.
-fn path_segment(name: &str) -> String {
+pub fn path_segment(name: &str) -> String {
     let encode = |byte: u8| match byte {
         b'-' | b'.' | b'_' | b'~' | b'0'..=b'9' | b'A'..=b'Z' | b'a'..=b'z' => {
             char::from(byte).to_string()

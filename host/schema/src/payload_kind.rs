@@ -6,11 +6,11 @@
 use quorate_core::module::PayloadKind;
 
 /// The kinds of payloads with which a client calls a module.
-pub(crate) const CALL_KINDS: [PayloadKind; 2] = [PayloadKind::Command, PayloadKind::Query];
+pub const CALL_KINDS: [PayloadKind; 2] = [PayloadKind::Command, PayloadKind::Query];
 
 /// Returns the word for a kind, which is also its key in the JSON of a schema. A schema has no key
 /// `error`, because errors have no common type.
-pub(crate) fn kind_name(kind: PayloadKind) -> &'static str {
+pub fn kind_name(kind: PayloadKind) -> &'static str {
     match kind {
         PayloadKind::Command => "command",
         PayloadKind::Response => "response",
@@ -26,6 +26,6 @@ pub(crate) fn is_sent_by_client(kind: PayloadKind) -> bool {
 }
 
 /// Returns the kind of payload that a command or a query returns.
-pub(crate) fn result_kind(call: PayloadKind) -> PayloadKind {
+pub fn result_kind(call: PayloadKind) -> PayloadKind {
     if call == PayloadKind::Query { PayloadKind::Answer } else { PayloadKind::Response }
 }

@@ -10,7 +10,7 @@ use crate::{Definition, Schema, Type};
 
 /// The descriptions of the timestamp in the Rust library and in the TypeScript library begin with
 /// these sentences. A schema has no other mark for the type, so the sentences never change.
-pub(crate) const TIMESTAMP_DESCRIPTIONS: [&str; 2] = [
+pub const TIMESTAMP_DESCRIPTIONS: [&str; 2] = [
     "Replicated time, in microseconds since the Unix epoch.",
     "A time in microseconds since 1970.",
 ];

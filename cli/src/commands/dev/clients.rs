@@ -11,7 +11,8 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
 
-use quorate_schema::{Language, Precision, Schema};
+use quorate_generator::{Language, Precision};
+use quorate_schema::Schema;
 
 use crate::error::{CliError, Result};
 use crate::library::expects_dates;
@@ -60,7 +61,7 @@ fn write_client(
         None => default_precision,
     };
 
-    let client = schema.client(language, precision);
+    let client = quorate_generator::client(schema, language, precision);
     let client = client.map_err(|error| CliError::input(format!("{name}: {error}")))?;
     if client == old {
         return Ok(ClientUpdate::Unchanged);
@@ -92,7 +93,9 @@ mod tests {
     fn client_keeps_its_precision_and_replaces_no_other_file() {
         let module = include_bytes!("../../../../modules/prebuilt/counter.wasm");
         let schema = Schema::of_module(module).ok().flatten().expect("it has a schema");
-        let client = |precision| schema.client(Language::TypeScript, precision).expect("a client");
+        let client = |precision| {
+            quorate_generator::client(&schema, Language::TypeScript, precision).expect("a client")
+        };
         let directory = tempfile::tempdir().expect("a directory");
         let file = directory.path().join("web/counter.ts");
         let read = || fs::read_to_string(&file).expect("a file");
@@ -113,7 +116,8 @@ mod tests {
         assert_eq!(read(), client(Precision::Loose));
 
         // A `.ts` file with hooks keeps them. A new `.tsx` file gets hooks and dates.
-        let hooks = schema.client(Language::React, Precision::Dates).expect("a client");
+        let hooks = quorate_generator::client(&schema, Language::React, Precision::Dates)
+            .expect("a client");
         fs::write(&file, &hooks).expect("a write");
         assert_eq!(write_client(&file, &schema, Precision::Exact), Ok(ClientUpdate::Unchanged));
         let new = file.with_extension("tsx");

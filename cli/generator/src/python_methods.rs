@@ -13,13 +13,14 @@
 
 use heck::ToUpperCamelCase as _;
 use quorate_core::module::PayloadKind;
+use quorate_schema::{Field, Operation, Type, path_segment};
 
-use super::merge::Form;
-use super::names::Scope;
-use super::python_names::variable_name;
-use super::python_types::{PythonTypes, docstring};
-use super::source_text::quoted;
-use crate::{Field, Operation, Type, path_segment};
+use crate::merge::{Form, merge};
+use crate::names::Scope;
+use crate::python_names::variable_name;
+use crate::python_types::{PythonTypes, docstring};
+use crate::returned;
+use crate::source_text::quoted;
 
 /// The last parameter of each command.
 const IDEMPOTENCY_KEY: &str = "idempotency_key: str | None = None";
@@ -153,7 +154,7 @@ pub(super) fn named_functions(
     let schema = types.schema;
     let mut methods = Vec::new();
     for operation in schema.operations_of(kind) {
-        let returned = schema.returned(kind, &operation);
+        let returned = returned(schema, kind, &operation);
         // `inline` writes a type in Python. If that needs a new `TypedDict`, it is named after the hint.
         let result_hint = format!("{}Result", operation.name.to_upper_camel_case());
         let result = types.inline(returned.ty, &result_hint);
@@ -291,7 +292,7 @@ fn given_entries(optional_entries: &[String], nullable_names: &[String]) -> Stri
 
 /// Returns true if `None` is a value of the type. `merge` returns a [`Form`] for each alternative of the type.
 fn is_nullable(types: &PythonTypes<'_>, ty: &Type) -> bool {
-    types.schema.merge(ty).iter().any(|form| matches!(form.ty, Type::Null | Type::Any))
+    merge(types.schema, ty).iter().any(|form| matches!(form.ty, Type::Null | Type::Any))
 }
 
 /// The argument of a command or query, if it is a single object.
@@ -306,7 +307,7 @@ impl ArgumentObject {
         let own_fields = types.schema.fields(argument)?;
         // `merge` adds the parts from `#[serde(flatten)]`. A flattened enum gives one form for each of its variants,
         // and a single list of parameters cannot express those.
-        let forms = types.schema.merge(argument);
+        let forms = merge(types.schema, argument);
         let with_flattened_parts = match &forms[..] {
             [Form { ty: Type::Object(fields), other_keys }] => {
                 Some(Self { fields: fields.clone(), other_keys: other_keys.clone() })

@@ -17,11 +17,13 @@ use std::fmt::Write as _;
 
 use heck::ToLowerCamelCase as _;
 use quorate_core::module::PayloadKind;
+use quorate_schema::{Field, Operation, Type, path_segment};
 
-use super::names::{Scope, identifier};
-use super::source_text::quoted;
-use super::typescript_types::{TypeScriptTypes, doc_comment};
-use crate::{Field, Operation, Type, path_segment};
+use crate::merge::merge;
+use crate::names::{Scope, identifier};
+use crate::source_text::quoted;
+use crate::typescript_types::{TypeScriptTypes, doc_comment};
+use crate::{key_path_entries, returned};
 
 /// Members that every client has. The method for a command with one of these names ends with `_`.
 const RESERVED_MEMBERS: &[&str] =
@@ -63,7 +65,7 @@ pub(super) fn class_members(types: &TypeScriptTypes<'_>, class: &str, names: &mu
     if !types.schema.jobs.is_empty() {
         text += &workers(types, &names.add("work"));
     }
-    if !types.schema.key_path_entries().is_empty() {
+    if !key_path_entries(types.schema).is_empty() {
         text += &partition_methods(class, names);
     }
     text
@@ -92,7 +94,7 @@ impl Signature {
             let default = if may_be_empty_object(types, argument) { " = {}" } else { "" };
             parameters = format!("{content}: {}{default}, ", types.inline(argument));
         }
-        let returned = types.schema.returned(kind, operation);
+        let returned = returned(types.schema, kind, operation);
         // The class `Quorate` unwraps the result from this variant of the response or answer.
         let variant = match returned.variant {
             Some(name) => quoted(name),
@@ -120,7 +122,7 @@ fn may_be_empty_object(types: &TypeScriptTypes<'_>, ty: &Type) -> bool {
     }
     // `merge` joins the own and the flattened fields into one object, or into one for each variant of a flattened enum.
     // `{}` fits if any of these objects has no required field.
-    let forms = types.schema.merge(ty);
+    let forms = merge(types.schema, ty);
     forms.iter().any(|form| matches!(&form.ty, Type::Object(fields) if are_optional(fields)))
 }
 

@@ -9,8 +9,10 @@
 
 use std::collections::BTreeSet;
 
-use super::children;
-use crate::{Schema, Type};
+use quorate_schema::{Schema, Type};
+
+use crate::merge::try_merge;
+use crate::{children, roots, visit};
 
 /// Maximum depth of nested types, once flattened parts are written out.
 const DEPTH_MAX: usize = 64;
@@ -28,7 +30,7 @@ pub(super) fn check(schema: &Schema) -> Result<(), String> {
 
 fn check_references(schema: &Schema) -> Result<(), String> {
     let mut result = Ok(());
-    schema.visit(&mut |path, ty| {
+    visit(schema, &mut |path, ty| {
         if let Type::Named(name) = ty
             && !schema.types.contains_key(name)
         {
@@ -70,7 +72,7 @@ fn leads_directly_to<'a>(
 }
 
 fn check_sizes(schema: &Schema) -> Result<(), String> {
-    for root in schema.roots() {
+    for root in roots(schema) {
         let mut count = 0;
         if !is_within_limits(schema, root.ty, 0, &mut count) {
             return Err(format!(
@@ -93,7 +95,7 @@ fn is_within_limits(schema: &Schema, ty: &Type, depth: usize, count: &mut usize)
     if !matches!(ty, Type::All(_)) {
         return children(ty).into_iter().all(is_small);
     }
-    let Some(forms) = schema.try_merge(ty) else { return false };
+    let Some(forms) = try_merge(schema, ty) else { return false };
     // `other_keys` is the type of the values in a flattened map, if the form has one.
     forms.iter().all(|form| is_small(&form.ty) && form.other_keys.iter().all(&mut is_small))
 }

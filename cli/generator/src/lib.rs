@@ -21,20 +21,13 @@ mod typescript;
 mod typescript_methods;
 mod typescript_types;
 
-use heck::ToUpperCamelCase as _;
 use quorate_core::module::PayloadKind;
+use quorate_schema::{CALL_KINDS, Definition, Operation, Schema, Type, kind_name};
 
 use self::source_text::{comment_lines, quoted};
-use crate::payload_kind::{CALL_KINDS, kind_name};
-use crate::{Definition, Error, NamedError, Operation, Schema, Type};
 
 /// JavaScript represents all integers up to this one: 2^53 - 1.
 const SAFE_INTEGER_MAX: i128 = (1 << 53) - 1;
-
-/// Classes of the runtimes and of JavaScript that a generated error class must not hide. Names that Python has too,
-/// such as `TypeError`, are not listed, because `error_class` checks Python's built-ins separately.
-const RESERVED_ERROR_CLASSES: [&str; 5] =
-    ["Error", "QuorateError", "AggregateError", "EvalError", "RangeError"];
 
 /// The kinds of payloads that have one type in a schema. Errors are missing, because each has a type of its own.
 /// A command gets a *response*, and a query gets an *answer*. A *request* goes from the module to a client.
@@ -45,6 +38,11 @@ const TYPED_KINDS: [PayloadKind; 5] = [
     PayloadKind::Answer,
     PayloadKind::Request,
 ];
+
+/// The schema has a type or a name that no client can express.
+#[derive(Debug, thiserror::Error)]
+#[error("the module cannot have a typed client: {0}")]
+pub struct NoClient(String);
 
 /// Language of a generated client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -141,108 +139,98 @@ struct Returned<'a> {
     variant: Option<&'a str>,
 }
 
-impl Schema {
-    /// Returns the source of a typed client.
-    ///
-    /// # Errors
-    /// The schema has a type or a name that no client can express.
-    pub fn client(&self, language: Language, precision: Precision) -> Result<String, Error> {
-        check::check(self).map_err(Error::NoClient)?;
-        Ok(match language {
-            Language::TypeScript | Language::React => typescript::client(self, language, precision),
-            Language::Python => python::client(self, precision),
-        })
-    }
+/// Returns the source of a typed client.
+///
+/// # Errors
+/// The schema has a type or a name that no client can express.
+pub fn client(
+    schema: &Schema,
+    language: Language,
+    precision: Precision,
+) -> Result<String, NoClient> {
+    check::check(schema).map_err(NoClient)?;
+    Ok(match language {
+        Language::TypeScript | Language::React => typescript::client(schema, language, precision),
+        Language::Python => python::client(schema, precision),
+    })
+}
 
-    /// Returns the field paths, such as `Job.id`, that get an imprecise type with [`Precision::Loose`].
-    pub fn loose_places(&self, language: Language) -> Vec<String> {
-        let mut paths: Vec<String> = Vec::new();
-        self.visit(&mut |path, ty| {
-            let is_loose = match ty {
-                // A type with flattened parts.
-                Type::All(_) => true,
-                Type::Tuple(_) => language == Language::Python,
-                // Integers in Python have no limit.
-                _ => language != Language::Python && is_wide(ty),
-            };
-            if is_loose && !paths.iter().any(|known| known == path) {
-                paths.push(path.to_owned());
+/// Returns the field paths, such as `Job.id`, that get an imprecise type with [`Precision::Loose`].
+pub fn loose_places(schema: &Schema, language: Language) -> Vec<String> {
+    let mut paths: Vec<String> = Vec::new();
+    visit(schema, &mut |path, ty| {
+        let is_loose = match ty {
+            // A type with flattened parts.
+            Type::All(_) => true,
+            Type::Tuple(_) => language == Language::Python,
+            // Integers in Python have no limit.
+            _ => language != Language::Python && is_wide(ty),
+        };
+        if is_loose && !paths.iter().any(|known| known == path) {
+            paths.push(path.to_owned());
+        }
+    });
+    paths
+}
+
+fn roots(schema: &Schema) -> Vec<Root<'_>> {
+    let mut roots = Vec::new();
+    for kind in TYPED_KINDS {
+        roots.push(Root { name: kind_name(kind), ty: schema.payload_type(kind) });
+    }
+    for (name, definition) in &schema.types {
+        roots.push(Root { name, ty: &definition.ty });
+    }
+    for ((_, name), ty) in schema.declared_results() {
+        roots.push(Root { name, ty });
+    }
+    for error in &schema.errors {
+        roots.push(Root { name: &error.name, ty: &error.fields });
+    }
+    for (name, job) in &schema.jobs {
+        roots.push(Root { name, ty: &job.payload });
+        roots.push(Root { name, ty: &job.result });
+    }
+    roots
+}
+
+/// Calls `visitor` with the field path and the type of everything in the schema, at any depth.
+fn visit(schema: &Schema, visitor: &mut dyn FnMut(&str, &Type)) {
+    for root in roots(schema) {
+        visit_type(root.name, root.ty, visitor);
+    }
+}
+
+/// Returns the type that the generated method for a command or query returns.
+///
+/// If the responses are an enum, a function can name its variant. For example, `add` always responds with
+/// `{"total":5}`, so its method returns just the number. Otherwise the method returns the whole result.
+fn returned<'a>(schema: &'a Schema, kind: PayloadKind, operation: &Operation<'_>) -> Returned<'a> {
+    match schema.result_variant(kind, operation) {
+        Some(result) => {
+            Returned { ty: result.argument.unwrap_or(&Type::Null), variant: Some(result.name) }
+        }
+        None => Returned { ty: schema.result_type(kind, operation), variant: None },
+    }
+}
+
+/// Returns the entries of a map that tells the runtime where each function has its partition key, in a syntax that
+/// is valid in both languages. `"command/pay": ["to", "id"]` means the field `to.id` of the argument, and
+/// `"command/claim": "user"` means the id of the calling user.
+fn key_path_entries(schema: &Schema) -> Vec<String> {
+    let mut entries = Vec::new();
+    for kind in CALL_KINDS {
+        for operation in schema.operations_of(kind) {
+            let function = quoted(&format!("{}/{}", kind_name(kind), operation.name));
+            if operation.is_keyed_by_user() {
+                entries.push(format!("{function}: \"user\""));
+            } else if let Some(path) = &operation.variant.key {
+                let steps: Vec<String> = path.iter().map(|step| quoted(step)).collect();
+                entries.push(format!("{function}: [{}]", steps.join(", ")));
             }
-        });
-        paths
-    }
-
-    fn roots(&self) -> Vec<Root<'_>> {
-        let mut roots = Vec::new();
-        for kind in TYPED_KINDS {
-            roots.push(Root { name: kind_name(kind), ty: self.payload_type(kind) });
-        }
-        for (name, definition) in &self.types {
-            roots.push(Root { name, ty: &definition.ty });
-        }
-        for ((_, name), ty) in &self.results {
-            roots.push(Root { name, ty });
-        }
-        for error in &self.errors {
-            roots.push(Root { name: &error.name, ty: &error.fields });
-        }
-        for (name, job) in &self.jobs {
-            roots.push(Root { name, ty: &job.payload });
-            roots.push(Root { name, ty: &job.result });
-        }
-        roots
-    }
-
-    /// Calls `visitor` with the field path and the type of everything in the schema, at any depth.
-    fn visit(&self, visitor: &mut dyn FnMut(&str, &Type)) {
-        for root in self.roots() {
-            visit_type(root.name, root.ty, visitor);
         }
     }
-
-    /// Returns the type that the generated method for a command or query returns.
-    ///
-    /// If the responses are an enum, a function can name its variant. For example, `add` always responds with
-    /// `{"total":5}`, so its method returns just the number. Otherwise the method returns the whole result.
-    fn returned(&self, kind: PayloadKind, operation: &Operation<'_>) -> Returned<'_> {
-        match self.result_variant(kind, operation) {
-            Some(result) => {
-                Returned { ty: result.argument.unwrap_or(&Type::Null), variant: Some(result.name) }
-            }
-            None => Returned { ty: self.result_type(kind, operation), variant: None },
-        }
-    }
-
-    /// Returns the entries of a map that tells the runtime where each function has its partition key, in a syntax that
-    /// is valid in both languages. `"command/pay": ["to", "id"]` means the field `to.id` of the argument, and
-    /// `"command/claim": "user"` means the id of the calling user.
-    fn key_path_entries(&self) -> Vec<String> {
-        let mut entries = Vec::new();
-        for kind in CALL_KINDS {
-            for operation in self.operations_of(kind) {
-                let function = quoted(&format!("{}/{}", kind_name(kind), operation.name));
-                if crate::types::is_keyed_by_user(&operation.variant.schema) {
-                    entries.push(format!("{function}: \"user\""));
-                } else if let Some(path) = &operation.variant.key {
-                    let steps: Vec<String> = path.iter().map(|step| quoted(step)).collect();
-                    entries.push(format!("{function}: [{}]", steps.join(", ")));
-                }
-            }
-        }
-        entries
-    }
-
-    /// Returns the name for the class of an error. If the plain name would hide a class of either
-    /// language, it gets the module's name as a prefix.
-    pub(crate) fn error_class(&self, error: &NamedError) -> String {
-        let name = error.name.to_upper_camel_case();
-        let class = format!("{}Error", name.strip_suffix("Error").unwrap_or(&name));
-        if python_names::may_be_built_in(&class) || RESERVED_ERROR_CLASSES.contains(&class.as_str())
-        {
-            return self.name.to_upper_camel_case() + &class;
-        }
-        class
-    }
+    entries
 }
 
 /// Calls `visitor` for `ty`, and for all types inside it. Only the field of an object makes the path longer.
@@ -277,10 +265,10 @@ fn is_wide(ty: &Type) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use quorate_schema::TIMESTAMP_DESCRIPTIONS;
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::timestamps::TIMESTAMP_DESCRIPTIONS;
 
     fn schema(command: Value, types: Value) -> Schema {
         let document = json!({
@@ -302,8 +290,8 @@ mod tests {
         } });
         let schema = schema(json!({ "anyOf": [wide, wide] }), json!({ "Job": job }));
         // `tags` has both fields and further keys, so it counts as a type with a flattened map.
-        assert_eq!(schema.loose_places(Language::TypeScript), ["command", "Job.id", "Job.tags"]);
-        assert_eq!(schema.loose_places(Language::Python), ["Job.pair", "Job.tags"]);
+        assert_eq!(loose_places(&schema, Language::TypeScript), ["command", "Job.id", "Job.tags"]);
+        assert_eq!(loose_places(&schema, Language::Python), ["Job.pair", "Job.tags"]);
     }
 
     #[test]
@@ -320,7 +308,8 @@ mod tests {
             (&json!({ "allOf": many }), json!({}), "command is too complex"),
             (&json!({ "enum": ["a", ".."] }), json!({}), "a URL cannot have the name `..`"),
         ] {
-            let client = schema(command.clone(), types).client(Language::Python, Precision::Loose);
+            let client =
+                client(&schema(command.clone(), types), Language::Python, Precision::Loose);
             let error = client.err().map(|error| error.to_string()).unwrap_or_default();
             assert!(error.contains(cause), "{cause}: {error}");
         }
@@ -349,7 +338,7 @@ mod tests {
                 (Language::Python, Precision::Exact, "Time: TypeAlias = \"int", "Alias = \"int"),
                 (Language::Python, Precision::Dates, "Time: TypeAlias = _date", "Alias = \"int"),
             ] {
-                let client = schema.client(language, precision).expect("it has a client");
+                let client = crate::client(&schema, language, precision).expect("it has a client");
                 assert!(client.contains(time) && client.contains(own), "{time}");
                 // Only a client with dates tells its runtime to convert this type.
                 assert_eq!(client.contains("\"#Time\": \"date\""), precision == Precision::Dates);
@@ -366,7 +355,8 @@ mod tests {
             (Language::TypeScript, "  live(options?: Options)", "  live_(query: "),
             (Language::Python, "def live(\n        self,\n        *,", "def live_("),
         ] {
-            let client = schema.client(language, Precision::Loose).expect("it has a client");
+            let client =
+                crate::client(&schema, language, Precision::Loose).expect("it has a client");
             assert!(client.contains(command) && client.contains(query), "{language:?}");
         }
     }
@@ -390,13 +380,15 @@ mod tests {
             ),
             (Language::Python, "def partition(self, number", "def partitions_(self) -> list[Self]"),
         ] {
-            let client = keyed.client(language, Precision::Exact).expect("it has a client");
+            let client =
+                crate::client(&keyed, language, Precision::Exact).expect("it has a client");
             for expected in
                 [one, all, r#""command/pay": ["to", "id"],"#, r#""command/partitions": [],"#]
             {
                 assert!(client.contains(expected), "{expected}");
             }
-            let client = plain.client(language, Precision::Exact).expect("it has a client");
+            let client =
+                crate::client(&plain, language, Precision::Exact).expect("it has a client");
             assert!(!client.contains(one), "{language:?}");
         }
     }
@@ -421,7 +413,8 @@ mod tests {
                 "self._work(\"send-mails\", handler, concurrency, has_result=False)",
             ),
         ] {
-            let client = schema.client(language, Precision::Exact).expect("it has a client");
+            let client =
+                crate::client(&schema, language, Precision::Exact).expect("it has a client");
             assert!(client.contains(expected), "{expected}");
         }
     }

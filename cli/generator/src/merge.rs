@@ -4,7 +4,7 @@
 //! For example, a struct with the field `id` and a flattened enum with the variants `a` and `b` has
 //! two *forms*: `{id, a}` and `{id, b}`.
 
-use crate::{Field, Schema, Type};
+use quorate_schema::{Field, Schema, Type};
 
 /// Maximum number of forms of one type. Each flattened enum multiplies their number.
 const FORMS_MAX: usize = 1024;
@@ -24,38 +24,36 @@ impl Form {
     }
 }
 
-impl Schema {
-    /// Returns the forms of a type. The schema must have passed [`check`](super::check::check).
-    pub(super) fn merge(&self, ty: &Type) -> Vec<Form> {
-        self.try_merge(ty).unwrap_or_default()
-    }
+/// Returns the forms of a type. The schema must have passed [`check`](crate::check::check).
+pub(super) fn merge(schema: &Schema, ty: &Type) -> Vec<Form> {
+    try_merge(schema, ty).unwrap_or_default()
+}
 
-    /// Like [`Self::merge`], but returns `None` if there are too many forms, or a name is undefined. The caller must
-    /// have checked that no type is its own variant, or the recursion would not end.
-    pub(super) fn try_merge(&self, ty: &Type) -> Option<Vec<Form>> {
-        match ty {
-            Type::Named(name) => self.try_merge(&self.types.get(name)?.ty),
-            Type::OneOf(variants) => {
-                let mut forms = Vec::new();
-                for variant in variants {
-                    forms.extend(self.try_merge(&variant.ty)?);
-                }
-                Some(forms)
+/// Like [`merge`], but returns `None` if there are too many forms, or a name is undefined. The caller must
+/// have checked that no type is its own variant, or the recursion would not end.
+pub(super) fn try_merge(schema: &Schema, ty: &Type) -> Option<Vec<Form>> {
+    match ty {
+        Type::Named(name) => try_merge(schema, &schema.types.get(name)?.ty),
+        Type::OneOf(variants) => {
+            let mut forms = Vec::new();
+            for variant in variants {
+                forms.extend(try_merge(schema, &variant.ty)?);
             }
-            Type::All(parts) => {
-                // `Any` is the neutral start: joining it with a form gives that form.
-                let mut forms = vec![Form::plain(Type::Any)];
-                for part in parts {
-                    let part_forms = self.try_merge(part)?;
-                    if forms.len() * part_forms.len() > FORMS_MAX {
-                        return None;
-                    }
-                    forms = join_all(&forms, &part_forms);
-                }
-                Some(forms)
-            }
-            other => Some(vec![Form::plain(other.clone())]),
+            Some(forms)
         }
+        Type::All(parts) => {
+            // `Any` is the neutral start: joining it with a form gives that form.
+            let mut forms = vec![Form::plain(Type::Any)];
+            for part in parts {
+                let part_forms = try_merge(schema, part)?;
+                if forms.len() * part_forms.len() > FORMS_MAX {
+                    return None;
+                }
+                forms = join_all(&forms, &part_forms);
+            }
+            Some(forms)
+        }
+        other => Some(vec![Form::plain(other.clone())]),
     }
 }
 

@@ -4,11 +4,11 @@
 //! A runtime looks these up in the *shape* of a value. `JsonShape` in `client-ts/src/shapes.ts` describes
 //! the format of a shape. The runtime is the part of a generated client that all modules share.
 
-use super::merge::Form;
-use super::source_text::quoted;
-use super::{Language, Precision, TYPED_KINDS, is_wide};
-use crate::payload_kind::{CALL_KINDS, kind_name, result_kind};
-use crate::{Field, Schema, Type, path_segment};
+use quorate_schema::{CALL_KINDS, Field, Schema, Type, kind_name, path_segment, result_kind};
+
+use crate::merge::{Form, merge};
+use crate::source_text::quoted;
+use crate::{Language, Precision, TYPED_KINDS, is_wide};
 
 /// Returns the entries of the table, each as `"KEY": SHAPE`. These are the keys:
 ///
@@ -44,7 +44,7 @@ pub(super) fn entries(schema: &Schema, language: Language, precision: Precision)
             }
         }
     }
-    for ((kind, name), result) in &schema.results {
+    for ((kind, name), result) in schema.declared_results() {
         let key = format!("{}/{}", kind_name(result_kind(*kind)), path_segment(name));
         add(&key, shapes.of(result));
     }
@@ -107,7 +107,7 @@ impl Shapes<'_> {
             }
             Type::All(_) => {
                 // The type has parts from `#[serde(flatten)]`. Its *forms* are the plain objects that it can be.
-                let forms = self.schema.merge(ty);
+                let forms = merge(self.schema, ty);
                 compound("union", forms.iter().map(|form| self.of_form(form)))
             }
         }

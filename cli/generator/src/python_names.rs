@@ -5,10 +5,10 @@
 //! must then import it by the new name, so adding a name to one of these lists can break them.
 
 use heck::ToSnakeCase as _;
+use quorate_schema::{Schema, Type};
 
-use super::names::{Delimiters, Scope, identifier, is_identifier};
-use super::runtime;
-use crate::{Schema, Type};
+use crate::names::{Delimiters, Scope, identifier, is_identifier};
+use crate::{runtime, visit};
 
 /// Names that only the runtime of an earlier release used. A module's type `Iterator` is still generated as
 /// `Iterator_`, because existing programs import it under that name.
@@ -28,17 +28,6 @@ const KEYWORDS: &[&str] = &[
 const RUNTIME_GLOBALS: &str = "abc annotations asyncio contextlib copy final functools http io json \
     os socket ssl time urllib uuid weakref all any bytes classmethod enumerate isinstance iter len max \
     min next object property repr set super tuple type";
-/// The built-in exceptions of Python, without the suffix `Error`.
-const BUILT_IN_ERRORS: &str = "Arithmetic Assertion Attribute BlockingIO BrokenPipe Buffer \
-    ChildProcess Connection ConnectionAborted ConnectionRefused ConnectionReset EOF \
-    Environment FileExists FileNotFound FloatingPoint IO Import Indentation \
-    Index Interrupted IsADirectory Key Lookup Memory ModuleNotFound Name \
-    NotADirectory NotImplemented OS Overflow Permission ProcessLookup Recursion \
-    Reference Runtime Syntax System Tab Timeout Type UnboundLocal Unicode \
-    UnicodeDecode UnicodeEncode UnicodeTranslate Value ZeroDivision";
-/// The suffixes of the other built-in exceptions.
-const BUILT_IN_SUFFIXES: [&str; 6] =
-    ["Warning", "Exception", "ExceptionGroup", "Exit", "Iteration", "Interrupt"];
 const COMMENTS_AND_STRINGS: &[Delimiters] = &[
     Delimiters { start: "\"\"\"", end: "\"\"\"" },
     Delimiters { start: "#", end: "\n" },
@@ -85,7 +74,7 @@ pub(super) fn taken_for_types(schema: &Schema) -> Scope {
     scope.reserve("extra");
     // The other methods and parameters are named after the module's commands, queries and arguments. In the schema,
     // each of these is a constant, as in `"reset"`, or a field, as in `{"add":{"amount":5}}`.
-    schema.visit(&mut |_, ty| match ty {
+    visit(schema, &mut |_, ty| match ty {
         Type::Constant(name) => scope.reserve(&variable_name(name)),
         Type::Object(fields) => {
             for field in fields {
@@ -107,18 +96,6 @@ fn runtime_names() -> Scope {
         scope.reserve(name);
     }
     scope
-}
-
-/// Returns true if a generated class with this name could hide a built-in of Python, such as `KeyError`. To be safe,
-/// any name that begins in lower case counts as a built-in.
-pub(super) fn may_be_built_in(name: &str) -> bool {
-    let is_built_in_error = name
-        .strip_suffix("Error")
-        .is_some_and(|stem| BUILT_IN_ERRORS.split(' ').any(|known| known == stem));
-    is_built_in_error
-        || name.starts_with(|char: char| char.is_ascii_lowercase())
-        || ["Ellipsis", "NotImplemented"].contains(&name)
-        || BUILT_IN_SUFFIXES.iter().any(|suffix| name.ends_with(suffix))
 }
 
 /// Returns true if a class can have an attribute with exactly this name. Python mangles a name that begins with `__`.

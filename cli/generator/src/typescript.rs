@@ -9,14 +9,14 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use heck::ToUpperCamelCase as _;
+use quorate_schema::Schema;
 
-use super::names::{Delimiters, Scope, identifier};
-use super::runtime::{self, fill, fill_table};
-use super::source_text::table_body;
-use super::typescript_methods::class_members;
-use super::typescript_types::{Declared, TypeScriptTypes, doc_comment};
-use super::{Language, Precision, heading, shapes};
-use crate::Schema;
+use crate::names::{Delimiters, Scope, identifier};
+use crate::runtime::{self, fill, fill_table};
+use crate::source_text::table_body;
+use crate::typescript_methods::class_members;
+use crate::typescript_types::{Declared, TypeScriptTypes, doc_comment};
+use crate::{Language, Precision, heading, key_path_entries, shapes};
 
 /// Names under which no type of the module is exported. Here even the public name gets the `_`, so programs import the
 /// module's type `Error` as `Error_`.
@@ -121,7 +121,7 @@ fn class_name(schema: &Schema) -> String {
 fn fill_in_types(runtime: &str, schema: &Schema, precision: Precision) -> String {
     let exact = format!("EXACT: boolean = {}", precision.is_exact());
     let shapes = table_body(&shapes::entries(schema, Language::TypeScript, precision), "  ");
-    let key_paths = table_body(&schema.key_path_entries(), "  ");
+    let key_paths = table_body(&key_path_entries(schema), "  ");
     let runtime = fill(runtime, "EXACT: boolean = false", &exact);
     let runtime = fill_table(&runtime, "SHAPES: Record<string, JsonShape> = {", &shapes);
     let kinds = table_body(shapes::request_kinds(schema).as_slice(), "  ");

@@ -12,15 +12,15 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use heck::ToUpperCamelCase as _;
-
-use super::Precision;
-use super::merge::Form;
-use super::names::Scope;
-use super::python_names::{
-    NEVER, TUPLE, is_attribute_name, may_be_built_in, taken_for_types, type_name,
+use quorate_schema::{
+    Definition, Field, NamedError, Schema, Type, Variant, may_be_python_built_in,
 };
-use super::source_text::{comment_lines, quoted, union};
-use crate::{Definition, Field, NamedError, Schema, Type, Variant};
+
+use crate::Precision;
+use crate::merge::{Form, merge};
+use crate::names::Scope;
+use crate::python_names::{NEVER, TUPLE, is_attribute_name, taken_for_types, type_name};
+use crate::source_text::{comment_lines, quoted, union};
 
 pub(super) struct PythonTypes<'a> {
     pub(super) schema: &'a Schema,
@@ -46,7 +46,7 @@ impl<'a> PythonTypes<'a> {
         }
         let mut aliases = BTreeMap::new();
         for name in names.values() {
-            if may_be_built_in(name) {
+            if may_be_python_built_in(name) {
                 aliases.insert(name.clone(), top_level.add(format!("_{name}")));
             }
         }
@@ -177,7 +177,7 @@ impl<'a> PythonTypes<'a> {
             }
             // This type has flattened parts. `merge` lists the plain objects that it can be, its *forms*.
             Type::All(_) if is_exact => {
-                let forms = self.schema.merge(ty);
+                let forms = merge(self.schema, ty);
                 any_of(forms.iter().map(|form| self.form(form, name_hint)))
             }
             Type::All(_) => self.inline(ty.outline(), name_hint),

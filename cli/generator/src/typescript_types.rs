@@ -9,10 +9,12 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use super::names::is_identifier;
-use super::source_text::{comment_lines, quoted, union};
-use super::{Precision, is_wide};
-use crate::{Field, Schema, Type};
+use quorate_schema::{Field, Schema, Type};
+
+use crate::merge::merge;
+use crate::names::is_identifier;
+use crate::source_text::{comment_lines, quoted, union};
+use crate::{Precision, is_wide};
 
 /// A type or class at the top level of the generated file.
 pub(super) struct Declared {
@@ -101,7 +103,7 @@ impl TypeScriptTypes<'_> {
     /// For example, a struct with a flattened enum has one form for each variant, with the fields of both.
     fn flattened(&self, ty: &Type) -> String {
         let mut alternatives = Vec::new();
-        for form in self.schema.merge(ty) {
+        for form in merge(self.schema, ty) {
             alternatives.push(match &form.ty {
                 Type::Object(fields) => self.object(fields, form.other_keys.as_ref()),
                 other => self.inline(other),

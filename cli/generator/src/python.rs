@@ -13,17 +13,17 @@ use std::fmt::Write as _;
 
 use heck::ToUpperCamelCase as _;
 use quorate_core::module::PayloadKind;
+use quorate_schema::{Schema, Type};
 
-use super::names::Scope;
-use super::python_methods::{
+use crate::names::Scope;
+use crate::python_methods::{
     Method, RuntimeMethod, Style, WorkerMethod, named_functions, unnamed_command, unnamed_query,
 };
-use super::python_names::{PROPERTY, imports_for};
-use super::python_types::{PythonTypes, docstring};
-use super::runtime::{self, fill, fill_table};
-use super::source_text::{quoted, table_body};
-use super::{Language, Precision, heading, shapes};
-use crate::{Schema, Type};
+use crate::python_names::{PROPERTY, imports_for};
+use crate::python_types::{PythonTypes, docstring};
+use crate::runtime::{self, fill, fill_table};
+use crate::source_text::{quoted, table_body};
+use crate::{Language, Precision, heading, key_path_entries, shapes, visit};
 
 /// Returns the source of the client. `precision` has the flags `--exact` and `--dates` of `quorate generate`. With the
 /// first, a tuple is a Python tuple instead of a list. With the second, a timestamp is a `datetime`, not an integer.
@@ -50,7 +50,7 @@ pub(super) fn client(schema: &Schema, precision: Precision) -> String {
 /// Fills the tables in the runtime's source. `_KEY_PATHS` says for each function which argument selects the partition
 /// (its *partition key*). `_SHAPES` describes the module's types, and is filled only if values must be converted.
 fn fill_in_types(runtime: &str, schema: &Schema, precision: Precision) -> String {
-    let key_paths = table_body(&schema.key_path_entries(), "    ");
+    let key_paths = table_body(&key_path_entries(schema), "    ");
     let runtime = fill_table(runtime, "_KEY_PATHS: dict[str, list[str] | str] = {", &key_paths);
     let kinds = table_body(shapes::request_kinds(schema).as_slice(), "    ");
     let runtime = fill_table(&runtime, "_REQUEST_KINDS: dict[str, list[str]] = {", &kinds);
@@ -65,7 +65,7 @@ fn fill_in_types(runtime: &str, schema: &Schema, precision: Precision) -> String
 /// for a tuple, and an integer for a date. `precision` says whether the client promises these two types.
 fn needs_shapes(schema: &Schema, precision: Precision) -> bool {
     let mut has_tuples = false;
-    schema.visit(&mut |_, ty| has_tuples |= matches!(ty, Type::Tuple(_)));
+    visit(schema, &mut |_, ty| has_tuples |= matches!(ty, Type::Tuple(_)));
     let has_dates = schema.types.values().any(|definition| precision.is_date(definition));
     has_dates || (has_tuples && precision.is_exact())
 }
@@ -146,7 +146,7 @@ impl ClientClass {
         } else {
             Some(Workers { property: member_names.add("work"), methods: WorkerMethod::all(types) })
         };
-        let partition_methods = if schema.key_path_entries().is_empty() {
+        let partition_methods = if key_path_entries(schema).is_empty() {
             None
         } else {
             Some(PartitionMethods::named_in(&mut member_names))

@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 
 macro_rules! sources {
     ($directory:literal: $($file:literal),+ $(,)?) => {
-        &[$(include_str!(concat!("../../../../", $directory, "/", $file))),+]
+        &[$(include_str!(concat!("../../../", $directory, "/", $file))),+]
     };
 }
 
