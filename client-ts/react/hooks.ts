@@ -24,6 +24,7 @@ import {
   type QuorateSource,
   QuorateStore,
 } from "../src/store.ts";
+import type { QuorateStoreOptions } from "../src/store-owner.ts";
 
 interface QuorateCommandState {
   readonly isPending: boolean;
@@ -46,7 +47,7 @@ const NO_CALLS: QuorateCommandState = { isPending: false, error: undefined };
 /** The state of `useConnection` on a server. */
 const NO_CONNECTION = { isConnected: undefined };
 /**
- * All users that the providers of this page have had. A provider without `user` may have any user, so it
+ * All users that the providers of this page have had. A provider that names no user may have any user, so it
  * adds a symbol of its own. The set stays empty on a server.
  */
 const PAGE_USERS = new Set<string | null | undefined | symbol>();
@@ -54,15 +55,16 @@ const PAGE_USERS = new Set<string | null | undefined | symbol>();
 const FirstUserContext = React.createContext(false);
 const StoreContext = React.createContext<QuorateStore | undefined>(undefined);
 
-/** Gives the hooks their client. If `user` changes, all answers are dropped and asked for again. */
-function QuorateProvider(props: {
-  client: Quorate<never, unknown>;
-  user?: string | null | undefined;
-  children?: React.ReactNode;
-}): React.ReactElement {
+/** Gives the hooks their client. If the user changes, all answers are dropped and asked for again. */
+function QuorateProvider(
+  props: QuorateStoreOptions & { client: Quorate<never, unknown>; children?: React.ReactNode },
+): React.ReactElement {
   "use no memo";
-  const { client, user, children } = props;
-  const store = React.useMemo(() => new QuorateStore(client, { user }), [client, user]);
+  const { client, userId, user, children } = props;
+  const store = React.useMemo(
+    () => new QuorateStore(client, { userId, user }),
+    [client, userId, user],
+  );
   React.useEffect(() => {
     // Strict mode runs this effect again after its cleanup. A listener reopens the store.
     const unsubscribe = store.connection.subscribe(() => {});
@@ -77,11 +79,12 @@ function QuorateProvider(props: {
 }
 
 /** Returns false for good once the user or the client of a provider has changed. */
-function useIsFirstUser(props: { client: object; user?: string | null | undefined }): boolean {
+function useIsFirstUser(props: QuorateStoreOptions & { client: object }): boolean {
   "use no memo";
-  const { client, user } = props;
+  const { client } = props;
+  const user = props.userId === undefined ? props.user : props.userId;
   const [unnamed] = React.useState(() => Symbol());
-  const pageUser = "user" in props ? user : unnamed;
+  const pageUser = "userId" in props || "user" in props ? user : unnamed;
   React.useEffect(() => {
     PAGE_USERS.add(pageUser);
   }, [pageUser]);

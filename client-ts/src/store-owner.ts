@@ -1,11 +1,10 @@
 // Keeps the commands of a store (`store.ts`) from running as the next user.
 //
-// A store belongs to one user, and the program closes it when the user changes. The store learns its user
-// from the results of the token function. If that function is asynchronous, even its first result may be
-// the next user's token, and may arrive just before the program closes the store.
+// A command runs only as the user whom its store knew when the command was made. The program says who that
+// is with `userId`. Without it, the store learns its user from the results of the token function. But a
+// result that arrives after the command was made may be the next user's token, however soon it arrives.
 
 import { harmlessFailure } from "./errors.ts";
-import { sleep } from "./platform.ts";
 import {
   type ClientTokens,
   mentionsUser,
@@ -15,36 +14,37 @@ import {
   userOf,
 } from "./tokens.ts";
 
-/** Time that a program gets to close a store after the next user's token has arrived, in milliseconds. */
-const STORE_CLOSING_TIME = 100;
-/** A token that takes longer than this may come from a new sign-in, in milliseconds. */
-const SIGN_IN_TIME_MIN = 1_000;
+/** The user to whom a store belongs. `null` stands for a visitor, who has not signed in. */
+interface QuorateStoreOptions {
+  /** The user's id, which is the claim `sub` of their tokens. */
+  userId?: string | null | undefined;
+  /** Any name of the user, for a program that does not know the id. */
+  user?: string | null | undefined;
+}
 
 class StoreOwner {
   isClosed = false;
   private readonly tokens: ClientTokens;
-  /** The user as the program names them. This need not be the id in the token. */
-  private readonly namedUser: string | null | undefined;
+  private readonly id: string | null | undefined;
+  /** The id, or else the program's name for the user. */
+  private readonly name: string | null | undefined;
   /** The last token that `learn` has seen. At first, this may be the previous user's token. */
   private seen: ClientTokens["newest"];
-  /** The user of the newest token. */
-  private user: string | undefined;
-  /** The first token. It is *certain* if it cannot be that of the next user. */
-  private first:
-    | { token: string; isCertain: boolean; isOwn: boolean | Promise<boolean> }
-    | undefined;
+  /** The first token that has arrived while the store was open. A named store waits for one with a user. */
+  private first: ClientTokens["newest"];
   private hasAskedForToken = false;
 
-  constructor(tokens: ClientTokens, namedUser: string | null | undefined) {
+  constructor(tokens: ClientTokens, { userId, user }: QuorateStoreOptions) {
     this.tokens = tokens;
-    this.namedUser = namedUser;
+    this.id = userId;
+    this.name = userId === undefined ? user : userId;
     this.seen = tokens.newest;
   }
 
-  /** Also asks for a token, so that it is known before the first command of a named user. */
+  /** A store that has only a name also asks for a token, to know its user before the first command. */
   open(): void {
     this.isClosed = false;
-    if (typeof this.namedUser !== "string" || this.hasAskedForToken) return;
+    if (typeof this.name !== "string" || this.id !== undefined || this.hasAskedForToken) return;
     this.hasAskedForToken = true;
     const learn = () => this.learn();
     void Promise.resolve(this.tokens.current({ wasRefused: false })).then(learn, learn);
@@ -54,38 +54,53 @@ class StoreOwner {
   learn(): void {
     const { newest } = this.tokens;
     if (this.isClosed || newest === undefined || newest === this.seen) return;
-    const { token, wasAwaited } = newest;
     this.seen = newest;
-    this.user = userOf(token);
-    if (this.first !== undefined) return;
-    const isCertain = !wasAwaited || this.user === undefined || mentionsUser(token, this.namedUser);
-    const isOwn = isCertain || sleep(STORE_CLOSING_TIME, undefined).then(() => !this.isClosed);
-    this.first = { token, isCertain, isOwn };
+    if (typeof this.name !== "string" || userOf(newest.token) !== undefined) this.first ??= newest;
   }
 
-  /** Returns the check for a command that begins now. */
-  newTokenCheck(): TokenCheck {
-    this.learn();
-    const user = this.isClosed ? undefined : this.user;
-    const beganAt = Date.now();
-    let awaitsFirstToken = this.first === undefined;
-    return async (token) => {
-      const mayFollowSignIn = awaitsFirstToken && Date.now() - beganAt > SIGN_IN_TIME_MIN;
-      awaitsFirstToken = false;
+  /** Runs `begin`, which makes a command. It gets the check for all tokens of that command. */
+  withTokenCheck<T>(begin: (check: TokenCheck) => T): T {
+    let user = this.knownUser();
+    const hasVisitorToken = this.first !== undefined && this.seen?.token === "visitor";
+    const isVisitor = this.name === null || (this.name === undefined && hasVisitorToken);
+    // A visitor may sign in for a command.
+    const maySignIn = isVisitor && !this.isClosed;
+    const result = begin((token) => {
       this.learn();
       if (user !== undefined) return requireUser(token, user);
-      const { first } = this;
-      // A store that was closed before it knew its user sends nothing.
-      if (first === undefined || !(await first.isOwn)) return requireUser(token, undefined);
-      if (mayFollowSignIn && !first.isCertain && typeof this.namedUser === "string") {
-        const message = `the command was made for the user ${this.namedUser}, but the token has a different id`;
-        throw harmlessFailure("other-user", message, "call");
-      }
-      // A visitor may sign in for a command.
-      if (!this.isClosed && userOf(first.token) === undefined) return token;
-      return requireSameUser(token, first.token);
-    };
+      return maySignIn ? token : this.checkWithoutUser(token);
+    });
+    // A token function that is not asynchronous has returned by now.
+    user ??= this.knownUser();
+    return result;
+  }
+
+  private knownUser(): string | undefined {
+    if (typeof this.id === "string") return this.id;
+    this.learn();
+    const { first, seen } = this;
+    if (first === undefined) return undefined;
+    // A store without a name follows the token function until it is closed.
+    if (typeof this.name !== "string")
+      return userOf((this.isClosed ? first : (seen ?? first)).token);
+    // The program may have closed the store because this very token is the next user's.
+    const isDoubtful = this.isClosed && first.wasAwaited && !mentionsUser(first.token, this.name);
+    return isDoubtful ? undefined : userOf(first.token);
+  }
+
+  /** Checks the token of a command that was made before the store knew its user. */
+  private checkWithoutUser(token: string): string {
+    if (typeof this.name === "string") {
+      const isSecretOfClient = userOf(token) === undefined && token !== "visitor";
+      if (isSecretOfClient || mentionsUser(token, this.name)) return token;
+      const message = `the token may not be that of ${this.name}; pass the id in the token as \`userId\``;
+      throw harmlessFailure("other-user", message, "call");
+    }
+    // A store without a name belongs to the user of its first token. If it was closed earlier, it has none.
+    if (this.first === undefined) return requireUser(token, undefined);
+    if (!this.isClosed && userOf(this.first.token) === undefined) return token;
+    return requireSameUser(token, this.first.token);
   }
 }
 
-export { StoreOwner };
+export { type QuorateStoreOptions, StoreOwner };

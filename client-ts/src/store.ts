@@ -26,7 +26,7 @@ import { RoutedSubscription, SUBSCRIPTIONS } from "./live-routing.ts";
 import type { PartitionClient } from "./partitions.ts";
 import { CallRoute, keyOfCall } from "./routes.ts";
 import type { PartitionScope } from "./scopes.ts";
-import { StoreOwner } from "./store-owner.ts";
+import { type QuorateStoreOptions, StoreOwner } from "./store-owner.ts";
 import type { TokenCheck } from "./tokens.ts";
 
 /** Time for which an entry outlasts its last listener, in milliseconds. */
@@ -99,14 +99,10 @@ class QuorateStore {
   private readonly lists = new Map<{ isChanging: boolean }, CallRoute>();
   private readonly owner: StoreOwner;
 
-  /** `user` is the id of the user to whom the store belongs, or `null` for a visitor. */
-  constructor(
-    client: Quorate<never, unknown>,
-    { user }: { user?: string | null | undefined } = {},
-  ) {
+  constructor(client: Quorate<never, unknown>, options: QuorateStoreOptions = {}) {
     this.client = client;
     this.scope = (client as unknown as { $scope: PartitionScope }).$scope;
-    this.owner = new StoreOwner(this.scope.tokens, user);
+    this.owner = new StoreOwner(this.scope.tokens, options);
     const start = () => ({ read: () => this.readConnection(), stop() {} });
     this.connection = this.source("connection", { isConnected: undefined }, start);
   }
@@ -163,15 +159,16 @@ class QuorateStore {
     command: (...parts: Parts) => Promise<Result>,
     ...parts: Parts
   ): Promise<Result> {
-    const check = this.owner.newTokenCheck();
-    const { standIn, effect } = this.standInFor(command, check);
-    // `command` may be a function of the program, which calls the client without the stand-in.
-    const begin = () => command.apply(standIn, parts);
     const { tokens } = this.scope;
-    const running = this.isGenerated(command)
-      ? tokens.withCheck(check, begin)
-      : tokens.withLastingCheck(check, begin);
-    this.owner.learn();
+    const { running, effect } = this.owner.withTokenCheck((check) => {
+      const { standIn, effect } = this.standInFor(command, check);
+      // `command` may be a function of the program, which calls the client without the stand-in.
+      const begin = () => command.apply(standIn, parts);
+      const running = this.isGenerated(command)
+        ? tokens.withCheck(check, begin)
+        : tokens.withLastingCheck(check, begin);
+      return { running, effect };
+    });
     const result = await running;
     const partitions = effect.partitions ?? this.scope.partitions();
     await Promise.all(partitions.map(({ live }) => this.waitForIndex(live, effect.index)));

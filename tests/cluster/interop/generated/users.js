@@ -61,28 +61,79 @@ test("a closed store does not replace a refused token with that of the next user
   same(sent, ["expired"]);
 });
 
-test("the next user's token arrives just before the store is closed", async (context) => {
-  const { counter, store, sent } = connect(context, async () => "dev:bob");
-  setTimeout(() => store.close());
+for (const owner of [{ userId: "ann" }, { user: "ann" }]) {
+  test(`the first token of ${JSON.stringify(owner)} is the next user's, and the store stays open`, async (context) => {
+    const { counter, sent } = connect(context, async () => "dev:bob");
+    const store = new QuorateStore(counter, owner);
+    await rejects(store.run(counter.add, 1), REFUSED);
+    store.close();
+    await rejects(store.run(counter.add, 1), REFUSED);
+    same(sent, []);
+  });
+
+  test(`the store of ${JSON.stringify(owner)} does not follow the next user`, async (context) => {
+    let token = "dev:ann";
+    const { counter, sent } = connect(context, async () => token);
+    const store = new QuorateStore(counter, owner);
+    await store.run(counter.add, 1);
+    token = "dev:bob";
+    await counter.query();
+    await rejects(store.run(counter.add, 1), REFUSED);
+    same(sent, ["dev:ann", "dev:bob"]);
+  });
+
+  test(`a command of ${JSON.stringify(owner)} gets its first token after the store is closed`, async (context) => {
+    const { counter, sent } = connect(context, async () => "dev:ann");
+    const store = new QuorateStore(counter, owner);
+    const command = store.run(counter.add, 1);
+    store.close();
+    await command;
+    same(sent, ["dev:ann"]);
+  });
+}
+
+test("a store with a user's id never sends as anybody else", async (context) => {
+  let token = `header.${btoa('{"sub":"bob","manager":"ann"}')}.signature`;
+  const { counter, sent } = connect(context, async () => token);
+  const store = new QuorateStore(counter, { userId: "ann" });
   await rejects(store.run(counter.add, 1), REFUSED);
   await rejects(store.run(counter.add, 1), REFUSED);
-  same(sent, []);
+  await rejects(store.run(() => Promise.resolve().then(() => counter.add(1))), REFUSED);
+  token = "dev:ann";
+  await store.run(counter.add, 1);
+  same(sent, ["dev:ann"]);
 });
 
-test("an open store compares its first token with the user that the program names", async (context) => {
+test("a store with another name for its user needs the name in the token, or an earlier token", async (context) => {
   const bob = `header.${btoa('{"sub":"bob","name":"Bob B."}')}.signature`;
-  context.mock.timers.enable({ apis: ["Date"], now: Date.now() });
-  let delay = 2_000;
-  const { counter, sent } = connect(context, async () => {
-    context.mock.timers.tick(delay);
-    return bob;
-  });
-  const addAs = (user) => new QuorateStore(counter, { user }).run(counter.add, 1);
-  await rejects(addAs("ann"), REFUSED);
-  for (const user of ["bob", "Bob B.", null]) await addAs(user);
-  delay = 200;
-  await addAs("any name, if the token is quick");
+  const { counter, sent } = connect(context, async () => bob);
+  for (const user of ["bob", "Bob B.", undefined]) await new QuorateStore(counter, { user }).run(counter.add, 1);
+  const store = new QuorateStore(counter, { user: "customer 7" });
+  await rejects(store.run(counter.add, 1), REFUSED);
+  // The user is known now, also for a command right before the store is closed.
+  const command = store.run(counter.add, 1);
+  store.close();
+  await command;
   same(sent, [bob, bob, bob, bob]);
+});
+
+test("a token that needs no waiting is that of the user who makes the command", async (context) => {
+  const { counter, sent } = connect(context, () => "dev:bob");
+  const store = new QuorateStore(counter, { user: "customer 7" });
+  await store.run(counter.add, 1);
+  store.close();
+  await store.run(counter.add, 1);
+  same(sent, ["dev:bob", "dev:bob"]);
+});
+
+test("a visitor's command waits for the sign-in that closes its store", async (context) => {
+  const { counter, sent } = connect(context, async () => "dev:ann");
+  const store = new QuorateStore(counter, { userId: null });
+  const command = store.run(counter.add, 1);
+  store.close();
+  await command;
+  await rejects(store.run(counter.add, 1), REFUSED);
+  same(sent, ["dev:ann"]);
 });
 
 test("a function may let a visitor sign in before its command", async (context) => {

@@ -246,7 +246,7 @@ async function check([url, seed]: [string, number]): Promise<void> {
     flushSync(() =>
       root.render(
         <StrictMode>
-          <QuorateProvider client={shop} user={user}>
+          <QuorateProvider client={shop} userId={user}>
             <Probe shop={shop} />
           </QuorateProvider>
         </StrictMode>,
