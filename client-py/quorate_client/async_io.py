@@ -164,7 +164,7 @@ async def _async_session_requests(
                     command = None
                 async for event in _AsyncEvents(link, response, _EventParser(_read_session_event)):
                     has_brought_event = True
-                    if event.is_readable(is_worker=link.is_worker):
+                    if event.is_readable(link.note_handled):
                         yield event.request
                     if not await _async_acknowledge(call, event.event_id):
                         # Open a new stream. Its `Last-Event-ID` acknowledges this event instead.

@@ -221,7 +221,7 @@ def _session_requests(
                     command = None
                 for event in _read_events(link, response, _EventParser(_read_session_event)):
                     has_brought_event = True
-                    if event.is_readable(is_worker=link.is_worker):
+                    if event.is_readable(link.note_handled):
                         yield event.request
                     link.note_handled(event.event_id)
                     try:

@@ -35,12 +35,13 @@ class _SessionEvent(_typing.NamedTuple):
     #: The reason why the program cannot read the request.
     error: QuorateError | None = None
 
-    def is_readable(self, *, is_worker: bool) -> bool:
-        """Tells if the program gets this request. Otherwise logs that it is skipped."""
+    def is_readable(self, note_handled: abc.Callable[[str], None]) -> bool:
+        """Tells if the program gets this request. Logs an unknown kind, and raises if it has no JSON."""
         if self.error is None:
             return True
-        if is_worker and self.error.type == "no-json":
-            # The request may be a job, so it cannot be skipped. Closing the session gives the job back.
+        if self.error.type == "no-json":
+            # The program may need this request, so it must hear of the loss. The next loop goes on.
+            note_handled(self.event_id)
             raise self.error
         _logging.getLogger("quorate").warning("skipped a request: %s", self.error)
         return False

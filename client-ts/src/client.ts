@@ -60,7 +60,10 @@ interface QuorateStreamOptions {
   timeout?: number;
   /** Ends the stream, and closes its session. */
   signal?: AbortSignal;
-  /** Learns of each request that is skipped because this client cannot read it. By default, that is printed. */
+  /**
+   * Learns of each request that is skipped because this client cannot read it. By default, an unknown kind
+   * is printed, and a request without JSON ends the loop with an error.
+   */
   onSkipped?: (error: QuorateError) => void;
 }
 

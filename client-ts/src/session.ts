@@ -106,6 +106,11 @@ class LinkSession {
         for await (const event of session.events(command, eventOptions)) {
           const request = readSessionRequest(event);
           if (request instanceof QuorateError) {
+            if (request.type === "no-json" && options.onSkipped === undefined) {
+              // The program may need this request, so it must hear of the loss. The next loop goes on.
+              session.lastEventId = event.id;
+              throw request;
+            }
             (options.onSkipped ?? console.error)(request);
             continue;
           }

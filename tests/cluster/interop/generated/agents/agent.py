@@ -11,8 +11,9 @@ from client import AsyncKv, Kv, QuorateError
 
 url = sys.argv[1]
 # The program leaves its loop at these keys. It closes the session after "c".
-FAILURES = "bca"
-SEEN = ["a", "b", "b", "c", "a"]
+# A request without JSON ends the second loop.
+FAILURES = "b-ca"
+SEEN = ["a", "b", "b", "no-json", "c", "a"]
 
 
 def has_passed_after(deadline: Any, seconds: float) -> bool:
@@ -39,10 +40,13 @@ def check_blocking() -> None:
     assert error_type(session.session_deadline) == "no-session"
     seen = []
     for failure in FAILURES:
-        for request in session.requests():
-            seen.append(request["value"]["key"])
-            if seen[-1] == failure:
-                break
+        try:
+            for request in session.requests():
+                seen.append(request["value"]["key"])
+                if seen[-1] == failure:
+                    break
+        except QuorateError as error:
+            seen.append(error.type)
         if failure == "c":
             session.close_session()
     assert seen == SEEN, seen
@@ -62,10 +66,13 @@ async def check_asyncio() -> None:
     session: Any = AsyncKv(f"{url}/cut-off").session()
     seen = []
     for failure in FAILURES:
-        async for request in session.requests():
-            seen.append(request["value"]["key"])
-            if seen[-1] == failure:
-                break
+        try:
+            async for request in session.requests():
+                seen.append(request["value"]["key"])
+                if seen[-1] == failure:
+                    break
+        except QuorateError as error:
+            seen.append(error.type)
         if failure == "c":
             await session.close_session()
     assert seen == SEEN, seen

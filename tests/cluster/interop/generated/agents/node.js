@@ -63,6 +63,13 @@ async function checkRequests(url) {
   await session.closeSession();
   await rejects(failAt("a"), RangeError);
   same(seen, ["a", "b", "b", "other-module", "other-module", "no-json", "c", "a"]);
+
+  // Without `onSkipped`, a request without JSON ends one loop. The next loop continues after it.
+  const plain = new Kv(`${url}/sound`).session();
+  await rejects(async () => {
+    for await (const { value } of plain.requests()) same(value.key < "c", true);
+  }, { type: "no-json" });
+  same((await plain.requests().next()).value.value.key, "c");
 }
 
 async function checkDeadlines(url) {
