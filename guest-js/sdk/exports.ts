@@ -69,6 +69,8 @@ const Tag = {
   adopt: 24,
   /** Check some rows of a table, and list their index entries. */
   listEntries: 25,
+  /** Follows a `sessionExists` that has trapped. */
+  sessionExistsUnchecked: 26,
 } as const;
 
 /** Reads the fields of the input in order. */
@@ -168,6 +170,8 @@ function runEvent(module: Module, versions: StateVersions, cx: Context, tag: num
     }
     case Tag.sessionExists:
       return sessions.adopt(cx, id, input.capabilities(), runCreatedHook);
+    case Tag.sessionExistsUnchecked:
+      return sessions.passOver(id);
     case Tag.sessionGone:
       return sessions.forget(cx, id);
     case Tag.describeTypes:

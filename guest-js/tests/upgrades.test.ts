@@ -171,6 +171,16 @@ test("new jobs learn the existing sessions, and the end of those that they misse
   );
 });
 
+test("a session at which the hook traps stays, and gets none of the new jobs", async () => {
+  const old = await start(0);
+  const broken = await old.session({ mailer: "v1", broken: "yes" });
+  const sim = await old.upgrade(shop2, SECOND);
+  await sim.call.mail("hello");
+  assert.deepEqual(await broken.receive(mails), []);
+  assert.ok(sim.logs.some(({ text }) => text.includes(`${broken.id} gets none of the new jobs`)));
+  await broken.close();
+});
+
 test("an ended worker gets no job while its hook fails", async () => {
   const sim = await (await start(0)).upgrade(shop2, SECOND);
   const ended = await sim.session({ mailer: "v1", stuck: "yes" });

@@ -235,6 +235,9 @@ fn session_event<M: Module>(
         Call::SessionExists { capabilities } => {
             session_hooks::session_exists(cx, session, &capabilities)
         }
+        Call::SessionExistsUnchecked { capabilities } => {
+            session_hooks::session_exists_unchecked(cx, session, &capabilities)
+        }
         Call::SessionGone => session_hooks::session_gone(cx, session),
         call => unexpected_call(Export::Apply, &call),
     }

@@ -95,6 +95,10 @@ pub(crate) enum Call<'a> {
     SessionExists {
         capabilities: Capabilities,
     },
+    /// Follows a `SessionExists` that has failed, for example because the author's hook has trapped.
+    SessionExistsUnchecked {
+        capabilities: Capabilities,
+    },
     /// After an activation: the session in the header has ended under another version of the module. The data still
     /// has it, for example as the holder of a lock.
     SessionGone,
@@ -262,6 +266,7 @@ pub(crate) fn decode_input(input: &[u8]) -> Option<(Header, Call<'_>)> {
         23 => Call::Split(SplitCall::FindOwners { payload: reader.rest() }),
         24 => Call::Split(SplitCall::Adopt { payload: reader.rest() }),
         25 => Call::ListEntries { table: reader.bytes()?, rows: reader.rest() },
+        26 => Call::SessionExistsUnchecked { capabilities: reader.capabilities()? },
         _ => Call::Unknown,
     };
     Some((header, call))

@@ -81,6 +81,12 @@ export function adopt(
   return sessionAfter(session);
 }
 
+/** Handles a session at which `adopt` has trapped, so that the host still learns the next session in the data. */
+export function passOver(session: Bytes): Bytes {
+  console.warn(`session ${toUuid(session)} gets none of the new jobs: its check has trapped`);
+  return sessionAfter(session);
+}
+
 /** Removes a session that ended while a different version was active. Returns the next session in the data. */
 export function forget(cx: Context, session: Bytes): Bytes {
   // Pass `true` for `isClosedByClient`, so that the session's jobs are not charged with a failed attempt. The worker

@@ -131,6 +131,7 @@ export default defineModule({
   sessionCreated(cx, _, capabilities) {
     visits.add(cx, ["session", 1]);
     if (capabilities.mailer === "v0") throw new Refusal(4, "too old");
+    if (capabilities.broken) throw new TypeError("a bug");
   },
   sessionExpired(cx, _, reason, capabilities) {
     if (capabilities.stuck) throw new Refusal(5, "not yet");

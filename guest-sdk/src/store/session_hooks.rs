@@ -100,10 +100,7 @@ pub(crate) fn session_exists<M: Module>(
     session: SessionId,
     capabilities: &Capabilities,
 ) -> Result<Returned> {
-    let mut is_newly_listed = false;
-    for collection in M::COLLECTIONS.iter().filter(|collection| collection.lists_every_session()) {
-        is_newly_listed |= collection.begin(cx, session, capabilities)?;
-    }
+    let is_newly_listed = list(cx, session, capabilities)?;
     let mut must_close = false;
     let adopted = atomically(cx, |cx| {
         let is_new_worker = begin(cx, session, capabilities)?;
@@ -125,6 +122,30 @@ pub(crate) fn session_exists<M: Module>(
         Err(error) => log!(cx, Level::Warn, "session {session} gets none of the new jobs: {error}"),
     }
     session_after(cx, session).map(Returned::Response)
+}
+
+/// Handles a session at which [`session_exists`] has trapped. The session is listed, but does not become a worker.
+pub(crate) fn session_exists_unchecked<M: Module>(
+    cx: &mut Context<'_, M>,
+    session: SessionId,
+    capabilities: &Capabilities,
+) -> Result<Returned> {
+    list(cx, session, capabilities)?;
+    log!(cx, Level::Warn, "session {session} gets none of the new jobs: its check has trapped");
+    session_after(cx, session).map(Returned::Response)
+}
+
+/// Adds a session to the collections that list every session. Returns true if one of them has lacked it.
+fn list<M: Module>(
+    cx: &mut Context<'_, M>,
+    session: SessionId,
+    capabilities: &Capabilities,
+) -> Result<bool> {
+    let mut is_added = false;
+    for collection in M::COLLECTIONS.iter().filter(|collection| collection.lists_every_session()) {
+        is_added |= collection.begin(cx, session, capabilities)?;
+    }
+    Ok(is_added)
 }
 
 /// Removes a session that ended while a different version of the module was active. Responds with the next session id

@@ -2,6 +2,7 @@
 
 use crate::context::{Context, ReadContext};
 use crate::error::Result;
+use crate::host::KEY_BYTES_MAX;
 use crate::module::Module;
 use crate::session::{Capabilities, SessionEnd, SessionId};
 use crate::store::declaration::Declaration;
@@ -75,6 +76,13 @@ impl Sessions {
 
     const fn by_capability(&self) -> Map<(bool, String, SessionId), String> {
         Map::declared(self.declaration)
+    }
+
+    /// Returns the key for one capability, unless its name is too long for a key. Such a name must not keep its session
+    /// out of the collection, and [`Sessions::with`] refuses it.
+    fn key_of(&self, name: &str, session: SessionId) -> Option<(bool, String, SessionId)> {
+        let key = (BY_CAPABILITY, name.to_owned(), session);
+        if self.declaration.name.key(&key).len() <= KEY_BYTES_MAX { Some(key) } else { None }
     }
 
     /// Returns the capabilities of a session, or `None` if it has ended.
@@ -151,8 +159,9 @@ impl<M: Module> Collection<M> for Sessions {
         }
         self.by_session().insert(cx, &(BY_SESSION, session), capabilities)?;
         for (name, value) in capabilities {
-            let key = (BY_CAPABILITY, name.clone(), session);
-            self.by_capability().insert(cx, &key, value)?;
+            if let Some(key) = self.key_of(name, session) {
+                self.by_capability().insert(cx, &key, value)?;
+            }
         }
         Ok(true)
     }
@@ -164,7 +173,9 @@ impl<M: Module> Collection<M> for Sessions {
     fn end(&self, cx: &mut Context<'_, M>, session: SessionId, _: SessionEnd) -> Result<bool> {
         let stored = self.by_session().get(cx, &(BY_SESSION, session))?;
         for name in stored.unwrap_or_default().into_keys() {
-            self.by_capability().remove(cx, &(BY_CAPABILITY, name, session))?;
+            if let Some(key) = self.key_of(&name, session) {
+                self.by_capability().remove(cx, &key)?;
+            }
         }
         self.by_session().remove(cx, &(BY_SESSION, session))?;
         // `true` says that no entries of the session are left for a later call.

@@ -74,8 +74,14 @@ impl Scheduler {
         ])
     }
 
+    #[query]
+    fn agents(cx: &ReadContext) -> Result<Vec<SessionId>> {
+        AGENTS.with(cx, "agent").map(|entry| Ok(entry?.0)).collect()
+    }
+
     #[session_created]
     fn join(cx: &mut Context<Self>, session: SessionId, capabilities: &Capabilities) -> Result<()> {
+        assert!(!capabilities.contains_key("outdated"), "the hook traps");
         register(cx, session, capabilities)
     }
 
@@ -138,4 +144,37 @@ fn registered_agent_survives_an_upgrade_and_gets_the_new_jobs() {
     sim.submit().unwrap();
     assert_eq!(sim.requests(ann).len(), 1);
     assert!(sim.try_session(&[("agent", "ann")]).is_err());
+}
+
+#[test]
+fn new_sessions_list_a_worker_whose_check_traps() {
+    let mut sim = Sim::native::<Registry>();
+    let ann = sim.session(&[("agent", "ann"), ("do", "v1"), ("outdated", "")]);
+    let mut sim = sim.upgrade_to::<Scheduler>(b"").unwrap();
+    assert_eq!(sim.agents(), Ok(vec![ann]));
+    sim.submit().unwrap();
+    assert!(sim.requests(ann).is_empty());
+}
+
+#[test]
+fn new_sessions_list_a_session_whose_capability_is_too_long_for_a_key() {
+    let mut sim = Sim::native::<Registry>();
+    let ann = sim.session(&[("agent", "ann"), (&"x".repeat(1024), "")]);
+    let mut sim = sim.upgrade_to::<Scheduler>(b"").unwrap();
+    assert_eq!(sim.agents(), Ok(vec![ann]));
+    sim.expire(ann);
+    assert!(sim.state().is_empty());
+}
+
+#[test]
+fn trap_at_a_listed_session_hides_no_ended_one() {
+    let mut sim = Sim::native::<Registry>();
+    sim.session(&[("do", "v1"), ("outdated", "")]);
+    let mut sim = sim.upgrade_to::<Scheduler>(b"").unwrap();
+    let before = sim.state();
+    let ended = sim.session(&[]);
+    sim.accept_change("agents");
+    let mut sim = sim.upgrade_to::<Registry>(b"").unwrap();
+    sim.expire(ended);
+    assert_eq!(sim.upgrade_to::<Scheduler>(b"").unwrap().state(), before);
 }

@@ -111,7 +111,7 @@ pub const STEPS: u32 = 9;
 /// Level that adds these rules for sessions:
 ///
 /// - A module can ask whether a session lives.
-/// - A session stays if the new module fails at it after an upgrade or rollback.
+/// - A session stays if the new module fails at it after an upgrade or rollback. The module is then told of it again.
 /// - A reinstall ends each session that has got a request.
 pub const LIVE_SESSIONS: u32 = 9;
 

@@ -42,6 +42,8 @@ pub mod tag {
     pub const ADOPT: u8 = 24;
     /// Asks for the index entries of some rows, in the [check of the data](crate::data_check).
     pub const LIST_ENTRIES: u8 = 25;
+    /// Follows a [`SESSION_EXISTS`] that has failed. The module then runs none of its author's hooks.
+    pub const SESSION_EXISTS_UNCHECKED: u8 = 26;
 }
 
 /// Returns the tag of an input, and the fields after its header.

@@ -173,7 +173,8 @@ fn session_stays_if_the_new_module_fails_at_it() {
         let mut machine = with_session_at(level);
         machine.one(command(1, 1, &[put(b"hook/12", &script(&[Action::Fail(1)]))]));
         begin(&mut machine, &prepared(&[vec![Action::Say(vec![1])]]));
-        assert_eq!(session_calls(&machine).contains(&(tag::SESSION_EXPIRED, 1)), !stays);
+        let next_tag = if stays { tag::SESSION_EXISTS_UNCHECKED } else { tag::SESSION_EXPIRED };
+        assert_eq!(session_calls(&machine), [(tag::SESSION_EXISTS, 1), (next_tag, 1)]);
         assert_eq!(machine.exists(1), stays);
     }
 }

@@ -105,9 +105,9 @@ impl Hook {
             (tag::TIMER, body) => return timer_key(body).map(Self::of_timer),
             (tag::SESSION_EXPIRED, _) => "the hook for the end of a session",
             (tag::REQUEST_ACKNOWLEDGED, _) => "the hook for acknowledged requests",
-            // These two calls tell a newly activated module that a session already exists, or that a session in its
+            // These calls tell a newly activated module that a session already exists, or that a session in its
             // data has ended.
-            (tag::SESSION_EXISTS | tag::SESSION_GONE, _) => {
+            (tag::SESSION_EXISTS | tag::SESSION_EXISTS_UNCHECKED | tag::SESSION_GONE, _) => {
                 "the hook for a session of the previous module"
             }
             _ => return None,

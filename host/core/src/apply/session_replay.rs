@@ -22,7 +22,9 @@
 //! gets these calls, and responds to each with the next larger id in its data, or with nothing:
 //!
 //! - `SESSION_EXISTS` (tag 12). As with tag 2, the input has the *capabilities* with which the client has described
-//!   itself. If the call fails, the session stays. Below `levels::LIVE_SESSIONS`, the session is closed.
+//!   itself. If the call fails below `levels::LIVE_SESSIONS`, the session is closed.
+//! - `SESSION_EXISTS_UNCHECKED` (tag 26), with the same input, after such a failure from that level on. A trap in the
+//!   author's hook has dropped all writes, but the session stays. So the module must list it without that hook.
 //! - `SESSION_GONE` (tag 13), which has no further input.
 
 use quorate_protocol::SessionId;
@@ -79,28 +81,45 @@ impl EntryExecutor<'_> {
             migration.cursor = next.to_bytes();
             return self.end_replayed_session(session, is_reinstalled);
         }
-        let call = match fate {
-            SessionFate::Live(profile) => {
-                let tag = if is_reinstalled { tag::SESSION_CREATED } else { tag::SESSION_EXISTS };
-                self.call_event(Some(session), tag, |input| {
-                    write_capabilities(input, &profile.capabilities);
-                })?
-            }
-            SessionFate::Gone => self.call_event(Some(session), tag::SESSION_GONE, |_| {})?,
+        let tag = match fate {
+            SessionFate::Live(_) if is_reinstalled => tag::SESSION_CREATED,
+            SessionFate::Live(_) => tag::SESSION_EXISTS,
+            SessionFate::Gone => tag::SESSION_GONE,
         };
-        self.commit_call(call.changes)?;
-
-        match call.response {
+        match self.report_session(session, &fate, tag)? {
             // After a reinstall, the module's data has no sessions to name.
             Response::Success(_) if is_reinstalled => {}
             Response::Success(response) => next.known = session_in(&response),
             _ if !is_reinstalled && self.level >= levels::LIVE_SESSIONS => {
-                self.count_hook_failure()
+                self.count_hook_failure();
+                if tag == tag::SESSION_EXISTS
+                    && let Response::Success(response) =
+                        self.report_session(session, &fate, tag::SESSION_EXISTS_UNCHECKED)?
+                {
+                    // An older module ignores this call, and names no session.
+                    next.known = session_in(&response).or(next.known);
+                }
             }
             _ => self.end_replayed_session(session, is_reinstalled)?,
         }
         migration.cursor = next.to_bytes();
         Ok(())
+    }
+
+    /// Calls the module for a session, and commits its changes.
+    fn report_session(
+        &mut self,
+        session: SessionId,
+        fate: &SessionFate,
+        tag: u8,
+    ) -> Result<Response, Fault> {
+        let call = self.call_event(Some(session), tag, |input| {
+            if let SessionFate::Live(profile) = fate {
+                write_capabilities(input, &profile.capabilities);
+            }
+        })?;
+        self.commit_call(call.changes)?;
+        Ok(call.response)
     }
 
     fn has_got_request(&mut self, session: SessionId) -> Result<bool, Fault> {
