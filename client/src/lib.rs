@@ -78,6 +78,8 @@ pub use events::{ClientEvent, ClientEventKind, ClientEvents, MissedEvents};
 pub use handlers::{RequestHandlers, UnhandledRequest};
 #[cfg(feature = "typed")]
 pub use partitions::PartitionedClient;
+#[cfg(feature = "typed")]
+pub use quorate_guest::ModuleFunctions;
 pub use quorate_protocol as protocol;
 /// CURVE keys for [`CurveTransport::new`].
 pub use quorate_zmtp::curve;

@@ -15,7 +15,7 @@ pub(crate) mod schema;
 mod value;
 
 pub use call::{Call, Reply};
-pub use caller::{Caller, TypedCall};
+pub use caller::{Caller, ModuleFunctions, TypedCall};
 pub use null::present;
 pub use value::{AnyValue, Field, Payload, ValueType, Values, erase};
 pub(crate) use value::{FieldsJson, decode_fields};

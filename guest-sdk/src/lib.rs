@@ -104,7 +104,7 @@ pub use codec::{Codec, CodecName, Json, Malformed, Raw};
 pub use compat::Progress;
 pub use context::{Context, ReadContext};
 pub use error::{Error, NamedError, Result};
-pub use functions::{Caller, Payload, TypedCall, present};
+pub use functions::{Caller, ModuleFunctions, Payload, TypedCall, present};
 pub use host::{Level, Order};
 pub use migration::{MigrationProgress, MigrationStep};
 pub use module::{Module, Timer};
@@ -198,7 +198,7 @@ pub use work::{JobAttempt, JobError};
 ///
 /// For `impl Bank`, the macro also writes the trait `BankCalls`, with which a [`Caller`] calls these functions.
 /// [`ModuleError`] has an example. The macro warns if a method of a client or the simulator, such as `close`, would
-/// run instead of a function. `BankCalls::close(&client)` always calls the module.
+/// run instead of a function. Through [`ModuleFunctions`], a call always reaches the module.
 pub use quorate_guest_macros::module;
 
 /// Gives the errors of a module names, codes and fields.

@@ -2,7 +2,7 @@
 
 use quorate_client::protocol::v2::{ClientMessage, Consistency, Outcome, ServerMessage};
 use quorate_client::protocol::{LogIndex, RequestId};
-use quorate_client::{CallError, OutcomeOf, StaleQueries, TypedCallError};
+use quorate_client::{CallError, ModuleFunctions, OutcomeOf, StaleQueries, TypedCallError};
 use quorate_guest::prelude::*;
 
 use crate::support::{TestNode, builder, connected};
@@ -75,6 +75,26 @@ async fn repeat_returns_the_typed_outcome_of_the_first_command() {
     let applied = OutcomeOf(&client, request_id).write(5).await.unwrap();
     assert_eq!(applied.request_id, request_id);
     assert_eq!(applied.response, 5);
+}
+
+struct Auction;
+
+#[module(name = "auction")]
+impl Auction {
+    #[command]
+    #[expect(deprecated, reason = "`Client::close` has the same name")]
+    fn close(_: &mut Context<Self>) -> Result<String> {
+        Ok(String::new())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn command_named_close_is_sent_through_the_wrapper() {
+    let (client, node, _nodes) = connected().await;
+    // The node responds with the command that it has received.
+    tokio::spawn(node.serve());
+    assert_eq!(ModuleFunctions(&client).close().await.unwrap().response, "close");
+    assert_eq!(ModuleFunctions(&client).write(5).await.unwrap().response, 5);
 }
 
 async fn answer_stale_query(node: &mut TestNode, outcome: Outcome) {

@@ -19,7 +19,8 @@ pub(crate) fn add_warnings(module: &Module, block: &mut ItemImpl) {
         {
             let note = format!(
                 "a client or the simulator has its own method `{ident}`, which would run instead of this function. \
-                 Rename the function, and keep its name for clients with the option `name = \"{name}\"`"
+                 Call it as `ModuleFunctions(&client).{ident}(..)`, and allow this warning. \
+                 Or rename it, and keep its name for clients with the option `name = \"{name}\"`"
             );
             // A deprecation is the only warning that a macro can cause in stable Rust.
             let warning = parse_quote_spanned!(ident.span()=> {

@@ -25,6 +25,45 @@ pub trait Caller<M: Module>: Sized {
     fn send_query<T: Send + 'static>(self, call: TypedCall<T>) -> Self::Answer<T>;
 }
 
+/// Wraps a client or a simulator, and has no methods but the functions of its module. So
+/// `ModuleFunctions(&client).close()` sends the command `close`, while `client.close()` ends the session.
+///
+/// ```
+/// use quorate_guest::ModuleFunctions;
+/// use quorate_guest::prelude::*;
+///
+/// struct Game;
+///
+/// #[module(name = "game")]
+/// impl Game {
+///     #[query]
+///     #[allow(deprecated, reason = "callers use `ModuleFunctions`")]
+///     fn state(_: &ReadContext) -> Result<String> {
+///         Ok("running".to_owned())
+///     }
+/// }
+///
+/// let mut sim = quorate_sim::Sim::native::<Game>();
+/// assert_eq!(ModuleFunctions(&mut sim).state()?, "running");
+/// # Ok::<(), quorate_sim::Failure>(())
+/// ```
+// Never give this type a method, because that would hide a function again.
+#[derive(Debug, Clone, Copy)]
+pub struct ModuleFunctions<C>(pub C);
+
+impl<M: Module, C: Caller<M>> Caller<M> for ModuleFunctions<C> {
+    type Response<T: Send + 'static> = C::Response<T>;
+    type Answer<T: Send + 'static> = C::Answer<T>;
+
+    fn send_command<T: Send + 'static>(self, call: TypedCall<T>) -> Self::Response<T> {
+        self.0.send_command(call)
+    }
+
+    fn send_query<T: Send + 'static>(self, call: TypedCall<T>) -> Self::Answer<T> {
+        self.0.send_query(call)
+    }
+}
+
 /// An encoded command or query whose result is `T`.
 #[derive(Debug)]
 pub struct TypedCall<T> {

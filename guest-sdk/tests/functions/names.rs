@@ -6,6 +6,7 @@ mod library_methods;
 use std::fs;
 use std::path::Path;
 
+use quorate_guest::ModuleFunctions;
 use quorate_guest::prelude::*;
 use quorate_sim::{PayloadKind, Sim};
 
@@ -31,6 +32,12 @@ impl Auction {
     fn close(_: &mut Context<Self>) -> Result<bool> {
         Ok(true)
     }
+
+    #[query]
+    #[expect(deprecated, reason = "the macro must warn that `Sim::time` hides this query")]
+    fn time(_: &ReadContext) -> Result<u8> {
+        Ok(12)
+    }
 }
 
 #[test]
@@ -54,6 +61,13 @@ fn argument_arrives_under_its_alias() {
 #[test]
 fn hidden_function_is_called_through_its_trait() {
     assert_eq!(AuctionCalls::close(&mut Sim::native::<Auction>()), Ok(true));
+}
+
+#[test]
+fn hidden_function_is_a_method_of_the_wrapper() {
+    let mut sim = Sim::native::<Auction>();
+    assert_eq!(ModuleFunctions(&mut sim).close(), Ok(true));
+    assert_eq!(ModuleFunctions(&mut sim).time(), Ok(12));
 }
 
 fn read_sources(path: &Path) -> String {
