@@ -118,7 +118,7 @@ pub use schemars::JsonSchema;
 pub use session::{Capabilities, SessionEnd, SessionId, Timestamp};
 pub use split::Owner;
 pub use store::{
-    AnyUpgrade, Collection, Collections, EncodeKey, FailedJob, HasPrefix, Index, Item, Job,
+    AnyUpgrade, Collection, Collections, EncodeKey, FailedJob, Groups, HasPrefix, Index, Item, Job,
     JobState, JobTotals, Jobs, Key, Map, Outbox, Page, Piece, Range, Rows, Sequence, SessionMap,
     Sessions, Set, SetRange, Store, StoreMut, Table, TableIndex, Timers, Topics, Totals, TypedJobs,
     Upgrade, words,

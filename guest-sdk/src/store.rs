@@ -64,7 +64,7 @@ mod word_table;
 mod words;
 
 pub use collection::{Collection, Collections};
-pub use index_totals::Totals;
+pub use index_totals::{Groups, Totals};
 pub use item::Item;
 pub use job::{FailedJob, Job, JobState, JobTotals};
 pub use jobs::Jobs;

@@ -6,20 +6,25 @@
 //! `with_ranges`, [`Index::totals_in`] returns those of a range of days. That reads about a hundred stored keys, even
 //! among a million days. A live query that reads totals runs again only when a field in its range changes.
 //!
-//! An index without `with_ranges` can still count a whole table, if all rows get the same field.
+//! An index without `with_ranges` can still count a whole table, if all rows get the same field. It can also list the
+//! totals of each day, with [`Index::groups`].
 
 use std::borrow::Borrow;
+use std::fmt;
+use std::marker::PhantomData;
 use std::ops::RangeBounds;
 
 use crate::context::ReadContext;
 #[cfg(doc)]
 use crate::error::Error;
 use crate::error::Result;
-use crate::store::cursor::Bounds;
+use crate::host::{Order, Parts};
+use crate::store::cursor::{Bounds, Cursor};
+use crate::store::page::Decoded;
 use crate::store::sealed::Sealed as _;
 use crate::store::table_index::assert_readable;
 use crate::store::totals::{StoredTotals, Total};
-use crate::store::{EncodeKey, HasPrefix, Index, Key, Name, TableIndex};
+use crate::store::{EncodeKey, HasPrefix, Index, Key, Name, Page, TableIndex};
 
 /// The count and the sum of some entries of an [`Index`]. Both are exact.
 ///
@@ -79,7 +84,8 @@ impl<I: Key, K: Key, V> Index<I, K, V> {
     {
         let mut encoded = Vec::new();
         field.encode(&mut encoded);
-        self.read_totals(cx, |stored| stored.of_field(&encoded))
+        let readable = self.readable_totals(cx);
+        Ok(readable.totals(readable.stored.of_field(&encoded)?))
     }
 
     /// Returns the totals of the rows whose field is in `bounds`. `..` is the whole index.
@@ -105,23 +111,62 @@ impl<I: Key, K: Key, V> Index<I, K, V> {
         self.totals_of_entries(cx, &Bounds::of_prefix(Name(self.name()), first))
     }
 
-    fn totals_of_entries(&self, cx: &ReadContext<'_>, bounds: &Bounds) -> Result<Totals> {
-        let name = self.name();
-        self.read_totals(cx, |stored| {
-            assert!(
-                stored.has_ranges,
-                "the index {name:?} has totals only for one field: add `.with_ranges()`"
-            );
-            stored.of_entries(bounds)
-        })
+    /// Returns each field in `bounds` that has rows, in order, with its totals. This reads one key for each field, and
+    /// needs no [`Index::with_ranges`].
+    ///
+    /// ```
+    /// # use quorate_guest::prelude::*;
+    /// # struct Order { customer: String, cents: u64 }
+    /// const BY_CUSTOMER: Index<String, u64, Order> =
+    ///     Index::new("by-customer", |order: &Order| Some(order.customer.clone())).with_sum(|order| order.cents.into());
+    ///
+    /// fn revenues(cx: &ReadContext, after: Option<&str>) -> Result<Page<(String, i128)>> {
+    ///     let page = BY_CUSTOMER.groups(cx, ..).page(after, 100)?;
+    ///     Ok(page.map(|(customer, totals)| (customer, totals.sum())))
+    /// }
+    /// ```
+    ///
+    /// # Panics
+    /// As [`Index::totals`].
+    pub fn groups<'a>(
+        &self,
+        cx: &'a ReadContext<'_>,
+        bounds: impl RangeBounds<I>,
+    ) -> Groups<'a, I> {
+        self.groups_of_entries(cx, &Bounds::of_prefixes(Name(self.name()), &bounds))
     }
 
-    /// Panics unless the module may read the totals, and then calls `read`.
-    fn read_totals(
-        &self,
-        cx: &ReadContext<'_>,
-        read: impl FnOnce(StoredTotals<'_>) -> Result<Total>,
-    ) -> Result<Totals> {
+    /// As [`Index::groups`], for the fields that are tuples and begin with `first`.
+    ///
+    /// # Panics
+    /// As [`Index::totals`].
+    pub fn groups_of_prefix<'a, Q>(&self, cx: &'a ReadContext<'_>, first: &Q) -> Groups<'a, I>
+    where
+        I: HasPrefix<Q>,
+        Q: EncodeKey + ?Sized,
+    {
+        self.groups_of_entries(cx, &Bounds::of_prefix(Name(self.name()), first))
+    }
+
+    fn groups_of_entries<'a>(&self, cx: &'a ReadContext<'_>, bounds: &Bounds) -> Groups<'a, I> {
+        let readable = self.readable_totals(cx);
+        let cursor =
+            Cursor::new(cx.store(), readable.stored.nodes_of(bounds), Parts::KeysAndValues);
+        Groups { cursor, readable, prefix: readable.stored.prefix_of_fields(), field: PhantomData }
+    }
+
+    fn totals_of_entries(&self, cx: &ReadContext<'_>, bounds: &Bounds) -> Result<Totals> {
+        let name = self.name();
+        let readable = self.readable_totals(cx);
+        assert!(
+            readable.stored.has_ranges,
+            "the index {name:?} has totals only for one field: add `.with_ranges()`"
+        );
+        Ok(readable.totals(readable.stored.of_entries(bounds)?))
+    }
+
+    /// Panics unless the module may read the totals.
+    fn readable_totals<'a>(&self, cx: &'a ReadContext<'_>) -> ReadableTotals<'a> {
         let name = self.name();
         let Some(kind) = self.totals_kind() else {
             panic!("the index {name:?} has no totals: add `.with_count()` or `.with_sum(..)`")
@@ -136,10 +181,9 @@ impl<I: Key, K: Key, V> Index<I, K, V> {
             !cx.is_unlisted(&self.declaration()),
             "no table keeps these totals of the index {name:?}: use the constant that its table lists"
         );
-        let index = Name(name);
         let host = cx.store().host();
-        let total = read(StoredTotals { host, index, has_ranges: kind.has_ranges })?;
-        Ok(Totals { index, has_sum: kind.has_sum, total })
+        let stored = StoredTotals { host, index: Name(name), has_ranges: kind.has_ranges };
+        ReadableTotals { stored, has_sum: kind.has_sum }
     }
 }
 
@@ -150,5 +194,95 @@ impl<K: Key, V> Index<String, K, V> {
     /// As [`Index::totals_in`], which also tells when this panics.
     pub fn totals_starting_with(&self, cx: &ReadContext<'_>, start: &str) -> Result<Totals> {
         self.totals_of_entries(cx, &Bounds::starting_with(Name(self.name()), start))
+    }
+
+    /// As [`Index::groups`], for the fields that begin with `start`.
+    ///
+    /// # Panics
+    /// As [`Index::totals`].
+    pub fn groups_starting_with<'a>(
+        &self,
+        cx: &'a ReadContext<'_>,
+        start: &str,
+    ) -> Groups<'a, String> {
+        self.groups_of_entries(cx, &Bounds::starting_with(Name(self.name()), start))
+    }
+}
+
+#[derive(Clone, Copy)]
+struct ReadableTotals<'a> {
+    stored: StoredTotals<'a>,
+    has_sum: bool,
+}
+
+impl ReadableTotals<'_> {
+    fn totals(self, total: Total) -> Totals {
+        Totals { index: self.stored.index, has_sum: self.has_sum, total }
+    }
+
+    /// Decodes a node of level 0. `field` is the end of its key.
+    fn group<I: Key>(self, field: &[u8], value: &[u8]) -> Result<(I, Totals)> {
+        let index = self.stored.index;
+        let field = index.decode_key(&[&index.prefix(), field].concat())?;
+        Ok((field, self.totals(self.stored.decode(value))))
+    }
+}
+
+/// Iterator over the fields of an [`Index`], each with its [`Totals`]. It has the costs and errors of a
+/// [`Range`](crate::Range).
+pub struct Groups<'a, I> {
+    cursor: Cursor<'a>,
+    readable: ReadableTotals<'a>,
+    /// The part of each stored key before the field.
+    prefix: Vec<u8>,
+    field: PhantomData<I>,
+}
+
+impl<I: Key> Groups<'_, I> {
+    /// Reverses the order: the largest field comes first. Call this before reading any group.
+    #[must_use]
+    pub fn descending(mut self) -> Self {
+        self.cursor.order = Order::Descending;
+        self
+    }
+
+    /// Returns the next groups as a [`Page`].
+    ///
+    /// # Errors
+    /// As [`Range::page`](crate::Range::page).
+    pub fn page(self, after: Option<&str>, limit: u32) -> Result<Page<(I, Totals)>> {
+        self.page_until(after, limit, None)
+    }
+
+    /// Returns a [`Page`] with a fixed end.
+    ///
+    /// # Errors
+    /// As [`Range::page_until`](crate::Range::page_until), which describes such pages.
+    pub fn page_until(
+        self,
+        after: Option<&str>,
+        limit: u32,
+        until: Option<&str>,
+    ) -> Result<Page<(I, Totals)>> {
+        let Self { cursor, readable, prefix, .. } = self;
+        Page::read(cursor, &prefix, after, limit, until, None, |key, value| {
+            let item = readable.group(&key[prefix.len()..], value)?;
+            Ok(Decoded { item, size: value.len(), is_repeat: false })
+        })
+    }
+}
+
+impl<I: Key> Iterator for Groups<'_, I> {
+    type Item = Result<(I, Totals)>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let node = self.cursor.next().transpose()?;
+        Some(node.and_then(|(key, value)| self.readable.group(&key[self.prefix.len()..], &value)))
+    }
+}
+
+impl<I> fmt::Debug for Groups<'_, I> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Groups").field("of", &self.readable.stored.index.0).finish_non_exhaustive()
     }
 }

@@ -15,7 +15,6 @@ use serde::{Deserialize, Serialize};
 use crate::codec::Malformed;
 use crate::error::{Error, Result};
 use crate::host::{KEY_BYTES_MAX, SCAN_KEYS_MAX};
-use crate::store::Name;
 use crate::store::cursor::Cursor;
 
 /// A page ends after the entry that reaches this number of bytes, so that it fits into an answer.
@@ -55,14 +54,14 @@ impl<T> Page<T> {
         Page { items: self.items.into_iter().map(convert).collect(), next: self.next }
     }
 
-    /// Reads a page of the collection `name` from the iterator `entries`. `decode` returns the item for a stored key
+    /// Reads a page from `entries`, whose stored keys begin with `prefix`. `decode` returns the item for a stored key
     /// and value. An empty `after` or `until` counts as none.
     ///
     /// The page ends when it is full, when the filter has skipped too much, or when the entries run out. The filter may
     /// hide rows from the client. So the page's cursor, which reveals a key, never comes from a skipped entry.
     pub(super) fn read(
         mut entries: Cursor<'_>,
-        name: Name,
+        prefix: &[u8],
         after: Option<&str>,
         limit: u32,
         until: Option<&str>,
@@ -74,11 +73,11 @@ impl<T> Page<T> {
         let malformed =
             || Error::malformed_payload("cursor", &Malformed::new("expected `next` of a page"));
         if let Some(after) = after {
-            entries.continue_after(stored_key(name, after).ok_or_else(malformed)?);
+            entries.continue_after(stored_key(prefix, after).ok_or_else(malformed)?);
         }
         let mut limit = limit.clamp(1, SCAN_KEYS_MAX);
         if let Some(until) = until {
-            entries.end_with(stored_key(name, until).ok_or_else(malformed)?);
+            entries.end_with(stored_key(prefix, until).ok_or_else(malformed)?);
             // Entries may have been added before `until` since the page was first read. So let the page grow to twice
             // its limit. If it is larger still, it is split in half below.
             limit = (2 * limit).min(SCAN_KEYS_MAX);
@@ -94,7 +93,7 @@ impl<T> Page<T> {
             PageEnd::SkippedTooMuch => assert!(
                 page.has_cursor_key(),
                 "the filter of a page of {} skips too many rows: use an index whose field begins with what the filter compares",
-                name.0
+                String::from_utf8_lossy(prefix).trim_end_matches('\0')
             ),
         }
 
@@ -103,7 +102,7 @@ impl<T> Page<T> {
         if until.is_some() && page.items.len() > 1 {
             page.keep_first_half();
         }
-        let next = name.strip(page.cursor_key()).map(hex);
+        let next = page.cursor_key().strip_prefix(prefix).map(hex);
         Ok(Self { items: page.items, next })
     }
 }
@@ -207,8 +206,8 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 /// Returns the stored key for a cursor, which is an encoded key in hexadecimal.
-fn stored_key(name: Name, cursor: &str) -> Option<Vec<u8>> {
-    let mut stored = name.prefix();
+fn stored_key(prefix: &[u8], cursor: &str) -> Option<Vec<u8>> {
+    let mut stored = prefix.to_vec();
     let (pairs, []) = cursor.as_bytes().as_chunks::<2>() else { return None };
     if stored.len() + pairs.len() > KEY_BYTES_MAX {
         return None;

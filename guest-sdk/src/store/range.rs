@@ -124,7 +124,7 @@ impl<K: Key, V, C: Codec<V>> Range<'_, K, V, C> {
         filter: Filter<'_, (K, V)>,
     ) -> Result<Page<(K, V)>> {
         let Self { cursor, name, versions, .. } = self;
-        Page::read(cursor, name, after, limit, until, filter, |key, value| {
+        Page::read(cursor, &name.prefix(), after, limit, until, filter, |key, value| {
             let item = (name.decode_key(key)?, versions.decode::<V, C>(name, value)?);
             // A repeat is a row that the scan has met before. That happens in an index, but never in a map or set.
             Ok(Decoded { item, size: value.len(), is_repeat: false })

@@ -459,8 +459,8 @@ impl<'a, K: Key, V, C: Codec<V>> Rows<'a, K, V, C> {
         filter: Filter<'_, (K, V)>,
     ) -> Result<Page<(K, V)>> {
         let Self { cursor, reader, .. } = self;
-        let index = Name(reader.index.name());
-        Page::read(cursor, index, after, limit, until, filter, |entry, _| reader.read::<C>(entry))
+        let prefix = Name(reader.index.name()).prefix();
+        Page::read(cursor, &prefix, after, limit, until, filter, |entry, _| reader.read::<C>(entry))
     }
 }
 

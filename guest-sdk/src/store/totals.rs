@@ -237,6 +237,20 @@ impl StoredTotals<'_> {
         Ok(self.of_range(FieldRange { start, end }))
     }
 
+    /// Returns the prefix of the nodes on level 0. The encoded field follows it.
+    pub(super) fn prefix_of_fields(self) -> Vec<u8> {
+        self.key(0, &[])
+    }
+
+    /// Returns the range of the nodes on level 0 for the entries in `bounds`.
+    pub(super) fn nodes_of(self, bounds: &Bounds) -> Bounds {
+        let to_node = |bound: &[u8]| match self.index.strip(bound) {
+            Some(field) => self.key(0, field),
+            None => past(self.prefix_of_fields()),
+        };
+        Bounds { start: to_node(&bounds.start), end: to_node(&bounds.end) }
+    }
+
     /// Adds up the range from left to right, with about one scan for each level on the way up, and one on the way down.
     ///
     /// The walk reads a batch of nodes on one level:
@@ -454,7 +468,7 @@ impl StoredTotals<'_> {
         self.host.put(key, &total.encode());
     }
 
-    fn decode(self, value: &[u8]) -> Total {
+    pub(super) fn decode(self, value: &[u8]) -> Total {
         Total::decode(value)
             .unwrap_or_else(|| panic!("the totals of the index {} are damaged", self.index.0))
     }

@@ -11,6 +11,7 @@
 //! same rows, because the stored totals do not depend on the order of writes.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use quorate_guest::native::ExportedModule;
@@ -87,6 +88,19 @@ version!(Summing(collections(VISITS)) {
         Ok(format!("{} {}", totals.count(), totals.sum()))
     }
 
+    /// Returns the count and the sum of each day.
+    #[query]
+    fn days(cx: &ReadContext, start: u32, end: u32, after: Option<String>) -> Result<Page<(u32, u64, i64)>> {
+        let page = BY_DAY.groups(cx, start..end).page(after.as_deref(), 50)?;
+        Ok(page.map(|(day, totals)| (day, totals.count(), totals.sum() as i64)))
+    }
+
+    #[query]
+    fn word_counts(cx: &ReadContext, start: String) -> Result<Vec<(String, u64)>> {
+        let groups = BY_WORD.groups_starting_with(cx, &start).descending();
+        groups.map(|group| group.map(|(word, totals)| (word, totals.count()))).collect()
+    }
+
     #[query]
     fn count_words(cx: &ReadContext, start: String) -> Result<u64> {
         Ok(BY_WORD.totals_starting_with(cx, &start)?.count())
@@ -144,6 +158,11 @@ version!(Counting(collections(COUNTED_VISITS)) {
     }
 
     #[query]
+    fn counts_of_days(cx: &ReadContext) -> Result<Vec<u64>> {
+        COUNTED.groups(cx, ..).map(|group| Ok(group?.1.count())).collect()
+    }
+
+    #[query]
     fn count_of_all_days(cx: &ReadContext) -> Result<u64> {
         Ok(COUNTED.totals_in(cx, ..)?.count())
     }
@@ -193,6 +212,27 @@ fn pages(sim: &mut Sim<Summing>, start: &str) -> Vec<Vec<u32>> {
         }
         after = page.next;
     }
+}
+
+/// Reads all pages of the groups for these days.
+fn groups(sim: &mut Sim<Summing>, days: &Range<u32>) -> Vec<(u32, u64, i64)> {
+    let mut page = sim.days(days.start, days.end, None).unwrap();
+    let mut groups = page.items;
+    while page.next.is_some() {
+        page = sim.days(days.start, days.end, page.next).unwrap();
+        groups.extend(page.items);
+    }
+    groups
+}
+
+fn groups_of<'a>(visits: impl Iterator<Item = &'a Visit>) -> Vec<(u32, u64, i64)> {
+    let mut groups = BTreeMap::new();
+    for Visit { day, cents, .. } in visits {
+        let (_, count, sum) = groups.entry(day).or_insert((*day, 0, 0));
+        *count += 1;
+        *sum += cents;
+    }
+    groups.into_values().collect()
 }
 
 #[track_caller]
@@ -251,7 +291,7 @@ fn totals_have_the_bytes_of_the_library_for_typescript() {
 }
 
 #[test]
-fn totals_of_ranges_equal_a_scan_after_random_writes() {
+fn totals_of_ranges_and_groups_equal_a_scan_after_random_writes() {
     let mut seed = 1_u64;
     // A Lehmer generator (MINSTD).
     let mut random_below = |bound: u64| {
@@ -272,6 +312,7 @@ fn totals_of_ranges_equal_a_scan_after_random_writes() {
         for _ in 0..20 {
             let days = random_below(600)..random_below(700);
             let found = rows.values().flatten().filter(|row| days.contains(&row.day));
+            assert_eq!(groups(&mut sim, &days), groups_of(found.clone()));
             let cents: Vec<i64> = found.map(|row| row.cents).collect();
             let expected = format!("{} {}", cents.len(), cents.iter().sum::<i64>());
             assert_eq!(sim.count_and_sum(days.start, days.end), Ok(expected));
@@ -309,6 +350,7 @@ fn missing_totals_trap() {
     let mut sim = deploy::<Counting>(clinic(numbered(3)));
     // This version keeps only a count for each day: no ranges, and no sums.
     assert_eq!(sim.count_of_day(1), Ok(1));
+    assert_eq!(sim.counts_of_days(), Ok(vec![1, 1, 1]));
     assert!(sim.count_of_all_days().unwrap_err().trap().is_some());
     assert!(sim.sum_of_day(1).unwrap_err().trap().is_some());
 }
@@ -329,6 +371,11 @@ fn search_returns_each_row_once_across_pages() {
     assert_eq!(pages(&mut sim, "mul").concat(), [0, 1, 3]);
     // The count is of entries: visit 0 has two matching words, and the two equal words of visit 3 count once.
     assert_eq!(sim.count_words("mul"), Ok(4));
+    let counts = [("muller", 2), ("mull", 1), ("mulder", 1)];
+    assert_eq!(
+        sim.word_counts("mul").unwrap(),
+        counts.map(|(word, count)| (word.to_owned(), count))
+    );
 }
 
 #[test]
