@@ -12,8 +12,8 @@ use std::path::{Path, PathBuf};
 
 use clap::ArgMatches;
 use clap::parser::ValueSource;
+use quorate_layout::place::Place;
 use quorate_operator::{Cluster, GrowingService, Identities, Partitions};
-use quorate_schema::Place;
 
 use crate::error::{CliError, Result};
 use crate::keys::client_folder::partition_directory;
@@ -268,7 +268,7 @@ mod tests {
         let directory = directory_with_file();
         let billing = options(&directory, "--service billing").cluster().unwrap();
         assert_eq!(billing.endpoints(), ["tcp://a:1", "tcp://b:1"]);
-        assert_eq!(billing.place().unwrap().to_string(), "billing");
+        assert_eq!(billing.place().unwrap().label(), "billing");
 
         let second = options(&directory, "--service shop --partition 2");
         assert_eq!(second.cluster().unwrap().endpoints(), ["tcp://a:5"]);

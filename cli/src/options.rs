@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use clap::{ArgAction, Args, ValueEnum};
 use humantime_serde::re::humantime;
+use quorate_layout::place::PARTITIONS_MAX;
 use quorate_node::config::{Endpoint, HostPort};
-use quorate_schema::PARTITIONS_MAX;
 
 use crate::cluster_choice::Sources;
 

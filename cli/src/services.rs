@@ -9,9 +9,9 @@ use std::env;
 use std::path::{Path, PathBuf};
 
 use hyper::Uri;
+use quorate_layout::place::{PARTITIONS_MAX, Place};
 use quorate_node::config::{Endpoint, HostPort};
 use quorate_operator::doubles_to;
-use quorate_schema::{PARTITIONS_MAX, Place};
 use serde::Deserialize;
 
 use crate::error::{CliError, Exit, Result, Slug};
@@ -228,10 +228,13 @@ fn check_partition(
     owners: &mut AddressOwners,
 ) -> Result<(), String> {
     if partition.endpoints.is_empty() {
-        return Err(format!("{place} has no endpoint"));
+        return Err(format!("{} has no endpoint", place.label()));
     }
     if let Some(url) = partition.http.iter().find(|url| !is_http_url(url)) {
-        return Err(format!("{place} has {url:?}, which is not a URL with http or https"));
+        return Err(format!(
+            "{} has {url:?}, which is not a URL with http or https",
+            place.label()
+        ));
     }
     // `via` is a bare `host:port`. The prefix `tcp://` gives it the form of an endpoint, so that a clash is noticed.
     let via = partition.via.as_ref().map(|address| format!("tcp://{address}"));
@@ -250,8 +253,10 @@ impl AddressOwners {
     fn claim(&mut self, address: &str, place: &Place) -> Result<(), String> {
         match self.0.insert(normalize_address(address), place.clone()) {
             None => Ok(()),
-            Some(other) if other == *place => Err(format!("{place} has {address} twice")),
-            Some(other) => Err(format!("{other} and {place} both have {address}")),
+            Some(other) if other == *place => Err(format!("{} has {address} twice", place.label())),
+            Some(other) => {
+                Err(format!("{} and {} both have {address}", other.label(), place.label()))
+            }
         }
     }
 }

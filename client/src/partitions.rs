@@ -17,9 +17,10 @@ use std::sync::Arc;
 
 use futures::future::{BoxFuture, join_all, try_join_all};
 use quorate_guest::{Caller, Module, TypedCall, partition_of};
+use quorate_layout::place::ExpectedPlace;
 
 use self::growing::Growing;
-use self::place::{Place, check_partition_count};
+use self::place::{check_partition_count, expecting};
 use self::request::{Kind, Outcome, Request, Route};
 use crate::typed::{decode_answer, decode_response};
 use crate::{
@@ -72,8 +73,8 @@ impl PartitionedClient {
         let builders: Vec<_> = partitions.into_iter().collect();
         let count = check_partition_count(builders.len())?;
         let mut clients = Vec::with_capacity(builders.len());
-        for (place, builder) in Place::all(count).zip(builders) {
-            clients.push(place.expected_by(builder).build()?);
+        for (place, builder) in ExpectedPlace::all(count).zip(builders) {
+            clients.push(expecting(place, builder).build()?);
         }
         Ok(Self { partitions: Partitions::Fixed(clients.into()) })
     }

@@ -16,11 +16,12 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use quorate_guest::__private::SLOTS_MAX;
 use quorate_guest::{JobAttempt, JobError, Payload, TypedJobs};
+use quorate_layout::place::{ExpectedPlace, count_before_splits};
 use tokio::sync::watch;
 
 use self::adapter::TypedAdapter;
 use self::signals::wait_for_stop_signal;
-use crate::partitions::place::{Place, check_partition_count, smallest_count};
+use crate::partitions::place::{check_partition_count, expecting, halves_after};
 use crate::worker_loop::{WorkerAdapter, run_worker};
 use crate::{ClientBuilder, ConnectError};
 
@@ -41,7 +42,7 @@ use crate::{ClientBuilder, ConnectError};
 #[must_use = "a worker does nothing until `run` is called"]
 pub struct Worker {
     /// Returns the builder for a place, such as partition 2 of 4.
-    builder: Box<dyn Fn(Place) -> ClientBuilder + Send + Sync>,
+    builder: Box<dyn Fn(ExpectedPlace) -> ClientBuilder + Send + Sync>,
     /// The number of partitions with which the worker begins.
     first_count: u32,
     /// The worker follows splits up to this number of partitions.
@@ -55,7 +56,7 @@ pub struct Worker {
 impl Worker {
     /// Creates a worker. It calls `builder` for each of its sessions.
     pub fn new(builder: impl Fn() -> ClientBuilder + Send + Sync + 'static) -> Self {
-        let builder = Box::new(move |_: Place| builder());
+        let builder = Box::new(move |_: ExpectedPlace| builder());
         Self {
             builder,
             first_count: 1,
@@ -77,7 +78,8 @@ impl Worker {
         count: u32,
         builder: impl Fn(u32) -> ClientBuilder + Send + Sync + 'static,
     ) -> Self {
-        let builder = Box::new(move |place: Place| place.expected_by(builder(place.partition)));
+        let builder =
+            Box::new(move |place: ExpectedPlace| expecting(place, builder(place.partition)));
         Self {
             builder,
             first_count: count,
@@ -101,7 +103,10 @@ impl Worker {
     ) -> Self {
         // Begin with the fewest partitions from which doubling leads to `count_max`: 1 for 8, and 3 for 12. If the
         // service already has more, its clusters refuse these places, and the worker moves on to their halves.
-        Self { first_count: smallest_count(count_max), ..Self::partitioned(count_max, builder) }
+        Self {
+            first_count: count_before_splits(count_max),
+            ..Self::partitioned(count_max, builder)
+        }
     }
 
     /// Sets the number of jobs of each partition that run at the same time, 1 by default.
@@ -143,7 +148,7 @@ impl Worker {
         let handles_signals = stop.is_none();
         let is_stopping = watch::Sender::new(false);
 
-        let start_loop = |place: Place| {
+        let start_loop = |place: ExpectedPlace| {
             let adapter = TypedAdapter {
                 builder: &*builder,
                 place,
@@ -175,7 +180,7 @@ impl Worker {
 enum LoopEnd {
     Stopped,
     /// The partition has been split into these places.
-    Split([Place; 2]),
+    Split([ExpectedPlace; 2]),
     Failed(ConnectError),
 }
 
@@ -183,11 +188,11 @@ enum LoopEnd {
 /// A failed loop stops the others. Returns the first error.
 async fn run_loops<F: Future<Output = LoopEnd>>(
     count: u32,
-    start_loop: impl Fn(Place) -> F,
+    start_loop: impl Fn(ExpectedPlace) -> F,
     is_stopping: &watch::Sender<bool>,
 ) -> Result<(), ConnectError> {
     let mut loops = FuturesUnordered::new();
-    for place in Place::all(count) {
+    for place in ExpectedPlace::all(count) {
         loops.push(start_loop(place));
     }
     let mut first_error = None;
@@ -216,7 +221,7 @@ async fn run_loops<F: Future<Output = LoopEnd>>(
 /// still grow.
 async fn run_partition(
     adapter: impl WorkerAdapter<Error = ConnectError>,
-    place: Place,
+    place: ExpectedPlace,
     count_max: u32,
     is_stopping: watch::Receiver<bool>,
 ) -> LoopEnd {
@@ -226,7 +231,7 @@ async fn run_partition(
         return LoopEnd::Stopped;
     };
     if let ConnectError::NoSession { end } = &error
-        && let Some(halves) = place.halves_after(end, count_max)
+        && let Some(halves) = halves_after(place, end, count_max)
     {
         return LoopEnd::Split(halves);
     }

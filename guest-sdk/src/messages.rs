@@ -31,7 +31,7 @@ pub(crate) mod schema;
 
 use quorate_layout::key::encoded_key;
 use quorate_layout::messages::{Command, OutboxStatus, Peer, Query};
-use quorate_layout::names::{self, HALVED, INBOX, MOVED, PAIRS, PLACE, QUEUE, UNUSED};
+use quorate_layout::names::{HALVED, INBOX, MOVED, PAIRS, PLACE, QUEUE, RESERVED_PREFIX, UNUSED};
 use serde::de::DeserializeOwned;
 
 use self::pairs::Verdict;
@@ -108,7 +108,7 @@ pub(crate) fn is_reserved<M: Module>(payload: &[u8]) -> bool {
     }
     let Some(fields) = payload.trim_ascii_start().strip_prefix(b"{") else { return false };
     let name = fields.trim_ascii_start().strip_prefix(b"\"");
-    name.is_some_and(|name| name.starts_with(names::PREFIX.as_bytes()))
+    name.is_some_and(|name| name.starts_with(RESERVED_PREFIX.as_bytes()))
 }
 
 /// Returns true if a stored key belongs to this library's own records of messages, of splits, or of the cluster's

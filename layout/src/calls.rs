@@ -5,7 +5,8 @@
 pub const RESERVED_CALL: &[u8] = br#"{"quorate."#;
 /// Begins each attempt at a typed job, and each report of its worker. The name of the jobs follows.
 pub const JOB_CALL: &[u8] = br#"{"quorate.jobs."#;
-/// Begins the name of the function that takes these reports, such as `quorate.jobs.mails`.
+/// Begins the name of the function that takes these reports, such as `quorate.jobs.mails`. A report is JSON,
+/// whatever codec the module has.
 pub const JOB_FUNCTION: &str = "quorate.jobs.";
 /// The query in which a cluster describes itself. A node answers it.
 pub const DESCRIBE_QUERY: &[u8] = br#"{"quorate.describe":null}"#;

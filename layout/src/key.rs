@@ -12,7 +12,7 @@
 //! - Tuples are the encodings of their fields, one after the other.
 
 /// Ends a string, or bytes of any length.
-pub const END: [u8; 2] = [0, 1];
+pub const STRING_END: [u8; 2] = [0, 1];
 
 /// Returns the prefix of all stored keys of a collection.
 pub fn collection_prefix(collection: &str) -> Vec<u8> {
@@ -48,12 +48,12 @@ pub fn encode_bytes(bytes: &[u8], out: &mut Vec<u8>) {
             out.push(0xff);
         }
     }
-    out.extend_from_slice(&END);
+    out.extend_from_slice(&STRING_END);
 }
 
 /// The reverse of [`encode_bytes`]: decodes the front of `encoded`, and removes these bytes.
 ///
-/// Returns `None` if the bytes end before [`END`], or have an invalid escape.
+/// Returns `None` if the bytes end before [`STRING_END`], or have an invalid escape.
 #[inline]
 pub fn decode_bytes(encoded: &mut &[u8]) -> Option<Vec<u8>> {
     let mut bytes = Vec::new();

@@ -1,7 +1,7 @@
 //! The reserved names of collections, timers and capabilities.
 
 /// Begins each reserved name of a collection, function or capability.
-pub const PREFIX: &str = "quorate.";
+pub const RESERVED_PREFIX: &str = "quorate.";
 
 // Collections.
 

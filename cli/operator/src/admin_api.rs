@@ -14,10 +14,11 @@ use quorate_admin_api::{
     Formed, HashAt, Invitation, LimitChanges, LimitsInfo, MemberStatus, Mode, ModuleLines,
     ModuleOverview, NewMember, OpenSeat, PauseChange, PauseList, PlanInfo, ServiceInfo,
     SessionInfo, SessionPage, SizePage, SizeSelection, SnapshotInfo, SplitInfo, SplitReply,
-    SplitRequest, Status, UploadedModuleInfo, split_row_version,
+    SplitRequest, Status, UploadedModuleInfo,
 };
 use quorate_backup::ClusterId;
 use quorate_core::split::SplitId;
+use quorate_layout::tables::{VersionedRow, split_version};
 use quorate_protocol::SessionId;
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -128,7 +129,7 @@ impl AdminClient {
         let table = collections.find(|table| table["name"] == selection.collection);
         let Some(table) = table.filter(|table| table["version"] != 1) else { return Ok(page) };
         for entry in &mut page.data.entries {
-            let (version, json) = split_row_version(entry.value.as_bytes());
+            let VersionedRow { version, json } = split_version(entry.value.as_bytes());
             if table["version"] == version {
                 entry.read = Some(String::from_utf8_lossy(json).into_owned());
             } else {

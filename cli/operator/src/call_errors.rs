@@ -6,7 +6,7 @@ use quorate_client::{
 use quorate_core::module::{PayloadKind, Trap};
 use quorate_core::pauses::{PAUSED, PAUSED_MESSAGE};
 use quorate_core::split::{FROZEN, MOVED};
-use quorate_gateway::place::WRONG_PLACE;
+use quorate_layout::place::WRONG_PLACE;
 use quorate_protocol::SessionId;
 use quorate_protocol::v2::RejectReason;
 use serde::Deserialize;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_client::{Client, ClientBuilder, Transport};
-use quorate_schema::Place;
+use quorate_layout::place::Place;
 use tokio::time::Instant;
 
 use crate::admin_api::AdminClient;

@@ -2,7 +2,8 @@
 //! query `quorate.describe` instead, which nodes answer themselves.
 
 use quorate_client::{CallError, StaleQueryError};
-use quorate_gateway::description::{DESCRIBE_QUERY, Description};
+use quorate_gateway::description::Description;
+use quorate_layout::calls::DESCRIBE_QUERY;
 use quorate_schema::Schema;
 use tokio::time::{Instant, timeout_at};
 

@@ -3,6 +3,7 @@
 //! A *slug* is the name of an error, such as `no-leader`. Scripts can rely on it, and it has a page in docs/errors.
 
 use quorate_admin_api::{ApiError, ErrorBody, ErrorCode};
+use quorate_layout::place::partition_of_hash;
 use quorate_node::config;
 use quorate_protocol::SessionId;
 
@@ -122,7 +123,7 @@ impl CliError {
     /// and if the caller knows no second partition.
     pub(crate) fn index_of_owner(&self, count: usize) -> Option<usize> {
         let hash = self.0.owner_hash?;
-        if count > 1 { Some(hash as usize % count) } else { None }
+        if count > 1 { Some(partition_of_hash(hash, count as u32) as usize - 1) } else { None }
     }
 
     pub fn slug(&self) -> Slug {

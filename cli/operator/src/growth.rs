@@ -7,7 +7,7 @@
 use std::future::pending;
 use std::time::Duration;
 
-use quorate_schema::Place;
+use quorate_layout::place::Place;
 use tokio::time::sleep;
 
 use crate::{Cluster, Result};

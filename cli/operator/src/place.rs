@@ -7,9 +7,9 @@
 use std::time::SystemTime;
 
 use quorate_admin_api::{EntrySelection, ServiceInfo};
-use quorate_gateway::place::ExpectedPlace;
-use quorate_schema::Place;
-use serde_json::json;
+use quorate_layout::messages::Command;
+use quorate_layout::names::UNUSED;
+use quorate_layout::place::{ExpectedPlace, Place};
 use tokio::time::Instant;
 
 use crate::keyed::{KeyedCommand, KeyedOutcome, KeyedSender, digest};
@@ -17,12 +17,6 @@ use crate::leader::LeaderClient;
 use crate::{
     AdminClient, CliError, Cluster, Discovery, Exit, Result, Slug, UnconfirmedPolicy, UserPayload,
 };
-
-/// The command that stores a place. The module's library handles it, not the module's own code.
-const PLACE_COMMAND: &str = "quorate.place";
-/// A collection that marks a cluster as unused. The module's library writes it in `init`. The library deletes it as
-/// soon as the data may depend on the number of partitions, for example at the first command.
-const UNUSED_MARKER: &str = "quorate.unused";
 
 /// The size of a service, as one of its clusters sees it.
 pub(crate) struct ServiceSize {
@@ -51,7 +45,7 @@ impl Cluster {
 
     /// Returns the part of the listed place that nodes check: its numbers, without the name of the service.
     pub(crate) fn expected_place(&self) -> Option<ExpectedPlace> {
-        self.place().map(|place| ExpectedPlace { partition: place.partition, count: place.count })
+        self.place().map(Place::expected)
     }
 
     /// Fails if the cluster has stored the name of a different service. Nodes compare only the numbers.
@@ -65,9 +59,9 @@ impl Cluster {
     }
 
     /// Returns true if a cluster without a place can still become one of several partitions. That is so if it has
-    /// the [`UNUSED_MARKER`], or no collections at all.
+    /// the marker [`UNUSED`], or no collections at all.
     pub(crate) async fn is_unused(&self) -> Result<bool> {
-        let marker = EntrySelection { collection: UNUSED_MARKER.to_owned(), ..Default::default() };
+        let marker = EntrySelection { collection: UNUSED.to_owned(), ..Default::default() };
         let get_marker = async |node: AdminClient| node.entries(&marker).await;
         let has_marker = match self.ask_leader(UnconfirmedPolicy::Retry, get_marker).await {
             Ok(found) => !found.data.entries.is_empty(),
@@ -87,8 +81,7 @@ impl Cluster {
     /// Stores a place. The active module must have a partition key, or send or receive messages. Repeating this
     /// changes nothing. It needs no session, which the module might refuse.
     pub(crate) async fn store_place(&self, place: &Place) -> Result<()> {
-        let Place { service, partition, count } = place;
-        let json = json!({ PLACE_COMMAND: { "service": service, "partition": partition, "count": count } });
+        let json = serde_json::to_vec(&Command::Place(place.clone())).expect("a place has JSON");
         // Each call needs a new idempotency key. For an old key, the cluster would return the stored response without
         // running the command, even after a reinstallation of the module has deleted the place.
         let unique = digest(&format!("{place} {:?}", SystemTime::now()));
@@ -96,7 +89,7 @@ impl Cluster {
             idempotency_key: unique,
             // The fingerprint tells apart two commands with the same idempotency key. This key has only one command.
             fingerprint: unique,
-            payload: UserPayload::Bytes(json.to_string().into_bytes()),
+            payload: UserPayload::Bytes(json),
             partition_count: None,
         };
         let before_sending = || Ok(());

@@ -24,8 +24,8 @@ use std::time::Duration;
 
 use futures::future::{join, join_all, select_all};
 use quorate_guest::__private::relay::{PairId, to_check};
-use quorate_guest::Place;
 use quorate_layout::messages::OutboxStatus;
+use quorate_layout::place::Place;
 use tokio::sync::watch;
 use tokio::time::sleep;
 

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use quorate_client::{CallError, Client, ClientBuilder, ConnectError, StaleQueryError};
 use quorate_core::module::PayloadKind;
-use quorate_gateway::place::{ExpectedPlace, PLACE_CAPABILITY};
+use quorate_layout::names::PLACE_CAPABILITY;
+use quorate_layout::place::ExpectedPlace;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::call_errors::{call_error, connect_error};

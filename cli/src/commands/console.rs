@@ -14,7 +14,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use clap::Args;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use quorate_schema::Place;
+use quorate_layout::place::Place;
 use tokio::net::TcpListener;
 
 use self::proxy::ClusterProxy;

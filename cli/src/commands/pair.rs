@@ -12,9 +12,9 @@ mod resume;
 mod show;
 
 use clap::{Args, Subcommand};
+use quorate_layout::place::PARTITIONS_MAX;
 use quorate_operator::Cluster;
 use quorate_operator::pairs::{Peer, Verdict};
-use quorate_schema::PARTITIONS_MAX;
 
 use super::backup::replay::on_module_thread;
 use crate::cluster_choice::ListedCluster;
@@ -86,7 +86,7 @@ fn chosen_senders(options: &GlobalArgs) -> Result<Vec<Result<Cluster>>> {
         None => options.all_clusters()?,
     };
     let with_named_error = |ListedCluster { place, cluster, .. }: ListedCluster| {
-        cluster.map_err(|error| error.about(&place.to_string()))
+        cluster.map_err(|error| error.about(&place.label()))
     };
     Ok(listed.into_iter().map(with_named_error).collect())
 }

@@ -16,9 +16,8 @@ use std::fs;
 use std::process::Command;
 
 use quorate_client::{Client, PartitionedClient, TypedCallError, Worker};
-use quorate_guest::Place;
 use quorate_guest::prelude::*;
-use quorate_layout::place::placed_argument;
+use quorate_layout::place::{Place, placed_argument};
 use quorate_tests::{Cluster, Process, Settings};
 use rustix::process::Signal;
 use serde_json::{Value, json};

@@ -22,11 +22,13 @@ use std::time::Duration;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use quorate_guest::Error;
+use quorate_layout::calls::DESCRIBE_QUERY;
+use quorate_layout::place::ExpectedPlace;
 use tokio::sync::mpsc::{self, error::TryRecvError};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
-use super::place::Place;
+use super::place::halves_after;
 use super::request::{Kind, Outcome, Request};
 use super::sessions::{Session, Sessions};
 use crate::{
@@ -34,8 +36,6 @@ use crate::{
     SessionEndReason,
 };
 
-/// The query in which a cluster describes itself. Its answer has the field `frozen`.
-const DESCRIBE_QUERY: &[u8] = br#"{"quorate.describe":null}"#;
 /// Pause before each question to a frozen cluster.
 const THAW_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Time for the answer to `DESCRIBE_QUERY`. The deadlines of held calls are checked only between two such queries, so a
@@ -60,7 +60,7 @@ impl Call {
 /// Passes calls to a lane. The lane ends when this is dropped.
 #[derive(Debug)]
 pub(super) struct LaneHandle {
-    place: Place,
+    place: ExpectedPlace,
     calls: mpsc::UnboundedSender<Call>,
 }
 
@@ -94,11 +94,15 @@ pub(super) fn forward(lanes: &[LaneHandle], call: Call) {
 
 /// Returns the places at which to open sessions, after the session at `place` has ended. After an expiry, this is the
 /// same place. After a split, these are its two halves. After any other end, there are none.
-pub(super) fn successors(place: Place, end: &SessionEndReason, count_max: u32) -> Vec<Place> {
+pub(super) fn successors(
+    place: ExpectedPlace,
+    end: &SessionEndReason,
+    count_max: u32,
+) -> Vec<ExpectedPlace> {
     if *end == SessionEndReason::Expired {
         return vec![place];
     }
-    place.halves_after(end, count_max).map(Vec::from).unwrap_or_default()
+    halves_after(place, end, count_max).map(Vec::from).unwrap_or_default()
 }
 
 struct Lane {

@@ -1,6 +1,7 @@
 //! A command or query on its way to a partition, and the rule that chooses that partition.
 
 use quorate_guest::{TypedCall, partition_of};
+use quorate_layout::place::partition_of_hash;
 use quorate_protocol::RequestId;
 
 use crate::{AppliedCommand, CallError, Client, TypedCallError};
@@ -40,7 +41,7 @@ impl Route {
     pub(super) fn partition(&self, count: u32) -> Result<u32, TypedCallError> {
         match self {
             Self::Key(key) => Ok(partition_of(key, count)),
-            Self::Hash(hash) => Ok(hash % count + 1),
+            Self::Hash(hash) => Ok(partition_of_hash(*hash, count)),
             Self::None if count == 1 => Ok(1),
             Self::None => Err(TypedCallError::NoKey),
         }

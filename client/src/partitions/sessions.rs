@@ -9,15 +9,16 @@
 use std::sync::{Mutex, MutexGuard, OnceLock};
 
 use quorate_guest::partition_of;
+use quorate_layout::place::{ExpectedPlace, count_before_splits};
 
-use super::place::{Place, smallest_count};
+use super::place::expecting;
 use crate::builder::SessionTemplate;
 use crate::{Client, ClientBuilder, ConnectError};
 
 /// A client, and the place that it expects.
 #[derive(Debug, Clone)]
 pub(super) struct Session {
-    pub(super) place: Place,
+    pub(super) place: ExpectedPlace,
     pub(super) client: Client,
 }
 
@@ -27,7 +28,7 @@ pub(super) struct Session {
 #[derive(Debug)]
 pub(super) struct Generation {
     /// Ordered by the number of the partition.
-    places: Vec<Place>,
+    places: Vec<ExpectedPlace>,
     /// The client of each place.
     pub(super) clients: Vec<Client>,
     next: OnceLock<Box<Generation>>,
@@ -49,7 +50,7 @@ impl Generation {
     }
 
     pub(super) fn for_key(&self, key: &str) -> &Client {
-        let owns_key = |place: &Place| partition_of(key, place.count) == place.partition;
+        let owns_key = |place: &ExpectedPlace| partition_of(key, place.count) == place.partition;
         let position = self.places.iter().position(owns_key);
         &self.clients[position.expect("the places cover each key")]
     }
@@ -73,7 +74,7 @@ impl Sessions {
             builders.into_iter().map(SessionTemplate::new).collect::<Result<_, _>>()?;
         let count_max = templates.len() as u32;
         let mut sessions = Vec::new();
-        for place in Place::all(smallest_count(count_max)) {
+        for place in ExpectedPlace::all(count_before_splits(count_max)) {
             sessions.push(open(&templates, place)?);
         }
         Ok(Self { templates, first: Generation::new(sessions), is_closed: Mutex::new(false) })
@@ -94,7 +95,11 @@ impl Sessions {
 
     /// Replaces the session of `old` with one for each of the `new` places, and returns the new sessions. Returns
     /// `None`, and changes nothing, after `close` or if a new client cannot be built.
-    pub(super) fn replace(&self, old: Place, new: &[Place]) -> Option<Vec<Session>> {
+    pub(super) fn replace(
+        &self,
+        old: ExpectedPlace,
+        new: &[ExpectedPlace],
+    ) -> Option<Vec<Session>> {
         let is_closed = self.lock();
         if *is_closed {
             return None;
@@ -126,7 +131,7 @@ impl Sessions {
 }
 
 /// Creates the client of a place, without connecting it.
-fn open(templates: &[SessionTemplate], place: Place) -> Result<Session, ConnectError> {
+fn open(templates: &[SessionTemplate], place: ExpectedPlace) -> Result<Session, ConnectError> {
     let template = &templates[place.partition as usize - 1];
-    Ok(Session { place, client: place.expected_by(template.builder()).build()? })
+    Ok(Session { place, client: expecting(place, template.builder()).build()? })
 }

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use quorate_layout::names::WORKER_CAPABILITY;
 use quorate_protocol::Capabilities;
 use tokio::time::Instant;
 
@@ -9,9 +10,7 @@ use crate::session_deadline::{ClockReading, Confirmation};
 
 /// The client leaves a node after this many unanswered keep-alives.
 const UNANSWERED_MAX: usize = 2;
-/// A session with this capability expires `WORKER_RETURN_TIME` after the node has lost its connection, which the
-/// client may not notice.
-const WORKER_CAPABILITY: &str = "work-on";
+/// A worker's session expires this long after the node has lost its connection, which the client may not notice.
 const WORKER_RETURN_TIME: Duration = Duration::from_secs(4);
 
 /// Returns the shortest time after a keep-alive at which a session can expire. A resumed session may be that of a worker,

@@ -13,10 +13,10 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use quorate_guest::{JobAttempt, JobError, Payload, TypedJobs};
 use quorate_layout::names::{CONFIRMS_CAPABILITY, SLOTS_CAPABILITY, WORKER_CAPABILITY};
+use quorate_layout::place::ExpectedPlace;
 use tokio::time::sleep;
 
 use super::signals::wait_for_stop_signal;
-use crate::partitions::place::Place;
 use crate::worker_loop::{
     CUT_OFF, Reporter as _, TypedReporter, WorkerAdapter, renew_until_failure,
 };
@@ -28,8 +28,8 @@ const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 /// The worker of one partition. `J` is the payload of a job, `R` its result, and `H` the handler.
 pub(super) struct TypedAdapter<'a, J, R, H> {
     /// Returns the builder for a place, such as partition 2 of 4.
-    pub(super) builder: &'a (dyn Fn(Place) -> ClientBuilder + Send + Sync),
-    pub(super) place: Place,
+    pub(super) builder: &'a (dyn Fn(ExpectedPlace) -> ClientBuilder + Send + Sync),
+    pub(super) place: ExpectedPlace,
     /// The number of jobs that may run at the same time.
     pub(super) slots: usize,
     /// True if a signal stops the worker. A second signal then ends the wait for the running jobs.

@@ -19,7 +19,7 @@
 //! 240,000.
 
 use quorate_schema::Change;
-pub use quorate_upgrade::{DataChange, split_row_version};
+pub use quorate_upgrade::DataChange;
 use serde::{Deserialize, Serialize};
 
 use crate::text;

@@ -6,7 +6,7 @@
 //! `GET /v1/service[?stale=true]` returns the [`ServiceInfo`]. A pair is *stuck* if it has stopped at a message that
 //! cannot be handled, or if one of its messages has waited for a minute.
 
-use quorate_schema::Place;
+use quorate_layout::place::Place;
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,12 +3,12 @@
 
 use quorate_core::correction;
 use quorate_core::entry::Operation;
-use quorate_core::keys::{BACKGROUND_TIMER, TimerEvent};
+use quorate_core::keys::TimerEvent;
 use quorate_core::module::PayloadKind;
 use quorate_core::query;
-use quorate_core::records::CLIENT_CAPABILITY;
 use quorate_core::state::{Fault, StateView};
 use quorate_engine::Engine;
+use quorate_layout::names::{BACKGROUND_TIMER, CLIENT_CAPABILITY};
 use quorate_rows::show_value;
 use quorate_trial::PayloadText;
 

@@ -34,6 +34,8 @@
 //! module that does not know the action responds with nothing. If the row has changed since the operator saw it, the
 //! module returns the error [`VALUE_CHANGED`]. The payload of each error is a text for the operator.
 
+use quorate_layout::key::stored_key;
+
 use crate::keys;
 use crate::state::{Fault, StateView};
 
@@ -44,7 +46,7 @@ pub const CONFIRMATION: &[u8] = b"corrected";
 pub const UNSUPPORTED: &str =
     "the module does not know corrections: run `quorate module update-sdk`, and deploy a new build";
 /// Code of the application error for a row or job that is not as the operator has seen it.
-pub const VALUE_CHANGED: u32 = 0xffff_0015;
+pub use quorate_layout::codes::VALUE_CHANGED;
 /// Stands for the [types](KeyMeaning::types) of a key that the operator has given as bytes.
 pub const ANY_TYPES: &str = "any";
 
@@ -116,7 +118,7 @@ impl Correction {
     /// Returns the row of the first meaning that has one, as the library will choose it.
     pub fn stored_row(&self, state: &dyn StateView) -> Result<Option<RowToCorrect>, Fault> {
         for meaning in &self.meanings {
-            let key = [self.collection.as_bytes(), &[0], &meaning.bytes].concat();
+            let key = stored_key(&self.collection, &meaning.bytes);
             if let Some(value) = state.get(&keys::module_entry(&key))? {
                 return Ok(Some(RowToCorrect { key, value: value.to_vec() }));
             }

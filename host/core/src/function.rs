@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use quorate_layout::names::SCHEDULE_PREFIX;
+
 use crate::codec::{enum_records, struct_records};
 use crate::keys::TimerEvent;
 
@@ -9,8 +11,6 @@ use crate::keys::TimerEvent;
 pub const OTHER: &str = "(other)";
 /// The hook for the end of a session.
 pub const SESSION_END: &str = "session-end";
-/// The key of a schedule's timer begins with this. Its name, a space and the due minute follow.
-pub const SCHEDULE_PREFIX: &str = "quorate:schedule ";
 
 /// A *function* is an entry point of a module, such as one command, or the handler of one kind of timer.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -71,6 +71,8 @@
 //!
 //! A function that returns a [`KeyRange`] gives the range of all keys of a kind.
 
+use quorate_layout::key::collection_prefix;
+use quorate_layout::names::{BACKGROUND_TIMER, REPAIR_TIMER};
 use quorate_protocol::v2::KeyLifetime;
 use quorate_protocol::{CreationKey, RequestId, SessionId};
 
@@ -290,11 +292,6 @@ pub enum TimerEvent<'a> {
     SessionEnd(SessionId),
 }
 
-/// Prefix of the timer that converts rows and fills indexes. The name of the table follows.
-pub const BACKGROUND_TIMER: &[u8] = b"\0background\0";
-/// Prefix of the timer that compares the indexes of a table with its rows.
-const REPAIR_TIMER: &[u8] = b"\0repair\0";
-
 impl<'a> TimerEvent<'a> {
     pub fn name(self) -> Vec<u8> {
         match self {
@@ -402,6 +399,13 @@ pub fn module_data() -> KeyRange {
 /// Returns the state key for a key of the module.
 pub fn module_entry(module_key: &[u8]) -> Vec<u8> {
     concat(MODULE_DATA, &[module_key])
+}
+
+/// Returns the range of the state keys of a collection that the module's library stores.
+pub fn module_collection(name: &str) -> KeyRange {
+    let start = module_entry(&collection_prefix(name));
+    let end = concat(MODULE_DATA, &[name.as_bytes(), &[1]]);
+    (start, end)
 }
 
 /// Returns the inverse of [`module_entry`], and `None` for any other key.

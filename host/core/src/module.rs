@@ -154,7 +154,7 @@ impl Trap {
 }
 
 /// The code of the application error for a command or query that the module cannot decode.
-pub const MALFORMED_PAYLOAD: u32 = 0xffff_0001;
+pub use quorate_layout::codes::MALFORMED_PAYLOAD;
 
 /// Value that the module returned.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -11,7 +11,7 @@ use crate::records::read;
 use crate::state::{Fault, StateView};
 
 /// Code of the application error for the call of a paused function.
-pub const PAUSED: u32 = 0xffff_001b;
+pub use quorate_layout::codes::PAUSED;
 /// Payload of that error. It enters the hash of the state, so it never changes.
 pub const PAUSED_MESSAGE: &str = "an operator has paused this function";
 

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use quorate_layout::names::CLIENT_CAPABILITY;
 use quorate_protocol::{CreationKey, Generation, RequestId};
 
 pub use crate::codec::Record;
@@ -160,12 +161,6 @@ impl Record for BTreeMap<u64, PlannedMember> {
         (0..count).map(|_| Ok((input.u64()?, PlannedMember::decode(input)?))).collect()
     }
 }
-
-/// Prefix of the capabilities that clients cannot choose. *Capabilities* are names and values that describe a client to
-/// the module.
-pub const RESERVED_CAPABILITIES: &str = "quorate.";
-/// Capability with the name of the client that created the session, if it has proven its identity.
-pub const CLIENT_CAPABILITY: &str = "quorate.client";
 
 /// Options with which a session was created.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -41,7 +41,7 @@ pub(crate) mod calls;
 pub(crate) mod carried;
 mod encoding;
 pub(crate) mod followers;
-pub(crate) mod library;
+pub mod library;
 pub mod moves;
 pub(crate) mod parcels;
 pub(crate) mod sums;
@@ -59,12 +59,12 @@ pub const STEP_KEYS_MAX: u32 = 4096;
 /// [`SplitStatus::changed_keys`] is counted up to this number.
 pub const CHANGED_KEYS_MAX: u32 = 100_000;
 
-/// Code of the application error for a call that names a row by its id, after a split has moved that row to another
-/// partition.
-pub const MOVED: u32 = 0xffff_0018;
 /// Code of the application error for a session's command that arrives during a freeze. The command had no effect, so
 /// the client can send it again.
-pub const FROZEN: u32 = 0xffff_001a;
+pub use quorate_layout::codes::FROZEN;
+/// Code of the application error for a call that names a row by its id, after a split has moved that row to another
+/// partition.
+pub use quorate_layout::codes::MOVED;
 
 /// Number of characters of a module's own error that a [`SplitFailure`] shows.
 const SHOWN_CHARS_MAX: usize = 4000;

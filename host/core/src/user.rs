@@ -11,7 +11,7 @@ pub const JSON_BYTES_MAX: usize = 16 << 10;
 /// Stands in for the user in the query of a visitor: a person who has not signed in.
 pub const VISITOR: &str = "null";
 /// Code of the application error with which a module refuses a user.
-pub const FORBIDDEN: u32 = 0xffff_000c;
+pub use quorate_layout::codes::FORBIDDEN;
 
 /// Hashes an idempotency key that a user has chosen. No other user and no client gets the same hash.
 pub fn idempotency_key(key: [u8; 16], id: &str) -> [u8; 16] {

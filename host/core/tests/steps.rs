@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use quorate_core::context::{Access, CallContext};
 use quorate_core::entry::Operation;
-use quorate_core::keys::BACKGROUND_TIMER;
 use quorate_core::levels;
 use quorate_core::limits::Limits;
 use quorate_core::module::{ModuleLimits, Trap};
 use quorate_core::result::OperationResult;
 use quorate_core::state::{Order, Visit};
 use quorate_core::step::StepKind;
+use quorate_layout::names::BACKGROUND_TIMER;
 
 use crate::support::memory::InMemoryState;
 use crate::support::*;

@@ -21,6 +21,7 @@ use std::time::Duration;
 use quorate_core::entry::Operation;
 use quorate_core::module::Trap;
 use quorate_core::query::DueTimer;
+use quorate_layout::place::ExpectedPlace;
 use quorate_protocol::{Nonce, SessionId, SessionSecret};
 use quorate_raft::machine::{CallFailure, OperationRun};
 use quorate_runtime::drive::Instant;
@@ -29,7 +30,6 @@ use super::client_socket::ConnectionId;
 use super::connections::CommandId;
 use super::handle::{CloseReply, ProposalReply};
 use super::monitor::{CallOrigin, FunctionId, RequestName};
-use super::place::ExpectedPlace;
 use super::source::Source;
 use super::turns::{Cost, Forecast, Turns, WHOLE, share};
 

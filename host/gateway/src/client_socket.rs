@@ -8,8 +8,8 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 
 use quorate_core::query;
-use quorate_core::records::RESERVED_CAPABILITIES;
 use quorate_core::state::{Fault, StateView};
+use quorate_layout::names::RESERVED_PREFIX;
 use quorate_protocol::SessionId;
 use quorate_runtime::metrics::Metrics;
 
@@ -71,7 +71,7 @@ impl Caller {
             return Err(format!("{} may send neither commands nor queries", self.name));
         }
         // Reserved capabilities, such as the name of the client, are Quorate's own labels. They need no right.
-        match capabilities.find(|name| !name.starts_with(RESERVED_CAPABILITIES)) {
+        match capabilities.find(|name| !name.starts_with(RESERVED_PREFIX)) {
             Some(capability) if !self.may_command => Err(format!(
                 "{} may not send commands, and so cannot have a session with the capability \
                  {capability:?}",

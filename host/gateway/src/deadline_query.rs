@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use quorate_core::query;
 use quorate_core::state::Fault;
+use quorate_layout::names::WORKER_CAPABILITY;
 use quorate_protocol::SessionId;
 use quorate_protocol::v2::Outcome;
 
 use super::leader::{Leader, WORKER_RETURN_TIME};
 use super::query_scheduler::PendingQuery;
-use super::reserved::WORKER_CAPABILITY;
 
 impl Leader<'_> {
     /// Call this only after a ReadIndex.

@@ -1,19 +1,20 @@
-//! The answer to [`DESCRIBE_QUERY`], in which a cluster describes itself and its active module.
+//! The answer to [`DESCRIBE_QUERY`](quorate_layout::calls::DESCRIBE_QUERY), in which a cluster describes itself and its active module.
 //!
 //! The CLI needs these facts to route calls to partitions, to relay messages and to import data. It often has only the
 //! rights of a client, so it cannot ask the admin API. The node answers this query without running the module.
 
 use quorate_core::records::ActivationKind;
+use quorate_core::split::library::has_waiting_messages;
 use quorate_core::state::{Fault, StateView};
 use quorate_core::{query, split, stored_modules};
+use quorate_layout::place::Place;
 use quorate_protocol::limits::COMMAND_BYTES_MAX;
 use quorate_protocol::v2::Outcome;
-use quorate_schema::{Place, Schema};
+use quorate_schema::Schema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-pub use crate::reserved::DESCRIBE_QUERY;
-use crate::reserved::{has_waiting_messages, stored_place};
+use crate::reserved::stored_place;
 
 /// The payload of the answer, as JSON.
 #[derive(Debug, Serialize, Deserialize)]
@@ -53,7 +54,7 @@ pub struct DescribedActivation {
 }
 
 impl Description {
-    /// Returns the answer to [`DESCRIBE_QUERY`]. Blocks.
+    /// Returns the answer to [`DESCRIBE_QUERY`](quorate_layout::calls::DESCRIBE_QUERY). Blocks.
     pub(crate) fn answer(state: &dyn StateView, cluster: [u8; 16]) -> Result<Outcome, Fault> {
         let Some(active) = query::active_module(state)? else { return Ok(Outcome::NoModule) };
         let activations = describe_activations(state)?;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use quorate_core::entry::Operation;
 use quorate_core::query;
+use quorate_layout::names::WORKER_CAPABILITY;
 use quorate_protocol::SessionId;
 use quorate_protocol::v2::{Member, ServerMessage, SessionCloseReason};
 
@@ -17,7 +18,6 @@ use super::leader_state::LeaderState;
 use super::module_queries::Asker;
 use super::monitor::{CallOrigin, RequestName};
 use super::reads::Reads;
-use super::reserved::WORKER_CAPABILITY;
 use super::source::Source;
 
 /// Time in which a *worker*, a client that runs jobs for the module, must reconnect after it has closed its connection.

@@ -20,6 +20,7 @@ use quorate_core::split::{self, Role};
 use quorate_core::state::{Fault, StateView};
 use quorate_core::user::VISITOR;
 use quorate_engine::{Engine, QueryError};
+use quorate_layout::calls::{DESCRIBE_QUERY, is_reserved};
 use quorate_protocol::SessionId;
 use quorate_protocol::v2::Outcome;
 use quorate_raft::NodeFailure;
@@ -34,7 +35,6 @@ use crate::monitor::{
     CallEnd, CallEntry, CallMonitor, CallOrigin, EndedCall, FunctionId, ModuleFunctions,
     RequestName,
 };
-use crate::reserved::{DESCRIBE_QUERY, is_reserved_query};
 
 /// The node advances wasmtime's *epoch*, the clock for the deadlines of queries, at this interval.
 pub const EPOCH_TICK: Duration = Duration::from_millis(100);
@@ -154,7 +154,7 @@ impl Queries {
 
     fn remember(&self, payload: &[u8]) {
         // Reserved queries come from Quorate's own tools, and would crowd out those of the application.
-        if is_reserved_query(payload) {
+        if is_reserved(payload) {
             return;
         }
         // A query must not wait for this lock. If another thread holds it, the sample does without this query.

@@ -1,6 +1,6 @@
 //! Checks that a client has reached the partition that it meant to reach.
 //!
-//! A service can be divided into partitions, each a cluster of its own. The [`Place`] of a cluster is its position in
+//! A service can be divided into partitions, each a cluster of its own. The place of a cluster is its position in
 //! the service, such as partition 2 of 4. A client has a list of the partitions, and can tell each cluster which place
 //! it expects there.
 //!
@@ -11,21 +11,12 @@
 //! A split turns `2 of 4` into `2 of 8` and `6 of 8`. A client that names no place may still believe that it reaches all
 //! the data. So a partition that comes from a split serves only clients that name its place.
 
-use std::fmt;
-use std::str::FromStr;
-
 use quorate_core::split::{Phase, Role};
 use quorate_core::state::{Fault, StateView};
+use quorate_layout::place::ExpectedPlace;
 use quorate_raft::machine::known_splits::KnownSplits;
-use quorate_schema::{PARTITIONS_MAX, Place};
 
 use crate::reserved::stored_place;
-
-/// A client can give its session labels, called *capabilities*. The label with this name holds the place that the
-/// client expects, such as `2 of 4`.
-pub const PLACE_CAPABILITY: &str = "quorate.place";
-/// The prefix of the message that rejects a session for its place. It is part of the protocol: clients match on it.
-pub const WRONG_PLACE: &str = "wrong-place: ";
 
 /// The reason for refusing a client that names no place.
 const NO_PLACE_NAMED: &str = "the service has been split, so this cluster has only a part of its data; use a \
@@ -95,63 +86,6 @@ pub fn check_not_split(
     }
 }
 
-/// The position of a cluster in a client's list of partitions.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ExpectedPlace {
-    /// From 1 to `count`.
-    pub partition: u32,
-    pub count: u32,
-}
-
-impl ExpectedPlace {
-    /// Compares the client's expectation with the place that the cluster has stored. A cluster without a place counts
-    /// as the only partition of its service.
-    ///
-    /// # Errors
-    /// The reason, for the client.
-    pub fn check(self, stored: Option<&Place>) -> Result<(), String> {
-        let mismatch = |actual: &str| {
-            Err(format!("the client takes this cluster for partition {self}, but it {actual}"))
-        };
-        match stored {
-            None if self.count == 1 => Ok(()),
-            None => mismatch("has no place yet"),
-            Some(place) if place.partition == self.partition && place.count == self.count => Ok(()),
-            Some(place) => {
-                mismatch(&format!("is partition {} of {}", place.partition, place.count))
-            }
-        }
-    }
-
-    /// Reads `2 of 4`. Returns `None` for a place that no service can have.
-    fn parse(text: &str) -> Option<Self> {
-        let (partition, count) = text.split_once(" of ")?;
-        let partition: u32 = partition.parse().ok()?;
-        let count: u32 = count.parse().ok()?;
-        if count > PARTITIONS_MAX || !(1..=count).contains(&partition) {
-            return None;
-        }
-        Some(Self { partition, count })
-    }
-}
-
-impl fmt::Display for ExpectedPlace {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} of {}", self.partition, self.count)
-    }
-}
-
-impl FromStr for ExpectedPlace {
-    /// The end of a sentence. The caller puts the name of the header or capability in front of it.
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        Self::parse(text).ok_or_else(|| {
-            format!("is not a place such as `2 of 4`, with at most {PARTITIONS_MAX} partitions")
-        })
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use quorate_core::module::ModuleHash;
@@ -203,13 +137,5 @@ mod tests {
         assert!(is_served("none", &splits(Role::Source), 1));
         assert!(!is_served("none", &splits(Role::Target), 1));
         assert!(is_served("2 of 2", &splits(Role::Target), 1));
-    }
-
-    #[test]
-    fn only_possible_places_are_read() {
-        assert_eq!("64 of 64".parse(), Ok(ExpectedPlace { partition: 64, count: 64 }));
-        for text in ["", "2", "2/4", "0 of 4", "5 of 4", "1 of 0", "1 of 65", "1 of 2, 1 of 2"] {
-            assert!(text.parse::<ExpectedPlace>().is_err(), "{text}");
-        }
     }
 }

@@ -8,8 +8,9 @@
 
 use quorate_core::entry::{NewSession, Operation, RequestNumbering};
 use quorate_core::query;
-use quorate_core::records::{CLIENT_CAPABILITY, RESERVED_CAPABILITIES};
 use quorate_core::state::{Fault, StateView};
+use quorate_layout::names::{CLIENT_CAPABILITY, PLACE_CAPABILITY, RESERVED_PREFIX};
+use quorate_layout::place::{ExpectedPlace, WRONG_PLACE};
 use quorate_protocol::v2::{ReceivedRequest, RejectReason};
 use quorate_protocol::{Capabilities, CreationKey, Nonce, SessionId, SessionSecret, Version};
 
@@ -17,7 +18,7 @@ use super::batcher::Requester;
 use super::client_socket::ConnectionId;
 use super::clients::Clients;
 use super::leader::Leader;
-use super::place::{self, ExpectedPlace, PLACE_CAPABILITY, PlaceRefusal, WRONG_PLACE};
+use super::place::{self, PlaceRefusal};
 use super::reads::{PendingRead, Reads};
 use super::{Gateway, Role};
 
@@ -280,9 +281,9 @@ impl Leader<'_> {
 /// Checks the capabilities that a client has chosen.
 fn check_capabilities(capabilities: &Capabilities) -> Result<(), String> {
     let mut chosen = capabilities.0.keys().filter(|key| *key != PLACE_CAPABILITY);
-    if let Some(key) = chosen.find(|key| key.starts_with(RESERVED_CAPABILITIES)) {
+    if let Some(key) = chosen.find(|key| key.starts_with(RESERVED_PREFIX)) {
         // Do not change the words "which is reserved": the CLI of release 0.1.3 recognises this error by them.
-        return Err(format!("{key:?} begins with {RESERVED_CAPABILITIES:?}, which is reserved"));
+        return Err(format!("{key:?} begins with {RESERVED_PREFIX:?}, which is reserved"));
     }
     capabilities.check().map_err(|error| error.to_string())
 }

@@ -7,12 +7,12 @@
 
 use std::time::Duration;
 
+use quorate_layout::calls::index_in_after_query;
 use quorate_protocol::v2::Outcome;
 
 use super::Gateway;
 use super::module_queries::Asker;
 use super::query_scheduler::PendingQuery;
-use super::reserved::index_in_after_query;
 
 /// Shorter than the time after which a client repeats a query.
 const WAIT_MAX: Duration = Duration::from_millis(500);

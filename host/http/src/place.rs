@@ -8,7 +8,8 @@
 use axum::http::{HeaderMap, HeaderName, StatusCode};
 use quorate_core::split::Role;
 use quorate_core::state::Fault;
-use quorate_gateway::place::{self, ExpectedPlace, PlaceRefusal};
+use quorate_gateway::place::{self, PlaceRefusal};
+use quorate_layout::place::ExpectedPlace;
 use quorate_raft::machine::known_splits::KnownSplits;
 
 use crate::api::Api;

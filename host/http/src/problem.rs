@@ -14,6 +14,7 @@ use std::ops::RangeInclusive;
 use axum::Json;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use quorate_layout::codes;
 use quorate_protocol::v2::TraceId;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -21,7 +22,7 @@ use serde_json::value::RawValue;
 pub(crate) const MODULE_TRAPPED: &str = "module-trapped";
 const TYPE_PREFIX: &str = "urn:quorate:";
 /// The codes of the SDK's errors about the stored data. Their messages may contain keys and values.
-const DATA_ERRORS: RangeInclusive<u32> = 0xffff_0002..=0xffff_000b;
+const DATA_ERRORS: RangeInclusive<u32> = codes::MALFORMED_STATE..=codes::INVALID_CAPABILITY;
 
 /// Tells a client if its command has taken effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]

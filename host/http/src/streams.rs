@@ -27,7 +27,8 @@ use quorate_client::{
 };
 use quorate_core::module::PayloadKind;
 use quorate_core::split::FROZEN;
-use quorate_gateway::place::{PLACE_CAPABILITY, WRONG_PLACE};
+use quorate_layout::names::PLACE_CAPABILITY;
+use quorate_layout::place::WRONG_PLACE;
 use quorate_protocol::RequestId;
 use quorate_protocol::v2::{Outcome, RejectReason, SessionClaim};
 use tokio::sync::Semaphore;

@@ -2,18 +2,16 @@
 //!
 //! A message waits in its sender's data until a relay process has delivered it. For each receiving partition, the SDK
 //! keeps one record, a *pair*. A pair is *stuck* if its delivery has stopped, or if a message has waited for too long.
-//! The node reads these records itself (specified in guest-sdk/src/messages/records.rs). It cannot ask the active
-//! module, which may be a version without messages.
+//! The node reads these records itself. It cannot ask the active module, which may be a version without messages.
 
 use std::time::Duration;
 
 use quorate_core::state::{Fault, StateView, Visit};
 use quorate_gateway::reserved::{STRANDED, scan_collection};
+use quorate_layout::messages::{Pair, UNROUTED};
+use quorate_layout::names::PAIRS;
 use quorate_schema::Schema;
-use serde::Deserialize;
 
-/// The collection in which the SDK keeps the pairs.
-const PAIRS: &[u8] = b"quorate.pairs";
 /// A pair is stuck if a message has waited for longer than this, for example because no relay runs.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
@@ -25,20 +23,6 @@ pub(crate) struct WaitingMessages {
     pub(crate) oldest_age: Duration,
     /// A sentence for operators about each stuck pair.
     pub(crate) stuck_pairs: Vec<String>,
-}
-
-/// The sender's record of its messages to one partition.
-#[derive(Deserialize)]
-struct StoredPair {
-    service: String,
-    /// The receiving partition, from 1. It is 0 for messages that have not been assigned to a partition yet.
-    partition: u32,
-    /// Number of messages that are not delivered yet.
-    waiting: u64,
-    /// The time of the oldest waiting message, in microseconds since 1970.
-    since: u64,
-    /// The reason why the delivery has stopped.
-    stopped: Option<String>,
 }
 
 impl WaitingMessages {
@@ -59,22 +43,22 @@ impl WaitingMessages {
         Ok(messages)
     }
 
-    fn of(pairs: &[StoredPair], now_us: u64) -> Self {
+    fn of(pairs: &[Pair], now_us: u64) -> Self {
         let mut messages = Self::default();
         for pair in pairs {
             messages.count = messages.count.saturating_add(pair.waiting);
-            messages.oldest_age = messages.oldest_age.max(pair.oldest_age(now_us));
-            messages.stuck_pairs.extend(pair.problem(now_us));
+            messages.oldest_age = messages.oldest_age.max(oldest_age(pair, now_us));
+            messages.stuck_pairs.extend(problem(pair, now_us));
         }
         messages
     }
 }
 
-fn read_pairs(state: &dyn StateView) -> Result<Vec<StoredPair>, Fault> {
+fn read_pairs(state: &dyn StateView) -> Result<Vec<Pair>, Fault> {
     let mut pairs = Vec::new();
     scan_collection(state, PAIRS, |json| {
         // A module without the SDK may write other bytes here.
-        if let Ok(pair) = serde_json::from_slice::<StoredPair>(json) {
+        if let Ok(pair) = serde_json::from_slice::<Pair>(json) {
             pairs.push(pair);
         }
         Visit::More
@@ -88,34 +72,30 @@ fn active_module_has_outbox(state: &dyn StateView) -> Result<bool, Fault> {
     Ok(schema.is_some_and(|schema| schema.document()["outboxes"].is_object()))
 }
 
-impl StoredPair {
-    /// Returns zero if no message waits.
-    fn oldest_age(&self, now_us: u64) -> Duration {
-        if self.waiting == 0 {
-            return Duration::ZERO;
-        }
-        Duration::from_micros(now_us.saturating_sub(self.since))
+/// Returns zero if no message waits.
+fn oldest_age(pair: &Pair, now_us: u64) -> Duration {
+    if pair.waiting == 0 {
+        return Duration::ZERO;
     }
+    Duration::from_micros(now_us.saturating_sub(pair.since))
+}
 
-    /// Returns a sentence for operators if the pair is stuck.
-    fn problem(&self, now_us: u64) -> Option<String> {
-        let Self { service, partition, waiting, stopped, .. } = self;
-        let receiver =
-            if *partition == 0 { service.clone() } else { format!("{service} {partition}") };
-        if let Some(why) = stopped {
-            return Some(format!(
-                "the messages to {receiver} have stopped, and {waiting} wait: {why}"
-            ));
-        }
-        let age = self.oldest_age(now_us);
-        if age <= WAIT_MAX {
-            return None;
-        }
-        let seconds = age.as_secs();
-        Some(format!(
-            "the messages to {receiver} have waited for {seconds} s: check the relay and the receiver"
-        ))
+/// Returns a sentence for operators if the pair is stuck.
+fn problem(pair: &Pair, now_us: u64) -> Option<String> {
+    let Pair { service, partition, waiting, stopped, .. } = pair;
+    let receiver =
+        if *partition == UNROUTED { service.clone() } else { format!("{service} {partition}") };
+    if let Some(why) = stopped {
+        return Some(format!("the messages to {receiver} have stopped, and {waiting} wait: {why}"));
     }
+    let age = oldest_age(pair, now_us);
+    if age <= WAIT_MAX {
+        return None;
+    }
+    let seconds = age.as_secs();
+    Some(format!(
+        "the messages to {receiver} have waited for {seconds} s: check the relay and the receiver"
+    ))
 }
 
 #[cfg(test)]
@@ -125,20 +105,27 @@ mod tests {
     const NOW_US: u64 = 100_000_000;
 
     /// Returns a pair with `waiting` messages, the oldest of which is from the time `since`, in microseconds.
-    fn pair(waiting: u64, since: u64, stopped: Option<&str>) -> StoredPair {
+    fn pair(waiting: u64, since: u64, stopped: Option<&str>) -> Pair {
         let stopped = stopped.map(str::to_owned);
-        StoredPair { service: "billing".to_owned(), partition: 2, waiting, since, stopped }
+        Pair {
+            service: "billing".to_owned(),
+            partition: 2,
+            waiting,
+            since,
+            stopped,
+            ..Pair::default()
+        }
     }
 
     #[test]
     fn pair_is_stuck_if_it_has_stopped_or_a_message_is_old() {
-        assert_eq!(pair(0, 0, None).problem(NOW_US), None);
+        assert_eq!(problem(&pair(0, 0, None), NOW_US), None);
         // A message that is exactly 60 s old is not late. Neither is one whose time is ahead of this node's clock.
-        assert_eq!(pair(1, 40_000_000, None).problem(NOW_US), None);
-        assert_eq!(pair(1, 200_000_000, None).problem(NOW_US), None);
-        let old = pair(1, 39_000_000, None).problem(NOW_US).unwrap();
+        assert_eq!(problem(&pair(1, 40_000_000, None), NOW_US), None);
+        assert_eq!(problem(&pair(1, 200_000_000, None), NOW_US), None);
+        let old = problem(&pair(1, 39_000_000, None), NOW_US).unwrap();
         assert!(old.starts_with("the messages to billing 2 have waited for 61 s"), "{old}");
-        let stopped = pair(0, 0, Some("a trap")).problem(NOW_US).unwrap();
+        let stopped = problem(&pair(0, 0, Some("a trap")), NOW_US).unwrap();
         assert_eq!(stopped, "the messages to billing 2 have stopped, and 0 wait: a trap");
     }
 

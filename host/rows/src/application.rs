@@ -4,19 +4,18 @@
 //! Rust and TypeScript (docs/internals/module-abi.md). `catalog.rs`, `rows.rs`, `jobs.rs` and `timers.rs` add the
 //! methods.
 //!
-//! A *state key* is a key of the replicated state. For the module's data, it is the byte [`MODULE_DATA`], and then the
+//! A *state key* is a key of the replicated state. For the module's data, it is the byte `MODULE_DATA`, and then the
 //! *stored key*: the name of a collection, a zero byte, and the encoded key.
 
 use std::sync::Arc;
 
-use quorate_core::context::MODULE_DATA;
+use quorate_core::keys;
 use quorate_core::state::{Fault, StateView};
+use quorate_layout::key::stored_key;
+use quorate_layout::names::RESERVED_PREFIX;
 use quorate_upgrade::declared::Declared;
 
 use crate::KeyTypes;
-
-/// The *libraries*, the SDKs for Rust and TypeScript, keep records of their own. Their names begin with this prefix.
-const LIBRARY_PREFIX: &str = "quorate.";
 
 #[derive(Debug)]
 pub struct Application {
@@ -66,7 +65,7 @@ pub fn field_bytes(index: &Declared, entry: &[u8]) -> Option<usize> {
 
 /// Returns the state key that consists of the name of a collection, a zero byte, and `rest`.
 pub(crate) fn state_key(name: &str, rest: &[u8]) -> Vec<u8> {
-    [&[MODULE_DATA], name.as_bytes(), &[0], rest].concat()
+    keys::module_entry(&stored_key(name, rest))
 }
 
 /// Returns the prefix of the state keys of the rows, or of the entries of an index. A collection that also stores
@@ -86,5 +85,5 @@ pub(crate) fn undeclared(name: &str) -> Declared {
 }
 
 pub(crate) fn is_library_name(name: &str) -> bool {
-    name.starts_with(LIBRARY_PREFIX)
+    name.starts_with(RESERVED_PREFIX)
 }

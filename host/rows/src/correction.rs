@@ -6,9 +6,9 @@
 
 use quorate_admin_api::{CorrectionAction, CorrectionRequest, SeenValue, SuspectTime, ValueFormat};
 use quorate_core::correction::{Action, Correction};
+use quorate_layout::tables::split_version;
 use quorate_types::{Meaning, TimestampSearch};
 use quorate_upgrade::declared::Declared;
-use quorate_upgrade::split_row_version;
 use serde::de::IgnoredAny;
 
 use crate::{collection_prefix, key_meanings};
@@ -52,7 +52,7 @@ pub fn from_request(request: &CorrectionRequest) -> Result<Correction, String> {
 /// then probably has that version too, such as a price in euros that the module would read as cents.
 pub fn has_seen_other_version(request: &CorrectionRequest, collection: &Declared) -> bool {
     let Some(seen) = &request.seen else { return false };
-    let (version, _) = split_row_version(seen.value.as_bytes());
+    let version = split_version(seen.value.as_bytes()).version;
     request.value.is_some()
         && collection.codec == "json"
         && version != collection.version

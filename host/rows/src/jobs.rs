@@ -1,16 +1,12 @@
 //! Reads the jobs of a collection by their state, without a scan of all jobs. A job is *waiting* for a worker,
 //! *running* at one, *pausing* between two attempts, or *failed* after its last attempt.
-//!
-//! guest-sdk/src/store/job_records.rs describes the stored records. Each state has a list that leads to its jobs:
-//!
-//! - Waiting and failed jobs each have a record whose key ends with the id.
-//! - The record of a worker has the ids of the jobs that it runs.
-//! - Pausing and running jobs each have a timer whose key ends with the id.
 
 use quorate_admin_api::{Excerpt, JobCounts, JobInfo, JobPage, JobSelection, JobStage, rfc3339};
 use quorate_core::keys::{self, TimerEvent};
 use quorate_core::records::{self, Timer};
 use quorate_core::state::{Fault, Order};
+use quorate_layout::jobs::{Counters, FAILED, JOB, JobSummary, WAITING, WORKER, WorkerSummary};
+use quorate_layout::key::stored_key;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -18,31 +14,7 @@ use crate::application::state_key;
 use crate::pages::{PageRequest, Span};
 use crate::{Application, ReadError};
 
-// The byte after the name of the collection says which kind of record a key has.
-const JOB: u8 = 0;
-const WAITING: u8 = 1;
-const FAILED: u8 = 2;
-const WORKER: u8 = 3;
-
 const PAYLOAD_CHARS_MAX: usize = 2000;
-
-#[derive(Deserialize)]
-#[serde(rename_all = "kebab-case")]
-struct StoredJob {
-    /// The capability that a worker's session must have to get this job, such as `work-on=charges`.
-    capability: String,
-    payload: Option<Box<RawValue>>,
-    state: JobStage,
-    worker: Option<String>,
-    attempt: u32,
-    attempts_left: u32,
-    error: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct StoredWorker {
-    jobs: Vec<u64>,
-}
 
 impl Application {
     /// Returns failed jobs with the newest first, and other jobs in the order of their list.
@@ -65,7 +37,7 @@ impl Application {
             PageRequest { after: selection.after.as_deref(), limit: selection.limit, order };
         let page = list.page(&*self.state, &request, |key, value| {
             let ids = match stage {
-                JobStage::Running => decode::<StoredWorker>(name, value)?.jobs,
+                JobStage::Running => decode::<WorkerSummary>(name, value)?.jobs,
                 _ => id_at_end(key).into_iter().collect(),
             };
             let mut jobs = Vec::new();
@@ -78,26 +50,25 @@ impl Application {
         Ok(JobPage { jobs: page.items, next: page.next })
     }
 
-    /// Reads the counters that the library keeps for a collection of jobs: six big-endian `u64` in one record.
+    /// Reads the counters that the library keeps for a collection of jobs.
     pub(crate) fn job_counts(&self, name: &str) -> Result<JobCounts, Fault> {
         let workers = Span::with_prefix(state_key(name, &[WORKER])).count(&*self.state)?.keys;
         // The counters are stored under the collection's prefix alone.
         let Some(totals) = self.state.get(&state_key(name, &[]))? else {
             return Ok(JobCounts { workers, ..JobCounts::default() });
         };
-        let numbers = totals.as_chunks().0.iter().map(|number| u64::from_be_bytes(*number));
-        match numbers.collect::<Vec<_>>()[..] {
-            [_submitted, waiting, pausing, running, failed, finished] => {
-                Ok(JobCounts { waiting, running, pausing, failed, finished, workers })
-            }
-            _ => Err(Fault::new(format!("the totals of the jobs {name} are not six numbers"))),
-        }
+        let Some(Counters { waiting, pausing, running, failed, finished, .. }) =
+            Counters::decode(&totals)
+        else {
+            return Err(Fault::new(format!("the totals of the jobs {name} are not six numbers")));
+        };
+        Ok(JobCounts { waiting, running, pausing, failed, finished, workers })
     }
 
     fn job(&self, name: &str, id: u64) -> Result<Option<JobInfo>, Fault> {
         let key = state_key(name, &[&[JOB][..], &id.to_be_bytes()].concat());
         let Some(value) = self.state.get(&key)? else { return Ok(None) };
-        let job: StoredJob = decode(name, &value)?;
+        let job: JobSummary<JobStage> = decode(name, &value)?;
         let timer: Option<Timer> =
             records::read(&*self.state, &timer_key(name, &id.to_be_bytes()))?;
         let payload = job.payload.as_deref().map_or("null", RawValue::get);
@@ -121,9 +92,7 @@ fn id_at_end(key: &[u8]) -> Option<u64> {
 
 /// Returns the key under which the state has the timer of a job. With an empty id, returns the prefix of these keys.
 fn timer_key(name: &str, encoded_id: &[u8]) -> Vec<u8> {
-    // The module's key for the timer is the name of the collection, a zero byte, and the id.
-    let key = [name.as_bytes(), &[0], encoded_id].concat();
-    keys::timer(&TimerEvent::Module(&key).name())
+    keys::timer(&TimerEvent::Module(&stored_key(name, encoded_id)).name())
 }
 
 fn decode<'a, T: Deserialize<'a>>(name: &str, json: &'a [u8]) -> Result<T, Fault> {

@@ -7,8 +7,9 @@
 //! each key that it may stand for, and [`prefixes`] does the same for the start of a key.
 
 use quorate_core::correction::{ANY_TYPES, KeyMeaning};
+use quorate_layout::key::STRING_END;
 
-use crate::key_types::{END, PartType, escaped, parse_hex};
+use crate::key_types::{PartType, escaped, parse_hex};
 
 /// The name of the type of strings, as the SDKs call it.
 const STRING: &str = "string";
@@ -132,7 +133,7 @@ fn suffix(name: &str) -> &str {
 
 /// Decodes a string without zero bytes. Its text has no quotes yet.
 fn guess_string(rest: &[u8]) -> Option<Field> {
-    let end = rest.iter().position(|byte| *byte == 0)? + END.len();
+    let end = rest.iter().position(|byte| *byte == 0)? + STRING_END.len();
     // A usual string is as likely as a `u64`. An odd one is less likely than any integer.
     let field = guess(PartType::String, rest.get(..end)?, 2)?;
     let is_odd = field.text.is_empty() || field.text.contains(char::is_control);
@@ -224,7 +225,7 @@ fn prefix_of_fields(text: &str) -> Option<Vec<u8>> {
 }
 
 fn without_string_end(key: &[u8]) -> Vec<u8> {
-    key[..key.len() - END.len()].to_vec()
+    key[..key.len() - STRING_END.len()].to_vec()
 }
 
 /// Encodes fields that are separated by commas.

@@ -1,16 +1,12 @@
 //! Converts between keys and text, if the module has declared the types of the key. Without a declaration,
 //! `key_text.rs` first guesses the type of each part.
 //!
-//! A key consists of *parts*: one for a plain key, and several for a tuple. guest-sdk/src/store/key.rs has the encoding.
+//! A key consists of *parts*: one for a plain key, and several for a tuple. layout/src/key.rs has the encoding.
 //! The text of several parts has commas between them. A part with a comma is then written as a string of JSON.
 
 use chrono::{DateTime, Datelike as _, NaiveDate, SecondsFormat, Utc};
+use quorate_layout::key::{STRING_END, decode_bytes, encode_bytes, flip_sign};
 use quorate_protocol::SessionId;
-
-/// Ends a string, or bytes of any length.
-pub(crate) const END: [u8; 2] = [0, 1];
-/// Stands for a zero byte inside such a value, so that the byte cannot be mistaken for the [`END`].
-const ESCAPED_ZERO: [u8; 2] = [0, 0xff];
 
 /// The types of the parts of a key.
 #[derive(Debug, Clone)]
@@ -27,7 +23,7 @@ pub(crate) enum PartType {
     Bool,
     String,
     Bytes,
-    /// Bytes of a fixed length, which need no [`END`].
+    /// Bytes of a fixed length, which need no [`STRING_END`].
     Array {
         bytes: usize,
     },
@@ -78,7 +74,7 @@ impl KeyTypes {
             return Err(format!("only a string has a prefix, but this is {expected}"));
         }
         let mut encoded = self.encode_parts(&texts)?;
-        encoded.truncate(encoded.len() - END.len());
+        encoded.truncate(encoded.len() - STRING_END.len());
         Ok(encoded)
     }
 
@@ -173,8 +169,8 @@ impl PartType {
             Self::Unsigned { bytes } => take_unsigned(encoded, bytes)?.to_string(),
             Self::Signed { bytes } => take_signed(encoded, bytes)?.to_string(),
             Self::Bool => (take_unsigned(encoded, 1)? != 0).to_string(),
-            Self::String => String::from_utf8(take_escaped(encoded)?).ok()?,
-            Self::Bytes => format!("0x{}", hex::encode(take_escaped(encoded)?)),
+            Self::String => String::from_utf8(decode_bytes(encoded)?).ok()?,
+            Self::Bytes => format!("0x{}", hex::encode(decode_bytes(encoded)?)),
             Self::Array { bytes } => format!("0x{}", hex::encode(take(encoded, bytes)?)),
             // `SessionId` serves here only to format 16 bytes as a UUID.
             Self::Uuid => SessionId(take(encoded, 16)?.try_into().ok()?).to_string(),
@@ -233,7 +229,10 @@ fn take_unsigned(encoded: &mut &[u8], bytes: usize) -> Option<u128> {
 }
 
 fn take_signed(encoded: &mut &[u8], bytes: usize) -> Option<i128> {
-    Some(take_unsigned(encoded, bytes)?.wrapping_sub(sign_offset(bytes)).cast_signed())
+    let mut number = take(encoded, bytes)?.to_vec();
+    flip_sign(&mut number);
+    let sign = i128::from(number[0].cast_signed());
+    Some(number[1..].iter().fold(sign, |high, byte| high << 8 | i128::from(*byte)))
 }
 
 /// Returns `None` if the number does not fit.
@@ -243,39 +242,21 @@ fn encode_unsigned(number: u128, bytes: usize) -> Option<Vec<u8>> {
     if high.iter().all(|byte| *byte == 0) { Some(low.to_vec()) } else { None }
 }
 
-/// Returns `None` if the number does not fit. For an `i8`, -128 becomes 0x00, and 127 becomes 0xff. A smaller number
-/// wraps around to a huge one, and so does not fit either.
+/// Returns `None` if the number does not fit.
 fn encode_signed(number: i128, bytes: usize) -> Option<Vec<u8>> {
-    encode_unsigned(number.cast_unsigned().wrapping_add(sign_offset(bytes)), bytes)
-}
-
-/// Returns the number that the encoding adds to a signed integer, so that negative ones come first.
-fn sign_offset(bytes: usize) -> u128 {
-    1 << (8 * bytes - 1)
+    let fits = matches!(number >> (8 * bytes - 1), 0 | -1);
+    if !fits {
+        return None;
+    }
+    let mut encoded = number.to_be_bytes()[size_of::<i128>() - bytes..].to_vec();
+    flip_sign(&mut encoded);
+    Some(encoded)
 }
 
 pub(crate) fn escaped(bytes: &[u8]) -> Vec<u8> {
-    let between_zeros: Vec<&[u8]> = bytes.split(|byte| *byte == 0).collect();
-    [between_zeros.join(&ESCAPED_ZERO[..]), END.to_vec()].concat()
-}
-
-/// Decodes the result of [`escaped`] from the front of `encoded`, and removes its bytes.
-fn take_escaped(encoded: &mut &[u8]) -> Option<Vec<u8>> {
-    let mut bytes = Vec::new();
-    loop {
-        // At least the two bytes of `END` must be left. A zero byte always begins a pair, and any other stands alone.
-        let next_two: [u8; 2] = *encoded.first_chunk()?;
-        if next_two[0] != 0 {
-            bytes.extend_from_slice(take(encoded, 1)?);
-            continue;
-        }
-        take(encoded, 2)?;
-        match next_two {
-            END => return Some(bytes),
-            ESCAPED_ZERO => bytes.push(0),
-            _ => return None,
-        }
-    }
+    let mut encoded = Vec::new();
+    encode_bytes(bytes, &mut encoded);
+    encoded
 }
 
 pub(crate) fn parse_hex(text: &str) -> Option<Vec<u8>> {

@@ -26,7 +26,7 @@ mod timers;
 
 use quorate_admin_api::{Entry, ValueFormat};
 use quorate_core::correction::KeyMeaning;
-use quorate_upgrade::split_row_version;
+use quorate_layout::tables::split_version;
 use serde::de::IgnoredAny;
 
 pub use application::{Application, ReadError, field_bytes};
@@ -46,7 +46,7 @@ const NAME_BYTES_MAX: usize = 64;
 pub fn collection_prefix(name: &str) -> Result<Vec<u8>, String> {
     match name {
         NO_COLLECTION => Ok(Vec::new()),
-        _ if is_name(name) => Ok([name.as_bytes(), &[0]].concat()),
+        _ if is_name(name) => Ok(quorate_layout::key::collection_prefix(name)),
         _ => Err(format!(
             "the name of a collection has 1 to {NAME_BYTES_MAX} bytes, and no control character"
         )),
@@ -145,7 +145,7 @@ pub fn show_row(stored: &[u8], value: &[u8], reading: RowReading) -> Entry {
     let upgraded = reading.upgraded(value);
     let entry = show_entry(stored, upgraded.unwrap_or(value));
     Entry {
-        read: reading.rewritten.as_deref().map(|row| text(split_row_version(row).1)),
+        read: reading.rewritten.as_deref().map(|row| text(split_version(row).json)),
         stored: upgraded.map(|_| text(value)),
         unreadable: reading.failure,
         ..entry

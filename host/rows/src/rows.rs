@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 
 use quorate_admin_api::{Excerpt, RowContent, RowInfo, RowPage, RowSelection, SHORT_CHARS};
 use quorate_core::state::{Fault, Order};
+use quorate_layout::tables::{VersionedRow, split_version};
 use quorate_upgrade::declared::Declared;
-use quorate_upgrade::split_row_version;
 use serde_json::value::RawValue;
 
 use crate::application::{key_types, rows_prefix, undeclared};
@@ -139,7 +139,8 @@ fn row_info(
     let encoded_key = &state_key[rows_prefix(table).len()..];
     // From version 2 of a table on, a row begins with its version, such as `v2 `. At version 1, such bytes are data.
     let has_versions = table.version > 1;
-    let (version, content) = if has_versions { split_row_version(value) } else { (1, value) };
+    let VersionedRow { version, json: content } =
+        if has_versions { split_version(value) } else { VersionedRow { version: 1, json: value } };
     Ok(RowInfo {
         key,
         key_parts: key_types(table).and_then(|types| types.decode_whole(encoded_key)),

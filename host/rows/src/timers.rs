@@ -11,11 +11,11 @@
 //! and otherwise the end of a session. If the module fails at an event, the timer is *failing*, and fires again later.
 
 use quorate_admin_api::{TimerFilter, TimerInfo, TimerKind, TimerPage, TimerSelection, rfc3339};
-use quorate_core::function::SCHEDULE_PREFIX;
 use quorate_core::keys::{self, TimerEvent};
 use quorate_core::records::{self, Timer};
 use quorate_core::state::{Fault, Order};
 use quorate_core::{levels, query};
+use quorate_layout::names::SCHEDULE_PREFIX;
 
 use crate::application::{is_library_name, key_types};
 use crate::pages::{PageRequest, Span};

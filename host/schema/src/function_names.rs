@@ -11,15 +11,13 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
 
 use quorate_core::module::PayloadKind;
+use quorate_layout::calls::JOB_FUNCTION;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use crate::changes::examples::Examples;
 use crate::{Operation, Schema};
 
-/// A worker reports on a job with a command whose name is this prefix and the name of the job queue, such
-/// as `quorate.jobs.mails`. Such a report is JSON, whatever codec the module has.
-const REPORT_PREFIX: &str = "quorate.jobs.";
 /// Longer names are not looked for.
 const HEAD_BYTES_MAX: usize = 1024;
 /// Longer tags are not looked for.
@@ -85,7 +83,7 @@ impl FunctionNames {
         if kind == PayloadKind::Command {
             // The reports of workers count as commands too.
             for jobs in schema.jobs.keys() {
-                known.add_json(&format!("{REPORT_PREFIX}{jobs}"), &[]);
+                known.add_json(&format!("{JOB_FUNCTION}{jobs}"), &[]);
             }
         }
         Ok(known)

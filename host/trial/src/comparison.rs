@@ -8,6 +8,7 @@ use quorate_core::module::ModuleHash;
 use quorate_core::query;
 use quorate_core::result::{OperationResult, Response};
 use quorate_core::state::{Fault, StateView};
+use quorate_layout::calls;
 use quorate_schema::Schema;
 
 use crate::added_fields::AddedFields;
@@ -181,7 +182,7 @@ pub fn is_request(operation: &Operation) -> bool {
 ///
 /// The reports of workers (`quorate.jobs.`) do not count, because their responses reach the application.
 fn is_for_the_library(payload: &[u8]) -> bool {
-    payload.strip_prefix(br#"{"quorate."#).is_some_and(|name| !name.starts_with(b"jobs."))
+    calls::is_reserved(payload) && !payload.starts_with(calls::JOB_CALL)
 }
 
 fn payload_of(result: &OperationResult) -> Option<&[u8]> {

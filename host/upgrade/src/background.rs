@@ -7,25 +7,22 @@
 use std::fmt;
 use std::sync::Arc;
 
-use quorate_core::context::{Access, CallContext, MODULE_DATA};
-use quorate_core::keys::{self, BACKGROUND_TIMER, TimerEvent};
+use quorate_core::context::{Access, CallContext};
+use quorate_core::keys::{self, TimerEvent};
 use quorate_core::module::{Export, ModuleReturn, Modules};
 use quorate_core::module_input::CallHeader;
 use quorate_core::query;
 use quorate_core::records::{self, NotActivated, Timer};
 use quorate_core::result::Response;
 use quorate_core::state::{Fault, StateView};
+use quorate_layout::codes::WORK_PENDING;
+use quorate_layout::names::{BACKGROUND_TIMER, DUPLICATES};
 use serde::{Deserialize, Serialize};
 
 use crate::entries;
 
 /// The tag, which is the kind of call in a module's input, that asks the module for its progress.
 const DESCRIBE_BACKGROUND_WORK: u8 = 19;
-/// Error code of an activation that must wait until the background work has ended.
-const WORK_PENDING: u32 = 0xffff_0013;
-/// Prefix of the keys under which a module's library notes *duplicates*: rows that have the same value in a staged
-/// unique index.
-const DUPLICATES: &[u8] = b"quorate.duplicates\0";
 
 /// A table that has work left, or whose staged indexes have duplicates.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -142,7 +139,7 @@ pub fn activities(
     modules: &dyn Modules,
 ) -> Result<Vec<TableActivity>, Fault> {
     let timers = timers(&**state)?;
-    let duplicates_prefix = [&[MODULE_DATA], DUPLICATES].concat();
+    let duplicates_prefix = entries::data_prefix(DUPLICATES);
     let has_duplicates = entries::first(&**state, &duplicates_prefix)?.is_some();
     if timers.is_empty() && !has_duplicates {
         return Ok(Vec::new());

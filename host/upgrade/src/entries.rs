@@ -11,6 +11,7 @@
 use quorate_core::context::MODULE_DATA;
 use quorate_core::keys::{self, TimerEvent};
 use quorate_core::state::{Fault, KeyRange, Order, StateView, Value, Visit, key_after};
+use quorate_layout::key::collection_prefix;
 
 use crate::description::{Collection, Namespace};
 use crate::supervisor::Supervisor;
@@ -33,7 +34,7 @@ fn prefix_of(namespace: Namespace) -> Vec<u8> {
 
 /// Returns the prefix of all entries of the collection or index `name`.
 pub(crate) fn data_prefix(name: &str) -> Vec<u8> {
-    [&[MODULE_DATA], name.as_bytes(), &[0]].concat()
+    keys::module_entry(&collection_prefix(name))
 }
 
 pub(crate) fn data_range(name: &str) -> KeyRange {

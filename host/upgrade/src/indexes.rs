@@ -12,6 +12,8 @@ use quorate_core::memory::InMemoryState;
 use quorate_core::module::{ModuleHash, Modules};
 use quorate_core::state::{Fault, StateView};
 use quorate_core::{levels, query, stored_modules};
+use quorate_layout::key::STRING_END;
+use quorate_layout::names::VALID_INDEX;
 
 use crate::entries::data_prefix;
 use crate::plan::is_staged;
@@ -94,7 +96,7 @@ impl Rebuild {
             };
             if is_valid {
                 parts.push(DescriptionPart {
-                    bytes: record("quorate.valid", &index.name),
+                    bytes: record(VALID_INDEX, &index.name),
                     unless_written: vec![data_prefix(&options.table), index.prefix()],
                 });
             }
@@ -114,19 +116,16 @@ pub(crate) fn can_describe(state: &dyn StateView) -> Result<bool, Fault> {
     Ok(query::levels(state)?.core >= levels::VALID_INDEXES)
 }
 
-/// Ends a string in a key of the libraries.
-const STRING_END: &[u8] = b"\0\x01";
-
 /// Encodes the record `(table, index, false)` of a description.
 fn record(table: &str, index: &str) -> Vec<u8> {
-    [table.as_bytes(), STRING_END, index.as_bytes(), STRING_END, &[0]].concat()
+    [table.as_bytes(), &STRING_END, index.as_bytes(), &STRING_END, &[0]].concat()
 }
 
 /// Splits a description into its records.
 fn records(mut description: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         let mut string_ends =
-            (0..description.len()).filter(|at| description[*at..].starts_with(STRING_END));
+            (0..description.len()).filter(|at| description[*at..].starts_with(&STRING_END));
         let length = string_ends.nth(1)? + STRING_END.len() + 1;
         let (record, rest) = description.split_at_checked(length)?;
         description = rest;

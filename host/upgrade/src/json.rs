@@ -1,11 +1,9 @@
 //! Parses and prints stored rows, and has helpers for their JSON values.
 //!
-//! A row is JSON, preceded by its version if that is not 1: `v2 {"title":"a"}`
-//! (specified in guest-sdk/src/store/row_versions.rs).
-//!
 //! serde_json would round an integer of more than 64 bits to a float, and so hide a change of its value. Therefore
 //! [`parse`] replaces such a *long integer* with a marked string, and [`to_text`] turns that back into a number.
 
+use quorate_layout::tables::split_version;
 use serde_json::{Map, Value};
 
 /// Maximum number of characters of a value that a message shows.
@@ -15,30 +13,13 @@ const LONG_INTEGER: &str = "\u{0}integer ";
 /// The same in JSON, with the opening quote.
 const LONG_INTEGER_JSON: &str = r#""\u0000integer "#;
 
-/// Returns the version of a stored row, and its JSON.
-pub fn split_row_version(stored: &[u8]) -> (u32, &[u8]) {
-    split_explicit_version(stored).unwrap_or((1, stored))
-}
-
-fn split_explicit_version(stored: &[u8]) -> Option<(u32, &[u8])> {
-    let rest = stored.strip_prefix(b"v")?;
-    let space = rest.iter().position(|byte| *byte == b' ')?;
-    let version: u32 = str::from_utf8(&rest[..space]).ok()?.parse().ok()?;
-    if version <= 1 {
-        return None;
-    }
-    Some((version, &rest[space + 1..]))
-}
-
 pub(crate) fn version_of(stored: &[u8]) -> u32 {
-    let (version, _) = split_row_version(stored);
-    version
+    split_version(stored).version
 }
 
 /// Parses a stored row, without its version.
 pub(crate) fn parse(stored: &[u8]) -> Option<Value> {
-    let (_, json) = split_row_version(stored);
-    let mut rest = str::from_utf8(json).ok()?;
+    let mut rest = str::from_utf8(split_version(stored).json).ok()?;
     // Copy the JSON, and mark its long integers. Strings are copied whole, so that digits in them do not count.
     let mut exact = String::with_capacity(rest.len());
     let starts_token = |char: char| char == '"' || char == '-' || char.is_ascii_digit();

@@ -80,6 +80,5 @@ pub use change::DataChange;
 pub use check::{Check, DataChanges, Findings, Scope, Unreadable};
 pub use comparison::Comparison;
 pub use indexes::{Rebuild, is_previous_module};
-pub use json::split_row_version;
 pub use supervisor::{Stage, Supervisor};
 pub use trial::{Activation, TRIAL_INDEX, TrialState, WrittenCollections};

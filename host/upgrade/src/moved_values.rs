@@ -13,6 +13,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use quorate_core::state::Fault;
+use quorate_layout::key::STRING_END;
 use serde_json::Value;
 
 use crate::description::{Collection, Namespace};
@@ -20,8 +21,6 @@ use crate::entries;
 use crate::json::{is_zero, parse, scalars, to_text};
 use crate::pair::Pair;
 
-/// The libraries end a string in a key with these two bytes.
-const STRING_END: [u8; 2] = [0, 1];
 /// The possible widths of a fixed-length field in front of a string in a key.
 const KEY_FIELD_BYTES: [usize; 6] = [0, 1, 2, 4, 8, 16];
 

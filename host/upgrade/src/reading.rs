@@ -10,6 +10,7 @@ use quorate_core::memory::InMemoryState;
 use quorate_core::module::{ModuleReturn, Trap};
 use quorate_core::state::{Fault, StateView};
 use quorate_core::{keys, levels, query};
+use quorate_layout::codes::MALFORMED_STATE;
 
 use crate::balances::Balances;
 use crate::check::{Check, Findings, Unreadable};
@@ -22,8 +23,6 @@ use crate::supervisor::Stage;
 use crate::version::{Fuel, Version, smaller_batches};
 use crate::views::BatchView;
 
-/// The libraries' error code for a value that does not have its type.
-const MALFORMED_STATE: u32 = 0xffff_0002;
 const FUNCTION_HINT: &str =
     "correct the index or upgrade that fails at this row, or first correct the row";
 const DAMAGE_HINT: &str = "let its function depend only on the row, and write only through the table; a new name rebuilds the index";

@@ -10,6 +10,8 @@ use quorate_core::records::{ModuleRecord, NotActivated, Record as _, StateMeta};
 use quorate_core::result::OperationResult;
 use quorate_core::state::{Fault, StateView, Value};
 use quorate_core::{keys, query, stored_modules};
+use quorate_layout::key::collection_in;
+use quorate_layout::names::RESERVED_PREFIX;
 
 /// Index of the activation and the queries of a trial. No entry of the log has it, and it is exact in JavaScript.
 pub const TRIAL_INDEX: u64 = 1 << 52;
@@ -70,9 +72,9 @@ impl WrittenCollections {
 
     fn add(&mut self, state_key: &[u8]) {
         let Some(key) = keys::module_key_of(state_key) else { return };
-        let name = key.split(|byte| *byte == 0).next().unwrap_or_default();
+        let name = collection_in(key);
         if self.0.len() < Self::NAMES_MAX
-            && !name.starts_with(b"quorate.")
+            && !name.starts_with(RESERVED_PREFIX.as_bytes())
             && !self.0.contains(name)
         {
             self.0.insert(name.to_vec());

@@ -13,9 +13,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_admin_api::Mode;
-use quorate_gateway::description::DESCRIBE_QUERY;
 use quorate_gateway::genesis::Genesis;
-use quorate_gateway::place::PLACE_CAPABILITY;
+use quorate_layout::calls::DESCRIBE_QUERY;
+use quorate_layout::names::PLACE_CAPABILITY;
 use quorate_protocol::v2::{Outcome, RejectReason, ServerMessage};
 use serde_json::{Value, json};
 

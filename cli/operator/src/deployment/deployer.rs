@@ -12,8 +12,8 @@ use quorate_admin_api::{
     ModuleOverview,
 };
 use quorate_core::stored_modules::{chunks, hash_of};
-use quorate_layout::place::placed_argument;
-use quorate_schema::{Interface, Place, Schema};
+use quorate_layout::place::{Place, placed_argument};
+use quorate_schema::{Interface, Schema};
 use tokio::time::{Instant, sleep};
 
 use super::dialog::Dialog;
@@ -83,7 +83,7 @@ impl<'a> Deployer<'a> {
         place: Option<&Place>,
     ) -> Result<()> {
         // A cluster outside a service has no place. A module without a schema is not known to expect one.
-        let Some(Place { service, partition, count }) = place.cloned() else { return Ok(()) };
+        let Some(place) = place else { return Ok(()) };
         let Some(schema) = deployment.schema() else { return Ok(()) };
         let last_activation = self.overview().await?.history.pop();
         let is_upgrade = last_activation.is_some_and(|active| active.name == schema.name);
@@ -91,8 +91,7 @@ impl<'a> Deployer<'a> {
         // Only a new version of the active module goes on with existing data.
         let runs_init = is_installation || !is_upgrade;
         if runs_init {
-            let place = quorate_guest::Place { service, partition, count };
-            self.argument = placed_argument(&place, &self.argument);
+            self.argument = placed_argument(place, &self.argument);
         }
         Ok(())
     }

@@ -4,7 +4,8 @@
 
 use std::time::Duration;
 
-use quorate_schema::{Place, Schema};
+use quorate_layout::place::Place;
+use quorate_schema::Schema;
 
 use super::deployer::Deployer;
 use super::{ActivationSettings, DeployedModule, Deployment};

@@ -8,7 +8,7 @@
 
 use futures::future::try_join_all;
 use quorate_admin_api::{DryRunReport, Mode};
-use quorate_schema::Place;
+use quorate_layout::place::Place;
 
 use super::deployer::Deployer;
 use super::dry_run::migration_problem;

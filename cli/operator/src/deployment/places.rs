@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use futures::future::try_join_all;
 use quorate_admin_api::Mode;
-use quorate_schema::Place;
+use quorate_layout::place::Place;
 
 use super::{Deployment, check_partitionable, partition_warnings};
 use crate::place::{check_stored, service_info, wrong_place};

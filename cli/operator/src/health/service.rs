@@ -3,7 +3,7 @@
 //!
 //! A *place* is the position of a cluster among the partitions of its service, such as `bank 2 of 4`.
 
-use quorate_schema::Place;
+use quorate_layout::place::Place;
 
 use crate::escape::one_line;
 use crate::leader::LeaderClient;

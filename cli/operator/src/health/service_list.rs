@@ -5,7 +5,7 @@
 
 use futures::future::{join, join_all};
 use quorate_admin_api::AccessInfo;
-use quorate_schema::Place;
+use quorate_layout::place::Place;
 use serde::Serialize;
 use tokio::time::Instant;
 
@@ -89,7 +89,7 @@ impl ServiceList {
         for cluster in &self.clusters {
             for problem in &cluster.problems {
                 let indented = problem.replace('\n', "\n  ");
-                lines.push(format!("{}: {indented}", cluster.place));
+                lines.push(format!("{}: {indented}", cluster.place.label()));
             }
         }
         Err(CliError::new(Exit::UNHEALTHY, Slug::ClusterUnhealthy, lines.join("\n  "))
@@ -193,7 +193,7 @@ fn mark_shared_clusters(clusters: &mut [ClusterSummary]) {
         clusters.iter().map(|cluster| other_place_of(cluster, clusters)).collect();
     for (cluster, duplicate) in clusters.iter_mut().zip(duplicates) {
         if let Some(place) = duplicate {
-            cluster.add_problem(format!("this is the same cluster as {place}"));
+            cluster.add_problem(format!("this is the same cluster as {}", place.label()));
         }
     }
 }

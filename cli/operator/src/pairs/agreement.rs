@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use quorate_core::split::{self, Role};
 use quorate_core::state::StateView;
 use quorate_layout::messages::{BATCH_MESSAGES_MAX, OWN_SERVICE, Pair, Receipt, UNROUTED};
-use quorate_schema::Place;
+use quorate_layout::place::Place;
 
 use super::{real_service, stored};
 use crate::place::{check_stored, wrong_place};

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 use quorate_backup::{Archive, Host, KeyWrite, key_writes};
 use quorate_layout::messages::{Command, Message, OWN_SERVICE, Pair, Peer, Receipt};
-use quorate_schema::Place;
+use quorate_layout::place::Place;
 use serde::Serialize;
 
 use super::loss::{Loss, Side};
@@ -135,7 +135,7 @@ impl LostMessages {
         if let Some(place) = stored::place(write.before)?
             && (place.service != self.keeper.service || place.partition != self.keeper.partition)
         {
-            return Err(self.wrong_archive(&format!("this is the archive of {place}")));
+            return Err(self.wrong_archive(&format!("this is the archive of {}", place.label())));
         }
         let Some(record) = write.value else {
             // The data was deleted, so the numbers begin again.

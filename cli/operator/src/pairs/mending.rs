@@ -82,7 +82,7 @@ impl PairList {
 async fn pairs_of(sender: Result<Cluster>) -> Result<Vec<ListedPair>> {
     let sender = sender?;
     let mut pairs = Box::pin(sender.pairs()).await.map_err(|error| match sender.place() {
-        Some(place) => error.about(&place.to_string()),
+        Some(place) => error.about(&place.label()),
         None => error,
     })?;
     // Until the sender knows how many partitions the receiver has, it queues messages for the placeholder partition

@@ -3,9 +3,10 @@
 //!
 //! Messages count from 1, and message 3 has the body `3`. Its *mark*, which is normally a random id, is `m3`.
 
+use quorate_core::keys::module_entry;
 use quorate_core::memory::InMemoryState;
 use quorate_layout::messages::{Pair, Peer, Position, Receipt};
-use quorate_schema::Place;
+use quorate_layout::place::Place;
 use serde::Serialize;
 use serde_json::json;
 
@@ -39,9 +40,10 @@ pub(super) fn sender_state(pair: &Pair) -> InMemoryState {
     put(&mut state, stored::pair_key(&receiver_of(pair)), pair);
     for offset in 0..pair.waiting {
         let number = pair.done.number + offset + 1;
-        let queued = json!({ "name": "charge", "mark": position(number).mark, "time": 0 });
-        put(&mut state, stored::queue_key(pair, offset), &queued);
-        put(&mut state, stored::body_key(pair, "charge", offset), &number);
+        let queued =
+            json!({ "name": "charge", "mark": position(number).mark, "time": 0, "hash": 0 });
+        put(&mut state, module_entry(&pair.queue_key(offset)), &queued);
+        put(&mut state, module_entry(&pair.body_key("charge", offset)), &number);
     }
     state
 }

@@ -15,12 +15,13 @@ use quorate_client::{
     CallError, CallRejection, Client, ConnectError, NotAppliedReason, SessionEndReason,
 };
 use quorate_core::module::Trap;
-use quorate_gateway::description::{DESCRIBE_QUERY, Description};
-use quorate_gateway::place::{PLACE_CAPABILITY, WRONG_PLACE};
+use quorate_gateway::description::Description;
 use quorate_gateway::reserved::STRANDED;
 use quorate_guest::__private::relay::{Outcome, Request};
-use quorate_guest::Place;
+use quorate_layout::calls::{DESCRIBE_QUERY, after_query};
 use quorate_layout::messages::{OutboxStatus, Query, Receipt};
+use quorate_layout::names::PLACE_CAPABILITY;
+use quorate_layout::place::{Place, WRONG_PLACE};
 use tokio::time::{sleep, timeout};
 
 use crate::{CliError, Cluster, Result};
@@ -52,13 +53,7 @@ impl Links {
     pub(super) fn new(clusters: Vec<Cluster>) -> Result<Self> {
         let mut links = BTreeMap::new();
         for cluster in clusters {
-            let listed = cluster.place().expect("the clusters of a relay have places");
-            // Convert the `Place` of `quorate_schema` into that of `quorate_guest`, which couriers use.
-            let place = Place {
-                service: listed.service.clone(),
-                partition: listed.partition,
-                count: listed.count,
-            };
+            let place = cluster.place().expect("the clusters of a relay have places").clone();
             let link = Link { cluster, client: RefCell::default(), names_place: Cell::new(false) };
             // Building the client finds invalid settings, but does not connect.
             link.client().map_err(CliError::input)?;
@@ -137,9 +132,8 @@ impl Links {
     ///
     /// This is a long poll: the node holds back its answer to the reserved query `quorate.after`.
     pub(super) async fn wait_for_entry_after(&self, cluster: &Place, index: u64) -> u64 {
-        let query = format!(r#"{{"quorate.after":{index}}}"#).into_bytes();
         if let Ok(client) = self.0[cluster].client()
-            && let Ok(answer) = client.query_bytes(query).await
+            && let Ok(answer) = client.query_bytes(after_query(index)).await
         {
             return answer.applied_index.get();
         }

@@ -19,8 +19,8 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use quorate_guest::__private::relay::PairId;
-use quorate_guest::Place;
 use quorate_layout::messages::OutboxStatus;
+use quorate_layout::place::Place;
 use tokio::time::{Instant, sleep_until};
 
 use super::Relay;

@@ -119,7 +119,9 @@ impl Clusters {
             // A cluster that has stored no place is the only partition.
             None => 1,
             Some(place) if place.service == first.service && place.partition == 1 => place.count,
-            Some(place) => return Err(wrong_place(format!("the first listed cluster is {place}"))),
+            Some(place) => {
+                return Err(wrong_place(format!("the first listed cluster is {}", place.label())));
+            }
         };
         self.check_lists_newest_doubling()?;
         self.check_doubles_to_listed(count)?;

@@ -5,7 +5,7 @@
 //! wrong one. Rows are then missing, or exist twice, and the run must not report a success.
 
 use futures::future::try_join_all;
-use quorate_schema::Place;
+use quorate_layout::place::Place;
 
 use super::clusters::Clusters;
 use super::member::Member;
@@ -55,5 +55,5 @@ async fn place_problem(member: &mut Member, count: usize) -> Result<Option<Strin
         Some(stored) => check_stored(&expected, stored),
         None => Err("the cluster is not a partition of the service".to_owned()),
     };
-    Ok(checked.err().map(|why| format!("expected {expected}, but {why}")))
+    Ok(checked.err().map(|why| format!("expected {}, but {why}", expected.label())))
 }

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use futures::future::try_join_all;
-use quorate_schema::Place;
+use quorate_layout::place::Place;
 use tokio::time::{Instant, sleep};
 
 use super::clusters::{Clusters, Doubling};

@@ -12,10 +12,10 @@ use std::cell::RefCell;
 use bytes::Bytes;
 use hyper::Method;
 use quorate_admin_api::{ApiError, CorrectionRequest};
+use quorate_layout::place::Place;
 use quorate_operator::health::ClusterWatch;
 use quorate_operator::{CallKind, Cluster, RequestError, UserPayload};
 use quorate_protocol::v2::Member;
-use quorate_schema::Place;
 use serde_json::json;
 use serde_json::value::RawValue;
 use tokio::time::{Duration, Instant};
@@ -52,7 +52,7 @@ impl ClusterProxy {
 
     /// Returns the name in the menu. It is empty for a cluster that is in no services file.
     pub(super) fn name(&self) -> String {
-        self.place.as_ref().map(Place::to_string).unwrap_or_default()
+        self.place.as_ref().map(Place::label).unwrap_or_default()
     }
 
     pub(super) fn cluster(&self) -> Result<Cluster> {
@@ -89,7 +89,7 @@ impl ClusterProxy {
         self.members.replace(report.addresses());
         let mut status = json!(report);
         if let Some(place) = &self.place {
-            status["service"] = place.to_string().into();
+            status["service"] = place.label().into();
             status["service-flags"] = flags_for(place).into();
             status["partitions"] = json!(place.count);
         }

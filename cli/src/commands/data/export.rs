@@ -4,8 +4,9 @@
 use std::io::{self, IsTerminal as _};
 
 use clap::Args;
-use quorate_admin_api::{Entry, ValueFormat, split_row_version};
+use quorate_admin_api::{Entry, ValueFormat};
 use quorate_core::state::Visit;
+use quorate_layout::tables::{VersionedRow, split_version};
 use quorate_operator::Progress as _;
 use quorate_operator::escape::one_line;
 use quorate_rows::{ModuleData as _, collection_of, collection_prefix, show_row, show_value};
@@ -103,7 +104,7 @@ fn print_lines(
 fn line(Entry { collection, key, format, value, read, unreadable, .. }: &Entry) -> String {
     // A row of a table can have a version before its JSON, as in `v2 {"a":1}`. For other values, `after_version` is the
     // whole value.
-    let (version, after_version) = split_row_version(value.as_bytes());
+    let VersionedRow { version, json: after_version } = split_version(value.as_bytes());
     let mut fields = match (format, embeddable_json(after_version)) {
         (ValueFormat::Json, Some(_)) => format!(r#""json":{value}"#),
         // The whole value is not JSON, but the part after its version is.

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use clap::Args;
 use clap::builder::ArgPredicate;
+use quorate_layout::place::PARTITIONS_MAX;
 use quorate_node::config::ModuleSource;
-use quorate_schema::PARTITIONS_MAX;
 
 #[derive(Debug, Clone, Args)]
 #[cfg_attr(test, derive(Default))]

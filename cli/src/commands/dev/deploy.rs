@@ -8,11 +8,12 @@
 
 use bytes::Bytes;
 use quorate_admin_api::Mode;
+use quorate_layout::place::Place;
 use quorate_operator::deployment::{
     ActivationSettings, DeployedModule, Deployment, PartialDeployment, PartitionTarget,
     check_partition_keys, deploy_in_turn, has_only_default_module,
 };
-use quorate_schema::{Place, Schema};
+use quorate_schema::Schema;
 
 use super::target::Target;
 use crate::error::{Result, Slug};

@@ -9,7 +9,7 @@
 
 use std::path::{Path, PathBuf};
 
-use quorate_schema::Place;
+use quorate_layout::place::Place;
 
 use super::args::{DevArgs, PartitionCount};
 use super::plan::{ClusterPlan, ServicePlan, node_directory};
@@ -108,7 +108,7 @@ fn plan_service(
         let is_new = partition > present_count;
         let count = if is_new { 2 * present_count } else { present_count };
         let place = Place { service: service.name.clone(), partition, count };
-        let prefix = format!("{place}: ");
+        let prefix = format!("{}: ", place.label());
         partitions.push(ClusterPlan {
             args: args.clone(),
             place,

@@ -6,9 +6,9 @@
 //! starts node 3 in partition 2 of the service `bank`. `split bank` doubles its partitions.
 
 use futures::future::{join_all, select_all};
+use quorate_layout::place::{PARTITIONS_MAX, Place};
 use quorate_node::Node;
 use quorate_operator::escape::one_line;
-use quorate_schema::{PARTITIONS_MAX, Place};
 
 use super::input::Input;
 use super::local_cluster::LocalCluster;

@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+use quorate_layout::place::Place;
 use quorate_node::config::Endpoint;
-use quorate_schema::Place;
 
 use super::args::DevArgs;
 use super::ports::Ports;

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
 use quorate_admin_api::{DryRunReport, Mode};
+use quorate_layout::place::Place;
 use quorate_operator::Cluster;
 use quorate_operator::deployment::{DeployedModule, Deployment, dry_run_problem};
-use quorate_schema::Place;
 
 use super::activation::{ActivationArgs, format_deployed};
 use super::dry_run::format_report;
@@ -159,7 +159,7 @@ async fn deploy_to_partitions(
     let print_done = |place: &Place, deployed: &DeployedModule| {
         if options.output == Format::Text {
             // The deployment goes on even if nobody reads the output.
-            let _ = print(&format!("{place}: {}", format_deployed(deployed)));
+            let _ = print(&format!("{}: {}", place.label(), format_deployed(deployed)));
         }
     };
     let results = Box::pin(deployment.deploy_to_partitions(partitions, print_done)).await?;

@@ -5,8 +5,8 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use quorate_guest::Place;
 use quorate_layout::messages::Pair;
+use quorate_layout::place::Place;
 use quorate_operator::relay::Outboxes;
 
 /// A gauge that has a value for each pair.

@@ -34,7 +34,7 @@ fn format_list(list: &ServiceList) -> String {
     let mut text = format_table(&header, list.clusters.iter().map(cluster_row));
     for cluster in &list.clusters {
         if let Some(split) = &cluster.split {
-            text += &format!("\n{}: {split}", cluster.place);
+            text += &format!("\n{}: {split}", cluster.place.label());
         }
     }
     text

@@ -12,8 +12,8 @@ use std::path::PathBuf;
 use clap::Args;
 use quorate_backup::time::{self, Moment};
 use quorate_backup::{Point, Replay};
+use quorate_layout::place::Place;
 use quorate_operator::pairs::{Agreement, PairRecords};
-use quorate_schema::Place;
 use serde::Serialize;
 
 use crate::commands::backup::location::ArchiveArgs;
@@ -181,7 +181,8 @@ fn check_no_file_is_shared(cluster: &ArchivedCluster, others: &[ArchivedCluster]
         if cluster.location == other.location || has_same_config {
             let text = format!(
                 "{} and {} would have the same archive or configuration",
-                other.place, cluster.place
+                other.place.label(),
+                cluster.place.label()
             );
             return Err(CliError::input(text).hint(format!(
                 "write {PLACEHOLDER} in --from and --config, as in 's3://backups/{PLACEHOLDER}'"

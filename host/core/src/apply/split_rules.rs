@@ -11,6 +11,8 @@
 //! 4. After the *switch*, commands run as usual. Meanwhile the source is *tidying* in the background: it moves its
 //!    half out of the hidden range, and cancels the timers that now belong to the target.
 
+use quorate_layout::calls;
+
 use super::EntryExecutor;
 use super::commands::Sender;
 use super::module_calls::{CallChanges, CompletedCall};
@@ -20,7 +22,7 @@ use crate::keys::{self, TimerEvent};
 use crate::overlay::Overlay;
 use crate::result::{Refusal, Response};
 use crate::split::carried::SkippedPrefixes;
-use crate::split::{FROZEN, Phase, Role, Split, library};
+use crate::split::{FROZEN, Phase, Role, Split};
 use crate::state::{Fault, StateView};
 
 const FROZEN_MESSAGE: &str =
@@ -67,7 +69,7 @@ impl EntryExecutor<'_> {
         if !self.holds_commands() {
             return Ok(());
         }
-        let is_from_relay = matches!(sender, Sender::Client) && library::is_relay_command(payload);
+        let is_from_relay = matches!(sender, Sender::Client) && calls::is_relay_command(payload);
         if self.is_frozen() && is_from_relay { Ok(()) } else { Err(Refusal::Migrating) }
     }
 
@@ -77,7 +79,7 @@ impl EntryExecutor<'_> {
     /// split ends its session, and would then not know whether the command has run. This response ends the retries.
     pub(super) fn frozen_answer(&self, payload: &[u8]) -> Option<CompletedCall> {
         // The commands of the SDK itself, such as those of the relay, are left to `check_split_allows`.
-        if !self.holds_commands() || library::is_library_command(payload) {
+        if !self.holds_commands() || calls::is_reserved(payload) {
             return None;
         }
         let response = Response::ApplicationError { code: FROZEN, payload: FROZEN_MESSAGE.into() };

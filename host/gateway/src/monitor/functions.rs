@@ -15,13 +15,13 @@ use quorate_core::pauses::Pauses;
 use quorate_core::query;
 use quorate_core::state::{Fault, StateView};
 use quorate_engine::{Conversion, Engine, QueryError};
+use quorate_layout::calls::relay_function;
 use quorate_runtime::drive::Driver;
 use quorate_runtime::metrics::{FunctionSeries, Metrics};
 use quorate_schema::{FunctionNames, Schema};
 use quorate_storage::state::StateStore;
 
 use crate::module_queries::DEADLINE_TICKS;
-use crate::reserved::relay_function;
 use crate::source::short_hash;
 
 /// Interval at which the node checks for a change of the active module.

@@ -5,12 +5,13 @@ use std::collections::BTreeSet;
 use axum::{Extension, Json};
 use quorate_admin_api::{ErrorCode, PauseChange, PauseList};
 use quorate_core::entry::Operation;
-use quorate_core::function::{FunctionKind, FunctionName, SCHEDULE_PREFIX};
+use quorate_core::function::{FunctionKind, FunctionName};
 use quorate_core::keys::{self, TimerEvent};
 use quorate_core::pauses::Pauses;
 use quorate_core::result::OperationResult;
 use quorate_core::state::{Fault, Order, StateView, Visit};
 use quorate_core::{levels, query};
+use quorate_layout::names::{RESERVED_PREFIX, SCHEDULE_PREFIX};
 
 use super::access::Operator;
 use super::corrections::require_level;
@@ -77,7 +78,7 @@ impl RaftGroup {
         // Workers and relays would take a refusal for the module's verdict on a job or a message.
         functions.retain(|function| {
             !matches!(function.kind, FunctionKind::Hook | FunctionKind::Background)
-                && !function.name.starts_with("quorate.")
+                && !function.name.starts_with(RESERVED_PREFIX)
         });
         Ok(functions)
     }
