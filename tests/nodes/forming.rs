@@ -53,8 +53,8 @@ async fn any_one_node_passes_the_command_on_and_a_repeat_changes_nothing() {
         assert_no_cluster(&cluster).await;
         let problem = cluster.hosts[&2].group.health().problem.unwrap();
         assert!(problem.contains("`quorate cluster form`"), "{problem}");
-        assert_eq!(form(&cluster, asked).await, Ok(true));
-        assert_eq!(form(&cluster, asked).await, Ok(false));
+        assert!(form(&cluster, asked).await.unwrap());
+        assert!(!form(&cluster, asked).await.unwrap());
         cluster.wait_for_members(&[1, 2, 3]).await;
     }
 }
@@ -66,7 +66,7 @@ async fn refused_command_leaves_no_permission() {
     // Node 3 is not running yet.
     for asked in [1, 2] {
         let refusal = form(&cluster, asked).await.unwrap_err();
-        assert!(matches!(&refusal, Obstacle::Waiting(why) if why.contains("node 3")), "{refusal}");
+        assert!(matches!(refusal, Obstacle::Unanswered { node: 3, .. }), "{refusal}");
     }
 
     // When it starts, the refused commands have no effect.
@@ -78,7 +78,7 @@ async fn refused_command_leaves_no_permission() {
 async fn one_waiting_node_keeps_the_others_from_forming() {
     let cluster = start(&[1, 2, 3], &[1, 2]).await;
     assert_no_cluster(&cluster).await;
-    assert_eq!(form(&cluster, 2).await, Ok(true));
+    assert!(form(&cluster, 2).await.unwrap());
 }
 
 #[tokio::test(start_paused = true)]
@@ -101,7 +101,7 @@ async fn lost_disks_give_no_second_cluster() {
     cluster.kill_node(3).await;
     cluster.start_node(3, MemoryDisk::new()).await;
     assert_no_cluster(&cluster).await;
-    assert_eq!(form(&cluster, 2).await, Ok(true));
+    assert!(form(&cluster, 2).await.unwrap());
 }
 
 #[tokio::test(start_paused = true)]
@@ -132,7 +132,7 @@ async fn single_node_waits_too_and_listens_for_its_old_cluster() {
     let mut cluster = start(&[], &[]).await;
     cluster.try_start_node(1, MemoryDisk::new(), alone).await.unwrap();
     assert_no_cluster(&cluster).await;
-    assert_eq!(form(&cluster, 1).await, Ok(true));
+    assert!(form(&cluster, 1).await.unwrap());
     cluster.join(None).await;
     cluster.join(None).await;
     cluster.wait_for_members(&[1, 2, 3]).await;

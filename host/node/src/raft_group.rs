@@ -25,7 +25,7 @@ use quorate_raft::network::Service;
 use quorate_raft::network::acknowledged::DurableLogEnd;
 use quorate_raft::network::hurry::HurriedPeers;
 use quorate_raft::network::other_cluster::Sighting;
-use quorate_raft::network::peer_server::{PeerService, PeerServiceDeps};
+use quorate_raft::network::peer_server::{PeerService, PeerServiceDeps, refused};
 use quorate_raft::rpc::Introduction;
 use quorate_raft::start::StartedRaft;
 use quorate_raft::{Consensus, NodeFailure, NotLeader};
@@ -533,7 +533,7 @@ fn peer_service(
         // A new node joins either with a token (`add_member`), or in a seat, a stable position in the cluster.
         add_member: Arc::new(move |request| {
             let members = members_for_joins.clone();
-            Box::pin(async move { members.add(request).await })
+            Box::pin(async move { members.add(request).await.map_err(refused) })
         }),
         take_seat: Arc::new(move |request| {
             let members = members_for_seats.clone();
@@ -542,9 +542,7 @@ fn peer_service(
         // Answers the call that tells this node to form a new cluster.
         form: Arc::new(move || {
             let formation = formation.clone();
-            Box::pin(async move {
-                formation.form_on_command().await.map_err(|obstacle| obstacle.to_string())
-            })
+            Box::pin(async move { formation.form_on_command().await.map_err(refused) })
         }),
         may_form: settings.may_form,
         is_drained: members.is_drained.subscribe(),

@@ -31,7 +31,7 @@ use quorate_storage::state::StateStore;
 use tokio::sync::{oneshot, watch};
 
 use super::machine::StateMachineAdapter;
-use super::membership::Voters;
+use super::membership::{MembershipError, Voters};
 use super::types::{AppliedEntry, EntryBytes, Member, NodeId, TypeConfig, Vote};
 
 pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachineAdapter>;
@@ -486,12 +486,12 @@ impl Consensus {
     }
 
     /// Returns the error after which openraft has stopped by itself.
-    pub fn fatal(&self) -> Option<String> {
+    pub fn fatal(&self) -> Option<Fault> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         match &metrics.running_state {
             Err(openraft::errors::Fatal::Stopped) | Ok(()) => None,
-            Err(fatal) => Some(fatal.to_string()),
+            Err(fatal) => Some(Fault::new(format!("consensus has ended: {fatal}"))),
         }
     }
 
@@ -525,11 +525,11 @@ impl Consensus {
     }
 
     /// Forms a new cluster, in which all `members` vote.
-    ///
-    /// # Errors
-    /// The reason, for example that this node has a log or a vote already.
-    pub async fn initialize(&self, members: BTreeMap<NodeId, Member>) -> Result<(), String> {
-        self.raft.initialize(members).await.map_err(|error| error.to_string())
+    pub async fn initialize(
+        &self,
+        members: BTreeMap<NodeId, Member>,
+    ) -> Result<(), MembershipError> {
+        Ok(self.raft.initialize(members).await.map_err(Box::new)?)
     }
 
     /// Returns true if this node runs, and has a log or a vote.

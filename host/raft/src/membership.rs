@@ -7,6 +7,7 @@ use std::pin::pin;
 use futures::TryStreamExt as _;
 use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
+use openraft::errors::{ClientWriteError, InitializeError, RaftError};
 use openraft::raft::Precondition;
 use quorate_storage::log::LogStore;
 use quorate_storage::state::{ReceivedSnapshot, StateStore};
@@ -14,7 +15,7 @@ use quorate_storage::state::{ReceivedSnapshot, StateStore};
 use super::encoding::{decode_stored_membership, membership_of};
 use super::handle::Consensus;
 use super::machine;
-use super::types::{LogId, Member, NodeId, StoredMembership};
+use super::types::{LogId, Member, NodeId, StoredMembership, TypeConfig};
 
 /// The voters. While they change there are two sets, and a decision needs a majority of both (Raft
 /// dissertation, section 4.3).
@@ -108,6 +109,17 @@ impl SavedMembership {
     }
 }
 
+/// Raft has refused or not completed a change of its members.
+#[derive(Debug, thiserror::Error)]
+pub enum MembershipError {
+    /// For example, this node has a log or a vote already.
+    #[error(transparent)]
+    Initialize(#[from] Box<RaftError<TypeConfig, InitializeError<TypeConfig>>>),
+    /// The next leader can finish a change that has begun.
+    #[error(transparent)]
+    Change(#[from] Box<RaftError<TypeConfig, ClientWriteError<TypeConfig>>>),
+}
+
 /// One step of a change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MembershipChange {
@@ -138,15 +150,11 @@ impl Consensus {
 
     /// Changes the membership, and waits until the change is applied here. Does nothing if the
     /// membership or the leader has changed since `from`.
-    ///
-    /// # Errors
-    /// The reason why the change did not happen, or was not completed. The next leader can finish
-    /// it.
     pub async fn change_membership(
         &self,
         from: &Membership,
         change: MembershipChange,
-    ) -> Result<(), String> {
+    ) -> Result<(), MembershipError> {
         let change = match change {
             // Adding no voter asks for the newest set alone, which ends the joint membership.
             MembershipChange::FinishVoters => ChangeMembers::AddVoterIds(BTreeSet::new()),
@@ -163,7 +171,8 @@ impl Consensus {
         // A voter that leaves must stay as a learner, or it would never hear that it has no vote.
         let keep_as_learners = true;
         let changed = self.raft().change_membership_if(change, keep_as_learners, unchanged).await;
-        changed.map(drop).map_err(|error| error.to_string())
+        changed.map_err(Box::new)?;
+        Ok(())
     }
 }
 

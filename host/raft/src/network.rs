@@ -52,6 +52,20 @@ pub enum LinkError {
     Timeout { address: String },
 }
 
+/// A call to a peer has brought no valid answer.
+#[derive(Debug, thiserror::Error)]
+pub enum PeerError {
+    #[error(transparent)]
+    Link(#[from] LinkError),
+    #[error(transparent)]
+    Undecodable(#[from] crate::rpc::Error),
+    #[error("the answer is no index")]
+    NoIndex,
+    /// The caller has stopped waiting, before the link's own time limit.
+    #[error("no answer in time")]
+    Late,
+}
+
 /// Creates links to peers. Nodes use TCP, and a simulation uses memory.
 pub trait Transport: fmt::Debug + Send + Sync {
     /// Returns a link to a peer. The link connects when it is used.

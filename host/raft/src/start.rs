@@ -1,10 +1,12 @@
 //! Configures and starts openraft.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use openraft::SnapshotPolicy;
+use openraft::errors::RaftError;
+use openraft::{ConfigError, SnapshotPolicy};
 use quorate_runtime::drive::TaskHandle;
 use quorate_storage::log::LogStore;
 
@@ -14,7 +16,7 @@ use super::machine::{Applier, ApplyLoopHandle, StateMachineAdapter};
 use super::network::Transport;
 use super::network::peer_client::{Network, Peers};
 use super::timing::Timing;
-use super::types::Member;
+use super::types::{Member, TypeConfig};
 
 /// Settings of this node for Raft.
 #[derive(Debug)]
@@ -38,12 +40,19 @@ pub struct StartedRaft {
     pub apply_loop: ApplyLoopHandle,
 }
 
+#[derive(Debug, thiserror::Error)]
+pub enum RaftStartError {
+    #[error("cannot start a thread: {0}")]
+    Thread(io::Error),
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    #[error(transparent)]
+    Raft(#[from] Box<RaftError<TypeConfig, ConfigError>>),
+}
+
 /// Starts openraft and the apply thread. From now on, this node votes and receives entries.
 ///
 /// The future is boxed, so that openraft is compiled once, in this crate, and not in each caller.
-///
-/// # Errors
-/// The reason, for the operator.
 pub fn start<'a>(
     options: &'a Options<'a>,
     log: &'a LogStore,
@@ -51,7 +60,7 @@ pub fn start<'a>(
     local_node: LocalNode,
     transport: Arc<dyn Transport>,
     failure: Arc<NodeFailure>,
-) -> BoxFuture<'a, Result<StartedRaft, String>> {
+) -> BoxFuture<'a, Result<StartedRaft, RaftStartError>> {
     Box::pin(start_parts(options, log, applier, local_node, transport, failure))
 }
 
@@ -62,7 +71,7 @@ async fn start_parts(
     local_node: LocalNode,
     transport: Arc<dyn Transport>,
     failure: Arc<NodeFailure>,
-) -> Result<StartedRaft, String> {
+) -> Result<StartedRaft, RaftStartError> {
     let driver = applier.driver.clone();
     let metrics = Arc::clone(&applier.metrics);
     let state = applier.state.clone();
@@ -80,10 +89,10 @@ async fn start_parts(
     let (state_machine, run_apply_loop, apply_loop) =
         StateMachineAdapter::new(applier, log.clone(), Arc::clone(&failure));
     let apply_thread = driver.thread("quorate-apply", options.stack_bytes, run_apply_loop);
-    let apply_thread = apply_thread.map_err(|error| format!("cannot start a thread: {error}"))?;
+    let apply_thread = apply_thread.map_err(RaftStartError::Thread)?;
     let config = raft_config(options.cluster_name, options.timing)?;
-    let raft = Raft::new(node, config, network, log.clone(), state_machine).await;
-    let raft = raft.map_err(|error| error.to_string())?;
+    let raft =
+        Raft::new(node, config, network, log.clone(), state_machine).await.map_err(Box::new)?;
     let consensus = Consensus::new(
         raft,
         driver,
@@ -95,7 +104,10 @@ async fn start_parts(
     Ok(StartedRaft { consensus, peers, apply_thread, apply_loop })
 }
 
-fn raft_config(cluster_name: &str, timing: &Timing) -> Result<Arc<openraft::Config>, String> {
+fn raft_config(
+    cluster_name: &str,
+    timing: &Timing,
+) -> Result<Arc<openraft::Config>, RaftStartError> {
     let ms = |duration: Duration| duration.as_millis() as u64;
     let (random_min, random_max) = timing.random_wait();
     let config = openraft::Config {
@@ -114,8 +126,7 @@ fn raft_config(cluster_name: &str, timing: &Timing) -> Result<Arc<openraft::Conf
         enable_leader_restore: Some(false),
         ..openraft::Config::default()
     };
-    let config = config.validate().map_err(|error| error.to_string())?;
-    Ok(Arc::new(config))
+    Ok(Arc::new(config.validate()?))
 }
 
 #[cfg(test)]

@@ -58,8 +58,8 @@ pub fn compact(disk: &dyn Disk, name: &str) -> io::Result<()> {
         database.compact(CompactionMode::Maximum)?;
         Ok(())
     });
-    let compacted = compacted.and_then(|result| result.map_err(|error| error.to_string()));
-    compacted.map_err(|reason| io::Error::other(format!("{name}: {reason}")))
+    let failed = |cause: &dyn fmt::Display| io::Error::other(format!("{name}: {cause}"));
+    compacted.map_err(|panic| failed(&panic))?.map_err(|error| failed(&error))
 }
 
 /// Checksum of a value under its key. A value that moved to another key does not match.
@@ -79,10 +79,18 @@ pub(super) fn is_damage(error: &redb::Error) -> bool {
     }
 }
 
-/// Runs `work`, and returns the message of a panic as an error. The database must not be used after
+/// redb has panicked, which it does on some damaged files.
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+pub(super) struct DatabasePanic {
+    pub(super) message: String,
+}
+
+/// Runs `work`, and returns a panic as an error. The database must not be used after
 /// a panic, because redb's memory may be inconsistent.
-pub(super) fn catch_panic<T>(work: impl FnOnce() -> T) -> Result<T, String> {
-    catch_unwind(AssertUnwindSafe(work)).map_err(|panic| panic_text(&*panic).to_owned())
+pub(super) fn catch_panic<T>(work: impl FnOnce() -> T) -> Result<T, DatabasePanic> {
+    catch_unwind(AssertUnwindSafe(work))
+        .map_err(|panic| DatabasePanic { message: panic_text(&*panic).to_owned() })
 }
 
 fn panic_text(panic: &(dyn Any + Send)) -> &str {

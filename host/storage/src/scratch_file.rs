@@ -170,8 +170,8 @@ fn boundary_of(chunk: &Overlay, limit: usize, order: Order) -> Option<Vec<u8>> {
 
 /// Turns an error or a panic of redb into a fault.
 fn guarded<T>(work: impl FnOnce() -> Result<T, redb::Error>) -> Result<T, Fault> {
-    let result = catch_panic(work).and_then(|result| result.map_err(|error| error.to_string()));
-    result.map_err(|reason| Fault::new(format!("{FILE}: {reason}")))
+    let fault = |cause: &dyn std::fmt::Display| Fault::new(format!("{FILE}: {cause}"));
+    catch_panic(work).map_err(|panic| fault(&panic))?.map_err(|error| fault(&error))
 }
 
 #[cfg(test)]

@@ -61,13 +61,16 @@ pub(super) async fn form(admin: Admin) -> Reply<Formed> {
     let formed = admin.group()?.formation().command().await.map_err(|obstacle| {
         let message = format!("no cluster was formed: {obstacle}");
         match obstacle {
-            Obstacle::Waiting(_) => HttpError::unavailable(ErrorCode::NotFormed, message)
+            Obstacle::Unanswered { .. }
+            | Obstacle::NotFirst
+            | Obstacle::NotSaved(_)
+            | Obstacle::Raft(_) => HttpError::unavailable(ErrorCode::NotFormed, message)
                 .hint("start all nodes of [cluster.peers], and try again"),
             Obstacle::Cluster(_) | Obstacle::Configuration(_) => {
                 HttpError::conflict(ErrorCode::NotFormed, message)
             }
-            Obstacle::Unconfirmed(reason) => {
-                HttpError::unavailable(ErrorCode::OutcomeUnknown, reason)
+            Obstacle::Unconfirmed { .. } => {
+                HttpError::unavailable(ErrorCode::OutcomeUnknown, obstacle.to_string())
                     .hint("run the command again")
             }
         }
@@ -219,7 +222,7 @@ impl Members {
     ) -> Result<(), HttpError> {
         // Fail if the cluster does not have the feature level for seats yet.
         self.check_seat_level()
-            .map_err(|reason| HttpError::unavailable(ErrorCode::Busy, reason))?;
+            .map_err(|error| HttpError::unavailable(ErrorCode::Busy, error.to_string()))?;
         let members = self.node.consensus.members();
         // A seat has two nodes while one replaces the other. The last is the newer one.
         if let Some(node) = seats::occupants(plan, &members, seat).last() {
@@ -315,7 +318,7 @@ impl Members {
             return refuse("lacks too many log entries: try again when it has copied them");
         }
         self.transfer_to(&successor).await.map_err(|problem| {
-            HttpError::unavailable(ErrorCode::OutcomeUnknown, problem)
+            HttpError::unavailable(ErrorCode::OutcomeUnknown, problem.to_string())
                 .hint("see `quorate cluster status`")
         })?;
         // Another node with a longer log can win the election.

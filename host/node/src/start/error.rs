@@ -114,7 +114,7 @@ pub enum StartError {
     #[error("cannot apply the committed entries of the log: {0}")]
     Replay(Fault),
     #[error("cannot start consensus: {0}")]
-    Consensus(String),
+    Consensus(quorate_raft::start::RaftStartError),
     #[error(transparent)]
     Io(#[from] io::Error),
 }

@@ -63,7 +63,7 @@ pub(crate) async fn join(
                     }
                     None => "belongs to another cluster than the token".to_owned(),
                 },
-                Err(error) => error,
+                Err(error) => error.to_string(),
             };
             problems.push(format!("{address}: {problem}"));
         }

@@ -69,22 +69,20 @@ impl ConsistencyChecker {
                 Ok(range) => range,
                 Err(fault) => return self.node.failure.set(fault),
             };
-            if let Err(error) = self.propose(Operation::ConsistencyCheck { start, end }).await {
-                tracing::debug!(error, "a consistency check was not applied");
-            }
+            self.propose(Operation::ConsistencyCheck { start, end }).await;
         }
     }
 
     /// Proposes through the gateway, which puts the current time into the entry. So the replicated time of an idle
     /// cluster does not stand still. If the gateway does not serve, as while nodes differ, proposes to Raft directly.
-    async fn propose(&self, check: Operation) -> Result<(), String> {
+    async fn propose(&self, check: Operation) {
         if self.gateway.is_serving() {
-            self.gateway.propose(check).await.map_err(|error| error.to_string())?;
-        } else {
-            let proposed = self.node.consensus.propose_operation(check).await;
-            proposed.map_err(|error| error.to_string())?;
+            if let Err(error) = self.gateway.propose(check).await {
+                tracing::debug!(%error, "a consistency check was not applied");
+            }
+        } else if let Err(error) = self.node.consensus.propose_operation(check).await {
+            tracing::debug!(%error, "a consistency check was not applied");
         }
-        Ok(())
     }
 
     /// Waits for `interval`, or only shortly while no majority agrees, because no node serves
@@ -227,7 +225,7 @@ impl ConsistencyChecker {
         for (node, answer) in join_all(answers).await {
             match answer {
                 Ok(digest) => drop(digests.insert(node, digest)),
-                Err(error) => tracing::debug!(node, index, error, "did not send its digest"),
+                Err(error) => tracing::debug!(node, index, %error, "did not send its digest"),
             }
         }
     }

@@ -192,7 +192,7 @@ impl Contact {
             tokio::select! {
                 told = announce(local_node, &**transport, answer.name, address, &own) => {
                     if let Err(error) = told {
-                        tracing::debug!(address, error, "a member did not take the addresses");
+                        tracing::debug!(address, %error, "a member did not take the addresses");
                     }
                 }
                 () = driver.sleep(ANSWER_TIME_MAX) => {}

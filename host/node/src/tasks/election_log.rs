@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use quorate_raft::network::PeerError;
 use quorate_raft::network::votes::Votes;
 use quorate_raft::types::NodeId;
 
@@ -26,7 +27,7 @@ pub(crate) async fn report_failed(node: NodeContext, votes: Votes) {
     }
 }
 
-fn reason(answers: &BTreeMap<NodeId, Result<(), String>>) -> String {
+fn reason(answers: &BTreeMap<NodeId, Result<(), PeerError>>) -> String {
     let failed = answers.iter().filter_map(|(node, answer)| {
         let error = answer.as_ref().err()?;
         Some(format!("node {node}: {error}"))
@@ -45,7 +46,7 @@ mod tests {
 
     #[test]
     fn reason_names_the_nodes_that_did_not_answer() {
-        let mut answers = BTreeMap::from([(2, Ok(())), (3, Err("no answer in time".to_owned()))]);
+        let mut answers = BTreeMap::from([(2, Ok(())), (3, Err(PeerError::Late))]);
         assert_eq!(reason(&answers), "node 3: no answer in time");
         answers.insert(3, Ok(()));
         assert_eq!(reason(&answers), "all nodes answered, but no candidate got a majority");

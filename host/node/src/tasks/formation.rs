@@ -15,13 +15,14 @@
 mod seat;
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::state::Fault;
 use quorate_gateway::genesis::Genesis;
+use quorate_raft::membership::MembershipError;
+use quorate_raft::network::PeerError;
 use quorate_raft::network::peer_client::{ask_to_form, introduce, introduce_to_form};
 use quorate_raft::rpc::Introduction;
 use quorate_raft::types::{Member, NodeId};
@@ -81,27 +82,26 @@ enum Round {
 }
 
 /// The reason why the cluster is not formed yet.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, thiserror::Error)]
 pub enum Obstacle {
-    /// May disappear by itself.
-    Waiting(String),
+    #[error("node {node}: {error}")]
+    Unanswered { node: NodeId, error: PeerError },
+    #[error("waiting for the node with the lowest id")]
+    NotFirst,
+    /// The id of the cluster could not be saved.
+    #[error(transparent)]
+    NotSaved(std::io::Error),
+    #[error(transparent)]
+    Raft(MembershipError),
     /// The configuration of a node must be corrected.
+    #[error("{0}")]
     Configuration(String),
     /// A node belongs to a cluster.
+    #[error("{0}")]
     Cluster(String),
     /// The first founder has refused `quorate cluster form`, or has not answered it.
-    Unconfirmed(String),
-}
-
-impl fmt::Display for Obstacle {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Waiting(reason)
-            | Self::Configuration(reason)
-            | Self::Cluster(reason)
-            | Self::Unconfirmed(reason) => f.write_str(reason),
-        }
-    }
+    #[error("node {node}: {error}")]
+    Unconfirmed { node: NodeId, error: PeerError },
 }
 
 /// Logs a new mistake in the configuration at once, and any other obstacle only now and then.
@@ -115,8 +115,10 @@ impl ObstacleLog {
     /// Takes the obstacle of one round.
     fn add(&mut self, obstacle: Obstacle) {
         self.rounds += 1;
-        let is_new_mistake =
-            matches!(obstacle, Obstacle::Configuration(_)) && self.last.as_ref() != Some(&obstacle);
+        let is_new_mistake = match (&obstacle, &self.last) {
+            (Obstacle::Configuration(new), Some(Obstacle::Configuration(last))) => new != last,
+            _ => matches!(obstacle, Obstacle::Configuration(_)),
+        };
         if is_new_mistake || self.rounds.is_multiple_of(ROUNDS_PER_LOG_LINE) {
             tracing::warn!("the cluster is not formed yet: {obstacle}");
         }
@@ -217,7 +219,9 @@ impl Formation {
                 Search::Waiting(reason) => {
                     return Round::Wait(format!("it waits for seat {seat}: {reason}"));
                 }
-                Search::NoCluster { errors } => reasons = errors,
+                Search::NoCluster { errors } => {
+                    reasons.extend(errors.iter().map(ToString::to_string))
+                }
             }
         }
         if settings.may_form {
@@ -261,7 +265,7 @@ impl Formation {
         // Only the first founder can form the cluster. This node checks the founders too, to report a precise obstacle.
         self.ask_founders(Cause::Command).await?;
         let formed = ask_to_form(local_node, &**transport, *first, address).await;
-        formed.map_err(|error| Obstacle::Unconfirmed(format!("node {first}: {error}")))?;
+        formed.map_err(|error| Obstacle::Unconfirmed { node: *first, error })?;
         // Wait until the new leader has called, so that a repeated command finds this node in the cluster.
         let deadline = driver.now() + settings.timing.election_max;
         while !self.node.has_cluster() && driver.now() < deadline {
@@ -349,7 +353,7 @@ impl Formation {
             Cause::Configuration => introduce(local_node, &**transport, peer, address).await,
             Cause::Command => introduce_to_form(local_node, &**transport, peer, address).await,
         };
-        let answer = answer.map_err(|error| Obstacle::Waiting(format!("node {peer}: {error}")))?;
+        let answer = answer.map_err(|error| Obstacle::Unanswered { node: peer, error })?;
         if self.is_other_cluster(answer.cluster) {
             // This need not be a mistake: the first founder may just have formed that cluster with this node as a
             // member, and then its call arrives in a moment.
@@ -363,7 +367,7 @@ impl Formation {
             let reason = format!("node {} belongs to a cluster. {advice}", answer.name.node);
             return Err(Obstacle::Cluster(reason));
         }
-        self.check_founder(peer, address, answer).map_err(Obstacle::Configuration)
+        self.check_founder(peer, address, answer)
     }
 
     /// Forms the cluster if all nodes agree, and this node is the first one.
@@ -372,12 +376,11 @@ impl Formation {
         let local_node = &self.node.local_node;
         let incarnation = local_node.name().incarnation;
         if !self.is_first() {
-            let reason = "waiting for the node with the lowest id";
-            return Err(Obstacle::Waiting(reason.to_owned()));
+            return Err(Obstacle::NotFirst);
         }
         // The random id of this data directory becomes the id of the cluster.
         let joined = local_node.join(incarnation, &self.node.log, &self.node.state).await;
-        joined.map_err(|error| Obstacle::Waiting(error.to_string()))?;
+        joined.map_err(Obstacle::NotSaved)?;
         match self.node.consensus.initialize(members).await {
             Ok(()) => {
                 tracing::info!("formed the cluster");
@@ -385,7 +388,7 @@ impl Formation {
             }
             // Raft refuses to be initialised twice, so an earlier or concurrent attempt has succeeded.
             Err(_) if self.node.consensus.is_initialized().await => Ok(()),
-            Err(reason) => Err(Obstacle::Waiting(reason)),
+            Err(error) => Err(Obstacle::Raft(error)),
         }
     }
 
@@ -395,15 +398,16 @@ impl Formation {
         peer: u64,
         address: &str,
         answer: Introduction,
-    ) -> Result<Member, String> {
+    ) -> Result<Member, Obstacle> {
+        let mistake = |text| Err(Obstacle::Configuration(text));
         if answer.name.node != peer {
-            return Err(format!("{address} is node {}, not node {peer}", answer.name.node));
+            return mistake(format!("{address} is node {}, not node {peer}", answer.name.node));
         }
         if answer.cluster_name != self.node.settings.cluster_name {
-            return Err(format!("cluster.name is {:?} on node {peer}", answer.cluster_name));
+            return mistake(format!("cluster.name is {:?} on node {peer}", answer.cluster_name));
         }
         if answer.genesis != self.genesis_hash {
-            return Err(format!("the table [genesis] is different on node {peer}"));
+            return mistake(format!("the table [genesis] is different on node {peer}"));
         }
         check_peers(&self.node.settings.peers, peer, &answer.peers)?;
         Ok(Member {
@@ -422,13 +426,14 @@ fn check_peers(
     own: &BTreeMap<NodeId, String>,
     peer: NodeId,
     other: &BTreeMap<NodeId, String>,
-) -> Result<(), String> {
+) -> Result<(), Obstacle> {
+    let mistake = |text| Err(Obstacle::Configuration(text));
     let ids = |peers: &BTreeMap<NodeId, String>| {
         let ids: Vec<String> = peers.keys().map(NodeId::to_string).collect();
         ids.join(", ")
     };
     if !own.keys().eq(other.keys()) {
-        return Err(format!(
+        return mistake(format!(
             "cluster.peers lists different nodes on node {peer} ({}) and here ({})",
             ids(other),
             ids(own)
@@ -442,7 +447,9 @@ fn check_peers(
             && let Some(numeric_there) = numeric(there)
             && numeric_here != numeric_there
         {
-            return Err(format!("cluster.peers.{node} is {there} on node {peer} and {here} here"));
+            return mistake(format!(
+                "cluster.peers.{node} is {there} on node {peer} and {here} here"
+            ));
         }
     }
     Ok(())
@@ -460,10 +467,10 @@ mod tests {
     #[test]
     fn peers_must_be_the_same_nodes() {
         let own = peers([(1, "a:1"), (2, "b:1"), (3, "c:1")]);
-        assert_eq!(check_peers(&own, 2, &own.clone()), Ok(()));
+        check_peers(&own, 2, &own.clone()).unwrap();
         let fewer = peers([(1, "a:1"), (2, "b:1")]);
         assert_eq!(
-            check_peers(&own, 2, &fewer).unwrap_err(),
+            check_peers(&own, 2, &fewer).unwrap_err().to_string(),
             "cluster.peers lists different nodes on node 2 (1, 2) and here (1, 2, 3)"
         );
         let others = peers([(1, "a:1"), (2, "b:1"), (4, "c:1")]);
@@ -475,12 +482,12 @@ mod tests {
         let own = peers([(1, "10.0.0.1:7401"), (2, "10.0.0.2:7401")]);
         let typo = peers([(1, "10.0.0.1:7401"), (2, "10.0.0.22:7401")]);
         assert_eq!(
-            check_peers(&own, 2, &typo).unwrap_err(),
+            check_peers(&own, 2, &typo).unwrap_err().to_string(),
             "cluster.peers.2 is 10.0.0.22:7401 on node 2 and 10.0.0.2:7401 here"
         );
         let named = peers([(1, "one.example:7401"), (2, "two:7401")]);
-        assert_eq!(check_peers(&own, 2, &named), Ok(()));
+        check_peers(&own, 2, &named).unwrap();
         let elsewhere = peers([(1, "uno.example:7401"), (2, "two:7401")]);
-        assert_eq!(check_peers(&named, 2, &elsewhere), Ok(()));
+        check_peers(&named, 2, &elsewhere).unwrap();
     }
 }

@@ -15,6 +15,7 @@ use quorate_core::records::FeatureLevels;
 use quorate_core::state::Fault;
 use quorate_core::{levels, query};
 use quorate_gateway::MemberLevels;
+use quorate_raft::network::PeerError;
 use quorate_raft::network::announced::AnnouncedAddresses;
 use quorate_raft::network::peer_client::ask_levels;
 use quorate_raft::types::{Member, NodeId};
@@ -27,6 +28,17 @@ const PAUSE: Duration = Duration::from_millis(500);
 const TAKEOVER_PAUSE: Duration = Duration::from_millis(50);
 /// Time for the answer of a member.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// The reason why a member is not known to support the levels of the cluster.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum LevelError {
+    #[error("node {node}: {error}")]
+    Unanswered { node: NodeId, error: PeerError },
+    #[error("node {node} has an older release than the cluster: upgrade it")]
+    OlderRelease { node: NodeId },
+    #[error(transparent)]
+    Fault(#[from] Fault),
+}
 
 /// While this node leads, raises the feature levels to those that all members support.
 #[derive(Debug, Clone)]
@@ -76,7 +88,7 @@ impl LevelUpgrader {
         let supported = match ask(&self.node, &self.announced, &asked).await {
             Ok(supported) => supported,
             Err(reason) => {
-                tracing::debug!(reason, "levels are not raised: a node does not answer");
+                tracing::debug!(%reason, "levels are not raised: a node does not answer");
                 return Ok(());
             }
         };
@@ -122,22 +134,17 @@ impl MemberLevels for LevelUpgrader {
 
 /// Checks that nodes support the levels of the cluster. A node that does not would stop soon after it got
 /// a vote.
-///
-/// # Errors
-/// The reason, for the operator.
 pub(crate) async fn check_supported(
     node: &NodeContext,
     announced: &AnnouncedAddresses,
     members: &BTreeMap<NodeId, Member>,
-) -> Result<(), String> {
-    let current = query::levels(&*node.state.view()).map_err(|fault| fault.to_string())?;
+) -> Result<(), LevelError> {
+    let current = query::levels(&*node.state.view())?;
     let supported = ask(node, announced, members).await?;
     let is_older =
         |levels: &FeatureLevels| levels.core < current.core || levels.engine < current.engine;
     match members.keys().zip(supported).find(|(_, levels)| is_older(levels)) {
-        Some((id, _)) => {
-            Err(format!("node {id} has an older release than the cluster: upgrade it"))
-        }
+        Some((id, _)) => Err(LevelError::OlderRelease { node: *id }),
         None => Ok(()),
     }
 }
@@ -152,7 +159,7 @@ pub(crate) async fn older_members(
         match ask(node, announced, &BTreeMap::from([(id, member)])).await {
             Ok(supported) if supported.iter().all(|levels| levels.core >= level) => None,
             Ok(_) => Some(format!("node {id} has an older release")),
-            Err(reason) => Some(reason),
+            Err(error) => Some(error.to_string()),
         }
     });
     join_all(reasons).await.into_iter().flatten().collect()
@@ -163,7 +170,7 @@ async fn ask(
     node: &NodeContext,
     announced: &AnnouncedAddresses,
     members: &BTreeMap<NodeId, Member>,
-) -> Result<Vec<FeatureLevels>, String> {
+) -> Result<Vec<FeatureLevels>, LevelError> {
     let NodeContext { driver, local_node, transport, .. } = node;
     let answers = members.iter().map(async |(id, member)| {
         if *id == node.id() {
@@ -173,9 +180,9 @@ async fn ask(
         let member = announced.newest(*id, member);
         let answer = tokio::select! {
             answer = ask_levels(local_node, &**transport, *id, &member) => answer,
-            () = driver.sleep(ANSWER_TIME_MAX) => Err("no answer in time".to_owned()),
+            () = driver.sleep(ANSWER_TIME_MAX) => Err(PeerError::Late),
         };
-        answer.map_err(|error| format!("node {id}: {error}"))
+        answer.map_err(|error| LevelError::Unanswered { node: *id, error })
     });
     join_all(answers).await.into_iter().collect()
 }

@@ -50,8 +50,8 @@ impl Maintenance {
         purge_log(&self.node, &self.kept_log).await;
         let is_drained = *self.is_drained.borrow();
         leadership::lead_only_if_fit(&self.node, is_drained).await;
-        if let Some(error) = self.node.consensus.fatal() {
-            self.node.failure.set(Fault::new(format!("consensus has ended: {error}")));
+        if let Some(fault) = self.node.consensus.fatal() {
+            self.node.failure.set(fault);
         }
     }
 

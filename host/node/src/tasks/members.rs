@@ -32,22 +32,52 @@ use quorate_core::records::MembershipPlan;
 use quorate_core::result::OperationResult;
 use quorate_core::state::Fault;
 use quorate_core::{levels, query};
-use quorate_raft::ProposeError;
-use quorate_raft::membership::{Membership, MembershipChange};
+use quorate_raft::membership::{Membership, MembershipChange, MembershipError};
 use quorate_raft::network::acknowledged::Acknowledged;
 use quorate_raft::network::announced::AnnouncedAddresses;
 use quorate_raft::seat::INVITATION_TIME;
 pub(crate) use quorate_raft::seat::NOBODY;
 use quorate_raft::types::{Member, NodeId};
+use quorate_raft::{NotConfirmed, ProposeError};
 use tokio::sync::watch;
 
 use super::leadership;
+use super::level_upgrade::{LevelError, check_supported};
 use crate::context::NodeContext;
 pub use next_step::LAG_MAX;
 use next_step::{Seen, Step, next_step};
 
 /// Pause between two steps.
 const PAUSE: Duration = Duration::from_millis(500);
+
+/// The reason why the leader has not changed the members. A later attempt may succeed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum MembersError {
+    #[error("the cluster is not ready yet")]
+    NoPlan,
+    #[error("the members of the cluster are being changed")]
+    Changing,
+    #[error("no other node became the leader in time")]
+    NoSuccessor,
+    #[error("cluster.name is {name:?} on the leader")]
+    OtherClusterName { name: String },
+    #[error("the cluster has just begun, or some nodes run a release without seats")]
+    NoSeatLevel,
+    #[error("the seat is not open. `quorate cluster seat open {seat}` admits this node")]
+    SeatClosed { seat: u64 },
+    #[error("node {node} is replaced when it has been silent for {} s", silence.as_secs())]
+    SeatOccupied { node: NodeId, silence: Duration },
+    #[error(transparent)]
+    Levels(#[from] LevelError),
+    #[error(transparent)]
+    NotConfirmed(#[from] NotConfirmed),
+    #[error(transparent)]
+    Plan(#[from] ProposeError),
+    #[error(transparent)]
+    Membership(#[from] MembershipError),
+    #[error(transparent)]
+    Fault(#[from] Fault),
+}
 
 /// Changes the members of the cluster while this node leads. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -101,7 +131,7 @@ impl Members {
             Step::ChangePlan(plan) => match self.propose(plan).await {
                 // It does no harm if another change came first, because the next step starts from that plan.
                 Ok(_) => Ok(()),
-                Err(error) => Err(error.to_string()),
+                Err(error) => Err(error.into()),
             },
             Step::TransferLeadership(successors) => {
                 let ready = leadership::wait_for_successors(&self.node, &successors).await;
@@ -109,7 +139,7 @@ impl Members {
             }
         };
         if let Err(reason) = taken {
-            tracing::warn!(reason, "the members were not changed; this will be tried again");
+            tracing::warn!(%reason, "the members were not changed; this will be tried again");
         }
         Ok(())
     }
@@ -120,7 +150,7 @@ impl Members {
         &self,
         membership: &Membership,
         change: MembershipChange,
-    ) -> Result<(), String> {
+    ) -> Result<(), MembersError> {
         debug_assert!(membership.is_committed, "one change of the members follows the other");
         if let MembershipChange::RemoveLearners(nodes) = &change {
             debug_assert!(
@@ -132,9 +162,9 @@ impl Members {
             let mut new_voters = membership.members.clone();
             new_voters
                 .retain(|node, _| voters.contains(node) && !membership.voters.contains(*node));
-            super::level_upgrade::check_supported(&self.node, &self.announced, &new_voters).await?;
+            check_supported(&self.node, &self.announced, &new_voters).await?;
         }
-        self.node.consensus.change_membership(membership, change).await
+        Ok(self.node.consensus.change_membership(membership, change).await?)
     }
 
     /// Returns the next step, together with the membership that it is based on.
@@ -247,13 +277,16 @@ impl Members {
     }
 
     /// Transfers leadership to one of the `successors`, and waits until it leads.
-    pub(crate) async fn transfer_to(&self, successors: &BTreeSet<NodeId>) -> Result<(), String> {
+    pub(crate) async fn transfer_to(
+        &self,
+        successors: &BTreeSet<NodeId>,
+    ) -> Result<(), MembersError> {
         let time_max = leadership::transfer_time(&self.node);
         let may_lead = |node| successors.contains(&node);
         if leadership::transfer(&self.node, time_max, may_lead).await {
             Ok(())
         } else {
-            Err("no other node became the leader in time".to_owned())
+            Err(MembersError::NoSuccessor)
         }
     }
 

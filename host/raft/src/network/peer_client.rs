@@ -43,7 +43,7 @@ use super::hurry::HurriedPeers;
 use super::pacing::Pacing;
 use super::stalls::Patience;
 use super::votes::Votes;
-use super::{Lane, Link, LinkError, Transport};
+use super::{Lane, Link, LinkError, PeerError, Transport};
 use crate::timing::Timing;
 
 pub(super) type Rpc<T> = Result<T, RPCError<TypeConfig>>;
@@ -517,32 +517,26 @@ impl PeerNetwork {
 
 /// Asks the node at `address` for its identity, and what it knows about this one. With `node` 0, any node
 /// may answer.
-///
-/// # Errors
-/// If there is no valid answer.
 pub async fn introduce(
     local_node: &LocalNode,
     transport: &dyn Transport,
     node: NodeId,
     address: &str,
-) -> Result<rpc::Introduction, String> {
+) -> Result<rpc::Introduction, PeerError> {
     let answer = call_at(local_node, transport, node, address, Kind::Introduce, &[]).await?;
-    rpc::Introduction::decode(&answer).map_err(|error| error.to_string())
+    Ok(rpc::Introduction::decode(&answer)?)
 }
 
 /// Like [`introduce`], but for `quorate cluster form`. A node that waits for an operator to run that command answers
 /// this call, but refuses [`introduce`] from a node without a cluster.
-///
-/// # Errors
-/// If there is no valid answer.
 pub async fn introduce_to_form(
     local_node: &LocalNode,
     transport: &dyn Transport,
     node: NodeId,
     address: &str,
-) -> Result<rpc::Introduction, String> {
+) -> Result<rpc::Introduction, PeerError> {
     let answer = call_at(local_node, transport, node, address, Kind::IntroduceToForm, &[]).await?;
-    rpc::Introduction::decode(&answer).map_err(|error| error.to_string())
+    Ok(rpc::Introduction::decode(&answer)?)
 }
 
 /// Asks the node with the lowest id to form the cluster.
@@ -554,24 +548,21 @@ pub async fn ask_to_form(
     transport: &dyn Transport,
     node: NodeId,
     address: &str,
-) -> Result<(), String> {
+) -> Result<(), PeerError> {
     call_at(local_node, transport, node, address, Kind::Form, &[]).await.map(drop)
 }
 
 /// Asks the node at `address` to admit this node to its [seat](crate::seat).
-///
-/// # Errors
-/// If there is no valid answer.
 pub async fn ask_for_seat(
     local_node: &LocalNode,
     transport: &dyn Transport,
     address: &str,
     request: &SeatRequest,
-) -> Result<SeatAnswer, String> {
+) -> Result<SeatAnswer, PeerError> {
     let body = request.encode();
     let any_node = 0;
     let answer = call_at(local_node, transport, any_node, address, Kind::TakeSeat, &body).await?;
-    SeatAnswer::decode(&answer).map_err(|error| error.to_string())
+    Ok(SeatAnswer::decode(&answer)?)
 }
 
 /// Calls a node whose incarnation (the id of its data directory) is unknown. If `node` is 0, any node may answer.
@@ -582,30 +573,25 @@ async fn call_at(
     address: &str,
     kind: Kind,
     body: &[u8],
-) -> Result<Bytes, String> {
+) -> Result<Bytes, PeerError> {
     let member = Member { raft: address.to_owned(), ..Member::default() };
     let frame = local_node.envelope(NodeName { node, incarnation: [0; 16] }, kind).encode(body);
-    let answer = transport.link(node, &member).call(Lane::Control, frame).await;
-    answer.map_err(|error| error.to_string())
+    Ok(transport.link(node, &member).call(Lane::Control, frame).await?)
 }
 
 /// Asks a member for the hash of its data in the consistency check that the entry at `index` has begun.
-///
-/// # Errors
-/// If there is no valid answer.
 pub async fn ask_digest(
     local_node: &LocalNode,
     transport: &dyn Transport,
     node: NodeId,
     member: &Member,
     index: u64,
-) -> Result<Digest, String> {
+) -> Result<Digest, PeerError> {
     let to = NodeName { node, incarnation: member.incarnation };
     let frame = local_node.envelope(to, Kind::Digest);
     let frame = frame.encode(&rpc::encode_digest_index(index));
-    let answer = transport.link(node, member).call(Lane::Control, frame);
-    let answer = answer.await.map_err(|error| error.to_string())?;
-    rpc::decode_digest(&answer).map_err(|error| error.to_string())
+    let answer = transport.link(node, member).call(Lane::Control, frame).await?;
+    Ok(rpc::decode_digest(&answer)?)
 }
 
 /// Asks the leader for an index that includes all commands that were acknowledged before the call.
@@ -617,30 +603,25 @@ pub async fn ask_read_index(
     transport: &dyn Transport,
     node: NodeId,
     member: &Member,
-) -> Result<u64, String> {
+) -> Result<u64, PeerError> {
     let to = NodeName { node, incarnation: member.incarnation };
     let frame = local_node.envelope(to, Kind::ReadIndex).encode(&[]);
-    let answer = transport.link(node, member).call(Lane::Control, frame);
-    let answer = answer.await.map_err(|error| error.to_string())?;
-    let index = <[u8; 8]>::try_from(&*answer).map_err(|_| "the answer is no index")?;
+    let answer = transport.link(node, member).call(Lane::Control, frame).await?;
+    let index = <[u8; 8]>::try_from(&*answer).map_err(|_| PeerError::NoIndex)?;
     Ok(u64::from_be_bytes(index))
 }
 
 /// Asks a member for the highest feature levels that it supports.
-///
-/// # Errors
-/// If there is no valid answer.
 pub async fn ask_levels(
     local_node: &LocalNode,
     transport: &dyn Transport,
     node: NodeId,
     member: &Member,
-) -> Result<FeatureLevels, String> {
+) -> Result<FeatureLevels, PeerError> {
     let to = NodeName { node, incarnation: member.incarnation };
     let frame = local_node.envelope(to, Kind::Levels).encode(&[]);
-    let answer = transport.link(node, member).call(Lane::Control, frame);
-    let answer = answer.await.map_err(|error| error.to_string())?;
-    rpc::decode_levels(&answer).map_err(|error| error.to_string())
+    let answer = transport.link(node, member).call(Lane::Control, frame).await?;
+    Ok(rpc::decode_levels(&answer)?)
 }
 
 /// Tells the member at `address` the addresses of this node.
@@ -653,11 +634,11 @@ pub async fn announce(
     to: NodeName,
     address: &str,
     own: &Member,
-) -> Result<(), String> {
+) -> Result<(), PeerError> {
     let frame = local_node.envelope(to, Kind::Announce).encode(&rpc::encode_announcement(own));
     let member = Member { raft: address.to_owned(), ..Member::default() };
-    let answer = transport.link(to.node, &member).call(Lane::Control, frame).await;
-    answer.map(drop).map_err(|error| error.to_string())
+    transport.link(to.node, &member).call(Lane::Control, frame).await?;
+    Ok(())
 }
 
 /// Asks the node at `address` to add this node to its cluster.
@@ -668,14 +649,13 @@ pub async fn ask_to_join(
     transport: &dyn Transport,
     address: &str,
     request: &JoinRequest,
-) -> Result<JoinAnswer, String> {
+) -> Result<JoinAnswer, PeerError> {
     let from = NodeName { node: request.node, incarnation: request.member.incarnation };
     // A joining node knows neither who answers nor the id of the cluster. Zeros stand for both.
     let to = NodeName::default();
     let envelope = Envelope { cluster: [0; 16], from, to, kind: Kind::Join };
     let member = Member { raft: address.to_owned(), ..Member::default() };
     let link = transport.link(to.node, &member);
-    let answer = link.call(Lane::Control, envelope.encode(&request.encode())).await;
-    let answer = answer.map_err(|error| error.to_string())?;
-    JoinAnswer::decode(&answer).map_err(|error| error.to_string())
+    let answer = link.call(Lane::Control, envelope.encode(&request.encode())).await?;
+    Ok(JoinAnswer::decode(&answer)?)
 }

@@ -50,15 +50,15 @@ const NO_CLUSTER: [u8; 16] = [0; 16];
 /// Returns how far this node has loaded a module.
 pub type ModuleReadiness = Arc<dyn Fn(ModuleHash) -> Readiness + Send + Sync>;
 
-/// Adds a node that wants to join, if this node leads. The error is the reason of a refusal.
+/// Adds a node that wants to join, if this node leads.
 pub type AddMember =
-    Arc<dyn Fn(JoinRequest) -> BoxFuture<'static, Result<JoinAnswer, String>> + Send + Sync>;
+    Arc<dyn Fn(JoinRequest) -> BoxFuture<'static, Result<JoinAnswer, Refused>> + Send + Sync>;
 
 /// Answers a node that wants to take its [seat](crate::seat): a stable position in the cluster, such as "pod 2".
 pub type TakeSeat = Arc<dyn Fn(SeatRequest) -> BoxFuture<'static, SeatAnswer> + Send + Sync>;
 
-/// Forms the cluster, for `quorate cluster form`. The error says why no cluster was formed.
-pub type Form = Arc<dyn Fn() -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
+/// Forms the cluster, for `quorate cluster form`.
+pub type Form = Arc<dyn Fn() -> BoxFuture<'static, Result<(), Refused>> + Send + Sync>;
 
 /// The parts of the node that the service needs.
 #[derive(Clone)]
@@ -160,7 +160,7 @@ const APPEND_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// new state file needs at least as much space as the snapshot.
 const FREE_BYTES_MIN: u64 = 64 << 20;
 
-pub(super) fn refused(reason: impl fmt::Display) -> Refused {
+pub fn refused(reason: impl fmt::Display) -> Refused {
     Refused { reason: reason.to_string() }
 }
 
@@ -280,7 +280,7 @@ impl PeerService {
             Kind::Introduce | Kind::IntroduceToForm => self.introduce(&envelope),
             Kind::Join => {
                 let request = JoinRequest::decode(envelope.from.node, body).map_err(refused)?;
-                let answer = (self.deps.add_member)(request).await.map_err(refused)?;
+                let answer = (self.deps.add_member)(request).await?;
                 Ok(answer.encode())
             }
             Kind::TakeSeat => {
@@ -291,7 +291,7 @@ impl PeerService {
                 let request = SeatRequest::decode(envelope.from.node, body).map_err(refused)?;
                 Ok((self.deps.take_seat)(request).await.encode())
             }
-            Kind::Form => (self.deps.form)().await.map(|()| Bytes::new()).map_err(refused),
+            Kind::Form => (self.deps.form)().await.map(|()| Bytes::new()),
             _ => {
                 self.admit(&envelope).await?;
                 self.received_bytes_counter(&envelope).inc_by(frame.len() as u64);

@@ -8,23 +8,23 @@ use std::sync::Arc;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::super::types::NodeId;
-use super::LinkError;
+use super::{LinkError, PeerError};
 
 /// The last answer of each voter to a vote request. Clones share the answers.
 #[derive(Debug, Clone, Default)]
 pub struct Votes(Arc<Mutex<Answers>>);
 
-/// `Ok` if the voter has answered, even with a no. An error is the reason why there is no answer.
-type Answers = BTreeMap<NodeId, Result<(), String>>;
+/// `Ok` if the voter has answered, even with a no.
+type Answers = BTreeMap<NodeId, Result<(), PeerError>>;
 
 impl Votes {
     /// Records that a voter is asked. It counts as silent until it answers.
     pub(super) fn asks(&self, voter: NodeId) {
-        self.answers().insert(voter, Err("no answer in time".to_owned()));
+        self.answers().insert(voter, Err(PeerError::Late));
     }
 
     pub(super) fn answered<T>(&self, voter: NodeId, answer: &Result<T, LinkError>) {
-        let answer = answer.as_ref().map(drop).map_err(ToString::to_string);
+        let answer = answer.as_ref().map(drop).map_err(|error| error.clone().into());
         self.answers().insert(voter, answer);
     }
 

@@ -46,7 +46,7 @@ pub(super) type Database = Guarded<redb::Database>;
 
 /// Calls redb. A panic means that the file is damaged.
 pub(super) fn guarded<T>(work: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
-    catch_panic(work).unwrap_or_else(|panic| Err(Error::damaged(panic)))
+    catch_panic(work).unwrap_or_else(|panic| Err(Error::damaged(panic.message)))
 }
 
 /// A change of the file. One transaction may have several, and applies them in order.

@@ -85,7 +85,7 @@ impl fmt::Display for StateFileError {
 fn panic_as_damage<T>(
     work: impl FnOnce() -> Result<T, StateFileError>,
 ) -> Result<T, StateFileError> {
-    catch_panic(work).unwrap_or_else(|panic| Err(StateFileError::Damaged(panic)))
+    catch_panic(work).unwrap_or_else(|panic| Err(StateFileError::Damaged(panic.message)))
 }
 
 pub(super) fn summary(key: &[u8], value: &[u8]) -> PairSummary {

@@ -7,6 +7,7 @@
 
 use std::sync::Arc;
 
+use quorate_raft::network::PeerError;
 use quorate_raft::network::peer_client::ask_for_seat;
 use quorate_raft::rpc::{SeatAnswer, SeatRequest};
 use quorate_raft::types::Member;
@@ -22,7 +23,7 @@ pub(super) enum Search {
     /// A cluster exists, and the node waits for this reason.
     Waiting(String),
     /// None of the peers that answered belongs to a cluster. `errors` has one for each peer that did not answer.
-    NoCluster { errors: Vec<String> },
+    NoCluster { errors: Vec<PeerError> },
 }
 
 /// Asks one peer after the other for `seat`, until a leader admits or refuses this node.

@@ -11,14 +11,11 @@ use quorate_raft::network::acknowledged::DurableLogEnd;
 use quorate_raft::rpc::{JoinAnswer, JoinRequest, NodeName};
 use quorate_raft::seat::SEAT_KEY;
 
-use super::Members;
+use super::{Members, MembersError};
 
 impl Members {
     /// Answers a node that wants to join. If the answer gets lost, the node can ask again.
-    ///
-    /// # Errors
-    /// The reason why the node must ask again later.
-    pub(crate) async fn add(&self, request: JoinRequest) -> Result<JoinAnswer, String> {
+    pub(crate) async fn add(&self, request: JoinRequest) -> Result<JoinAnswer, MembersError> {
         let consensus = &self.node.consensus;
         if consensus.read_index().await.is_err() {
             let leader = consensus.leadership().leader.filter(|leader| *leader != self.node.id());
@@ -27,9 +24,7 @@ impl Members {
             return Ok(JoinAnswer::NotLeader { leader });
         }
         let refuse = |reason: &str| Ok(JoinAnswer::Refused { reason: reason.to_owned() });
-        let plan = query::membership_plan(&*self.node.state.view());
-        let plan =
-            plan.map_err(|fault| fault.to_string())?.ok_or("the cluster is not ready yet")?;
+        let plan = query::membership_plan(&*self.node.state.view())?.ok_or(MembersError::NoPlan)?;
         let planned = plan.members.get(&request.node).filter(|planned| {
             // Nodes that join by `node.seat` have no token. Their `SEAT_KEY` is a public constant, and proves nothing.
             planned.join_key != SEAT_KEY && request.is_proven(&planned.join_key)
@@ -43,7 +38,7 @@ impl Members {
         // A new leader might not know a membership that is not committed. A joint one is in the middle of a change of
         // voters, and has both the old and the new ones.
         if !membership.is_committed || membership.voters.is_joint() {
-            return Err("the members of the cluster are being changed".to_owned());
+            return Err(MembersError::Changing);
         }
         let name = NodeName { node: request.node, incarnation: request.member.incarnation };
         // Only a node without a log asks. If it is a voter, or has acknowledged anything before, it has lost its data.

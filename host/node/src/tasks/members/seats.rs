@@ -27,15 +27,12 @@ use quorate_raft::rpc::{NodeName, SeatAnswer, SeatRequest};
 use quorate_raft::seat::{SEAT_KEY, reserve, seat_of};
 use quorate_raft::types::{Member, NodeId};
 
-use super::{Members, NOBODY};
+use super::{Members, MembersError, NOBODY};
 use crate::health::{self, Problem, Verdict};
 use crate::tasks::level_upgrade::LevelUpgrader;
 
 /// A node that waits for its seat asks again within this time.
 const REQUEST_INTERVAL_MAX: Duration = Duration::from_secs(10);
-
-/// The reason for a refusal after which the node should just ask again.
-const CHANGING: &str = "the members of the cluster are being changed";
 
 impl Members {
     /// Answers a node that wants to take its seat. If the answer gets lost, the node can ask again.
@@ -47,7 +44,7 @@ impl Members {
         if leader == Some(self.node.id()) {
             return match self.admit(request).await {
                 Ok(node) => SeatAnswer::Seated { cluster: self.node.local_node.cluster(), node },
-                Err(reason) => SeatAnswer::Refused { reason },
+                Err(error) => SeatAnswer::Refused { reason: error.to_string() },
             };
         }
         if let Some(leader) = leader
@@ -78,17 +75,17 @@ impl Members {
             .collect()
     }
 
-    /// Adds the asking node as a learner, and returns its id. The error is the reason why it must ask again later.
-    async fn admit(&self, request: SeatRequest) -> Result<NodeId, String> {
+    /// Adds the asking node as a learner, and returns its id.
+    async fn admit(&self, request: SeatRequest) -> Result<NodeId, MembersError> {
         let SeatRequest { seat, member, cluster_name } = request;
         let settings = &self.node.settings;
         let consensus = &self.node.consensus;
         if cluster_name != settings.cluster_name {
-            return Err(format!("cluster.name is {:?} on the leader", settings.cluster_name));
+            return Err(MembersError::OtherClusterName { name: settings.cluster_name.clone() });
         }
 
         // Confirm the leadership and apply all committed entries, so that the plan below is the newest one.
-        consensus.read_index().await.map_err(|error| error.to_string())?;
+        consensus.read_index().await?;
         let silent = self.silence.silent_members(&self.node);
         self.ensure_seat_level(&silent).await?;
         let plan = self.plan_of_this_cluster()?;
@@ -96,7 +93,7 @@ impl Members {
         // A membership that is not committed could still be lost with this leader. A joint one is in the middle of a
         // change of voters.
         if !membership.is_committed || membership.voters.is_joint() {
-            return Err(CHANGING.to_owned());
+            return Err(MembersError::Changing);
         }
 
         let occupants = occupants(&plan, &membership.members, seat);
@@ -108,8 +105,8 @@ impl Members {
         }
         // The seat is not free while one of its nodes has answered recently.
         if let Some(node) = occupants.iter().find(|occupant| !silent.contains(occupant)) {
-            let seconds = settings.tuning.seat_silence.as_secs();
-            return Err(format!("node {node} is replaced when it has been silent for {seconds} s"));
+            let silence = settings.tuning.seat_silence;
+            return Err(MembersError::SeatOccupied { node: *node, silence });
         }
 
         let node = match self.unexpired_reservation(&plan, &membership, seat) {
@@ -140,9 +137,9 @@ impl Members {
     }
 
     /// Records the request, so that [`Self::closed_seats`] can tell operators about it. Returns the refusal.
-    fn refuse_closed_seat(&self, seat: u64) -> String {
+    fn refuse_closed_seat(&self, seat: u64) -> MembersError {
         self.node.health_signs.closed_seats.lock().insert(seat, self.node.driver.now());
-        format!("the seat is not open. `quorate cluster seat open {seat}` admits this node")
+        MembersError::SeatClosed { seat }
     }
 
     /// Raises the cluster to the feature level that seats need, if it is not there yet.
@@ -150,7 +147,7 @@ impl Members {
     /// A *feature level* is the version of the behaviour that all nodes share. It usually rises only after all members
     /// have confirmed their support. A member that has lost its data right after the cluster was formed never
     /// confirms, and so would block its own replacement.
-    async fn ensure_seat_level(&self, silent: &BTreeSet<NodeId>) -> Result<(), String> {
+    async fn ensure_seat_level(&self, silent: &BTreeSet<NodeId>) -> Result<(), MembersError> {
         if self.check_seat_level().is_ok() {
             return Ok(());
         }
@@ -158,16 +155,15 @@ impl Members {
         // If the cluster uses seats, all its nodes support this level. So the silent members need not be asked.
         let uses_seats = self.node.settings.seat.is_some();
         let is_lost = |node| uses_seats && silent.contains(&node);
-        upgrader.raise_levels(is_lost).await.map_err(|fault| fault.to_string())?;
+        upgrader.raise_levels(is_lost).await?;
         self.check_seat_level()
     }
 
     /// Fails in a new cluster that has no plan yet, and in a restored one that still has the plan of its origin.
-    fn plan_of_this_cluster(&self) -> Result<MembershipPlan, String> {
-        let plan = query::membership_plan(&*self.node.state.view());
-        match plan.map_err(|fault| fault.to_string())? {
+    fn plan_of_this_cluster(&self) -> Result<MembershipPlan, MembersError> {
+        match query::membership_plan(&*self.node.state.view())? {
             Some(plan) if plan.cluster == self.node.local_node.cluster() => Ok(plan),
-            _ => Err(CHANGING.to_owned()),
+            _ => Err(MembersError::Changing),
         }
     }
 
@@ -198,7 +194,7 @@ impl Members {
         mut plan: MembershipPlan,
         membership: &Membership,
         seat: u64,
-    ) -> Result<NodeId, String> {
+    ) -> Result<NodeId, MembersError> {
         let (voters, learners): (Vec<NodeId>, Vec<NodeId>) =
             occupants(&plan, &membership.members, seat)
                 .into_iter()
@@ -213,8 +209,8 @@ impl Members {
         plan.members.retain(|node, _| !learners.contains(node));
         let node = reserve(&mut plan, seat, replaces, self.invitation_expiry_us());
         plan.version += 1;
-        let is_changed = self.propose(plan).await.map_err(|error| error.to_string())?;
-        if is_changed { Ok(node) } else { Err(CHANGING.to_owned()) }
+        let is_changed = self.propose(plan).await?;
+        if is_changed { Ok(node) } else { Err(MembersError::Changing) }
     }
 
     /// Returns true if `node` has joined in a seat without replacing another node, and the time for which that seat was
@@ -228,12 +224,12 @@ impl Members {
     }
 
     /// Fails unless the cluster has the feature level that seats need.
-    pub(crate) fn check_seat_level(&self) -> Result<(), String> {
-        let levels = query::levels(&*self.node.state.view()).map_err(|fault| fault.to_string())?;
+    pub(crate) fn check_seat_level(&self) -> Result<(), MembersError> {
+        let levels = query::levels(&*self.node.state.view())?;
         if levels.core >= levels::SEATS {
             return Ok(());
         }
-        Err("the cluster has just begun, or some nodes run a release without seats".to_owned())
+        Err(MembersError::NoSeatLevel)
     }
 }
 
