@@ -21,7 +21,7 @@ use quorate_layout::place::ExpectedPlace;
 
 use self::growing::Growing;
 use self::place::{check_partition_count, expecting};
-use self::request::{Kind, Outcome, Request, Route};
+use self::request::{Kind, Outcome, Reply, Request, Route};
 use crate::typed::{decode_answer, decode_response};
 use crate::{
     AppliedCommand, Client, ClientBuilder, CloseError, ConnectError, QueryAnswer, TypedCallError,
@@ -183,7 +183,8 @@ impl PartitionedClient {
         key: &str,
         payload: Vec<u8>,
     ) -> Result<AppliedCommand, TypedCallError> {
-        self.send(Request { kind: Kind::Command, route: Route::Key(key.to_owned()), payload }).await
+        let route = Route::Key(key.to_owned());
+        self.send(Request { kind: Kind::Command, route, payload }).await.map(Reply::into_applied)
     }
 
     /// Runs a query at the partition that owns a partition key. Works like [`Client::query_bytes`], but also follows
@@ -197,7 +198,7 @@ impl PartitionedClient {
         payload: Vec<u8>,
     ) -> Result<QueryAnswer, TypedCallError> {
         let route = Route::Key(key.to_owned());
-        self.send(Request { kind: Kind::Query, route, payload }).await.map(into_answer)
+        self.send(Request { kind: Kind::Query, route, payload }).await.map(Reply::into_answer)
     }
 
     /// Sends a request to its partition, and follows at most one redirection.
@@ -233,22 +234,14 @@ impl<'a, M: Module> Caller<M> for &'a PartitionedClient {
     fn send_command<T: Send + 'static>(self, call: TypedCall<T>) -> Self::Response<T> {
         Box::pin(async move {
             let request = Request::of(Kind::Command, &call)?;
-            let applied = self.send(request).await?;
-            decode_response(&call, applied)
+            decode_response(&call, self.send(request).await?.into_applied())
         })
     }
 
     fn send_query<T: Send + 'static>(self, call: TypedCall<T>) -> Self::Answer<T> {
         Box::pin(async move {
             let request = Request::of(Kind::Query, &call)?;
-            let answered = self.send(request).await?;
-            decode_answer(&call, into_answer(answered))
+            decode_answer(&call, self.send(request).await?.into_answer())
         })
     }
-}
-
-/// Converts the result of a query. [`Request::send_to`] returns it as an [`AppliedCommand`], so that commands and
-/// queries can share their code.
-fn into_answer(answered: AppliedCommand) -> QueryAnswer {
-    QueryAnswer { applied_index: answered.commit_index, answer: answered.response }
 }

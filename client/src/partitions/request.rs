@@ -2,12 +2,29 @@
 
 use quorate_guest::{TypedCall, partition_of};
 use quorate_layout::place::partition_of_hash;
-use quorate_protocol::RequestId;
 
-use crate::{AppliedCommand, CallError, Client, TypedCallError};
+use crate::{AppliedCommand, CallError, Client, QueryAnswer, TypedCallError};
 
-/// The result of a [`Request`]. The answer to a query is an [`AppliedCommand`] too, with the request id 0.
-pub(super) type Outcome = Result<AppliedCommand, TypedCallError>;
+pub(super) type Outcome = Result<Reply, TypedCallError>;
+
+/// The result of a [`Request`] that has succeeded. It has the [`Kind`] of the request.
+#[derive(Debug)]
+pub(super) enum Reply {
+    Command(AppliedCommand),
+    Query(QueryAnswer),
+}
+
+impl Reply {
+    pub(super) fn into_applied(self) -> AppliedCommand {
+        let Self::Command(applied) = self else { unreachable!("the request was a command") };
+        applied
+    }
+
+    pub(super) fn into_answer(self) -> QueryAnswer {
+        let Self::Query(answer) = self else { unreachable!("the request was a query") };
+        answer
+    }
+}
 
 #[derive(Debug, Clone)]
 pub(super) struct Request {
@@ -61,16 +78,11 @@ impl Request {
         Ok(Self { kind, route, payload })
     }
 
-    pub(super) async fn send_to(&self, client: &Client) -> Result<AppliedCommand, CallError> {
+    pub(super) async fn send_to(&self, client: &Client) -> Result<Reply, CallError> {
         let payload = self.payload.clone();
-        if self.kind == Kind::Command {
-            return client.call_bytes(payload).await;
+        match self.kind {
+            Kind::Command => client.call_bytes(payload).await.map(Reply::Command),
+            Kind::Query => client.query_bytes(payload).await.map(Reply::Query),
         }
-        let answered = client.query_bytes(payload).await?;
-        Ok(AppliedCommand {
-            request_id: RequestId(0),
-            commit_index: answered.applied_index,
-            response: answered.answer,
-        })
     }
 }
