@@ -35,7 +35,7 @@ use tokio::sync::watch;
 pub use self::delay::Delay;
 use self::ledger::Ledger;
 use self::log::{Ending, LogCopy};
-pub use self::policy::Policy;
+pub use self::policy::{AcceptedCluster, Policy};
 pub use self::status::{CopyStatus, NewestEntry};
 use self::upkeep::Upkeep;
 use crate::contents::Contents;
@@ -145,18 +145,16 @@ impl Copier<'_> {
     }
 
     /// Refuses a cluster that must not continue this archive.
-    ///
-    /// 1. If the operator has named a cluster, only that one is accepted.
-    /// 2. Otherwise a cluster that the archive already has is accepted.
-    /// 3. A new cluster must pass [`check_owner`], and [`Self::check_not_stranger`].
     async fn check_cluster(&self, ledger: &Ledger<'_>, contact: &Contact) -> Result<()> {
         let cluster = contact.cluster;
-        if let Some(wanted) = &self.policy.cluster {
-            if TimelineId::first(cluster).matches(wanted) {
-                return Ok(());
+        match &self.policy.cluster {
+            AcceptedCluster::Continuing => {}
+            AcceptedCluster::Any => return Ok(()),
+            AcceptedCluster::Named(id) if TimelineId::first(cluster).matches(id) => return Ok(()),
+            AcceptedCluster::Named(id) => {
+                let text = format!("the nodes belong to cluster {cluster:.8}, and not to {id}");
+                return Err(Error::Cluster(text));
             }
-            let text = format!("the nodes belong to cluster {cluster:.8}, and not to {wanted}");
-            return Err(Error::Cluster(text));
         }
         let is_in_archive = ledger.contents().newest_of(cluster).is_some();
         if is_in_archive {

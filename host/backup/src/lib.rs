@@ -69,7 +69,7 @@ pub use access::LaterAccess;
 pub use archive::Archive;
 pub use catalog::{Catalog, Span};
 pub use contents::Loss;
-pub use copier::{Copier, CopyStatus, Delay, NewestEntry, Policy};
+pub use copier::{AcceptedCluster, Copier, CopyStatus, Delay, NewestEntry, Policy};
 pub use encryption::{Keys, Recipient};
 pub use error::{Error, Result, StoreAction};
 pub use key_writes::{KeyWrite, key_writes};

@@ -16,9 +16,9 @@ use age::secrecy::ExposeSecret as _;
 use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_backup::{
-    Archive, ClusterId, Contact, Copier, CopyStatus, Error, Host, Keys, Owner, Point, Policy,
-    Reader, Recipient, Replay, Result, Scope, Source, SourceSnapshot, Span, Store, Verified,
-    verify,
+    AcceptedCluster, Archive, ClusterId, Contact, Copier, CopyStatus, Error, Host, Keys, Owner,
+    Point, Policy, Reader, Recipient, Replay, Result, Scope, Source, SourceSnapshot, Span, Store,
+    Verified, verify,
 };
 use quorate_engine::Engine;
 use quorate_node::admin::read_log;
@@ -205,7 +205,7 @@ impl Backup {
             snapshots_max: usize::MAX,
             log_bytes_max: u64::MAX,
             recipients: Vec::new(),
-            cluster: None,
+            cluster: AcceptedCluster::Continuing,
         };
         Self {
             store: MemoryStore::default(),

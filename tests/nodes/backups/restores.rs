@@ -9,7 +9,9 @@
 //! `call_and_copy` archives one command, and returns its index.
 
 use async_trait::async_trait;
-use quorate_backup::{ClusterId, Contact, LaterAccess, Result, Source, SourceSnapshot};
+use quorate_backup::{
+    AcceptedCluster, ClusterId, Contact, LaterAccess, Result, Source, SourceSnapshot,
+};
 use quorate_core::access::{AccessChange, AccessList, ClientKey, RevokedKey, Rights};
 use quorate_core::entry::Operation;
 use quorate_storage::segment::LogPart;
@@ -79,7 +81,7 @@ async fn only_the_owner_continues_an_archive_without_being_named() {
     assert_eq!(count_timelines(&backup).await, 2);
 
     // The staging copy is accepted if the operator names the start of its id, as with `--cluster`.
-    backup.policy.cluster = Some("0202".to_owned());
+    backup.policy.cluster = AcceptedCluster::Named("0202".to_owned());
     backup.copy(&Altered { cluster: &cluster, change: staging }, 3).await;
     assert_eq!(count_timelines(&backup).await, 3);
 }

@@ -12,7 +12,7 @@ use clap::builder::TypedValueParser;
 use clap::parser::ValueSource;
 use clap::{Arg, Args, Command};
 use humantime_serde::re::humantime::parse_duration;
-use quorate_backup::{Copier, Directory, Policy, Recipient};
+use quorate_backup::{AcceptedCluster, Copier, Directory, Policy, Recipient};
 use quorate_operator::backup::Nodes;
 use tokio::sync::watch;
 
@@ -147,7 +147,7 @@ pub(crate) async fn run(args: &BackupRunArgs, options: &GlobalArgs) -> Result {
         snapshots_max: usize::MAX,
         log_bytes_max: LOG_BYTES_PER_SNAPSHOT,
         recipients: parse_recipients(&args.encrypt_to)?,
-        cluster: args.cluster.clone(),
+        cluster: args.cluster.clone().map_or(AcceptedCluster::Continuing, AcceptedCluster::Named),
     };
     let store = location::open(&args.to, Directory::create)?;
     let archive_name = location::full_name(&args.to);

@@ -7,7 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorate_backup::{Copier, CopyStatus, Directory, Policy};
+use quorate_backup::{AcceptedCluster, Copier, CopyStatus, Directory, Policy};
 use quorate_operator::Cluster;
 use quorate_operator::backup::Nodes;
 use tokio::sync::watch;
@@ -28,8 +28,8 @@ const POLICY: Policy = Policy {
     snapshots_max: 4,
     log_bytes_max: 64 << 20,
     recipients: Vec::new(),
-    // The empty prefix matches the id of any cluster, even of one that starts again without data.
-    cluster: Some(String::new()),
+    // The cluster may start again without data.
+    cluster: AcceptedCluster::Any,
 };
 const FIRST_SNAPSHOT_TIME_MAX: Duration = Duration::from_secs(5);
 

@@ -27,9 +27,17 @@ pub struct Policy {
     pub log_bytes_max: u64,
     /// Public keys to encrypt to. If there are none, the archive's recorded keys stay in use.
     pub recipients: Vec<Recipient>,
-    /// The only cluster to copy, as a prefix of its id. Naming a cluster skips the usual check that it may continue the
-    /// archive, which would refuse a new, empty cluster.
-    pub cluster: Option<String>,
+    pub cluster: AcceptedCluster,
+}
+
+/// The clusters that may write to an archive.
+#[derive(Debug, Clone)]
+pub enum AcceptedCluster {
+    /// A cluster that the archive has, or a new one that may have its data, such as a restored one.
+    Continuing,
+    /// Only the cluster whose id has this prefix, even if it began empty.
+    Named(String),
+    Any,
 }
 
 impl Policy {
