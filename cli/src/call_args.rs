@@ -40,13 +40,13 @@ impl CallArgs {
         send: impl AsyncFn(WrittenCall, &Cluster) -> Result<T>,
     ) -> Result<T> {
         let mut call = WrittenCall::read(&self.payload)?;
-        let cluster = Box::pin(call.route(kind, partitions, deadline)).await?;
+        let cluster = call.route(kind, partitions, deadline).await?;
         // A session exists in only one cluster.
         let has_session = self.session.as_deref().is_some_and(|text| !text.trim().is_empty());
         if has_session {
-            return Box::pin(send(call, cluster)).await;
+            return send(call, cluster).await;
         }
-        let send_to = async |cluster: &Cluster| Box::pin(send(call.clone(), cluster)).await;
+        let send_to = async |cluster: &Cluster| send(call.clone(), cluster).await;
         partitions.send_following(cluster, send_to).await
     }
 }
@@ -95,7 +95,7 @@ impl WrittenCall {
             let credentials = read_credentials(session)?;
             let discovery = cluster.discover(deadline).await?;
             let payload = self.into_payload(kind, &discovery, deadline).await?;
-            Box::pin(discovery.call(kind, payload, credentials, deadline)).await
+            discovery.call(kind, payload, credentials, deadline).await
         };
         // If the cluster is one of several partitions, an error says which one.
         cluster.naming_errors(sending).await

@@ -60,7 +60,7 @@ impl PayloadConverter {
             UserPayload::Json(json) => json,
         };
         if let Some(converter) = &self.for_client {
-            return Box::pin(converter.to_bytes(kind, &json, deadline)).await;
+            return converter.to_bytes(kind, &json, deadline).await;
         }
         let request = ConversionRequest { kind, json: Some(json), payload: None, index: None };
         let response = self.convert(&request, deadline).await?;
@@ -81,7 +81,7 @@ impl PayloadConverter {
         deadline: Instant,
     ) -> Result<Box<RawValue>> {
         if let Some(converter) = &self.for_client {
-            return Box::pin(converter.to_json(kind, payload, index, deadline)).await;
+            return converter.to_json(kind, payload, index, deadline).await;
         }
         let request =
             ConversionRequest { kind, json: None, payload: Some(hex::encode(payload)), index };

@@ -54,7 +54,7 @@ impl GrowingService {
             return false;
         }
         // Ignore an error here. The command's own requests to partition 1 fail too, and report it.
-        let Ok(Some(stored)) = Box::pin(self.stored_place()).await else { return false };
+        let Ok(Some(stored)) = self.stored_place().await else { return false };
         let is_same_partition = stored.service == self.first_place.service && stored.partition == 1;
         // A node that lags may still name a smaller count.
         let has_grown = stored.count > self.first_place.count;

@@ -41,7 +41,7 @@ impl Cluster {
     /// If nothing is known about the cluster: no endpoint names a member, or the nodes refuse the identity. An
     /// unhealthy cluster is not an error.
     pub async fn health(&self, deadline: Instant) -> Result<ClusterReport> {
-        let survey = Box::pin(self.survey(deadline)).await?;
+        let survey = self.survey(deadline).await?;
         if let Some(refusal) = refusal_without_any_status(&survey) {
             return Err(refusal.clone().into());
         }
@@ -50,7 +50,7 @@ impl Cluster {
         };
         let timeout = if is_leader_working(&survey) { BUSY_LEADER_TIMEOUT } else { LEADER_TIMEOUT };
         let leader = || self.leader(Instant::now() + timeout).at(leader_admin.clone());
-        let members = match Box::pin(list_members(leader())).await {
+        let members = match list_members(leader()).await {
             Ok(members) => members,
             // An old leader lacks this request, and one of 0.1.2 refuses it to an identity with the role `backup`.
             Err(error) if matches!(error.slug(), Slug::NodeTooOld | Slug::NotAllowed) => {
@@ -58,7 +58,7 @@ impl Cluster {
             }
             Err(error) => return Ok(ClusterReport::new(survey, Err(error.message()))),
         };
-        let verdict = Box::pin(service::verdict(leader(), self.place())).await;
+        let verdict = service::verdict(leader(), self.place()).await;
         let mut report = ClusterReport::new(survey, Ok(members));
         report.service_problems = Some(verdict.problems);
         report.split = verdict.split;

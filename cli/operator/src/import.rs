@@ -101,7 +101,7 @@ pub async fn import(
     }
     let router = Router::new(file, schema.as_ref(), partitions.count());
     // A split during this run would make commands without a partition key reach only half of their data.
-    let split_watch = Box::pin(SplitWatch::begin(clusters[0], schema.as_ref())).await?;
+    let split_watch = SplitWatch::begin(clusters[0], schema.as_ref()).await?;
     // After an earlier split, a partition may answer that a row has moved. `forwarder` then sends the command on.
     let mut forwarder = Forwarder::new(&pasts);
     let mut targets = open_targets(pasts, from_line)?;
@@ -269,7 +269,7 @@ async fn send_all(
             Err(error) => {
                 let stop = stopped_at(line.number, file, target, from_line, &error);
                 let is_pending = target.has_pending_command();
-                return Err(Box::pin(watch.explain_stop(stop, line.number, is_pending)).await);
+                return Err(watch.explain_stop(stop, line.number, is_pending).await);
             }
         }
         if is_keyless {
@@ -277,7 +277,7 @@ async fn send_all(
         }
         unsaved_target = Some(target_index);
     }
-    Box::pin(watch.finish(file)).await?;
+    watch.finish(file).await?;
     Ok(applied)
 }
 

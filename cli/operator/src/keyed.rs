@@ -76,7 +76,7 @@ impl KeyedSender {
                     None => KeyedConnection::open(&self.cluster, failures, deadline).await?,
                 };
                 if let Some(count) = command.partition_count {
-                    Box::pin(connection.check_not_split(&self.cluster, count, deadline)).await?;
+                    connection.check_not_split(&self.cluster, count, deadline).await?;
                 }
                 let frame = connection.encode(command, deadline).await?;
                 before_sending()?;
@@ -84,7 +84,7 @@ impl KeyedSender {
                 self.connection = Some(connection);
                 Ok::<_, CliError>(outcome)
             };
-            let error = match Box::pin(attempt).await {
+            let error = match attempt.await {
                 Ok(outcome) => return Ok(outcome),
                 Err(error) => error,
             };

@@ -81,9 +81,9 @@ impl Partitions {
         cluster: &Cluster,
         send: impl AsyncFn(&Cluster) -> Result<T>,
     ) -> Result<T> {
-        let result = Box::pin(send(cluster)).await;
+        let result = send(cluster).await;
         match result.as_ref().err().and_then(|error| error.index_of_owner(self.count())) {
-            Some(index) => Box::pin(send(self.get(index)?)).await,
+            Some(index) => send(self.get(index)?).await,
             None => result,
         }
     }

@@ -68,7 +68,7 @@ impl Relay {
     /// Carries messages until it is cancelled, which is safe at any moment.
     pub async fn run(&self) {
         let watchers = self.links.places().map(|place| OutboxWatcher::new(self, place).run());
-        join(join_all(watchers), Box::pin(self.compare_regularly())).await;
+        join(join_all(watchers), self.compare_regularly()).await;
     }
 
     /// Like [`Self::run`], but connects to the new partitions whenever one of the services is split.
@@ -82,7 +82,7 @@ impl Relay {
         loop {
             let splits = services.iter_mut().map(|service| Box::pin(service.wait_for_split()));
             tokio::select! {
-                () = Box::pin(self.run()) => {}
+                () = self.run() => {}
                 _ = select_all(splits) => {}
             }
             // `run` never returns, so a service was split. The relay may just have warned that clusters are not the

@@ -43,7 +43,7 @@ impl Cluster {
     pub async fn discover_for_stale_query(&self, deadline: Instant) -> Result<Discovery> {
         self.check_client_access()?;
         let discovery = self.discover_members(deadline).await?;
-        Box::pin(discovery.check_place(deadline)).await?;
+        discovery.check_place(deadline).await?;
         Ok(discovery)
     }
 }
@@ -59,8 +59,7 @@ impl Discovery {
         deadline: Instant,
     ) -> Result<Reply> {
         loop {
-            let result =
-                Box::pin(self.call_once(kind, payload.clone(), credentials, deadline)).await;
+            let result = self.call_once(kind, payload.clone(), credentials, deadline).await;
             let is_frozen = result.as_ref().is_err_and(|error| error.slug() == Slug::Splitting);
             if !is_frozen {
                 return result;
@@ -78,7 +77,7 @@ impl Discovery {
         let _wait = Wait::for_work("a split, which holds commands");
         loop {
             sleep(THAW_POLL_INTERVAL).await;
-            let answer = Box::pin(self.cluster.describe(self.session_endpoints(), deadline)).await;
+            let answer = self.cluster.describe(self.session_endpoints(), deadline).await;
             if answer.is_ok_and(|described| !described.description.frozen) {
                 return;
             }
@@ -171,7 +170,7 @@ impl Discovery {
     ) -> Result<Session> {
         self.cluster.check_client_access()?;
         // The leader checks the number of the partition, but not the name of the service.
-        Box::pin(self.check_service(deadline)).await?;
+        self.check_service(deadline).await?;
         // `place` is the partition that the client expects. A node of a different partition refuses the session.
         let connect = async |place: Option<ExpectedPlace>| {
             let mut builder = self

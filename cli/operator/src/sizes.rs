@@ -44,7 +44,7 @@ impl AdminClient {
             let node = if from.is_some() { later() } else { self.clone() };
             node.sizes(&SizeSelection { from, rows: false, stale }).await
         };
-        if let Some(counted) = Box::pin(add_pages(get_page)).await? {
+        if let Some(counted) = add_pages(get_page).await? {
             return Ok(counted);
         }
         let DataAt { node_id, index, stale, data } = later().collections(stale).await?;

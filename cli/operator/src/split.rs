@@ -121,13 +121,13 @@ pub async fn split(
 ) -> Result<SplitOutcome> {
     let mut run = SplitRun::new(order);
     let result = tokio::select! {
-        result = Box::pin(run.carry_out()) => result,
+        result = run.carry_out() => result,
         () = interrupted => Err(unfinished("the command was interrupted")),
     };
     order.dialog.progress().end();
     match result {
         Ok(outcome) => Ok(outcome),
-        Err(cause) => Err(Box::pin(run.clean_up_after(cause)).await),
+        Err(cause) => Err(run.clean_up_after(cause).await),
     }
 }
 
@@ -148,9 +148,9 @@ impl<'a> SplitRun<'a> {
 
     async fn carry_out(&mut self) -> Result<SplitOutcome> {
         match self.order.mode {
-            SplitMode::Check => Box::pin(self.check()).await,
-            SplitMode::Prepare | SplitMode::Complete => Box::pin(self.grow()).await,
-            SplitMode::Undo => Box::pin(self.undo()).await,
+            SplitMode::Check => self.check().await,
+            SplitMode::Prepare | SplitMode::Complete => self.grow().await,
+            SplitMode::Undo => self.undo().await,
         }
     }
 
@@ -164,7 +164,7 @@ impl<'a> SplitRun<'a> {
                     .hint("if nobody runs it, run this command without --dry-run"));
             }
         }
-        Box::pin(fit::check(&mut self.clusters, count)).await?;
+        fit::check(&mut self.clusters, count).await?;
         let listed = self.clusters.listed_count();
         if count < listed {
             self.check_doubling(count).await?;
@@ -174,27 +174,27 @@ impl<'a> SplitRun<'a> {
 
     /// Doubles the service until all listed clusters are in use. With [`SplitMode::Prepare`], it stops after one copy.
     async fn grow(&mut self) -> Result<SplitOutcome> {
-        let from = Box::pin(self.complete_earlier_work()).await?;
+        let from = self.complete_earlier_work().await?;
         let mut count = from;
         while count < self.clusters.listed_count() {
             let doubling = self.check_doubling(count).await?;
             self.doubling = Some(doubling);
             let mut driver = Driver::new(doubling, self.order.dialog.progress());
-            Box::pin(self.copy(doubling, &mut driver)).await?;
+            self.copy(doubling, &mut driver).await?;
             if self.order.mode == SplitMode::Prepare {
                 self.copied_keys += self.clusters.copied_keys(doubling);
                 return Ok(self.outcome(from, doubling.cluster_count(), SplitEnding::Prepared));
             }
-            Box::pin(self.announce_pause(doubling, &mut driver)).await?;
+            self.announce_pause(doubling, &mut driver).await?;
             self.copied_keys += self.clusters.copied_keys(doubling);
-            Box::pin(self.switch(doubling, &mut driver)).await?;
+            self.switch(doubling, &mut driver).await?;
             // An operator may have admitted or revoked a client since the last copy. The switch has happened, so a
             // failure is only a warning.
             if let Err(error) = set_up::copy_clients(&self.clusters, doubling).await {
                 self.order.dialog.warn(&format!("cannot compare the clients: {}", error.message()));
             }
             // The "earlier work" is now this doubling: wait until its sources have deleted the moved rows.
-            count = Box::pin(self.complete_earlier_work()).await?;
+            count = self.complete_earlier_work().await?;
         }
         Ok(self.outcome(from, count, SplitEnding::Done))
     }
@@ -205,11 +205,11 @@ impl<'a> SplitRun<'a> {
         if let Some(open) = self.clusters.open_doubling() {
             self.doubling = Some(open);
             recovery::undo(&mut self.clusters, open).await?;
-            Box::pin(self.complete_earlier_work()).await?;
+            self.complete_earlier_work().await?;
             let outcome = self.outcome(count, count, SplitEnding::Undone);
             return Ok(SplitOutcome { has_cancelled: true, ..outcome });
         }
-        Box::pin(self.complete_earlier_work()).await?;
+        self.complete_earlier_work().await?;
         // No doubling is open. That is fine if the user repeats an undo. But a doubling that has switched must not be
         // reported as undone. Either of two signs shows this case: all listed clusters are in use, or the service has
         // more partitions than the services file says.
@@ -243,7 +243,7 @@ impl<'a> SplitRun<'a> {
             let concerned = self.clusters.listed_count().min(2 * count);
             recovery::tidy_up(&mut self.clusters, concerned, self.order.dialog.progress()).await?;
         }
-        Box::pin(fit::check(&mut self.clusters, count)).await?;
+        fit::check(&mut self.clusters, count).await?;
         Ok(count)
     }
 
@@ -251,7 +251,7 @@ impl<'a> SplitRun<'a> {
     async fn check_doubling(&mut self, count: usize) -> Result<Doubling> {
         let open = self.clusters.open_doubling();
         let doubling = open.unwrap_or_else(|| Doubling { id: self.new_id(), count });
-        let problems = Box::pin(checks::problems(self.order, &mut self.clusters, doubling)).await?;
+        let problems = checks::problems(self.order, &mut self.clusters, doubling).await?;
         if problems.is_empty() {
             return Ok(doubling);
         }
@@ -276,7 +276,7 @@ impl<'a> SplitRun<'a> {
         let service = self.clusters.service();
         let doubled = doubling.cluster_count();
         self.order.dialog.inform(&format!("copying {service} into {doubled} partitions"));
-        Box::pin(set_up::begin(&mut self.clusters, doubling)).await?;
+        set_up::begin(&mut self.clusters, doubling).await?;
         set_up::copy_clients(&self.clusters, doubling).await?;
         driver.catch_up(&mut self.clusters).await
     }
@@ -285,8 +285,7 @@ impl<'a> SplitRun<'a> {
     /// the first copy may have taken long. Then says how long commands will wait, and fails if that is too long.
     async fn announce_pause(&mut self, doubling: Doubling, driver: &mut Driver<'_>) -> Result<()> {
         set_up::copy_clients(&self.clusters, doubling).await?;
-        let time_for_messages =
-            Box::pin(messages::time_to_deliver(&self.clusters, doubling)).await?;
+        let time_for_messages = messages::time_to_deliver(&self.clusters, doubling).await?;
         driver.catch_up(&mut self.clusters).await?;
         let expected = driver.time_to_finish(&mut self.clusters).await? + time_for_messages;
 

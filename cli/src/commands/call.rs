@@ -102,7 +102,7 @@ async fn import_lines(
         journal_directory: None,
     };
     let progress = ProgressBar::new(options);
-    let imported = Box::pin(import(&file, &import_options, partitions, &progress)).await?;
+    let imported = import(&file, &import_options, partitions, &progress).await?;
     print_result(&imported, |imported| import_summary(imported, args.from_line), options)
 }
 

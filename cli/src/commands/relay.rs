@@ -50,7 +50,7 @@ pub(crate) async fn run(args: &RelayArgs, options: &GlobalArgs) -> Result {
         None => None,
     };
     tokio::select! {
-        failure = Box::pin(relay.run_across_splits(&mut services)) => {
+        failure = relay.run_across_splits(&mut services) => {
             // The relay never returns `Ok`, so this pattern always matches.
             let Err(error) = failure;
             return Err(error);

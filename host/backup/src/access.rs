@@ -53,7 +53,7 @@ impl LaterAccess {
                 continue;
             }
             let mut list = AccessList::default();
-            if let Err(error) = Box::pin(read_last_list(&archive, host, &mut list)).await {
+            if let Err(error) = read_last_list(&archive, host, &mut list).await {
                 tracing::warn!(
                     "the revocations at the end of timeline {later} are unknown, so repeat them: {error}"
                 );

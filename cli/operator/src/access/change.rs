@@ -28,7 +28,7 @@ impl Cluster {
         plan: impl AsyncFnMut(&AccessInfo) -> Result<AccessRequest>,
     ) -> Result<Confirmed> {
         let deadline = self.deadline();
-        let list = Box::pin(self.commit_access(plan, deadline)).await?;
+        let list = self.commit_access(plan, deadline).await?;
         let deadline = deadline.max(Instant::now() + CONFIRM_TIME_MIN);
         self.confirm_access(description, &list, deadline).await
     }

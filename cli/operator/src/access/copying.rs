@@ -24,7 +24,7 @@ impl Cluster {
             return Ok(());
         }
         let plan = async |list: &AccessInfo| Ok(plan_copy(&wanted, list));
-        match Box::pin(self.change_access("the clients are copied", plan)).await {
+        match self.change_access("the clients are copied", plan).await {
             // A node that is down takes the change when it comes back.
             Err(error) if error.slug() == Slug::AccessUnconfirmed => Ok(()),
             result => result.map(drop),
@@ -35,7 +35,7 @@ impl Cluster {
     async fn leaders_access_list(&self) -> Result<AccessInfo> {
         let stale = false;
         let get_list = async |node: AdminClient| node.access(stale).await;
-        Box::pin(self.ask_leader(UnconfirmedPolicy::Retry, get_list)).await
+        self.ask_leader(UnconfirmedPolicy::Retry, get_list).await
     }
 }
 

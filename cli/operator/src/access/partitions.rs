@@ -34,7 +34,7 @@ impl Partitions {
         let mut changes = Vec::new();
         for (index, cluster) in clusters.iter().enumerate() {
             let plan_here = async move |list: &AccessInfo| plan(index, list);
-            changes.push(Box::pin(cluster.change_access(description, plan_here)));
+            changes.push(cluster.change_access(description, plan_here));
         }
         all_or_report(&clusters, join_all(changes).await)
     }
@@ -49,7 +49,7 @@ impl Partitions {
         if scope == RevokeScope::OldKey && clusters.len() > 1 {
             check_rotation_is_complete(&read_lists(&clusters).await?, name)?;
         }
-        let revocations = clusters.iter().map(|cluster| Box::pin(cluster.revoke(name, scope)));
+        let revocations = clusters.iter().map(|cluster| cluster.revoke(name, scope));
         let results = all_or_report(&clusters, join_all(revocations).await)?;
         // If adding the client was interrupted, only some partitions know its name. So one is enough.
         if results.iter().any(|revoked| revoked.is_name_known) {
@@ -65,8 +65,8 @@ impl Cluster {
     pub(crate) async fn access_list(&self, deadline: Instant) -> Result<AccessInfo> {
         let stale = false;
         let get_list = async |node: AdminClient| node.access(stale).await;
-        let discovery = Box::pin(self.discover(deadline)).await?;
-        Box::pin(discovery.ask_any(deadline, get_list)).await
+        let discovery = self.discover(deadline).await?;
+        discovery.ask_any(deadline, get_list).await
     }
 }
 

@@ -45,8 +45,8 @@ impl Cluster {
     /// Revokes keys of a client or an operator, and waits until all nodes confirm it.
     pub(super) async fn revoke(&self, name: &str, scope: RevokeScope) -> Result<Revoked> {
         match scope {
-            RevokeScope::AllKeys => Box::pin(self.revoke_all_keys(name)).await,
-            RevokeScope::OldKey => Box::pin(self.revoke_old_key(name)).await,
+            RevokeScope::AllKeys => self.revoke_all_keys(name).await,
+            RevokeScope::OldKey => self.revoke_old_key(name).await,
         }
     }
 

@@ -60,7 +60,7 @@ impl Cluster {
     }
 
     async fn find_nodes(&self) -> Option<Survey> {
-        Box::pin(self.survey(Instant::now() + REQUEST_TIMEOUT)).await.ok()
+        self.survey(Instant::now() + REQUEST_TIMEOUT).await.ok()
     }
 
     /// Turns a finding into a report, and sends it to each node that has answered the survey.

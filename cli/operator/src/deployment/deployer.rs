@@ -99,7 +99,7 @@ impl<'a> Deployer<'a> {
     /// Returns the modules of the cluster, as the leader sees them.
     pub(super) async fn overview(&mut self) -> Result<ModuleOverview> {
         let get_modules = async |node: AdminClient| node.modules().await;
-        Box::pin(self.leader.request(UnconfirmedPolicy::Retry, get_modules)).await
+        self.leader.request(UnconfirmedPolicy::Retry, get_modules).await
     }
 
     /// Like [`Self::overview`], but fails if the deployment would abort a migration.
@@ -210,7 +210,7 @@ impl<'a> Deployer<'a> {
                 () = show_upload(&node, &hash, progress) => unreachable!("the display never ends"),
             }
         };
-        let uploaded = Box::pin(self.leader.request(UnconfirmedPolicy::Retry, upload)).await;
+        let uploaded = self.leader.request(UnconfirmedPolicy::Retry, upload).await;
         progress.end();
         let uploaded = uploaded?;
         Ok(StoredModule {
@@ -291,7 +291,7 @@ impl<'a> Deployer<'a> {
     /// Gets the schema of a stored module, if it has one.
     async fn stored_schema(&mut self, hash: &str) -> Result<Option<Schema>> {
         let get_schema = async |node: AdminClient| node.module_schema(Some(hash)).await;
-        match Box::pin(self.leader.request(UnconfirmedPolicy::Retry, get_schema)).await {
+        match self.leader.request(UnconfirmedPolicy::Retry, get_schema).await {
             Ok(json) => Schema::parse(&json)
                 .map(Some)
                 .map_err(|error| CliError::host(format!("module {hash}: {error}"))),
@@ -348,7 +348,7 @@ impl<'a> Deployer<'a> {
             let send_and_watch = async |node: AdminClient| {
                 watch.request(node, async |node| send(node, &options).await).await
             };
-            match Box::pin(self.leader.request(unconfirmed, send_and_watch)).await {
+            match self.leader.request(unconfirmed, send_and_watch).await {
                 Err(error) if error.slug() == Slug::ModuleNotReady && Instant::now() < ready_by => {
                     let message = error.message().replace('\n', " ");
                     watch.wait.set_subject(format!("the nodes to compile the module ({message})"));

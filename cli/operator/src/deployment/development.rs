@@ -46,7 +46,7 @@ impl Deployment<'_> {
         let mut deployer = Deployer::new(cluster, self.settings, self.dialog);
         deployer.pass_place_to_init(self, place).await?;
         let active = deployer.overview().await?.active;
-        Box::pin(deployer.deploy(self, active)).await
+        deployer.deploy(self, active).await
     }
 }
 
@@ -54,14 +54,14 @@ impl Deployment<'_> {
 pub async fn has_only_default_module(cluster: &Cluster) -> Result<bool> {
     let mut leader = cluster.leader(cluster.deadline() + WAIT);
     let get_modules = async |node: AdminClient| node.modules().await;
-    let overview = Box::pin(leader.request(UnconfirmedPolicy::Retry, get_modules)).await?;
+    let overview = leader.request(UnconfirmedPolicy::Retry, get_modules).await?;
     Ok(matches!(&overview.history[..], [only] if only.name == DEFAULT_MODULE))
 }
 
 /// Fails if the new module changes a partition key, the field of a call that chooses its partition. The module would
 /// then look for existing data in the wrong partition.
 pub async fn check_partition_keys(cluster: &Cluster, new: &Schema) -> Result<()> {
-    let active = Box::pin(cluster.active_schema(cluster.deadline())).await?;
+    let active = cluster.active_schema(cluster.deadline()).await?;
     // A module with a different name cannot take over the data anyway.
     if active.name != new.name {
         return Ok(());

@@ -33,7 +33,7 @@ pub(super) async fn request(
         let node = node.until(node.deadline + MIGRATION_AND_REPLAY_TIME);
         node.dry_run(code, mode, argument, settings.wait).await
     };
-    let answer = Box::pin(leader.request(UnconfirmedPolicy::Retry, dry_run)).await;
+    let answer = leader.request(UnconfirmedPolicy::Retry, dry_run).await;
     let mut report = answer.map_err(|error| match error.slug() {
         // These errors mean that the module does not fit the data. Give them the exit code of a failed migration.
         Slug::ModuleName | Slug::ModuleNotEmpty | Slug::ModuleStateVersion => {

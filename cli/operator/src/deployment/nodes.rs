@@ -48,7 +48,7 @@ impl NodeWait<'_> {
     /// Polls the members until the deadline of `leader`. Returns the ids of those that have applied the activation.
     pub(super) async fn run(&self, leader: &mut LeaderClient) -> Result<Vec<String>> {
         let get_status = async |node: AdminClient| node.status().await;
-        let mut newest = Box::pin(leader.request(UnconfirmedPolicy::Retry, get_status)).await?;
+        let mut newest = leader.request(UnconfirmedPolicy::Retry, get_status).await?;
         self.progress.begin(newest.members.len() as u64, "waiting for the nodes to apply it");
         let wait = Wait::for_work("the nodes to apply the activation");
         let mut backoff = BACKOFF_MIN;

@@ -52,11 +52,11 @@ pub async fn deploy_in_turn(
     let mut results = Vec::new();
     for (index, target) in targets.iter().enumerate() {
         let stopped = |error| PartialDeployment { done: index, error };
-        let deployed = Box::pin(deploy(index)).await.map_err(stopped)?;
+        let deployed = deploy(index).await.map_err(stopped)?;
         // A first installation passes the place to the module's `init`. An upgrade runs no `init`, so the cluster may
         // still lack its place. Storing the same place again changes nothing.
         if let Some(place) = target.place {
-            Box::pin(target.cluster.store_place(place)).await.map_err(stopped)?;
+            target.cluster.store_place(place).await.map_err(stopped)?;
         }
         on_done(index, &deployed);
         results.push(deployed);
@@ -125,7 +125,7 @@ impl Deployment<'_> {
         let before = deployer.overview_before(self).await?;
         let is_active = self.has_hash(before.active.as_deref());
         if !is_active {
-            let checked = Box::pin(deployer.upload_and_check(self, before.active.clone())).await;
+            let checked = deployer.upload_and_check(self, before.active.clone()).await;
             // A failed migration has the same exit code here as in `try_migration`.
             checked.map_err(|error| match error.slug() {
                 Slug::ModuleMigrationFailed => error.with_exit(Exit::MODULE_REJECTED),

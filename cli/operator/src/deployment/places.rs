@@ -28,10 +28,10 @@ pub(super) async fn check_place<'a>(
     if is_partitioned {
         check_partitionable(schema.as_ref())?;
     }
-    let service = Box::pin(service_info(cluster.leader(cluster.deadline()))).await?;
+    let service = service_info(cluster.leader(cluster.deadline())).await?;
     match service.place {
         Some(stored) => check_stored(listed, &stored).map_err(wrong_place)?,
-        None if is_partitioned => Box::pin(check_no_data_remains(deployment, cluster)).await?,
+        None if is_partitioned => check_no_data_remains(deployment, cluster).await?,
         None => {}
     }
     let has_messages = schema.is_some_and(|schema| schema.has_messages());
@@ -41,7 +41,7 @@ pub(super) async fn check_place<'a>(
 /// Checks that a cluster without a place can become a partition without keeping data that belongs to other partitions.
 /// Either the cluster is *unused*, so that it has no such data yet, or the deployment deletes all its data.
 async fn check_no_data_remains(deployment: &Deployment<'_>, cluster: &Cluster) -> Result<()> {
-    if Box::pin(cluster.is_unused()).await? {
+    if cluster.is_unused().await? {
         return Ok(());
     }
     let get_modules = async |node: AdminClient| node.modules().await;

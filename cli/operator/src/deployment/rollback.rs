@@ -32,7 +32,7 @@ pub async fn roll_back(
         hash,
         chunks_sent: None,
     };
-    Box::pin(deployer.activate(module, Mode::Upgrade, before.active)).await
+    deployer.activate(module, Mode::Upgrade, before.active).await
 }
 
 /// Returns the hash of the module that a rollback without an argument activates.

@@ -27,10 +27,10 @@ impl Deployment<'_> {
             self.dialog.confirm(&format!("this deletes the data of {owner}"))?;
         }
 
-        let deployed = Box::pin(deployer.deploy(self, before.active)).await?;
+        let deployed = deployer.deploy(self, before.active).await?;
         // An installation stores the place just before `init`. An upgrade runs no `init`, so the place may be missing.
         if let Some(place) = place {
-            Box::pin(cluster.store_place(place)).await?;
+            cluster.store_place(place).await?;
         }
         Ok(deployed)
     }

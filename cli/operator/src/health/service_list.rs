@@ -113,8 +113,8 @@ impl ClusterSummary {
             place: listed.place,
             clients: None,
         };
-        let report = Box::pin(report_of(listed.cluster.clone(), deadline));
-        let clients = Box::pin(clients_of(listed.cluster.ok(), deadline));
+        let report = report_of(listed.cluster.clone(), deadline);
+        let clients = clients_of(listed.cluster.ok(), deadline);
         let (report, clients) = join(report, clients).await;
         match report {
             Ok(report) => summary.fill_in(&report),

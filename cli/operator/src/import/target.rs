@@ -153,7 +153,7 @@ impl<'a> Target<'a> {
                 // If a split has moved the row, the forwarder tries its new partition. Any other refusal stands.
                 let refused = RefusedCommand { json, idempotency_key, refusal };
                 let begin_attempt = || self.journal.begin_attempt(json.get());
-                Box::pin(forwarder.forward(refused, begin_attempt)).await?
+                forwarder.forward(refused, begin_attempt).await?
             }
         };
         match &result {

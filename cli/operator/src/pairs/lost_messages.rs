@@ -104,7 +104,7 @@ impl LostMessages {
     ) -> Result<()> {
         let key = self.record_key();
         let observe = |write: &KeyWrite<'_>| self.observe(write);
-        Box::pin(key_writes(archive, host, &key, since_us, observe)).await?;
+        key_writes(archive, host, &key, since_us, observe).await?;
         self.check_last_mark()
     }
 

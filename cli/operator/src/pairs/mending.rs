@@ -81,7 +81,7 @@ impl PairList {
 
 async fn pairs_of(sender: Result<Cluster>) -> Result<Vec<ListedPair>> {
     let sender = sender?;
-    let mut pairs = Box::pin(sender.pairs()).await.map_err(|error| match sender.place() {
+    let mut pairs = sender.pairs().await.map_err(|error| match sender.place() {
         Some(place) => error.about(&place.label()),
         None => error,
     })?;
@@ -147,8 +147,8 @@ impl Cluster {
     /// so nothing can deliver such *stranded* ones.
     async fn check_no_stranded_messages(&self) -> Result<()> {
         let deadline = self.deadline();
-        let endpoints = Box::pin(self.discover_members(deadline)).await?.all_endpoints();
-        match Box::pin(self.describe(endpoints, deadline)).await {
+        let endpoints = self.discover_members(deadline).await?.all_endpoints();
+        match self.describe(endpoints, deadline).await {
             Ok(described) if described.description.waiting => {
                 Err(CliError::new(Exit::UNHEALTHY, Slug::ClusterUnhealthy, STRANDED))
             }
@@ -162,7 +162,7 @@ impl Cluster {
     /// Returns the pair from this cluster to `receiver`. Fails if there is none.
     pub async fn pair(&self, receiver: &Peer) -> Result<Pair> {
         let mut other_receivers = Vec::new();
-        for pair in Box::pin(self.pairs()).await? {
+        for pair in self.pairs().await? {
             if receiver_of(&pair) == *receiver {
                 return Ok(pair);
             }
@@ -243,8 +243,8 @@ impl Cluster {
         // A reserved call is JSON even if the module uses a binary format. Pass it as bytes, so it is not converted.
         let payload = UserPayload::Bytes(serde_json::to_vec(call).expect("the call has JSON"));
         let deadline = self.deadline();
-        let discovery = Box::pin(self.discover(deadline)).await?;
-        let reply = Box::pin(discovery.call(kind, payload, None, deadline)).await?;
+        let discovery = self.discover(deadline).await?;
+        let reply = discovery.call(kind, payload, None, deadline).await?;
         Ok(match reply.payload {
             UserPayload::Bytes(bytes) => bytes,
             UserPayload::Json(json) => json.get().as_bytes().to_vec(),

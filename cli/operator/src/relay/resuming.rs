@@ -19,7 +19,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 impl Relay {
     /// Like [`Self::run`], but also resumes pairs. `report` gets a sentence for each of them.
     pub async fn run_and_resume(&self, report: impl Fn(&str)) {
-        join(Box::pin(self.run()), Box::pin(self.resume_regularly(report))).await;
+        join(self.run(), self.resume_regularly(report)).await;
     }
 
     async fn resume_regularly(&self, report: impl Fn(&str)) {

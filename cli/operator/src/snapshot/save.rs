@@ -45,9 +45,9 @@ impl Cluster {
         let deadline = self.deadline();
         loop {
             // The survey asks all nodes for their status. It may take a third of the time.
-            let survey = Box::pin(self.survey(share_of_time(deadline, 3))).await?;
+            let survey = self.survey(share_of_time(deadline, 3)).await?;
             // Try again only if the cluster has no leader. A stale snapshot needs no leader, so it is tried only once.
-            let error = match Box::pin(download.try_nodes(survey, deadline)).await {
+            let error = match download.try_nodes(survey, deadline).await {
                 Err(error) if error.slug() == Slug::NoLeader && !stale => error,
                 result => return result,
             };
@@ -87,7 +87,7 @@ impl<W: SnapshotWriter> Download<'_, W> {
             if is_old_node(status) && !self.stale {
                 confirm_old_leader(&node).await?;
             }
-            Box::pin(self.save_from(node)).await
+            self.save_from(node).await
         };
         self.cluster.first_answer(&admins, deadline, ADMIN_HINT, try_node).await
     }

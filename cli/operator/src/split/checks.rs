@@ -28,20 +28,17 @@ pub(super) async fn problems(
     let plans = set_up::plans(clusters, doubling).await?;
     let mut problems = duplicate_clusters(clusters).await?;
     problems.extend(module_problems(&mut clusters.members[0]).await?);
-    problems.extend(Box::pin(neighbour_problems(order, clusters.service())).await);
+    problems.extend(neighbour_problems(order, clusters.service()).await);
 
     let is_secure = clusters.first().cluster.identity().is_some();
     let (sources, spares) = clusters.members.split_at_mut(doubling.count);
     warn_of_missing_urls(order, spares);
-    let source_checks = sources
-        .iter_mut()
-        .zip(&plans)
-        .map(|(source, plan)| Box::pin(source_problems(source, plan)));
+    let source_checks =
+        sources.iter_mut().zip(&plans).map(|(source, plan)| source_problems(source, plan));
     for found in join_all(source_checks).await {
         problems.extend(found?);
     }
-    let spare_checks =
-        spares.iter_mut().map(|spare| Box::pin(spare_problems(spare, &plans[0], is_secure)));
+    let spare_checks = spares.iter_mut().map(|spare| spare_problems(spare, &plans[0], is_secure));
     for found in join_all(spare_checks).await {
         problems.extend(found?);
     }
@@ -97,8 +94,7 @@ async fn module_problems(first: &mut Member) -> Result<Vec<String>> {
 
 /// Finds neighbours that send messages to `service`, but cannot redirect them to its new partitions.
 async fn neighbour_problems(order: &SplitOrder<'_>, service: &str) -> Vec<String> {
-    let schemas =
-        join_all(order.neighbours.iter().map(|cluster| Box::pin(schema_of(cluster)))).await;
+    let schemas = join_all(order.neighbours.iter().map(schema_of)).await;
     let mut problems = Vec::new();
     for (cluster, schema) in order.neighbours.iter().zip(schemas) {
         let name = cluster.place().map_or("another service", |place| place.service.as_str());
@@ -171,7 +167,7 @@ async fn spare_problems(
     if spare.takes_part_in(plan.id) {
         return Ok(Vec::new());
     }
-    let mut reasons = Box::pin(spare.cluster.health(spare.cluster.deadline())).await?.problems;
+    let mut reasons = spare.cluster.health(spare.cluster.deadline()).await?.problems;
     if spare.cluster.identity().is_some() != is_secure {
         reasons.push("either all partitions must be secure, or none".to_owned());
     }

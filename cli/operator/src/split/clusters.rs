@@ -190,7 +190,7 @@ impl Clusters {
         let (sources, targets) = self.members.split_at_mut(doubling.count);
         let mut work = Vec::new();
         for (pair, (source, target)) in sources.iter_mut().zip(targets).enumerate() {
-            work.push(Box::pin(make_moves_of_pair(pair, source, target, doubling.id, moves)));
+            work.push(make_moves_of_pair(pair, source, target, doubling.id, moves));
         }
         join_all(work).await.into_iter().flatten().collect()
     }

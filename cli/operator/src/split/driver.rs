@@ -56,7 +56,7 @@ impl<'a> Driver<'a> {
         clusters.read(self.doubling.cluster_count()).await?;
         self.progress.begin(0, "copying");
         let mut chase = Chase::new();
-        while Box::pin(self.run_round(clusters, Goal::CatchUp)).await? == Round::Unfinished {
+        while self.run_round(clusters, Goal::CatchUp).await? == Round::Unfinished {
             let copied = clusters.copied_keys(self.doubling);
             let changed = self.most_changed_keys(clusters);
             self.progress.set_message(format!("{copied} keys copied, {changed} to copy again"));
@@ -97,7 +97,7 @@ impl<'a> Driver<'a> {
             let time_left = deadline.saturating_duration_since(Instant::now());
             // A node refuses a freeze of 0 ms. Once a source has thawed, the round fails, which ends this loop.
             let milliseconds = (time_left.as_millis() as u32).max(1);
-            let round = Box::pin(self.run_round(clusters, Goal::Finish { milliseconds })).await?;
+            let round = self.run_round(clusters, Goal::Finish { milliseconds }).await?;
             if round == Round::GoalReached {
                 return Ok(());
             }
@@ -122,7 +122,7 @@ impl<'a> Driver<'a> {
             // `TooLate` answers only `Goal::Undo`, which the driver never pursues.
             Next::Reached | Next::TooLate => return Ok(Round::GoalReached),
             Next::Expired => return Err(self.out_of_time(clusters)),
-            Next::Moves(moves) => Box::pin(self.make_moves(clusters, &moves)).await?,
+            Next::Moves(moves) => self.make_moves(clusters, &moves).await?,
             Next::WaitForMessages => {
                 sleep(POLL_INTERVAL).await;
                 // Messages wait only in the sources, which are the first `count` clusters. So the targets are not read.

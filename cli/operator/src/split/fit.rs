@@ -24,7 +24,7 @@ pub(super) async fn check(clusters: &mut Clusters, count: usize) -> Result<()> {
     let mut requests = Vec::new();
     // Partition 1 has given the count, so it needs no check.
     for partition in &mut partitions[1..] {
-        requests.push(Box::pin(place_problem(partition, count)));
+        requests.push(place_problem(partition, count));
     }
     let mut problems: Vec<String> = try_join_all(requests).await?.into_iter().flatten().collect();
     // A *spare* is a listed cluster that is not a partition yet. `past` has the splits in which it has switched.

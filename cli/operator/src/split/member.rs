@@ -101,7 +101,7 @@ impl Member {
         // The client keeps one deadline for all its requests. Postpone it, so that this request has the full timeout.
         // `allow` never shortens the deadline, so the extra time of `expect` stays.
         self.leader.deadline.allow(self.cluster.timeout());
-        let answer = Box::pin(self.leader.request(UnconfirmedPolicy::Retry, send)).await;
+        let answer = self.leader.request(UnconfirmedPolicy::Retry, send).await;
         answer.map_err(|error| self.name_error(error))
     }
 

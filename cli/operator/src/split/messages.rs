@@ -29,7 +29,7 @@ pub(super) async fn time_to_deliver(clusters: &Clusters, doubling: Doubling) -> 
     let senders =
         clusters.sources(doubling).iter().filter(|source| source.status.has_waiting_messages);
     let waits = senders.map(|source| async move {
-        let waiting = Box::pin(wait_for_movement(source, doubling)).await;
+        let waiting = wait_for_movement(source, doubling).await;
         waiting.map_err(|error| source.name_error(error))
     });
     let waiting: u64 = try_join_all(waits).await?.into_iter().sum();
@@ -45,7 +45,7 @@ async fn wait_for_movement(source: &Member, doubling: Doubling) -> Result<u64> {
     let cluster = source.cluster.clone().with_place(place);
     let deadline = Instant::now() + STANDSTILL_MAX;
 
-    let mut pairs = Box::pin(cluster.pairs()).await?;
+    let mut pairs = cluster.pairs().await?;
     let mut unmoved: Vec<Pair> = pairs.iter().filter(|pair| pair.waiting > 0).cloned().collect();
     let _wait = Wait::for_work("the relay to deliver messages");
     while let Some(pair) = unmoved.first() {
@@ -56,7 +56,7 @@ async fn wait_for_movement(source: &Member, doubling: Doubling) -> Result<u64> {
             )));
         }
         sleep(POLL_INTERVAL).await;
-        pairs = Box::pin(cluster.pairs()).await?;
+        pairs = cluster.pairs().await?;
         unmoved.retain(|earlier| pairs.iter().any(|pair| has_same_first_message(earlier, pair)));
     }
     Ok(pairs.iter().map(|pair| pair.waiting).sum())

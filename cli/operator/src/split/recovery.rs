@@ -32,7 +32,7 @@ const TIDYING_STALL_MAX: Duration = Duration::from_secs(60);
 /// # Errors
 /// If commands may still wait.
 pub(super) async fn release(clusters: &mut Clusters, doubling: Doubling) -> Result<()> {
-    Box::pin(pursue(clusters, doubling, Goal::Thaw)).await?;
+    pursue(clusters, doubling, Goal::Thaw).await?;
     // The clusters in service are the sources, and after the switch also the targets.
     check_answered(clusters.in_service(doubling))?;
     // A split is *open* at a cluster until it has switched or was cancelled there.
@@ -53,7 +53,7 @@ pub(super) async fn release(clusters: &mut Clusters, doubling: Doubling) -> Resu
 
 /// Cancels the doubling at all clusters. They delete their copies in the background.
 pub(super) async fn undo(clusters: &mut Clusters, doubling: Doubling) -> Result<()> {
-    Box::pin(pursue(clusters, doubling, Goal::Undo)).await?;
+    pursue(clusters, doubling, Goal::Undo).await?;
     if clusters.has_switched(doubling) {
         return Err(refused("it is too late to undo, because partition 1 has switched"));
     }

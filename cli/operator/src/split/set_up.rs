@@ -67,7 +67,7 @@ pub(super) async fn begin(clusters: &mut Clusters, doubling: Doubling) -> Result
     }
     let mut work = Vec::new();
     for (source, target) in sources.iter_mut().zip(targets) {
-        work.push(Box::pin(prepare_target(source, target, doubling.id)));
+        work.push(prepare_target(source, target, doubling.id));
     }
     try_join_all(work).await?;
     Ok(())

@@ -86,7 +86,7 @@ pub(super) async fn run(args: &AddArgs, options: &GlobalArgs) -> Result {
     // For each partition, `plan` gets its index and its current list of clients, and returns the change to make there.
     let plan = |index: usize, list: &AccessInfo| plan_addition(args, &folders[index], list);
     let description = identity.describe_admission();
-    let confirmations = Box::pin(partitions.change_access(&description, plan)).await?;
+    let confirmations = partitions.change_access(&description, plan).await?;
     let admissions = identity.admissions(&folders, args.rights(), confirmations)?;
     let no_advice = "";
     print_admissions(&admissions, no_advice, options)

@@ -31,7 +31,7 @@ pub(super) async fn run(args: &RevokeArgs, options: &GlobalArgs) -> Result {
     let scope = if args.old_key { RevokeScope::OldKey } else { RevokeScope::AllKeys };
     // Also revoke at the *spares*, the empty clusters that wait for a later split, because they admit clients too.
     let partitions = options.partitions_and_spares()?;
-    let results = Box::pin(partitions.revoke(name, scope)).await?;
+    let results = partitions.revoke(name, scope).await?;
 
     // `only_key` is set if `--old-key` has found no old key. It is then the one key that the name has.
     let has_revoked_nothing = results.iter().all(|revoked| revoked.only_key.is_some());

@@ -66,7 +66,7 @@ pub(super) async fn run(args: &RotateArgs, options: &GlobalArgs) -> Result {
         plan_rotation(args, &folders[index], &keys, rights.get())
     };
     let description = identity.describe_admission();
-    let confirmations = Box::pin(partitions.change_access(&description, plan)).await?;
+    let confirmations = partitions.change_access(&description, plan).await?;
 
     let admissions = identity.admissions(&folders, rights.get(), confirmations)?;
     let may_be_operator = was_role_unknown.get() && args.ca.is_none();

@@ -78,7 +78,7 @@ pub(crate) struct BackupRestoreOutput {
 }
 
 pub(crate) async fn run(args: &BackupRestoreArgs, options: &GlobalArgs) -> Result {
-    let output = Box::pin(restore(args, options)).await?;
+    let output = restore(args, options).await?;
     print_result(&output, |output| output.text.clone(), options)
 }
 
@@ -124,7 +124,7 @@ pub(crate) async fn restore(
     };
     let file = directory.path().join("snapshot");
     let target = Target::open(&file, options)?;
-    let extracted = Box::pin(extract(&archive, index, &host, &file, &target)).await?;
+    let extracted = extract(&archive, index, &host, &file, &target).await?;
     // This fails if the later changes of the list could not be read, for example without the private key of the
     // archive. Check it only now: if the extraction fails too, the user should see that error.
     args.access.check_revocations(&later_access)?;

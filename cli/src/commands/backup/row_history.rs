@@ -91,10 +91,10 @@ impl RowHistories {
         let params: HistoryParams = serde_urlencoded::from_str(query)
             .map_err(|error| CliError::input(error.to_string()))?;
         let selection = params.selection()?;
-        let present = Box::pin(cluster.present_of_row(&params.collection, &params.key)).await?;
+        let present = cluster.present_of_row(&params.collection, &params.key).await?;
         let source = if let Some(location) = self.archive.location() {
             ArchiveSource::Location(location.to_owned())
-        } else if Box::pin(cluster.has_development_archive()).await? {
+        } else if cluster.has_development_archive().await? {
             // A cluster of `quorate dev` keeps an archive by itself.
             ArchiveSource::Development(cluster)
         } else {
@@ -112,7 +112,7 @@ impl RowHistories {
         let work = move || {
             let result = block_on(async {
                 tokio::select! {
-                    result = Box::pin(search.run()) => result,
+                    result = search.run() => result,
                     // The receiver was dropped, so nobody reads this result.
                     () = sender.closed() => Ok(Value::Null),
                 }
@@ -168,11 +168,11 @@ impl Search {
     /// `has-earlier` that it has entries from before `since`. `is-current` says that it has caught up with
     /// `self.present`.
     async fn run(&self) -> Result<Value> {
-        let store = Box::pin(self.source.open()).await?;
+        let store = self.source.open().await?;
         let reader = self.archive.reader(&*store).await?;
         let archive = self.present.own_timeline(&reader)?;
         let host = ThisHost::new(&self.options)?;
-        let found = Box::pin(recent_changes(&archive, &host, &self.selection)).await?;
+        let found = recent_changes(&archive, &host, &self.selection).await?;
         warn_of_damage(&archive);
 
         let changes: Vec<_> = found.changes.into_iter().map(ChangeOutput::from).collect();

@@ -83,12 +83,12 @@ pub(crate) async fn run(args: &BackupVerifyArgs, options: &GlobalArgs) -> Result
     let result = match &source {
         ArchiveSource::Location(location) if options.names_a_cluster() => {
             let cluster = options.cluster()?;
-            let result = Box::pin(verify(args, &source, options)).await;
+            let result = verify(args, &source, options).await;
             let kind = BackupReportKind::Verification;
             cluster.report_backup(kind, &full_name(location), finding_of(&result, args)).await;
             result
         }
-        _ => Box::pin(verify(args, &source, options)).await,
+        _ => verify(args, &source, options).await,
     };
     print_result(&VerifyOutput::new(&result?), VerifyOutput::text, options)
 }

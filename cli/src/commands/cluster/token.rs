@@ -61,7 +61,7 @@ pub(crate) async fn run(args: &TokenArgs, options: &GlobalArgs) -> Result {
     // Check the arguments first, because a token reserves an id.
     let new_host = match (&args.ca, &args.address) {
         (Some(ca), Some(address)) => {
-            Some(Box::pin(NewHost::check(&cluster, ca, address, args.replaces)).await?)
+            Some(NewHost::check(&cluster, ca, address, args.replaces).await?)
         }
         _ => None,
     };

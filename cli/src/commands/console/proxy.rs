@@ -62,7 +62,7 @@ impl ClusterProxy {
     /// Finds the members, so that the page has contact even if the named nodes fail before it is opened.
     pub(super) async fn find_members(&self) {
         let Ok(watch) = &self.watch else { return };
-        if let Err(error) = Box::pin(watch.find_members()).await {
+        if let Err(error) = watch.find_members().await {
             // The first request for `/status` tries again, and the page shows its error.
             tracing::debug!(error = %error.message(), "no node has named the members");
         }
@@ -85,7 +85,7 @@ impl ClusterProxy {
 
     async fn status(&self, watch: &ClusterWatch) -> Result<Answer> {
         let deadline = Instant::now() + watch.cluster().timeout().min(STATUS_TIME_MAX);
-        let report = Box::pin(watch.health(deadline)).await?;
+        let report = watch.health(deadline).await?;
         self.members.replace(report.addresses());
         let mut status = json!(report);
         if let Some(place) = &self.place {
@@ -136,7 +136,7 @@ async fn call(cluster: &Cluster, kind: CallKind, body: &[u8]) -> Result<Answer> 
     let json: Box<RawValue> = serde_json::from_slice(body)
         .map_err(|error| CliError::input(format!("this is not JSON: {error}")))?;
     let discovery = cluster.discover(deadline).await?;
-    let reply = Box::pin(discovery.call(kind, UserPayload::Json(json), None, deadline)).await?;
+    let reply = discovery.call(kind, UserPayload::Json(json), None, deadline).await?;
     Ok(Answer::json(&json!({ "index": reply.index.to_string(), "answer": reply.payload.text() })))
 }
 
@@ -144,7 +144,7 @@ async fn call(cluster: &Cluster, kind: CallKind, body: &[u8]) -> Result<Answer> 
 async fn correct(cluster: &Cluster, body: &[u8]) -> Result<Answer> {
     let request: CorrectionRequest = serde_json::from_slice(body)
         .map_err(|error| CliError::input(format!("this is not a correction: {error}")))?;
-    let corrected = Box::pin(cluster.correct(&request)).await?;
+    let corrected = cluster.correct(&request).await?;
     Ok(Answer::json(&json!(corrected)))
 }
 

@@ -83,11 +83,11 @@ impl ConsoleServer {
             _ if head.uri.path() == "/history" => {
                 let cluster = self.cluster(&head.headers)?.cluster()?;
                 let query = head.uri.query().unwrap_or_default();
-                Ok(Answer::json(&Box::pin(self.histories.answer(cluster, query)).await?))
+                Ok(Answer::json(&self.histories.answer(cluster, query).await?))
             }
             _ => {
                 let cluster = self.cluster(&head.headers)?;
-                Box::pin(cluster.answer(path_and_query, head.method.clone(), body)).await
+                cluster.answer(path_and_query, head.method.clone(), body).await
             }
         }
     }

@@ -138,7 +138,7 @@ impl ServiceDeployment<'_> {
             };
             let dialog = TerminalDialog::new(self.options);
             let deployment = Deployment { code, mode, settings: &settings, dialog: &dialog };
-            let deploy = Box::pin(deployment.replace_active(&target.cluster, place));
+            let deploy = deployment.replace_active(&target.cluster, place);
             tokio::select! {
                 deployed = deploy => return deployed,
                 () = target.running.wait_until_count_differs(running_count) => {}

@@ -72,7 +72,7 @@ pub(super) async fn execute_until_end(
             report(&CliError::input(text).hint(format!("type {}", input.examples())), options);
             continue;
         };
-        let done = match Box::pin(execute(&order, &mut clusters[order.cluster])).await {
+        let done = match execute(&order, &mut clusters[order.cluster]).await {
             Ok(done) => done,
             Err(error) => {
                 report(&error, options);

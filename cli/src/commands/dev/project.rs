@@ -38,8 +38,8 @@ impl Project {
     /// build.
     pub(super) async fn build(&mut self) -> Result<Build> {
         match self {
-            Self::Rust(project) => Box::pin(project.build()).await,
-            Self::TypeScript(project) => Box::pin(project.build()).await,
+            Self::Rust(project) => project.build().await,
+            Self::TypeScript(project) => project.build().await,
         }
     }
 }

@@ -82,7 +82,7 @@ impl DevRun<'_> {
             input: Input::open(self.args.runs_services()),
             log_since: SystemTime::UNIX_EPOCH,
         };
-        let served = Box::pin(self.serve_and_split(services, &mut state)).await;
+        let served = self.serve_and_split(services, &mut state).await;
         // The fault of a node is reported first, because it probably explains any other error.
         for stopped in join_all(state.clusters.into_iter().map(LocalCluster::shut_down)).await {
             stopped?;
@@ -104,11 +104,11 @@ impl DevRun<'_> {
         loop {
             let to_split = services.iter().find(|service| !service.new_partitions.is_empty());
             if let Some(service) = to_split {
-                if Box::pin(self.split_service(service, &services, state)).await?.is_break() {
+                if self.split_service(service, &services, state).await?.is_break() {
                     return Ok(());
                 }
             } else {
-                match Box::pin(self.serve(&services, state)).await? {
+                match self.serve(&services, state).await? {
                     Ending::Stop => return Ok(()),
                     Ending::Split(name) => split::begin(&name, self.data)?,
                 }
@@ -126,19 +126,19 @@ impl DevRun<'_> {
         all_services: &[ServicePlan],
         state: &mut RunState<'_>,
     ) -> Result<ControlFlow<()>> {
-        Box::pin(start_missing_clusters(all_services, state)).await?;
+        start_missing_clusters(all_services, state).await?;
         let split = DevSplit { service, all_services, data: self.data, options: self.options };
-        let splitting = Box::pin(split.run(&state.clusters));
+        let splitting = split.run(&state.clusters);
         let finished = orders::unless_ended(&state.clusters, &mut state.signals, splitting).await;
         let Some(result) = finished else { return Ok(ControlFlow::Break(())) };
-        Box::pin(split.conclude(result?, &mut state.clusters)).await?;
+        split.conclude(result?, &mut state.clusters).await?;
         Ok(ControlFlow::Continue(()))
     }
 
     /// Starts the clusters that do not run yet, and then runs the tasks until one of them ends.
     async fn serve(&self, services: &[ServicePlan], state: &mut RunState<'_>) -> Result<Ending> {
         let projects = self.open_projects(services, &state.compilers)?;
-        Box::pin(start_missing_clusters(services, state)).await?;
+        start_missing_clusters(services, state).await?;
         let targets = self.announce_and_make_targets(services, state)?;
         let running_services = group_by_service(&targets);
         let RunState { clusters, seed, input, signals, .. } = state;
@@ -160,10 +160,10 @@ impl DevRun<'_> {
             // failure is not reported.
             biased;
             result = orders::execute_until_end(clusters, input, signals, self.options) => result,
-            result = Box::pin(provide_modules(projects, &running_services, &group)) => result.map(|()| Ending::Stop),
+            result = provide_modules(projects, &running_services, &group) => result.map(|()| Ending::Stop),
             Err(error) = try_join_all(history_recorders) => Err(error),
             Err(error) = try_join_all(running_workers) => Err(error),
-            result = Box::pin(relay_messages(&targets, &group)) => result.map(|()| Ending::Stop),
+            result = relay_messages(&targets, &group) => result.map(|()| Ending::Stop),
         };
         // Stop each worker explicitly, so that it closes its session. A session that stays open would still get jobs in
         // the next run.
@@ -260,7 +260,7 @@ async fn start_missing_clusters(services: &[ServicePlan], state: &mut RunState<'
                 continue;
             }
             let mut cluster = LocalCluster::new(plan.clone(), compiler.clone());
-            let started = Box::pin(start(&mut cluster)).await;
+            let started = start(&mut cluster).await;
             // Some nodes may run even after an error, and must be shut down.
             clusters.push(cluster);
             started?;
@@ -299,7 +299,7 @@ async fn provide_modules(
     group: &WatchGroup<'_>,
 ) -> Result<()> {
     if projects.is_empty() {
-        Box::pin(prepare_without_watch(running_services[0].targets, group)).await?;
+        prepare_without_watch(running_services[0].targets, group).await?;
         return pending().await;
     }
     let mut watch_loops = Vec::new();
@@ -347,6 +347,6 @@ async fn relay_messages(targets: &[Target<'_>], group: &WatchGroup<'_>) -> Resul
     let clusters =
         targets.iter().map(|target| target.cluster.clone().with_place(target.plan.place.clone()));
     let relay = Relay::new(clusters.collect())?;
-    Box::pin(relay.run_and_resume(|remark| eprintln!("{remark}"))).await;
+    relay.run_and_resume(|remark| eprintln!("{remark}")).await;
     Ok(())
 }

@@ -57,14 +57,14 @@ impl DevSplit<'_> {
         let partitions = self.all_services.iter().flat_map(|service| &service.partitions);
         let relay = Relay::new(partitions.map(|plan| self.cluster_of(plan)).collect())?;
         let result = tokio::select! {
-            result = Box::pin(self.carry_out(SplitMode::Complete)) => result,
-            () = Box::pin(relay.run()) => unreachable!("the relay never ends"),
+            result = self.carry_out(SplitMode::Complete) => result,
+            () = relay.run() => unreachable!("the relay never ends"),
         };
         relay.close().await;
 
         let Err(error) = result else { return Ok(SplitResult::Done) };
         report(&error.hint("correct this, and type `split` again"), self.options);
-        Box::pin(self.carry_out(SplitMode::Undo)).await?;
+        self.carry_out(SplitMode::Undo).await?;
         Ok(SplitResult::Undone)
     }
 
@@ -83,7 +83,7 @@ impl DevSplit<'_> {
                 format!("split: {}", describe_count(name, 2 * count))
             }
             SplitResult::Undone => {
-                Box::pin(self.delete_new_clusters(clusters)).await?;
+                self.delete_new_clusters(clusters).await?;
                 record.cancel_split(name);
                 format!("not split: {}", describe_count(name, count))
             }
@@ -109,7 +109,7 @@ impl DevSplit<'_> {
             dialog: &dialog,
         };
         let never_interrupted = pending();
-        Box::pin(split(&order, never_interrupted)).await.map(drop)
+        split(&order, never_interrupted).await.map(drop)
     }
 
     /// Services cannot be combined with `--secure`, so this needs no identity.

@@ -103,7 +103,7 @@ pub(crate) async fn run(args: &ModuleDeployArgs, options: &GlobalArgs) -> Result
     match clusters[..] {
         [cluster] if is_dry_run => dry_run(deployment, cluster, args, options).await,
         [cluster] => {
-            let deployed = Box::pin(deployment.deploy(cluster)).await?;
+            let deployed = deployment.deploy(cluster).await?;
             print_result(&deployed, format_deployed, options)
         }
         _ if is_dry_run => dry_run_on_partitions(deployment, &clusters, args, options).await,
@@ -117,7 +117,7 @@ async fn dry_run(
     args: &ModuleDeployArgs,
     options: &GlobalArgs,
 ) -> Result {
-    let report = Box::pin(deployment.dry_run(cluster)).await?;
+    let report = deployment.dry_run(cluster).await?;
     print_result(&report, format_report, options)?;
     match args.problem_of(&report) {
         Some(problem) => Err(problem),
@@ -132,7 +132,7 @@ async fn dry_run_on_partitions(
     args: &ModuleDeployArgs,
     options: &GlobalArgs,
 ) -> Result {
-    let reports = Box::pin(deployment.dry_run_on_partitions(partitions)).await?;
+    let reports = deployment.dry_run_on_partitions(partitions).await?;
     let text = |number: u32, report: &DryRunReport| {
         format!("partition {number}\n{}\n", format_report(report))
     };
@@ -162,7 +162,7 @@ async fn deploy_to_partitions(
             let _ = print(&format!("{}: {}", place.label(), format_deployed(deployed)));
         }
     };
-    let results = Box::pin(deployment.deploy_to_partitions(partitions, print_done)).await?;
+    let results = deployment.deploy_to_partitions(partitions, print_done).await?;
     match options.output {
         Format::Text => Ok(Exit::OK),
         Format::Json => {

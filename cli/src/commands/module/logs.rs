@@ -58,7 +58,7 @@ pub(crate) async fn run(args: &ModuleLogsArgs, options: &GlobalArgs) -> Result {
         module: args.module.as_deref(),
         search: args.search.as_deref().map(str::trim),
     };
-    let log = Box::pin(ClusterLog::open(&cluster, &selection, deadline)).await?;
+    let log = ClusterLog::open(&cluster, &selection, deadline).await?;
     if args.follow {
         return follow(&log, options).await;
     }

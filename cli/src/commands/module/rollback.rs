@@ -35,7 +35,6 @@ pub(crate) async fn run(args: &ModuleRollbackArgs, options: &GlobalArgs) -> Resu
     let cluster = options.cluster()?;
     let settings = args.activation.settings()?;
     let dialog = TerminalDialog::new(options);
-    let deployed =
-        Box::pin(roll_back(&cluster, args.module.as_deref(), &settings, &dialog)).await?;
+    let deployed = roll_back(&cluster, args.module.as_deref(), &settings, &dialog).await?;
     print_result(&deployed, format_deployed, options)
 }

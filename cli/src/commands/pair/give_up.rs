@@ -45,7 +45,7 @@ pub(super) async fn run(args: &GiveUpArgs, verdict: Verdict, options: &GlobalArg
     let up_to = args.up_to;
     let order = GiveUpOrder { verdict, up_to, without_receiver: args.without_receiver };
     let sender = options.cluster()?;
-    let pair = Box::pin(sender.pair(&args.to.receiver)).await?;
+    let pair = sender.pair(&args.to.receiver).await?;
     let before = PairOutput::new(&sender, &pair);
 
     let count = order.count_in(&pair)?;
@@ -59,7 +59,7 @@ pub(super) async fn run(args: &GiveUpArgs, verdict: Verdict, options: &GlobalArg
     };
     confirm(&format!("this {action} {count} messages from {}", before.name()), options)?;
 
-    let pair = Box::pin(sender.give_up(pair, order)).await?;
+    let pair = sender.give_up(pair, order).await?;
     // `done` is the last message that has left the pair. `found` is set while sender and receiver disagree on what was
     // delivered, for example after a restore.
     let have_left = pair.done.number >= up_to;

@@ -41,7 +41,7 @@ pub(super) async fn run(args: &PairLostArgs, options: &GlobalArgs) -> Result {
     let Some(place) = sender.place() else {
         return Err(CliError::input("this command needs --service, to know both sides by name"));
     };
-    let pair = Box::pin(sender.pair(&args.to.receiver)).await?;
+    let pair = sender.pair(&args.to.receiver).await?;
     let mut lost = LostMessages::of(place, &pair)?;
     let keeper = lost.keeper();
     if options.output == Format::Text {
@@ -56,11 +56,11 @@ pub(super) async fn run(args: &PairLostArgs, options: &GlobalArgs) -> Result {
         ..options.clone()
     };
     let source = args.archive.source(&keeper_options)?;
-    let store = Box::pin(source.open()).await?;
+    let store = source.open().await?;
     let reader = args.archive.reader(&*store).await?;
     let archive = reader.current()?;
     let host = ThisHost::new(options)?;
-    Box::pin(lost.search(&archive, &host, *args.since.start())).await?;
+    lost.search(&archive, &host, *args.since.start()).await?;
     host.progress.end();
     warn_of_damage(&archive);
 

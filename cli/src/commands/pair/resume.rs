@@ -36,10 +36,10 @@ pub(super) async fn run(args: &PairResumeArgs, options: &GlobalArgs) -> Result {
     let stopped = match &args.receiver {
         Some(receiver) => {
             let sender = options.cluster()?;
-            let pair = Box::pin(sender.pair(receiver)).await?;
+            let pair = sender.pair(receiver).await?;
             vec![ListedPair { sender, pair }]
         }
-        None => Box::pin(all_disagreeing_pairs(options)).await?,
+        None => all_disagreeing_pairs(options).await?,
     };
     for listed in &stopped {
         eprintln!("{}", describe_consequences(listed)?);
@@ -54,7 +54,7 @@ pub(super) async fn run(args: &PairResumeArgs, options: &GlobalArgs) -> Result {
     let mut pairs = Vec::new();
     for ListedPair { sender, pair } in &stopped {
         let name = PairOutput::new(sender, pair).name();
-        let resumed = Box::pin(sender.resume(pair)).await.map_err(|error| error.about(&name))?;
+        let resumed = sender.resume(pair).await.map_err(|error| error.about(&name))?;
         pairs.push(PairOutput::new(sender, &resumed));
     }
     print_result(&PairsOutput { pairs }, format_result, options)

@@ -46,8 +46,8 @@ pub(super) struct MessageOutput<'a> {
 
 pub(super) async fn run(args: &PairShowArgs, options: &GlobalArgs) -> Result {
     let sender = options.cluster()?;
-    let pair = Box::pin(sender.pair(&args.to.receiver)).await?;
-    let batch = Box::pin(sender.waiting_messages(&pair, args.limit)).await?;
+    let pair = sender.pair(&args.to.receiver).await?;
+    let batch = sender.waiting_messages(&pair, args.limit).await?;
     // `done` is the last message that has left the pair.
     let first_number = batch.pair.done.number + 1;
     for (number, message) in (first_number..).zip(&batch.messages) {

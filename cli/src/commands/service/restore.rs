@@ -107,12 +107,12 @@ pub(super) async fn run(args: &ServiceRestoreArgs, options: &GlobalArgs) -> Resu
         // A time in milliseconds, such as `09:10:00.123`, stands for that whole millisecond. Take its last microsecond,
         // so that all entries of that millisecond are restored.
         Some(moment) => *moment.end(),
-        None => Box::pin(newest_common_time(&clusters, options)).await?,
+        None => newest_common_time(&clusters, options).await?,
     };
 
     let mut records = Vec::new();
     for cluster in &clusters {
-        let replayed = Box::pin(cluster.records_at(time_us, options)).await;
+        let replayed = cluster.records_at(time_us, options).await;
         records.push(replayed.map_err(|error| error.about(&cluster.name))?);
     }
     let agreement = Agreement::of(&records);
@@ -125,7 +125,7 @@ pub(super) async fn run(args: &ServiceRestoreArgs, options: &GlobalArgs) -> Resu
     let mut errors = Vec::new();
     let mut outputs = Vec::new();
     for cluster in &clusters {
-        let restored = match Box::pin(cluster.restore_if_local(time_us, args, options)).await {
+        let restored = match cluster.restore_if_local(time_us, args, options).await {
             Ok(restored) => restored,
             Err(error) => {
                 errors.push(error.about(&cluster.name));
@@ -197,7 +197,7 @@ async fn newest_common_time(clusters: &[ArchivedCluster], options: &GlobalArgs) 
     let mut common_us = u64::MAX;
     let mut first_to_end = "";
     for cluster in clusters {
-        let end = Box::pin(cluster.end_of_archive(options)).await;
+        let end = cluster.end_of_archive(options).await;
         let end_us = end.map_err(|error| error.about(&cluster.name))?;
         if end_us < common_us {
             common_us = end_us;
@@ -227,7 +227,7 @@ impl ArchivedCluster {
     /// Returns the time up to which the archive has every command, in microseconds since 1970.
     async fn end_of_archive(&self, options: &GlobalArgs) -> Result<u64> {
         let source = self.archive.source(options)?;
-        let store = Box::pin(source.open()).await?;
+        let store = source.open().await?;
         let reader = self.archive.reader(&*store).await?;
         let archive = reader.current()?;
         // A span is a part of the archive in which every state can be restored.
@@ -238,11 +238,11 @@ impl ArchivedCluster {
     /// Replays the archive up to a time, and returns the cluster's side of its pairs.
     async fn records_at(&self, time_us: u64, options: &GlobalArgs) -> Result<PairRecords> {
         let source = self.archive.source(options)?;
-        let store = Box::pin(source.open()).await?;
+        let store = source.open().await?;
         let reader = self.archive.reader(&*store).await?;
         let (archive, index) = reader.find(&Point::Time(time_us..=time_us)).await?;
         let host = ThisHost::new(options)?;
-        let replay = Box::pin(Replay::up_to(&archive, &host, index)).await?;
+        let replay = Replay::up_to(&archive, &host, index).await?;
         warn_of_damage(&archive);
         let state = replay.state();
         PairRecords::read(&*state, &self.place)
@@ -259,7 +259,7 @@ impl ArchivedCluster {
         let config = ConfigSourceArgs::of_file(file.clone(), args.insecure);
         let restore_args =
             BackupRestoreArgs::at(time_us, self.archive.clone(), config, args.access);
-        Ok(Some(Box::pin(restore(&restore_args, options)).await?))
+        Ok(Some(restore(&restore_args, options).await?))
     }
 
     /// Returns the command line that restores this cluster alone.

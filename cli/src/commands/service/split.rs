@@ -88,7 +88,7 @@ pub(super) async fn run(args: &SplitArgs, options: &GlobalArgs) -> Result {
     let interrupted = async {
         signals.next().await;
     };
-    let outcome = Box::pin(split(&order, interrupted)).await?;
+    let outcome = split(&order, interrupted).await?;
     print_result(&outcome, |outcome| describe(outcome, &service), options)
 }
 

@@ -64,7 +64,7 @@ async fn publish_versions(
         node.driver.sleep(JOINING_POLL_INTERVAL).await;
     }
     if may_have_missed_changes(node)? {
-        Box::pin(catch_up_if_possible(node)).await?;
+        catch_up_if_possible(node).await?;
     }
     let mut published_version = None;
     loop {
