@@ -1,5 +1,6 @@
 //! Continuous backup. A [`Copier`] writes a cluster's snapshots and log to a [`Store`]. A [`Reader`] finds a past
 //! state there, and a [`Replay`] rebuilds it. [`mod@history`] and [`mod@compare`] observe a replay.
+//! A [`Replica`] is a replay that follows a running cluster instead of an archive.
 //!
 //! The crate uses these words:
 //!
@@ -47,6 +48,7 @@ mod contents;
 mod copier;
 mod encryption;
 mod error;
+mod freshness;
 pub mod history;
 mod key_writes;
 mod log_reader;
@@ -58,6 +60,7 @@ mod reader;
 pub mod recent_changes;
 mod record;
 mod replay;
+mod replica;
 mod scratch;
 mod source;
 mod store;
@@ -72,12 +75,14 @@ pub use contents::Loss;
 pub use copier::{AcceptedCluster, Copier, CopyStatus, Delay, NewestEntry, Policy};
 pub use encryption::{Keys, Recipient};
 pub use error::{Error, Result, StoreAction};
+pub use freshness::Freshness;
 pub use key_writes::{KeyWrite, key_writes};
 pub use names::{ClusterId, TimelineId};
 pub use origin::{Cause, Origin};
 pub use owner::Owner;
 pub use reader::{Point, Reader};
 pub use replay::{Export, Replay, Stage};
+pub use replica::{Advance, Bookmark, Replica, ReplicaSite};
 pub use scratch::Host;
 pub use source::{Contact, Source, SourceSnapshot};
 pub use store::{Directory, S3Bucket, Store};

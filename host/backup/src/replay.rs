@@ -17,6 +17,7 @@ use quorate_core::apply::{EntryResult, Skip, apply_skipping};
 use quorate_core::module::Manifest;
 use quorate_core::query;
 use quorate_core::state::StateView;
+use quorate_engine::Engine;
 use quorate_raft::encoding::membership_of;
 use quorate_storage::log::EntryKind;
 use quorate_storage::segment::CommittedEntry;
@@ -281,33 +282,13 @@ impl<'a> Replay<'a> {
 
     async fn apply<E: From<Error>>(
         &mut self,
-        CommittedEntry { entry, skips }: CommittedEntry,
+        entry: CommittedEntry,
         observe: &mut impl AsyncFnMut(Step<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
-        let scratch = &self.scratch;
-        let position = entry.position;
-        let has_operations = entry.kind == EntryKind::Normal;
-        if has_operations {
-            let before: Arc<dyn StateView> = scratch.state.view();
-            let engine = self.host.engine();
-            let content = &*entry.content;
-            let skips = &*skips;
-            // The last argument is a meter for the phases of the entry, which a replay does not need.
-            let result = apply_skipping(&before, engine, position.index, content, skips, None);
-            let result = result.map_err(Error::Fault)?;
-            observe(Step { scratch, before: &before, content, skips, result: &result }).await?;
-            // Release the view before the commit. Otherwise the memtable would keep the old values.
-            drop(before);
-            scratch.state.commit(position, result.writes, None);
-        } else {
-            // Raft's own entries change no data, but may change the membership.
-            let membership = membership_of(entry).map_err(Error::fault)?;
-            scratch.state.commit(position, BTreeMap::new(), membership);
-        }
-        self.index = position.index;
-        // Yield now and then, so that the caller can handle Ctrl-C during a long segment.
-        tokio::task::coop::consume_budget().await;
-        Ok(scratch.state.wait_for_capacity().await.map_err(Error::Fault)?)
+        let index = entry.entry.position.index;
+        apply_entry(&self.scratch, self.host.engine(), entry, observe).await?;
+        self.index = index;
+        Ok(self.scratch.state.wait_for_capacity().await.map_err(Error::Fault)?)
     }
 
     /// Replays on to the next hash that a node has reported. Returns the last entry with a checked hash.
@@ -329,4 +310,34 @@ impl<'a> Replay<'a> {
         }
         Ok(true)
     }
+}
+
+/// Applies an entry as a node does. If it has operations, shows it to `observe`.
+pub(crate) async fn apply_entry<E: From<Error>>(
+    scratch: &Scratch,
+    engine: &Engine,
+    CommittedEntry { entry, skips }: CommittedEntry,
+    observe: &mut impl AsyncFnMut(Step<'_>) -> Result<(), E>,
+) -> Result<(), E> {
+    let position = entry.position;
+    let has_operations = entry.kind == EntryKind::Normal;
+    if has_operations {
+        let before: Arc<dyn StateView> = scratch.state.view();
+        let content = &*entry.content;
+        let skips = &*skips;
+        // The last argument is a meter for the phases of the entry, which a replay does not need.
+        let result = apply_skipping(&before, engine, position.index, content, skips, None);
+        let result = result.map_err(Error::Fault)?;
+        observe(Step { scratch, before: &before, content, skips, result: &result }).await?;
+        // Release the view before the commit. Otherwise the memtable would keep the old values.
+        drop(before);
+        scratch.state.commit(position, result.writes, None);
+    } else {
+        // Raft's own entries change no data, but may change the membership.
+        let membership = membership_of(entry).map_err(Error::fault)?;
+        scratch.state.commit(position, BTreeMap::new(), membership);
+    }
+    // Yield now and then, so that the caller can handle Ctrl-C during a long segment.
+    tokio::task::coop::consume_budget().await;
+    Ok(())
 }

@@ -9,7 +9,7 @@ use quorate_engine::Engine;
 use quorate_runtime::drive::Driver;
 use quorate_storage::disk::Disk;
 use quorate_storage::state::{Options, SnapshotReader, StateStore};
-use quorate_storage::{Identity, NoLog};
+use quorate_storage::{Identity, LogDurability, NoLog};
 
 use crate::error::{Error, Result};
 use crate::names::ClusterId;
@@ -34,18 +34,18 @@ impl std::fmt::Debug for dyn Host + '_ {
     }
 }
 
-/// A state store without a log. Its files are deleted on drop.
+/// A state store without a log.
 #[derive(Debug)]
 pub(crate) struct Scratch {
     pub(crate) state: StateStore,
-    disk: Arc<dyn Disk>,
+    /// Its files are deleted on drop.
+    temporary_disk: Option<Arc<dyn Disk>>,
 }
 
 impl Scratch {
+    /// Creates an empty store, whose files are deleted on drop.
     pub(crate) fn new(host: &dyn Host, cluster: ClusterId) -> Result<Self> {
         let disk = host.new_disk().map_err(Error::fault)?;
-        // This store belongs to no node, so only the cluster's id matters.
-        let identity = Identity { cluster: cluster.0, node: 0, incarnation: [0; 16] };
         let options = Options {
             flush_bytes: 24 << 20,
             unflushed_bytes_max: 64 << 20,
@@ -56,9 +56,24 @@ impl Scratch {
             spool_age_max: Duration::from_secs(7 * 24 * 3600),
             ..Options::default()
         };
-        let driver = host.driver().clone();
-        let state = StateStore::open(Arc::clone(&disk), driver, Arc::new(NoLog), identity, options);
-        Ok(Self { state: state.map_err(Error::fault)?, disk })
+        let log = Arc::new(NoLog);
+        let mut scratch = Self::open(Arc::clone(&disk), host.driver(), log, cluster, options)?;
+        scratch.temporary_disk = Some(disk);
+        Ok(scratch)
+    }
+
+    /// Opens the store on `disk`, or creates it. Its files stay.
+    pub(crate) fn open(
+        disk: Arc<dyn Disk>,
+        driver: &Driver,
+        log: Arc<dyn LogDurability>,
+        cluster: ClusterId,
+        options: Options,
+    ) -> Result<Self> {
+        // This store belongs to no node, so only the cluster's id matters.
+        let identity = Identity { cluster: cluster.0, node: 0, incarnation: [0; 16] };
+        let state = StateStore::open(disk, driver.clone(), log, identity, options);
+        Ok(Self { state: state.map_err(Error::fault)?, temporary_disk: None })
     }
 
     /// Writes a snapshot of the state to a file beside it.
@@ -86,8 +101,13 @@ impl Scratch {
 impl Drop for Scratch {
     fn drop(&mut self) {
         // A failure is ignored, because the host that has provided the disk removes what is left.
-        for name in self.disk.list().unwrap_or_default() {
-            let _ = self.disk.remove(&name);
+        if let Some(disk) = &self.temporary_disk {
+            let _ = clear(&**disk);
         }
     }
+}
+
+/// Deletes all files.
+pub(crate) fn clear(disk: &dyn Disk) -> io::Result<()> {
+    disk.list()?.iter().try_for_each(|name| disk.remove(name))
 }

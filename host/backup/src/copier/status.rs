@@ -10,6 +10,7 @@ use quorate_runtime::drive::{Driver, Instant};
 use super::delay::Delay;
 use crate::catalog::Span;
 use crate::contents::{Contents, Loss};
+use crate::freshness::Freshness;
 use crate::names::TimelineId;
 
 #[derive(Debug, Clone, Default)]
@@ -44,26 +45,16 @@ pub struct NewestEntry {
     pub from_us: u64,
     /// Replicated time of the entry, in microseconds since the Unix epoch.
     pub time_us: u64,
-    /// The moment at which this process first saw an entry with this time in the archive.
+    // See `Freshness` for these two.
     seen_at: Instant,
-    /// The last moment at which the archive had all entries of the leader. An idle cluster may write no entry for days,
-    /// so an old entry does not show that the archive is behind.
     complete_at: Option<Instant>,
 }
 
 impl NewestEntry {
-    /// Returns the time for which the archive may lack commands. This is the age of the entry, or the time since the
-    /// archive was last known to be complete, whichever is shorter.
+    /// Returns the time for which the archive may lack commands.
     pub fn age(&self, driver: &Driver) -> Duration {
-        let since = |moment| driver.now().saturating_duration_since(moment);
-        let by_wall_clock = Duration::from_micros(driver.wall_us().abs_diff(self.time_us));
-        // The wall clock may be wrong, but the entry is at least as old as the moment when this process saw it. So a
-        // wrong clock can cause a false alarm, but cannot hide a backup that has stalled.
-        let age = by_wall_clock.max(since(self.seen_at));
-        match self.complete_at {
-            Some(complete_at) => age.min(since(complete_at)),
-            None => age,
-        }
+        let Self { time_us, seen_at, complete_at, .. } = *self;
+        Freshness { time_us, seen_at, complete_at }.age(driver)
     }
 }
 
