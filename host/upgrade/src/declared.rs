@@ -39,6 +39,13 @@ pub struct Declared {
     pub lists_entries: bool,
 }
 
+impl Declared {
+    /// Returns false for timers, and for the data that a module derives from other data.
+    pub fn has_rows(&self) -> bool {
+        !matches!(self.kind.as_str(), "index" | "sessions" | "timers")
+    }
+}
+
 /// A field of the rows of a collection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Column {

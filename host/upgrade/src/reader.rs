@@ -13,6 +13,7 @@ use quorate_core::module::{
 use quorate_core::module_input::{CallHeader, tag};
 use quorate_core::state::{Fault, Order, StateView, Visit};
 use quorate_core::{keys, query};
+use quorate_layout::tables::split_version;
 
 use crate::declared::{self, Declared};
 use crate::json::version_of;
@@ -84,16 +85,11 @@ impl<'a> RowReader<'a> {
         let lists_entries = self.listed_indexes(&collection.name).next().is_some();
         let Some(module) = &mut self.module else { return Ok(reading) };
 
-        let body = [&(position as u32).to_le_bytes()[..], &with_length(value)].concat();
-        let call = module.call(Export::Apply, REWRITE_VALUES, &body)?;
-        let Some(response) = reading.response_of(call) else { return Ok(reading) };
-        // The length that marks an unreadable row exceeds any response.
-        let Some(rewritten) = fields_of(&response).next() else {
-            reading.failure = Some("the row has a wrong type, or its upgrade fails".to_owned());
+        let Some(rewritten) = module.rewrite(position, value, &mut reading)? else {
             return Ok(reading);
         };
         if collection.codec == "json" {
-            reading.rewritten = Some(rewritten.to_vec());
+            reading.rewritten = Some(rewritten);
         }
         if lists_entries {
             let body = [collection.name.as_bytes(), key, value].map(with_length).concat();
@@ -103,6 +99,24 @@ impl<'a> RowReader<'a> {
             reading.entries = fields_of(&response).step_by(2).map(<[u8]>::to_vec).collect();
         }
         Ok(reading)
+    }
+
+    /// Returns a value as the module would store it now, but without its version, or else the cause why the module
+    /// cannot read it. `position` is that of its collection in [`Self::declared`], which may be of any kind.
+    pub fn value(
+        &mut self,
+        position: usize,
+        stored: &[u8],
+    ) -> Result<Result<Vec<u8>, String>, Fault> {
+        let Some(module) = &mut self.module else { return Ok(Ok(stored.to_vec())) };
+        let mut reading = RowReading::default();
+        Ok(match module.rewrite(position, stored, &mut reading)? {
+            Some(row) if self.declared[position].version > 1 => {
+                Ok(split_version(&row).json.to_vec())
+            }
+            Some(row) => Ok(row),
+            None => Err(reading.failure.unwrap_or_default()),
+        })
     }
 
     /// Adds to a correction what the module cannot find out within one command: the stored form of the row that the
@@ -204,6 +218,24 @@ struct RunningModule<'a> {
 }
 
 impl RunningModule<'_> {
+    /// Lets the module decode, upgrade and encode a value of the collection at `position`. Notes a failure in `reading`.
+    fn rewrite(
+        &mut self,
+        position: usize,
+        value: &[u8],
+        reading: &mut RowReading,
+    ) -> Result<Option<Vec<u8>>, Fault> {
+        let body = [&(position as u32).to_le_bytes()[..], &with_length(value)].concat();
+        let call = self.call(Export::Apply, REWRITE_VALUES, &body)?;
+        let Some(response) = reading.response_of(call) else { return Ok(None) };
+        // The length that marks an unreadable row exceeds any response.
+        let rewritten = fields_of(&response).next();
+        if rewritten.is_none() {
+            reading.failure = Some("the row has a wrong type, or its upgrade fails".to_owned());
+        }
+        Ok(rewritten.map(<[u8]>::to_vec))
+    }
+
     /// Calls the module over empty data, with the fuel of a command.
     fn call(&mut self, export: Export, tag: u8, body: &[u8]) -> Result<CallResult, Fault> {
         let is_reused = self.instance.is_some();
