@@ -12,6 +12,7 @@ mod error;
 mod keys;
 mod library;
 mod local_node;
+mod metrics_page;
 mod module_crate;
 mod module_file;
 mod online;
