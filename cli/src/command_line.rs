@@ -12,8 +12,8 @@ use crate::call_args::CallArgs;
 use crate::cluster_choice::Sources;
 use crate::commands::{
     access, backup, call, cluster, completion, config, console, data, dev, doctor, explain,
-    generate, identity, limits, man_pages, module, new, pair, probe, query, relay, repair, serve,
-    service, session, snapshot, stream, version, work,
+    generate, identity, limits, man_pages, mirror, module, new, pair, probe, query, relay, repair,
+    serve, service, session, snapshot, stream, version, work,
 };
 use crate::compat;
 use crate::options::GlobalArgs;
@@ -111,6 +111,9 @@ pub(crate) enum Command {
     /// Back up a cluster continuously, and go back to any moment
     #[command(subcommand)]
     Backup(backup::BackupCommand),
+    /// Keep a copy of the data in PostgreSQL, or print its changes, until Ctrl-C or SIGTERM
+    #[command(after_help = mirror::HELP)]
+    Mirror(mirror::MirrorArgs),
     /// Repair a node that has stopped
     #[command(subcommand)]
     Repair(repair::RepairCommand),

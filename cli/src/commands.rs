@@ -16,6 +16,7 @@ pub(crate) mod generate;
 pub(crate) mod identity;
 pub(crate) mod limits;
 pub(crate) mod man_pages;
+pub(crate) mod mirror;
 pub(crate) mod module;
 pub(crate) mod new;
 pub(crate) mod pair;

@@ -55,6 +55,7 @@ slugs! {
     NoJson = "no-json",
     LimitsRefused = "limits-refused",
     MembersRefused = "members-refused",
+    MirrorRefused = "mirror-refused",
     ModuleInitFailed = "module-init-failed",
     ModuleDataTooLarge = "module-data-too-large",
     ModuleDataUnreadable = "module-data-unreadable",

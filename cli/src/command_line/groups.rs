@@ -17,7 +17,7 @@ const GROUPS: [Group; 7] = [
         title: "Run",
         commands: &["serve", "config", "identity", "cluster", "access", "limits", "probe"],
     },
-    Group { title: "Inspect", commands: &["console", "data", "doctor", "explain"] },
+    Group { title: "Inspect", commands: &["console", "data", "mirror", "doctor", "explain"] },
     Group { title: "Back up and repair", commands: &["backup", "snapshot", "repair"] },
     Group { title: "Several services", commands: &["service", "relay", "pair"] },
     Group { title: "Other", commands: &["completion", "version", "help"] },

@@ -83,13 +83,13 @@ impl ThisHost {
 
 /// Drops the log lines and traps of replayed calls. In the log of this process, they would seem to happen now.
 #[derive(Debug)]
-struct NoDiagnostics;
+pub(crate) struct NoDiagnostics;
 
 impl DiagnosticSink for NoDiagnostics {
     fn report(&self, _origin: DiagnosticOrigin, _diagnostic: Diagnostic) {}
 }
 
-pub(super) fn temporary_directory() -> Result<TempDir> {
+pub(crate) fn temporary_directory() -> Result<TempDir> {
     let directory = tempfile::Builder::new().prefix("quorate-replay-").tempdir();
     directory
         .map_err(|error| CliError::host(format!("cannot create a temporary directory: {error}")))

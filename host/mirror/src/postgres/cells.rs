@@ -1,0 +1,256 @@
+//! Chooses the type of a column, and converts a value to a text that PostgreSQL accepts for this type.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use chrono::{DateTime, Datelike as _, NaiveDate, SecondsFormat, Timelike as _, Utc};
+use quorate_types::Type;
+use serde_json::Value;
+
+/// Times and dates outside these years are shown as infinite. Modules use such times for "never".
+const YEARS: std::ops::RangeInclusive<i32> = 1..=9999;
+/// PostgreSQL takes every number of JSON that has at most so many characters, and three digits in its exponent.
+const NUMBER_CHARS_MAX: usize = 1000;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum SqlType {
+    Boolean,
+    Integer,
+    Bigint,
+    Numeric,
+    Real,
+    Double,
+    Text,
+    Uuid,
+    Bytea,
+    Date,
+    Timestamp,
+    Jsonb,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Cell {
+    /// `None` is NULL.
+    pub(super) text: Option<String>,
+    /// False if the column cannot hold the value. `text` is then a similar value, or NULL.
+    pub(super) is_exact: bool,
+}
+
+impl Cell {
+    pub(super) const NULL: Self = Self { text: None, is_exact: true };
+    pub(super) const UNFIT: Self = Self { text: None, is_exact: false };
+
+    fn new(text: impl Into<String>, is_exact: bool) -> Self {
+        Self { text: Some(text.into()), is_exact }
+    }
+
+    fn if_valid(text: &str, is_valid: bool) -> Self {
+        if is_valid { Self::new(text, true) } else { Self::UNFIT }
+    }
+
+    fn infinite(is_early: bool) -> Self {
+        Self::new(if is_early { "-infinity" } else { "infinity" }, false)
+    }
+}
+
+impl SqlType {
+    /// Returns the name, as `format_type` of PostgreSQL writes it.
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Boolean => "boolean",
+            Self::Integer => "integer",
+            Self::Bigint => "bigint",
+            Self::Numeric => "numeric",
+            Self::Real => "real",
+            Self::Double => "double precision",
+            Self::Text => "text",
+            Self::Uuid => "uuid",
+            Self::Bytea => "bytea",
+            Self::Date => "date",
+            Self::Timestamp => "timestamp with time zone",
+            Self::Jsonb => "jsonb",
+        }
+    }
+
+    /// Returns the type for a scalar or a part of a key, such as `u32`.
+    pub(super) fn of_scalar(name: &str) -> Self {
+        match name {
+            "bool" => Self::Boolean,
+            "u8" | "u16" | "i8" | "i16" | "i32" => Self::Integer,
+            "u32" | "i64" => Self::Bigint,
+            "u64" | "u128" | "i128" => Self::Numeric,
+            "f32" => Self::Real,
+            "f64" => Self::Double,
+            "string" | "char" => Self::Text,
+            "uuid" => Self::Uuid,
+            "date" => Self::Date,
+            "timestamp" | "date-time" => Self::Timestamp,
+            _ if name == "bytes" || name.starts_with("array-") => Self::Bytea,
+            _ => Self::Jsonb,
+        }
+    }
+
+    /// Returns the type that all alternatives of a stored type have, apart from null, or else `jsonb`.
+    pub(super) fn of(ty: &Type) -> Self {
+        let of_alternative = |ty: &Type| match ty {
+            Type::Enum(variants) if variants.iter().all(|variant| variant.ty == Type::Null) => {
+                Self::Text
+            }
+            ty => ty.scalar_name().map_or(Self::Jsonb, Self::of_scalar),
+        };
+        let alternatives = ty.alternatives().into_iter().filter(|ty| **ty != Type::Null);
+        let common = |first, second| if first == second { first } else { Self::Jsonb };
+        alternatives.map(of_alternative).reduce(common).unwrap_or(Self::Jsonb)
+    }
+
+    /// Converts a value in JSON, without white space around it.
+    pub(super) fn cell_of_json(self, json: &str) -> Cell {
+        if json == "null" {
+            return Cell::NULL;
+        }
+        if self == Self::Jsonb {
+            return of_jsonb(json);
+        }
+        match (self, serde_json::from_str::<String>(json)) {
+            (Self::Bytea, Ok(text)) => {
+                STANDARD.decode(text).map_or(Cell::UNFIT, |bytes| of_bytes(&bytes))
+            }
+            (Self::Bytea, Err(_)) => {
+                serde_json::from_str::<Vec<u8>>(json).map_or(Cell::UNFIT, |bytes| of_bytes(&bytes))
+            }
+            (_, Ok(text)) => self.cell_of_text(&text),
+            (Self::Text, Err(_)) => Cell::UNFIT,
+            (_, Err(_)) => self.cell_of_text(json),
+        }
+    }
+
+    /// Converts the text of a scalar, such as a part of a key.
+    pub(super) fn cell_of_text(self, text: &str) -> Cell {
+        match self {
+            Self::Boolean => Cell::if_valid(text, text.parse::<bool>().is_ok()),
+            Self::Integer => Cell::if_valid(text, text.parse::<i32>().is_ok()),
+            Self::Bigint => Cell::if_valid(text, text.parse::<i64>().is_ok()),
+            Self::Numeric => {
+                Cell::if_valid(text, text.parse::<i128>().is_ok() || text.parse::<u128>().is_ok())
+            }
+            // Written again, because PostgreSQL refuses a text that rounds to zero or to infinity.
+            Self::Real => text
+                .parse::<f32>()
+                .map_or(Cell::UNFIT, |number| Cell::new(format!("{number:e}"), true)),
+            Self::Double => text
+                .parse::<f64>()
+                .map_or(Cell::UNFIT, |number| Cell::new(format!("{number:e}"), true)),
+            Self::Text => Cell::new(text.replace('\0', "\u{fffd}"), !text.contains('\0')),
+            Self::Uuid => {
+                let groups =
+                    text.split('-').map(|group| hex::decode(group).map_or(0, |bytes| bytes.len()));
+                Cell::if_valid(text, groups.eq([4, 2, 2, 2, 6]))
+            }
+            Self::Bytea => match text.strip_prefix("0x").map(hex::decode) {
+                Some(Ok(bytes)) => of_bytes(&bytes),
+                _ => Cell::UNFIT,
+            },
+            Self::Date => match text.parse::<NaiveDate>() {
+                Ok(date) if YEARS.contains(&date.year()) => Cell::new(date.to_string(), true),
+                Ok(date) => Cell::infinite(date.year() < *YEARS.start()),
+                Err(_) => Cell::UNFIT,
+            },
+            Self::Timestamp => match text.parse() {
+                Ok(micros) => of_micros(micros),
+                Err(_) => text.parse().map_or(Cell::UNFIT, of_time),
+            },
+            Self::Jsonb => of_jsonb(&Value::from(text).to_string()),
+        }
+    }
+}
+
+pub(super) fn of_bytes(bytes: &[u8]) -> Cell {
+    Cell::new(format!("\\x{}", hex::encode(bytes)), true)
+}
+
+pub(super) fn of_micros(micros: u64) -> Cell {
+    let time = i64::try_from(micros).ok().and_then(DateTime::from_timestamp_micros);
+    time.map_or_else(|| Cell::infinite(false), of_time)
+}
+
+fn of_time(time: DateTime<Utc>) -> Cell {
+    if !YEARS.contains(&time.year()) {
+        return Cell::infinite(time.year() < *YEARS.start());
+    }
+    // PostgreSQL has neither nanoseconds nor leap seconds, which chrono counts as further nanoseconds.
+    let nanos = time.nanosecond().min(999_999_999) / 1000 * 1000;
+    let held = time.with_nanosecond(nanos).unwrap_or(time);
+    Cell::new(held.to_rfc3339_opts(SecondsFormat::Micros, true), held == time)
+}
+
+fn of_jsonb(json: &str) -> Cell {
+    // Like PostgreSQL, this parser refuses half of a surrogate pair, and very deep nesting.
+    if serde_json::from_str::<Value>(json).is_err() {
+        return Cell::UNFIT;
+    }
+    // Between the escaped backslashes, each backslash begins another escape.
+    let pieces = json.split(r"\\");
+    let held = pieces
+        .clone()
+        .map(|piece| piece.replace(r"\u0000", r"\ufffd"))
+        .collect::<Vec<_>>()
+        .join(r"\\");
+    let mut is_exact = held == json;
+
+    let without_escaped_quotes: String = pieces.map(|piece| piece.replace(r#"\""#, "")).collect();
+    let outside_strings = without_escaped_quotes.split('"').step_by(2);
+    for token in outside_strings.flat_map(|text| text.split(|char| "[]{},: \t\r\n".contains(char)))
+    {
+        let (digits, exponent) = token.split_once(['e', 'E']).unwrap_or((token, ""));
+        if digits.len() > NUMBER_CHARS_MAX || exponent.trim_start_matches(['+', '-']).len() > 3 {
+            return Cell::UNFIT;
+        }
+        let is_negative_zero =
+            digits.starts_with('-') && digits.trim_matches(['-', '0', '.']).is_empty();
+        is_exact &= !is_negative_zero;
+    }
+    Cell::new(held, is_exact)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn value_that_postgresql_cannot_hold_is_marked() {
+        use SqlType::*;
+        for (ty, json, text, is_exact) in [
+            (
+                Numeric,
+                "340282366920938463463374607431768211455",
+                Some("340282366920938463463374607431768211455"),
+                true,
+            ),
+            (Integer, "2147483648", None, false),
+            (Double, "-0.0", Some("-0e0"), true),
+            (Text, r#""a\u0000""#, Some("a\u{fffd}"), false),
+            (Text, r#""\ud800""#, None, false),
+            (Text, "7", None, false),
+            (Uuid, r#""00000000-0000-0000-0000-00000000000g""#, None, false),
+            (Bytea, r#""AP8=""#, Some(r"\x00ff"), true),
+            (Bytea, "[0,255]", Some(r"\x00ff"), true),
+            (Timestamp, "1", Some("1970-01-01T00:00:00.000001Z"), true),
+            (Timestamp, "18446744073709551615", Some("infinity"), false),
+            (Timestamp, r#""2016-12-31T23:59:60.5Z""#, Some("2016-12-31T23:59:59.999999Z"), false),
+            (Timestamp, r#""-0001-01-01T00:00:00Z""#, Some("-infinity"), false),
+            (Date, r#""+10000-01-01""#, Some("infinity"), false),
+            (
+                Jsonb,
+                r#"["\\u0000","\"-0",true,-0.5]"#,
+                Some(r#"["\\u0000","\"-0",true,-0.5]"#),
+                true,
+            ),
+            (Jsonb, r#"{"\\\u0000":1}"#, Some(r#"{"\\\ufffd":1}"#), false),
+            (Jsonb, r#"["\\",-0.0]"#, Some(r#"["\\",-0.0]"#), false),
+            (Jsonb, "[1e-99999]", None, false),
+            (Jsonb, r#"["\ud800"]"#, None, false),
+        ] {
+            let text = text.map(str::to_owned);
+            assert_eq!(ty.cell_of_json(json), Cell { text, is_exact }, "{ty:?} {json}");
+        }
+    }
+}
