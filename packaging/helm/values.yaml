@@ -135,6 +135,24 @@ worker:
   resources:
     requests: {cpu: 100m, memory: 128Mi}
 
+# Runs `quorate mirror`, which keeps a copy of the data in PostgreSQL.
+mirror:
+  enabled: false
+  # Secret whose keys become variables. It needs QUORATE_DATABASE, the URL of the database.
+  envSecret: ""
+  schema: quorate
+  # Further options, such as [--collections, orders].
+  args: []
+  # Secret with the directory of an operator with --backup. Default: RELEASE-mirror.
+  identity: ""
+  # An existing claim, with room for all data. Without one, each new pod loads all rows again.
+  claim: ""
+  # For a service with partitions, as for the worker. Add --service to args.
+  services: ""
+  identities: []
+  resources:
+    requests: {cpu: 250m, memory: 256Mi}
+
 # Runs `quorate relay`, which carries messages between services.
 relay:
   enabled: false

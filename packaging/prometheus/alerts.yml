@@ -1,6 +1,6 @@
 # Alerts for Quorate clusters. docs/run/monitoring.md has the scrape configuration.
 # Each cluster needs a job of its own, with a name that begins with "quorate".
-# The name of the job for its backup begins with "backup-quorate".
+# The name of the job for its backup begins with "backup-quorate", and that for its mirror with "mirror-quorate".
 
 groups:
   - name: quorate
@@ -22,12 +22,12 @@ groups:
       # A pod that is pending or stopped is no target, so it has no `up` for the other rules.
       - alert: QuorateTargetsGone
         expr: >-
-          count by (job) (last_over_time(up{job=~"(backup-|relay-)?quorate.*"}[14d]))
-          unless count by (job) (up{job=~"(backup-|relay-)?quorate.*"})
+          count by (job) (last_over_time(up{job=~"(backup-|mirror-|relay-)?quorate.*"}[14d]))
+          unless count by (job) (up{job=~"(backup-|mirror-|relay-)?quorate.*"})
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: All nodes, the backup or the relay have vanished from the targets of Prometheus.
+          summary: All nodes, the backup, the mirror or the relay have vanished from the targets of Prometheus.
 
       - alert: QuorateNodeCutOff
         expr: quorate_server_has_leader == 0 and on (job) quorate_server_has_leader == 1
@@ -249,6 +249,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The archive has lost its oldest states before their retention was over.
+
+      # The lag is infinite until the first load is complete.
+      - alert: QuorateMirrorBehind
+        expr: quorate_mirror_lag_seconds > 60 or up{job=~"mirror-quorate.*"} == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The tables in PostgreSQL lack recent commands. The log of the mirror has the reason.
 
       # This rule needs no relay. Only the leader counts, because a follower that lags still has delivered messages.
       - alert: QuorateMessagesWaiting

@@ -425,6 +425,21 @@ tests:
           - {labels: '{alertname="QuorateMessagesStuck", job="relay-quorate", instance="c"}', value: 1}
           - {labels: '{alertname="QuorateMessagesStuck", job="relay-quorate", instance="d"}', value: 1}
 
+  - name: a mirror falls behind, one never loads, one is down, and one loads for a few minutes
+    interval: 1m
+    input_series:
+      - {series: 'quorate_mirror_lag_seconds{job="mirror-quorate", instance="a"}', values: 70+60x8}
+      - {series: 'quorate_mirror_lag_seconds{job="mirror-quorate", instance="b"}', values: Inf Inf Inf Inf Inf Inf Inf Inf}
+      - {series: 'up{job="mirror-quorate", instance="c"}', values: 0x8}
+      - {series: 'quorate_mirror_lag_seconds{job="mirror-quorate", instance="d"}', values: 1 1 1 1 61 121 181 241}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 7m
+        exp_samples:
+          - {labels: '{alertname="QuorateMirrorBehind", job="mirror-quorate", instance="a"}', value: 1}
+          - {labels: '{alertname="QuorateMirrorBehind", job="mirror-quorate", instance="b"}', value: 1}
+          - {labels: '{alertname="QuorateMirrorBehind", job="mirror-quorate", instance="c"}', value: 1}
+
   - name: many calls fail, but rare traps, application errors, timers and pauses do not count
     interval: 1m
     input_series:

@@ -1,7 +1,7 @@
 {{- $labels := merge dict (.Values.monitoring.labels | default dict) (.Values.commonLabels | default dict) }}
 {{- if .Values.monitoring.podMonitor }}
 {{- /* The alert rules tell the components apart by the start of their job. */}}
-{{- range $component, $job := dict "node" "quorate" "backup" "backup-quorate" "relay" "relay-quorate" }}
+{{- range $component, $job := dict "node" "quorate" "backup" "backup-quorate" "mirror" "mirror-quorate" "relay" "relay-quorate" }}
 {{- if or (eq $component "node") (get $.Values $component).enabled }}
 ---
 apiVersion: monitoring.coreos.com/v1

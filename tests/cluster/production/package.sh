@@ -7,7 +7,7 @@ rm -f /usr/sbin/policy-rc.d
 dpkg -i quorate_0.1.*_amd64.deb
 quorate version
 man quorate-cluster-status | grep 'quorate cluster status -o json'
-systemd-analyze verify quorate.service quorate-backup.service quorate-backup-verify.timer
+systemd-analyze verify quorate.service quorate-backup.service quorate-backup-verify.timer quorate-mirror.service
 systemd-analyze verify quorate@a.service quorate-backup@a.service quorate-backup-verify@a.timer
 # The package has checksums, without which `dpkg --verify` would check nothing.
 grep -q usr/bin/quorate /var/lib/dpkg/info/quorate.md5sums
@@ -58,6 +58,7 @@ dpkg --purge quorate
 [ ! -e /usr/bin/quorate ]
 [ ! -e /etc/quorate ]
 grep -x quorate-relay /run/disabled-units
+grep -x quorate-mirror /run/disabled-units
 dpkg -i quorate_0.2.0_amd64.deb
 systemctl enable --now quorate
 quorate cluster status
