@@ -86,6 +86,8 @@ pub use machine::{
     Checks, End, FailedHook, Fuel, OperatorCaller, PayloadKind, Request, SimMachine, SimResult,
 };
 pub use services::{Backup, Faults, Service, ServiceCaller, Services, StoppedPair};
+#[doc(hidden)]
+pub use services::{Network, RelayError, Relays};
 pub use sim::{Sim, Untyped, UpgradeFailed};
 pub use split_driver::SplitError;
 #[doc(hidden)]

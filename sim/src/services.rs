@@ -11,6 +11,7 @@
 //! returns an error instead, the pair goes on, and the message comes back to the sender as a *refusal*.
 
 mod clusters;
+mod network;
 mod relays;
 mod splits;
 
@@ -27,8 +28,8 @@ use quorate_layout::messages::{Command, GiveUp};
 use quorate_layout::place::PARTITIONS_MAX;
 
 use self::clusters::Clusters;
-pub use self::relays::Faults;
-use self::relays::Relays;
+pub use self::network::{Network, RelayError};
+pub use self::relays::{Faults, Relays};
 use self::splits::RunningSplit;
 use crate::calls;
 use crate::failure::Failure;
@@ -193,8 +194,6 @@ impl Services {
                 self.send_place(&place);
             }
         }
-        // The relays learn of the new service when they restart.
-        self.relays.restart();
         service
     }
 
@@ -205,7 +204,7 @@ impl Services {
     #[track_caller]
     fn send_place(&mut self, place: &Place) {
         let request = Request::command(place, &Command::Place(place.clone()));
-        if let Err(failure) = self.clusters.send(&request) {
+        if let Err(failure) = expect_sound(self.clusters.network().send(&request)) {
             panic!("the module cannot become {place}. Does it have a key? {failure}");
         }
     }
@@ -263,9 +262,7 @@ impl Services {
     /// `requests` commands and queries to the partitions in total. One batch of messages takes three requests: to fetch
     /// it, to deliver it, and to acknowledge it.
     pub fn run(&mut self, requests: u32) {
-        for _ in 0..requests {
-            self.relays.step(&mut self.clusters);
-        }
+        expect_sound(self.relays.run(&mut self.clusters.network(), requests));
     }
 
     /// Carries all messages and refusals without faults, including those that they cause.
@@ -278,7 +275,7 @@ impl Services {
     /// If messages keep causing new ones.
     #[track_caller]
     pub fn deliver(&mut self) -> Result<(), Box<StoppedPair>> {
-        self.relays.finish(&mut self.clusters);
+        expect_sound(self.relays.finish(&mut self.clusters.network()));
         match self.stopped().into_iter().next() {
             Some(pair) => Err(Box::new(pair)),
             None => Ok(()),
@@ -287,14 +284,14 @@ impl Services {
 
     /// Returns the number of messages that their senders still keep.
     pub fn waiting(&mut self) -> u64 {
-        let outboxes = self.clusters.outboxes();
+        let outboxes = expect_sound(self.clusters.network().outboxes());
         outboxes.values().flat_map(|status| &status.pairs).map(|pair| pair.waiting).sum()
     }
 
     /// Returns all stopped pairs.
     pub fn stopped(&mut self) -> Vec<StoppedPair> {
         let mut stopped = Vec::new();
-        for (from, status) in self.clusters.outboxes() {
+        for (from, status) in expect_sound(self.clusters.network().outboxes()) {
             for pair in status.pairs {
                 let PairId { from, to } = PairId::new(&from, &pair);
                 let Some(reason) = pair.stopped else { continue };
@@ -333,7 +330,7 @@ impl Services {
 
     /// Sends an operator's command to the sender of a pair.
     fn send_as_operator(&mut self, pair: &StoppedPair, command: &Command) -> Result<(), Failure> {
-        self.clusters.send(&Request::command(&pair.from, command)).map(drop)
+        expect_sound(self.clusters.network().send(&Request::command(&pair.from, command))).map(drop)
     }
 
     /// Copies the data of a partition.

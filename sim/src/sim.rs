@@ -584,9 +584,9 @@ impl<M> fmt::Display for UpgradeFailed<M> {
 
 impl<M> std::error::Error for UpgradeFailed<M> {}
 
-/// Returns the value, or panics with the [`Problem`].
+/// Returns the value, or panics with the error, such as a [`Problem`].
 #[track_caller]
-pub(crate) fn expect_sound<T>(result: Result<T, Problem>) -> T {
+pub(crate) fn expect_sound<T>(result: Result<T, impl std::error::Error>) -> T {
     match result {
         Ok(value) => value,
         Err(problem) => panic!("{problem}"),

@@ -6,14 +6,11 @@ use std::any::Any;
 use std::collections::BTreeMap;
 use std::fmt;
 
-use quorate_guest::__private::relay::Request;
 use quorate_guest::Place;
-use quorate_layout::messages::{OutboxStatus, Query, Receipt};
-use serde::de::DeserializeOwned;
 
-use crate::failure::Failure;
+use super::network::Network;
 use crate::machine::SimMachine;
-use crate::sim::{Sim, expect_sound};
+use crate::sim::Sim;
 
 /// A [`Sim`] of any module.
 pub(super) trait Cluster: Any + fmt::Debug {
@@ -47,15 +44,6 @@ impl Clusters {
         &mut **cluster
     }
 
-    /// Returns the number of partitions of all services together.
-    pub(super) fn total(&self) -> usize {
-        self.0.len()
-    }
-
-    pub(super) fn nth_place(&self, index: usize) -> Option<Place> {
-        self.0.keys().nth(index).cloned()
-    }
-
     pub(super) fn machines(&mut self) -> impl Iterator<Item = &mut SimMachine> {
         self.0.values_mut().map(|cluster| cluster.machine())
     }
@@ -85,47 +73,9 @@ impl Clusters {
         self.0.keys().find(|place| place.service == service).map_or(0, |place| place.count)
     }
 
-    /// Runs a relay's command or query on its partition.
-    pub(super) fn send(&mut self, request: &Request) -> Result<Vec<u8>, Failure> {
-        // An unknown place means that the request is from before a split, which has ended the relay's session.
-        let Some(cluster) = self.0.get_mut(&request.to) else { return Err(Failure::NoSession) };
-        let machine = cluster.machine();
-        expect_sound(if request.is_query {
-            machine.query(None, &request.payload)
-        } else {
-            machine.command_without_session(&request.payload)
-        })
-    }
-
-    /// Sends a query that the module's library answers, such as `quorate.outbox`. Returns `None` if the module does
-    /// not use messages.
-    pub(super) fn ask<T: DeserializeOwned>(&mut self, place: &Place, query: &Query) -> Option<T> {
-        match self.send(&Request::query(place, query)) {
-            Ok(answer) => serde_json::from_slice(&answer).ok(),
-            Err(Failure::Error(_)) => None,
-            Err(failure) => panic!("{place} cannot answer {query:?}: {failure}"),
-        }
-    }
-
-    /// Sends a query to all partitions. Leaves out those whose module does not use messages.
-    fn ask_all<T: DeserializeOwned>(&mut self, query: &Query) -> BTreeMap<Place, T> {
-        let places: Vec<Place> = self.0.keys().cloned().collect();
-        let mut answers = BTreeMap::new();
-        for place in places {
-            if let Some(answer) = self.ask(&place, query) {
-                answers.insert(place, answer);
-            }
-        }
-        answers
-    }
-
-    /// Returns, for each partition, the state of the messages that it sends.
-    pub(super) fn outboxes(&mut self) -> BTreeMap<Place, OutboxStatus> {
-        self.ask_all(&Query::Outbox(()))
-    }
-
-    /// Returns, for each partition, how far it has received the messages of each sender.
-    pub(super) fn inboxes(&mut self) -> BTreeMap<Place, Vec<Receipt>> {
-        self.ask_all(&Query::Inbox(()))
+    pub(super) fn network(&mut self) -> Network<'_> {
+        Network(
+            self.0.iter_mut().map(|(place, cluster)| (place.clone(), cluster.machine())).collect(),
+        )
     }
 }

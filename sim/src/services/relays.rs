@@ -4,7 +4,7 @@
 //! In one *round*, a relay fetches a pair's messages from the sender, delivers them to the receiver, and tells the
 //! sender that they have arrived. A [`Courier`] decides which request of the round comes next.
 //!
-//! [`Relays::step`] interleaves the rounds of both relays at random, and loses, repeats and
+//! [`Relays::run`] interleaves the rounds of both relays at random, and loses, repeats and
 //! delays their requests. [`Relays::finish`] delivers all remaining messages without faults.
 
 use std::collections::BTreeMap;
@@ -14,8 +14,8 @@ use quorate_guest::__private::relay::{Courier, Outcome, PairId, Request, Step, t
 use quorate_guest::Place;
 use quorate_layout::messages::{OutboxStatus, Query};
 
-use super::clusters::Clusters;
-use crate::failure::Failure;
+use super::network::{Network, RelayError};
+use crate::failure::{Failure, Problem};
 use crate::random::Random;
 
 /// The most passes of [`Relays::finish`]. It needs several, because the handler of a message may send further ones.
@@ -58,10 +58,13 @@ struct Round {
     next_request: Request,
 }
 
+/// The relays of `Services`, and those of the tests in TypeScript.
 #[derive(Debug)]
-pub(super) struct Relays {
+pub struct Relays {
     pub(super) faults: Faults,
     pub(super) random: Random,
+    /// The partitions that the relays know.
+    places: Vec<Place>,
     couriers: BTreeMap<CourierId, Courier>,
     rounds: Vec<Round>,
     /// Delayed and repeated requests that are still in the network. No relay waits for their answers.
@@ -69,20 +72,25 @@ pub(super) struct Relays {
 }
 
 impl Relays {
-    pub(super) fn new(seed: u64) -> Self {
+    /// `seed` decides the faults.
+    pub fn new(seed: u64) -> Self {
         Self {
             faults: Faults::default(),
             random: Random::new(seed),
+            places: Vec::new(),
             couriers: BTreeMap::new(),
             rounds: Vec::new(),
             late: Vec::new(),
         }
     }
 
-    /// Restarts both relays, so that they learn the current list of services.
-    pub(super) fn restart(&mut self) {
-        self.abandon_rounds();
-        self.couriers.clear();
+    /// Restarts both relays if the network has other partitions than before, so that they learn the new list.
+    fn follow(&mut self, network: &Network<'_>) {
+        if !network.0.keys().eq(&self.places) {
+            self.places = network.0.keys().cloned().collect();
+            self.abandon_rounds();
+            self.couriers.clear();
+        }
     }
 
     /// Ends all rounds. Their requests may still arrive later.
@@ -90,107 +98,114 @@ impl Relays {
         self.late.extend(self.rounds.drain(..).map(|round| round.next_request));
     }
 
-    /// Sends one request: a late one, a poll, or the next one of a round.
-    pub(super) fn step(&mut self, clusters: &mut Clusters) {
-        if !self.late.is_empty() && self.random.happens(LATE_ARRIVAL_PERCENT) {
-            execute(clusters, &self.random.take(&mut self.late));
-        } else if self.rounds.is_empty() || self.random.happens(POLL_PERCENT) {
-            self.poll(clusters);
-        } else {
-            let round = self.random.take(&mut self.rounds);
-            self.transmit(clusters, round);
+    /// Sends this many requests. Each is a late one, a poll, or the next one of a round.
+    pub fn run(&mut self, network: &mut Network<'_>, requests: u32) -> Result<(), RelayError> {
+        self.follow(network);
+        for _ in 0..requests {
+            if !self.late.is_empty() && self.random.happens(LATE_ARRIVAL_PERCENT) {
+                execute(network, &self.random.take(&mut self.late))?;
+            } else if self.rounds.is_empty() || self.random.happens(POLL_PERCENT) {
+                self.poll(network)?;
+            } else {
+                let round = self.random.take(&mut self.rounds);
+                self.transmit(network, round)?;
+            }
         }
+        Ok(())
     }
 
     /// Lets a random relay look at a random sender, and begin rounds for its waiting messages.
-    fn poll(&mut self, clusters: &mut Clusters) {
+    fn poll(&mut self, network: &mut Network<'_>) -> Result<(), RelayError> {
         let relay = self.random.below(RELAYS);
         // A simulation without services has no sender to look at.
-        let index = self.random.below(clusters.total().max(1));
-        let Some(from) = clusters.nth_place(index) else { return };
-        let status: OutboxStatus = clusters.ask(&from, &Query::Outbox(())).unwrap_or_default();
+        let index = self.random.below(self.places.len().max(1));
+        let Some(from) = self.places.get(index).cloned() else { return Ok(()) };
+        let status: OutboxStatus = network.ask(&from, &Query::Outbox(()))?.unwrap_or_default();
         for pair in status.pairs.iter().filter(|pair| pair.waiting > 0) {
             let courier = CourierId { relay, pair: PairId::new(&from, pair) };
             let is_running = self.rounds.iter().any(|round| round.courier == courier);
             if !is_running {
-                let next_request = self.courier(clusters, &courier).start();
+                let next_request = self.courier(network, &courier).start();
                 self.rounds.push(Round { courier, next_request });
             }
         }
+        Ok(())
     }
 
     /// Sends the next request of a round, with faults. The round continues only if the answer arrives.
-    fn transmit(&mut self, clusters: &mut Clusters, round: Round) {
+    fn transmit(&mut self, network: &mut Network<'_>, round: Round) -> Result<(), Problem> {
         let Round { courier, next_request: request } = round;
         if self.random.happens(self.faults.delayed) {
             self.late.push(request);
-            return;
+            return Ok(());
         }
         // Half of the losses hit the request, and the other half its answer.
         let is_lost = self.random.happens(self.faults.lost);
         if is_lost && self.random.happens(50) {
-            return;
+            return Ok(());
         }
-        let Some(outcome) = execute(clusters, &request) else { return };
+        let Some(outcome) = execute(network, &request)? else { return Ok(()) };
         if self.random.happens(self.faults.repeated) {
             self.late.push(request);
         }
         if is_lost {
-            return;
+            return Ok(());
         }
-        if let Step::Send(next_request) = self.courier(clusters, &courier).next(outcome) {
+        if let Step::Send(next_request) = self.courier(network, &courier).next(outcome) {
             self.rounds.push(Round { courier, next_request });
         }
+        Ok(())
     }
 
     /// Runs rounds without faults until no message moves, and no request is in the network.
     ///
     /// Each pass runs a round for the pairs that need one, and then lets the late requests arrive. These may deliver
     /// messages too, so another pass follows them.
-    #[track_caller]
-    pub(super) fn finish(&mut self, clusters: &mut Clusters) {
+    pub fn finish(&mut self, network: &mut Network<'_>) -> Result<(), RelayError> {
+        self.follow(network);
         self.abandon_rounds();
         for _ in 0..PASSES_MAX {
             let mut needs_another_pass = !self.late.is_empty();
-            let outboxes = clusters.outboxes();
+            let outboxes = network.outboxes()?;
             // A pair needs a round if messages wait, if a failure has stopped it, or if its sender and its receiver
             // disagree on how many messages have arrived.
-            for pair in to_check(&outboxes, &clusters.inboxes()) {
-                if self.run_round(clusters, pair) > 0 {
+            for pair in to_check(&outboxes, &network.inboxes()?) {
+                if self.run_round(network, pair)? > 0 {
                     needs_another_pass = true;
                 }
             }
             // If the receiver was split, a round may deliver nothing, and only readdress messages to a new partition.
             // These need another pass too. So end only if each pair has as many waiting messages as before.
-            if !needs_another_pass && waiting(&clusters.outboxes()) == waiting(&outboxes) {
-                return;
+            if !needs_another_pass && waiting(&network.outboxes()?) == waiting(&outboxes) {
+                return Ok(());
             }
             for request in self.late.drain(..) {
-                execute(clusters, &request);
+                execute(network, &request)?;
             }
         }
-        panic!("the messages do not end");
+        Err(RelayError::Endless)
     }
 
     /// Runs a whole round without faults. Returns the number of messages that no longer wait at the sender.
-    #[track_caller]
-    fn run_round(&mut self, clusters: &mut Clusters, pair: PairId) -> u64 {
-        let courier = self.courier(clusters, &CourierId { relay: 0, pair });
+    fn run_round(&mut self, network: &mut Network<'_>, pair: PairId) -> Result<u64, RelayError> {
+        let courier = self.courier(network, &CourierId { relay: 0, pair });
         let mut request = courier.start();
         loop {
             // Without an answer, which a split can prevent, the round ends early.
-            let Some(outcome) = execute(clusters, &request) else { return 0 };
+            let Some(outcome) = execute(network, &request)? else { return Ok(0) };
             match courier.next(outcome) {
                 Step::Send(next) => request = next,
-                Step::Done { carried, .. } => return carried,
-                Step::Failed(why) => panic!("{} refuses the relay: {why}", request.to),
+                Step::Done { carried, .. } => return Ok(carried),
+                Step::Failed(reason) => {
+                    return Err(RelayError::Refused { place: request.to, reason });
+                }
             }
         }
     }
 
     /// Returns a courier, and creates it on its first use.
-    fn courier(&mut self, clusters: &Clusters, id: &CourierId) -> &mut Courier {
-        let create = || Courier::new(id.pair.clone(), clusters.count_of(id.pair.receiver()));
+    fn courier(&mut self, network: &Network<'_>, id: &CourierId) -> &mut Courier {
+        let create = || Courier::new(id.pair.clone(), network.count_of(id.pair.receiver()));
         self.couriers.entry(id.clone()).or_insert_with(create)
     }
 }
@@ -207,12 +222,12 @@ fn waiting(outboxes: &BTreeMap<Place, OutboxStatus>) -> BTreeMap<PairId, u64> {
 }
 
 /// Lets a request arrive at its partition. Returns `None` if the relay gets no answer, because of a split.
-fn execute(clusters: &mut Clusters, request: &Request) -> Option<Outcome> {
-    Some(match clusters.send(request) {
+fn execute(network: &mut Network<'_>, request: &Request) -> Result<Option<Outcome>, Problem> {
+    Ok(Some(match network.send(request)? {
         Ok(result) => Outcome::Success(result),
-        Err(Failure::NoSession | Failure::Refused(Refusal::Migrating)) => return None,
+        Err(Failure::NoSession | Failure::Refused(Refusal::Migrating)) => return Ok(None),
         Err(Failure::Error(error)) => Outcome::Error(error.message().into_owned()),
         Err(trap @ Failure::Trap(_)) => Outcome::Trap(trap.to_string()),
         Err(other) => Outcome::Error(other.to_string()),
-    })
+    }))
 }

@@ -10,7 +10,7 @@ use quorate_layout::place::PARTITIONS_MAX;
 use super::clusters::Cluster;
 use super::{Service, Services};
 use crate::machine::SimMachine;
-use crate::sim::Sim;
+use crate::sim::{Sim, expect_sound};
 use crate::split_driver::{SplitDriver, SplitError, SplitPace, SplitProgress};
 
 /// A split that has begun, and is not done.
@@ -148,7 +148,6 @@ impl Services {
         let has_just_switched = progress == SplitProgress::Settling && !split.targets.is_empty();
         if has_just_switched {
             self.clusters.double(name, std::mem::take(&mut split.targets));
-            self.relays.restart();
             service.count *= 2;
         }
         if progress == SplitProgress::Done {
@@ -161,8 +160,9 @@ impl Services {
     ///
     /// Messages from other services may be left. That is expected: a service accepts none near the end of its split.
     fn deliver_for_split<M>(&mut self, service: &Service<M>) -> Result<(), SplitError> {
-        self.relays.finish(&mut self.clusters);
-        for (from, status) in self.clusters.outboxes() {
+        let mut network = self.clusters.network();
+        expect_sound(self.relays.finish(&mut network));
+        for (from, status) in expect_sound(network.outboxes()) {
             if from.service != service.name {
                 continue;
             }
