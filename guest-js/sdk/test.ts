@@ -309,12 +309,17 @@ export class Simulation<C extends Commands, Q extends Queries> extends Client<C,
     return timers.map(({ due, key }) => ({ due: due / 1000, key: fromHex(key) }));
   }
 
-  /**
-   * For the library: tests call `Services.split` instead. `partitions` are this simulation and the others of its
-   * service, including the new ones.
-   */
-  async sendSplitStep(partitions: readonly Simulation<C, Q>[], action: object): Promise<unknown> {
-    return this.step({ step: "split", sims: partitions.map(({ cluster }) => cluster.id), action });
+  /** For the library: tests use `Services` instead. Sends a step that concerns all these partitions. */
+  static async sendToAll(
+    partitions: readonly Simulation<Commands, Queries>[],
+    step: object,
+  ): Promise<unknown> {
+    const [first, ...others] = partitions;
+    try {
+      return await first?.step({ ...step, sims: partitions.map(({ cluster }) => cluster.id) });
+    } finally {
+      for (const other of others) await other.step({ step: "logs" });
+    }
   }
 
   /** For the library: tests call `simulate` instead. */

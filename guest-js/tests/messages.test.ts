@@ -13,7 +13,7 @@
 // The queue from one partition to another is a *pair*. If its next message cannot be delivered, as with 0 cents, the
 // pair *stops*. An operator can then *return* that message, which the sender handles like a refusal.
 //
-// The *relay* is the process that carries messages, and `services.deliver()` plays it. Some tests send its calls by
+// The *relay* is the process that carries messages, and `services.deliver()` runs it. Some tests send its calls by
 // hand. `quorate.route` tells the sender how many partitions the receiver has, and `quorate.batch` reads the waiting
 // messages. `quorate.deliver` gives them to the receiver, and `quorate.acknowledge` takes the result to the sender.
 
@@ -103,9 +103,24 @@ test("a trap stops the pair after the messages before it, and a full outbox refu
   // The three messages fill the outbox. The second one traps, so it stays there, and the third waits behind it.
   for (const cents of [1, 0, 1]) await shop.call.buy({ order: 7n, cents });
   await assert.rejects(shop.call.buy({ order: 7n, cents: 1 }), { code: Refusal.OUTBOX_FULL });
-  await assert.rejects(services.deliver(), /have stopped: panicked/);
+  await assert.rejects(
+    services.deliver(),
+    /have stopped: billing \d of 3 traps at message 2 \(charge\): .*panicked/,
+  );
+  // The log lines of the receiver are there before any further call.
+  assert.equal(billing.partitions.flatMap(({ logs }) => logs)[0]?.text, "charging 1");
   assert.equal(await billing.query.state(7n), "paid for orders");
   assert.equal(await services.waiting(), 2);
+});
+
+test("a message for an unknown service stops its pair, until the test adds that service", async () => {
+  const services = new Services();
+  const shop = await services.add("orders", orders, { module: "orders" });
+  await shop.call.buy({ order: 7n, cents: 1 });
+  await assert.rejects(services.deliver(), /the relay knows no service billing/);
+  const billing = await services.add("billing", orders, { module: "orders" });
+  await services.deliver();
+  assert.equal(await billing.query.state(7n), "paid for orders");
 });
 
 test("a refusal is sent again while the outbox is full", async () => {

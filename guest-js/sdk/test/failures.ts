@@ -23,9 +23,6 @@ export class SimulationError extends Error {
   override readonly name = "SimulationError";
 }
 
-/** A split keeps commands waiting. The command had no effect. */
-export class CommandsWait extends SimulationError {}
-
 /**
  * Converts the simulator's answer to an exception, or returns `undefined` for a success. `isOfUser` is true if a user
  * or a visitor sent the step.
@@ -38,8 +35,6 @@ export function failureOf(module: Module, answer: Answer, isOfUser: boolean): Er
     return new Refusal(Refusal.FORBIDDEN, "the function is not open to this sender");
   }
   if (trap) return new Trap(trap.name, trap.detail);
-  // A split refuses commands with the same reason as a migration.
-  if (refused === "migrating") return new CommandsWait("refused: migrating");
   if (problem !== undefined) return new SimulationError(problem);
   if (refused) return new SimulationError(`refused: ${refused}`);
   if (inactive) return new SimulationError(`${inactive.slug}: ${inactive.text}`);

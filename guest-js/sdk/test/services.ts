@@ -1,8 +1,7 @@
 // Several services and their partitions in one test.
 //
-// Each partition is a simulated cluster. A message between two of them waits in its sender until a relay carries it
-// (relay.ts). Here the test plays the relays, with or without faults. A *pair* is the queue from one partition to
-// another, and a *round* carries one batch of it.
+// Each partition is a simulated cluster. A message between two of them waits in its sender until a relay carries it.
+// The relays run in the simulator's process, with the code of `quorate relay`.
 //
 // `Service` sends each call to the partition of its key. `Services` starts the services, carries their messages, and
 // splits them (split.ts).
@@ -12,32 +11,15 @@ import { Refusal } from "../errors.ts";
 import type { ModuleFunction } from "../functions.ts";
 import type { Pair } from "../messages/records.ts";
 import type { Commands, Module, Queries } from "../module.ts";
-import { hashOf, PARTITIONS_MAX, placedArgument, placeText } from "../place.ts";
-import { type Client, type Simulation, type SimulationOptions, simulate } from "../test.ts";
+import { hashOf, PARTITIONS_MAX, type Place, placedArgument, placeText } from "../place.ts";
+import { type Client, Simulation, type SimulationOptions, simulate } from "../test.ts";
 import type { Json } from "../types/containers.ts";
-import { SimulationError, Trap } from "./failures.ts";
+import { SimulationError } from "./failures.ts";
 import { parse, stringify } from "./json.ts";
-import { type Cluster, command, NO_ANSWER, query, type Request, type Round, round, send } from "./relay.ts";
 import { Split, type SplitProgress } from "./split.ts";
 
-/** `deliver` fails after this many passes, because handlers could send new messages forever. */
-const PASSES_MAX = 10_000;
-/** The number of relays whose rounds `run` interleaves. */
-const RELAYS = 2;
 /** The number of possible seeds for a cluster or a split. */
 const SEEDS = 2 ** 32;
-/**
- * Each of these faults hits one request in `FAULT_ODDS`:
- *
- * - `lost`: the request never arrives.
- * - `unanswered`: it arrives, but its result does not.
- * - `delayed`: it arrives later, after the relay has abandoned its round.
- * - `repeated`: it arrives now, and once more later.
- */
-const FAULTS = ["lost", "unanswered", "delayed", "repeated"] as const;
-const FAULT_ODDS = 16;
-/** While delayed or repeated requests wait, one step in this many sends one of them. */
-const LATE_ODDS = 5;
 
 export interface ServiceOptions extends Omit<SimulationOptions, "seed"> {
   /** From 1 to 64. By default 1. */
@@ -139,29 +121,17 @@ interface ServiceRecord {
 
 /** A sender, and its record of the messages that wait for one receiver. */
 interface PairOfSender {
-  sender: Cluster;
+  from: Place;
   pair: Pair;
-}
-
-/** A relay in the middle of a round. */
-interface Relay {
-  round: Round;
-  /** The request that it sends next. */
-  request: Request;
 }
 
 /** Services that send messages to each other. Messages move only with `run` and `deliver`. */
 export class Services {
-  private clusters: Cluster[] = [];
   /** The record of each `Service`. */
   private readonly records = new Map<object, ServiceRecord>();
   private readonly seed: number;
   /** The number of random numbers drawn so far. */
   private draws = 0;
-  /** `undefined` for a relay that is between two rounds. */
-  private readonly relays: (Relay | undefined)[] = [];
-  /** Requests that arrive later. Nobody waits for their results. */
-  private late: Request[] = [];
 
   /** `seed` decides the faults, and the random numbers of the modules. */
   constructor(seed = 0) {
@@ -177,7 +147,7 @@ export class Services {
     if (!Number.isInteger(count) || count < 1 || count > PARTITIONS_MAX) {
       throw new RangeError(`a service has 1 to ${PARTITIONS_MAX} partitions, not ${count}`);
     }
-    const exists = this.clusters.some(({ place }) => place.service === name);
+    const exists = [...this.records.values()].some((record) => record.name === name);
     if (exists) throw new SimulationError(`there is a service ${name} already`);
     const partitions: Simulation<C, Q>[] = [];
     for (let partition = 1; partition <= count; partition++) {
@@ -185,9 +155,7 @@ export class Services {
       // A partition learns its *place*, such as `bank 2 of 4`, from the start of the argument of `init`.
       const argument = count > 1 ? placedArgument(place, options.argument) : (options.argument ?? "");
       const simulation = await simulate(module, { ...options, argument, seed: this.random(SEEDS) });
-      const cluster = { place, simulation };
-      if (count > 1) await checkPlaced(cluster);
-      this.clusters.push(cluster);
+      if (count > 1) await checkPlaced(simulation, place);
       partitions.push(simulation);
     }
     const service = new Service(module, partitions);
@@ -197,7 +165,7 @@ export class Services {
   }
 
   /**
-   * Doubles the partitions of a service, as `quorate service split` does. It delivers the service's waiting messages,
+   * Doubles the partitions of a service, as `quorate service split` does. It delivers the waiting messages if it must,
    * and also completes a split that `beginSplit` has begun. If it fails, the split is undone.
    */
   async split<C extends Commands, Q extends Queries>(service: Service<C, Q>): Promise<void> {
@@ -264,10 +232,7 @@ export class Services {
     const split = runningSplit(record);
     const progress = await this.undoOnFailure(record, () => split.move(quick));
     // "settling" follows the switch, while the old partitions still delete what has moved.
-    if (progress === "settling" && !hasSwitched(record)) {
-      record.partitions.push(...split.targets);
-      this.renewPlaces(record);
-    }
+    if (progress === "settling" && !hasSwitched(record)) record.partitions.push(...split.targets);
     if (progress === "done") record.split = undefined;
     return progress;
   }
@@ -285,27 +250,11 @@ export class Services {
     }
   }
 
-  /**
-   * Tells the relays the new partitions of a service. The split has ended their sessions there, so the relays abandon
-   * their rounds, and late requests to this service are dropped.
-   */
-  private renewPlaces({ name, partitions }: ServiceRecord): void {
-    this.clusters = this.clusters.filter(({ place }) => place.service !== name);
-    for (const [index, simulation] of partitions.entries()) {
-      this.clusters.push({
-        place: { service: name, partition: index + 1, count: partitions.length },
-        simulation,
-      });
-    }
-    this.relays.length = 0;
-    this.late = this.late.filter(({ to }) => to.place.service !== name);
-  }
-
   /** Advances the time of all partitions. */
   async advance(milliseconds: number): Promise<void> {
-    for (const { simulation } of this.clusters) await simulation.advance(milliseconds);
     for (const record of this.records.values()) {
-      // Before the switch, the targets of a split are not among `clusters`.
+      for (const partition of record.partitions) await partition.advance(milliseconds);
+      // Before the switch, the targets of a split are not among the partitions.
       if (!record.split || hasSwitched(record)) continue;
       for (const target of record.split.targets) await target.advance(milliseconds);
     }
@@ -316,75 +265,25 @@ export class Services {
    * a batch, delivers it, and acknowledges it.
    */
   async run(requests: number): Promise<void> {
-    for (let left = requests; left > 0; left--) {
-      if (this.late.length > 0 && this.random(LATE_ODDS) === 0) {
-        const [request] = this.late.splice(this.random(this.late.length), 1);
-        await send(request as Request);
-      } else {
-        await this.stepRelay(this.random(RELAYS));
-      }
-    }
-  }
-
-  /** Lets a relay send its next request. A relay that gets no result abandons its round. */
-  private async stepRelay(at: number): Promise<void> {
-    const relay = this.relays[at] ?? (await this.beginRound());
-    // The round ends here, unless the last line continues it.
-    this.relays[at] = undefined;
-    if (!relay) return;
-    // Most draws are beyond the end of `FAULTS`.
-    const fault = FAULTS[this.random(FAULT_ODDS)] ?? "none";
-    if (fault === "lost") return;
-    if (fault === "delayed") {
-      this.late.push(relay.request);
-      return;
-    }
-    if (fault === "repeated") this.late.push(relay.request);
-    const result = await send(relay.request);
-    if (result === NO_ANSWER) return;
-    const next = relay.round.next(result);
-    if (next.done || fault === "unanswered") return;
-    this.relays[at] = { round: relay.round, request: next.value };
+    await this.relay({ name: "run", requests });
   }
 
   /** Carries all messages and refusals without faults, including those that they cause. Fails if a pair stops. */
   async deliver(): Promise<void> {
     await this.carry();
-    await this.updatePartitionCounts();
   }
 
-  /**
-   * Tells the senders the new number of partitions after a split. A sender stores that number for each receiving
-   * service, as the `count` of an extra pair whose partition is 0. A relay's round for that pair updates it.
-   */
-  private async updatePartitionCounts(): Promise<void> {
-    for (const { sender, pair } of await this.pairs()) {
-      const name = pair.service === "self" ? sender.place.service : pair.service;
-      const receiver = this.clusters.find(({ place }) => place.service === name);
-      // Only the pair for the partition 0 has a `count` above 0.
-      const hasOldCount = receiver !== undefined && pair.count > 0 && pair.count < receiver.place.count;
-      if (hasOldCount) await runToEnd(round(sender, pair, this.clusters));
+  /** Carries all messages that can move. Fails if any are left, in all services or only in the service `sender`. */
+  private async carry(sender?: string): Promise<void> {
+    await this.relay({ name: "finish" });
+    const busy = await this.busyPairs();
+    const left = busy.filter(({ from }) => sender === undefined || from.service === sender);
+    for (const { from, pair } of left) {
+      if (pair.stopped === null) continue;
+      const route = `from ${placeText(from)} to ${pair.service} ${pair.partition}`;
+      throw new SimulationError(`the messages ${route} have stopped: ${pair.stopped}`);
     }
-  }
-
-  /** Carries the messages of all services, or only those that the service `from` sends. */
-  private async carry(from?: string): Promise<void> {
-    let previousState = "";
-    for (let pass = 0; pass < PASSES_MAX; pass++) {
-      const all = await this.busyPairs();
-      const busy = all.filter(({ sender }) => from === undefined || sender.place.service === from);
-      if (busy.length === 0) return;
-      // A stopped pair may recover while others move. So it is a failure only after a pass that has changed nothing.
-      const state = stringify(busy.map(({ sender, pair }) => ({ place: sender.place, pair })));
-      if (state === previousState) {
-        checkNotStopped(busy);
-        const isSplitting = [...this.records.values()].some(({ split }) => split !== undefined);
-        if (isSplitting) throw new SimulationError("the messages wait for the end of a split");
-      }
-      previousState = state;
-      for (const { sender, pair } of busy) await runToEnd(round(sender, pair, this.clusters));
-    }
-    throw new SimulationError("the messages do not end");
+    if (left.length > 0) throw new SimulationError("the messages wait for the end of a split");
   }
 
   /** Returns the number of messages that their senders still keep. */
@@ -395,29 +294,20 @@ export class Services {
 
   /** Returns the pairs in which messages wait. */
   private async busyPairs(): Promise<PairOfSender[]> {
-    return (await this.pairs()).filter(({ pair }) => pair.waiting > 0);
+    // A test without services gets no answer.
+    const pairs = ((await this.relay({ name: "pairs" })) ?? []) as PairOfSender[];
+    return pairs.filter(({ pair }) => pair.waiting > 0);
   }
 
-  /** Asks all partitions for their pairs. */
-  private async pairs(): Promise<PairOfSender[]> {
-    const pairs: PairOfSender[] = [];
-    for (const sender of this.clusters) {
-      const status = await send(query(sender, "outbox", null));
-      if (status instanceof Trap) throw status;
-      // A module without messages refuses the query.
-      if (status instanceof Refusal) continue;
-      for (const pair of (status as { pairs: Pair[] }).pairs) pairs.push({ sender, pair });
-    }
-    return pairs;
-  }
-
-  /** Begins a round for a random pair, if any messages wait. */
-  private async beginRound(): Promise<Relay | undefined> {
-    const busy = await this.busyPairs();
-    const chosen = busy[this.random(busy.length)];
-    if (!chosen) return undefined;
-    const started = round(chosen.sender, chosen.pair, this.clusters);
-    return { round: started, request: started.next().value as Request };
+  /** Sends a step to the relays, with the current partitions of all services. */
+  private relay(action: object): Promise<unknown> {
+    const records = [...this.records.values()];
+    const places = records.flatMap(({ name, partitions }) =>
+      partitions.map((_, at): Place => ({ service: name, partition: at + 1, count: partitions.length })),
+    );
+    const partitions = records.flatMap(({ partitions }) => partitions);
+    const seed = hashOf(`${this.seed}`);
+    return Simulation.sendToAll(partitions, { step: "relay", places, seed, action });
   }
 
   /** Returns a number from 0 to `below - 1`, which depends only on the seed and on the number of earlier draws. */
@@ -430,10 +320,12 @@ export class Services {
  * Checks that the module supports partitions, by telling the cluster again which partition it is. A module without
  * partition keys or messages refuses that command.
  */
-async function checkPlaced(cluster: Cluster): Promise<void> {
-  const placed = await send(command(cluster, "place", cluster.place));
-  if (placed instanceof Error) {
-    throw new SimulationError(`the module cannot become a partition. Does it have a key? ${placed.message}`);
+async function checkPlaced(simulation: Pick<Simulation<never, never>, "send">, place: Place): Promise<void> {
+  try {
+    await simulation.send("call", stringify({ "quorate.place": place }));
+  } catch (error) {
+    const { message } = error as Error;
+    throw new SimulationError(`the module cannot become a partition. Does it have a key? ${message}`);
   }
 }
 
@@ -445,22 +337,4 @@ function runningSplit({ name, split }: ServiceRecord): Split {
 /** Returns true if the new partitions of a running split belong to the service already. */
 function hasSwitched({ partitions, split }: ServiceRecord): boolean {
   return split?.targets.some((target) => partitions.includes(target)) ?? false;
-}
-
-function checkNotStopped(busy: PairOfSender[]): void {
-  for (const { sender, pair } of busy) {
-    if (pair.stopped === null) continue;
-    const route = `from ${placeText(sender.place)} to ${pair.service} ${pair.partition}`;
-    throw new SimulationError(`the messages ${route} have stopped: ${pair.stopped}`);
-  }
-}
-
-/** Sends all requests of a round, without faults. */
-async function runToEnd(steps: Round): Promise<void> {
-  let next = steps.next();
-  while (!next.done) {
-    const result = await send(next.value);
-    if (result === NO_ANSWER) return;
-    next = steps.next(result);
-  }
 }

@@ -2,7 +2,7 @@
 // *move*. The simulator's process chooses and makes the moves, with the code that `quorate service split` uses.
 
 import type { Commands, Queries } from "../module.ts";
-import type { Simulation } from "../test.ts";
+import { Simulation } from "../test.ts";
 
 /**
  * The state of a split after a move:
@@ -41,7 +41,6 @@ export class Split {
   }
 
   private send(action: object): Promise<unknown> {
-    const first = this.partitions[0] as Partition;
-    return first.sendSplitStep(this.partitions, action);
+    return Simulation.sendToAll(this.partitions, { step: "split", action });
   }
 }

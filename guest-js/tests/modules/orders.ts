@@ -43,6 +43,7 @@ export default defineModule({
       args: Charge,
       key: "order",
       handler(cx, { order, cents }, from) {
+        console.info(`charging ${cents}`);
         states.set(cx, order, `paid for ${from.service}`);
         if (cents === MANY_NOTES) for (let note = 0; note < cents; note++) notes.insert(cx, note);
         if (cents === 0) throw new TypeError("a bug");

@@ -4,6 +4,7 @@
 //! one step as JSON in each line of standard input, and get one line of JSON in return. Several simulations can run
 //! at once. `guest-js/sdk/` has the other side.
 
+mod relays;
 mod splits;
 
 use std::collections::BTreeMap;
@@ -16,11 +17,13 @@ use quorate_admin_api::CorrectionRequest;
 use quorate_engine::Engine;
 use quorate_guest::{SessionId, Timestamp};
 use quorate_sim::{
-    End, Failure, PayloadKind, Problem, Sim, SimMachine, SimResult, SplitDriver, StartError, User,
+    End, Failure, PayloadKind, Problem, Relays, Sim, SimMachine, SimResult, SplitDriver,
+    StartError, User,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use self::relays::RelayStep;
 use self::splits::SplitStep;
 use crate::error::{CliError, Exit, Result};
 use crate::module_file::admission::reusing_engine;
@@ -80,6 +83,10 @@ enum Step {
     Timers,
     /// Begins, advances or undoes the split of a service. The simulation of this step is its first partition.
     Split(SplitStep),
+    /// Carries messages between simulations.
+    Relay(RelayStep),
+    /// Changes nothing. Its answer has the log lines that the relays have caused in this simulation.
+    Logs,
 }
 
 /// The settings of a new simulation.
@@ -246,6 +253,7 @@ pub(super) fn run(module: &Path) -> Result {
         engine: reusing_engine()?,
         running: BTreeMap::new(),
         splits: BTreeMap::new(),
+        relays: BTreeMap::new(),
     };
     for line in io::stdin().lines() {
         let line = line.map_err(|error| CliError::input(format!("cannot read a step: {error}")))?;
@@ -262,6 +270,8 @@ struct Simulations<'a> {
     running: BTreeMap<u64, Simulation>,
     /// The splits that have begun, by the number of the simulation that is their first partition.
     splits: BTreeMap<u64, SplitDriver>,
+    /// The relays of each group of services, by the number of its first simulation.
+    relays: BTreeMap<u64, Relays>,
 }
 
 struct Simulation {
@@ -301,6 +311,7 @@ impl Simulations<'_> {
             }
             Step::Stop => drop(self.running.remove(&sim)),
             Step::Split(step) => return self.split(sim, step),
+            Step::Relay(step) => return self.relay(sim, step),
             step => {
                 let missing = || Outcome::Problem(format!("simulation {sim} is not running"));
                 return self.running.get_mut(&sim).ok_or_else(missing)?.run(step);
@@ -342,7 +353,10 @@ impl Simulation {
     fn run(&mut self, step: Step) -> StepResult {
         let machine = &mut self.machine;
         match step {
-            Step::Start(_) | Step::Stop | Step::Split(_) => unreachable!("`dispatch` handles them"),
+            Step::Start(_) | Step::Stop | Step::Split(_) | Step::Relay(_) => {
+                unreachable!("`dispatch` handles them")
+            }
+            Step::Logs => Ok(Value::Null),
             Step::Call(message) => self.send(&message, PayloadKind::Command),
             Step::Query(message) => self.send(&message, PayloadKind::Query),
             Step::Correct { request } => {
@@ -448,6 +462,21 @@ impl Simulation {
         advanced?;
         Ok(Value::Null)
     }
+}
+
+/// Returns the machines of the simulations with these numbers, in the same order.
+fn machines_of<'a>(
+    running: &'a mut BTreeMap<u64, Simulation>,
+    numbers: &[u64],
+) -> StepResult<Vec<&'a mut SimMachine>> {
+    // Taking the references out of a map lets several simulations be borrowed mutably at once.
+    let mut unused: BTreeMap<&u64, &mut Simulation> = running.iter_mut().collect();
+    let mut machines = Vec::new();
+    for number in numbers {
+        let missing = || Outcome::Problem(format!("simulation {number} is not running"));
+        machines.push(&mut unused.remove(number).ok_or_else(missing)?.machine);
+    }
+    Ok(machines)
 }
 
 /// Converts the result of a step that returns no value.

@@ -3,13 +3,11 @@
 //! The test sends requests as JSON, which are called *steps*. Each partition is a simulation of its own, so each step
 //! lists them all. The simulator's [`SplitDriver`] does the work in *moves*, each of which advances the split a little.
 
-use std::collections::BTreeMap;
-
-use quorate_sim::{Faults, SimMachine, SplitDriver, SplitError, SplitPace, SplitProgress};
+use quorate_sim::{Faults, SplitDriver, SplitError, SplitPace, SplitProgress};
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{Outcome, Simulation, Simulations, StepResult};
+use super::{Outcome, Simulations, StepResult, machines_of};
 
 #[derive(Debug, Deserialize)]
 pub(super) struct SplitStep {
@@ -45,6 +43,12 @@ impl Simulations<'_> {
     /// between its steps.
     pub(super) fn split(&mut self, first: u64, step: SplitStep) -> StepResult {
         let mut machines = machines_of(&mut self.running, &step.sims)?;
+        // Each existing partition needs a second, empty simulation, which receives half of its data.
+        if machines.is_empty() || !machines.len().is_multiple_of(2) {
+            return Err(Outcome::Problem(
+                "a split needs two simulations for each partition".to_owned(),
+            ));
+        }
         let not_begun = || Outcome::Problem("no split of the service is running".to_owned());
         match step.action {
             SplitRequest::Begin { service, seed } => {
@@ -63,27 +67,6 @@ impl Simulations<'_> {
             }
         }
     }
-}
-
-/// Returns the machines of the simulations with these numbers, in the same order.
-fn machines_of<'a>(
-    running: &'a mut BTreeMap<u64, Simulation>,
-    numbers: &[u64],
-) -> StepResult<Vec<&'a mut SimMachine>> {
-    // Taking the references out of a map lets several simulations be borrowed mutably at once.
-    let mut unused: BTreeMap<&u64, &mut Simulation> = running.iter_mut().collect();
-    let mut machines = Vec::new();
-    for number in numbers {
-        let missing = || Outcome::Problem(format!("simulation {number} is not running"));
-        machines.push(&mut unused.remove(number).ok_or_else(missing)?.machine);
-    }
-    // Each existing partition needs a second, empty simulation, which receives half of its data.
-    if machines.is_empty() || !machines.len().is_multiple_of(2) {
-        return Err(Outcome::Problem(
-            "a split needs two simulations for each partition".to_owned(),
-        ));
-    }
-    Ok(machines)
 }
 
 fn name_of(progress: SplitProgress) -> &'static str {
