@@ -168,6 +168,9 @@ export function mistakes() {
   table("indexed", t.string(), Row).index("byState", Pair, (found) => [found.state, 1]);
   // @ts-expect-error: but they are checked.
   query({ args: { n: t.int() }, returns: Pair, handler: (_cx, { n }) => ["other", n] });
+  // The start value of a `reduce` does not stay a literal.
+  query({ returns: t.array(t.int()), handler: () => [["a"].reduce((sum, { length }) => sum + length, 0)] });
+  query({ returns: t.array(t.i64()), handler: () => [["1"].reduce((sum, text) => sum + BigInt(text), 0n)] });
   // @ts-expect-error: a handler cannot be async.
   command({ async handler() {} });
   // @ts-expect-error: nor can that of a timer.

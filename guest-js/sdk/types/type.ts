@@ -26,12 +26,10 @@ export type Infer<D> = D extends Type<infer T, Presence> ? T : never;
 /**
  * Any value. As the bound of a type parameter, it keeps TypeScript from widening a callback's result: `"open"` stays
  * a literal, and `[name, time]` a tuple. The members look redundant, but each one stops the widening of its own kind.
+ * No type has a literal number or boolean, so these widen, as the start value of a `reduce` must.
  */
 export type Exact =
   | ""
-  | 0
-  | 0n
-  | false
   | []
   | Exact[]
   | { [field: string]: Exact }
