@@ -11,7 +11,7 @@ export { type Capabilities, defineModule, type SessionEnd } from "./module.ts";
 export type { Place } from "./place.ts";
 export { type Requests, requests } from "./requests.ts";
 export { type Owner, ownerOf } from "./split/declarations.ts";
-export type { TotalsMethods, TotalsOption } from "./store/index-totals.ts";
+export type { Group, GroupWithSum, TotalsMethods, TotalsOption } from "./store/index-totals.ts";
 export { type Item, item } from "./store/item.ts";
 export type { Job, JobState, JobTotals } from "./store/job.ts";
 export { type Jobs, jobs } from "./store/jobs.ts";

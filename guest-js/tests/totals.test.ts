@@ -7,7 +7,7 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
-import { Refusal, words } from "quorate";
+import { type GroupWithSum, type Page, Refusal, words } from "quorate";
 import { simulate } from "quorate/test";
 import clinic from "./modules/totals.ts";
 import withoutTotals from "./modules/totals-none.ts";
@@ -21,6 +21,15 @@ async function start(changes: Change[]) {
   const sim = await simulate(clinic, { module: "totals" });
   await sim.call.write({ changes });
   return sim;
+}
+
+function groupsOf(visits: Visit[]): GroupWithSum<number>[] {
+  const groups = new Map<number, GroupWithSum<number>>();
+  for (const { day, cents } of visits) {
+    const { count, sum } = groups.get(day) ?? { count: 0, sum: 0 };
+    groups.set(day, { field: day, count: count + 1, sum: sum + Number(cents) });
+  }
+  return [...groups.values()].sort((one, other) => one.field - other.field);
 }
 
 // Folding turns a text into small letters without accents, such as "Müller" into "muller".
@@ -77,7 +86,7 @@ test("totals have the bytes of the library for Rust", async () => {
   assert.equal(totalOfDay9, `{"count":2,"sum":${2n ** 60n - 5n}}`);
 });
 
-test("totals of ranges equal a scan, and the stored bytes do not depend on the order of writes", async () => {
+test("totals of ranges and groups equal a scan, and the stored bytes do not depend on the order of writes", async () => {
   let seed = 1;
   // Lehmer's generator, so that each run has the same numbers.
   const randomBelow = (bound: number) => {
@@ -103,6 +112,15 @@ test("totals of ranges equal a scan, and the stored bytes do not depend on the o
       const found = [...rows.values()].filter(({ day }) => day >= (gte ?? 0) && day < (lt ?? 600));
       const sum = found.reduce((total, { cents }) => total + cents, 0n);
       assert.deepEqual(await sim.query.totals({ gte, lt }), { count: found.length, sum: `${sum}` });
+      if (range > 5) continue;
+      const groups = [];
+      let after: string | null = null;
+      do {
+        const page: Page<GroupWithSum<number>> = await sim.query.days({ gte, lt, after });
+        groups.push(...page.items);
+        after = page.next;
+      } while (after);
+      assert.deepEqual(groups, groupsOf(found));
     }
   }
   assert.deepEqual(await sim.data(), await (await start([...rows])).data());
@@ -115,6 +133,8 @@ test("a sum beyond the exact numbers is never rounded", async () => {
   const sim = await start([1, 2, 3].map((id) => [id, visit(7, largest)]));
   assert.deepEqual(await sim.query.totals(), { count: 3, sum: `${3n * largest}` });
   await assert.rejects(sim.query.cents({ day: 7 }), /use bigSum/);
+  await assert.rejects(sim.query.days({ after: null }), /use bigGroups/);
+  assert.deepEqual(await sim.query.bigSums(), [`${3n * largest}`]);
   await sim.call.write({ changes: [2, 3].map((id) => [id, visit(7, id === 2 ? -largest : 5n)]) });
   assert.equal(await sim.query.cents({ day: 7 }), 5);
 });
@@ -132,6 +152,14 @@ test("totals without ranges stay exact while rows move between small and wide su
   assert.deepEqual(await pay(1, 2, -3n), ["0", `${largest + 7n}`, "-3"]);
   assert.deepEqual(await pay(2, 1, -9n), ["0", "-2", "-3"]);
   assert.deepEqual(await pay(3, 2, 1n), ["0", "-9", "-2"]);
+});
+
+test("groups need neither ranges nor a sum", async () => {
+  const sim = await start(["ann", "bob", "anna", "ann"].map((name, id) => [id, visit(1, 1n, name)]));
+  assert.deepEqual(await sim.query.names({ prefix: "a" }), [
+    { field: "anna", count: 1 },
+    { field: "ann", count: 2 },
+  ]);
 });
 
 test("missing totals are refused", async () => {

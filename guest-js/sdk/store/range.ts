@@ -26,6 +26,7 @@ import type { Page } from "../types/t.ts";
 import type { Keys } from "./collection.ts";
 import { cursor, DESCENDING, type Entry } from "./cursor.ts";
 import { after, KEY_BYTES_MAX, past, SCAN_KEYS_MAX } from "./store.ts";
+import { TOTALS } from "./totals.ts";
 
 /** A page ends after the entry that reaches this number of bytes, so that it fits into an answer. */
 const PAGE_BYTES = 256 << 10;
@@ -384,5 +385,7 @@ function hasSkippedTooMuch({ skipped, skippedBytes }: PageDraft<unknown>): boole
 
 function skipsTooMany(prefix: Bytes): RangeError {
   const remedy = "use an index whose field begins with what the filter compares";
-  return new RangeError(`the filter of a page of ${prefix.slice(0, -1)} skips too many rows: ${remedy}`);
+  // The prefix of an index's totals has the name of the index second.
+  const name = prefix.split("\0")[prefix.startsWith(TOTALS) ? 1 : 0];
+  return new RangeError(`the filter of a page of ${name} skips too many rows: ${remedy}`);
 }

@@ -50,7 +50,7 @@ type AnyTotals<V> = TotalsOption<V> | undefined;
 
 /** The options of an index, with the option `totals` as its own type `T`. */
 type WithTotals<T> = IndexOptions & {
-  /** Counts the rows for each field, and can sum an amount. The index then has `count`, `sum` and `bigSum`. */
+  /** Counts the rows for each field, and can sum an amount. The index then has `count`, `sum` and `groups`. */
   totals?: T;
 };
 

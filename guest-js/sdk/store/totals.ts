@@ -120,7 +120,7 @@ export class StoredTotals {
   /** The first key after the nodes of each level. */
   private readonly ends: Bytes[];
   /** The prefix of level 0. */
-  private readonly fieldsPrefix: Bytes;
+  readonly fieldsPrefix: Bytes;
 
   constructor(index: string, { hasSum, hasRanges }: { hasSum: boolean; hasRanges: boolean }) {
     this.index = index;
@@ -352,7 +352,7 @@ function contributionOf(value: Bytes): Contribution {
   return (fromJsonAs(SMALL_CONTRIBUTION, value, undefined) ?? fromJson(value)) as Contribution;
 }
 
-function decodeTotal(value: Bytes): Total {
+export function decodeTotal(value: Bytes): Total {
   return (fromJsonAs(SMALL_TOTAL, value, undefined) ?? fromJson(value)) as Total;
 }
 

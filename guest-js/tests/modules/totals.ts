@@ -60,6 +60,24 @@ export default defineModule({
       returns: t.int(),
       handler: (cx, { day }) => visits.byDay.sum(cx, { eq: day }),
     }),
+    days: query({
+      args: { ...DAYS, after: t.string().nullable() },
+      returns: t.page(t.object({ field: t.u32(), count: t.uint(), sum: t.int() })),
+      handler: (cx, { after, ...days }) => visits.byDay.groups(cx, days).page(after, 50),
+    }),
+    bigSums: query({
+      returns: t.array(t.string()),
+      handler: (cx) =>
+        visits.byDay
+          .bigGroups(cx)
+          .map(({ sum }) => `${sum}`)
+          .toArray(),
+    }),
+    names: query({
+      args: { prefix: t.string() },
+      returns: t.array(t.object({ field: t.string(), count: t.uint() })),
+      handler: (cx, { prefix }) => visits.byName.groups(cx, { prefix }).descending().toArray(),
+    }),
     words: query({ args: t.string(), returns: t.array(t.string()), handler: (_, text) => words(text) }),
     countWords: query({
       args: { prefix: t.string() },
