@@ -13,10 +13,12 @@ use std::time::Duration;
 use memory::{ClientConnection, Cluster, Host, ModuleFaults, admin_address, wait_until};
 use quorate_admin_api::{ActivationOutcome, Mode};
 use quorate_core::entry::Operation;
+use quorate_core::limits::Limits;
 use quorate_core::module::ModuleHash;
 use quorate_core::state::{Order, StateView as _, Visit};
 use quorate_core::{keys, query, stored_modules};
 use quorate_engine::Diagnostic;
+use quorate_gateway::genesis::Genesis;
 use quorate_node::modules::{
     ActivatedModule, ActivationRequest, Error, LogLine, ModuleManager, Quorum,
 };
@@ -467,4 +469,34 @@ async fn failed_rollback_changes_no_data_and_tells_the_reason() {
         assert_eq!(counter.count("a").await, success(1, 4));
         cluster.wait_until_equal().await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn sender_of_a_waiting_binary_request_stays_stored() {
+    fn greeter(number: usize) -> Vec<u8> {
+        let text = include_str!("../cluster/greeter.wat").replace("CODEC", "raw");
+        wat::parse_str(text.replace("CONVERTED", &number.to_string())).unwrap()
+    }
+    let cluster = Cluster::start_with(|_, setup| {
+        setup.environment.genesis = Arc::new(Genesis::new(Limits::default(), greeter(0)));
+    })
+    .await;
+    // Module 0 greets this session, which acknowledges nothing.
+    let _session = cluster.create_session().await;
+    let manager = at_leader(&cluster).await;
+    for number in 1..=3 {
+        let uploaded = manager.upload(greeter(number)).await.unwrap();
+        manager.activate(&request(uploaded.hash)).await.unwrap();
+    }
+    // A module stays for five minutes after its upload. So the last upload must evict module 0 or 1.
+    tokio::time::sleep(Duration::from_secs(300)).await;
+    for number in 4..=stored_modules::MODULES_MAX {
+        manager.upload(greeter(number)).await.unwrap();
+    }
+    let view = leader(&cluster).await.group.state().view();
+    let is_stored = |number| {
+        let hash = stored_modules::hash_of(&greeter(number));
+        stored_modules::module(&*view, hash).unwrap().is_some()
+    };
+    assert_eq!([is_stored(0), is_stored(1)], [true, false]);
 }

@@ -25,6 +25,7 @@
 //! | | steps that end by their work; see [`STEPS`] |
 //! | | the leader says which indexes are valid; see [`VALID_INDEXES`] |
 //! | | a module can ask whether a session lives; see [`LIVE_SESSIONS`] |
+//! | | an activation is remembered while a request of its module waits; see [`KEPT_SENDERS`] |
 
 /// Level of release 0.1.0. It differs from the next level in these rules:
 ///
@@ -114,6 +115,9 @@ pub const STEPS: u32 = 9;
 /// - A session stays if the new module fails at it after an upgrade or rollback. The module is then told of it again.
 /// - A reinstall ends each session that has got a request.
 pub const LIVE_SESSIONS: u32 = 9;
+
+/// Level from which an activation is not forgotten while a request that its module has sent is waiting.
+pub const KEPT_SENDERS: u32 = 9;
 
 /// Newest level that this release supports.
 pub const NEWEST: u32 = 9;

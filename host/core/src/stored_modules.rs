@@ -3,12 +3,17 @@
 //! The code of a module is uploaded and stored in *chunks*, with one operation of the log for each. So until an upload
 //! has finished, some chunks of its module are missing.
 
+use std::collections::BTreeMap;
+
+use quorate_protocol::{RequestId, SessionId};
 use sha2::{Digest, Sha256};
 
 use crate::entry::{CHUNK_BYTES_MAX, Operation};
 use crate::keys;
 use crate::module::{ModuleHash, ModuleLimits};
-use crate::records::{self, Activation, ModuleRecord, Record, read};
+use crate::records::{
+    self, Activation, ModuleRecord, OutboxEntry, Record, SessionProfile, SessionProgress, read,
+};
 use crate::state::{Fault, KeyRange, StateView, Visit, is_range_empty};
 
 /// Maximum number of modules that a cluster stores.
@@ -16,7 +21,8 @@ pub const MODULES_MAX: usize = 64;
 /// Maximum total size of the stored modules. [`may_store`] allows more if four modules of the largest allowed size
 /// would not fit.
 pub const MODULES_BYTES_MAX: u64 = 128 << 20;
-/// Number of activations that a cluster remembers. Beyond this, the oldest is deleted.
+/// Number of activations that a cluster remembers. Beyond this, the oldest is deleted, unless a request that its
+/// module has sent is still waiting.
 pub const ACTIVATIONS_MAX: usize = 128;
 /// Maximum number of keys and timers that a reinstallation deletes. A *reinstallation* deletes the data of the active
 /// module, and installs another module. It does all that in one log entry, because commands would have to wait between
@@ -68,6 +74,48 @@ pub fn is_data_empty(state: &dyn StateView) -> Result<bool, Fault> {
 pub fn active_module_at(activations: &[(u64, Activation)], index: u64) -> Option<ModuleHash> {
     let mut newest_first = activations.iter().rev();
     newest_first.find(|(since, _)| *since <= index).map(|(_, activation)| activation.hash)
+}
+
+/// Returns the position in `activations` of the module that sent a request at a replicated time. Returns `None` if its
+/// activation has been forgotten.
+pub fn position_of_sender(activations: &[(u64, Activation)], created_us: u64) -> Option<usize> {
+    // The replicated time grows with each entry.
+    activations.iter().rposition(|(_, activation)| activation.time_us <= created_us)
+}
+
+/// Lists by log index the activations whose modules may have sent a request that is still waiting. Only such a module
+/// can convert its binary request to JSON, so the cluster keeps it.
+///
+/// This reads only the oldest and the newest request of each session, and counts all activations between them.
+pub fn senders_of_waiting_requests(
+    state: &dyn StateView,
+) -> Result<BTreeMap<u64, Activation>, Fault> {
+    let activations = activations(state)?;
+    let position = |session: SessionId, request: RequestId| -> Result<Option<usize>, Fault> {
+        let entry = read::<OutboxEntry>(state, &keys::outbox(session, request))?;
+        Ok(entry.and_then(|entry| position_of_sender(&activations, entry.created_us)))
+    };
+    let mut sessions = Vec::new();
+    records::scan(
+        state,
+        keys::profiles(),
+        keys::session_of_profile,
+        |id, _: SessionProfile, _| {
+            sessions.push(id);
+            Visit::More
+        },
+    )?;
+    let mut senders = BTreeMap::new();
+    for session in sessions {
+        let progress = read::<SessionProgress>(state, &keys::progress(session))?;
+        let Some(progress) = progress.filter(|progress| progress.outbox > 0) else { continue };
+        let Some(newest) = position(session, progress.last_request)? else { continue };
+        let oldest = position(session, progress.first_unacknowledged())?.unwrap_or(0);
+        for (index, activation) in activations.iter().take(newest + 1).skip(oldest) {
+            senders.entry(*index).or_insert_with(|| activation.clone());
+        }
+    }
+    Ok(senders)
 }
 
 /// Returns the last module that was active before the current one, and that differs from it.

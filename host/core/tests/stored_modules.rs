@@ -80,6 +80,25 @@ fn oldest_activations_are_forgotten() {
 }
 
 #[test]
+fn activation_is_remembered_while_a_request_of_its_module_waits() {
+    let mut machine = Machine::in_use();
+    let codes = [Machine::first_module(), Code::new("1.0.1", 1)];
+    machine.apply(chunks(&codes[1]));
+    let known = |machine: &Machine| stored_modules::activations(&*machine.state).unwrap();
+    let sender = known(&machine).remove(0);
+    for n in 0..stored_modules::ACTIVATIONS_MAX + 2 {
+        machine.one(activate(Some(&codes[n % 2]), &codes[(n + 1) % 2]));
+    }
+    assert_eq!(known(&machine)[0], sender);
+    let senders = stored_modules::senders_of_waiting_requests(&*machine.state).unwrap();
+    assert_eq!(Vec::from_iter(senders), [sender]);
+
+    machine.one(acknowledge(1, 1));
+    machine.one(activate(Some(&codes[0]), &codes[1]));
+    assert_eq!(known(&machine).len(), stored_modules::ACTIVATIONS_MAX);
+}
+
+#[test]
 fn reinstallation_deletes_data_timers_and_sessions_with_requests() {
     let mut machine = Machine::in_use();
     machine.apply(vec![create(2), command(2, 1, &[])]);

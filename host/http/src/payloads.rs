@@ -11,6 +11,7 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use quorate_client::ServerRequest;
 use quorate_core::module::{Export, ModuleHash, PayloadKind};
+use quorate_core::records::Activation;
 use quorate_core::{query, stored_modules};
 use quorate_gateway::converter::ConversionError;
 use quorate_protocol::limits::COMMAND_BYTES_MAX;
@@ -249,33 +250,37 @@ impl Cluster {
         let view = self.view_with_newest_module().await;
         let is_json = self.converter.active_module(&view)?.module.manifest.codec == "json";
         drop(view);
-        if is_json && let Ok(json) = serde_json::from_slice::<&RawValue>(payload) {
+        let as_json = serde_json::from_slice::<&RawValue>(payload).ok();
+        let as_json = as_json.map(|json| json.get().replace(['\r', '\n'], " "));
+        if is_json && let Some(json) = as_json {
             // The active module fills in new fields. If it refuses the request, the reader may still know the old form.
             return match decode_at(None).await {
-                Err(ConversionError::Refused(_)) => Ok(json.get().replace(['\r', '\n'], " ")),
+                Err(ConversionError::Refused(_)) => Ok(json),
                 result => result,
             };
         }
         // Binary payloads have no names, so a different module could misread them without any error.
-        decode_at(self.activation_of_sender(session, request.id)?).await
+        match (self.activation_of_sender(session, request.id)?, as_json) {
+            // The cluster keeps only the senders of binary requests.
+            (Some((_, sender)), Some(json)) if sender.manifest.codec == "json" => Ok(json),
+            (sender, _) => decode_at(sender.map(|(index, _)| index)).await,
+        }
     }
 
-    /// Returns the log index at which the module that sent a request became active. Returns `None` if this node has not
+    /// Returns the activation of the module that sent a request, with its log index. Returns `None` if this node has not
     /// applied the request yet, and so no later activation either.
     fn activation_of_sender(
         &self,
         session: SessionId,
         id: RequestId,
-    ) -> Result<Option<u64>, ConversionError> {
+    ) -> Result<Option<(u64, Activation)>, ConversionError> {
         let view = self.state.view();
         let stored = query::outbox(&*view, session, id, 1, usize::MAX)?;
         let Some(stored) = stored.first().filter(|stored| stored.id == id) else { return Ok(None) };
-        // The replicated time grows with each entry.
-        let activations = stored_modules::activations(&*view)?;
-        let sender =
-            activations.iter().rfind(|(_, activation)| activation.time_us <= stored.created_us);
-        // The index 0 precedes all activations, so its module counts as forgotten.
-        Ok(Some(sender.map_or(0, |(index, _)| *index)))
+        let mut activations = stored_modules::activations(&*view)?;
+        // A release before 0.1.5 may have forgotten the activation. The index 0 precedes all that are left.
+        let position = stored_modules::position_of_sender(&activations, stored.created_us);
+        Ok(Some(activations.swap_remove(position.ok_or(ConversionError::Forgotten(0))?)))
     }
 
     /// Describes the active module, as in `counter 1.2.0`.

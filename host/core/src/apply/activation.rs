@@ -143,7 +143,13 @@ impl EntryExecutor<'_> {
     ) -> Result<OperationResult, Fault> {
         let hash = next.hash;
         let known = stored_modules::activations(&self.records)?;
-        let excess = (known.len() + 1).saturating_sub(ACTIVATIONS_MAX);
+        let mut excess = (known.len() + 1).saturating_sub(ACTIVATIONS_MAX);
+        if excess > 0 && self.level >= levels::KEPT_SENDERS {
+            let senders = stored_modules::senders_of_waiting_requests(&self.records)?;
+            // The history has no gaps, so it keeps all activations from the oldest sender on.
+            let unneeded = known.iter().take_while(|(index, _)| !senders.contains_key(index));
+            excess = excess.min(unneeded.count());
+        }
         for (index, _) in &known[..excess] {
             self.records.delete(keys::activation(*index));
             if self.level >= crate::levels::DEPLOYERS {

@@ -204,8 +204,8 @@ impl Error {
         Some(match self {
             Self::NotRunning | Self::Busy => "try again",
             Self::NoRoom => {
-                "only the active module, the previous one and recent uploads are left; a smaller \
-                 module may fit"
+                "only the active module, the previous one, recent uploads and the senders of waiting \
+                 requests are left; a smaller module may fit"
             }
             Self::Unknown(_) => "`quorate module list` shows the stored modules",
             Self::Incomplete(_) => "deploy the file again: only the missing part is sent",

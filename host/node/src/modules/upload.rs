@@ -125,19 +125,30 @@ impl ModuleManager {
                 return Ok(());
             }
             let target = query::migration(&*view)?.map(|migration| migration.next.hash);
+            let activations = stored_modules::activations(&*view)?;
+            drop(view);
+            let senders = self.senders_of_binary_requests().await?;
             stored.retain(|(stored, _)| {
-                let is_needed = *stored == hash || Some(*stored) == target;
+                let is_needed =
+                    *stored == hash || Some(*stored) == target || senders.contains(stored);
                 !is_needed && !self.is_in_use(*stored) && !tried.contains(stored)
             });
-            let oldest = oldest_unused(&stored, &stored_modules::activations(&*view)?);
-            drop(view);
-            let Some(oldest) = oldest else {
+            let Some(oldest) = oldest_unused(&stored, &activations) else {
                 return Err(Error::NoRoom);
             };
             tracing::info!(module = %oldest, "removes a module to make room for another");
             self.remove(oldest).await?;
             tried.insert(oldest);
         }
+    }
+
+    /// Returns the modules without which a waiting request could not be converted to JSON.
+    async fn senders_of_binary_requests(&self) -> Result<Vec<ModuleHash>, Error> {
+        let view = self.deps.state.view();
+        let read = move || stored_modules::senders_of_waiting_requests(&*view);
+        let senders = self.deps.driver.blocking(read).await?;
+        let binary = senders.into_values().filter(|sender| sender.manifest.codec != "json");
+        Ok(binary.map(|sender| sender.hash).collect())
     }
 
     async fn remove(&self, hash: ModuleHash) -> Result<(), Error> {
