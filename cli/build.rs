@@ -136,8 +136,8 @@ const CRATE_PARTS: [&str; 13] = [
     "web/src",
     "web/tsconfig.json",
 ];
-/// This file of a template is not embedded, because `quorate dev --watch` generates it.
-const WEB_CLIENT: &str = "web/src/client.ts";
+/// These files of a template are not embedded, because `quorate dev --watch` generates them.
+const WEB_CLIENT: [&str; 2] = ["web/src/client.ts", "web/src/quorate-runtime.ts"];
 
 fn main() {
     // Not `env!`: the checkout may have moved since this script was compiled.
@@ -324,7 +324,7 @@ impl Embedder<'_> {
         let name_option = format!("name = {name:?},");
         let mut has_name = false;
         let mut entries = String::new();
-        for file in self.files(folder, &[WEB_CLIENT]) {
+        for file in self.files(folder, &WEB_CLIENT) {
             let text = self.read(&format!("{folder}/{file}"));
             has_name |= text.contains(&name_option);
             let text = for_new_project(&text, name, &name_option, &crate_name);

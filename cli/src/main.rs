@@ -4,6 +4,7 @@
 //! `online` runs the async ones.
 
 mod call_args;
+mod client_files;
 mod cluster_choice;
 mod command_line;
 mod commands;

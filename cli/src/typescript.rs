@@ -71,6 +71,9 @@ pub(crate) struct BuiltProject {
     /// Files of the generated clients.
     #[serde(default)]
     pub(crate) clients: Vec<PathBuf>,
+    /// True if a new client imports its runtime from a file of its own.
+    #[serde(default, rename = "separateRuntime")]
+    pub(crate) has_separate_runtime: bool,
     /// The project's worker: a program that `quorate dev --watch` runs beside the cluster.
     pub(crate) worker: Option<PathBuf>,
     /// Modules that only the tests use.

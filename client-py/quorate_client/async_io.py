@@ -162,7 +162,8 @@ async def _async_session_requests(
                     # The path is empty, because `command` includes its name.
                     await _batched_exchange(link.command_call("", command, None))
                     command = None
-                async for event in _AsyncEvents(link, response, _EventParser(_read_session_event)):
+                parser = _EventParser(lambda event: _read_session_event(link.types, event))
+                async for event in _AsyncEvents(link, response, parser):
                     has_brought_event = True
                     if event.is_readable(link.note_handled):
                         yield event.request

@@ -219,7 +219,8 @@ def _session_requests(
                     # The path is empty, because `command` includes its name.
                     _exchange(link.command_call("", command, None))
                     command = None
-                for event in _read_events(link, response, _EventParser(_read_session_event)):
+                parser = _EventParser(lambda event: _read_session_event(link.types, event))
+                for event in _read_events(link, response, parser):
                     has_brought_event = True
                     if event.is_readable(link.note_handled):
                         yield event.request

@@ -267,7 +267,7 @@ class _Call:
             self._last_reason = "the token was refused"
             return 0.0
 
-        refusal = _read_refusal(status, reply.body)
+        refusal = _read_refusal(self.link.types, status, reply.body)
         self._last_request_id = refusal.request_id or self._last_request_id
         self._note_possible_effect(refusal)
         # Do not repeat a call after `disk-full`. That would hold up later commands, which may free space.

@@ -49,6 +49,7 @@ from .deadline import _async_deadline, _Deadline
 from .errors import QuorateError
 from .link import _Link, _Token
 from .live import _LiveQuery
+from .module_types import _ModuleTypes
 from .partitions import _hash_of_key, _Partition, _PartitionUrls, _urls_by_place
 from .routes import _Route
 from .scopes import _Scope
@@ -68,6 +69,9 @@ _AsyncAsk = abc.Callable[[_Part], abc.Awaitable[_Answer]]
 
 class _Client:
     """The parts that the blocking client and the client for asyncio share."""
+
+    #: The generated code sets this.
+    _types = _ModuleTypes()
 
     def __init__(
         self,
@@ -100,7 +104,7 @@ class _Client:
             tls = _TlsContext.trusting(ca, server_name)
         given_partitions = []
         for place, node_urls in urls_by_place.items():
-            link = _Link(node_urls, token, timeout, tls)
+            link = _Link(self._types, node_urls, token, timeout, tls)
             link.place = place
             link.is_ordered = ordered
             given_partitions.append(_Partition(link, place, partition_urls))
@@ -211,13 +215,13 @@ class Quorate(_Client, Generic[_Command, _Request]):
         applied = "unknown" if key else "no"
         route = _Route(self._scope, "command", path, content, applied)
         call = _at_partition_of_user(route, route.command_call(path, content, key))
-        return _parse_result(_exchange(call), "response" + path, returns)
+        return _parse_result(call.link.types, _exchange(call), "response" + path, returns)
 
     def _ask(self, path: str, content: object, returns: str | None) -> Any:
         """Answers a query."""
         route = _Route(self._scope, "query", path, content)
         call = _at_partition_of_user(route, route.query_call(path, content))
-        return _parse_result(_exchange(call), "answer" + path, returns)
+        return _parse_result(call.link.types, _exchange(call), "answer" + path, returns)
 
     def _live(self, path: str, content: object, returns: str | None) -> _Live[Any]:
         """Answers a query now, and again whenever the answer changes."""
@@ -306,7 +310,8 @@ class _AsyncQuorate(_Client, Generic[_Command, _Request]):
         if route.needs_user or not line.is_empty:
             await line.wait(_async_ask_for_token(call))
             call = route.choose_again(call)
-        return _parse_result(await _batched_exchange(call), "response" + path, returns)
+        result = await _batched_exchange(call)
+        return _parse_result(call.link.types, result, "response" + path, returns)
 
     async def _ask(self, path: str, content: object, returns: str | None) -> Any:
         """Answers a query."""
@@ -315,7 +320,8 @@ class _AsyncQuorate(_Client, Generic[_Command, _Request]):
         if route.needs_user:
             await _async_ask_for_token(call)
             call = route.choose_again(call)
-        return _parse_result(await _batched_exchange(call), "answer" + path, returns)
+        result = await _batched_exchange(call)
+        return _parse_result(call.link.types, result, "answer" + path, returns)
 
     def _live(self, path: str, content: object, returns: str | None) -> _AsyncLive[Any]:
         """Answers a query now, and again whenever the answer changes."""

@@ -15,7 +15,8 @@ import typing as _typing
 from collections import abc
 from typing import Any, cast
 
-from .shapes import _SHAPES, _decode
+from .module_types import _ModuleTypes
+from .shapes import _decode
 
 #: Is appended to a message if the client may be out of date.
 ADVICE = "; if the module has changed, run `quorate generate` again"
@@ -68,11 +69,7 @@ class _OverdueError(OSError):
     """Ends an attempt whose node has been silent for too long. Its request keeps running."""
 
 
-#: The classes of the module's named errors, by code. The generated code fills this table.
-_ERRORS: dict[int, Any] = {}
-
-
-def _error_of(problem: dict[str, Any]) -> QuorateError:
+def _error_of(types: _ModuleTypes, problem: dict[str, Any]) -> QuorateError:
     """Returns the error for a node's problem. A named error of the module has its own class."""
     slug = str(problem.get("type")).removeprefix(_PROBLEM_PREFIX)
     may_be_outdated_client = slug == "invalid-payload" or slug.startswith("unknown-")
@@ -81,7 +78,7 @@ def _error_of(problem: dict[str, Any]) -> QuorateError:
     applied = problem.get("applied", "unknown")
     # Only the module's own errors keep their code. A pause is not the module's verdict on the call.
     code = None if slug == "paused" else problem.get("code")
-    if code not in _ERRORS:
+    if code is None or code not in types.errors:
         error = QuorateError(slug, message, applied, code)
         error.request_id = problem.get("request")
         if code == _MOVED and applied == "no":
@@ -90,10 +87,11 @@ def _error_of(problem: dict[str, Any]) -> QuorateError:
             f"{new['partition']} of {new['count']}": new["http"] for new in problem.get("splits", [])
         }
         return error
-    named = _ERRORS[code](slug, message, applied, code)
+    named = types.errors[code](slug, message, applied, code)
     named.request_id = problem.get("request")
-    # `_SHAPES` has the types of the error's fields. Old nodes send no fields.
-    named.fields = _decode(problem.get("fields", {}), _SHAPES.get(f"error/{code}", "any"))
+    # Old nodes send no fields.
+    fields = problem.get("fields", {})
+    named.fields = _decode(types, fields, types.shapes.get(f"error/{code}", "any"))
     return cast("QuorateError", named)
 
 
@@ -113,7 +111,7 @@ class _Refusal(_typing.NamedTuple):
     request_id: str | None = None
 
 
-def _read_refusal(status: int, body: bytes) -> _Refusal:
+def _read_refusal(types: _ModuleTypes, status: int, body: bytes) -> _Refusal:
     """Reads a response that is not a success.
 
     If the response tells the final outcome of the command, raises it as a `QuorateError`.
@@ -126,7 +124,7 @@ def _read_refusal(status: int, body: bytes) -> _Refusal:
         message = f"status {status}: {text}"
         return _Refusal(slug, message, had_no_effect=is_too_large, is_of_node=False, split_off={})
 
-    error = _error_of(problem)
+    error = _error_of(types, problem)
     # Only the module's own errors have a code.
     is_refused = error.type in _FINAL_REFUSALS or error.code is not None
     if error.applied == "yes" or (error.applied == "no" and is_refused):

@@ -24,6 +24,7 @@ from .blocking_io import _close_in_process
 from .call import _PATIENCE, _STREAM_PATH, _Call
 from .deadline import _Deadline
 from .errors import QuorateError
+from .module_types import _ModuleTypes
 from .partitions import _Partition
 from .shapes import ABSENT, _encode_payload
 from .streams import SILENCE_MAX
@@ -52,8 +53,14 @@ class _Link:
     """The nodes of a cluster, and a session with it."""
 
     def __init__(
-        self, urls: list[str], token: _Token, timeout: float, tls: _TlsContext | None
+        self,
+        types: _ModuleTypes,
+        urls: list[str],
+        token: _Token,
+        timeout: float,
+        tls: _TlsContext | None,
     ) -> None:
+        self.types = types
         self.urls = urls
         #: The partition to which the session belongs, such as "2 of 4".
         self.place = ""
@@ -107,7 +114,7 @@ class _Link:
 
     def fork(self, capabilities: dict[str, str]) -> _Link:
         """Returns a link to the same nodes, for a new session. `{}` keeps the capabilities."""
-        link = _Link(self.urls, self.token, self.timeout, self.tls)
+        link = _Link(self.types, self.urls, self.token, self.timeout, self.tls)
         pairs = [f"{name}={value}" for name, value in capabilities.items()]
         link.capabilities = ", ".join(pairs) or self.capabilities
         link.place = self.place
@@ -118,7 +125,7 @@ class _Link:
 
     def to_new_partition(self, urls: list[str], place: str) -> _Link:
         """Returns a link with the same options, to a cluster that was split off this one."""
-        link = _Link(urls, self.token, self.timeout, self.tls)
+        link = _Link(self.types, urls, self.token, self.timeout, self.tls)
         link.place = place
         link.source = self
         link.is_ordered = self.is_ordered
@@ -142,7 +149,8 @@ class _Link:
 
     def command_call(self, path: str, content: object, key: str | None) -> _Call:
         """`path` is "/NAME", or empty if `content` is the whole command."""
-        call = _Call(self, "/v1/call" + path, _encode_payload(content, "command" + path), {})
+        payload = _encode_payload(self.types, content, "command" + path)
+        call = _Call(self, "/v1/call" + path, payload, {})
         call.is_command = True
         if key:
             call.key = key
@@ -154,7 +162,8 @@ class _Link:
         return call
 
     def query_call(self, path: str, content: object) -> _Call:
-        return _Call(self, "/v1/query" + path, _encode_payload(content, "query" + path), {})
+        payload = _encode_payload(self.types, content, "query" + path)
+        return _Call(self, "/v1/query" + path, payload, {})
 
     def stream_call(self) -> _Call:
         """Returns the call that opens a stream. The first stream creates the session."""

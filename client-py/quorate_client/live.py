@@ -31,6 +31,7 @@ from typing import Any
 
 from .call import _LIVE_PATH, _Call
 from .errors import QuorateError, _error_of
+from .module_types import _ModuleTypes
 from .routes import _Route
 from .shapes import ABSENT, _decode_result, _encode_payload, _parse
 from .streams import SILENCE_MAX, _ServerEvent
@@ -65,7 +66,7 @@ class _LiveQuery:
         self._call: _Call | None = None
         #: True if the next stream is the first at a different partition.
         self._has_moved = False
-        self._query = _whole_query(path, content)
+        self._query = _whole_query(self.link.types, path, content)
         #: Names the type of the answers, by which they are decoded (`shapes.py`).
         self._shape_name = "answer" + path
         #: If set, each answer arrives as `{returns: value}`, and the program gets only the value.
@@ -107,7 +108,7 @@ class _LiveQuery:
             self._check_waiting_time()
             return []
         if event.get(b"event") == b"end":
-            raise _error_of_end(_parse(event[b"data"]))
+            raise _error_of_end(self.link.types, _parse(event[b"data"]))
         # Only events without a type have answers. A later release may add further types.
         if b"event" in event:
             return []
@@ -165,9 +166,9 @@ class _LiveQuery:
     def _read_result(self, result: dict[str, Any]) -> Any:
         """Returns an answer or a `QuorateError`. After such an error, the stream continues."""
         if "problem" in result:
-            return _error_of(result["problem"])
+            return _error_of(self.link.types, result["problem"])
         try:
-            return _decode_result(result["answer"], self._shape_name, self._returns)
+            return _decode_result(self.link.types, result["answer"], self._shape_name, self._returns)
         except QuorateError as error:
             return error
 
@@ -212,23 +213,23 @@ class _LiveQuery:
         return _random.uniform(0.0, limit)
 
 
-def _whole_query(path: str, content: object) -> object:
+def _whole_query(types: _ModuleTypes, path: str, content: object) -> object:
     """Returns a query together with its name: `"name"` or `{"name": content}`."""
-    content = _encode_payload(content, "query" + path)
+    content = _encode_payload(types, content, "query" + path)
     if not path:
         return content
     name = urllib.parse.unquote(path[1:])
     return name if content is ABSENT else {name: content}
 
 
-def _error_of_end(problem: dict[str, Any]) -> Exception:
+def _error_of_end(types: _ModuleTypes, problem: dict[str, Any]) -> Exception:
     """Reads the event with which a node ends a stream. Its data is an error in RFC 9457 format."""
     has_token_expired = problem["status"] == 401
     is_fault_of_node = problem["status"] >= 500
     # The next stream asks for a fresh token and goes to the next node, so it may succeed.
     if has_token_expired or is_fault_of_node:
         return _LeaveStreamError()
-    return _error_of(problem)
+    return _error_of(types, problem)
 
 
 def _is_likely_to_pass(error: QuorateError) -> bool:

@@ -26,9 +26,6 @@ from .scopes import _Scope
 from .shapes import _encode_payload
 from .tokens import _user_of
 
-#: Says where each function has its partition key. For example, `"command/pay": ["order", "id"]` means
-#: the field `id` of the argument `order`. The string "user" instead of a list means the user's id.
-_KEY_PATHS: dict[str, list[str] | str] = {}
 #: The module's error code for a key of a different partition.
 _WRONG_PARTITION = 0xFFFF000E
 #: Each split adds at most one forward to the way of a call. More than this means a cycle.
@@ -54,7 +51,7 @@ class _Route:
         self.scope = scope
         self._name = _function_name(path, content)
         #: `None` for a function without a key.
-        self._key_path = _KEY_PATHS.get(f"{kind}/{self._name}")
+        self._key_path = scope.types.key_paths.get(f"{kind}/{self._name}")
         #: The argument at `_key_path`. It is checked only if the client has several partitions.
         self._key: Any = self._find_key(kind, path, content)
         #: The partition that was chosen last.
@@ -68,7 +65,7 @@ class _Route:
         if not isinstance(self._key_path, list):
             return None
         # A key such as a date is hashed in the form that it has in JSON.
-        value: object = _encode_payload(content, kind + path)
+        value: object = _encode_payload(self.scope.types, content, kind + path)
         path_in_content = self._key_path if path else [self._name, *self._key_path]
         for field in path_in_content:
             value = value.get(field) if isinstance(value, dict) else None

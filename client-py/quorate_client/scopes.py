@@ -15,6 +15,7 @@ import builtins as _builtins
 
 from .errors import QuorateError
 from .link import _Link
+from .module_types import _ModuleTypes
 from .partitions import _Partition
 
 
@@ -34,6 +35,10 @@ class _Scope:
         self._session_link = session_link
         #: For the result of `partition_of(key)`: the hash of the key, which selects the partition.
         self.key_hash = key_hash
+
+    @property
+    def types(self) -> _ModuleTypes:
+        return self._roots[0].link.types
 
     @property
     def needs_key(self) -> bool:

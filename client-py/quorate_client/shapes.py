@@ -4,7 +4,7 @@
 # small description of the type that the module declares for it. A shape is one of these:
 #
 # - "any", "null", "boolean", "string", "float", "integer", "wide" (may exceed 2^53) or "date"
-# - ["constant", STRING], or ["named", KEY] for an entry of `_SHAPES`
+# - ["constant", STRING], or ["named", KEY] for an entry of `_ModuleTypes.shapes`
 # - ["list", SHAPE], ["tuple", SHAPES] or ["union", SHAPES]
 # - ["object", FIELDS], or ["object", FIELDS, SHAPE] if it can have other keys. Each field is
 #   [NAME, SHAPE, IS_REQUIRED].
@@ -18,12 +18,10 @@ from typing import Any
 
 from .dates import _date_of, _micros_of
 from .errors import ADVICE, QuorateError
+from .module_types import _ModuleTypes
 
 #: The content of a function without arguments, and the default of a field that is not given.
 ABSENT: Any = object()
-#: The shapes of the module, by keys such as "command/set". The generator fills this table only if
-#: the module has tuples or dates.
-_SHAPES: dict[str, Any] = {}
 #: The types of Python that each simple shape allows.
 _SCALAR_TYPES: dict[str, tuple[type, ...]] = {
     "null": (type(None),),
@@ -43,18 +41,18 @@ def _parse(text: bytes) -> Any:
         raise QuorateError("http", f"the response is not JSON: {text!r}", "unknown") from None
 
 
-def _parse_result(text: bytes, shape_name: str, returns: str | None) -> Any:
-    return _decode_result(_parse(text), shape_name, returns)
+def _parse_result(types: _ModuleTypes, text: bytes, shape_name: str, returns: str | None) -> Any:
+    return _decode_result(types, _parse(text), shape_name, returns)
 
 
-def _decode_result(value: Any, shape_name: str, returns: str | None) -> Any:
+def _decode_result(types: _ModuleTypes, value: Any, shape_name: str, returns: str | None) -> Any:
     """Converts a received value, and unwraps it from the variant `returns` if that is given.
 
     `shape_name` is a key such as "response/set". If that function has no shape of its own, the shape
     of all responses is used.
     """
     kind, _, _ = shape_name.partition("/")
-    result = _decode(value, _SHAPES.get(shape_name) or _SHAPES.get(kind, "any"))
+    result = _decode(types, value, types.shapes.get(shape_name) or types.shapes.get(kind, "any"))
     if returns is None:
         return result
     # The module's results form one enum, and `returns` names the variant that this function must
@@ -67,55 +65,55 @@ def _decode_result(value: Any, shape_name: str, returns: str | None) -> Any:
     raise QuorateError("other-module", message, "yes")
 
 
-def _decode(value: Any, shape: Any) -> Any:
+def _decode(types: _ModuleTypes, value: Any, shape: Any) -> Any:
     """Turns the values that the module declares as tuples or timestamps into tuples and dates."""
-    shape = _select_shape(value, shape)
+    shape = _select_shape(types, value, shape)
     if shape == "date" and isinstance(value, int):
         return _date_of(value)
     if isinstance(shape, str):
         return value
     if isinstance(value, dict):
-        return {name: _decode(field, _inner_shape(shape, name)) for name, field in value.items()}
+        return {key: _decode(types, item, _inner_shape(shape, key)) for key, item in value.items()}
     if isinstance(value, list):
-        items = [_decode(item, _inner_shape(shape, index)) for index, item in enumerate(value)]
+        items = [_decode(types, item, _inner_shape(shape, index)) for index, item in enumerate(value)]
         return tuple(items) if shape[0] == "tuple" else items
     return value
 
 
-def _encode_payload(content: Any, shape_name: str) -> Any:
+def _encode_payload(types: _ModuleTypes, content: Any, shape_name: str) -> Any:
     """Returns the content of a command or query with its dates as numbers."""
     if content is ABSENT:
         return content
-    return _encode(content, _SHAPES.get(shape_name, "any"))
+    return _encode(types, content, types.shapes.get(shape_name, "any"))
 
 
-def _encode(value: Any, shape: Any) -> Any:
-    shape = _select_shape(value, shape)
+def _encode(types: _ModuleTypes, value: Any, shape: Any) -> Any:
+    shape = _select_shape(types, value, shape)
     if shape == "date":
         return _micros_of(value)
     if isinstance(shape, str):
         return value
     if isinstance(value, dict):
-        return {name: _encode(field, _inner_shape(shape, name)) for name, field in value.items()}
+        return {key: _encode(types, item, _inner_shape(shape, key)) for key, item in value.items()}
     if isinstance(value, (list, tuple)):
-        return [_encode(item, _inner_shape(shape, index)) for index, item in enumerate(value)]
+        return [_encode(types, item, _inner_shape(shape, index)) for index, item in enumerate(value)]
     return value
 
 
-def _select_shape(value: Any, shape: Any) -> Any:
+def _select_shape(types: _ModuleTypes, value: Any, shape: Any) -> Any:
     """Follows names, and picks the variant of a union that describes `value` best."""
     if isinstance(shape, str):
         return shape
     if shape[0] == "named":
-        return _select_shape(value, _SHAPES[shape[1]])
+        return _select_shape(types, value, types.shapes[shape[1]])
     if shape[0] != "union":
         return shape
     _, variants = shape
     # Prefer a variant that knows all fields of the value. Otherwise allow unknown fields.
     for is_strict in (True, False):
         for variant in variants:
-            if _fits(value, variant, is_strict=is_strict):
-                return _select_shape(value, variant)
+            if _fits(types, value, variant, is_strict=is_strict):
+                return _select_shape(types, value, variant)
     return "any"
 
 
@@ -141,7 +139,7 @@ def _has_other_keys(object_shape: Any) -> bool:
     return len(object_shape) > 2
 
 
-def _fits(value: Any, shape: Any, *, is_strict: bool) -> bool:
+def _fits(types: _ModuleTypes, value: Any, shape: Any, *, is_strict: bool) -> bool:
     """Tells if `value` has the shape. Unless `is_strict`, it may also have unknown fields."""
     if shape == "any":
         return True
@@ -155,24 +153,24 @@ def _fits(value: Any, shape: Any, *, is_strict: bool) -> bool:
     if kind == "constant":
         return bool(value == shape[1])
     if kind == "named":
-        return _fits(value, _SHAPES[shape[1]], is_strict=is_strict)
+        return _fits(types, value, types.shapes[shape[1]], is_strict=is_strict)
     if kind == "union":
-        return any(_fits(value, variant, is_strict=is_strict) for variant in shape[1])
+        return any(_fits(types, value, variant, is_strict=is_strict) for variant in shape[1])
     if kind == "object":
-        return isinstance(value, dict) and _fits_object(value, shape, is_strict=is_strict)
-    return isinstance(value, (list, tuple)) and _fits_items(value, shape, is_strict=is_strict)
+        return isinstance(value, dict) and _fits_object(types, value, shape, is_strict=is_strict)
+    return isinstance(value, (list, tuple)) and _fits_items(types, value, shape, is_strict=is_strict)
 
 
-def _fits_items(items: abc.Sequence[Any], shape: Any, *, is_strict: bool) -> bool:
+def _fits_items(types: _ModuleTypes, items: abc.Sequence[Any], shape: Any, *, is_strict: bool) -> bool:
     if shape[0] == "tuple" and len(items) != len(shape[1]):
         return False
     return all(
-        _fits(item, _inner_shape(shape, index), is_strict=is_strict)
+        _fits(types, item, _inner_shape(shape, index), is_strict=is_strict)
         for index, item in enumerate(items)
     )
 
 
-def _fits_object(value: dict[str, Any], shape: Any, *, is_strict: bool) -> bool:
+def _fits_object(types: _ModuleTypes, value: dict[str, Any], shape: Any, *, is_strict: bool) -> bool:
     fields = shape[1]
     if any(is_required and name not in value for name, _, is_required in fields):
         return False
@@ -183,7 +181,7 @@ def _fits_object(value: dict[str, Any], shape: Any, *, is_strict: bool) -> bool:
     if unknown_keys and is_strict and not _has_other_keys(shape):
         return False
     return all(
-        _fits(value[key], _inner_shape(shape, key), is_strict=is_strict)
+        _fits(types, value[key], _inner_shape(shape, key), is_strict=is_strict)
         for key in known_keys + unknown_keys
     )
 

@@ -11,6 +11,7 @@ from collections import abc
 from typing import Any, Generic, TypeVar
 
 from .errors import ADVICE, QuorateError
+from .module_types import _ModuleTypes
 from .shapes import _parse_result
 
 _Result = TypeVar("_Result")
@@ -22,9 +23,6 @@ _ServerEvent = dict[bytes, bytes]
 SILENCE_MAX = 15.0
 #: Maximum number of bytes that are read from a connection at once.
 _CHUNK_BYTES_MAX = 1 << 16
-#: The kinds of requests that this client knows, under the name of the field that has the kind. The name is
-#: empty for the forms `"kind"` and `{kind: content}`. The generator fills this table if requests are an enum.
-_REQUEST_KINDS: dict[str, list[str]] = {}
 
 
 class _SessionEvent(_typing.NamedTuple):
@@ -47,7 +45,7 @@ class _SessionEvent(_typing.NamedTuple):
         return False
 
 
-def _read_session_event(event: _ServerEvent) -> list[_SessionEvent]:
+def _read_session_event(types: _ModuleTypes, event: _ServerEvent) -> list[_SessionEvent]:
     """Returns the request in an event of a session's stream, or nothing for a comment."""
     if not event:
         return []
@@ -56,12 +54,12 @@ def _read_session_event(event: _ServerEvent) -> list[_SessionEvent]:
     if event.get(b"event") == b"error":
         error = QuorateError("no-json", event[b"data"].decode(), "unknown")
         return [_SessionEvent(event_id, None, error)]
-    request = _parse_result(event[b"data"], "request", None)
-    return [_SessionEvent(event_id, request, _unknown_kind_error(request))]
+    request = _parse_result(types, event[b"data"], "request", None)
+    return [_SessionEvent(event_id, request, _unknown_kind_error(types, request))]
 
 
-def _unknown_kind_error(request: object) -> QuorateError | None:
-    for field, known in _REQUEST_KINDS.items():
+def _unknown_kind_error(types: _ModuleTypes, request: object) -> QuorateError | None:
+    for field, known in types.request_kinds.items():
         names = list(request) if isinstance(request, dict) else [request]
         # The requests of the library, such as typed jobs, are not part of the module's type.
         is_of_library = any(str(name).startswith("quorate.") for name in names)

@@ -228,7 +228,8 @@ class _JobWorker:
         If the handler exits or is cancelled, this raises an ordinary `Exception`. So only the attempt
         fails, and the worker continues.
         """
-        payload = _decode_result(raw_payload, f"job/{self.name}", None)
+        types = self._partitions[0].link.types
+        payload = _decode_result(types, raw_payload, f"job/{self.name}", None)
 
         async def call_handler() -> object:
             try:

@@ -21,6 +21,7 @@ import {
   silenceFailure,
 } from "./errors.ts";
 import type { ClusterLink } from "./link.ts";
+import type { ModuleTypes } from "./module-types.ts";
 import { growingPatience, PATIENCE } from "./retries.ts";
 import { SILENCE_MAX } from "./streams.ts";
 import type { CallExchange, ResponseHead } from "./transport.ts";
@@ -210,7 +211,13 @@ class CallRequest {
 
   private async sendSingle(call: QueuedCall): Promise<void> {
     const head = await this.post(call.path, call.key, call.body);
-    if (!head.ok) throw readErrorResponse(head.status, this.unread, head.header("retry-after"));
+    if (!head.ok)
+      throw readErrorResponse(
+        this.owner.link.types,
+        head.status,
+        this.unread,
+        head.header("retry-after"),
+      );
     this.deliver(call, { text: this.unread, index: Number(head.header("quorate-index")) });
   }
 
@@ -226,7 +233,7 @@ class CallRequest {
       return;
     }
 
-    const failure = readErrorResponse(status, this.unread, head.header("retry-after"));
+    const failure = readErrorResponse(link.types, status, this.unread, head.header("retry-after"));
     if (this.wouldFailUnbatched(status)) throw failure;
     // The node is too old for batches, or a proxy lacks their path. No call has run, and the next
     // attempts at this node send each call on its own.
@@ -273,7 +280,7 @@ class CallRequest {
     // The result reaches up to the closing brace of the line.
     const text = line.slice(head.length, -1);
     if (status === 200) this.deliver(call, { text, index: Number(index) });
-    else this.deliver(call, { error: errorOfLine(status, text) });
+    else this.deliver(call, { error: errorOfLine(this.owner.link.types, status, text) });
   }
 }
 
@@ -281,9 +288,9 @@ class CallRequest {
  * Returns the error in one line of a batch's response. If its fields cannot be decoded, returns that
  * failure instead of throwing it, so that the other calls of the batch are not affected.
  */
-function errorOfLine(status: number, text: string): unknown {
+function errorOfLine(types: ModuleTypes, status: number, text: string): unknown {
   try {
-    return readErrorResponse(status, text);
+    return readErrorResponse(types, status, text);
   } catch (error) {
     return error;
   }

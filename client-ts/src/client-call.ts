@@ -16,6 +16,7 @@ import type { Options } from "./client.ts";
 import { CallContext } from "./contexts.ts";
 import { AttemptFailure, QuorateError } from "./errors.ts";
 import type { ClusterLink } from "./link.ts";
+import type { ModuleTypes } from "./module-types.ts";
 import type { PartitionClient } from "./partitions.ts";
 import { randomDigits, sleep } from "./platform.ts";
 import { CallRetries, TIMEOUT } from "./retries.ts";
@@ -57,6 +58,7 @@ class ClientCall {
   /** `/NAME`, or empty if the body is the whole command or query. */
   private readonly functionPath: string;
   private readonly options: LinkOptions;
+  private readonly types: ModuleTypes;
   private readonly tokenCheck: TokenCheck | undefined;
   private attempts = 0;
   private reservedTurns: Map<ClusterLink, QueuedCall> | undefined;
@@ -67,7 +69,7 @@ class ClientCall {
     functionPath: string,
     content: unknown,
     options: LinkOptions,
-    tokens: ClientTokens,
+    { tokens, types }: { tokens: ClientTokens; types: ModuleTypes },
   ) {
     const { timeout = TIMEOUT } = options;
     const applied = appliedAtFirst(kind, options);
@@ -75,8 +77,12 @@ class ClientCall {
     this.kind = kind;
     this.functionPath = functionPath;
     this.options = options;
+    this.types = types;
     this.deadline = Date.now() + timeout;
-    this.body = content === undefined ? "" : encode(content, shapeOf(kind + functionPath), applied);
+    this.body =
+      content === undefined
+        ? ""
+        : encode(types, content, shapeOf(types, kind + functionPath), applied);
     if (options.signal?.aborted)
       throw new QuorateError("aborted", "the call was cancelled", applied);
     if (this.body.length > BODY_BYTES_MAX) {
@@ -178,7 +184,7 @@ class ClientCall {
 
   private readResult(text: string): unknown {
     const resultKind = this.kind === "command" ? "response" : "answer";
-    return decode(parse(text), resultShape(resultKind, this.functionPath));
+    return decode(this.types, parse(text), resultShape(this.types, resultKind, this.functionPath));
   }
 
   /** Repeats the call in one queue until it has an outcome, and returns the JSON of its result. */

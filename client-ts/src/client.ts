@@ -22,6 +22,7 @@ import type { QuorateDeadline } from "./deadline.ts";
 import { QuorateError } from "./errors.ts";
 import { LiveSubscription } from "./live.ts";
 import { RoutedSubscription } from "./live-routing.ts";
+import { type ModuleTypes, NO_TYPES } from "./module-types.ts";
 import {
   hashOfKey,
   type PartitionClient,
@@ -139,6 +140,8 @@ type ClientClass<T> = new (urls: string[]) => T;
 
 /** Calls a module through any node of its cluster. */
 export class Quorate<C, N> {
+  /** The generated code sets this. */
+  static $types: ModuleTypes | undefined;
   // The `$` avoids clashes with a module's methods.
   private readonly $scope: PartitionScope;
 
@@ -147,7 +150,8 @@ export class Quorate<C, N> {
    * partitions, it is `{ partitions: [...] }`.
    */
   constructor(urls: string | string[] | QuoratePartitions, options: QuorateClientOptions = {}) {
-    this.$scope = new PartitionScope(partitionClients(urls, options));
+    const types = new.target.$types ?? NO_TYPES;
+    this.$scope = new PartitionScope(partitionClients(urls, options, types));
   }
 
   /**
@@ -226,7 +230,13 @@ export class Quorate<C, N> {
       await handler(payload, job);
     };
     const partitions = this.$scope.partitions();
-    const worker = new JobWorker(partitions, name, hasResult ? handler : withoutResult, options);
+    const worker = new JobWorker(
+      this.$scope.types,
+      partitions,
+      name,
+      hasResult ? handler : withoutResult,
+      options,
+    );
     return options.signal ? worker.run(options.signal) : workUntilSignal(worker);
   }
 
@@ -237,12 +247,13 @@ export class Quorate<C, N> {
     returns: string | undefined,
     options: QuorateLiveOptions = {},
   ): QuorateLiveQuery<T> {
-    const query = wholeQuery(path, content);
-    const shape = resultShape("answer", path);
-    const read = (answer: unknown) => variantOf(decode(answer, shape), returns);
+    const { types } = this.$scope;
+    const query = wholeQuery(types, path, content);
+    const shape = resultShape(types, "answer", path);
+    const read = (answer: unknown) => variantOf(decode(types, answer, shape), returns);
     const scope = CallContext.current(this.$scope.tokens).liveScope(this.$scope);
     const route = this.$route(scope, "query", path, content);
-    return new RoutedSubscription(new LiveSubscription(query, read, options), route).loop();
+    return new RoutedSubscription(new LiveSubscription(types, query, read, options), route).loop();
   }
 
   /** Returns a client for one partition, with the connections of this client. */
@@ -266,7 +277,8 @@ export class Quorate<C, N> {
     key: string | number | bigint,
   ): T {
     // `encode` throws for a `number` that may have been rounded.
-    const exactKey = typeof key === "number" ? encode(key, "integer", "no") : key;
+    const exactKey =
+      typeof key === "number" ? encode(this.$scope.types, key, "integer", "no") : key;
     if (typeof exactKey !== "string" && typeof exactKey !== "bigint") {
       throw new TypeError("a key is a string or an integer");
     }
@@ -304,7 +316,7 @@ export class Quorate<C, N> {
     path: string,
     content: unknown,
   ): CallRoute {
-    const route = new CallRoute(scope, keyOfCall(kind, path, content, "no"));
+    const route = new CallRoute(scope, keyOfCall(scope.types, kind, path, content, "no"));
     // Choose once now, only to fail early. `undefined` leaves out the user's token, which is not needed.
     route.choose(undefined, "no");
     return route;
@@ -338,8 +350,11 @@ function markMethods(client: object, scope: PartitionScope): void {
 }
 
 /** Returns the JSON of a query together with its name: `"name"` or `{"name":content}`. */
-function wholeQuery(path: string, content: unknown): string {
-  const body = content === undefined ? undefined : encode(content, shapeOf(`query${path}`), "no");
+function wholeQuery(types: ModuleTypes, path: string, content: unknown): string {
+  const body =
+    content === undefined
+      ? undefined
+      : encode(types, content, shapeOf(types, `query${path}`), "no");
   if (path === "") return body ?? "null";
   const name = JSON.stringify(decodeURIComponent(path.slice(1)));
   return body === undefined ? name : `{${name}:${body}}`;

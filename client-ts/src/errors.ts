@@ -10,6 +10,7 @@
 // its *place*, such as `2 of 4`. If that partition has been split, the node answers with the problem
 // `wrong-place`, which lists the new partitions.
 
+import type { ModuleTypes } from "./module-types.ts";
 import { decode, parse, shapeOf } from "./shapes.ts";
 
 /** Is appended to a message if the client may be out of date. */
@@ -63,9 +64,6 @@ interface SplitOffPartition {
   readonly count: number;
   readonly http: readonly string[];
 }
-
-/** The classes of the module's named errors, by code. The generated code fills this map. */
-const ERRORS = new Map<number | undefined, typeof QuorateError>();
 
 /** Says what may follow a failure: any retry (`attempt`), one at a different node (`node`), or none (`call`). */
 type FailureScope = "attempt" | "node" | "call";
@@ -132,6 +130,7 @@ function queryError(error: QuorateError | AttemptFailure): QuorateError {
  * outcome of the command. `retryAfter` is the header of that name, in seconds.
  */
 function readErrorResponse(
+  types: ModuleTypes,
   status: number,
   text: string,
   retryAfter?: string | null,
@@ -140,7 +139,7 @@ function readErrorResponse(
   const failure =
     problem === undefined
       ? proxyFailure(status, text)
-      : withRequestId(readProblem(status, problem, text), problem.request);
+      : withRequestId(readProblem(types, status, problem, text), problem.request);
   if (failure instanceof QuorateError) return failure;
   failure.needsToken = status === 401;
   if (status === 429) failure.retryAfter = 1000 * (Number(retryAfter) || 1);
@@ -193,6 +192,7 @@ function proxyFailure(status: number, text: string): AttemptFailure {
  * of this attempt. `text` is the JSON of the `problem`.
  */
 function readProblem(
+  types: ModuleTypes,
   status: number,
   problem: NodeProblem,
   text: string,
@@ -211,13 +211,13 @@ function readProblem(
   }
   // The outcome is final if the command took effect, or if it was refused and no attempt took effect.
   if (applied === "yes" || (applied === "no" && isRefused)) {
-    const namedError = ERRORS.get(code);
+    const namedError = code === undefined ? undefined : types.errors[code];
     if (namedError === undefined) return new QuorateError(type, message, applied, code);
     // `problem` comes from `JSON.parse`, which rounds large integers. So parse the text again with the
     // exact parser. Old nodes send no fields.
     const { fields = {} } = parse(text) as { fields?: unknown };
     return Object.assign(new namedError(type, message, applied, code), {
-      fields: decode(fields, shapeOf(`error/${code}`), applied),
+      fields: decode(types, fields, shapeOf(types, `error/${code}`), applied),
     });
   }
 

@@ -8,6 +8,7 @@ import type { Options, QuorateClientOptions } from "./client.ts";
 import { ClientCall } from "./client-call.ts";
 import { CallContext } from "./contexts.ts";
 import { AttemptFailure, type SplitOffPartition } from "./errors.ts";
+import type { ModuleTypes } from "./module-types.ts";
 import { growingPatience, RequestPatience } from "./retries.ts";
 import { LinkSession } from "./session.ts";
 import { SILENCE_MAX } from "./streams.ts";
@@ -28,6 +29,7 @@ class ClusterLink {
   onSplits: (splitOff: readonly SplitOffPartition[]) => void = () => {};
   readonly options: QuorateClientOptions;
   readonly tokens: ClientTokens;
+  readonly types: ModuleTypes;
   readonly transport: HttpTransport;
   readonly session: LinkSession = new LinkSession(this);
   /** Knows how long to wait for a node, before a call tries the next one. */
@@ -44,10 +46,16 @@ class ClusterLink {
   /** The URLs that have refused a batch, each with the time of the next try. */
   private readonly unbatchedUntil = new Map<string, number>();
 
-  constructor(urls: string[], options: QuorateClientOptions, tokens: ClientTokens) {
+  constructor(
+    urls: string[],
+    options: QuorateClientOptions,
+    tokens: ClientTokens,
+    types: ModuleTypes,
+  ) {
     this.urls = urls;
     this.options = options;
     this.tokens = tokens;
+    this.types = types;
     this.transport = new HttpTransport(this);
   }
 
@@ -56,7 +64,7 @@ class ClusterLink {
    * as `resize=v1`. If they are empty, the session gets those of this link.
    */
   fork(capabilities: Record<string, string>): ClusterLink {
-    const link = new ClusterLink(this.urls, this.options, this.tokens);
+    const link = new ClusterLink(this.urls, this.options, this.tokens, this.types);
     const pairs = Object.entries(capabilities).map(([name, value]) => `${name}=${value}`);
     link.session.capabilities = pairs.join(", ") || this.session.capabilities;
     link.place = this.place;
@@ -125,7 +133,7 @@ class ClusterLink {
    * has its arguments. Or `path` is empty, and `content` is the whole command.
    */
   async call(path: string, content: unknown, options: Options): Promise<unknown> {
-    return new ClientCall("command", path, content, options, this.tokens).runAt(this);
+    return new ClientCall("command", path, content, options, this).runAt(this);
   }
 
   queueFor(kind: "command" | "query", options: Options, context: CallContext): CallQueue {

@@ -180,7 +180,7 @@ class LiveRequest {
   private readEndEvent(data: string): AttemptFailure {
     const problem = parse(data) as { status?: unknown } | null;
     const status = Number(problem?.status);
-    const refusal = readErrorResponse(status, data);
+    const refusal = readErrorResponse(this.connection.link.types, status, data);
     this.end.hasTokenExpired = status === 401;
     const isRetried = this.end.hasTokenExpired || status >= 500;
     const failure = harmlessFailure(refusal.type, refusal.message, isRetried ? "attempt" : "call");

@@ -19,6 +19,7 @@ import {
 } from "./errors.ts";
 import type { ClusterLink } from "./link.ts";
 import { LiveStream, STREAM_QUERIES_MAX } from "./live-stream.ts";
+import type { ModuleTypes } from "./module-types.ts";
 import { TIMEOUT } from "./retries.ts";
 import { encode } from "./shapes.ts";
 
@@ -27,6 +28,7 @@ const LIVE_STREAMS_MAX = 4;
 
 /** A live query, with the result that its loop has not taken yet. */
 class LiveSubscription {
+  readonly types: ModuleTypes;
   /** The query as JSON. */
   readonly query: string;
   /** Turns the parsed JSON of an answer into the value for the program. */
@@ -56,7 +58,13 @@ class LiveSubscription {
   private waitingSince = 0;
   private finalError: QuorateError | undefined;
 
-  constructor(query: string, read: (answer: unknown) => unknown, options: QuorateLiveOptions) {
+  constructor(
+    types: ModuleTypes,
+    query: string,
+    read: (answer: unknown) => unknown,
+    options: QuorateLiveOptions,
+  ) {
+    this.types = types;
     this.query = query;
     this.read = read;
     this.options = options;
@@ -85,7 +93,7 @@ class LiveSubscription {
   receive(result: { answer?: unknown; problem?: unknown }): void {
     // Compare results by their JSON. `encode` also takes the value's type, here "any", and the field
     // `applied` for its errors. In this file that is always "no", because a query changes nothing.
-    const json = encode(result, "any", "no");
+    const json = encode(this.types, result, "any", "no");
     if (json === this.latestJson) {
       this.setConnected(true);
       return;
@@ -147,7 +155,7 @@ class LiveSubscription {
   private answerIn(result: { answer?: unknown; problem?: unknown }): unknown {
     if (result.problem === undefined) return this.read(result.answer);
     // A problem is the node's JSON for an error. Inside an event it has no HTTP status, so pass 0.
-    throw readErrorResponse(0, encode(result.problem, "any", "no"));
+    throw readErrorResponse(this.types, 0, encode(this.types, result.problem, "any", "no"));
   }
 
   /** Tells if the loop must hear of a refusal before the timeout. */

@@ -14,6 +14,7 @@ import type { QuorateClientOptions } from "./client.ts";
 import type { SplitOffPartition } from "./errors.ts";
 import { ClusterLink } from "./link.ts";
 import { LiveConnection } from "./live.ts";
+import type { ModuleTypes } from "./module-types.ts";
 import { platform } from "./platform.ts";
 import { ClientTokens } from "./tokens.ts";
 
@@ -102,7 +103,7 @@ class PartitionClient {
 
   private split(moving: SplitOffPartition): void {
     const { link } = this;
-    const newLink = new ClusterLink(this.urlsOf(moving), link.options, link.tokens);
+    const newLink = new ClusterLink(this.urlsOf(moving), link.options, link.tokens, link.types);
     // A command that is pending on the old link may belong to the moving half. So reserve a position in the
     // new link's queue for each pending ordered command. Later commands then cannot overtake it.
     link.reserveTurnsAt(newLink);
@@ -134,10 +135,15 @@ class PartitionClient {
 function partitionClients(
   urls: string | string[] | QuoratePartitions,
   options: QuorateClientOptions,
+  types: ModuleTypes,
 ): PartitionClient[] {
   const tokens = new ClientTokens(options.token);
   const connectTo = (nodes: string | readonly string[], number: number, count: number) =>
-    new PartitionClient(new ClusterLink(nodeUrls(nodes), { ...options }, tokens), number, count);
+    new PartitionClient(
+      new ClusterLink(nodeUrls(nodes), { ...options }, tokens, types),
+      number,
+      count,
+    );
   if (typeof urls === "string" || Array.isArray(urls)) {
     const place = /^([1-9]\d*) of ([1-9]\d*)$/.exec(placeOfCluster(urls));
     if (place === null) throw new RangeError("QUORATE_PLACE must be a place such as `2 of 4`");

@@ -14,16 +14,12 @@
 // or one fixed (*pinned*) partition.
 
 import { ForwardedError, QuorateError } from "./errors.ts";
+import type { ModuleTypes } from "./module-types.ts";
 import { hashOfKey, type PartitionClient } from "./partitions.ts";
 import type { PartitionScope } from "./scopes.ts";
 import { encode, isObject, parse, shapeOf } from "./shapes.ts";
 import { userOf } from "./tokens.ts";
 
-/**
- * Says where each function has its partition key. `"command/pay": ["order", "id"]` means the argument
- * `order.id`, and "user" means the id of the user. The generator fills this table.
- */
-const KEY_PATHS: Record<string, string[] | "user"> = {};
 /** The module's error code for a key of a different partition. */
 const WRONG_PARTITION = 0xffff_000e;
 /** Each split adds at most one forward to the way of a call. More than this means a cycle. */
@@ -44,20 +40,21 @@ interface CallKey {
  * taken effect so far. It is needed only for the error that this function may throw.
  */
 function keyOfCall(
+  types: ModuleTypes,
   kind: "command" | "query",
   path: string,
   content: unknown,
   applied: QuorateError["applied"],
 ): CallKey {
   const functionName = nameOfFunction(path, content) || "this call";
-  const keyPath = KEY_PATHS[`${kind}/${functionName}`];
+  const keyPath = types.keyPaths[`${kind}/${functionName}`];
   if (!Array.isArray(keyPath)) return { functionName, keyPath, value: undefined };
 
   const pathInContent = path === "" ? [functionName, ...keyPath] : keyPath;
   let value = fieldAt(content, pathInContent);
   if (isObject(value)) {
     // An object such as a date is hashed in the form that it has in JSON.
-    const asSent = parse(encode(content, shapeOf(kind + path), applied));
+    const asSent = parse(encode(types, content, shapeOf(types, kind + path), applied));
     value = fieldAt(asSent, pathInContent);
   }
   return { functionName, keyPath, value };

@@ -12,6 +12,7 @@
 
 import { QuorateError } from "./errors.ts";
 import type { ClusterLink } from "./link.ts";
+import type { ModuleTypes } from "./module-types.ts";
 import { PARTITIONS_MAX, PartitionClient } from "./partitions.ts";
 import type { ClientTokens } from "./tokens.ts";
 
@@ -42,6 +43,10 @@ class PartitionScope {
 
   get tokens(): ClientTokens {
     return this.first.link.tokens;
+  }
+
+  get types(): ModuleTypes {
+    return this.first.link.types;
   }
 
   /** Tells the scopes of a client apart: `all`, `hash 17`, or a place. A split does not change it. */

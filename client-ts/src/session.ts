@@ -17,6 +17,7 @@ import { MovingDeadline } from "./deadline.ts";
 import { ADVICE, QuorateError } from "./errors.ts";
 import { cancelCloseAtExit, closeAtExit } from "./exit.ts";
 import type { ClusterLink } from "./link.ts";
+import type { ModuleTypes } from "./module-types.ts";
 import { reservePageConnection } from "./page-connections.ts";
 import { beforeReturn, isPage, setBackgroundTimeout, sleep } from "./platform.ts";
 import { tryEachNode } from "./retries.ts";
@@ -41,12 +42,6 @@ const WORKER_ACKNOWLEDGES_EVERY = 10;
  * acknowledgement after it has sent 1 MiB.
  */
 const UNACKNOWLEDGED_CHARS_MAX = 16_000;
-
-/**
- * The kinds of requests that this client knows, under the name of the field that has the kind. That name is
- * empty for the forms `"kind"` and `{ kind: content }`. The generator fills this table if requests are an enum.
- */
-const REQUEST_KINDS: Record<string, unknown[]> = {};
 
 /** The options of a loop over the events. */
 interface EventOptions extends Options {
@@ -91,6 +86,7 @@ class LinkSession {
     options: QuorateStreamOptions,
     { closesAtEnd }: { closesAtEnd: boolean },
   ): AsyncGenerator<N, void, void> {
+    const { types } = this.link;
     const stop = new AbortController();
     const eventOptions = { ...options, signal: stop.signal, place: this.link.place };
     const close = () => this.closeQuietly();
@@ -104,7 +100,7 @@ class LinkSession {
       try {
         isWaiting = true;
         for await (const event of session.events(command, eventOptions)) {
-          const request = readSessionRequest(event);
+          const request = readSessionRequest(types, event);
           if (request instanceof QuorateError) {
             if (request.type === "no-json" && options.onSkipped === undefined) {
               // The program may need this request, so it must hear of the loss. The next loop goes on.
@@ -115,7 +111,7 @@ class LinkSession {
             continue;
           }
           isWaiting = false;
-          yield decode(request, shapeOf("request")) as N;
+          yield decode(types, request, shapeOf(types, "request")) as N;
           isWaiting = true;
         }
       } catch (error) {
@@ -293,10 +289,10 @@ class LinkSession {
 }
 
 /** Returns the parsed request of an event, or the reason why the program cannot read it. */
-function readSessionRequest({ type, data }: ServerEvent): unknown {
+function readSessionRequest(types: ModuleTypes, { type, data }: ServerEvent): unknown {
   if (type === "error") return new QuorateError("no-json", `skipped a request: ${data}`, "unknown");
   const request = parse(data);
-  for (const [field, known] of Object.entries(REQUEST_KINDS)) {
+  for (const [field, known] of Object.entries(types.requestKinds)) {
     const names = isObject(request) ? Object.keys(request) : [request];
     // The requests of the library, such as typed jobs, are not part of the module's type.
     if (String(names[0]).startsWith("quorate.")) break;

@@ -11,9 +11,10 @@
 
 import { dateOf, isInteger, microsOf } from "./dates.ts";
 import { ADVICE, QuorateError } from "./errors.ts";
+import { type ModuleTypes, NO_TYPES } from "./module-types.ts";
 import { randomDigits } from "./platform.ts";
 
-/** A type of the module. A `wide` integer may exceed 2^53. A `named` shape is a key of `SHAPES`. */
+/** A type of the module. A `wide` integer may exceed 2^53. A `named` shape is a key of `ModuleTypes.shapes`. */
 type JsonShape =
   | "any"
   | "null"
@@ -34,21 +35,16 @@ type JsonShape =
 type ObjectShape = [kind: "object", fields: FieldShape[], otherKeys?: JsonShape];
 type FieldShape = [name: string, shape: JsonShape, isRequired: boolean];
 
-/** True if wide integers have the type `bigint`. `quorate generate ts --exact` sets this. */
-const EXACT: boolean = false;
-/** The shapes of the module, by keys such as `command/set`. The generator fills this table. */
-const SHAPES: Record<string, JsonShape> = {};
-
-function shapeOf(name: string): JsonShape {
-  return SHAPES[name] ?? "any";
+function shapeOf(types: ModuleTypes, name: string): JsonShape {
+  return types.shapes[name] ?? "any";
 }
 
 /**
  * Returns the shape of the result of the command or query at `path`, such as `/set`. If the module
  * declares none for it, returns the common shape of all responses or answers.
  */
-function resultShape(kind: "response" | "answer", path: string): JsonShape {
-  return SHAPES[kind + path] ?? shapeOf(kind);
+function resultShape(types: ModuleTypes, kind: "response" | "answer", path: string): JsonShape {
+  return types.shapes[kind + path] ?? shapeOf(types, kind);
 }
 
 function isObject(value: unknown): value is Record<string, unknown> {
@@ -85,45 +81,60 @@ function parse(text: string): unknown {
 }
 
 /** Gives each integer of a parsed value the type that the module declares. */
-function decode(value: unknown, declared: JsonShape, applied: "yes" | "no" = "yes"): unknown {
-  const shape = selectShape(value, declared);
+function decode(
+  types: ModuleTypes,
+  value: unknown,
+  declared: JsonShape,
+  applied: "yes" | "no" = "yes",
+): unknown {
+  const shape = selectShape(types, value, declared);
   if (shape === "date" && isInteger(value)) return dateOf(value, applied);
-  if (typeof value === "bigint") return decodeInteger(value, shape, applied);
+  if (typeof value === "bigint") return decodeInteger(types, value, shape, applied);
   if (Array.isArray(value)) {
-    return value.map((item, position) => decode(item, innerShape(shape, position), applied));
+    return value.map((item, position) => decode(types, item, innerShape(shape, position), applied));
   }
   if (!isObject(value)) return value;
   const fields = Object.entries(value).map(([name, field]) => {
-    return [name, decode(field, innerShape(shape, name), applied)];
+    return [name, decode(types, field, innerShape(shape, name), applied)];
   });
   return Object.fromEntries(fields);
 }
 
-function decodeInteger(value: bigint, shape: JsonShape, applied: "yes" | "no"): number | bigint {
+function decodeInteger(
+  types: ModuleTypes,
+  value: bigint,
+  shape: JsonShape,
+  applied: "yes" | "no",
+): number | bigint {
   if (shape === "float") return Number(value);
-  if (EXACT && shape === "wide") return value;
+  if (types.isExact && shape === "wide") return value;
   if (Number.isSafeInteger(Number(value))) return Number(value);
   // A `number` would round this integer.
-  if (EXACT) return value;
-  throw largeNumber(value, applied);
+  if (types.isExact) return value;
+  throw largeNumber(types, value, applied);
 }
 
 /** Writes JSON. */
-function encode(given: unknown, declared: JsonShape, applied: QuorateError["applied"]): string {
+function encode(
+  types: ModuleTypes,
+  given: unknown,
+  declared: JsonShape,
+  applied: QuorateError["applied"],
+): string {
   // A date is sent as microseconds. This comes first, because `toJSON` would make it a string.
-  if (given instanceof Date && selectShape(given, declared) === "date") {
+  if (given instanceof Date && selectShape(types, given, declared) === "date") {
     return microsOf(given, applied);
   }
   const toJson = isObject(given) ? (given as { toJSON?: unknown }).toJSON : undefined;
   const value = typeof toJson === "function" ? toJson.call(given) : given;
-  const shape = selectShape(value, declared);
+  const shape = selectShape(types, value, declared);
   if (shape === "date") return microsOf(value, applied);
   if (typeof value === "bigint") return String(value);
-  if (typeof value === "number") return encodeNumber(value, shape, applied);
+  if (typeof value === "number") return encodeNumber(types, value, shape, applied);
   if (Array.isArray(value)) {
     // Unlike `map`, `Array.from` also visits the holes of an array.
     const items = Array.from(value, (item, position) => {
-      return encode(item, innerShape(shape, position), applied);
+      return encode(types, item, innerShape(shape, position), applied);
     });
     return `[${items.join(",")}]`;
   }
@@ -131,30 +142,41 @@ function encode(given: unknown, declared: JsonShape, applied: QuorateError["appl
   const fields: string[] = [];
   for (const [name, field] of Object.entries(value)) {
     if (field === undefined || typeof field === "function") continue;
-    fields.push(`${JSON.stringify(name)}:${encode(field, innerShape(shape, name), applied)}`);
+    fields.push(
+      `${JSON.stringify(name)}:${encode(types, field, innerShape(shape, name), applied)}`,
+    );
   }
   return `{${fields.join(",")}}`;
 }
 
-function encodeNumber(value: number, shape: JsonShape, applied: QuorateError["applied"]): string {
+function encodeNumber(
+  types: ModuleTypes,
+  value: number,
+  shape: JsonShape,
+  applied: QuorateError["applied"],
+): string {
   if (!Number.isFinite(value)) {
     throw new QuorateError("invalid-payload", `JSON has no number ${value}`, applied);
   }
   if (!Number.isInteger(value)) return String(value);
   if (shape === "integer" || shape === "wide") {
-    if (!Number.isSafeInteger(value)) throw largeNumber(value, applied);
+    if (!Number.isSafeInteger(value)) throw largeNumber(types, value, applied);
     return String(value);
   }
   // This is a whole number that is not declared as an integer. The module would read plain digits as an
-  // integer, so write `1e+21` and `-0.0`. An ordinary float is written as `1.0` only with `EXACT`.
+  // integer, so write `1e+21` and `-0.0`. An ordinary float is written as `1.0` only with `isExact`.
   if (!Number.isSafeInteger(value)) return value.toExponential();
   if (shape === "float" && Object.is(value, -0)) return "-0.0";
-  if (shape === "float" && EXACT) return `${value}.0`;
+  if (shape === "float" && types.isExact) return `${value}.0`;
   return String(value);
 }
 
-function largeNumber(value: number | bigint, applied: QuorateError["applied"]): QuorateError {
-  const remedy = EXACT ? "pass a `bigint`" : "`quorate generate ts --exact` uses `bigint`";
+function largeNumber(
+  types: ModuleTypes,
+  value: number | bigint,
+  applied: QuorateError["applied"],
+): QuorateError {
+  const remedy = types.isExact ? "pass a `bigint`" : "`quorate generate ts --exact` uses `bigint`";
   const message = `the integer ${value} is too large for a \`number\`; ${remedy}`;
   return new QuorateError("large-number", message, applied);
 }
@@ -187,37 +209,42 @@ type ShapeMatch = "strict" | "loose";
  * Resolves a `named` shape. Of a union, picks the first variant that `value` fits strictly, or else the
  * first that it fits loosely.
  */
-function selectShape(value: unknown, shape: JsonShape): JsonShape {
+function selectShape(types: ModuleTypes, value: unknown, shape: JsonShape): JsonShape {
   if (typeof shape === "string") return shape;
-  if (shape[0] === "named") return selectShape(value, shapeOf(shape[1]));
+  if (shape[0] === "named") return selectShape(types, value, shapeOf(types, shape[1]));
   if (shape[0] !== "union") return shape;
   const [, variants] = shape;
   const best =
-    variants.find((variant) => fits(value, variant, "strict")) ??
-    variants.find((variant) => fits(value, variant, "loose"));
-  return selectShape(value, best ?? "any");
+    variants.find((variant) => fits(types, value, variant, "strict")) ??
+    variants.find((variant) => fits(types, value, variant, "loose"));
+  return selectShape(types, value, best ?? "any");
 }
 
-function fits(value: unknown, shape: JsonShape, match: ShapeMatch): boolean {
-  if (typeof shape === "string") return fitsScalar(value, shape, match);
+function fits(types: ModuleTypes, value: unknown, shape: JsonShape, match: ShapeMatch): boolean {
+  if (typeof shape === "string") return fitsScalar(types, value, shape, match);
   switch (shape[0]) {
     case "constant":
       return value === shape[1];
     case "named":
-      return fits(value, shapeOf(shape[1]), match);
+      return fits(types, value, shapeOf(types, shape[1]), match);
     case "union":
-      return shape[1].some((variant) => fits(value, variant, match));
+      return shape[1].some((variant) => fits(types, value, variant, match));
     case "object":
-      return fitsObject(value, shape, match);
+      return fitsObject(types, value, shape, match);
     default:
       // The shape is a list or a tuple.
       if (!Array.isArray(value)) return false;
       if (shape[0] === "tuple" && shape[1].length !== value.length) return false;
-      return value.every((item, position) => fits(item, innerShape(shape, position), match));
+      return value.every((item, position) => fits(types, item, innerShape(shape, position), match));
   }
 }
 
-function fitsScalar(value: unknown, shape: JsonShape & string, match: ShapeMatch): boolean {
+function fitsScalar(
+  types: ModuleTypes,
+  value: unknown,
+  shape: JsonShape & string,
+  match: ShapeMatch,
+): boolean {
   if (shape === "any") return true;
   if (shape === "null") return value === null;
   if (shape === "boolean" || shape === "string") return typeof value === shape;
@@ -231,25 +258,30 @@ function fitsScalar(value: unknown, shape: JsonShape & string, match: ShapeMatch
   // Only a float can be -0.
   if (Object.is(value, -0)) return false;
   if (shape === "wide" && typeof value === "bigint") return true;
-  // With `EXACT`, a wide integer is always a `bigint`. So a `number` belongs to another variant.
-  if (shape === "wide" && EXACT) return false;
+  // With `isExact`, a wide integer is always a `bigint`. So a `number` belongs to another variant.
+  if (shape === "wide" && types.isExact) return false;
   return Number.isSafeInteger(Number(value));
 }
 
-function fitsObject(value: unknown, shape: ObjectShape, match: ShapeMatch): boolean {
+function fitsObject(
+  types: ModuleTypes,
+  value: unknown,
+  shape: ObjectShape,
+  match: ShapeMatch,
+): boolean {
   if (!isObject(value) || value instanceof Date) return false;
   const [, fields, otherKeys] = shape;
   const lacksField = fields.some(([name, , isRequired]) => isRequired && !hasField(value, name));
   if (lacksField) return false;
   for (const [name, fieldShape] of fields) {
-    if (hasField(value, name) && !fits(value[name], fieldShape, match)) return false;
+    if (hasField(value, name) && !fits(types, value[name], fieldShape, match)) return false;
   }
 
   const unknownKeys = Object.keys(value).filter((key) => {
     return hasField(value, key) && !fields.some(([name]) => name === key);
   });
   if (otherKeys === undefined) return unknownKeys.length === 0 || match === "loose";
-  return unknownKeys.every((key) => fits(value[key], otherKeys, match));
+  return unknownKeys.every((key) => fits(types, value[key], otherKeys, match));
 }
 
 /**
@@ -260,8 +292,8 @@ function variantOf(result: unknown, name: string | undefined): unknown {
   if (name === undefined) return result;
   if (result === name) return undefined;
   if (isObject(result) && hasField(result, name)) return result[name];
-  const message = `expected \`${name}\`, not ${encode(result, "any", "yes")}${ADVICE}`;
+  const message = `expected \`${name}\`, not ${encode(NO_TYPES, result, "any", "yes")}${ADVICE}`;
   throw new QuorateError("other-module", message, "yes");
 }
 
-export { decode, encode, isObject, parse, resultShape, shapeOf, variantOf };
+export { decode, encode, isObject, type JsonShape, parse, resultShape, shapeOf, variantOf };

@@ -175,6 +175,12 @@ class QuorateStore {
     return result;
   }
 
+  /** Returns the scope for a method of a client such as `shop.partition(2)`, if it has the store's module. */
+  private scopeOf(command: object): PartitionScope | undefined {
+    const scope = SCOPES_OF_COMMANDS.get(command);
+    return scope?.types === this.scope.types ? scope : undefined;
+  }
+
   /** Tells if a function is a generated method, which makes its command before any `await`. */
   private isGenerated(command: object): boolean {
     // The generated class extends `Quorate` directly. Its subclasses belong to the program.
@@ -182,7 +188,7 @@ class QuorateStore {
     while (methods !== null && Object.getPrototypeOf(methods) !== Quorate.prototype) {
       methods = Object.getPrototypeOf(methods);
     }
-    return SCOPES_OF_COMMANDS.has(command) || hasMethod(methods, command);
+    return this.scopeOf(command) !== undefined || hasMethod(methods, command);
   }
 
   /**
@@ -195,8 +201,7 @@ class QuorateStore {
     const effect: { index: number; partitions?: PartitionClient[] } = { index: Infinity };
     const client = this.clientFor(command);
     const call = (path: string, content: unknown, returns: unknown, options?: LinkOptions) => {
-      // `SCOPES_OF_COMMANDS` knows the methods of clients such as `shop.partition(2)`, with their scopes.
-      const isOwn = SCOPES_OF_COMMANDS.has(command) || hasMethod(this.client, command);
+      const isOwn = this.scopeOf(command) !== undefined || hasMethod(this.client, command);
       if (!isOwn) throw new TypeError("the command belongs to the client of a different module");
       const $onPartition = (partition: PartitionClient) => {
         effect.partitions = [partition];
@@ -219,7 +224,7 @@ class QuorateStore {
     call(...parts: unknown[]): unknown;
   } {
     const client = Object.create(this.client);
-    const commandScope = SCOPES_OF_COMMANDS.get(command);
+    const commandScope = this.scopeOf(command);
     if (commandScope !== undefined) client.$scope = this.scope.equivalentOf(commandScope);
     return client;
   }
@@ -285,17 +290,19 @@ class QuorateStore {
       // such generator to its query and route.
       const answers = Reflect.apply(method, this.client, [args]);
       const prepared = SUBSCRIPTIONS.get(answers);
-      if (prepared === undefined) throw new TypeError("expected a method of the client's `live`");
+      // The clients of several modules may share this runtime.
+      if (prepared?.subscription.types !== this.scope.types)
+        throw new TypeError("expected a method of the client's `live`");
       return new RoutedSubscription(prepared.subscription, this.ownRoute(prepared.route));
     } catch (error) {
       if (!(error instanceof QuorateError)) throw error;
       // The message stands in for the query, so that equal errors give equal sources. The subscription
       // never starts, so its route is a placeholder, whose arguments do not matter.
-      const invalid = new LiveSubscription(error.message, () => {}, {});
+      const invalid = new LiveSubscription(this.scope.types, error.message, () => {}, {});
       invalid.end(error);
       return new RoutedSubscription(
         invalid,
-        new CallRoute(this.scope, keyOfCall("query", "", undefined, "no")),
+        new CallRoute(this.scope, keyOfCall(this.scope.types, "query", "", undefined, "no")),
       );
     }
   }
@@ -310,7 +317,9 @@ class QuorateStore {
     if (prepared.hasEnded) return prepared;
     // With an `onError`, even an empty one, the subscription sets its field `error` at once when a node
     // refuses the stream. Without it, some refusals would show only after the timeout.
-    const subscription = new LiveSubscription(prepared.query, prepared.read, { onError() {} });
+    const subscription = new LiveSubscription(prepared.types, prepared.query, prepared.read, {
+      onError() {},
+    });
     subscription.onChange = () => {
       this.owner.learn();
       onChange();

@@ -83,7 +83,12 @@ class HttpTransport {
     if (response.status === 401 && isRenewable && !wasRefused) {
       return this.post(request, { wasRefused: true });
     }
-    throw readErrorResponse(response.status, text, response.headers.get("retry-after"));
+    throw readErrorResponse(
+      this.link.types,
+      response.status,
+      text,
+      response.headers.get("retry-after"),
+    );
   }
 
   /** Acknowledges an event of a stream at the node `url`. Throws unless the node accepts that. */

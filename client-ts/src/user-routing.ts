@@ -34,14 +34,13 @@ function sendCall(
   content: unknown,
   options: LinkOptions,
 ): Promise<unknown> {
-  const { tokens } = scope;
   // Each error below has the field `applied`, which tells the program whether its command may have taken effect.
   const applied = appliedAtFirst(kind, options);
-  const route = new CallRoute(scope, keyOfCall(kind, path, content, applied));
+  const route = new CallRoute(scope, keyOfCall(scope.types, kind, path, content, applied));
   // Choose without a token first, so that a call that has no partition throws before it runs the token function. If
   // the partition key is the user's id, this result is not used, and the choice is repeated with the token.
   const partition = route.choose(undefined, applied);
-  const call = new ClientCall(kind, path, content, options, tokens);
+  const call = new ClientCall(kind, path, content, options, scope);
   const { context, deadline } = call;
   // Only commands wait in the line. `earlier` resolves when all commands that are in it now have left.
   const earlier = kind === "command" ? WAITING_COMMANDS.get(context) : undefined;

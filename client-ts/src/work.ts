@@ -15,6 +15,7 @@ import type { QuorateDeadline } from "./deadline.ts";
 import { QuorateError } from "./errors.ts";
 import { failureReport, type JobReport, type JobRequest, WorkerAttempt } from "./job-attempt.ts";
 import type { ClusterLink } from "./link.ts";
+import type { ModuleTypes } from "./module-types.ts";
 import type { PartitionClient } from "./partitions.ts";
 import { aborted, setBackgroundTimeout, sleep } from "./platform.ts";
 import { decode, parse, shapeOf } from "./shapes.ts";
@@ -80,6 +81,7 @@ class JobWorker {
   private readonly partitions: PartitionClient[];
   /** The name of the jobs in the module. */
   private readonly name: string;
+  private readonly types: ModuleTypes;
   private readonly handler: QuorateJobHandler<never, unknown>;
   private readonly concurrency: number;
   /** All attempts that have not ended. */
@@ -93,6 +95,7 @@ class JobWorker {
   private readonly heldRenewals = new Set<ReturnType<typeof setInterval>>();
 
   constructor(
+    types: ModuleTypes,
     partitions: PartitionClient[],
     name: string,
     handler: QuorateJobHandler<never, unknown>,
@@ -107,6 +110,7 @@ class JobWorker {
     };
     this.tag = `quorate.jobs.${name}`;
     this.onError = onError ?? printError;
+    this.types = types;
     this.partitions = partitions;
     this.name = name;
     this.handler = handler;
@@ -181,7 +185,7 @@ class JobWorker {
 
   private async callHandler(payload: unknown, job: QuorateJob): Promise<JobReport> {
     try {
-      const decoded = decode(payload, shapeOf(`job/${this.name}`));
+      const decoded = decode(this.types, payload, shapeOf(this.types, `job/${this.name}`));
       const result = await this.handler(decoded as never, job);
       return { outcome: "done", result };
     } catch (error) {

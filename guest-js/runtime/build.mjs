@@ -94,7 +94,8 @@ async function buildFiles(project) {
     throw new BuildError("no-module-crate", `there is no file ${project.main}`, hint);
   }
   const main = hasMain ? await writeModule(project.main, `target/${project.name}.wasm`, project) : null;
-  if (!withTests) return { main, clients: project.clients, worker: project.worker };
+  const { clients, separateRuntime, worker } = project;
+  if (!withTests) return { main, clients, separateRuntime, worker };
 
   rmSync(TEST_OUTPUT, { recursive: true, force: true });
   const others = [];

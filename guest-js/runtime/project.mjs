@@ -37,6 +37,7 @@ export class EncodingError extends BuildError {}
  * @property {string} version
  * @property {string} main The file whose default export is the module.
  * @property {string[]} clients The files for generated clients.
+ * @property {boolean} [separateRuntime] True if a new client imports its runtime from a file of its own.
  * @property {string[]} tests The directories with the tests.
  * @property {string} [worker] The program that `quorate dev --watch` runs.
  * @property {boolean} [strict] Whether the module refuses unknown fields.
@@ -66,7 +67,7 @@ export function readPackage() {
   const { version, main = DEFAULT_MAIN, quorate: settings } = json ?? {};
   const withoutScope = typeof json?.name === "string" ? json.name.replace(/^@[^/]+\//, "") : undefined;
   const { name = withoutScope, clients = [], tests = ["."], ...optional } = settings ?? {};
-  const { worker, strict, strictKeys, ...unknown } = optional;
+  const { separateRuntime, worker, strict, strictKeys, ...unknown } = optional;
   if (typeof name !== "string" || !/^[a-z0-9-]{1,64}$/.test(name)) {
     const hint = `the module has the name of the package without its scope, or that in "quorate": { "name": "shop" }`;
     throw invalid('"name" must have 1 to 64 of a-z, 0-9 and -', hint);
@@ -75,16 +76,17 @@ export function readPackage() {
   const areValid =
     isStringList(clients) &&
     isStringList(tests) &&
+    typeof (separateRuntime ?? true) === "boolean" &&
     typeof (worker ?? "") === "string" &&
     typeof (strict ?? true) === "boolean" &&
     typeof (strictKeys ?? true) === "boolean" &&
     Object.keys(unknown).length === 0;
   if (!areValid) {
     const hint =
-      'it may be { "name": "shop", "strict": true, "strictKeys": true, "clients": ["web/client.ts"], "worker": "worker/main.ts", "tests": ["tests"] }';
+      'it may be { "name": "shop", "strict": true, "strictKeys": true, "clients": ["web/client.ts"], "separateRuntime": true, "worker": "worker/main.ts", "tests": ["tests"] }';
     throw invalid('"quorate" is invalid', hint);
   }
-  return { name, version, main: String(main), clients, tests, worker, strict, strictKeys };
+  return { name, version, main: String(main), clients, separateRuntime, tests, worker, strict, strictKeys };
 }
 
 /** Returns the directory of an installed package. @param {string} name */

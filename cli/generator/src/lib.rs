@@ -1,8 +1,9 @@
 //! Generates typed clients in TypeScript and Python.
 //!
-//! A client is a single file in two parts. The *runtime* is the same for all modules: it talks to the
+//! A client has two parts. The *runtime* is the same for all modules: it talks to the
 //! HTTP API, and retries. Its sources are in the directories `client-ts/` and `client-py/`.
-//! The *generated code* has the module's types, and a method for each command and query.
+//! The *generated code* has the module's types, and a method for each command and query. Both parts are in one
+//! file, unless the client has a [`RuntimeImport`].
 //!
 //! A program must compile with every later client of the same module. So a name or a type that a
 //! release has generated stays, and better types come only with a higher [`Precision`].
@@ -15,6 +16,7 @@ mod python_methods;
 mod python_names;
 mod python_types;
 mod runtime;
+mod runtime_file;
 mod shapes;
 mod source_text;
 mod typescript;
@@ -24,6 +26,7 @@ mod typescript_types;
 use quorate_core::module::PayloadKind;
 use quorate_schema::{CALL_KINDS, Definition, Operation, Schema, Type, kind_name};
 
+pub use self::runtime_file::{InvalidImport, RuntimeImport, is_runtime_file, runtime_file};
 use self::source_text::{comment_lines, quoted};
 
 /// JavaScript represents all integers up to this one: 2^53 - 1.
@@ -109,11 +112,32 @@ impl Precision {
     }
 }
 
+/// The choices for a generated client.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ClientOptions {
+    pub language: Language,
+    pub precision: Precision,
+    /// `None` for a single file, which includes the runtime.
+    pub runtime: Option<RuntimeImport>,
+}
+
+impl RuntimeImport {
+    /// Returns the import of a generated client. Returns `None` for a single file, and for a different language.
+    pub fn of_client(source: &str, language: Language) -> Option<Self> {
+        let (_, rest) = heading_arguments(source)?.split_once(" --runtime ")?;
+        Self::parse(language, rest.split([' ', '`']).next()?).ok()
+    }
+}
+
 /// Returns the first line of a client. It records the command that has written the file, so that the
 /// file can be generated again with the same options. The form of that command must not change.
-fn heading(schema: &Schema, language: Language, precision: Precision) -> String {
+fn heading(schema: &Schema, options: &ClientOptions) -> String {
     let module = comment_lines(&format!("{} {}", schema.name, schema.version)).join(" ");
-    let command = format!("quorate generate {}{}", language.argument(), precision.flag());
+    let mut command = format!("quorate generate {}", options.language.argument());
+    if let Some(import) = &options.runtime {
+        command += &format!(" --runtime {}", import.as_str());
+    }
+    command += options.precision.flag();
     format!("Client of {module}, written by `{command}`. Do not edit.")
 }
 
@@ -143,15 +167,11 @@ struct Returned<'a> {
 ///
 /// # Errors
 /// The schema has a type or a name that no client can express.
-pub fn client(
-    schema: &Schema,
-    language: Language,
-    precision: Precision,
-) -> Result<String, NoClient> {
+pub fn client(schema: &Schema, options: &ClientOptions) -> Result<String, NoClient> {
     check::check(schema).map_err(NoClient)?;
-    Ok(match language {
-        Language::TypeScript | Language::React => typescript::client(schema, language, precision),
-        Language::Python => python::client(schema, precision),
+    Ok(match options.language {
+        Language::TypeScript | Language::React => typescript::client(schema, options),
+        Language::Python => python::client(schema, options),
     })
 }
 
@@ -278,6 +298,14 @@ mod tests {
         Schema::parse(document.to_string().as_bytes()).expect("the schema is valid")
     }
 
+    fn single_file(
+        schema: &Schema,
+        language: Language,
+        precision: Precision,
+    ) -> Result<String, NoClient> {
+        client(schema, &ClientOptions { language, precision, runtime: None })
+    }
+
     #[test]
     fn loose_places_depend_on_the_language() {
         let wide = json!({ "type": "integer", "format": "uint64" });
@@ -309,7 +337,7 @@ mod tests {
             (&json!({ "enum": ["a", ".."] }), json!({}), "a URL cannot have the name `..`"),
         ] {
             let client =
-                client(&schema(command.clone(), types), Language::Python, Precision::Loose);
+                single_file(&schema(command.clone(), types), Language::Python, Precision::Loose);
             let error = client.err().map(|error| error.to_string()).unwrap_or_default();
             assert!(error.contains(cause), "{cause}: {error}");
         }
@@ -338,7 +366,7 @@ mod tests {
                 (Language::Python, Precision::Exact, "Time: TypeAlias = \"int", "Alias = \"int"),
                 (Language::Python, Precision::Dates, "Time: TypeAlias = _date", "Alias = \"int"),
             ] {
-                let client = crate::client(&schema, language, precision).expect("it has a client");
+                let client = single_file(&schema, language, precision).expect("it has a client");
                 assert!(client.contains(time) && client.contains(own), "{time}");
                 // Only a client with dates tells its runtime to convert this type.
                 assert_eq!(client.contains("\"#Time\": \"date\""), precision == Precision::Dates);
@@ -355,8 +383,7 @@ mod tests {
             (Language::TypeScript, "  live(options?: Options)", "  live_(query: "),
             (Language::Python, "def live(\n        self,\n        *,", "def live_("),
         ] {
-            let client =
-                crate::client(&schema, language, Precision::Loose).expect("it has a client");
+            let client = single_file(&schema, language, Precision::Loose).expect("it has a client");
             assert!(client.contains(command) && client.contains(query), "{language:?}");
         }
     }
@@ -380,15 +407,13 @@ mod tests {
             ),
             (Language::Python, "def partition(self, number", "def partitions_(self) -> list[Self]"),
         ] {
-            let client =
-                crate::client(&keyed, language, Precision::Exact).expect("it has a client");
+            let client = single_file(&keyed, language, Precision::Exact).expect("it has a client");
             for expected in
                 [one, all, r#""command/pay": ["to", "id"],"#, r#""command/partitions": [],"#]
             {
                 assert!(client.contains(expected), "{expected}");
             }
-            let client =
-                crate::client(&plain, language, Precision::Exact).expect("it has a client");
+            let client = single_file(&plain, language, Precision::Exact).expect("it has a client");
             assert!(!client.contains(one), "{language:?}");
         }
     }
@@ -413,8 +438,7 @@ mod tests {
                 "self._work(\"send-mails\", handler, concurrency, has_result=False)",
             ),
         ] {
-            let client =
-                crate::client(&schema, language, Precision::Exact).expect("it has a client");
+            let client = single_file(&schema, language, Precision::Exact).expect("it has a client");
             assert!(client.contains(expected), "{expected}");
         }
     }

@@ -21,44 +21,126 @@ use crate::python_methods::{
 };
 use crate::python_names::{PROPERTY, imports_for};
 use crate::python_types::{PythonTypes, docstring};
-use crate::runtime::{self, fill, fill_table};
-use crate::source_text::{quoted, table_body};
-use crate::{Language, Precision, heading, key_path_entries, shapes, visit};
+use crate::runtime::{self, fill};
+use crate::runtime_file::{RELEASE, RuntimeImport};
+use crate::source_text::{inner_table, quoted, table_body};
+use crate::{ClientOptions, Language, Precision, heading, key_path_entries, shapes, visit};
 
-/// Returns the source of the client. `precision` has the flags `--exact` and `--dates` of `quorate generate`. With the
-/// first, a tuple is a Python tuple instead of a list. With the second, a timestamp is a `datetime`, not an integer.
-pub(super) fn client(schema: &Schema, precision: Precision) -> String {
-    let mut types = PythonTypes::new(schema, precision);
+/// The public names of the runtime. A client that imports its runtime exports them again.
+const PUBLIC_NAMES: [&str; 5] = ["ABSENT", "ADVICE", "SILENCE_MAX", "Quorate", "QuorateError"];
+/// The other names of the runtime that generated code uses.
+const SHARED_NAMES: [&str; 10] = [
+    "_Answer",
+    "_Ask",
+    "_AsyncAsk",
+    "_AsyncLive",
+    "_AsyncQuorate",
+    "_Deadline",
+    "_given",
+    "_JobAttempt",
+    "_Live",
+    "_ModuleTypes",
+];
+
+/// Returns the file of a runtime that clients import.
+pub(super) fn runtime_file(heading: &str) -> String {
+    // A command may have the name of such a method. So each client declares the method under a name that is free.
+    let runtime = fill(&runtime::python(&[]), "def close_session", "def _close_session");
+    let runtime = fill(&runtime, "def session_deadline", "def _session_deadline");
+    format!("{}\n{runtime}\n\n{}", docstring(heading, ""), runtime::python_release_check())
+}
+
+/// Returns the whole file of a client.
+pub(super) fn client(schema: &Schema, options: &ClientOptions) -> String {
+    let mut types = PythonTypes::new(schema, options.precision);
     let mut command_names = Scope::default();
     let class = ClientClass::plan(&mut types, &mut command_names);
+    // If a command is called `close_session`, the runtime's method of that name becomes `close_session_`.
+    let close = command_names.add("close_session");
+    let deadline = command_names.add("session_deadline");
 
     // The definitions of the types come first, and then the client's class in each of its two styles.
     let mut code = types.take_definitions();
+    let mut targets = String::new();
     for style in [Style::Blocking, Style::Asyncio] {
-        code += &class.source(&mut types, style);
+        let name = class_name(&mut types, &class.name, style);
+        let further_methods = match options.runtime {
+            Some(_) => session_methods(&close, &deadline, style),
+            None => String::new(),
+        };
+        code += &class.source(&mut types, &name, style, &further_methods);
+        targets += &format!("{name}._types = ");
     }
+    let module_types = module_types(schema, options.precision, &class.errors);
 
-    let runtime = runtime::python(&imports_for(&code));
-    // The runtime has a method `close_session`. If a command has taken that name, the method becomes `close_session_`.
-    let runtime = fill(&runtime, "close_session", &command_names.add("close_session"));
-    let runtime = fill(&runtime, "session_deadline", &command_names.add("session_deadline"));
-    let runtime = fill_in_types(&runtime, schema, precision);
-    let heading = docstring(&heading(schema, Language::Python, precision), "");
-    format!("{heading}\n{runtime}\n{code}")
+    let heading = docstring(&heading(schema, options), "");
+    match &options.runtime {
+        Some(import) => {
+            let code = format!("{code}\n\n{targets}{module_types}\n");
+            format!("{heading}\n{}{code}", import_statements(import, &code))
+        }
+        None => {
+            let runtime = runtime::python(&imports_for(&code));
+            let runtime =
+                fill(&fill(&runtime, "close_session", &close), "session_deadline", &deadline);
+            // Here the types also serve a program that uses the class `Quorate` directly.
+            format!("{heading}\n{runtime}\n{code}\n\n_Client._types = {module_types}\n")
+        }
+    }
 }
 
-/// Fills the tables in the runtime's source. `_KEY_PATHS` says for each function which argument selects the partition
-/// (its *partition key*). `_SHAPES` describes the module's types, and is filled only if values must be converted.
-fn fill_in_types(runtime: &str, schema: &Schema, precision: Precision) -> String {
-    let key_paths = table_body(&key_path_entries(schema), "    ");
-    let runtime = fill_table(runtime, "_KEY_PATHS: dict[str, list[str] | str] = {", &key_paths);
-    let kinds = table_body(shapes::request_kinds(schema).as_slice(), "    ");
-    let runtime = fill_table(&runtime, "_REQUEST_KINDS: dict[str, list[str]] = {", &kinds);
-    if !needs_shapes(schema, precision) {
-        return runtime;
+/// Imports the names that `code` uses. Checks the release first, because a different runtime may lack some of them.
+fn import_statements(import: &RuntimeImport, code: &str) -> String {
+    let words = Scope::of_code(code, &[]).taken;
+    // Type checkers take `X as X` for an export.
+    let mut names = Vec::from(PUBLIC_NAMES.map(|name| format!("{name} as {name}")));
+    names.extend(SHARED_NAMES.into_iter().filter(|name| words.contains(*name)).map(str::to_owned));
+    let standard = runtime::python_imports(&imports_for(code));
+    let runtime = import.as_str();
+    let release = quoted(RELEASE);
+    let names = table_body(&names, "    ");
+    format!(
+        "{standard}
+from {runtime} import _require_release
+
+_require_release({release})
+
+from {runtime} import (  # noqa: E402{names})
+"
+    )
+}
+
+/// Returns the methods that [`runtime_file`] leaves to the client.
+fn session_methods(close: &str, deadline: &str, style: Style) -> String {
+    let definition = if style == Style::Asyncio { "async def" } else { "def" };
+    let wait = if style == Style::Asyncio { "await " } else { "" };
+    format!(
+        r#"
+    {definition} {deadline}(self) -> _Deadline:
+        """Returns the deadline of the open session. Use a lock of the session only until then."""
+        return {wait}self._session_deadline()
+
+    {definition} {close}(self) -> None:
+        """Ends `requests()`, and closes the session. The module releases its locks and jobs at once."""
+        {wait}self._close_session()
+"#
+    )
+}
+
+/// Returns the value of `_ModuleTypes` in `client-py/quorate_client/module_types.py`.
+fn module_types(schema: &Schema, precision: Precision, errors: &[String]) -> String {
+    let table = |entries: &[String]| inner_table(entries, "    ");
+    let mut shapes = Vec::new();
+    if needs_shapes(schema, precision) {
+        shapes = shapes::entries(schema, Language::Python, precision);
     }
-    let shapes = table_body(&shapes::entries(schema, Language::Python, precision), "    ");
-    fill_table(&runtime, "_SHAPES: dict[str, Any] = {", &shapes)
+    let fields = [
+        format!("shapes={}", table(&shapes)),
+        format!("key_paths={}", table(&key_path_entries(schema))),
+        format!("request_kinds={}", table(shapes::request_kinds(schema).as_slice())),
+        format!("errors={}", table(errors)),
+    ];
+    format!("_ModuleTypes({})", table_body(&fields, "    "))
 }
 
 /// Returns true if the runtime must convert any values. Python's `json` decodes all types but two: it returns a list
@@ -86,6 +168,8 @@ struct ClientClass {
     queries: Option<NamedQueries>,
     /// The methods that run a worker, one for each of the module's job queues. `None` if its schema declares none.
     workers: Option<Workers>,
+    /// The code and the class of each named error, as entries of a dictionary.
+    errors: Vec<String>,
 }
 
 struct NamedQueries {
@@ -138,8 +222,9 @@ impl ClientClass {
             })
         };
 
+        let mut errors = Vec::new();
         for error in &schema.errors {
-            types.define_error(error);
+            errors.push(format!("{}: {}", error.code, types.define_error(error)));
         }
         let workers = if schema.jobs.is_empty() {
             None
@@ -151,13 +236,27 @@ impl ClientClass {
         } else {
             Some(PartitionMethods::named_in(&mut member_names))
         };
-        Self { name, command_type, request_type, methods, partition_methods, queries, workers }
+        Self {
+            name,
+            command_type,
+            request_type,
+            methods,
+            partition_methods,
+            queries,
+            workers,
+            errors,
+        }
     }
 
-    /// Returns the class in one style, followed by the classes of its groups.
-    fn source(&self, types: &mut PythonTypes<'_>, style: Style) -> String {
-        let class = class_name(types, &self.name, style);
-        let groups = self.groups(types, &class, style);
+    /// Returns `class` in one style, with `further_methods`, and followed by the classes of its groups.
+    fn source(
+        &self,
+        types: &mut PythonTypes<'_>,
+        class: &str,
+        style: Style,
+        further_methods: &str,
+    ) -> String {
+        let groups = self.groups(types, class, style);
 
         let mut base = "Quorate";
         let mut description =
@@ -182,8 +281,9 @@ impl ClientClass {
         for group in &groups {
             source += &group.property_source();
         }
+        source += further_methods;
         for group in &groups {
-            source += &group.class_source(&class, style);
+            source += &group.class_source(class, style);
         }
         source
     }

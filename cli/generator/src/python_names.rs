@@ -1,6 +1,6 @@
 //! The names that generated code in Python must avoid.
 //!
-//! A generated client is one file. It has the module's types, and the *runtime*: the code from `client-py/`, which is the
+//! A generated client may be one file. It then has the module's types, and the *runtime*: the code from `client-py/`, which is the
 //! same for all modules. If the runtime uses the name of a type, the type is renamed: `Any` becomes `Any_`. Programs
 //! must then import it by the new name, so adding a name to one of these lists can break them.
 
@@ -56,9 +56,22 @@ const OPTIONAL_IMPORTS: [OptionalImport; 6] = [
     OptionalImport { name: "final", line: "from typing import final" },
 ];
 
+/// Generated code may use these too. In a single file, the runtime has imported them.
+const IMPORTS_OF_RUNTIME: [OptionalImport; 6] = [
+    OptionalImport { name: "_builtins.", line: "import builtins as _builtins" },
+    OptionalImport { name: "_datetime.", line: "import datetime as _datetime" },
+    OptionalImport { name: "abc.", line: "from collections import abc" },
+    OptionalImport { name: "Any", line: "from typing import Any" },
+    OptionalImport { name: "Self", line: "from typing import Self" },
+    OptionalImport { name: "cast(", line: "from typing import cast" },
+];
+
 /// Returns the import lines that generated `code` needs.
 pub(super) fn imports_for(code: &str) -> Vec<&'static str> {
-    let needed = OPTIONAL_IMPORTS.into_iter().filter(|import| code.contains(import.name));
+    let needed = OPTIONAL_IMPORTS
+        .into_iter()
+        .chain(IMPORTS_OF_RUNTIME)
+        .filter(|import| code.contains(import.name));
     needed.map(|import| import.line).collect()
 }
 

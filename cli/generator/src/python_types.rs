@@ -98,8 +98,8 @@ impl<'a> PythonTypes<'a> {
         let _ = writeln!(self.definitions, "\n{alias}: TypeAlias = {target}");
     }
 
-    /// Defines the class of an error, and registers it with the runtime.
-    pub(super) fn define_error(&mut self, error: &NamedError) {
+    /// Defines the class of an error, and returns its name.
+    pub(super) fn define_error(&mut self, error: &NamedError) -> String {
         let class = self.schema.error_class(error);
         let name = self.add_name(&class);
         let fields = self.inline(&error.fields, &format!("{name}Fields"));
@@ -107,8 +107,8 @@ impl<'a> PythonTypes<'a> {
         if let Some(description) = &error.description {
             let _ = writeln!(self.definitions, "{}", docstring(description, "    "));
         }
-        let _ = writeln!(self.definitions, "    fields: {fields}\n");
-        let _ = writeln!(self.definitions, "_ERRORS[{}] = {name}", error.code);
+        let _ = writeln!(self.definitions, "    fields: {fields}");
+        name
     }
 
     /// Returns the definition of a `TypedDict`.

@@ -1,4 +1,4 @@
-//! Joins the source files of a runtime into one text, because a generated client is a single file.
+//! Joins the source files of a runtime into one text, which becomes a file or the start of a client.
 //!
 //! The *runtime* is the part of a client that is the same for all modules.
 //!
@@ -12,6 +12,8 @@
 //! - Code that runs at the top level of a file may use only the files before it.
 
 use std::collections::BTreeSet;
+
+use crate::runtime_file::RELEASE;
 
 macro_rules! sources {
     ($directory:literal: $($file:literal),+ $(,)?) => {
@@ -53,9 +55,11 @@ const TYPESCRIPT: &[&str] = sources!("client-ts/src":
     "stream-routing.ts",
     "tokens.ts",
     "contexts.ts",
+    "module-types.ts",
 );
 const REACT: &[&str] = sources!("client-ts/react": "hooks.ts");
 const PYTHON: &[&str] = sources!("client-py/quorate_client":
+    "module_types.py",
     "client.py",
     "errors.py",
     "link.py",
@@ -80,6 +84,9 @@ const PYTHON: &[&str] = sources!("client-py/quorate_client":
     "user_routing.py",
     "tokens.py",
 );
+/// Only a runtime in a file of its own has these.
+const TYPESCRIPT_RELEASE: &[&str] = sources!("client-ts/src": "release.ts");
+const PYTHON_RELEASE: &[&str] = sources!("client-py/quorate_client": "release.py");
 
 /// A paragraph that begins with one of these words is left out.
 const LEFT_OUT_OF_TYPESCRIPT: &[&str] = &["import ", "export {", "export type {"];
@@ -92,30 +99,37 @@ pub(super) fn typescript() -> String {
     join(TYPESCRIPT, "\n\n", LEFT_OUT_OF_TYPESCRIPT)
 }
 
-/// Returns the hooks, which follow the runtime for TypeScript.
+/// Returns the hooks. Each client has its own, so that the providers of several modules can be nested.
 pub(super) fn react() -> String {
-    let hooks = join(REACT, "\n\n", LEFT_OUT_OF_TYPESCRIPT);
-    format!("\nimport * as React from \"react\";\n\n{hooks}")
+    join(REACT, "\n\n", LEFT_OUT_OF_TYPESCRIPT)
+}
+
+/// Returns the function that refuses a client from a different release.
+pub(super) fn typescript_release_check() -> String {
+    fill(&join(TYPESCRIPT_RELEASE, "", LEFT_OUT_OF_TYPESCRIPT), "@release@", RELEASE)
+}
+
+/// Like [`typescript_release_check`].
+pub(super) fn python_release_check() -> String {
+    fill(&join(PYTHON_RELEASE, "", LEFT_OUT_OF_PYTHON), "@release@", RELEASE)
 }
 
 /// `further_imports` are the lines that the generated code needs.
 pub(super) fn python(further_imports: &[&str]) -> String {
-    let imports = python_imports(further_imports);
-    let code = join(PYTHON, "\n\n\n", LEFT_OUT_OF_PYTHON);
-    format!("{FUTURE_IMPORT}\n\n{imports}\n{code}")
-}
-
-/// Collects the imports of all files from the standard library, each once, and in the order of isort.
-fn python_imports(further_imports: &[&str]) -> String {
     let mut lines = further_imports.to_vec();
     for &source in PYTHON {
         lines.extend(source.lines());
     }
+    let code = join(PYTHON, "\n\n\n", LEFT_OUT_OF_PYTHON);
+    format!("{}\n{code}", python_imports(&lines))
+}
 
+/// Collects the imports from the standard library in `lines`, each once, and in the order of isort.
+pub(super) fn python_imports(lines: &[&str]) -> String {
     let mut module_imports = BTreeSet::new();
     let mut name_imports = BTreeSet::new();
     let mut typing_names: Vec<&str> = Vec::new();
-    for line in lines {
+    for &line in lines {
         if line.starts_with("from .") || line == FUTURE_IMPORT {
             continue;
         }
@@ -131,9 +145,12 @@ fn python_imports(further_imports: &[&str]) -> String {
     typing_names.sort_by_key(|name| (name.starts_with(char::is_lowercase), name.to_lowercase()));
     typing_names.dedup();
 
-    let mut imports = String::new();
+    let mut imports = format!("{FUTURE_IMPORT}\n\n");
     for line in module_imports.into_iter().chain(name_imports) {
         imports += &format!("{line}\n");
+    }
+    if typing_names.is_empty() {
+        return imports;
     }
     imports += "from typing import (\n";
     for name in typing_names {
@@ -153,16 +170,11 @@ fn join(sources: &[&str], separator: &str, left_out: &[&str]) -> String {
     files.join(separator) + "\n"
 }
 
-/// Replaces `marker` in a runtime. This is how a runtime gets the tables and names of one module.
+/// Replaces `marker` in a runtime.
 ///
 /// # Panics
 /// If the runtime lacks the marker. That depends on no input, so every test of a client shows it.
 pub(super) fn fill(runtime: &str, marker: &str, text: &str) -> String {
     assert!(runtime.contains(marker), "the runtime lacks `{marker}`");
     runtime.replace(marker, text)
-}
-
-/// Fills an empty table of a runtime. `opening` is the table's declaration up to its opening brace.
-pub(super) fn fill_table(runtime: &str, opening: &str, body: &str) -> String {
-    fill(runtime, opening, &format!("{opening}{body}"))
 }

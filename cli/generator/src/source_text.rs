@@ -1,5 +1,7 @@
 //! Pieces of source code that have the same syntax in TypeScript and Python.
 
+use std::fmt::Display;
+
 /// Joins types with `|`, each only once. `never` is the language's type without values.
 pub(super) fn union(types: impl IntoIterator<Item = String>, never: &str) -> String {
     let mut distinct = Vec::new();
@@ -26,7 +28,7 @@ pub(super) fn comment_lines(text: &str) -> Vec<String> {
 }
 
 /// Returns the text between the braces of an object or dictionary, with each entry on its own line.
-pub(super) fn table_body(entries: &[String], indentation: &str) -> String {
+pub(super) fn table_body(entries: &[impl Display], indentation: &str) -> String {
     if entries.is_empty() {
         return String::new();
     }
@@ -35,4 +37,10 @@ pub(super) fn table_body(entries: &[String], indentation: &str) -> String {
         body += &format!("{indentation}{entry},\n");
     }
     body
+}
+
+/// Returns an object or dictionary with its braces, for a line that is indented once.
+pub(super) fn inner_table(entries: &[String], indentation: &str) -> String {
+    let body = table_body(entries, indentation);
+    format!("{{{}}}", body.replace('\n', &format!("\n{indentation}")))
 }

@@ -1,6 +1,6 @@
 //! Assembles a client in TypeScript: the runtime, the module's types, its errors, and its class.
 //!
-//! The *runtime* is the code in `client-ts/`, which is the same for all modules. It shares one file,
+//! The *runtime* is the code in `client-ts/`, which is the same for all modules. It may share one file,
 //! and so one namespace, with the generated code. If the module has a name that the runtime uses too,
 //! such as `Map`, the file declares `Map_`, and exports it as `Map`. So a change of the runtime never
 //! changes what programs import.
@@ -12,11 +12,12 @@ use heck::ToUpperCamelCase as _;
 use quorate_schema::Schema;
 
 use crate::names::{Delimiters, Scope, identifier};
-use crate::runtime::{self, fill, fill_table};
-use crate::source_text::table_body;
+use crate::runtime::{self, fill};
+use crate::runtime_file::{RELEASE, RuntimeImport};
+use crate::source_text::{inner_table, quoted, table_body};
 use crate::typescript_methods::class_members;
 use crate::typescript_types::{Declared, TypeScriptTypes, doc_comment};
-use crate::{Language, Precision, heading, key_path_entries, shapes};
+use crate::{ClientOptions, Language, Precision, heading, key_path_entries, shapes};
 
 /// Names under which no type of the module is exported. Here even the public name gets the `_`, so programs import the
 /// module's type `Error` as `Error_`.
@@ -42,18 +43,54 @@ const COMMENTS: &[Delimiters] =
 /// Declarations of the runtime that only a client for React exports.
 const HOOKS: &[&str] =
     &["QuorateProvider", "skip", "useCommand", "useConnection", "useLive", "usePages"];
+const REACT_IMPORT: &str = "import * as React from \"react\";\n";
+/// The runtime exports these itself. A client that imports its runtime exports them again.
+const PUBLIC_NAMES: &str = "type Options, Quorate, QuorateError";
+/// The other declarations of the runtime that generated code and the hooks use.
+const SHARED_NAMES: &[&str] = &[
+    "type LiveArguments",
+    "type LiveMethod",
+    "NO_ANSWER",
+    "NO_PAGES",
+    "type PageAnswer",
+    "type PageArguments",
+    "type PageQuery",
+    "type QuorateDate",
+    "type QuorateDeadline",
+    "type QuorateJob",
+    "type QuorateJobHandler",
+    "type QuorateLiveOptions",
+    "type QuorateLiveQuery",
+    "type QuorateLiveState",
+    "type QuoratePagesState",
+    "type QuorateSource",
+    "QuorateStore",
+    "type QuorateStoreOptions",
+    "type QuorateWorkOptions",
+    "requireRelease",
+];
 
-/// Returns the whole file of a client. `language` is TypeScript or React. `precision` chooses the types of large
-/// integers, timestamps, and fields with `#[serde(flatten)]`.
-pub(super) fn client(schema: &Schema, language: Language, precision: Precision) -> String {
-    let has_hooks = language == Language::React;
-    let mut runtime = runtime::typescript();
-    if has_hooks {
-        runtime += &runtime::react();
-    }
+/// Returns the file of a runtime that clients import.
+pub(super) fn runtime_file(heading: &str) -> String {
+    // A command may have the name of such a method. So each client declares the method under a name that is free.
+    let runtime =
+        fill(&runtime::typescript(), "async closeSession", "protected async $closeSession");
+    let runtime = fill(&runtime, "async sessionDeadline", "protected async $sessionDeadline");
+    let check = runtime::typescript_release_check();
+    format!("// {heading}\n\n{runtime}\n{check}\nexport {{{}}};\n", table_body(SHARED_NAMES, "  "))
+}
+
+/// Returns the whole file of a client in TypeScript, with or without hooks for React.
+pub(super) fn client(schema: &Schema, options: &ClientOptions) -> String {
+    let precision = options.precision;
+    let has_hooks = options.language == Language::React;
+    let runtime = runtime::typescript();
+    let react_import = if has_hooks { REACT_IMPORT } else { "" };
+    let hooks = if has_hooks { format!("\n{}", runtime::react()) } else { String::new() };
 
     // The order of these declarations decides which of two equal names gets the `_`.
-    let mut exports = Exports::beside(&runtime);
+    let check = runtime::typescript_release_check();
+    let mut exports = Exports::beside(&format!("{runtime}{check}{react_import}{hooks}"));
     let mut type_names = BTreeMap::new();
     for name in schema.types.keys() {
         type_names.insert(name.as_str(), exports.declare_type(name));
@@ -77,36 +114,82 @@ pub(super) fn client(schema: &Schema, language: Language, precision: Precision) 
 
     let types = TypeScriptTypes { schema, precision, names: type_names };
     let mut member_names = Scope::default();
-    let members = class_members(&types, &class.name, &mut member_names);
+    let mut members = class_members(&types, &class.name, &mut member_names);
     // If a command is called `closeSession`, the runtime's method of that name becomes `closeSession_`.
-    let runtime = fill(&runtime, "closeSession", &member_names.add("closeSession"));
-    let runtime = fill(&runtime, "sessionDeadline", &member_names.add("sessionDeadline"));
-    let runtime = fill_in_types(&runtime, schema, precision);
-
-    let mut file = format!("// {}\n\n{runtime}\n", heading(schema, language, precision));
-    file += &types.definitions();
-    if let Some(Declared { export, name }) = job_attempt {
-        let _ = write!(file, "{export}type {name} = QuorateJob;\n\n");
+    let close = member_names.add("closeSession");
+    let deadline = member_names.add("sessionDeadline");
+    if options.runtime.is_some() {
+        members += &session_methods(&close, &deadline);
     }
-    write_error_classes(&mut file, &types, error_classes);
+
+    let mut code = types.definitions();
+    if let Some(Declared { export, name }) = job_attempt {
+        let _ = write!(code, "{export}type {name} = QuorateJob;\n\n");
+    }
+    write_error_classes(&mut code, &types, &error_classes);
     let Declared { export, name } = class;
     let command = types.inline(&schema.command);
     let request = types.inline(&schema.request);
-    let _ = writeln!(file, "{export}class {name} extends Quorate<{command}, {request}> {{");
-    let _ = writeln!(file, "{members}}}");
-    let _ = writeln!(file, "{}\nexport default {name};", exports.statements);
-    file
+    let _ = writeln!(code, "{export}class {name} extends Quorate<{command}, {request}> {{");
+    let _ = writeln!(code, "{members}}}");
+    // In a single file, the types also serve a program that uses the class `Quorate` directly.
+    let owner = if options.runtime.is_some() { &name } else { "Quorate" };
+    let _ =
+        writeln!(code, "\n{owner}.$types = {};", module_types(schema, precision, &error_classes));
+
+    let heading = heading(schema, options);
+    let ending = format!("\n{}\nexport default {name};\n", exports.statements);
+    match &options.runtime {
+        Some(import) => {
+            let code = format!("requireRelease({});\n\n{code}{hooks}{ending}", quoted(RELEASE));
+            format!("// {heading}\n\n{react_import}{}\n{code}", import_statements(import, &code))
+        }
+        None => {
+            let runtime =
+                fill(&fill(&runtime, "closeSession", &close), "sessionDeadline", &deadline);
+            format!("// {heading}\n\n{runtime}{react_import}{hooks}\n{code}{ending}")
+        }
+    }
 }
 
-/// Writes a class for each named error of the module, and registers it with the runtime under the error's code.
-/// `classes` are in the order of the schema's errors.
-fn write_error_classes(file: &mut String, types: &TypeScriptTypes<'_>, classes: Vec<Declared>) {
+/// Imports the declarations of the runtime that `code` uses, and exports the public ones again.
+fn import_statements(import: &RuntimeImport, code: &str) -> String {
+    let words = Scope::of_code(code, &[]).taken;
+    let mut names = vec![PUBLIC_NAMES];
+    names.extend(
+        SHARED_NAMES.iter().filter(|name| words.contains(name.trim_start_matches("type "))),
+    );
+    let names = table_body(&names, "  ");
+    format!(
+        "import {{{names}}} from {};\n\nexport {{ {PUBLIC_NAMES} }};\n",
+        quoted(import.as_str())
+    )
+}
+
+/// Returns the methods that [`runtime_file`] leaves to the client.
+fn session_methods(close: &str, deadline: &str) -> String {
+    format!(
+        "
+  /** Returns the deadline of the open session. Use a lock of the session only until then. */
+  {deadline}(): Promise<QuorateDeadline> {{
+    return this.$sessionDeadline();
+  }}
+
+  /** Ends `requests()`, and closes the session. The module releases its locks and jobs at once. */
+  {close}(): Promise<void> {{
+    return this.$closeSession();
+  }}
+"
+    )
+}
+
+/// Writes a class for each named error of the module. `classes` are in the order of the schema's errors.
+fn write_error_classes(file: &mut String, types: &TypeScriptTypes<'_>, classes: &[Declared]) {
     for (error, Declared { export, name }) in types.schema.errors.iter().zip(classes) {
         let comment = doc_comment(error.description.as_deref(), "");
         let fields = types.inline(&error.fields);
         let _ = writeln!(file, "{comment}{export}class {name} extends QuorateError {{");
-        let _ = writeln!(file, "  declare readonly fields: {fields};\n}}");
-        let _ = writeln!(file, "ERRORS.set({}, {name});\n", error.code);
+        let _ = writeln!(file, "  declare readonly fields: {fields};\n}}\n");
     }
 }
 
@@ -116,17 +199,20 @@ fn class_name(schema: &Schema) -> String {
     if schema.types.contains_key(&name) { name + "Client" } else { name }
 }
 
-/// Gives the runtime the precision, the partition keys and the *shapes*: a table of the module's types
-/// that it reads while the program runs.
-fn fill_in_types(runtime: &str, schema: &Schema, precision: Precision) -> String {
-    let exact = format!("EXACT: boolean = {}", precision.is_exact());
-    let shapes = table_body(&shapes::entries(schema, Language::TypeScript, precision), "  ");
-    let key_paths = table_body(&key_path_entries(schema), "  ");
-    let runtime = fill(runtime, "EXACT: boolean = false", &exact);
-    let runtime = fill_table(&runtime, "SHAPES: Record<string, JsonShape> = {", &shapes);
-    let kinds = table_body(shapes::request_kinds(schema).as_slice(), "  ");
-    let runtime = fill_table(&runtime, "REQUEST_KINDS: Record<string, unknown[]> = {", &kinds);
-    fill_table(&runtime, "KEY_PATHS: Record<string, string[] | \"user\"> = {", &key_paths)
+/// Returns the value of `ModuleTypes` in `client-ts/src/module-types.ts`.
+fn module_types(schema: &Schema, precision: Precision, error_classes: &[Declared]) -> String {
+    let table = |entries: &[String]| inner_table(entries, "  ");
+    let errors = schema.errors.iter().zip(error_classes);
+    let errors: Vec<String> =
+        errors.map(|(error, class)| format!("{}: {}", error.code, class.name)).collect();
+    let fields = [
+        format!("isExact: {}", precision.is_exact()),
+        format!("shapes: {}", table(&shapes::entries(schema, Language::TypeScript, precision))),
+        format!("keyPaths: {}", table(&key_path_entries(schema))),
+        format!("requestKinds: {}", table(shapes::request_kinds(schema).as_slice())),
+        format!("errors: {}", table(&errors)),
+    ];
+    format!("{{{}}}", table_body(&fields, "  "))
 }
 
 /// Chooses the names of the top-level declarations.

@@ -6,11 +6,12 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use quorate_generator::{Language, Precision};
+use quorate_generator::{ClientOptions, Language, Precision, RuntimeImport};
 use quorate_schema::Schema;
 use serde::Serialize;
 use tokio::time::Instant;
 
+use crate::client_files::{self, GeneratedFile};
 use crate::error::{CliError, Exit, Result, Slug};
 use crate::module_file::read_module;
 use crate::module_file::schema::read_schema;
@@ -19,13 +20,13 @@ use crate::terminal::input::read_text;
 use crate::terminal::output::{print, print_result};
 
 pub(crate) const HELP: &str = "\
-The client is one file without dependencies, and uses the HTTP API.
+The client has no dependencies, and uses the HTTP API. Without --runtime, it is a single file.
 `react` writes the client in TypeScript with dates, and adds React hooks.
 
 Examples:
-  quorate generate ts --out src/kv.ts
+  quorate generate ts --out src/kv.ts --runtime ./quorate-runtime.js
   quorate generate react --out src/kv.tsx
-  quorate generate py --out kv.py --module target/kv.wasm
+  quorate generate py --out kv.py --runtime quorate_runtime --module target/kv.wasm
   quorate generate ts --out src/kv.ts --check";
 
 #[derive(Debug, clap::Args)]
@@ -36,6 +37,9 @@ pub(crate) struct GenerateArgs {
     /// File to write; standard output by default
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
+    /// Put the shared code into a file of its own, and import it by this name; a file that has one keeps it
+    #[arg(long, value_name = "IMPORT", requires = "out")]
+    runtime: Option<String>,
     /// Compiled module; by default the active one of the cluster
     #[arg(long, value_name = "FILE")]
     module: Option<PathBuf>,
@@ -45,7 +49,7 @@ pub(crate) struct GenerateArgs {
     /// Like --exact, and use Date or datetime for timestamps; a file that has them keeps them
     #[arg(long)]
     dates: bool,
-    /// Change nothing, and fail if the file is not up to date
+    /// Change nothing, and fail if a file is not up to date
     #[arg(long, requires = "out")]
     check: bool,
 }
@@ -59,19 +63,28 @@ impl GenerateArgs {
         if is_stdout { None } else { Some(out) }
     }
 
-    /// Returns the precision of the client that the file of `--out` already has.
-    fn existing_precision(&self) -> Option<Precision> {
-        let out = self.out.as_deref()?;
-        if !out.is_file() {
-            return None;
-        }
-        Precision::of_client(&fs::read_to_string(out).ok()?)
+    fn client_options(&self) -> Result<ClientOptions> {
+        let language = self.language.into();
+        let existing = self.out.as_deref().filter(|out| out.is_file());
+        let existing = existing.and_then(|out| fs::read_to_string(out).ok()).unwrap_or_default();
+        let runtime = match &self.runtime {
+            Some(_) if self.out.as_deref() == Some(Path::new("-")) => {
+                return Err(CliError::input("--runtime needs a file as --out"));
+            }
+            Some(text) => Some(
+                RuntimeImport::parse(language, text)
+                    .map_err(|error| CliError::input(error.to_string()))?,
+            ),
+            None => RuntimeImport::of_client(&existing, language),
+        };
+        Ok(ClientOptions { language, precision: self.precision(&existing), runtime })
     }
 
-    fn precision(&self) -> Precision {
+    /// `existing` is the content that the file of `--out` already has.
+    fn precision(&self, existing: &str) -> Precision {
         // A file with dates keeps them even without `--dates`. `quorate dev --watch` may have written that file, and
         // its user would then not know the flag.
-        let has_dates = self.existing_precision() == Some(Precision::Dates);
+        let has_dates = Precision::of_client(existing) == Some(Precision::Dates);
         if self.dates || self.language == LanguageName::React || has_dates {
             Precision::Dates
         } else if self.exact {
@@ -103,6 +116,8 @@ impl From<LanguageName> for Language {
 #[derive(Debug, Serialize)]
 struct GeneratedOutput<'a> {
     file: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    runtime: Option<String>,
     module: &'a str,
     version: &'a str,
     commands: usize,
@@ -110,6 +125,7 @@ struct GeneratedOutput<'a> {
 }
 
 pub(crate) async fn run(args: &GenerateArgs, options: &GlobalArgs) -> Result {
+    let client_options = args.client_options()?;
     let schema: Schema = match &args.module {
         Some(file) => read_schema(file, &read_module(file)?)?,
         None => {
@@ -117,28 +133,31 @@ pub(crate) async fn run(args: &GenerateArgs, options: &GlobalArgs) -> Result {
             Box::pin(partitions.schema(Instant::now() + options.timeout)).await?
         }
     };
-    let precision = args.precision();
-    let client = quorate_generator::client(&schema, args.language.into(), precision)
-        .map_err(|error| CliError::input(error.to_string()))?;
-    if precision == Precision::Loose && !args.check {
-        warn_of_loose_types(&schema, args.language.into());
+    if client_options.precision == Precision::Loose && !args.check {
+        warn_of_loose_types(&schema, client_options.language);
     }
     let Some(out) = args.out_file() else {
-        print(&client)?;
+        let client = quorate_generator::client(&schema, &client_options);
+        print(&client.map_err(|error| CliError::input(error.to_string()))?)?;
         return Ok(Exit::OK);
     };
-    let file = out.display().to_string();
-    if args.check && !is_up_to_date(out, &client) {
-        let text = format!("{file} is not the client of {} {}", schema.name, schema.version);
-        return Err(CliError::new(Exit::REFUSED, Slug::ClientOutdated, text)
-            .hint("run the command again without --check"));
-    }
-    if !args.check {
-        fs::write(out, &client)
-            .map_err(|error| CliError::host(format!("cannot write {file}: {error}")))?;
+    for file in client_files::generate(out, &schema, &client_options)? {
+        if !args.check {
+            file.write()?;
+        } else if !is_up_to_date(&file) {
+            let expected = if file.path == out {
+                format!("client of {} {}", schema.name, schema.version)
+            } else {
+                "runtime of this release".to_owned()
+            };
+            let text = format!("{} is not the {expected}", file.path.display());
+            return Err(CliError::new(Exit::REFUSED, Slug::ClientOutdated, text)
+                .hint("run the command again without --check"));
+        }
     }
     let output = GeneratedOutput {
-        file,
+        file: out.display().to_string(),
+        runtime: client_options.runtime.map(|import| import.file_for(out).display().to_string()),
         module: &schema.name,
         version: &schema.version,
         commands: schema.commands().len(),
@@ -147,10 +166,10 @@ pub(crate) async fn run(args: &GenerateArgs, options: &GlobalArgs) -> Result {
     print_result(&output, |output| output.text(args.language), options)
 }
 
-fn is_up_to_date(file: &Path, client: &str) -> bool {
+fn is_up_to_date(file: &GeneratedFile) -> bool {
     // An editor may have saved the same text with more bytes, for example as UTF-16.
-    let bytes_max = 4 * client.len() as u64;
-    read_text(file, bytes_max).is_ok_and(|text| text == client)
+    let bytes_max = 4 * file.source.len() as u64;
+    read_text(&file.path, bytes_max).is_ok_and(|text| text == file.source)
 }
 
 /// Lists the fields whose types a client without `--exact` cannot express.
@@ -172,9 +191,13 @@ fn warn_of_loose_types(schema: &Schema, language: Language) {
 
 impl GeneratedOutput<'_> {
     fn text(&self, language: LanguageName) -> String {
-        let Self { file, module, version, commands, queries } = self;
+        let Self { file, runtime, module, version, commands, queries } = self;
         let needs =
             if language == LanguageName::React { "hooks for React" } else { "no dependencies" };
-        format!("{file}: {module} {version}, {commands} commands, {queries} queries, {needs}")
+        let runtime =
+            runtime.as_ref().map(|file| format!("\n{file}: its runtime")).unwrap_or_default();
+        format!(
+            "{file}: {module} {version}, {commands} commands, {queries} queries, {needs}{runtime}"
+        )
     }
 }

@@ -17,6 +17,9 @@ fn text(bytes: Vec<u8>) -> String {
 fn client_has_a_method_for_each_command_and_query() {
     let client = text(generate("ts", "kv", &[]).stdout);
     let class = &client[client.find("export class Kv").unwrap()..];
+    // Leave out the tables for the runtime.
+    let (methods, tables) = class.split_once("\nQuorate.$types").unwrap();
+    let class = format!("{methods}{}", tables.split_once("\n};\n\n").unwrap().1);
     insta::with_settings!({ omit_expression => true }, { insta::assert_snapshot!(class) });
 }
 
@@ -67,5 +70,35 @@ fn file_with_dates_keeps_them() {
         assert!(generate("ts", "kv", &["--out", out, flag]).status.success());
         let client = std::fs::read_to_string(&file).unwrap();
         assert!(client.lines().next().unwrap().contains(heading), "{flag}");
+    }
+}
+
+#[test]
+fn client_keeps_its_runtime_and_check_covers_both_files() {
+    let directory = tempfile::tempdir().unwrap();
+    for (language, import, runtime) in
+        [("ts", "./shared.js", "shared.ts"), ("py", ".shared", "shared.py")]
+    {
+        let file = directory.path().join(format!("counter.{language}"));
+        let runtime = directory.path().join(runtime);
+        let run = |flags: &[&str]| {
+            generate(language, "counter", &[&["--out", file.to_str().unwrap()], flags].concat())
+        };
+        std::fs::write(&runtime, "my own work").unwrap();
+        assert!(text(run(&["--runtime", import]).stderr).contains("is not a generated runtime"));
+        assert!(!file.exists());
+
+        std::fs::remove_file(&runtime).unwrap();
+        assert!(run(&["--runtime", import]).status.success());
+        let client = std::fs::read_to_string(&file).unwrap();
+        assert!(client.lines().count() < 200, "{client}");
+        assert!(run(&["--check"]).status.success());
+
+        let outdated = std::fs::read_to_string(&runtime).unwrap() + "outdated";
+        std::fs::write(&runtime, outdated).unwrap();
+        assert!(text(run(&["--check"]).stderr).contains("is not the runtime of this release"));
+        assert!(run(&[]).status.success());
+        assert!(run(&["--check"]).status.success());
+        assert_eq!(std::fs::read_to_string(&file).unwrap(), client);
     }
 }

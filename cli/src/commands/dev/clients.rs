@@ -1,19 +1,22 @@
 //! Keeps the generated clients of a project up to date, after each deployment of `quorate dev --watch`.
 //!
 //! A project lists the files of its clients in Cargo.toml or package.json. Other code depends on the types in an
-//! existing client, so the new version keeps two properties of the old one:
+//! existing client, so the new version keeps these properties of the old one:
 //!
 //! - Its hooks for React, if it has any.
 //! - Its *precision*. `Loose` has plain numbers, `Exact` has bigint for wide integers, and `Dates` also has dates for
 //!   timestamps.
+//! - The import of its runtime, if that is a file of its own.
 
 use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
 
-use quorate_generator::{Language, Precision};
+use quorate_generator::{ClientOptions, Language, Precision, RuntimeImport};
 use quorate_schema::Schema;
 
+use super::build::Build;
+use crate::client_files;
 use crate::error::{CliError, Result};
 use crate::library::expects_dates;
 use crate::module_file::schema::no_schema;
@@ -24,21 +27,25 @@ pub(super) enum ClientUpdate {
     Unchanged,
 }
 
-/// Writes the client of the module `code` to `file`, whose extension chooses the language.
-pub(super) fn update(file: &Path, code: &[u8]) -> Result<ClientUpdate> {
+/// Writes the client of a built module to `file`, whose extension chooses the language.
+pub(super) fn update(file: &Path, build: &Build) -> Result<ClientUpdate> {
+    let code = &build.code;
     let Ok(Some(schema)) = Schema::of_module(code) else {
         return Err(no_schema(&format!("{} needs a module with a schema", file.display())));
     };
-    let default_precision = if expects_dates(code) { Precision::Dates } else { Precision::Exact };
-    write_client(file, &schema, default_precision)
+    let precision = if expects_dates(code) { Precision::Dates } else { Precision::Exact };
+    let defaults = NewClient { precision, has_separate_runtime: build.has_separate_runtime };
+    write_client(file, &schema, defaults)
 }
 
-/// `default_precision` applies to a file that is new or empty.
-fn write_client(
-    file: &Path,
-    schema: &Schema,
-    default_precision: Precision,
-) -> Result<ClientUpdate> {
+/// The choices for a file that is new or empty.
+#[derive(Clone, Copy)]
+struct NewClient {
+    precision: Precision,
+    has_separate_runtime: bool,
+}
+
+fn write_client(file: &Path, schema: &Schema, defaults: NewClient) -> Result<ClientUpdate> {
     let name = file.display();
     let failed = |error| CliError::host(format!("cannot write {name}: {error}"));
     let mut language = language_of(file)?;
@@ -58,19 +65,27 @@ fn write_client(
         }
         // As with `quorate generate react`, a new client with hooks always has dates.
         None if language == Language::React => Precision::Dates,
-        None => default_precision,
+        None => defaults.precision,
+    };
+    let runtime = if old.trim().is_empty() && defaults.has_separate_runtime {
+        Some(RuntimeImport::usual(language))
+    } else {
+        RuntimeImport::of_client(&old, language)
     };
 
-    let client = quorate_generator::client(schema, language, precision);
-    let client = client.map_err(|error| CliError::input(format!("{name}: {error}")))?;
-    if client == old {
-        return Ok(ClientUpdate::Unchanged);
+    let options = ClientOptions { language, precision, runtime };
+    let mut update = ClientUpdate::Unchanged;
+    for file in client_files::generate(file, schema, &options)? {
+        if fs::read_to_string(&file.path).is_ok_and(|old| old == file.source) {
+            continue;
+        }
+        if let Some(directory) = file.path.parent() {
+            fs::create_dir_all(directory).map_err(failed)?;
+        }
+        file.write()?;
+        update = ClientUpdate::Written;
     }
-    if let Some(directory) = file.parent() {
-        fs::create_dir_all(directory).map_err(failed)?;
-    }
-    fs::write(file, client).map_err(failed)?;
-    Ok(ClientUpdate::Written)
+    Ok(update)
 }
 
 fn language_of(file: &Path) -> Result<Language> {
@@ -93,8 +108,13 @@ mod tests {
     fn client_keeps_its_precision_and_replaces_no_other_file() {
         let module = include_bytes!("../../../../modules/prebuilt/counter.wasm");
         let schema = Schema::of_module(module).ok().flatten().expect("it has a schema");
-        let client = |precision| {
-            quorate_generator::client(&schema, Language::TypeScript, precision).expect("a client")
+        let single_file = |language, precision| {
+            let options = ClientOptions { language, precision, runtime: None };
+            quorate_generator::client(&schema, &options).expect("a client")
+        };
+        let client = |precision| single_file(Language::TypeScript, precision);
+        let write = |file: &Path, precision| {
+            write_client(file, &schema, NewClient { precision, has_separate_runtime: false })
         };
         let directory = tempfile::tempdir().expect("a directory");
         let file = directory.path().join("web/counter.ts");
@@ -103,29 +123,50 @@ mod tests {
         for (precision, other) in
             [(Precision::Dates, Precision::Exact), (Precision::Exact, Precision::Dates)]
         {
-            assert_eq!(write_client(&file, &schema, precision), Ok(ClientUpdate::Written));
+            assert_eq!(write(&file, precision), Ok(ClientUpdate::Written));
             assert_eq!(read(), client(precision));
             // The file exists now, so a different default has no effect.
-            assert_eq!(write_client(&file, &schema, other), Ok(ClientUpdate::Unchanged));
+            assert_eq!(write(&file, other), Ok(ClientUpdate::Unchanged));
             fs::remove_file(&file).expect("a file");
         }
 
         // An outdated client is replaced, and keeps its precision.
         fs::write(&file, client(Precision::Loose) + "outdated").expect("a write");
-        assert_eq!(write_client(&file, &schema, Precision::Dates), Ok(ClientUpdate::Written));
+        assert_eq!(write(&file, Precision::Dates), Ok(ClientUpdate::Written));
         assert_eq!(read(), client(Precision::Loose));
 
         // A `.ts` file with hooks keeps them. A new `.tsx` file gets hooks and dates.
-        let hooks = quorate_generator::client(&schema, Language::React, Precision::Dates)
-            .expect("a client");
+        let hooks = single_file(Language::React, Precision::Dates);
         fs::write(&file, &hooks).expect("a write");
-        assert_eq!(write_client(&file, &schema, Precision::Exact), Ok(ClientUpdate::Unchanged));
+        assert_eq!(write(&file, Precision::Exact), Ok(ClientUpdate::Unchanged));
         let new = file.with_extension("tsx");
-        assert_eq!(write_client(&new, &schema, Precision::Exact), Ok(ClientUpdate::Written));
+        assert_eq!(write(&new, Precision::Exact), Ok(ClientUpdate::Written));
         assert_eq!(fs::read_to_string(new).expect("a file"), hooks);
 
         fs::write(&file, "my own work").expect("a write");
-        assert!(write_client(&file, &schema, Precision::Dates).is_err());
+        assert!(write(&file, Precision::Dates).is_err());
         assert_eq!(read(), "my own work");
+    }
+
+    #[test]
+    fn only_a_new_client_gets_a_separate_runtime_which_then_stays_up_to_date() {
+        let module = include_bytes!("../../../../modules/prebuilt/counter.wasm");
+        let schema = Schema::of_module(module).ok().flatten().expect("it has a schema");
+        let directory = tempfile::tempdir().expect("a directory");
+        let write = |name: &str, has_separate_runtime| {
+            let defaults = NewClient { precision: Precision::Dates, has_separate_runtime };
+            write_client(&directory.path().join(name), &schema, defaults)
+        };
+        let runtime = directory.path().join("web/quorate-runtime.ts");
+
+        assert_eq!(write("web/old.ts", false), Ok(ClientUpdate::Written));
+        assert_eq!(write("web/old.ts", true), Ok(ClientUpdate::Unchanged));
+        assert!(!runtime.exists());
+
+        assert_eq!(write("web/new.tsx", true), Ok(ClientUpdate::Written));
+        assert_eq!(write("web/new.tsx", false), Ok(ClientUpdate::Unchanged));
+        fs::remove_file(&runtime).expect("a runtime");
+        assert_eq!(write("web/new.tsx", false), Ok(ClientUpdate::Written));
+        assert!(runtime.exists());
     }
 }

@@ -32,6 +32,9 @@ struct ProjectSettings {
     /// Files of generated clients, relative to the crate.
     #[serde(default)]
     clients: Vec<PathBuf>,
+    /// True if a new client imports its runtime from a file of its own.
+    #[serde(default, rename = "separate-runtime")]
+    has_separate_runtime: bool,
     /// The program that `quorate dev --watch` runs, relative to the crate.
     worker: Option<PathBuf>,
 }
@@ -101,6 +104,7 @@ impl RustProject {
         Ok(Build {
             code: code.into(),
             clients: settings.clients.iter().map(|client| directory.join(client)).collect(),
+            has_separate_runtime: settings.has_separate_runtime,
             worker: settings.worker.map(|worker| directory.join(worker)),
         })
     }
@@ -155,7 +159,7 @@ fn read_settings(module: &ModuleCrate) -> Result<ProjectSettings> {
     let table = &module.package.metadata["quorate"];
     let settings = Option::<ProjectSettings>::deserialize(table).map_err(|error| {
         CliError::input(format!("[package.metadata.quorate] of Cargo.toml: {error}")).hint(
-            "it may have the list `clients = [\"web/client.ts\", \"client.py\"]`, and `worker = \"worker/main.py\"`",
+            "it may have the list `clients = [\"web/client.ts\", \"client.py\"]`, `separate-runtime = true`, and `worker = \"worker/main.py\"`",
         )
     })?;
     Ok(settings.unwrap_or_default())

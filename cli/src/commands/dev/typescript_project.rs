@@ -58,6 +58,7 @@ impl TypeScriptProject {
         Ok(Build {
             code: module.code.into(),
             clients: project.clients.iter().map(|client| self.path(client)).collect(),
+            has_separate_runtime: project.has_separate_runtime,
             worker: project.worker.map(|worker| self.path(worker)),
         })
     }

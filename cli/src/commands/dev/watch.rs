@@ -204,7 +204,7 @@ impl WatchLoop<'_> {
 
     fn update_clients(&self, build: &Build) -> Result<()> {
         for file in &build.clients {
-            match clients::update(file, &build.code) {
+            match clients::update(file, build) {
                 Ok(ClientUpdate::Written) => print(&format!("wrote {}", relative(file).display()))?,
                 Ok(ClientUpdate::Unchanged) => {}
                 Err(error) => report(&error, self.group.options),

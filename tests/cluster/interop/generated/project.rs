@@ -74,6 +74,15 @@ impl Project {
         }
     }
 
+    /// Like [`Self::generate`], for clients that share the runtime of their language.
+    pub(super) fn generate_with_runtime(&self, name: &str, module: &str, flags: &[&str]) {
+        for (language, import) in [("ts", "./runtime.js"), ("py", "runtime")] {
+            let out = format!("{name}.{language}");
+            let files = ["--module", module, "--out", &out, "--runtime", import];
+            self.quorate(&[&["generate", language], &files[..], flags].concat());
+        }
+    }
+
     /// Checks a program in TypeScript, and writes it as JavaScript.
     pub(super) fn compile(&self, file: &str) {
         succeed(

@@ -38,3 +38,11 @@ try:
     raise AssertionError("the module refuses each command")
 except loose.TooLowError as other:
     assert other.fields == {"available": 7, "account": ["ann", 1]}
+
+# The module's command keeps its name, and the client's own method gives way.
+client.close_session_()
+try:
+    client.close_session()
+    raise AssertionError("the module refuses each command")
+except bank.TooLowError:
+    pass

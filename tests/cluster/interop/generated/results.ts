@@ -28,5 +28,15 @@ async function main(): Promise<void> {
 
   const other: unknown = await new loose.Bank(urls).withdraw().catch((error) => error);
   check(other instanceof loose.TooLowError && other.fields.available === 7, "a number");
+
+  // The module's command keeps its name, and the client's own method gives way.
+  await bank.closeSession_();
+  const refusal: unknown = await bank.closeSession().catch((error) => error);
+  check(refusal instanceof exact.TooLowError, "the command is sent");
+
+  // A store must not send the query of a different client's module to its own cluster.
+  const store = new exact.QuorateStore(bank);
+  const foreign = await (async () => store.query(new loose.Bank(urls).live.count))().catch((error) => error);
+  check(foreign instanceof TypeError, "the store refuses the query");
 }
 void main();

@@ -27,7 +27,10 @@ fn typescript_client_compiles_with_every_strictness_option() {
     tsc.args(["--noEmit", "--skipLibCheck", "--target", "es2020", "--jsx", "react-jsx"]);
     for (language, module, file) in [("ts", "counter", "counter.ts"), ("react", "kv", "kv.tsx")] {
         project.quorate(&["generate", language, "--module", &prebuilt(module), "--out", file]);
-        tsc.arg(file);
+        let short = format!("short-{file}");
+        let files = ["--module", &prebuilt(module), "--out", &short, "--runtime", "./runtime.js"];
+        project.quorate(&[&["generate", language], &files[..]].concat());
+        tsc.args([file, &short]);
     }
     succeed(tsc.current_dir(project.path("")));
 }

@@ -102,8 +102,9 @@ function buildProject() {
   enterProject("shop");
   quorate("module", "test");
   quorate("module", "build");
-  quorate("generate", "react", "--module", "target/shop.wasm", "--out", "web/src/client.tsx");
-  quorate("generate", "ts", "--dates", "--module", "target/shop.wasm", "--out", "worker/client.ts");
+  const flags = ["--dates", "--module", "target/shop.wasm", "--runtime", "./quorate-runtime.js"];
+  quorate("generate", "react", ...flags, "--out", "web/src/client.tsx");
+  quorate("generate", "ts", ...flags, "--out", "worker/client.ts");
   for (const part of ["web", "worker"]) run("typescript/bin/tsc", ["-p", part]);
   const outfile = resolve("target/worker.mjs");
   require("esbuild").buildSync({

@@ -44,7 +44,11 @@ async fn clients_of_random_schemas_compile_and_carry_every_value() {
         let echo = write_echo(&project, &format!("{seed}.wasm"), module.name, "schema.json");
         for (kind, flags) in [("loose", &[][..]), ("exact", &["--exact"])] {
             let file = format!("{kind}_{seed}");
-            project.generate(&file, &echo, flags);
+            if seed % 2 == 0 {
+                project.generate(&file, &echo, flags);
+            } else {
+                project.generate_with_runtime(&file, &echo, flags);
+            }
             // The generator derives the name of the Python class from the module's, so read it from the client.
             let client = fs::read_to_string(project.path(&format!("{file}.py"))).unwrap();
             let mut classes = client.lines().filter_map(|line| line.strip_prefix("class "));
@@ -91,13 +95,40 @@ async fn programs_for_released_clients_work_with_these_and_with_new_ones() {
     project.check_and_run("limits", shop_urls);
 }
 
-#[tokio::test]
-#[ignore = "soak"]
-async fn results_and_named_errors_have_their_own_types() {
+/// Returns a project with `bank.wasm`, and the programs that check its results.
+fn bank_project() -> Project {
     let project = Project::new();
     project.copy(&["bank.json", "results.ts", "results.py"]);
     project.write("bank.wasm", wat::parse_str(include_str!("bank.wat")).unwrap());
     project.quorate(&["module", "schema", "bank.wasm", "--from", "bank.json"]);
+    project
+}
+
+#[tokio::test]
+#[ignore = "tools"]
+async fn clients_share_a_runtime_of_their_own_release() {
+    let project = bank_project();
+    project.generate_with_runtime("bank", "bank.wasm", &["--exact"]);
+    project.generate_with_runtime("loose", "bank.wasm", &[]);
+    let cluster = start(&project.path("bank.wasm").display().to_string()).await;
+    project.check_and_run("results", &urls(&cluster));
+
+    let release = env!("CARGO_PKG_VERSION");
+    for extension in ["js", "py"] {
+        let runtime = format!("runtime.{extension}");
+        let source = fs::read_to_string(project.path(&runtime)).unwrap();
+        project.write(&runtime, source.replace(&format!("\"{release}\""), "\"100.0.0\""));
+        let output = project.command(&format!("bank.{extension}")).output().unwrap();
+        let error = String::from_utf8(output.stderr).unwrap();
+        let expected = format!("from Quorate {release}, but its runtime is from 100.0.0");
+        assert!(!output.status.success() && error.contains(&expected), "{error}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "soak"]
+async fn results_and_named_errors_have_their_own_types() {
+    let project = bank_project();
     project.generate("bank", "bank.wasm", &["--exact"]);
     project.generate("loose", "bank.wasm", &[]);
     let cluster = start(&project.path("bank.wasm").display().to_string()).await;

@@ -74,6 +74,8 @@ async fn users_see_their_own_money_live_while_the_leader_dies_and_tokens_expire(
         &module,
         "--out",
         "web/src/client.ts",
+        "--runtime",
+        "./quorate-runtime.js",
     ]);
 
     // Start the script, and carry out its requests. Each answer has the nodes' URLs and a client's token.

@@ -1,0 +1,61 @@
+//! The files of a generated client, for `quorate generate` and `quorate dev --watch`.
+
+use std::fs;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use quorate_generator::{ClientOptions, is_runtime_file, runtime_file};
+use quorate_schema::Schema;
+
+use crate::error::{CliError, Result};
+
+pub(crate) struct GeneratedFile {
+    pub(crate) path: PathBuf,
+    pub(crate) source: String,
+}
+
+/// Returns the client for the file `path`. If it imports its runtime, that file comes first.
+pub(crate) fn generate(
+    path: &Path,
+    schema: &Schema,
+    options: &ClientOptions,
+) -> Result<Vec<GeneratedFile>> {
+    let mut files = Vec::new();
+    if let Some(import) = &options.runtime {
+        let runtime = import.file_for(path);
+        check_runtime_path(&runtime, path)?;
+        files.push(GeneratedFile { path: runtime, source: runtime_file(options.language) });
+    }
+    let source = quorate_generator::client(schema, options)
+        .map_err(|error| CliError::input(format!("{}: {error}", path.display())))?;
+    files.push(GeneratedFile { path: path.to_owned(), source });
+    Ok(files)
+}
+
+/// Fails if writing the runtime would destroy another file.
+fn check_runtime_path(runtime: &Path, client: &Path) -> Result<()> {
+    let name = runtime.display();
+    // An import without an extension would also find `NAME.tsx`.
+    if runtime.with_extension("") == client.with_extension("") {
+        return Err(CliError::input(format!("the runtime {name} has the name of the client"))
+            .hint("choose another name with `quorate generate --runtime`"));
+    }
+    let old = match fs::read(runtime) {
+        Ok(old) => old,
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+        Err(error) => return Err(CliError::host(format!("cannot read {name}: {error}"))),
+    };
+    if old.trim_ascii().is_empty() || is_runtime_file(&String::from_utf8_lossy(&old)) {
+        return Ok(());
+    }
+    Err(CliError::input(format!("{name} is not a generated runtime, so it is not replaced"))
+        .hint("choose another name with `quorate generate --runtime`"))
+}
+
+impl GeneratedFile {
+    pub(crate) fn write(&self) -> Result<()> {
+        fs::write(&self.path, &self.source).map_err(|error| {
+            CliError::host(format!("cannot write {}: {error}", self.path.display()))
+        })
+    }
+}
