@@ -99,6 +99,7 @@ async fn call_at(host: &Host, payload: &[u8]) -> u64 {
         session: None,
         client: "shop".to_owned(),
         position: None,
+        link: None,
     };
     propose_at(host, Operation::KeyedCommand { header, payload: payload.to_vec() }).await
 }
@@ -129,9 +130,15 @@ async fn changes(backup: &Backup, key: &[u8]) -> Vec<Change> {
         changes.push(change);
         Ok::<(), Error>(())
     };
-    history(&backup.reader().await.current().unwrap(), backup, &[key.to_vec()], SINCE_START, show)
-        .await
-        .unwrap();
+    history(
+        &backup.reader().await.current().unwrap(),
+        backup,
+        |written| written == key,
+        SINCE_START,
+        show,
+    )
+    .await
+    .unwrap();
     changes
 }
 
@@ -231,7 +238,7 @@ async fn time_selects_the_last_entry_before_it() {
         found.push(change.origin.index);
         Ok::<(), Error>(())
     };
-    history(&archive, &backup, &[b"aa".to_vec()], second.time_us, show).await.unwrap();
+    history(&archive, &backup, |key| key == b"aa", second.time_us, show).await.unwrap();
     assert_eq!((found.len(), found[0]), (2, second.index));
 }
 
@@ -796,8 +803,7 @@ async fn purged_log_leaves_a_gap_and_later_entries_can_be_extracted() {
     assert!(matches!(archive.entry_at(&(in_gap..=in_gap)).await, Err(Error::Incomplete(_))));
     assert!(matches!(backup.verify(false).await, Err(Error::Lost(_))));
     for since in [SINCE_START, in_gap] {
-        let search = history(&archive, &backup, &[], since, |_| Ok::<(), Error>(())).await;
-        let searched = search.map(|search| search.ranges);
+        let searched = history(&archive, &backup, |_| false, since, |_| Ok::<(), Error>(())).await;
         // `history` returns the ranges that it has searched: here, one on each side of the gap.
         assert_eq!(searched.unwrap().len(), 2, "the caller must learn of the gap");
     }

@@ -132,7 +132,11 @@ pub struct Entries {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
     pub collection: String,
+    /// The text of the key, with guessed types: `739676i32`.
     pub key: String,
+    /// The text by the declared types, if these are known, and the text differs: `2026-03-01`.
+    #[serde(rename = "typed-key", default, skip_serializing_if = "Option::is_none")]
+    pub typed_key: Option<String>,
     pub format: ValueFormat,
     pub value: String,
     /// Length of the stored value.
@@ -164,6 +168,11 @@ pub enum ValueFormat {
 }
 
 impl Entry {
+    /// Returns the key for people.
+    pub fn key_text(&self) -> &str {
+        self.typed_key.as_deref().unwrap_or(&self.key)
+    }
+
     /// Cuts a long value, for a list.
     pub fn shortened(self) -> Self {
         Self { stored: None, ..self }.cut_after(SHORT_CHARS)

@@ -4,14 +4,14 @@
 //! wrote a key, the entry is applied once more, and the key is read before and after each call of the module.
 
 use std::collections::BTreeMap;
-use std::ops::Bound::{Excluded, Unbounded};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use quorate_core::apply::apply_skipping;
-use quorate_core::context::{CallContext, CallError, MODULE_DATA};
+use quorate_core::context::{CallContext, CallError};
 use quorate_core::entry::Entry;
+use quorate_core::keys::module_key_of;
 use quorate_core::module::{
     CallResult, Export, Instance, ModuleReturn, Modules as _, WithInstances,
 };
@@ -40,38 +40,27 @@ pub struct Change {
     pub value: Option<Value>,
 }
 
-#[derive(Debug, Default)]
-pub struct HistorySearch {
-    /// The entries that were searched. There are several ranges if the archive has gaps.
-    pub ranges: Vec<RangeInclusive<u64>>,
-    /// True if an entry wrote a longer key that begins with a searched one, such as a row of a searched collection.
-    pub has_longer_key_changed: bool,
-}
-
-/// Calls `show` for each change of the module's `keys` after `since_us`, oldest first.
+/// Calls `show` for each change of a key that `is_wanted`, after `since_us`, oldest first.
+///
+/// Returns the entries that were searched. There are several ranges if the archive has gaps.
 ///
 /// # Errors
 /// If an object is damaged or missing, or if `show` fails.
 pub async fn history<E: From<Error>>(
     archive: &Archive<'_>,
     host: &dyn Host,
-    keys: &[Vec<u8>],
+    mut is_wanted: impl FnMut(&[u8]) -> bool,
     since_us: u64,
     mut show: impl FnMut(Change) -> Result<(), E>,
-) -> Result<HistorySearch, E> {
-    let state_keys: Vec<_> = keys.iter().map(|key| [&[MODULE_DATA], &key[..]].concat()).collect();
-    let mut search = HistorySearch::default();
+) -> Result<Vec<RangeInclusive<u64>>, E> {
+    let mut searched = Vec::new();
     for range in archive.ranges_since(since_us).await? {
         // Rebuild the state from just before the range. `follow_to` then applies each entry of the range, and passes it
         // to `observe` as a `Step`, with the state before it and its result.
         let mut replay = Replay::up_to(archive, host, range.after).await?;
         let observe = async |step: Step<'_>| {
-            for key in &state_keys {
-                let mut later = step.result.writes.range::<Vec<u8>, _>((Excluded(key), Unbounded));
-                search.has_longer_key_changed |=
-                    later.next().is_some_and(|(next, _)| next.starts_with(key));
-            }
-            for key in state_keys.iter().filter(|key| step.result.writes.contains_key(*key)) {
+            let written = step.result.writes.keys();
+            for key in written.filter(|key| module_key_of(key).is_some_and(&mut is_wanted)) {
                 for change in changes(&step, key, host.engine())? {
                     show(change)?;
                 }
@@ -79,12 +68,12 @@ pub async fn history<E: From<Error>>(
             Ok::<(), E>(())
         };
         replay.follow_to(range.last, observe).await?;
-        search.ranges.push(range.entries());
+        searched.push(range.entries());
     }
-    Ok(search)
+    Ok(searched)
 }
 
-/// Returns the changes of a key that the replayed entry in `step` has written. `state_key` begins with [`MODULE_DATA`].
+/// Returns the changes of a key that the replayed entry in `step` has written.
 fn changes(step: &Step<'_>, state_key: &[u8], engine: &Engine) -> Result<Vec<Change>> {
     let key = &state_key[1..];
     let operations = Entry::decode(step.content).map_err(Error::fault)?.operations;

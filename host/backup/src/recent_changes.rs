@@ -77,9 +77,9 @@ pub async fn recent_changes(
         }
         Ok::<(), Error>(())
     };
-    let keys = std::slice::from_ref(&selection.key);
+    let is_wanted = |key: &[u8]| key == selection.key;
     // `history` returns one range of log indexes for each unbroken part of the log. So two ranges mean a gap.
-    let searched_ranges = history(archive, host, keys, since_us, keep_newest).await?.ranges;
+    let searched_ranges = history(archive, host, is_wanted, since_us, keep_newest).await?;
 
     // A span is such an unbroken part, with its times.
     let spans = archive.catalog.spans();

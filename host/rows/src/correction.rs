@@ -11,7 +11,7 @@ use quorate_types::{Meaning, TimestampSearch};
 use quorate_upgrade::declared::Declared;
 use serde::de::IgnoredAny;
 
-use crate::{collection_prefix, key_meanings};
+use crate::{DeclaredKeys, collection_prefix, key_meanings};
 
 const IDEMPOTENCY_KEY_BYTES_MAX: usize = 255;
 /// A stored key has at most 1024 bytes, and each takes at most six characters, as in `\u0000`.
@@ -46,6 +46,14 @@ pub fn from_request(request: &CorrectionRequest) -> Result<Correction, String> {
         meanings: key_meanings(request.key.as_deref()),
         entries: None,
     })
+}
+
+/// Adds the meaning of the key by its declared types, in the first place.
+pub fn add_typed_key(correction: &mut Correction, declared: &[Declared]) {
+    let typed = DeclaredKeys::new(declared).meaning(&correction.collection, &correction.key);
+    if let Some(typed) = typed {
+        correction.meanings.insert(0, typed);
+    }
 }
 
 /// Returns true if the operator changes a row after seeing it in another version, without a warning. The new value

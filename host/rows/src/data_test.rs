@@ -38,7 +38,10 @@ fn selection(collection: &str) -> EntrySelection {
 fn keys(mut state: Arc<dyn StateView>, selection: EntrySelection) -> Vec<String> {
     let (mut selection, mut keys) = (EntrySelection { limit: 1, ..selection }, Vec::new());
     loop {
-        let page = entries(&mut state, &selection, |_, _| Ok(RowReading::default())).unwrap();
+        let page = entries(&mut state, &DeclaredKeys::default(), &selection, |_, _| {
+            Ok(RowReading::default())
+        })
+        .unwrap();
         keys.extend(page.entries.into_iter().map(|entry| entry.key));
         let Some(next) = page.next else { return keys };
         selection.after = Some(next);

@@ -141,7 +141,7 @@ fn guess_string(rest: &[u8]) -> Option<Field> {
 }
 
 /// Adds the quotes and escapes of JSON, unless the string is unmistakable without them.
-fn show_string(string: &str) -> String {
+pub(crate) fn show_string(string: &str) -> String {
     if is_visible(string) && !string.contains(',') && parse_non_string(string).is_none() {
         string.to_owned()
     } else {
@@ -228,18 +228,37 @@ fn without_string_end(key: &[u8]) -> Vec<u8> {
     key[..key.len() - STRING_END.len()].to_vec()
 }
 
+/// A field as a person has written it.
+struct WrittenField {
+    text: String,
+    is_quoted: bool,
+}
+
 /// Encodes fields that are separated by commas.
-fn parse(mut text: &str) -> Option<Vec<ParsedField>> {
+fn parse(text: &str) -> Option<Vec<ParsedField>> {
+    let encode = |WrittenField { text, is_quoted }| match parse_non_string(&text) {
+        Some(field) if !is_quoted => field,
+        _ => string_field(&text),
+    };
+    Some(split(text)?.into_iter().map(encode).collect())
+}
+
+/// Returns the text of each field, without its quotes.
+pub(crate) fn field_texts(text: &str) -> Option<Vec<String>> {
+    Some(split(text)?.into_iter().map(|field| field.text).collect())
+}
+
+fn split(mut text: &str) -> Option<Vec<WrittenField>> {
     let mut fields = Vec::new();
     loop {
         // A field is a string of JSON, which may contain commas, or else the text up to the next comma.
         let rest = if text.starts_with('"') {
             let mut strings = serde_json::Deserializer::from_str(text).into_iter::<String>();
-            fields.push(string_field(&strings.next()?.ok()?));
+            fields.push(WrittenField { text: strings.next()?.ok()?, is_quoted: true });
             &text[strings.byte_offset()..]
         } else {
             let field = text.split(',').next().filter(|field| !field.is_empty())?;
-            fields.push(parse_non_string(field).unwrap_or_else(|| string_field(field)));
+            fields.push(WrittenField { text: field.to_owned(), is_quoted: false });
             &text[field.len()..]
         };
         if rest.is_empty() {

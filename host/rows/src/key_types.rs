@@ -4,9 +4,16 @@
 //! A key consists of *parts*: one for a plain key, and several for a tuple. layout/src/key.rs has the encoding.
 //! The text of several parts has commas between them. A part with a comma is then written as a string of JSON.
 
+use std::ops::Range;
+
 use chrono::{DateTime, Datelike as _, NaiveDate, SecondsFormat, Utc};
 use quorate_layout::key::{STRING_END, decode_bytes, encode_bytes, flip_sign};
 use quorate_protocol::SessionId;
+
+use crate::pages::Span;
+
+/// The seconds since 1970 of the years 0 to 9999, whose texts sort like the times.
+const SORTED_SECONDS: Range<i64> = -62_167_219_200..253_402_300_800;
 
 /// The types of the parts of a key.
 #[derive(Debug, Clone)]
@@ -78,7 +85,11 @@ impl KeyTypes {
         Ok(encoded)
     }
 
-    fn encode_parts(&self, texts: &[String]) -> Result<Vec<u8>, String> {
+    pub(crate) fn parts(&self) -> &[PartType] {
+        &self.0
+    }
+
+    pub(crate) fn encode_parts(&self, texts: &[String]) -> Result<Vec<u8>, String> {
         let mut encoded = Vec::new();
         for (part, text) in self.0.iter().zip(texts) {
             let Some(bytes) = part.encode(text) else {
@@ -216,6 +227,69 @@ impl PartType {
             }
         }
     }
+
+    /// Returns the encoding of `text` in each type that can have this text.
+    pub(crate) fn encodings(text: &str) -> impl Iterator<Item = Vec<u8>> {
+        let integers =
+            [1, 2, 4, 8, 16].map(|bytes| [Self::Unsigned { bytes }, Self::Signed { bytes }]);
+        let others = [
+            Self::Bool,
+            Self::String,
+            Self::Bytes,
+            Self::Uuid,
+            Self::Timestamp,
+            Self::Date,
+            Self::DateTime,
+        ];
+        let parts = integers.into_iter().flatten().chain(others);
+        parts.filter_map(|part| part.encode(text)).chain(parse_hex(text))
+    }
+
+    /// Returns the keys that have `head`, and then a part of this type whose text begins with `text`.
+    pub(crate) fn span(self, head: &[u8], text: &str) -> Option<Span> {
+        // A timestamp can also be written as a number, but nobody means the first milliseconds of 1970.
+        let is_year = self == Self::Timestamp && text.len() <= 4;
+        if !is_year && let Some(mut encoded) = self.encode(text) {
+            if matches!(self, Self::String | Self::Bytes) {
+                encoded.truncate(encoded.len() - STRING_END.len());
+            }
+            return Some(Span::with_prefix([head, &encoded].concat()));
+        }
+        let start = first_second(|time| time >= text);
+        let end = first_second(|time| time > text && !time.starts_with(text));
+        if start == end {
+            return None;
+        }
+        let key_at = |second| Some([head, &self.encode_second(second)?].concat());
+        Some(Span { start: key_at(start)?, end: key_at(end)? })
+    }
+
+    /// Returns `None` unless this is the type of a time or date.
+    fn encode_second(self, second: i64) -> Option<Vec<u8>> {
+        match self {
+            Self::Timestamp => encode_unsigned(u128::try_from(second).unwrap_or(0) * 1_000_000, 8),
+            Self::Date => {
+                encode_signed(DateTime::from_timestamp(second, 0)?.num_days_from_ce().into(), 4)
+            }
+            Self::DateTime => encode_signed(second.into(), 8),
+            _ => None,
+        }
+    }
+}
+
+/// Finds the first second whose text `is_reached`, by a binary search.
+fn first_second(is_reached: impl Fn(&str) -> bool) -> i64 {
+    let Range { mut start, mut end } = SORTED_SECONDS;
+    while start < end {
+        let middle = start + (end - start) / 2;
+        let time = DateTime::from_timestamp(middle, 0).expect("the year has four digits");
+        if is_reached(&show_time(time)) {
+            end = middle;
+        } else {
+            start = middle + 1;
+        }
+    }
+    start
 }
 
 fn take<'a>(encoded: &mut &'a [u8], bytes: usize) -> Option<&'a [u8]> {

@@ -3,7 +3,7 @@
 //! A *stored key* is a key as the module wrote it. The SDK forms it from the name of a collection, a zero byte, and
 //! the encoded key. For example, the key `("ann", 42)` of a map `orders` is shown as the collection `orders` and the
 //! text `ann,42`. A stored key does not say its types, so `key_text.rs` guesses them. For the same reason, one text
-//! can stand for several stored keys.
+//! can stand for several stored keys. [`DeclaredKeys`] needs no guess if the module declares the types.
 //!
 //! `Jobs`, `Topics`, `Sessions` and `SessionMap` keep several kinds of keys in one collection, so each key begins with
 //! a small number. Job 7 is shown as `0u8,7`, where `0u8` is the number 0 as a `u8`.
@@ -16,6 +16,7 @@
 mod application;
 mod catalog;
 pub mod correction;
+mod declared_keys;
 mod jobs;
 mod key_text;
 mod key_types;
@@ -30,6 +31,7 @@ use quorate_layout::tables::split_version;
 use serde::de::IgnoredAny;
 
 pub use application::{Application, ReadError, field_bytes};
+pub use declared_keys::{DeclaredKeys, may_be_typed_text};
 pub use key_types::KeyTypes;
 pub use quorate_upgrade::reader::{RowReader, RowReading};
 pub use reading::{COLLECTIONS_MAX, ModuleData, collections, entries, sizes};
@@ -129,6 +131,7 @@ pub fn show_entry(stored: &[u8], value: &[u8]) -> Entry {
     Entry {
         collection,
         key,
+        typed_key: None,
         format,
         value: text,
         bytes: value.len(),
@@ -140,11 +143,12 @@ pub fn show_entry(stored: &[u8], value: &[u8]) -> Entry {
 }
 
 /// Shows a row together with the module's reading of it.
-pub fn show_row(stored: &[u8], value: &[u8], reading: RowReading) -> Entry {
+pub fn show_row(keys: &DeclaredKeys, stored: &[u8], value: &[u8], reading: RowReading) -> Entry {
     let text = |json: &[u8]| String::from_utf8_lossy(json).into_owned();
     let upgraded = reading.upgraded(value);
     let entry = show_entry(stored, upgraded.unwrap_or(value));
     Entry {
+        typed_key: keys.show(stored).filter(|typed| *typed != entry.key),
         read: reading.rewritten.as_deref().map(|row| text(split_version(row).json)),
         stored: upgraded.map(|_| text(value)),
         unreadable: reading.failure,
@@ -156,3 +160,5 @@ pub fn show_row(stored: &[u8], value: &[u8], reading: RowReading) -> Entry {
 mod application_test;
 #[cfg(test)]
 mod data_test;
+#[cfg(test)]
+mod declared_keys_test;

@@ -9,11 +9,12 @@ use std::sync::Arc;
 use quorate_admin_api::{CollectionInfo, Collections, Entries, Entry, EntrySelection, SizePage};
 use quorate_core::context::MODULE_DATA;
 use quorate_core::keys;
-use quorate_core::state::{Fault, Order, StateView, Visit};
+use quorate_core::state::{Fault, Order, StateView, Visit, key_after};
 use quorate_upgrade::declared::Declared;
 
+use crate::pages::Span;
 use crate::{
-    NO_COLLECTION, RowReading, collection_of, key_text, show_row, stored_keys, stored_prefixes,
+    DeclaredKeys, NO_COLLECTION, RowReading, collection_of, key_text, show_row, stored_prefixes,
 };
 
 /// A list has at most this many collections. Without the SDK, each key of a module may look like another collection.
@@ -159,15 +160,17 @@ pub fn sizes<D: ModuleData>(
 /// invalid name has no entries. `read` asks the module about a stored key and its value.
 pub fn entries<D: ModuleData>(
     data: &mut D,
+    keys: &DeclaredKeys,
     selection: &EntrySelection,
     mut read: impl FnMut(&[u8], &[u8]) -> Result<RowReading, D::Error>,
 ) -> Result<Entries, D::Error> {
-    let Some(key) = &selection.key else { return page(data, selection, read) };
+    let Some(key) = &selection.key else { return page(data, keys, selection, read) };
     // The user's text can mean several keys: `42` may be a number or a string. `meanings` has the best one first. Scans
     // must go forward, so look them up in sorted order, and then return the best one that exists.
-    let meanings = stored_keys(&selection.collection, key).unwrap_or_default();
+    let meanings = keys.stored_keys(&selection.collection, key);
     let mut ascending: Vec<_> = meanings.iter().zip(0..).collect();
     ascending.sort();
+    ascending.dedup_by_key(|(key, _)| *key);
     let mut by_rank = BTreeMap::new();
     for (key, rank) in ascending {
         if let Some(value) = value_at(data, key)? {
@@ -176,7 +179,7 @@ pub fn entries<D: ModuleData>(
     }
     let mut entries = Vec::new();
     if let Some((key, value)) = by_rank.into_values().next() {
-        entries.push(show_row(key, &value, read(key, &value)?));
+        entries.push(show_row(keys, key, &value, read(key, &value)?));
     }
     Ok(Entries { entries, interpreted: true, next: None })
 }
@@ -197,30 +200,32 @@ fn value_at<D: ModuleData>(data: &mut D, key: &[u8]) -> Result<Option<Vec<u8>>, 
 /// that was read, which the caller passes back as `after`.
 fn page<D: ModuleData>(
     data: &mut D,
+    keys: &DeclaredKeys,
     selection: &EntrySelection,
     mut read: impl FnMut(&[u8], &[u8]) -> Result<RowReading, D::Error>,
 ) -> Result<Entries, D::Error> {
     let EntrySelection { collection, prefix, after, limit, .. } = selection;
-    let prefixes = disjoint_prefixes(collection, prefix.as_deref().unwrap_or_default());
-    let resume_at =
-        after.as_deref().and_then(|cursor| key_after(collection, cursor)).unwrap_or_default();
+    let spans = spans(keys, collection, prefix.as_deref().unwrap_or_default());
+    let last_key = after.as_deref().and_then(|cursor| key_of_cursor(keys, collection, cursor));
+    let resume_at = last_key.as_deref().map(key_after).unwrap_or_default();
 
     let mut entries = Vec::new();
     let mut next = None;
     let mut spent = 0;
     let mut last_read = Vec::new();
-    for prefix in &prefixes {
-        data.scan(prefix.max(&resume_at), &mut |stored, value| {
-            if !stored.starts_with(prefix) {
+    for Span { start, end } in &spans {
+        data.scan(start.max(&resume_at), &mut |stored, value| {
+            // Only a prefix without any byte below 0xff has no end.
+            if !end.is_empty() && stored >= end.as_slice() {
                 return Visit::Stop;
             }
             if entries.len() >= *limit || spent >= PAGE_EFFORT_MAX {
-                next = Some(cursor_of(collection, &last_read));
+                next = Some(cursor_of(keys, collection, &last_read));
                 return Visit::Stop;
             }
             // The prefix of `NO_COLLECTION` is empty, so its scan also meets the keys of all collections.
             if collection_of(stored) == collection {
-                let entry = read(stored, value).map(|row| show_row(stored, value, row));
+                let entry = read(stored, value).map(|row| show_row(keys, stored, value, row));
                 entries.push(entry.map(Entry::shortened));
             }
             spent += effort(value);
@@ -232,29 +237,34 @@ fn page<D: ModuleData>(
     Ok(Entries { entries, interpreted: true, next })
 }
 
-/// Returns the encodings that the text of a prefix can have, in order and without overlap.
-fn disjoint_prefixes(collection: &str, prefix: &str) -> Vec<Vec<u8>> {
+/// Returns the stored keys that the text of a prefix can mean, in order and without overlap.
+fn spans(keys: &DeclaredKeys, collection: &str, prefix: &str) -> Vec<Span> {
+    if let Some(span) = keys.span(collection, prefix) {
+        return vec![span];
+    }
     let mut prefixes = stored_prefixes(collection, prefix).unwrap_or_default();
     prefixes.sort();
     // A prefix covers all longer ones that begin with it.
     prefixes.dedup_by(|later, earlier| later.starts_with(earlier));
-    prefixes
+    prefixes.into_iter().map(Span::with_prefix).collect()
 }
 
 /// Shows the last stored key that a page has read, so that the next page can continue after it.
-fn cursor_of(collection: &str, last_read: &[u8]) -> String {
+fn cursor_of(keys: &DeclaredKeys, collection: &str, last_read: &[u8]) -> String {
     if collection == NO_COLLECTION {
         // Keys without a collection lie between the collections, so `last_read` may belong to one. Show the whole
         // stored key, because the next page must continue exactly there.
         return key_text::show_plain(last_read);
     }
-    let (_collection, key) = crate::show_key(last_read);
-    key
+    let (_collection, text) = crate::show_key(last_read);
+    if key_of_cursor(keys, collection, &text).is_some_and(|key| key == last_read) {
+        return text;
+    }
+    // As a typed text, this would be a different key. It is not one with a further field of no bytes.
+    format!("{text},0x")
 }
 
-/// Returns the smallest stored key after a result of [`cursor_of`], or `None` if the cursor is not a valid key.
-fn key_after(collection: &str, cursor: &str) -> Option<Vec<u8>> {
-    // Take only the first meaning of the text, which is the literal one.
-    let last_read = stored_keys(collection, cursor).ok()?.into_iter().next()?;
-    Some([&last_read[..], &[0]].concat())
+/// The reverse of [`cursor_of`]. Returns `None` if the cursor is not a valid key.
+fn key_of_cursor(keys: &DeclaredKeys, collection: &str, cursor: &str) -> Option<Vec<u8>> {
+    keys.stored_keys(collection, cursor).into_iter().next()
 }

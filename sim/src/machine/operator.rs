@@ -4,6 +4,7 @@ use quorate_core::correction::{Action, CONFIRMATION, Correction, KeyMeaning, UNS
 use quorate_core::entry::Operation;
 use quorate_guest::__private::key_types;
 use quorate_guest::{Error, Key};
+use quorate_upgrade::declared::{self, Declared};
 use quorate_upgrade::reader::RowReader;
 
 use super::{SimMachine, SimResult};
@@ -71,6 +72,12 @@ impl SimMachine {
     #[doc(hidden)]
     pub fn value_to_correct(&self, correction: &Correction) -> Result<Option<Vec<u8>>, Problem> {
         Ok(correction.stored_row(&*self.state_of_module()?)?.map(|row| row.value))
+    }
+
+    /// Returns the collections that the active module declares.
+    #[doc(hidden)]
+    pub fn declared(&self) -> Result<Vec<Declared>, Problem> {
+        Ok(declared::collections(&*self.state_of_module()?, &*self.library)?.unwrap_or_default())
     }
 
     /// Applies a correction.

@@ -31,6 +31,23 @@ async fn operator_corrects_a_value_from_the_terminal() {
     assert_fails(&data(&["patch", "value", "a=1", "--yes"]), 1, "no-key");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn key_is_shown_and_taken_by_its_declared_type() {
+    // The hotel's rooms are `u32`.
+    let module = concat!(env!("CARGO_MANIFEST_DIR"), "/../modules/prebuilt/hotel.wasm");
+    let settings = Settings { nodes: 1, module: module.to_owned(), ..Settings::default() };
+    let cluster = Cluster::start_with(settings).await.unwrap();
+    let data = |arguments: &[&str]| stdout(&run(&cluster, &[&["data"], arguments].concat()));
+    data(&["set", "guests", "7", r#""ann""#, "--yes"]);
+    data(&["set", "guests", "8u32", r#""bob""#, "--yes"]);
+
+    assert_eq!(data(&["list", "guests"]), "KEY  VALUE\n7    \"ann\"\n8    \"bob\"\n");
+    assert_eq!(data(&["list", "guests", "--after", "7"]), "KEY  VALUE\n8    \"bob\"\n");
+    assert!(data(&["list", "guests", "--limit", "1"]).contains("--after '7'"));
+    let export = data(&["export", "guests"]);
+    assert!(export.contains(r#""key":"7u32","typed-key":"7","json":"ann""#), "{export}");
+}
+
 /// The library of release 0.1.0 traps at a call that it does not know, so the node must not pass the correction on.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "soak"]

@@ -11,7 +11,7 @@ use quorate_backup::history::{Change, history};
 use quorate_backup::time::Moment;
 use quorate_backup::{Archive, Reader};
 use quorate_operator::Progress as _;
-use quorate_rows::{show_entry, stored_keys};
+use quorate_rows::{collection_of, may_be_typed_text, show_entry, stored_keys};
 use serde::Serialize;
 
 use super::location::ArchiveArgs;
@@ -125,17 +125,22 @@ async fn search(
             Format::Text => print(&change.row()),
         })
     };
-    let found = history(archive, &host, keys, since_us, print_change).await?;
+    let mut has_row_changed = false;
+    let is_wanted = |stored: &[u8]| {
+        has_row_changed |= collection_of(stored) == args.collection;
+        let is_typed = |text: &String| may_be_typed_text(&args.collection, text, stored);
+        keys.iter().any(|key| key == stored) || args.key.as_ref().is_some_and(is_typed)
+    };
+    let searched = history(archive, &host, is_wanted, since_us, print_change).await?;
     host.progress.end();
     warn_of_damage(archive);
     // Without a key, only an item is searched. "No changes" would be untrue of a collection whose rows have changed.
-    if args.key.is_none() && count == 0 && found.has_longer_key_changed {
+    if args.key.is_none() && count == 0 && has_row_changed {
         return Err(CliError::input(
             "rows of this collection have changed, so name the key of one",
         )
         .hint("`quorate data list COLLECTION` shows the keys"));
     }
-    let searched = found.ranges;
     if options.output == Format::Text {
         let advice =
             if count == 0 { "; check the key with `quorate data list`, and --since" } else { "" };

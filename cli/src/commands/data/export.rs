@@ -9,7 +9,9 @@ use quorate_core::state::Visit;
 use quorate_layout::tables::{VersionedRow, split_version};
 use quorate_operator::Progress as _;
 use quorate_operator::escape::one_line;
-use quorate_rows::{ModuleData as _, collection_of, collection_prefix, show_row, show_value};
+use quorate_rows::{
+    DeclaredKeys, ModuleData as _, collection_of, collection_prefix, show_row, show_value,
+};
 use serde_json::json;
 
 use super::source::{ReadRow, RowForm, SourceArgs, note_index, with_module};
@@ -50,7 +52,8 @@ pub(super) async fn run(args: &DataExportArgs, options: &GlobalArgs) -> Result {
         file.progress.end();
     }
     let form = if args.as_read { RowForm::ReadByModule } else { RowForm::Stored };
-    let count = with_module(&mut file, form, |file, read| print_lines(file, collection, read))?;
+    let count =
+        with_module(&mut file, form, |file, keys, read| print_lines(file, collection, keys, read))?;
     // The scan may have stopped early. Read the rest too, so that damage anywhere in the file is reported.
     file.check_rest()?;
     file.progress.end();
@@ -67,6 +70,7 @@ pub(super) async fn run(args: &DataExportArgs, options: &GlobalArgs) -> Result {
 fn print_lines(
     file: &mut SnapshotFile,
     collection: Option<&str>,
+    keys: &DeclaredKeys,
     read: ReadRow<'_>,
 ) -> Result<u64> {
     let prefix = match collection {
@@ -81,7 +85,7 @@ fn print_lines(
         // The prefix is not enough to select the keys: it is empty for `-`, the name for keys without a collection.
         if collection.is_none_or(|name| name == collection_of(stored_key)) {
             printed = read(stored_key, value)
-                .map(|reading| buffer += &line(&show_row(stored_key, value, reading)));
+                .map(|reading| buffer += &line(&show_row(keys, stored_key, value, reading)));
             count += 1;
         }
         if buffer.len() >= BUFFER_BYTES {
@@ -101,7 +105,9 @@ fn print_lines(
 
 /// Formats an entry as a line of JSON. A value that is JSON goes into the field `json`, byte for byte. If that is not
 /// possible, for example because it has a line break, it goes into the field `text` as a string.
-fn line(Entry { collection, key, format, value, read, unreadable, .. }: &Entry) -> String {
+fn line(
+    Entry { collection, key, typed_key, format, value, read, unreadable, .. }: &Entry,
+) -> String {
     // A row of a table can have a version before its JSON, as in `v2 {"a":1}`. For other values, `after_version` is the
     // whole value.
     let VersionedRow { version, json: after_version } = split_version(value.as_bytes());
@@ -114,6 +120,9 @@ fn line(Entry { collection, key, format, value, read, unreadable, .. }: &Entry) 
     };
     if let Some(read) = read.as_ref().filter(|read| read.as_bytes() != after_version) {
         fields = format!(r#"{fields},"read":{}"#, json!(read));
+    }
+    if let Some(typed_key) = typed_key {
+        fields = format!(r#""typed-key":{},{fields}"#, json!(typed_key));
     }
     if let Some(cause) = unreadable {
         fields = format!(r#"{fields},"unreadable":{}"#, json!(cause));

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use clap::builder::RangedU64ValueParser;
-use quorate_admin_api::{Collections, Entries, EntrySelection, PAGE_ENTRIES_MAX};
+use quorate_admin_api::{Collections, Entries, Entry, EntrySelection, PAGE_ENTRIES_MAX};
 use quorate_operator::escape::one_line;
 use quorate_rows::NO_COLLECTION;
 
@@ -14,7 +14,7 @@ use crate::terminal::output::{format_table, print_result};
 
 pub(crate) const HELP: &str = "\
 Keys are in the order of the store, and long values are cut. The data is as fresh as a query.
-A key is shown as drill, 42, 7u32, ann,42 or 0xdeadbeef, and all commands accept it in that form.
+A key is shown as drill, 42, 2026-03-01, ann,42 or 0xdeadbeef, and all commands accept it in that form.
 
 Examples:
   quorate data list
@@ -95,7 +95,7 @@ pub(crate) fn collections_text(list: &Collections) -> String {
 fn entries_text(page: &Entries) -> String {
     let mut rows = vec![["KEY".to_owned(), "VALUE".to_owned()]];
     for entry in &page.entries {
-        rows.push([one_line(&entry.key), one_line(&entry.value_text())]);
+        rows.push([one_line(entry.key_text()), one_line(&entry.value_text())]);
     }
     let widths = rows.iter().map(|[key, _]| key.chars().count());
     let width = widths.filter(|width| *width <= ALIGNED_KEY_CHARS_MAX).max().unwrap_or(0);
@@ -106,6 +106,8 @@ fn entries_text(page: &Entries) -> String {
         None if page.entries.is_empty() => "no such keys".to_owned(),
         None => table,
         Some(next) => {
+            let last = page.entries.last().filter(|last| last.key == *next);
+            let next = last.map_or(next.as_str(), Entry::key_text);
             // A shell needs `'\''` for a quote inside single quotes.
             format!("{table}\nthere are more: add --after '{}'", next.replace('\'', r"'\''"))
         }

@@ -8,7 +8,7 @@ use clap::Args;
 use quorate_admin_api::{DataAt, Entries, EntrySelection};
 use quorate_core::state::Fault;
 use quorate_operator::{AdminClient, CountedCollections, RequestError, UnconfirmedPolicy};
-use quorate_rows::{RowReader, RowReading};
+use quorate_rows::{DeclaredKeys, RowReader, RowReading};
 
 use crate::error::{CliError, Result, Slug};
 use crate::module_file::admission::engine_for;
@@ -49,7 +49,9 @@ impl SourceArgs {
         let selection = EntrySelection { stale: self.stale, ..selection };
         let ask = async |node: AdminClient| node.rows(&selection).await;
         let read_file = |file: &mut SnapshotFile| {
-            with_module(file, form, |file, read| quorate_rows::entries(file, &selection, read))
+            with_module(file, form, |file, keys, read| {
+                quorate_rows::entries(file, keys, &selection, read)
+            })
         };
         self.read(options, read_file, ask).await
     }
@@ -105,26 +107,33 @@ pub(super) enum RowForm {
 /// Asks the module about a stored key and its value.
 pub(super) type ReadRow<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<RowReading>;
 
-/// Runs `work` with the active module of a snapshot, which is compiled only if `form` needs it.
+/// Runs `work` with the active module of a snapshot. Stored rows can do without the module, if it does not load.
 pub(super) fn with_module<T>(
     file: &mut SnapshotFile,
     form: RowForm,
-    work: impl FnOnce(&mut SnapshotFile, ReadRow<'_>) -> Result<T>,
+    work: impl FnOnce(&mut SnapshotFile, &DeclaredKeys, ReadRow<'_>) -> Result<T>,
 ) -> Result<T> {
-    let engine = match form {
-        RowForm::Stored => None,
-        RowForm::ReadByModule => {
-            file.read_active_module()?.map(|code| engine_for(&code)).transpose()?
-        }
-    };
     let failed = |fault: Fault| {
         CliError::host(fault.message).hint("`quorate data export` alone needs no module")
     };
-    let mut reader = match &engine {
-        Some(engine) => RowReader::new(&file.metadata, &**engine).map_err(failed)?,
-        None => RowReader::default(),
+    let engine = file.read_active_module()?.map(|code| engine_for(&code)).transpose();
+    let loaded = match &engine {
+        Ok(Some(engine)) => RowReader::new(&file.metadata, &**engine),
+        Ok(None) => Ok(RowReader::default()),
+        Err(error) => Err(Fault::new(error.message())),
     };
-    work(file, &mut |key, value| reader.read(key, value).map_err(failed))
+    let mut reader = match (loaded, form) {
+        (Err(fault), RowForm::Stored) => {
+            tracing::warn!("the types of the keys are unknown: {}", fault.message);
+            RowReader::default()
+        }
+        (loaded, _) => loaded.map_err(failed)?,
+    };
+    let keys = DeclaredKeys::new(reader.declared().unwrap_or_default());
+    work(file, &keys, &mut |key, value| match form {
+        RowForm::Stored => Ok(RowReading::default()),
+        RowForm::ReadByModule => reader.read(key, value).map_err(failed),
+    })
 }
 
 fn warn_of_stale_data() {

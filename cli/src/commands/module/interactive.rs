@@ -362,6 +362,7 @@ impl Simulation {
             Step::Correct { request } => {
                 let mut correction =
                     quorate_rows::correction::from_request(&request).map_err(Outcome::Problem)?;
+                quorate_rows::correction::add_typed_key(&mut correction, &machine.declared()?);
                 correction.seen = machine.value_to_correct(&correction)?;
                 without_value(machine.correct(&correction))
             }

@@ -21,7 +21,7 @@ use quorate_core::state::StateView;
 use quorate_core::{levels, query};
 use quorate_gateway::ProposalRefused;
 use quorate_protocol::v2::KeyLifetime;
-use quorate_rows::correction::{check_times, from_request, has_seen_other_version};
+use quorate_rows::correction::{add_typed_key, check_times, from_request, has_seen_other_version};
 use quorate_rows::{RowReader, field_bytes};
 use quorate_upgrade::declared::Declared;
 
@@ -113,6 +113,7 @@ fn prepare(
             // because the request may repeat a correction that was made before the deployment.
             correction.seen = Some(Vec::new());
         }
+        add_typed_key(&mut correction, collections);
         reader.complete(state, &mut correction, field_bytes)?;
     }
     let payload = correction.to_payload();

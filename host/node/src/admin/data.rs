@@ -9,6 +9,7 @@ use quorate_admin_api::{
 };
 use quorate_core::query;
 use quorate_core::state::{Fault, StateView};
+use quorate_rows::DeclaredKeys;
 
 use super::error::{HttpError, Reply};
 use super::request::{Freshness, Params, page_limit};
@@ -57,7 +58,8 @@ pub(super) async fn entries(
     let manager = admin.group()?.modules().clone();
     read(&admin, selection.stale, move |state| {
         let mut reader = manager.row_reader(&**state)?;
-        quorate_rows::entries(state, &selection, |key, value| reader.read(key, value))
+        let keys = DeclaredKeys::new(reader.declared().unwrap_or_default());
+        quorate_rows::entries(state, &keys, &selection, |key, value| reader.read(key, value))
     })
     .await
 }
