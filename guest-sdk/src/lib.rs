@@ -119,9 +119,9 @@ pub use session::{Capabilities, SessionEnd, SessionId, Timestamp};
 pub use split::Owner;
 pub use store::{
     AnyUpgrade, Collection, Collections, EncodeKey, FailedJob, Groups, HasPrefix, Index, Item, Job,
-    JobState, JobTotals, Jobs, Key, Map, Outbox, Page, Piece, Range, Rows, Sequence, SessionMap,
-    Sessions, Set, SetRange, Store, StoreMut, Table, TableIndex, Timers, Topics, Totals, TypedJobs,
-    Upgrade, words,
+    JobState, JobTotals, Jobs, Key, Map, Matches, Outbox, Page, Piece, Range, Rows, Sequence,
+    SessionMap, Sessions, Set, SetRange, Store, StoreMut, Table, TableIndex, TextField, Timers,
+    Topics, Totals, TypedJobs, Upgrade, words,
 };
 #[cfg(feature = "bytes")]
 pub use types::bytes::Bytes;

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec::Malformed;
 use crate::error::{Error, Result};
-use crate::host::{KEY_BYTES_MAX, SCAN_KEYS_MAX};
+use crate::host::{Entry, KEY_BYTES_MAX, SCAN_KEYS_MAX};
 use crate::store::cursor::Cursor;
 
 /// A page ends after the entry that reaches this number of bytes, so that it fits into an answer.
@@ -33,6 +33,31 @@ pub(super) struct Decoded<T> {
     pub(super) size: usize,
     /// True for a repeat, which does not appear on the page.
     pub(super) is_repeat: bool,
+}
+
+impl<T> Decoded<T> {
+    /// Ends the page at this entry, which gives no item. It acts as a repeat that fills the page.
+    pub(super) fn end_of_page(unused: T) -> Self {
+        Self { item: unused, size: PAGE_BYTES, is_repeat: true }
+    }
+}
+
+/// The stored entries from which a page is made: all those of a cursor, or some of them.
+pub(super) trait Entries<'a> {
+    /// Returns the cursor, so that the page can narrow its range.
+    fn cursor(&mut self) -> &mut Cursor<'a>;
+
+    fn next_entry(&mut self) -> Result<Option<Entry>>;
+}
+
+impl<'a> Entries<'a> for Cursor<'a> {
+    fn cursor(&mut self) -> &mut Self {
+        self
+    }
+
+    fn next_entry(&mut self) -> Result<Option<Entry>> {
+        self.next()
+    }
 }
 
 /// Returns true for the items that belong on a page.
@@ -59,8 +84,8 @@ impl<T> Page<T> {
     ///
     /// The page ends when it is full, when the filter has skipped too much, or when the entries run out. The filter may
     /// hide rows from the client. So the page's cursor, which reveals a key, never comes from a skipped entry.
-    pub(super) fn read(
-        mut entries: Cursor<'_>,
+    pub(super) fn read<'a>(
+        mut entries: impl Entries<'a>,
         prefix: &[u8],
         after: Option<&str>,
         limit: u32,
@@ -73,11 +98,11 @@ impl<T> Page<T> {
         let malformed =
             || Error::malformed_payload("cursor", &Malformed::new("expected `next` of a page"));
         if let Some(after) = after {
-            entries.continue_after(stored_key(prefix, after).ok_or_else(malformed)?);
+            entries.cursor().continue_after(stored_key(prefix, after).ok_or_else(malformed)?);
         }
         let mut limit = limit.clamp(1, SCAN_KEYS_MAX);
         if let Some(until) = until {
-            entries.end_with(stored_key(prefix, until).ok_or_else(malformed)?);
+            entries.cursor().end_with(stored_key(prefix, until).ok_or_else(malformed)?);
             // Entries may have been added before `until` since the page was first read. So let the page grow to twice
             // its limit. If it is larger still, it is split in half below.
             limit = (2 * limit).min(SCAN_KEYS_MAX);
@@ -133,16 +158,16 @@ impl<T> PageBuilder<T> {
     }
 
     /// Adds the entries that pass the filter, until the page ends.
-    fn fill(
+    fn fill<'a>(
         &mut self,
-        entries: &mut Cursor<'_>,
+        entries: &mut impl Entries<'a>,
         limit: u32,
         mut filter: Filter<'_, T>,
         decode: impl Fn(&[u8], &[u8]) -> Result<Decoded<T>>,
     ) -> Result<PageEnd> {
         let mut skipped_entries = 0;
         let mut skipped_bytes = 0;
-        while let Some((key, value)) = entries.next()? {
+        while let Some((key, value)) = entries.next_entry()? {
             // A full page needs a cursor only if there is a next item. Without a filter, this entry is one. With a
             // filter, read on until an entry passes.
             if self.is_full(limit) && filter.is_none() {

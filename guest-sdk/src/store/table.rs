@@ -334,7 +334,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
     }
 
     /// Returns the rows for the entries of `index` in `bounds`. Panics if the module may not read the index.
-    fn rows<'a, I: Key>(
+    pub(super) fn rows<'a, I: Key>(
         &self,
         cx: &'a ReadContext<'_>,
         index: &Index<I, K, V>,

@@ -23,6 +23,7 @@ use crate::store::index_entry::IndexEntry;
 use crate::store::page::{Decoded, Filter};
 use crate::store::row_versions::RowVersions;
 use crate::store::sealed::Sealed;
+use crate::store::search::{self, TextField};
 use crate::store::totals::TotalsKind;
 use crate::store::{Key, Map, Name, Page, Set, SetRange, Store, handle};
 
@@ -46,6 +47,9 @@ pub struct Index<I, K, V> {
 enum FieldFunction<I, V> {
     One(fn(&V) -> Option<I>),
     Each(fn(&V) -> Vec<I>),
+    /// The second function returns the start of the entry for each word of the text. Only this pointer refers to it,
+    /// so other modules do not contain the table of letters.
+    Text(fn(&V) -> Option<I>, fn(Name, &I) -> Vec<Vec<u8>>),
 }
 
 /// An [`Index`] with any type of field.
@@ -62,6 +66,9 @@ pub trait TableIndex<K, V>: Sealed {
     /// Returns true if a row can have several entries, as with [`Index::each`].
     #[doc(hidden)]
     fn is_each(&self) -> bool;
+
+    #[doc(hidden)]
+    fn is_searchable(&self) -> bool;
 
     #[doc(hidden)]
     fn totals_kind(&self) -> Option<TotalsKind>;
@@ -112,7 +119,7 @@ impl<I, K, V> Index<I, K, V> {
         index
     }
 
-    /// Creates an index in which a row has several fields, such as its tags or the [`words`](crate::words) of a text.
+    /// Creates an index in which a row has several fields, such as its tags.
     /// Equal fields count once. A write fails with [`Error::VALUE_TOO_LARGE`] if the row has more than 256.
     ///
     /// # Panics
@@ -131,6 +138,23 @@ impl<I, K, V> Index<I, K, V> {
         let mut index = Self::each(name, fields);
         index.is_unique = true;
         index
+    }
+
+    /// Creates an index of words, for [`Table::search_words`](crate::Table::search_words). `text` returns the text of a
+    /// row, or a [pair of a scope and the text](TextField). The index is like one from [`Index::each`], with the
+    /// [`words`](crate::words) of that text as the fields.
+    ///
+    /// Spellings that differ only by the keyboard are equal: Persian and Arabic letters, katakana and hiragana, and a
+    /// word with and without its apostrophe.
+    ///
+    /// # Panics
+    /// As [`Table::new`](crate::Table::new).
+    #[track_caller]
+    pub const fn searchable(name: &'static str, text: fn(&V) -> Option<I>) -> Self
+    where
+        I: TextField,
+    {
+        Self::declare(name, FieldFunction::Text(text, search::starts_of_row))
     }
 
     #[track_caller]
@@ -269,7 +293,11 @@ impl<I: Key, K: Key, V> TableIndex<K, V> for Index<I, K, V> {
     }
 
     fn is_each(&self) -> bool {
-        matches!(self.fields, FieldFunction::Each(_))
+        !matches!(self.fields, FieldFunction::One(_))
+    }
+
+    fn is_searchable(&self) -> bool {
+        matches!(self.fields, FieldFunction::Text(..))
     }
 
     fn totals_kind(&self) -> Option<TotalsKind> {
@@ -294,21 +322,26 @@ impl<I: Key, K: Key, V> TableIndex<K, V> for Index<I, K, V> {
                 totals: self.totals,
             }
         };
+        let mut starts = Vec::new();
         match self.fields {
-            FieldFunction::One(field) => match field(value) {
-                Some(field) => vec![to_entry(name.key(&field), 1, (self.amount)(value))],
-                None => Vec::new(),
-            },
+            FieldFunction::One(field) => {
+                let Some(field) = field(value) else { return Vec::new() };
+                return vec![to_entry(name.key(&field), 1, (self.amount)(value))];
+            }
             FieldFunction::Each(fields) => {
-                let mut starts = Vec::new();
                 for field in fields(value) {
                     insert_sorted(&mut starts, name.key(&field));
                 }
-                let count = starts.len();
-                let amount = if count > 0 { (self.amount)(value) } else { 0 };
-                starts.into_iter().map(|start| to_entry(start, count, amount)).collect()
+            }
+            FieldFunction::Text(text, starts_of) => {
+                for start in text(value).map(|text| starts_of(name, &text)).unwrap_or_default() {
+                    insert_sorted(&mut starts, start);
+                }
             }
         }
+        let count = starts.len();
+        let amount = if count > 0 { (self.amount)(value) } else { 0 };
+        starts.into_iter().map(|start| to_entry(start, count, amount)).collect()
     }
 
     fn field_types(&self) -> fn() -> Vec<String> {
@@ -354,17 +387,17 @@ fn row_key<I: Key>(index: Name, stored: &[u8]) -> Option<&[u8]> {
 /// }
 /// ```
 pub struct Rows<'a, K, V, C> {
-    cursor: Cursor<'a>,
-    reader: RowReader<'a, K, V>,
+    pub(super) cursor: Cursor<'a>,
+    pub(super) reader: RowReader<'a, K, V>,
     types: PhantomData<(K, V, C)>,
 }
 
 /// Reads the rows for the entries of an index.
-struct RowReader<'a, K, V> {
-    store: Store<'a>,
+pub(super) struct RowReader<'a, K, V> {
+    pub(super) store: Store<'a>,
     table: Name,
     versions: RowVersions,
-    index: &'a dyn TableIndex<K, V>,
+    pub(super) index: &'a dyn TableIndex<K, V>,
     /// The stored key at which the whole range begins, whichever page is read.
     start: Vec<u8>,
 }
@@ -372,15 +405,27 @@ struct RowReader<'a, K, V> {
 impl<K: Key, V> RowReader<'_, K, V> {
     /// Returns the row to which an index entry points.
     fn read<C: Codec<V>>(&self, entry: &[u8]) -> Result<Decoded<(K, V)>> {
-        let index = self.index;
-        let stale = || Error::malformed_state(index.name(), &Malformed::new("an entry has no row"));
-        let row_key = index.row_key(entry).ok_or_else(stale)?;
-        let stored = [&self.table.prefix(), row_key].concat();
-        let bytes = self.store.get(&stored)?.ok_or_else(stale)?;
+        let mut row = self.read_row::<C>(entry)?;
+        row.is_repeat = self.index.is_repeat(entry, &self.start, &row.item.1);
+        Ok(row)
+    }
+
+    /// As [`Self::read`], for an entry that cannot be a repeat.
+    pub(super) fn read_row<C: Codec<V>>(&self, entry: &[u8]) -> Result<Decoded<(K, V)>> {
+        let stored = [&self.table.prefix(), self.row_key(entry)?].concat();
+        let bytes = self.store.get(&stored)?.ok_or_else(|| self.stale_entry())?;
         let key = self.table.decode_key::<K>(&stored)?;
         let value = self.versions.decode::<V, C>(self.table, &bytes)?;
-        let is_repeat = index.is_repeat(entry, &self.start, &value);
-        Ok(Decoded { item: (key, value), size: bytes.len(), is_repeat })
+        Ok(Decoded { item: (key, value), size: bytes.len(), is_repeat: false })
+    }
+
+    /// Returns the encoded key of an entry's row.
+    pub(super) fn row_key<'k>(&self, entry: &'k [u8]) -> Result<&'k [u8]> {
+        self.index.row_key(entry).ok_or_else(|| self.stale_entry())
+    }
+
+    fn stale_entry(&self) -> Error {
+        Error::malformed_state(self.index.name(), &Malformed::new("an entry has no row"))
     }
 }
 

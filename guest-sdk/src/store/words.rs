@@ -23,8 +23,8 @@ const VOWELS: u32 = 21;
 /// Ending 0 has no final consonant.
 const ENDINGS: u32 = 28;
 
-/// Returns the words of a text, in small letters and without accents. Use it for the fields of an index, and for the
-/// text that a user searches.
+/// Returns the words of a text, in small letters and without accents. For a search, use
+/// [`Index::searchable`](crate::Index::searchable), which builds on this function.
 ///
 /// This holds for all scripts. Ligatures and wide letters become plain ones, and invisible characters are dropped.
 /// Spaces, punctuation and symbols separate words. A word is cut after 64 characters.
@@ -32,18 +32,9 @@ const ENDINGS: u32 = 28;
 /// libraries and in every release.
 ///
 /// ```
-/// # use quorate_guest::prelude::*;
 /// use quorate_guest::words;
 ///
 /// assert_eq!(words("Dr. Müller-Weiß"), ["dr", "muller", "weiss"]);
-///
-/// const BY_WORD: Index<String, u64, String> = Index::each("names-by-word", |name| words(name));
-/// const NAMES: Table<u64, String> = Table::new("names", &[&BY_WORD]);
-///
-/// fn search(cx: &ReadContext, text: &str) -> Result<Page<(u64, String)>> {
-///     let start = words(text).into_iter().next().unwrap_or_default();
-///     NAMES.search(cx, &BY_WORD, &start).page(None, 20)
-/// }
 /// ```
 pub fn words(text: &str) -> Vec<String> {
     let mut folded = String::new();

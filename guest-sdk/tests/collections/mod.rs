@@ -18,6 +18,7 @@ mod removed_indexes;
 mod row_upgrades;
 mod rows;
 mod schedules;
+mod search;
 mod sessions;
 mod steps;
 mod tables;

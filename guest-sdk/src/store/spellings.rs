@@ -1,0 +1,51 @@
+//! Makes spellings equal that differ only by the keyboard, for [`Index::searchable`](crate::Index::searchable).
+//!
+//! These rules are not a part of [`words`], whose results released modules have stored, also outside of indexes.
+//! Indexes store these results too, so the rules must never change. `spellings.ts` has the same ones.
+
+use crate::store::words;
+
+/// The distance from each hiragana to its katakana.
+const KANA_DISTANCE: u32 = 0x60;
+
+/// Returns the words of a search text. An apostrophe does not divide a word.
+pub(super) fn searched_words(text: &str) -> Vec<String> {
+    unified_words(&text.replace(is_apostrophe, ""))
+}
+
+/// Returns the words by which a row is found: "O'Leary" gives `oleary`, and also `o` and `leary`.
+pub(super) fn indexed_words(text: &str) -> Vec<String> {
+    let mut found = unified_words(text);
+    if text.contains(is_apostrophe) {
+        found.extend(searched_words(text));
+    }
+    found
+}
+
+fn unified_words(text: &str) -> Vec<String> {
+    let unify = |word: String| {
+        if word.is_ascii() { word } else { word.chars().map(unified_letter).collect() }
+    };
+    words(text).into_iter().map(unify).collect()
+}
+
+/// Also returns true for the quotes, accents and primes that people type in place of an apostrophe.
+fn is_apostrophe(character: char) -> bool {
+    matches!(character, '\'' | '`' | '\u{b4}' | '\u{2b9}' | '\u{2bb}'..='\u{2bf}' | '\u{5f3}')
+        || matches!(character, '\u{2018}' | '\u{2019}' | '\u{201b}' | '\u{2032}' | '\u{ff07}')
+}
+
+fn unified_letter(letter: char) -> char {
+    match letter {
+        // Arabic, Persian and Urdu have their own forms of heh, yeh, alef and kaf.
+        '\u{629}' | '\u{6be}' | '\u{6c1}' | '\u{6c3}' | '\u{6d5}' => '\u{647}',
+        '\u{649}' | '\u{6cc}' => '\u{64a}',
+        '\u{671}' => '\u{627}',
+        '\u{6a9}' => '\u{643}',
+        // Katakana become hiragana.
+        '\u{30a1}'..='\u{30f6}' | '\u{30fd}' => {
+            char::from_u32(u32::from(letter) - KANA_DISTANCE).unwrap_or(letter)
+        }
+        other => other,
+    }
+}
