@@ -33,7 +33,7 @@ const DESCRIBE_TYPES = 16;
  */
 async function build(cases, { definition = "", before = "", ...settings } = {}) {
   for (const [at, code] of cases.entries()) {
-    const start = `import { item, jobs, map, outbox, set, t, table, words } from "quorate";
+    const start = `import { item, jobs, map, outbox, searchable, set, t, table, words } from "quorate";
       const N = "case-${at}";
       const rows = (type = t.json()) => table("rows-${at}", t.uint(), type);
       const by = (field, options, of = rows()) => of.index("by", t.string(), field, { name: N, ...options });
@@ -104,6 +104,7 @@ const CHANGED = [
   "by((row) => row.a, {}, rows().index('first', t.u8(), (row) => (row.a = «1¦2»)))",
   "rows().«index¦indexEach»('by', t.string(), (row) => row, { name: N })",
   "by((row) => words(row.title)[«0¦1»])",
+  "rows().indexEach('by', t.string(), searchable((row) => row.«title¦text»), { name: N })",
   "by(«String¦Number»)",
   "const { «floor¦ceil»: round } = Math; by((row) => round(row))",
   "let rate = 1; by((row) => row * rate); rate = «2¦3»",
@@ -125,6 +126,7 @@ const CHANGED = [
 ];
 
 const UNCHANGED = [
+  "rows().indexEach('by', t.string(), searchable((row) => row.title), { name: N }); keep(() => «1¦2»)",
   "by((row) => row.a, { staged: «true¦false» })",
   "table(N, t.u8(), t.u8())«¦.index('by', t.u8(), (row) => row)»",
   "item(N, t.object({ a: t.u8().describe('«a¦b»') }))",

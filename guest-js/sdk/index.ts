@@ -20,6 +20,7 @@ export { deleteCollection, type MigrationStep } from "./store/migration.ts";
 export type { Patch } from "./store/patch.ts";
 export type { Bounds, Range } from "./store/range.ts";
 export { schedule } from "./store/schedules.ts";
+export { type Matches, type Searchable, type SearchMethods, searchable } from "./store/search.ts";
 export { type Sequence, sequence } from "./store/sequence.ts";
 export { type StoredSet, set } from "./store/set.ts";
 export { type Table, table } from "./store/table.ts";

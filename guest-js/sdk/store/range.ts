@@ -46,6 +46,8 @@ const FIRST_BATCH_MAX = 64;
 const INEQUALITIES = ["gt", "gte", "lt", "lte"];
 /** Stands for an item that is left out: a filter has dropped it, or the range returns its row at another entry. */
 const SKIPPED: unique symbol = Symbol("skipped");
+/** The value with which `Span.scan` ends a page at an entry that gives no item. */
+export const PAUSE: Bytes = "pause";
 
 /** The start of a key: any string for a string, and `[a]`, `[a, b]` or `[]` for the tuple `[a, b]`. */
 type Prefix<K> = K extends string
@@ -76,6 +78,8 @@ export interface Span {
   readonly keyEnd?: number | undefined;
   /** Only for `indexEach`: returns true for a repeat, an entry whose row also has a smaller entry in the span. */
   readonly isRepeat?: (entry: Bytes, rowValue: Bytes) => boolean;
+  /** Only for a search: returns the entries of a page, in place of a plain scan. */
+  readonly scan?: (start: Bytes, end: Bytes) => NextEntry;
 }
 
 /**
@@ -229,7 +233,8 @@ export class Range<T> implements Iterable<T> {
     const usualLength = clamped(limit, 1);
     const lengthMax = until ? clamped(2 * usualLength, 1) : usualLength;
     const { prefix, start, end } = this.between(previous, until);
-    const nextEntry = cursor(start, end, this.flags, Math.min(lengthMax + 1, FIRST_BATCH_MAX));
+    const firstBatch = Math.min(lengthMax + 1, FIRST_BATCH_MAX);
+    const nextEntry = this.span.scan?.(start, end) ?? cursor(start, end, this.flags, firstBatch);
     const draft: PageDraft<T> = {
       items: [],
       keys: [],
@@ -255,11 +260,15 @@ export class Range<T> implements Iterable<T> {
   /** Adds items to a page, until it is full or has skipped too much, or until the entries run out. */
   private fill(draft: PageDraft<T>, nextEntry: NextEntry, length: number): "at-limit" | "no-more-entries" {
     const { items, keys, seen } = draft;
-    const { isRepeat } = this.span;
+    const { isRepeat, scan } = this.span;
     let bytes = 0;
     while (items.length < length && bytes < PAGE_BYTES) {
       const entry = nextEntry();
       if (!entry) return "no-more-entries";
+      if (scan && entry[1] === PAUSE) {
+        draft.lastRepeat = entry[0];
+        break;
+      }
       const row = this.rowOf ? this.rowOf(entry[0]) : entry;
       const size = entry[0].length + row[1].length;
       if (isRepeat?.(entry[0], row[1])) {

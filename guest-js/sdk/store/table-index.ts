@@ -287,6 +287,11 @@ export class StoredIndex<F, K, V> {
       : this.rowKeys.prefix + entry.slice(reader.at);
   }
 
+  /** Throws for an entry that matches no row. */
+  throwStaleEntry(): never {
+    throw malformedState(this.name, "an entry has no row");
+  }
+
   /** Returns the key of the note for this field, unless the index has no notes or the field is too long. */
   private noteKeyOf(entry: Bytes, rowKey: Bytes): Bytes | undefined {
     return this.isUnique && this.isStaged ? noteKey(this.startOf(entry, rowKey)) : undefined;
@@ -401,7 +406,7 @@ export class Index<F, K, V> {
     const span = spanOf(this.stored.fields, bounds);
     const rowOf = (entry: Bytes): Entry => {
       const key = this.rowKeyOf(entry, span);
-      return [key, host.get(key) ?? this.throwStaleEntry()];
+      return [key, host.get(key) ?? this.stored.throwStaleEntry()];
     };
     const mayHaveRepeats = this.stored.isEach && hasSeveralFields(span);
     if (!mayHaveRepeats) return new Range(span, KEYS_ONLY, decode, rowOf);
@@ -413,12 +418,7 @@ export class Index<F, K, V> {
   private rowKeyOf(entry: Bytes, { keyEnd }: Span): Bytes {
     // With the bound `eq`, all entries have the same field, which ends at the offset `keyEnd`. So it needs no decoding.
     if (keyEnd !== undefined) return this.rowKeys.prefix + entry.slice(keyEnd);
-    return this.stored.rowKeyOf(entry) ?? this.throwStaleEntry();
-  }
-
-  /** Throws for an entry that matches no row. */
-  private throwStaleEntry(): never {
-    throw malformedState(this.stored.name, "an entry has no row");
+    return this.stored.rowKeyOf(entry) ?? this.stored.throwStaleEntry();
   }
 }
 

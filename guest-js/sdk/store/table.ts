@@ -26,6 +26,7 @@ import { StoredMap } from "./map.ts";
 import { type Pass, watchWrites } from "./migration.ts";
 import { type Bounds, clamped } from "./range.ts";
 import { RowVersions } from "./row-versions.ts";
+import type { Searchable, SearchMethods, TextField } from "./search.ts";
 import { Sequence } from "./sequence.ts";
 import { atomically, checkKey, KEY_BYTES_MAX, put, remove } from "./store.ts";
 import { declareStored, declareVersions } from "./stored.ts";
@@ -136,8 +137,8 @@ export class Table<K, V> extends StoredMap<K, V> {
   }
 
   /**
-   * As `index`, but a row has several fields, such as its tags or the `words` of a text. Equal fields count once. A
-   * write throws `Refusal.VALUE_TOO_LARGE` if the row has more than 256.
+   * As `index`, but a row has several fields, such as its tags or the words of a `searchable` text. Equal fields count
+   * once. A write throws `Refusal.VALUE_TOO_LARGE` if the row has more than 256.
    */
   indexEach<F extends Exact>(
     property: string,
@@ -145,6 +146,12 @@ export class Table<K, V> extends StoredMap<K, V> {
     fields: (row: V) => readonly NoInfer<F>[] | null | undefined,
     options: WithTotals<TotalsOption<V>> & { staged: true },
   ): this;
+  indexEach<Name extends string, F extends TextField, const T extends AnyTotals<V> = AnyTotals<V>>(
+    property: Name,
+    type: KeyType<F>,
+    fields: Searchable<V, NoInfer<F>>,
+    options?: WithTotals<T>,
+  ): this & { readonly [_ in Name]: Index<F, K, V> & TotalsMethods<F, T> & SearchMethods<F, K, V> };
   indexEach<Name extends string, F extends Exact, const T extends AnyTotals<V> = AnyTotals<V>>(
     property: Name,
     type: KeyType<F>,
@@ -185,8 +192,11 @@ export class Table<K, V> extends StoredMap<K, V> {
       entryRules,
     });
     if (staged) return this.#addStagedProperty(property, name);
-    const index = new Index(stored, this.storedKeys, this.storedValues);
+    const { storedKeys: rowKeys, storedValues: rowValues } = this;
+    const index = new Index(stored, rowKeys, rowValues);
     Object.assign(index, totalsMethods(stored.fields, stored.totals));
+    const { methods: searchMethods } = field as Partial<Searchable<V, F>>;
+    Object.assign(index, searchMethods?.({ index: stored, rowKeys, rowValues }));
     return Object.assign(this, { [property]: index });
   }
 

@@ -6,6 +6,7 @@
 import type { RequiredFields } from "../types/object.ts";
 import type { AnyType, Exact, KeyType } from "../types/type.ts";
 import type { TotalsMethods, TotalsOption } from "./index-totals.ts";
+import type { Searchable, SearchMethods, TextField } from "./search.ts";
 import type { IndexOptions, UpgradeOptions } from "./table.ts";
 import type { Index } from "./table-index.ts";
 
@@ -74,7 +75,7 @@ export interface UpgradeReturnsWrongRow<Result, Rows, K, V> {
     options?: UpgradeOptions<Old, New>,
   ): IfFits<Result, Old, Required, Upgraded<New, Rows, K, V>, this>;
   index: AddIndex<Result, Rows, K, V, "one">;
-  indexEach: AddIndex<Result, Rows, K, V, "each">;
+  indexEach: AddSearchableIndex<Result, Rows, K, V> & AddIndex<Result, Rows, K, V, "each">;
   rowsPerStep(rows: number): this;
 }
 
@@ -91,6 +92,23 @@ type AddIndex<Result, Rows, K, V, Count extends "one" | "each"> = <
 ) => UpgradeReturnsWrongRow<
   Result,
   Rows & { readonly [_ in Name]: Index<F, K, V> & TotalsMethods<F, T> },
+  K,
+  V
+>;
+
+/** As `AddIndex`, for a function from `searchable`. */
+type AddSearchableIndex<Result, Rows, K, V> = <
+  Name extends string,
+  F extends TextField,
+  const T extends TotalsOption<V> | undefined = TotalsOption<V> | undefined,
+>(
+  property: Name,
+  type: KeyType<F>,
+  fields: Searchable<V, NoInfer<F>>,
+  options?: IndexOptions & { totals?: T },
+) => UpgradeReturnsWrongRow<
+  Result,
+  Rows & { readonly [_ in Name]: Index<F, K, V> & TotalsMethods<F, T> & SearchMethods<F, K, V> },
   K,
   V
 >;

@@ -33,11 +33,11 @@ interface Runs {
 }
 
 // This runs during the build, and only if the module uses `words`.
-const RUNS = /* @__PURE__ */ readRuns();
+const RUNS = /* @__PURE__ */ readRuns(LINES);
 
 /**
- * Returns the words of a text, in small letters and without accents. Use it for the fields of an index, and for the
- * text that a user searches. `words("Dr. Müller-Weiß")` is `["dr", "muller", "weiss"]`.
+ * Returns the words of a text, in small letters and without accents. For a search, use `searchable`, which builds
+ * on this function. `words("Dr. Müller-Weiß")` is `["dr", "muller", "weiss"]`.
  *
  * This holds for all scripts. Ligatures and wide letters become plain ones, and invisible characters are dropped.
  * Spaces, punctuation and symbols separate words. A word is cut after 64 characters.
@@ -45,11 +45,16 @@ const RUNS = /* @__PURE__ */ readRuns();
  * libraries and in every release.
  */
 export function words(text: string): string[] {
-  const { firstCodes, offsets, texts } = RUNS;
-  // Tests may call this in Node.js, which lacks the functions of the runtime.
-  const folded = host.foldText?.(text, firstCodes, offsets, texts) ?? Array.from(text, fold).join("");
+  const folded = foldText(text, RUNS);
   const found = folded.split(" ").filter((word) => word !== "");
   return found.map(cut);
+}
+
+/** Replaces each character by its text in a table. */
+export function foldText(text: string, runs: Runs): string {
+  // Tests may call this in Node.js, which lacks the functions of the runtime.
+  const folded = host.foldText?.(text, runs.firstCodes, runs.offsets, runs.texts);
+  return folded ?? Array.from(text, (character) => fold(character, runs)).join("");
 }
 
 function cut(word: string): string {
@@ -58,10 +63,10 @@ function cut(word: string): string {
 }
 
 /** Returns the folded character, or a space for a separator. */
-function fold(character: string): string {
+function fold(character: string, runs: Runs): string {
   const code = character.codePointAt(0) as number;
   if (code >= FIRST_SYLLABLE && code <= LAST_SYLLABLE) return lettersOfSyllable(code - FIRST_SYLLABLE);
-  const text = textInTable(code);
+  const text = textInTable(code, runs);
   return text === KEPT ? character : text;
 }
 
@@ -74,8 +79,7 @@ function lettersOfSyllable(number: number): string {
 }
 
 /** Returns the text of the last run that begins at or before `code`, by a binary search. */
-function textInTable(code: number): string {
-  const { firstCodes, texts, offsets } = RUNS;
+function textInTable(code: number, { firstCodes, texts, offsets }: Runs): string {
   let found = 0;
   let tooFar = firstCodes.length;
   while (tooFar - found > 1) {
@@ -90,21 +94,21 @@ function textInTable(code: number): string {
  * Calls `each` for the runs in order. A line of the table has a first code point in hexadecimal, a colon, and the texts
  * for this and the following code points, separated by commas. Its last text holds up to the next line.
  */
-function forEachRun(each: (firstCode: number, text: string) => void): void {
-  for (const line of LINES) {
+function forEachRun(lines: string[], each: (firstCode: number, text: string) => void): void {
+  for (const line of lines) {
     let code = Number.parseInt(line, 16);
     for (const text of line.slice(line.indexOf(":") + 1).split(",")) each(code++, text);
   }
 }
 
-function readRuns(): Runs {
+export function readRuns(lines: string[]): Runs {
   let count = 0;
-  forEachRun(() => count++);
+  forEachRun(lines, () => count++);
   const firstCodes = new Uint32Array(count);
   const offsets = new Uint16Array(count + 1);
   let texts = "";
   let run = 0;
-  forEachRun((code, text) => {
+  forEachRun(lines, (code, text) => {
     firstCodes[run++] = code;
     texts += text;
     offsets[run] = texts.length;

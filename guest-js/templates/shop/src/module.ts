@@ -14,11 +14,11 @@ import {
   map,
   query,
   schedule,
+  searchable,
   sequence,
   t,
   table,
   timers,
-  words,
 } from "quorate";
 
 /** The time for which a hold lasts, in milliseconds. */
@@ -50,11 +50,6 @@ const Order = t
   })
   .named("Order");
 
-/** Returns the words by which the staff finds an order, in lower case and without accents. */
-function wordsOf(order: { email: string; seats: string[] }): string[] {
-  return words(`${order.email} ${order.seats.join(" ")}`);
-}
-
 /** The seats that are not free. A seat stays "held" while its order is being paid. */
 const taken = map("taken", t.string(), t.enum("held", "sold"));
 const holds = table("holds", t.string(), Hold).index("byBuyer", t.string(), (hold) => hold.buyer);
@@ -66,8 +61,12 @@ const orders = table("orders", sequence("order-ids"), Order)
   .index("byBuyer", t.string(), (order) => order.buyer)
   // This index keeps the count and the sum for each state, so a query needs no scan for them.
   .index("byState", t.string(), (order) => order.state, { totals: { sum: (order) => order.cents } })
-  // This index has an entry for each word of an order.
-  .indexEach("byWord", t.string(), wordsOf);
+  // This index has an entry for each word of an order's email and seats.
+  .indexEach(
+    "byWord",
+    t.string(),
+    searchable((order) => `${order.email} ${order.seats.join(" ")}`),
+  );
 /** The cents that were paid since the last report. */
 const takings = item("takings", t.uint());
 
@@ -211,16 +210,15 @@ export default defineModule({
 
     search: query({
       description:
-        "Finds orders for the staff. Each word of `text` must begin a word of the email or a seat.",
+        "Finds orders for the staff. `text` has words of the email or seats, of which the last may be incomplete.",
       args: { text: t.string(), after: t.string().nullable(), until: t.string().nullable() },
       allow: (user) => user.claims.role === "staff",
       returns: t.page(Order),
       handler(cx, { text, after, until }) {
-        // The index finds the orders with the first word, and the filter checks the other words.
-        const [first = "", ...others] = words(text);
+        if (text.trim() === "") return orders.values(cx).page(after, 10, until);
         return orders.byWord
-          .values(cx, { prefix: first })
-          .filter((order) => others.every((other) => wordsOf(order).some((word) => word.startsWith(other))))
+          .search(cx, text)
+          .map(([, order]) => order)
           .page(after, 10, until);
       },
     }),

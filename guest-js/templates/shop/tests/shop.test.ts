@@ -72,7 +72,7 @@ test("the staff finds an order by the beginnings of its words", async () => {
   assert.deepEqual(await buyers("mul"), ["mia"]);
   // "a" begins the seat of each order.
   assert.deepEqual(await buyers("a"), ["ann", "mia"]);
-  assert.deepEqual(await buyers("A mia.müller"), ["mia"]);
+  assert.deepEqual(await buyers("A2 mia.mül"), ["mia"]);
   assert.deepEqual(await buyers("bob"), []);
   await assert.rejects(ann.query.search({ text: "mia" }), { code: Refusal.FORBIDDEN });
 });

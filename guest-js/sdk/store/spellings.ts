@@ -1,0 +1,43 @@
+// Makes spellings equal that differ only by the keyboard (specified in guest-sdk/src/store/spellings.rs).
+
+import { foldText, readRuns, words } from "./words.ts";
+
+const APOSTROPHES = /['`\u00b4\u02b9\u02bb-\u02bf\u05f3\u2018\u2019\u201b\u2032\uff07]/g;
+
+// This runs during the build, and only if the module uses `searchable`.
+const LETTERS = /* @__PURE__ */ readLetters();
+
+/** Returns the table for the letters that keyboards type differently. Its lines are like those of word-table.ts. */
+function readLetters() {
+  const hiragana = Array.from({ length: 86 }, (_, at) => String.fromCharCode(0x3041 + at));
+  return readRuns([
+    "0:=",
+    // Arabic, Persian and Urdu have their own forms of heh, yeh, alef and kaf.
+    "629:\u0647,=",
+    "649:\u064a,=",
+    "671:\u0627,=",
+    "6a9:\u0643,=",
+    "6be:\u0647,=,=,\u0647,=,\u0647,=",
+    "6cc:\u064a,=",
+    "6d5:\u0647,=",
+    // Katakana become hiragana.
+    `30a1:${hiragana.join(",")},=`,
+    "30fd:\u309d,=",
+  ]);
+}
+
+/** Returns the words of a search text. An apostrophe does not divide a word. */
+export function searchedWords(text: string): string[] {
+  return unifiedWords(text.replace(APOSTROPHES, ""));
+}
+
+/** Returns the words by which a row is found: "O'Leary" gives `oleary`, and also `o` and `leary`. */
+export function indexedWords(text: string): string[] {
+  const joined = text.replace(APOSTROPHES, "");
+  return unifiedWords(joined.length === text.length ? text : `${joined} ${text}`);
+}
+
+function unifiedWords(text: string): string[] {
+  const unified = foldText(words(text).join(" "), LETTERS);
+  return unified === "" ? [] : unified.split(" ");
+}
