@@ -56,6 +56,12 @@
 //! 15  TraceId           id: length u8 and ASCII, and then the whole frame of a call
 //! ```
 //!
+//! An import puts a [`ChainLink`] before each command:
+//!
+//! ```text
+//! 16  ChainLink         chain 16 bytes, number u64, batch u64, begins_batch u8, the whole frame of a KeyedCommand
+//! ```
+//!
 //! A node sends these messages to a client. [`ServerMessage`] explains them, and [`RejectReason`] and
 //! [`SessionCloseReason`] have the numbers of the reasons:
 //!
@@ -95,6 +101,7 @@
 //! Other nodes answer `Command`, `Void`, `KeyedCommand` and linearizable queries with [`Outcome::NotLeader`], and
 //! `KeepAlive` with [`SessionCloseReason::NotLeaderAnymore`].
 
+mod chain;
 mod client;
 mod outcome;
 mod revision;
@@ -103,6 +110,7 @@ mod server;
 mod trace;
 mod user;
 
+pub use chain::ChainLink;
 pub use client::{ClientMessage, Consistency, KeyLifetime, ReceivedRequest, SessionClaim};
 pub use outcome::Outcome;
 pub use revision::Revision;

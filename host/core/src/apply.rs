@@ -36,6 +36,7 @@ use crate::{keys, levels};
 
 pub(crate) mod activation;
 mod budget;
+mod chains;
 mod commands;
 mod first_level;
 mod hash;

@@ -38,7 +38,7 @@ pub trait Record: Sized {
 /// Implements [`Record`] for structs. Their encoding has the listed fields, in this order. A field after a semicolon
 /// is not encoded, and gets its default. So `Point { x, y; cache }` encodes `x` and `y`. `Id { 0 }` is a tuple struct.
 macro_rules! struct_records {
-    ($($type:ident { $($field:tt),* $(,)? $(; $unencoded:ident)? })*) => {$(
+    ($($type:ident { $($field:tt),* $(,)? $(; $($unencoded:ident),*)? })*) => {$(
         impl $crate::codec::Record for $type {
             fn encode(&self, out: &mut $crate::codec::RecordWriter) {
                 $($crate::codec::Record::encode(&self.$field, out);)*
@@ -49,7 +49,7 @@ macro_rules! struct_records {
             ) -> Result<Self, $crate::codec::DecodeError> {
                 Ok(Self {
                     $($field: $crate::codec::Record::decode(input)?,)*
-                    $($unencoded: Default::default())?
+                    $($($unencoded: Default::default()),*)?
                 })
             }
         }

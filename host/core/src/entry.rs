@@ -16,7 +16,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_protocol::v2::{KeyLifetime, SequencePosition};
+use quorate_protocol::v2::{ChainLink, KeyLifetime, SequencePosition};
 use quorate_protocol::{CreationKey, Generation, RequestId, SessionId};
 
 use crate::access::AccessChange;
@@ -228,6 +228,8 @@ pub struct KeyedCommandHeader {
     /// Set if the client numbers its commands in a sequence. The id of the sequence is hashed like `key`. The position
     /// is encoded in front of the operation, and not with the header.
     pub position: Option<SequencePosition>,
+    /// Set instead of `position` for a client's command in a chain. It is hashed and encoded in the same way.
+    pub link: Option<ChainLink>,
 }
 
 /// A session that a client wants to create.
@@ -343,6 +345,7 @@ impl Operation {
             | Self::GenesisMark { .. }
             | Self::RemoveModule { .. } => 1,
             Self::SetMembershipPlan(_) | Self::RefuseGrowth => 2,
+            _ if self.link().is_some() => crate::levels::CHAINS,
             // A command with a position in a sequence needs a higher level than the same command without one.
             _ if self.position().is_some() => crate::levels::SEQUENCES,
             Self::ChangeAccess(_) => crate::levels::ACCESS,
@@ -362,6 +365,13 @@ impl Operation {
     fn position(&self) -> Option<SequencePosition> {
         match self {
             Self::KeyedCommand { header, .. } | Self::UserCommand { header, .. } => header.position,
+            _ => None,
+        }
+    }
+
+    fn link(&self) -> Option<ChainLink> {
+        match self {
+            Self::KeyedCommand { header, .. } => header.link,
             _ => None,
         }
     }
@@ -422,9 +432,18 @@ impl Operation {
 
 /// This byte, in place of an operation's kind, announces a position in a sequence. The operation follows the position.
 const POSITION_MARKER: u8 = 25;
+/// This kind stands for a link of a chain, followed by the fields of a `KeyedCommand`.
+const CHAINED_COMMAND: u8 = 34;
 
 impl Record for Operation {
     fn encode(&self, out: &mut RecordWriter) {
+        if let Self::KeyedCommand { header, payload } = self
+            && let Some(link) = header.link
+        {
+            Record::encode(&link, out.u8(CHAINED_COMMAND));
+            header.encode(out);
+            return payload.encode(out);
+        }
         if let Some(position) = self.position() {
             out.u8(POSITION_MARKER).raw(&position.to_bytes());
         }
@@ -433,6 +452,11 @@ impl Record for Operation {
 
     fn decode(input: &mut RecordReader<'_>) -> Result<Self, DecodeError> {
         let kind = input.u8()?;
+        if kind == CHAINED_COMMAND {
+            let link = Some(Record::decode(input)?);
+            let header = KeyedCommandHeader { link, ..Record::decode(input)? };
+            return Ok(Self::KeyedCommand { header, payload: Record::decode(input)? });
+        }
         if kind != POSITION_MARKER {
             return Self::decode_fields(kind, input);
         }
@@ -513,10 +537,11 @@ operation_records! {
 }
 
 // Each struct is encoded as its listed fields, in order. A field after a semicolon is left out: `Operation` encodes
-// `position` itself, after `POSITION_MARKER`.
+// `position` and `link` itself.
 struct_records! {
     CommandHeader { session, generation, request, lowest_pending }
-    KeyedCommandHeader { key, lifetime, fingerprint, module, session, client; position }
+    KeyedCommandHeader { key, lifetime, fingerprint, module, session, client; position, link }
+    ChainLink { chain, number, batch, begins_batch }
     NewSession { session, creation_key, secret_hash, timeout_ms, numbering, capabilities }
     DescriptionPart { bytes, unless_written }
 }

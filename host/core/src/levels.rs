@@ -25,6 +25,7 @@
 //! | | steps that end by their work; see [`STEPS`] |
 //! | | the leader says which indexes are valid; see [`VALID_INDEXES`] |
 //! | | a module can ask whether a session lives; see [`LIVE_SESSIONS`] |
+//! | | chains of commands; see [`CHAINS`] |
 //! | | an activation is remembered while a request of its module waits; see [`KEPT_SENDERS`] |
 
 /// Level of release 0.1.0. It differs from the next level in these rules:
@@ -118,6 +119,9 @@ pub const LIVE_SESSIONS: u32 = 9;
 
 /// Level from which an activation is not forgotten while a request that its module has sent is waiting.
 pub const KEPT_SENDERS: u32 = 9;
+
+/// Level from which a command with an idempotency key can have a [`ChainLink`](quorate_protocol::v2::ChainLink).
+pub const CHAINS: u32 = 9;
 
 /// Newest level that this release supports.
 pub const NEWEST: u32 = 9;

@@ -13,6 +13,7 @@
 //!   keys age only by minutes that a leader has measured on its monotonic clock (`host/core/src/idempotency.rs`).
 //! - A numbered command runs only after the one that it names, and never after a later one. Only `core` decides this.
 //! - A numbered command whose response may have expired is refused (`host/core/src/apply/sequence_memory.rs`).
+//! - A command of a chain runs only after the one before it in its batch has succeeded (`host/core/src/apply/chains.rs`).
 //! - The filters over idempotency keys change no result (`host/core/src/idempotency/filters.rs`).
 
 pub mod access;

@@ -141,14 +141,14 @@ pub(crate) fn entries() -> Vec<(&'static str, Entry)> {
         ("keyed-command", Operation::KeyedCommand {
             header: KeyedCommandHeader {
                 key: [0x51; 16], lifetime: KeyLifetime::Hours, fingerprint: [0x52; 16], module: hash,
-                session: Some(session), client: "billing".to_owned(), position: None,
+                session: Some(session), client: "billing".to_owned(), position: None, link: None,
             },
             payload: b"payload".to_vec(),
         }),
         ("keyed-command-no-session", Operation::KeyedCommand {
             header: KeyedCommandHeader {
                 key: [0x51; 16], lifetime: KeyLifetime::Minutes, fingerprint: [0x52; 16], module: hash,
-                session: None, client: String::new(), position: None,
+                session: None, client: String::new(), position: None, link: None,
             },
             payload: Vec::new(),
         }),

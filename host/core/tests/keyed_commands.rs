@@ -37,6 +37,7 @@ pub(crate) fn header(key: u8) -> KeyedCommandHeader {
         session: None,
         client: String::new(),
         position: None,
+        link: None,
     }
 }
 

@@ -4,6 +4,7 @@
 
 mod access;
 mod budgets;
+mod chains;
 mod decoding;
 mod exactly_once;
 mod golden;

@@ -97,7 +97,7 @@ impl Gateway {
         &mut self,
         id: ConnectionId,
         message: ClientMessage,
-        Envelope { trace, position }: Envelope,
+        Envelope { trace, position, link }: Envelope,
     ) {
         use ClientMessage as M;
         match message {
@@ -124,8 +124,16 @@ impl Gateway {
                 payload,
             } => {
                 let sender = KeyedSender::Client(session);
-                let command =
-                    KeyedCommand { key, lifetime, fingerprint, module, position, sender, payload };
+                let command = KeyedCommand {
+                    key,
+                    lifetime,
+                    fingerprint,
+                    module,
+                    position,
+                    link,
+                    sender,
+                    payload,
+                };
                 self.keyed_command(id, correlation, command, trace);
             }
             M::KeepAlive { timestamp } => match self.leader() {
@@ -160,7 +168,7 @@ impl Gateway {
         &mut self,
         id: ConnectionId,
         message: UserMessage,
-        Envelope { trace, position }: Envelope,
+        Envelope { trace, position, .. }: Envelope,
     ) {
         let connection = self.clients.connections.get(id);
         let may_name_users = match connection.and_then(|connection| connection.caller.as_ref()) {
@@ -183,8 +191,16 @@ impl Gateway {
                 payload,
             } => {
                 let sender = KeyedSender::User(user);
-                let command =
-                    KeyedCommand { key, lifetime, fingerprint, module, position, sender, payload };
+                let command = KeyedCommand {
+                    key,
+                    lifetime,
+                    fingerprint,
+                    module,
+                    position,
+                    link: None,
+                    sender,
+                    payload,
+                };
                 self.keyed_command(id, correlation, command, trace);
             }
             UserMessage::Query { correlation, user, payload } => {

@@ -6,7 +6,7 @@
 use quorate_core::records::ActivationKind;
 use quorate_core::split::library::has_waiting_messages;
 use quorate_core::state::{Fault, StateView};
-use quorate_core::{query, split, stored_modules};
+use quorate_core::{levels, query, split, stored_modules};
 use quorate_layout::place::Place;
 use quorate_protocol::limits::COMMAND_BYTES_MAX;
 use quorate_protocol::v2::Outcome;
@@ -38,6 +38,9 @@ pub struct Description {
     /// True while a split makes commands wait.
     #[serde(default)]
     pub frozen: bool,
+    /// True if the cluster takes commands with a [`ChainLink`](quorate_protocol::v2::ChainLink).
+    #[serde(default)]
+    pub chains: bool,
     /// The activations that the state still remembers, oldest first.
     pub activations: Vec<DescribedActivation>,
 }
@@ -69,6 +72,7 @@ impl Description {
             // Older nodes omit this field, which then reads as false.
             converts: true,
             frozen: split::current(state)?.is_some_and(|split| split.holds_commands()),
+            chains: query::levels(state)?.core >= levels::CHAINS,
             activations,
         };
         let payload = serde_json::to_vec(&description).expect("a description has JSON");

@@ -10,7 +10,9 @@ use quorate_core::idempotency::StoredKeys;
 use quorate_core::module::ModuleHash;
 use quorate_core::query;
 use quorate_core::state::{Fault, StateView};
-use quorate_protocol::v2::{KeyLifetime, Outcome, SequencePosition, SessionClaim, TraceId};
+use quorate_protocol::v2::{
+    ChainLink, KeyLifetime, Outcome, SequencePosition, SessionClaim, TraceId,
+};
 use quorate_runtime::drive::Instant;
 
 use super::Gateway;
@@ -36,6 +38,7 @@ pub(super) struct KeyedCommand {
     pub(super) module: [u8; 32],
     /// Set if the client numbers its commands, so that they run in order. These commands form its *sequence*.
     pub(super) position: Option<SequencePosition>,
+    pub(super) link: Option<ChainLink>,
     pub(super) sender: KeyedSender,
     pub(super) payload: Vec<u8>,
 }
@@ -77,7 +80,8 @@ impl Leader<'_> {
         id: ConnectionId,
         keyed: KeyedCommand,
     ) -> Result<Operation, Outcome> {
-        let KeyedCommand { key, lifetime, fingerprint, module, position, sender, payload } = keyed;
+        let KeyedCommand { key, lifetime, fingerprint, module, position, link, sender, payload } =
+            keyed;
         self.check_command(id, payload.len())?;
         let mut header = KeyedCommandHeader {
             key,
@@ -87,6 +91,7 @@ impl Leader<'_> {
             session: None,
             client: String::new(),
             position,
+            link,
         };
         let operation = match sender {
             KeyedSender::Client(claim) => {
@@ -95,10 +100,13 @@ impl Leader<'_> {
                     self.check_session_claim(client.as_deref(), claim)?;
                 }
                 // Two clients may choose the same key or sequence, so mix the name of the client into the key and into
-                // the sequence.
+                // the sequence or chain.
                 header.key = key_of_client(key, client.as_deref());
                 if let Some(position) = &mut header.position {
                     position.sequence = key_of_client(position.sequence, client.as_deref());
+                }
+                if let Some(link) = &mut header.link {
+                    link.chain = key_of_client(link.chain, client.as_deref());
                 }
                 header.session = claim.map(|claim| claim.session);
                 header.client = client.unwrap_or_default();

@@ -47,6 +47,9 @@ impl Source {
         else {
             return Self::Session(connection);
         };
+        if let Some(link) = header.link {
+            return Self::Sequence(connection, link.chain);
+        }
         match header.position {
             Some(position) if position.after.is_some() => {
                 Self::Sequence(connection, position.sequence)

@@ -4,19 +4,20 @@
 //! This file also has the labels of outcomes and rejections in the metrics.
 
 use quorate_protocol::v2::{
-    ClientMessage, Outcome, RejectReason, SequencePosition, ServerMessage, SessionCloseReason,
-    TraceId, UserMessage,
+    ChainLink, ClientMessage, Outcome, RejectReason, SequencePosition, ServerMessage,
+    SessionCloseReason, TraceId, UserMessage,
 };
 use quorate_protocol::{
     CreationKey, DecodeError, NodeId, SessionId, SessionSecret, Version, v1, v2,
 };
 
-/// The fields that a node puts before a call that it forwards.
+/// The fields that can stand before a call.
 #[derive(Debug, Default)]
 pub(super) struct Envelope {
     pub(super) trace: Option<TraceId>,
     /// Set only for a numbered command.
     pub(super) position: Option<SequencePosition>,
+    pub(super) link: Option<ChainLink>,
 }
 
 /// A message from a client.
@@ -72,7 +73,9 @@ fn take_prefix<'a, T>(
 fn decode_v2(mut frame: &[u8]) -> Result<Request, DecodeError> {
     let trace = take_prefix(&mut frame, TraceId::decode)?;
     let position = take_prefix(&mut frame, SequencePosition::decode)?;
-    let envelope = Envelope { trace, position };
+    // A command is in a sequence or in a chain. With both, the frame has an unknown tag.
+    let link = if position.is_none() { take_prefix(&mut frame, ChainLink::decode)? } else { None };
+    let envelope = Envelope { trace, position, link };
     match ClientMessage::decode(frame) {
         Ok(message) => Ok(Request::Message { message, envelope }),
         // The messages for users have tags of their own.

@@ -212,6 +212,7 @@ mod tests {
             session: None,
             client: String::new(),
             position: None,
+            link: None,
         };
         let operations = vec![Operation::KeyedCommand { header, payload: Vec::new() }];
         Entry { time_us: 0, seed: [0; 16], operations }

@@ -211,6 +211,7 @@ impl SimMachine {
             session: None,
             client: String::new(),
             position: None,
+            link: None,
         };
         self.respond(command(header))
     }

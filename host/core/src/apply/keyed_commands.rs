@@ -109,7 +109,7 @@ impl EntryExecutor<'_> {
 
     /// Answers a repeat with its stored response. Otherwise runs the command, stores the response, and deletes a few
     /// expired ones. A command with a `position` has a number in a sequence, and also advances that sequence
-    /// (`sequences.rs`).
+    /// (`sequences.rs`). If a command with a `link` succeeds, it only advances its chain (`chains.rs`).
     pub(super) fn keyed_command(
         &mut self,
         command: &KeyedCommandHeader,
@@ -120,6 +120,7 @@ impl EntryExecutor<'_> {
             Some(position) => Some(self.check_position(position)?),
             None => None,
         };
+        let chain_step = command.link.map(|link| self.check_link(link)).transpose()?;
         let response_id = ResponseId::of(command);
         let ledger = self.key_ledger(response_id.lifetime)?;
         // A number above all earlier ones of its sequence cannot be a repeat, which saves the search.
@@ -129,6 +130,13 @@ impl EntryExecutor<'_> {
             // even for a repeat, or its later commands would wait for this one.
             if let Some(step) = sequence_step {
                 self.advance_sequence(step)?;
+            }
+            // Likewise, it may have succeeded outside its chain. `Void` is a success whose response was too large.
+            if let Some(step) = chain_step
+                && cached.payload_hash == command.fingerprint
+                && matches!(cached.response, Response::Success(_) | Response::Void)
+            {
+                self.advance_chain(step, cached.index)?;
             }
             return self.answer_repeat(command, cached);
         }
@@ -147,10 +155,16 @@ impl EntryExecutor<'_> {
         }
         self.check_keyed_command(command, sender, payload, &ledger)?;
         let call = self.run_keyed_command(command, sender, payload)?;
-        let response = self.response_to_keep(&call.response);
-        let cached =
-            CachedResponse { payload_hash: command.fingerprint, index: self.index, response };
-        self.store_response(&response_id, &cached, ledger)?;
+        if let Some(step) = chain_step
+            && matches!(call.response, Response::Success(_))
+        {
+            self.advance_chain(step, self.index)?;
+        } else {
+            let response = self.response_to_keep(&call.response);
+            let cached =
+                CachedResponse { payload_hash: command.fingerprint, index: self.index, response };
+            self.store_response(&response_id, &cached, ledger)?;
+        }
         if let Some(step) = sequence_step {
             self.advance_sequence(step)?;
         }

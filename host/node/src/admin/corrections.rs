@@ -77,6 +77,7 @@ pub(super) async fn correct(
         session: None,
         client: name.to_owned(),
         position: None,
+        link: None,
     };
     match group.gateway().propose(Operation::OperatorCommand { header, payload }).await {
         Ok(proposed) => outcome(proposed.result, action).map(Json),

@@ -238,8 +238,9 @@ impl<'a> ReplayComparison<'a> {
                 header.key = half_hash(&self.next_index.to_be_bytes());
                 // The command may be older than the active module, which would then refuse it.
                 header.module = self.comparison.replaced;
-                // Drop the command's number in its client's sequence, so that it need not follow an earlier command.
+                // Drop the command's number in its sequence or chain, so that it need not follow an earlier command.
                 header.position = None;
+                header.link = None;
                 Some(operation)
             }
             // A session that has ended is created again, because its commands may need its client and capabilities.
