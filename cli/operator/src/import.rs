@@ -21,11 +21,12 @@
 //! 2. Find out whether each cluster still has the data of an earlier run (`past.rs`).
 //! 3. Look for common mistakes, with the module's schema (`mistakes.rs`).
 //! 4. Choose the partition of each command (`router.rs`), and compare the commands with the journals (`target.rs`).
-//! 5. Send the remaining commands, one at a time. Follow the rows that a split has moved (`forwarding.rs`), and
+//! 5. Send the remaining commands in batches (`batch.rs`). Follow the rows that a split has moved (`forwarding.rs`), and
 //!    notice a split that happens meanwhile (`split_watch.rs`).
 //!
 //! A *target* is one cluster of the import, with its journal, so a service has a target for each partition.
 
+mod batch;
 mod file;
 mod forwarding;
 mod journal;
@@ -43,12 +44,13 @@ use quorate_schema::Schema;
 use serde::Serialize;
 use tokio::time::Instant;
 
+use self::batch::Batch;
 pub use self::file::CommandFile;
 use self::forwarding::Forwarder;
 use self::past::Past;
-use self::router::{RoutedCommand, Router};
+use self::router::Router;
 use self::split_watch::SplitWatch;
-use self::target::{Applied, Target};
+use self::target::Target;
 use crate::{CliError, Exit, Partitions, Progress, Result, Slug};
 
 const FROM_LINE_HINT: &str = "nothing was sent; `--from-line N` sends all commands from line N on";
@@ -230,55 +232,56 @@ async fn send_all(
     from_line: Option<usize>,
     progress: &dyn Progress,
 ) -> Result<usize> {
-    let mut applied = 0;
-    // For each target, the number of its commands that the loop has passed.
-    let mut own_positions = vec![0_usize; targets.len()];
-    // The target whose last outcome is only in memory. Its next `send` saves that outcome together with the new pending
-    // command, so consecutive commands for one target need only one disk write each.
+    let mut done_counts: Vec<_> = targets.iter().map(Target::done_count).collect();
+    let mut position = done_counts.iter().sum::<usize>();
+    let remaining = router.commands().filter(|command| {
+        let Ok(command) = command else { return true };
+        let left_to_skip = &mut done_counts[command.target_index];
+        let is_done = *left_to_skip > 0;
+        *left_to_skip = left_to_skip.saturating_sub(1);
+        !is_done
+    });
+    let mut remaining = remaining.peekable();
+    // The target whose last outcomes are only in memory. Its next `send` saves them together with the new pending
+    // commands, so consecutive batches for one target need only one disk write each.
     let mut unsaved_target: Option<usize> = None;
-    for (position, command) in router.commands().enumerate() {
+    while let Some(first) = remaining.next() {
         // Each line was checked before, so an error means that the file has changed or cannot be read.
-        let RoutedCommand { line, target_index } = command.map_err(|error| {
+        let first = first.map_err(|error| {
             error.hint("run the command again, without `--from-line`; it applies no line twice")
         })?;
-        // When the input turns to a different target, that next `send` may come much later, so save the outcome now.
-        if let Some(previous) = unsaved_target
+        let target_index = first.target_index;
+        // When the input turns to a different target, that next `send` may come much later, so save the outcomes now.
+        if let Some(previous) = unsaved_target.replace(target_index)
             && previous != target_index
         {
             targets[previous].save_journal()?;
-            unsaved_target = None;
         }
 
         let target = &mut targets[target_index];
-        let own_position = own_positions[target_index];
-        own_positions[target_index] += 1;
-        if target.is_done(own_position) {
-            continue;
-        }
-        progress.set_position(position as u64);
         let cluster = target.cluster;
+        let mut batch = Batch::gather(first, &mut remaining, target.batch_size, &watch);
+        position += batch.lines.len();
         // A *keyless* command has no partition key. After a split, it would reach only half of its data. So it is sent
         // only while the number of partitions is unchanged.
-        let is_keyless = watch.is_keyless(&line);
-        let required_count = if is_keyless { Some(watch.partition_count()) } else { None };
-        let result =
-            cluster.naming_errors(target.send(&line.json, required_count, forwarder)).await;
-        match result {
-            Ok(Applied::InThisRun) => applied += 1,
-            Ok(Applied::InEarlierRun) => {}
-            Err(error) => {
-                let stop = stopped_at(line.number, file, target, from_line, &error);
-                let is_pending = target.has_pending_command();
-                return Err(watch.explain_stop(stop, line.number, is_pending).await);
+        let required_count = if batch.has_keyless() { Some(watch.partition_count()) } else { None };
+        while !batch.lines.is_empty() {
+            progress.set_position((position - batch.lines.len()) as u64);
+            let result = cluster
+                .naming_errors(target.send(&mut batch.lines, required_count, forwarder))
+                .await;
+            if let Some(line) = batch.last_applied_keyless() {
+                watch.note_applied_keyless(line);
+            }
+            if let Err(error) = result {
+                let line = batch.lines[0].number;
+                let stop = stopped_at(line, file, target, from_line, &error);
+                return Err(watch.explain_stop(stop, line, target.pending_count()).await);
             }
         }
-        if is_keyless {
-            watch.note_applied_keyless(&line);
-        }
-        unsaved_target = Some(target_index);
     }
     watch.finish(file).await?;
-    Ok(applied)
+    Ok(targets.iter().map(|target| target.applied).sum())
 }
 
 /// Returns the error for a command that has failed, with advice on how to continue.
@@ -301,14 +304,20 @@ fn stopped_at(
     // and forgotten its idempotency key.
     let is_unsafe_to_repeat = error.slug() == Slug::OutcomeUnknown;
     if is_unsafe_to_repeat {
-        let hint = format!(
-            "look at the data: if it has this line, continue with {skip}, or else with `--from-line {line}`"
-        );
+        let hint = match target.pending_count() {
+            0 | 1 => format!(
+                "look at the data: if it has this line, continue with {skip}, or else with `--from-line {line}`"
+            ),
+            pending => format!(
+                "look at the data: it has up to {pending} commands from this line on, without a gap. Continue with \
+                 `--from-line` and the first line that it lacks"
+            ),
+        };
         return CliError::new(error.exit(), error.slug(), text).hint(hint);
     }
     // In the second, the command was sent but not answered. A repeat is safe while the cluster remembers the
     // idempotency key. The exit code changes, because `UNREACHABLE` would tell a script that the line was not applied.
-    let is_unanswered = target.has_pending_command() && error.exit() == Exit::UNREACHABLE;
+    let is_unanswered = target.pending_count() > 0 && error.exit() == Exit::UNREACHABLE;
     if is_unanswered {
         let hint =
             format!("run {rerun} again within 55 minutes; it continues, and applies no line twice");

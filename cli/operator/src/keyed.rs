@@ -1,10 +1,17 @@
 //! Sends commands with an idempotency key to the leader. They need no session, and repeating them is safe.
 
-use std::time::Duration;
+use std::collections::HashMap;
+use std::time::{Duration, SystemTime};
+use std::{future, slice};
 
 use quorate_client::NodeConnection;
 use quorate_core::module::PayloadKind;
-use quorate_protocol::v2::{ClientMessage, KeyLifetime, Outcome, ServerMessage};
+use quorate_gateway::conversion_query::{
+    ConversionAnswer, ConversionQuery, ConversionStatus, Direction,
+};
+use quorate_protocol::v2::{
+    ChainLink, ClientMessage, Consistency, KeyLifetime, Outcome, ServerMessage,
+};
 use serde_json::value::RawValue;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -44,7 +51,14 @@ pub(crate) enum KeyedOutcome {
     Refused(CliError),
 }
 
-/// Sends one command at a time, and keeps its connection between commands.
+/// The part of a [chain](ChainLink) with which a batch begins.
+#[derive(Clone, Copy)]
+pub(crate) struct ChainStart {
+    pub(crate) chain: [u8; 16],
+    pub(crate) number: u64,
+}
+
+/// Sends one command or batch at a time, and keeps its connection between them.
 pub(crate) struct KeyedSender {
     cluster: Cluster,
     connection: Option<KeyedConnection>,
@@ -65,27 +79,48 @@ impl KeyedSender {
         command: &KeyedCommand,
         mut before_sending: impl FnMut() -> Result<()>,
     ) -> Result<KeyedOutcome> {
+        let outcomes = self.send_batch(slice::from_ref(command), None, |_| before_sending()).await;
+        Ok(outcomes?.remove(0))
+    }
+
+    /// Like [`Self::send`], for several commands. Returns the outcomes of one or more from the start, of which only the
+    /// last can be a refusal. `before_sending` gets the number of commands that leave.
+    ///
+    /// Without a chain, only the first command is sent.
+    pub(crate) async fn send_batch(
+        &mut self,
+        commands: &[KeyedCommand],
+        chain: Option<ChainStart>,
+        mut before_sending: impl FnMut(usize) -> Result<()>,
+    ) -> Result<Vec<KeyedOutcome>> {
         let deadline = self.cluster.deadline();
         let wait = Wait::for_answer("the cluster to run the command");
         let mut failures = 0;
         loop {
+            // A cluster in trouble gets no more than it must answer.
+            let commands = if chain.is_some() && failures == 0 { commands } else { &commands[..1] };
             // The attempt takes the connection, and puts it back only after a success. So a retry connects again.
             let attempt = async {
                 let mut connection = match self.connection.take() {
                     Some(connection) => connection,
                     None => KeyedConnection::open(&self.cluster, failures, deadline).await?,
                 };
-                if let Some(count) = command.partition_count {
+                if let Some(count) = commands[0].partition_count {
                     connection.check_not_split(&self.cluster, count, deadline).await?;
                 }
-                let frame = connection.encode(command, deadline).await?;
-                before_sending()?;
-                let outcome = connection.send(frame, request_id(command), deadline).await?;
-                self.connection = Some(connection);
-                Ok::<_, CliError>(outcome)
+                let requests = connection.encode(commands, chain, deadline).await?;
+                before_sending(requests.len())?;
+                let answers = connection.exchange(requests, deadline).await;
+                let is_usable =
+                    answers.iter().all(|answer| answer.as_ref().is_some_and(Answer::is_regular));
+                let outcomes = connection.outcomes(commands, answers, deadline).await?;
+                if is_usable {
+                    self.connection = Some(connection);
+                }
+                Ok::<_, CliError>(outcomes)
             };
             let error = match attempt.await {
-                Ok(outcome) => return Ok(outcome),
+                Ok(outcomes) => return Ok(outcomes),
                 Err(error) => error,
             };
             let is_temporary = error.exit() == Exit::UNREACHABLE;
@@ -96,6 +131,25 @@ impl KeyedSender {
             failures += 1;
             sleep(RETRY_PAUSE).await;
         }
+    }
+}
+
+struct Request {
+    /// The number that the answer repeats.
+    correlation: u64,
+    frame: Vec<u8>,
+}
+
+struct Answer {
+    /// The log entry that has executed the command.
+    index: u64,
+    outcome: Outcome,
+}
+
+impl Answer {
+    /// Returns true if the answer gives no reason to connect again.
+    fn is_regular(&self) -> bool {
+        self.outcome.is_final() || matches!(self.outcome, Outcome::OutOfOrder { .. })
     }
 }
 
@@ -158,41 +212,146 @@ impl KeyedConnection {
         Ok(())
     }
 
-    async fn encode(&self, command: &KeyedCommand, deadline: Instant) -> Result<Vec<u8>> {
-        let payload = command.payload.clone();
-        let message = ClientMessage::KeyedCommand {
-            correlation: request_id(command),
-            key: command.idempotency_key,
-            lifetime: KeyLifetime::Hours,
-            fingerprint: command.fingerprint,
-            module: self.module,
-            session: None,
-            payload: self.converter.to_bytes(PayloadKind::Command, payload, deadline).await?,
+    /// Encodes the commands before the first that the module cannot convert. Fails if there are none.
+    async fn encode(
+        &mut self,
+        commands: &[KeyedCommand],
+        chain: Option<ChainStart>,
+        deadline: Instant,
+    ) -> Result<Vec<Request>> {
+        let mut payloads = if commands.len() > 1 {
+            self.convert_many(commands, deadline).await?
+        } else {
+            Vec::new()
         };
-        message.encode().map_err(|error| CliError::input(error.to_string()))
+        if payloads.is_empty() {
+            let payload = commands[0].payload.clone();
+            payloads.push(self.converter.to_bytes(PayloadKind::Command, payload, deadline).await?);
+        }
+        let batch = u128::from_be_bytes(digest(&format!("{:?}", SystemTime::now()))) as u64;
+        let mut requests = Vec::new();
+        for ((command, payload), offset) in commands.iter().zip(payloads).zip(0..) {
+            let correlation = request_id(command);
+            let message = ClientMessage::KeyedCommand {
+                correlation,
+                key: command.idempotency_key,
+                lifetime: KeyLifetime::Hours,
+                fingerprint: command.fingerprint,
+                module: self.module,
+                session: None,
+                payload,
+            };
+            let frame = message.encode().and_then(|frame| match chain {
+                Some(ChainStart { chain, number }) => {
+                    ChainLink { chain, number: number + offset, batch, begins_batch: offset == 0 }
+                        .encode(&frame)
+                }
+                None => Ok(frame),
+            });
+            match frame {
+                Ok(frame) => requests.push(Request { correlation, frame }),
+                Err(error) if offset == 0 => return Err(CliError::input(error.to_string())),
+                Err(_) => break,
+            }
+        }
+        Ok(requests)
     }
 
-    /// Makes one attempt. After an error, the command may have been applied.
-    async fn send(
+    /// Lets the leader convert all commands at once. Returns the payloads before the first failure, which `converter`
+    /// explains when that command comes first.
+    async fn convert_many(
         &mut self,
-        frame: Vec<u8>,
+        commands: &[KeyedCommand],
+        deadline: Instant,
+    ) -> Result<Vec<Vec<u8>>> {
+        let queries = commands.iter().zip(0..).map_while(|(command, correlation)| {
+            let UserPayload::Json(json) = &command.payload else { return None };
+            let query = ConversionQuery {
+                direction: Direction::ToPayload,
+                kind: PayloadKind::Command,
+                index: None,
+                input: json.get().as_bytes(),
+            };
+            let message = ClientMessage::Query {
+                correlation,
+                consistency: Consistency::Stale,
+                payload: query.encode(),
+            };
+            Some(Request { correlation, frame: message.encode().ok()? })
+        });
+        let answers = self.exchange(queries.collect(), deadline).await;
+        let answers: Vec<Answer> =
+            answers.into_iter().collect::<Option<_>>().ok_or_else(unanswered)?;
+        let payloads = answers.into_iter().map_while(|answer| {
+            let Outcome::Success { payload } = answer.outcome else { return None };
+            let answer = ConversionAnswer::decode(&payload)?;
+            if answer.status == ConversionStatus::Converted { Some(answer.output) } else { None }
+        });
+        Ok(payloads.collect())
+    }
+
+    /// Sends all requests, and returns their answers in the same order. Gives up if the leader falls silent.
+    async fn exchange(&mut self, requests: Vec<Request>, deadline: Instant) -> Vec<Option<Answer>> {
+        let NodeConnection { outgoing, incoming } = &mut self.connection;
+        let mut answers: Vec<_> = requests.iter().map(|_| None).collect();
+        let mut positions: HashMap<u64, usize> =
+            requests.iter().map(|request| request.correlation).zip(0..).collect();
+        let send = async {
+            for request in requests {
+                outgoing.send(request.frame).await.ok()?;
+            }
+            future::pending::<Option<()>>().await
+        };
+        let silence_max = attempt_timeout(deadline);
+        let receive = async {
+            while !positions.is_empty() {
+                let frame = timeout(silence_max, incoming.recv()).await.ok()??;
+                // The protocol uses this message for the outcome of a keyed command too.
+                if let ServerMessage::QueryResponse { correlation, applied_index, outcome } =
+                    ServerMessage::decode(&frame).ok()?
+                    && let Some(position) = positions.remove(&correlation)
+                {
+                    answers[position] = Some(Answer { index: applied_index.get(), outcome });
+                }
+            }
+            Some(())
+        };
+        tokio::select! {
+            _ = send => {}
+            _ = receive => {}
+        }
+        answers
+    }
+
+    /// Returns the outcomes from the start, up to the first refusal. Fails if not even the first command has one.
+    async fn outcomes(
+        &self,
+        commands: &[KeyedCommand],
+        answers: Vec<Option<Answer>>,
+        deadline: Instant,
+    ) -> Result<Vec<KeyedOutcome>> {
+        let mut outcomes = Vec::new();
+        for (command, answer) in commands.iter().zip(answers) {
+            match self.outcome(answer, request_id(command), deadline).await {
+                Ok(outcome) => outcomes.push(outcome),
+                Err(error) if outcomes.is_empty() => return Err(error),
+                Err(_) => break,
+            }
+            if matches!(outcomes.last(), Some(KeyedOutcome::Refused(_))) {
+                break;
+            }
+        }
+        Ok(outcomes)
+    }
+
+    /// After an error, the command may have been applied.
+    async fn outcome(
+        &self,
+        answer: Option<Answer>,
         request: u64,
         deadline: Instant,
     ) -> Result<KeyedOutcome> {
-        let NodeConnection { outgoing, incoming } = &mut self.connection;
-        let exchange = async {
-            outgoing.send(frame).await.ok()?;
-            loop {
-                let message = ServerMessage::decode(&incoming.recv().await?).ok()?;
-                // The protocol uses this message for the outcome of a keyed command too.
-                if let ServerMessage::QueryResponse { applied_index, outcome, .. } = message {
-                    return Some((applied_index.get(), outcome));
-                }
-            }
-        };
-        let Ok(Some((index, outcome))) = timeout(attempt_timeout(deadline), exchange).await else {
-            return Err(CliError::unreachable("the leader has not answered"));
-        };
+        let Answer { index, outcome } = answer.ok_or_else(unanswered)?;
         let refused = |slug, text: &str| CliError::new(Exit::REFUSED, slug, text);
         match outcome {
             // `Evicted` answers a repeat: the command has succeeded, but its response was too large to keep.
@@ -223,6 +382,10 @@ impl KeyedConnection {
             _ => Err(CliError::unreachable("the cluster has no leader")),
         }
     }
+}
+
+fn unanswered() -> CliError {
+    CliError::unreachable("the leader has not answered")
 }
 
 /// Returns the number by which the log names a command. A repeat has the same number, because only the first attempt

@@ -2,16 +2,16 @@
 //!
 //! Each command has an idempotency key, but that alone cannot prevent a repeat: the cluster forgets these keys, and an
 //! edited input has different ones. With the journal, a later run skips the finished commands by itself. It relies on
-//! an idempotency key only for the one command that was in flight.
+//! the cluster only for the batch that was in flight.
 //!
-//! The journal counts the commands that are *done*. The next command is in one of two states:
+//! The journal counts the commands that are *done*. Each later command is in one of two states:
 //!
 //! - *Unsent*: it has not taken effect. [`Journal::begin_attempt`] makes it pending.
 //! - *Pending*: it may have taken effect. Once it is applied, [`Journal::advance`] makes it done. If it is refused,
 //!   [`Journal::note_refusal`] makes it unsent again, with a new idempotency key.
 //!
 //! A command is sent only after the file on disk says that it is pending. After a crash, the next run thus repeats that
-//! command with the same idempotency key, but only while the cluster is sure to remember this key.
+//! command with the same idempotency key and chain, but only while the cluster is sure to remember them.
 //!
 //! Release 0.1.3 wrote such journals. Their JSON, their names and the way in which keys are derived must not change.
 
@@ -23,11 +23,13 @@ use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
 
-use crate::keyed::{REPEATABLE_TIME, digest};
+use crate::keyed::{ChainStart, REPEATABLE_TIME, digest};
 use crate::{CliError, Exit, Result, Slug};
 
 /// The JSON is padded to this length. Each write then replaces one sector, so a crash leaves the old or the new state.
 const FILE_BYTES: usize = 512;
+/// Precedes the hash of pending commands in a chain. Release 0.1.4 would run them again, but now takes them for changed.
+const CHAINED_PREFIX: &str = "chain ";
 
 /// The content of the file.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -48,12 +50,20 @@ struct ImportState {
     /// Number of refusals of the next command. This number goes into the command's idempotency key, because the
     /// cluster would answer an unchanged key with the stored refusal.
     refusals: u32,
+    /// The last pending command.
     pending: Option<PendingCommand>,
+    /// The number of pending commands if they were sent in a chain, and otherwise 0.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    chained: usize,
     /// The hash of all commands, if they came from a pipe and the last run has reached its end. A pipe has no path, so
     /// its journal is named after its first command. Two inputs with the same first command thus share a journal, and
     /// this hash tells them apart.
     #[serde(default)]
     finished: Option<String>,
+}
+
+fn is_zero(count: &usize) -> bool {
+    *count == 0
 }
 
 /// A command whose outcome is unknown. In the file, this is an array of its two fields.
@@ -135,19 +145,24 @@ impl Journal {
         self.state.done
     }
 
-    pub(super) fn is_pending(&self) -> bool {
-        self.state.pending.is_some()
+    pub(super) fn pending_count(&self) -> usize {
+        if self.state.pending.is_some() { self.state.chained.max(1) } else { 0 }
+    }
+
+    /// Returns true if the pending commands must be repeated in their chain, because their keys would not be found.
+    pub(super) fn is_chained(&self) -> bool {
+        self.state.chained > 0
     }
 
     /// Returns the number of commands that are done or pending.
     pub(super) fn sent_count(&self) -> usize {
-        if self.is_pending() { self.state.done + 1 } else { self.state.done }
+        self.state.done + self.pending_count()
     }
 
     /// Returns the hash of the commands that are done or pending.
     pub(super) fn sent_hash(&self) -> &str {
         match &self.state.pending {
-            Some(pending) => &pending.hash,
+            Some(pending) => pending.hash.trim_start_matches(CHAINED_PREFIX),
             None => &self.state.hash,
         }
     }
@@ -161,24 +176,42 @@ impl Journal {
         self.state.finished = hash.map(str::to_owned);
     }
 
-    /// Returns the idempotency key of the next command.
-    pub(super) fn idempotency_key(&self) -> [u8; 16] {
-        digest(&format!("{} {} {}", self.state.id, self.state.done, self.state.refusals))
+    /// Returns the idempotency key of the next command, or of the one `offset` commands after it.
+    pub(super) fn idempotency_key(&self, offset: usize) -> [u8; 16] {
+        let refusals = if offset == 0 { self.state.refusals } else { 0 };
+        digest(&format!("{} {} {refusals}", self.state.id, self.state.done + offset))
     }
 
-    /// Call this before each attempt to send the next command. The first attempt saves the command as pending. A later
-    /// one fails if the first is so old that the cluster may have forgotten the idempotency key.
-    pub(super) fn begin_attempt(&mut self, command: &str) -> Result<()> {
-        let Some(pending) = &self.state.pending else {
-            let hash = chain_hash(&self.state.hash, command);
-            self.state.pending = Some(PendingCommand { hash, first_attempt: SystemTime::now() });
-            return self.save();
-        };
-        if pending.first_attempt.elapsed().is_ok_and(|age| age < REPEATABLE_TIME) {
+    /// All commands of an import form one chain, in which the next command has this position.
+    pub(super) fn chain_start(&self) -> ChainStart {
+        ChainStart { chain: digest(&self.state.id), number: self.state.done as u64 }
+    }
+
+    /// Call this before each attempt to send the next commands. It saves them as pending. It fails if an earlier attempt
+    /// is so old that the cluster may have forgotten it.
+    pub(super) fn begin_attempt<'c>(
+        &mut self,
+        commands: impl ExactSizeIterator<Item = &'c str>,
+        is_chained: bool,
+    ) -> Result<()> {
+        let now = SystemTime::now();
+        let first_attempt =
+            self.state.pending.as_ref().map_or(now, |pending| pending.first_attempt);
+        if !now.duration_since(first_attempt).is_ok_and(|age| age < REPEATABLE_TIME) {
+            let text = "an earlier attempt may have been applied, and the cluster may have forgotten it by now";
+            return Err(CliError::new(Exit::UNKNOWN, Slug::OutcomeUnknown, text));
+        }
+        let count = commands.len();
+        let saved_count = if is_chained { self.state.chained } else { self.pending_count() };
+        if count <= saved_count {
             return Ok(());
         }
-        let text = "an earlier attempt may have been applied, and the cluster may have forgotten it by now";
-        Err(CliError::new(Exit::UNKNOWN, Slug::OutcomeUnknown, text))
+        let hash =
+            commands.fold(self.state.hash.clone(), |hash, command| chain_hash(&hash, command));
+        let hash = if is_chained { format!("{CHAINED_PREFIX}{hash}") } else { hash };
+        self.state.pending = Some(PendingCommand { hash, first_attempt });
+        self.state.chained = if is_chained { count } else { 0 };
+        self.save()
     }
 
     /// Marks the next command as done.
@@ -186,13 +219,17 @@ impl Journal {
         self.state.hash = chain_hash(&self.state.hash, command);
         self.state.done += 1;
         self.state.refusals = 0;
-        self.state.pending = None;
+        self.state.chained = self.state.chained.saturating_sub(1);
+        if self.state.chained == 0 {
+            self.state.pending = None;
+        }
     }
 
-    /// Makes the pending command unsent again, and gives it a new idempotency key.
+    /// Gives the next command a new idempotency key. It is unsent again, and so are the commands that waited for it.
     pub(super) fn note_refusal(&mut self) {
         self.state.refusals += 1;
         self.state.pending = None;
+        self.state.chained = 0;
     }
 
     /// Returns once the state is on disk.
@@ -295,25 +332,49 @@ mod tests {
 
         let mut first = open().unwrap();
         first.advance("a");
-        first.begin_attempt("b").unwrap();
+        first.begin_attempt(["b"].into_iter(), false).unwrap();
         // `first` holds the lock on the file.
         assert_eq!(open().err().map(|error| error.exit()), Some(Exit::REFUSED));
-        let first_key = first.idempotency_key();
+        let first_key = first.idempotency_key(0);
         drop(first);
 
         let mut second = open().unwrap();
-        assert_eq!(second.idempotency_key(), first_key);
+        assert_eq!(second.idempotency_key(0), first_key);
         assert_eq!(second.sent_count(), 2);
         assert_eq!(second.sent_hash(), chain_hash(&hash_of_a, "b"));
-        assert_eq!(second.begin_attempt("b"), Ok(()));
+        assert_eq!(second.begin_attempt(["b"].into_iter(), false), Ok(()));
         // Make the first attempt so old that the cluster may have forgotten its idempotency key.
         second.state.pending.as_mut().unwrap().first_attempt -= REPEATABLE_TIME;
-        assert_eq!(second.begin_attempt("b").unwrap_err().exit(), Exit::UNKNOWN);
+        assert_eq!(
+            second.begin_attempt(["b"].into_iter(), false).unwrap_err().exit(),
+            Exit::UNKNOWN
+        );
 
         second.note_refusal();
-        assert_ne!(second.idempotency_key(), first_key);
+        assert_ne!(second.idempotency_key(0), first_key);
         assert_eq!(second.sent_count(), 1);
         assert_eq!(second.sent_hash(), hash_of_a);
+    }
+
+    #[test]
+    fn batch_stays_pending_until_its_last_command_is_done() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let open = || Journal::open(file.path().to_owned()).unwrap();
+        let mut first = open();
+        first.begin_attempt(["a", "b", "c"].into_iter(), true).unwrap();
+        let key_of_b = first.idempotency_key(1);
+        drop(first);
+
+        // The next run begins with a smaller batch.
+        let mut second = open();
+        second.begin_attempt(["a"].into_iter(), true).unwrap();
+        second.advance("a");
+        assert_eq!(second.idempotency_key(0), key_of_b);
+        assert_eq!(second.pending_count(), 2);
+        assert_eq!(second.sent_hash(), chain_hash(&chain_hash(&chain_hash("", "a"), "b"), "c"));
+        second.advance("b");
+        second.advance("c");
+        assert_eq!(second.pending_count(), 0);
     }
 
     #[test]
@@ -326,7 +387,7 @@ mod tests {
         fs::write(&file, json).unwrap();
         let journal = Journal::open(file.path().to_owned()).unwrap();
         // The key is derived from the fields `id`, `done` and `refusals`.
-        assert_eq!(journal.idempotency_key(), digest("ab 2 1"));
+        assert_eq!(journal.idempotency_key(0), digest("ab 2 1"));
         assert_eq!(journal.sent_hash(), "ef");
         journal.save().unwrap();
         assert_eq!(fs::read_to_string(&file).unwrap(), format!("{json:512}"));

@@ -28,6 +28,8 @@ pub(super) struct Past<'a> {
     pub(super) last_activation: String,
     /// True if the input was sent to the cluster from which this one was restored.
     pub(super) is_restored: bool,
+    /// False until all nodes of the cluster run a release that has chains.
+    pub(super) has_chains: bool,
 }
 
 impl<'a> Past<'a> {
@@ -46,6 +48,12 @@ impl<'a> Past<'a> {
         } else {
             History::from_description(&discovery, deadline).await?
         };
+        // A node of an old release does not describe itself.
+        let has_chains = match cluster.describe(discovery.session_endpoints(), deadline).await {
+            Ok(described) => described.description.chains,
+            Err(error) if error.exit() == Exit::UNREACHABLE => return Err(error),
+            Err(_) => false,
+        };
 
         let reinstall_index = history.last_reinstall_index();
         // The last reinstallation has deleted all earlier imports, so the activations before it do not count.
@@ -61,6 +69,7 @@ impl<'a> Past<'a> {
             reinstall_index,
             last_activation: activations.last().cloned().unwrap_or_default(),
             is_restored,
+            has_chains,
         })
     }
 }

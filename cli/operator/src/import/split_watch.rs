@@ -55,19 +55,19 @@ impl<'a> SplitWatch<'a> {
     }
 
     /// Records that this keyless line was applied.
-    pub(super) fn note_applied_keyless(&mut self, line: &CommandLine) {
-        self.last_keyless_line = Some(line.number);
+    pub(super) fn note_applied_keyless(&mut self, line: usize) {
+        self.last_keyless_line = Some(line);
     }
 
     /// Returns `stop`, the error that has ended the import at `line`. If the service was split, the error gets a new
     /// hint, because running the same import again would not help.
     ///
-    /// `is_pending` is true if the line was sent, and its outcome is unknown.
+    /// `pending` is the number of commands from this line on that were sent, and whose outcome is unknown.
     pub(super) async fn explain_stop(
         &self,
         stop: CliError,
         line: usize,
-        is_pending: bool,
+        pending: usize,
     ) -> CliError {
         // A split causes only refusals. After any other error, the cluster may be unreachable, so it is not asked.
         let is_refusal = stop.exit() == Exit::REFUSED;
@@ -77,8 +77,18 @@ impl<'a> SplitWatch<'a> {
         let mut hint = format!(
             "the service was split during the import: continue with the new services file, and `--from-line {line}`"
         );
-        if is_pending {
-            hint += "\nthat line may have been applied before the split, so look at the data first";
+        match pending {
+            0 => {}
+            1 => {
+                hint +=
+                    "\nthat line may have been applied before the split, so look at the data first"
+            }
+            _ => {
+                hint += &format!(
+                    "\nup to {pending} commands from that line on may have been applied before the split, so look at the \
+                     data first"
+                );
+            }
         }
         if let Some(last) = self.last_keyless_line {
             hint += &format!("\n{}", keyless_advice(last));

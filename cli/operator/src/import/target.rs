@@ -1,16 +1,18 @@
 //! The part of an import that goes to one cluster, its *target*. An import applies a file of commands exactly once.
 //!
-//! Suppose that an import is killed while it sends command 100 to this cluster. The target's *journal*, a local file,
-//! then says that 99 commands are *done*. Command 100 is *pending*: it was sent, but its outcome is unknown. Each
-//! target has its own journal, because a partition can be restored or reinstalled alone.
+//! Suppose that an import is killed while it sends the commands 100 to 120 to this cluster. The target's *journal*, a
+//! local file, then says that 99 commands are *done*. The others are *pending*: they were sent, but their outcome is
+//! unknown. Each target has its own journal, because a partition can be restored or reinstalled alone.
 //!
-//! The next run reads the file twice. The first pass sends nothing, and checks that these 100 commands are unchanged.
-//! The second pass skips 99 commands, and repeats command 100 with the same idempotency key. That key is derived from
-//! the *id* of the import, a hash of all commands, which the first run has computed in its own first pass.
+//! The next run reads the file twice. The first pass sends nothing, and checks that these 120 commands are unchanged.
+//! The second pass skips 99 commands, and repeats the others with the same idempotency keys and the same
+//! [chain](quorate_protocol::v2::ChainLink). Both are derived from the *id* of the import, a hash of all commands, which
+//! the first run has computed in its own first pass.
 
-use std::time::SystemTime;
+use std::collections::VecDeque;
+use std::time::{Duration, SystemTime};
 
-use serde_json::value::RawValue;
+use tokio::time::Instant;
 
 use super::file::{CommandFile, CommandLine};
 use super::forwarding::{Forwarder, RefusedCommand};
@@ -19,6 +21,11 @@ use super::past::Past;
 use crate::keyed::{KeyedCommand, KeyedOutcome, KeyedSender};
 use crate::{Cluster, Result};
 
+/// Half of the commands that a node lets one connection have in flight.
+const BATCH_COMMANDS_MAX: usize = quorate_protocol::limits::SESSION_PENDING_MAX / 2;
+/// Batches grow until they take this long. Larger ones would gain little, and leave more commands in doubt after a crash.
+const BATCH_TIME: Duration = Duration::from_millis(250);
+
 pub(super) struct Target<'a> {
     pub(super) cluster: &'a Cluster,
     journal: Journal,
@@ -26,6 +33,11 @@ pub(super) struct Target<'a> {
     sender: KeyedSender,
     /// The cluster's applied index before this run.
     index_before_run: u64,
+    has_chains: bool,
+    /// The number of commands for the next batch.
+    pub(super) batch_size: usize,
+    /// The number of commands that this run has applied.
+    pub(super) applied: usize,
 }
 
 /// Says whether the import is new or continues an earlier run, and so what the first pass has to do.
@@ -69,12 +81,16 @@ impl<'a> Target<'a> {
         } else {
             Resumption::Continued { left_to_hash: journal.sent_count(), hash: String::new() }
         };
+        let has_chains = past.has_chains || journal.is_chained();
         Ok(Self {
             cluster: past.cluster,
             journal,
             resumption,
             sender: KeyedSender::new(past.cluster),
             index_before_run: past.applied_index,
+            has_chains,
+            batch_size: 1,
+            applied: 0,
         })
     }
 
@@ -126,46 +142,74 @@ impl<'a> Target<'a> {
         Ok(())
     }
 
-    /// Returns true if a command is done already. `own_position` counts only this target's commands, from 0.
-    pub(super) fn is_done(&self, own_position: usize) -> bool {
-        own_position < self.journal.done_count()
+    /// Returns the number of this target's commands that are done.
+    pub(super) fn done_count(&self) -> usize {
+        self.journal.done_count()
     }
 
-    /// Repeats the next command until it has an outcome, or until the cluster's timeout.
+    /// Sends a batch, and removes the lines that are done, at least one. An error is about the first line that is left.
     ///
-    /// The journal records the outcome only in memory. The next call saves it, and so does [`Self::save_journal`].
-    /// If `partition_count` is set, the command is sent only while the service has this number of partitions.
+    /// The journal records the outcomes only in memory. The next call saves them, and so does [`Self::save_journal`].
+    /// If `partition_count` is set, the commands are sent only while the service has this number of partitions.
     pub(super) async fn send(
         &mut self,
-        json: &RawValue,
+        lines: &mut VecDeque<CommandLine>,
         partition_count: Option<u32>,
         forwarder: &mut Forwarder,
-    ) -> Result<Applied> {
-        let idempotency_key = self.journal.idempotency_key();
-        let command =
-            KeyedCommand { partition_count, ..KeyedCommand::from_json(idempotency_key, json) };
-        // `begin_attempt` marks the command as pending. If `?` returns an error here or below, it stays pending. In
-        // contrast, an error in `result` means that the cluster has refused the command.
-        let outcome = self.sender.send(&command, || self.journal.begin_attempt(json.get())).await?;
-        let result = match outcome {
-            KeyedOutcome::Applied(index) => Ok(Applied::at(index, self.index_before_run)),
-            KeyedOutcome::Refused(refusal) => {
-                // If a split has moved the row, the forwarder tries its new partition. Any other refusal stands.
-                let refused = RefusedCommand { json, idempotency_key, refusal };
-                let begin_attempt = || self.journal.begin_attempt(json.get());
-                forwarder.forward(refused, begin_attempt).await?
-            }
+    ) -> Result<()> {
+        let started = Instant::now();
+        let command = |(offset, line): (usize, &CommandLine)| KeyedCommand {
+            partition_count,
+            ..KeyedCommand::from_json(self.journal.idempotency_key(offset), &line.json)
         };
-        match &result {
-            Ok(_) => self.journal.advance(json.get()),
-            Err(_) => self.journal.note_refusal(),
+        let commands: Vec<_> =
+            lines.iter().take(self.batch_size).enumerate().map(command).collect();
+        let chain = if self.has_chains { Some(self.journal.chain_start()) } else { None };
+        // `begin_attempt` marks the commands as pending. If `?` returns an error here or below, they stay pending. In
+        // contrast, an error in `result` means that the cluster has refused the command.
+        let begin_attempt = |count| {
+            self.journal.begin_attempt(
+                lines.iter().take(count).map(|line| line.json.get()),
+                chain.is_some(),
+            )
+        };
+        let outcomes = self.sender.send_batch(&commands, chain, begin_attempt).await?;
+        self.resize_batches(commands.len(), outcomes.len(), started.elapsed());
+
+        for (command, outcome) in commands.iter().zip(outcomes) {
+            let json = &*lines[0].json;
+            let result = match outcome {
+                KeyedOutcome::Applied(index) => Ok(Applied::at(index, self.index_before_run)),
+                KeyedOutcome::Refused(refusal) => {
+                    // If a split has moved the row, the forwarder tries its new partition. Any other refusal stands.
+                    let refused =
+                        RefusedCommand { json, idempotency_key: command.idempotency_key, refusal };
+                    let begin_attempt =
+                        || self.journal.begin_attempt([json.get()].into_iter(), false);
+                    forwarder.forward(refused, begin_attempt).await?
+                }
+            };
+            match result.inspect_err(|_| self.journal.note_refusal())? {
+                Applied::InThisRun => self.applied += 1,
+                Applied::InEarlierRun => {}
+            }
+            self.journal.advance(json.get());
+            lines.pop_front();
         }
-        result
+        Ok(())
     }
 
-    /// Returns true if a command was sent, and its outcome is unknown.
-    pub(super) fn has_pending_command(&self) -> bool {
-        self.journal.is_pending()
+    fn resize_batches(&mut self, sent: usize, finished: usize, time: Duration) {
+        if finished < sent || time > 2 * BATCH_TIME {
+            self.batch_size = finished.div_ceil(2);
+        } else if self.has_chains && time < BATCH_TIME {
+            self.batch_size = self.batch_size.max(2 * sent).min(BATCH_COMMANDS_MAX);
+        }
+    }
+
+    /// Returns the number of commands that were sent, and whose outcome is unknown.
+    pub(super) fn pending_count(&self) -> usize {
+        self.journal.pending_count()
     }
 
     pub(super) fn save_journal(&self) -> Result<()> {
