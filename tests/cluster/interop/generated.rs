@@ -1,5 +1,7 @@
 //! Runs the HTTP clients that `quorate generate` writes, in TypeScript and Python, against real nodes.
 //!
+//! The programs of the tests are in `client-ts/tests/` and `client-py/tests/`.
+//!
 //! The tests in this file stop and kill nodes while the clients count, or watch a key.
 
 mod connections;
@@ -26,7 +28,7 @@ use std::sync::mpsc;
 use quorate_tests::{Cluster, DEADLINE, Process, Settings};
 
 use self::nginx::Nginx;
-use self::project::Project;
+use self::project::{Project, program};
 use crate::http::call;
 
 /// The same program in TypeScript and Python, each with a generated client.
@@ -105,8 +107,8 @@ async fn generated_clients_count_to_1000_through_nginx_while_nodes_restart_and_l
     let settings = Settings { module: "counter".to_owned(), http: true, ..Settings::default() };
     let mut cluster = Cluster::start_with(settings).await.unwrap();
     let nginx = Nginx::start(&cluster).await;
-    let typescript = include_str!("generated/count.ts");
-    let python = include_str!("generated/count.py");
+    let typescript = &program("count.ts");
+    let python = &program("count.py");
     let mut programs = Programs::start(&cluster, &[nginx.url()], typescript, python);
     let ids = cluster.ids();
     let mut totals: Vec<usize> = Vec::new();

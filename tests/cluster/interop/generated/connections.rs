@@ -1,7 +1,7 @@
 //! Tests how generated clients use their connections: TLS, sessions, batching, failures, and the limits of a
 //! browser.
 //!
-//! Each test starts the servers, and runs a program from this directory, which has most of the checks.
+//! Each test starts the servers, and runs a program in TypeScript or Python, which has most of the checks.
 
 use std::fs;
 use std::io::{self, BufRead as _, BufReader, Write as _};
@@ -12,7 +12,7 @@ use std::process::Command;
 use quorate_tests::{Cluster, Settings, release, released_binary, succeed};
 
 use super::super::environment::Environment;
-use super::project::{Project, SOURCES, prebuilt};
+use super::project::{Project, prebuilt, source};
 use super::urls;
 
 #[tokio::test]
@@ -162,6 +162,6 @@ async fn page_with_too_many_streams_fails_at_once_and_goes_on() {
     project.generate("client", &prebuilt("kv"), &[]);
     project.compile("client.ts");
     let chromium = succeed(Command::new("sh").args(["-c", "command -v chromium"]));
-    let arguments = [&format!("{SOURCES}/page.js"), &urls(&cluster)[0], chromium.trim()];
-    succeed(browser.command().args(arguments).current_dir(project.path("")));
+    let arguments = [&urls(&cluster)[0], chromium.trim()];
+    succeed(browser.command().arg(source("page.js")).args(arguments).current_dir(project.path("")));
 }

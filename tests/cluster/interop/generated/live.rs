@@ -1,7 +1,7 @@
 //! Tests the live queries of generated clients under faults, and clients that get their token from a function.
 //!
 //! A *live query* gets a new answer whenever its data changes, over a stream of server-sent events. The module is kv,
-//! and the programs in TypeScript and Python are in this directory.
+//! and the programs in TypeScript and Python are in `client-ts/tests/` and `client-py/tests/`.
 
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
@@ -14,7 +14,7 @@ use std::{fs, thread};
 use quorate_protocol::NodeId;
 use quorate_tests::{Cluster, Process, Settings, wait_for};
 
-use super::project::{Project, prebuilt};
+use super::project::{Project, prebuilt, program};
 use super::{Programs, urls};
 
 /// The Raft address of the node that is cut off, if there is one. [`relay`] ends all connections to it.
@@ -142,7 +142,7 @@ impl Fault {
 async fn live_queries_go_on_at_another_node_but_never_go_back() {
     let settings = Settings { http: true, relay: Some(relay), ..Settings::default() };
     let mut cluster = Cluster::start_with(settings).await.unwrap();
-    let (typescript, python) = (include_str!("follow.ts"), include_str!("follow.py"));
+    let (typescript, python) = (&program("follow.ts"), &program("follow.py"));
     let project = Project::with_programs(&cluster, typescript, python);
     let project = Rc::new(project);
     // After each fault, the clients must see the next value, which is the name of the fault.

@@ -2,6 +2,7 @@
 
 use quorate_tests::{Cluster, Settings, succeed};
 
+use super::project::program;
 use super::{Programs, urls};
 
 #[tokio::test]
@@ -12,8 +13,8 @@ async fn paused_calls_fail_with_a_request_id_and_live_queries_recover() {
     for function in ["delete", "range"] {
         succeed(&mut cluster.quorate_command(&["module", "pause", function]));
     }
-    let typescript = include_str!("pauses.ts");
-    let python = include_str!("pauses.py");
+    let typescript = &program("pauses.ts");
+    let python = &program("pauses.py");
     let programs = Programs::start(&cluster, &urls(&cluster), typescript, python);
     for _ in 0..Programs::COUNT {
         assert_eq!(programs.line().1, "paused");

@@ -9,9 +9,20 @@ use tempfile::TempDir;
 
 use super::super::environment::Environment;
 
-/// The directory with the programs of these tests.
-pub(super) const SOURCES: &str =
-    concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/cluster/interop/generated");
+/// Returns the path of a file of these tests. A program is beside the client for its language.
+pub(super) fn source(file: &str) -> PathBuf {
+    let directory = match file.rsplit('.').next() {
+        Some("py") => "client-py/tests",
+        Some("js" | "mjs" | "ts") => "client-ts/tests",
+        _ => "tests/cluster/interop/generated",
+    };
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(directory).join(file)
+}
+
+/// Returns the text of a program.
+pub(super) fn program(file: &str) -> String {
+    fs::read_to_string(source(file)).unwrap()
+}
 
 /// The directory, with the tools for TypeScript and Python. It is kept if the test fails.
 pub(super) struct Project {
@@ -51,11 +62,11 @@ impl Project {
         fs::write(self.path(file), content).unwrap();
     }
 
-    /// Copies files from [`SOURCES`].
+    /// Copies files from their [`source`].
     pub(super) fn copy(&self, files: &[&str]) {
-        for file in files.iter().map(Path::new) {
+        for file in files.iter().map(|file| source(file)) {
             let copy = self.directory.path().join(file.file_name().unwrap());
-            fs::copy(Path::new(SOURCES).join(file), copy).unwrap();
+            fs::copy(file, copy).unwrap();
         }
     }
 

@@ -10,7 +10,7 @@ use quorate_tests::{Cluster, Process, Settings};
 
 use super::super::environment::Environment;
 use super::nginx::Nginx;
-use super::project::{Project, SOURCES, prebuilt};
+use super::project::{Project, prebuilt, source};
 use super::urls;
 
 #[tokio::test]
@@ -27,7 +27,7 @@ async fn answers_and_refusals_pass_nginx_and_express_and_calls_pass_a_silent_nod
 
     let nginx = Nginx::start(&cluster).await;
     let mut express = environment.command();
-    express.arg(format!("{SOURCES}/proxies/express.js")).arg(&node);
+    express.arg(source("proxies/express.js")).arg(&node);
     let (_express, mut lines) = Process::with_output(&mut express);
     let express = lines.next().unwrap().unwrap();
 

@@ -12,6 +12,7 @@ use std::thread;
 use quorate_tests::{Cluster, Settings};
 
 use super::Programs;
+use super::project::program;
 use crate::http::call;
 
 /// Number of commands that both programs together send in a *round*. Each byte on a program's standard input starts
@@ -68,8 +69,8 @@ async fn commands_take_effect_once_although_responses_are_lost_and_the_leader_is
     let results = Arc::new(AtomicUsize::new(0));
     let proxy = |node| lossy_proxy(cluster.http_address(node), Arc::clone(&results));
     let urls: Vec<String> = cluster.ids().into_iter().map(proxy).collect();
-    let typescript = include_str!("repeats.ts");
-    let python = include_str!("repeats.py");
+    let typescript = &program("repeats.ts");
+    let python = &program("repeats.py");
     let mut programs = Programs::start(&cluster, &urls, typescript, python);
 
     // Ask both programs for two rounds, and kill the leader halfway.

@@ -5,7 +5,7 @@ use std::os::unix::fs::symlink;
 use quorate_tests::{Cluster, Settings, succeed};
 
 use super::super::environment::Environment;
-use super::project::{Project, SOURCES, prebuilt};
+use super::project::{Project, prebuilt, source};
 use super::urls;
 
 /// All options with which tsc refuses more programs.
@@ -47,6 +47,6 @@ async fn typescript_client_works_in_node_bun_deno_and_workerd() {
     let settings = Settings { nodes: 1, http: true, ..Settings::default() };
     let cluster = Cluster::start_with(settings).await.unwrap();
     let mut script = runtimes.command();
-    script.arg(format!("{SOURCES}/runtimes/run.js")).args(urls(&cluster));
+    script.arg(source("runtimes/run.js")).args(urls(&cluster));
     succeed(script.current_dir(project.path("")));
 }

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 
 use super::super::environment::Environment;
-use super::project::{Project, SOURCES};
+use super::project::{Project, source};
 use super::urls;
 
 /// Returns the directory of the template `ledger`.
@@ -80,7 +80,7 @@ async fn users_see_their_own_money_live_while_the_leader_dies_and_tokens_expire(
 
     // Start the script, and carry out its requests. Each answer has the nodes' URLs and a client's token.
     let mut script = tokio::process::Command::from(environment.command());
-    script.arg(format!("{SOURCES}/web.js")).current_dir(&page).kill_on_drop(true);
+    script.arg(source("web.js")).current_dir(&page).kill_on_drop(true);
     let mut script = script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     let mut answers = script.stdin.take().unwrap();
     let mut requests = BufReader::new(script.stdout.take().unwrap()).lines();
@@ -121,9 +121,7 @@ fn run_with_react(script: &str) {
     let environment = Environment::react();
     let directory = Project::new();
     let mut node = environment.command();
-    node.arg(format!("{SOURCES}/{script}"))
-        .arg(quorate().get_program())
-        .arg(free_ports().to_string());
+    node.arg(source(script)).arg(quorate().get_program()).arg(free_ports().to_string());
     succeed(node.current_dir(directory.path("")));
 }
 

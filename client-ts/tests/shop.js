@@ -128,8 +128,8 @@ async function useStaffPage(staff, buyer, orderCount) {
   await see(staff, "main", `${orderCount} paid order`);
   await picture(staff, "shop-staff");
 
-  // The search ignores case, and takes the beginnings of words: here of `buyer-0` and of the seat C4.
-  await staff.getByLabel("Search").fill("BUY c4");
+  // The search ignores case, and takes the beginning of the last word: here of `buyer-0`, after the seat C4.
+  await staff.getByLabel("Search").fill("c4 BUY");
   await waitFor("the search finds one order", async () => (await staff.locator(".row").count()) === 1);
   await see(staff, ".row", "declined");
 
