@@ -30,7 +30,9 @@ fn repeated_batch_runs_only_the_missing_commands() {
     // The progress outlasts the hour of its first command, because each success renews it.
     for number in [2_u8, 3] {
         pass(&mut machine, 55);
-        machine.apply(batch(number.into(), &[0, 1, 2, 3][..=number as usize]));
+        // Only a success in the same batch lets a command run, so the client must begin a new one after the repeats.
+        assert_eq!(machine.results(batch(2, &[0, 1, number]))[2], expects(number.into()));
+        machine.apply(batch(3, &[number]));
     }
     assert_eq!(machine.modules.take_calls().len(), 4);
 }
@@ -44,7 +46,7 @@ fn failure_stops_the_batch_and_is_repeated() {
     let results = machine.results(commands);
     assert_eq!(results[2], expects(1));
     // A delayed copy of the command must not succeed after its client has seen the failure.
-    assert_eq!(machine.results(batch(2, &[0, 1, 2])), results);
+    assert_eq!(machine.results(batch(2, &[1, 2])), results[1..]);
     assert_eq!(machine.modules.take_calls().len(), 2);
 }
 
