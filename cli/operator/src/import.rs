@@ -17,9 +17,9 @@
 //!
 //! Nothing is sent until all checks have passed. The steps are:
 //!
-//! 1. Check that each line is JSON (`file.rs`).
+//! 1. Check that each line is JSON (`file.rs`), or that each row fits its command (`rows.rs`).
 //! 2. Find out whether each cluster still has the data of an earlier run (`past.rs`).
-//! 3. Look for common mistakes, with the module's schema (`mistakes.rs`).
+//! 3. Look for times in a wrong unit, with the module's schema (`mistakes.rs`).
 //! 4. Choose the partition of each command (`router.rs`), and compare the commands with the journals (`target.rs`).
 //! 5. Send the remaining commands in batches (`batch.rs`). Follow the rows that a split has moved (`forwarding.rs`), and
 //!    notice a split that happens meanwhile (`split_watch.rs`).
@@ -29,11 +29,14 @@
 mod batch;
 mod file;
 mod forwarding;
+mod input;
 mod journal;
+mod json_values;
 mod line_reader;
 mod mistakes;
 mod past;
 mod router;
+mod rows;
 mod split_watch;
 mod target;
 
@@ -49,6 +52,7 @@ pub use self::file::CommandFile;
 use self::forwarding::Forwarder;
 use self::past::Past;
 use self::router::Router;
+pub use self::rows::{ColumnChoice, DateOrder, DecimalMark, EmptyRows, RowOptions, UtcOffset};
 use self::split_watch::SplitWatch;
 use self::target::Target;
 use crate::{CliError, Exit, Partitions, Progress, Result, Slug};
@@ -76,11 +80,18 @@ pub struct Imported {
 
 /// Sends the commands that no earlier run has applied. Stops at the first refusal. Cancel-safe.
 pub async fn import(
-    file: &CommandFile,
+    mut file: CommandFile,
     options: &ImportOptions,
     partitions: &Partitions,
     progress: &dyn Progress,
 ) -> Result<Imported> {
+    if file.may_be_array()? {
+        let schema = find_schema(partitions, partitions.all()?[0].deadline()).await?;
+        if schema.is_some_and(|schema| !schema.commands().is_empty()) {
+            file = file.into_array()?;
+        }
+    }
+    let file = &file;
     let from_line = options.from_line;
     check_from_line(file, from_line)?;
     let directory = match &options.journal_directory {
@@ -159,7 +170,7 @@ fn refuse_restored(file: &CommandFile, pasts: &[Past<'_>]) -> Result<()> {
     if restored.is_empty() {
         return Ok(());
     }
-    let text = format!("{} was sent to the cluster from which this one was restored", file.name);
+    let text = format!("{} was sent to the cluster from which this one was restored", file.name());
     // If the service has several partitions, name the restored ones, as in `bank 2 of 4`.
     let places = restored.iter().filter_map(|past| past.cluster.place());
     let partition_names: Vec<_> =
@@ -292,7 +303,7 @@ fn stopped_at(
     from_line: Option<usize>,
     error: &CliError,
 ) -> CliError {
-    let text = format!("stopped at line {line} of {}: {}", file.name, error.message());
+    let text = format!("stopped at {}: {}", file.location(line), error.message());
     let skip = format!("`--from-line {}`", line + 1);
     let rerun = match from_line {
         None => "the same command",

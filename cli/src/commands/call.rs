@@ -1,16 +1,20 @@
-//! `quorate call`: sends a command to the module, or with `--lines` all commands of a file.
+//! `quorate call`: sends a command to the module, or with `--lines` all commands or rows of a file.
 
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use quorate_operator::import::{CommandFile, ImportOptions, Imported, import};
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use quorate_operator::import::{
+    ColumnChoice, CommandFile, DateOrder, DecimalMark, EmptyRows, ImportOptions, Imported,
+    RowOptions, UtcOffset, import,
+};
 use quorate_operator::{CallKind, Cluster, Partitions};
 use serde::Serialize;
 use serde_json::value::RawValue;
 use tokio::time::Instant;
 
 use crate::call_args::{CallArgs, WrittenCall};
-use crate::error::Result;
+use crate::error::{CliError, Result};
 use crate::options::GlobalArgs;
 use crate::payload::by_name;
 use crate::terminal::output::print_result;
@@ -19,6 +23,7 @@ use crate::terminal::progress::ProgressBar;
 pub(crate) const HELP: &str = "\
 With --lines, the commands are applied in order, up to the first refusal, and --timeout is for each.
 After an interruption or a correction, run it again, without --from-line: it applies no line twice.
+With a NAME, the file has rows for that command: CSV with a header, a JSON array or JSON lines.
 
 In a service with partitions, each command is routed by its partition key. A command without one
 needs --partition.
@@ -29,6 +34,7 @@ Examples:
   quorate call '{\"set\":{\"key\":\"a\",\"value\":\"1\"}}'
   quorate call @command.json -o json
   quorate call --lines commands.jsonl
+  quorate call set --lines rows.csv
   quorate call --hex 5300000001610000000131
   quorate call --session @my.session '{\"watch\":{\"key\":\"a\"}}'";
 
@@ -36,15 +42,56 @@ Examples:
 pub(crate) struct CommandArgs {
     #[command(flatten)]
     pub(crate) call: CallArgs,
-    /// File with a command as JSON in each line; - reads standard input
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["arguments", "hex", "file", "session"])]
+    /// File with a command as JSON in each line, or with rows for the command NAME; - reads standard input
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["hex", "file", "session"])]
     lines: Option<PathBuf>,
     /// With --lines: send all commands from this line on, whatever earlier runs have sent
-    #[arg(long, value_name = "N", requires = "lines", conflicts_with_all = ["arguments", "hex", "file"])]
+    #[arg(long, value_name = "N", requires = "lines", conflicts_with_all = ["hex", "file"])]
     from_line: Option<usize>,
     /// With --lines: accept a time early in 1970, which is usually a mistake: timestamps are in microseconds
-    #[arg(long, requires = "lines", conflicts_with_all = ["arguments", "hex", "file"])]
+    #[arg(long, requires = "lines", conflicts_with_all = ["hex", "file"])]
     allow_1970: bool,
+    #[command(flatten)]
+    rows: RowArgs,
+}
+
+/// Says what the rows of a file mean, where they do not show it themselves.
+#[derive(Debug, Args)]
+#[group(requires_all = ["lines", "arguments"])]
+struct RowArgs {
+    /// With rows: give the column NAME to FIELD, or without a FIELD leave it out
+    #[arg(long, value_name = "NAME=[FIELD]", value_parser = parse_column)]
+    column: Vec<ColumnChoice>,
+    /// With rows: the order of a date such as 01/02/2024
+    #[arg(long, value_name = "ORDER", value_parser = either([("dmy", DateOrder::DayFirst), ("mdy", DateOrder::MonthFirst)]))]
+    date_order: Option<DateOrder>,
+    /// With rows: the mark before a fraction, for a number such as 1.234
+    #[arg(long, value_name = "MARK", value_parser = either([("point", DecimalMark::Point), ("comma", DecimalMark::Comma)]))]
+    decimal_mark: Option<DecimalMark>,
+    /// With rows: the offset of the times that have none, such as +01:00 or Z
+    #[arg(long, value_name = "OFFSET", allow_hyphen_values = true, value_parser = parse_offset)]
+    utc_offset: Option<UtcOffset>,
+    /// With rows: what happens to an empty row, if the command would take it
+    #[arg(long, value_name = "ACTION", value_parser = either([("skip", EmptyRows::Skip), ("import", EmptyRows::Import)]))]
+    empty_rows: Option<EmptyRows>,
+}
+
+fn parse_column(text: &str) -> Result<ColumnChoice, &'static str> {
+    let (column, field) = text.rsplit_once('=').ok_or("expected NAME=FIELD, or NAME=")?;
+    let field = if field.is_empty() { None } else { Some(field.to_owned()) };
+    Ok(ColumnChoice { column: column.to_owned(), field })
+}
+
+fn parse_offset(text: &str) -> Result<UtcOffset, &'static str> {
+    UtcOffset::parse(text).ok_or("expected an offset such as +01:00, -05:00 or Z")
+}
+
+/// Parses one of two words.
+fn either<T: Copy + Send + Sync + 'static>(
+    [first, second]: [(&'static str, T); 2],
+) -> impl TypedValueParser<Value = T> {
+    PossibleValuesParser::new([first.0, second.0])
+        .map(move |word| if word == first.0 { first.1 } else { second.1 })
 }
 
 #[derive(Serialize)]
@@ -93,7 +140,29 @@ async fn import_lines(
     partitions: &Partitions,
     options: &GlobalArgs,
 ) -> Result {
-    let file = CommandFile::open(path)?;
+    let file = match &args.call.payload.arguments[..] {
+        [] => CommandFile::open(path)?,
+        [command] => {
+            let schema = partitions.schema(Instant::now() + options.timeout).await?;
+            let RowArgs { ref column, date_order, decimal_mark, utc_offset, empty_rows } =
+                args.rows;
+            let command = command.clone();
+            let rows = RowOptions {
+                command,
+                columns: column.clone(),
+                date_order,
+                decimal_mark,
+                utc_offset,
+                empty_rows,
+            };
+            CommandFile::open_rows(path, &schema, rows)?
+        }
+        [_, field, ..] => {
+            let text =
+                format!("with --lines, the file has all fields, but there is also `{field}`");
+            return Err(CliError::input(text));
+        }
+    };
     let import_options = ImportOptions {
         from_line: args.from_line,
         allows_1970: args.allow_1970,
@@ -102,7 +171,7 @@ async fn import_lines(
         journal_directory: None,
     };
     let progress = ProgressBar::new(options);
-    let imported = import(&file, &import_options, partitions, &progress).await?;
+    let imported = import(file, &import_options, partitions, &progress).await?;
     print_result(&imported, |imported| import_summary(imported, args.from_line), options)
 }
 

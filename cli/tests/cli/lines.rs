@@ -1,4 +1,4 @@
-//! Imports a file of commands, one on each line, with `quorate call --lines` and `quorate dev --seed`.
+//! Imports a file of commands or rows, with `quorate call --lines` and `quorate dev --seed`.
 //!
 //! An import can be repeated, and applies each line only once. For this, it derives idempotency keys from the file,
 //! and records its progress in a *journal* below `XDG_STATE_HOME`. Most tests use one node with the module
@@ -173,7 +173,7 @@ fn refused_line_can_be_corrected() {
 #[test]
 fn killed_import_continues() {
     let import = Import::new();
-    let text = adding(&[1; 200]);
+    let text = adding(&[1; 3000]);
 
     // Kill the import as soon as it has applied a line.
     let mut child = Process::spawn(import.command(&text).stdout(Stdio::null()));
@@ -185,7 +185,7 @@ fn killed_import_continues() {
     child.wait().unwrap();
 
     // The second run applies exactly the remaining lines.
-    import.check(&text, &[], Expected::success("of an earlier run", 200));
+    import.check(&text, &[], Expected::success("of an earlier run", 3000));
 }
 
 #[test]
@@ -203,10 +203,38 @@ fn seed_is_applied_only_to_new_data() {
 }
 
 #[test]
-fn array_of_commands_is_named() {
-    Import::new().check(
-        r#"[{"add":1},{"add":2}]"#,
+fn array_of_commands_continues_at_its_item() {
+    let import = Import::new();
+    import.check(r#"[{"add":1},{"add":-1}]"#, &[], Expected::bad_input("stopped at item 2", 1));
+    import.check(
+        "[\n{\"add\":1},\n{\"add\":10}\n]",
         &[],
-        Expected::bad_input("begins a JSON array", 0),
+        Expected::success("applied 1 commands", 11),
     );
+}
+
+#[test]
+fn refusal_in_a_batch_stops_all_later_rows() {
+    let import = Import { dev: crate::dev::start(1), directory: TempDir::new().unwrap() };
+    let run = |key_of_50: &str| {
+        let row = |row| match row {
+            50 => format!("{key_of_50};x\r\n"),
+            _ => format!("{row:03};1780480268876910593\r\n"),
+        };
+        let text = "Stock;\r\nKey;Value\r\n".to_owned() + &(1..=100).map(row).collect::<String>();
+        let output = import.command(&text).arg("set").output().unwrap();
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    };
+    let value = |key: &str| {
+        import.dev.json(&["query", "get", &format!("key={key}")])["response"]["value"].clone()
+    };
+
+    // The module `kv` refuses a long key.
+    let shown = run(&"k".repeat(300));
+    assert!(shown.starts_with("error[application-error]: stopped at line 52"), "{shown}");
+    assert_eq!(value("049"), "1780480268876910593");
+    assert_eq!(value("051"), Value::Null);
+
+    assert_eq!(run("050"), "applied 51 commands, and skipped 49 of an earlier run\n");
+    assert_eq!(value("100"), "1780480268876910593");
 }

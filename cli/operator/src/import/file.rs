@@ -1,39 +1,23 @@
-//! The input of an import: a file or a pipe in which each line is a command as JSON, a comment or empty.
-//!
-//! The input can be larger than the memory. So it is read one line at a time, and again for each step of the import.
+//! The commands of an import. Its input has a command in each line, an array of commands, or rows (`rows.rs`).
 
-use std::fs::File;
-use std::io::{self, Read};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use quorate_node::config::Size;
-use quorate_protocol::text::{is_utf_16, without_byte_order_mark};
+use quorate_protocol::text::without_byte_order_mark;
+use quorate_schema::Schema;
 use serde_json::value::RawValue;
 
+use super::input::{Input, Items, UTF_8_HINT, unreadable, until_end};
 use super::journal::chain_hash;
-use super::line_reader::{LINE_BYTES_MAX, LineReader, UnchangedFile};
+use super::line_reader::{LINE_BYTES_MAX, LineReader};
+use super::rows::{RowOptions, Rows};
 use crate::{CliError, Result};
 
-/// The path that stands for standard input.
-const STANDARD_INPUT: &str = "-";
-const UTF_8_HINT: &str = "save the file as UTF-8";
-
-/// This many bytes are enough to recognise the format of a file.
-const MAGIC_BYTES_MAX: u64 = 8;
-/// The first bytes of compressed files, with the program that unpacks them.
-const COMPRESSED: [(&[u8], &str); 5] = [
-    (b"\x1f\x8b", "gzip"),
-    (b"\x28\xb5\x2f\xfd", "zstd"),
-    (b"\xfd7zXZ", "xz"),
-    (b"BZh", "bzip2"),
-    (b"PK\x03\x04", "zip"),
-];
-
-/// An input whose lines have been checked. It has at least one command.
+/// An input whose lines have been checked.
 #[derive(Debug)]
 pub struct CommandFile {
-    /// Names the input in error messages.
-    pub(super) name: String,
+    input: Input,
+    format: Format,
     /// Identifies the input, so that a later run finds the recorded progress (`journal.rs`). For a file, this is its
     /// canonical path. A pipe has no path, so its first command stands in.
     pub(super) origin: String,
@@ -43,172 +27,147 @@ pub struct CommandFile {
     pub(super) count: usize,
     /// The number of the line with the last command.
     pub(super) last_line: usize,
-    /// Fails every read once the file on disk has changed.
-    file: UnchangedFile,
+}
+
+#[derive(Debug)]
+enum Format {
+    /// Each line is a command as JSON, a comment or empty.
+    Lines,
+    /// A JSON array of commands.
+    Array,
+    Rows(Rows),
 }
 
 #[derive(Debug)]
 pub(super) struct CommandLine {
-    /// The number of the line, from 1.
+    /// The number of the line, from 1. In an array, which may be a single line, this is the number of the item.
     pub(super) number: usize,
     pub(super) json: Box<RawValue>,
 }
 
 impl CommandFile {
-    /// Checks all lines. `-` stands for standard input. A pipe is copied to a temporary file first. Blocks.
+    /// Checks all commands. `-` stands for standard input. A pipe is copied to a temporary file first. Blocks.
     pub fn open(path: &Path) -> Result<Self> {
-        if path.to_str() == Some(STANDARD_INPUT) {
-            return Self::from_pipe(io::stdin(), "standard input");
-        }
-        let name = path.display().to_string();
-        let file = File::open(path).map_err(|error| unreadable(&name, &error))?;
-        match canonical_regular_file(path) {
-            Some(canonical) => Self::from_regular_file(file, &name, &canonical),
-            None => Self::from_pipe(file, &name),
-        }
+        let input = Input::open(path)?;
+        // An array that fits into a line may be a command. Only the schema tells (`Self::may_be_array`).
+        let is_array = input.opening_bracket()? == Some(b'[')
+            && next_command(&input, &mut input.lines()).is_err();
+        Self::scan(input, if is_array { Format::Array } else { Format::Lines })
     }
 
-    fn from_regular_file(file: File, name: &str, canonical_path: &Path) -> Result<Self> {
-        let mut input = Self::unchecked(file, name)?;
-        input.origin = canonical_path.display().to_string();
-        input.scan(|_| ())?;
-        Ok(input)
+    /// Like [`Self::open`], for a file whose rows each go to one command.
+    pub fn open_rows(path: &Path, schema: &Schema, options: RowOptions) -> Result<Self> {
+        let input = Input::open(path)?;
+        let rows = Rows::new(&input, schema, options)?;
+        Self::scan(input, Format::Rows(rows))
     }
 
-    fn from_pipe(pipe: impl Read, name: &str) -> Result<Self> {
-        let copy = copy_to_temporary_file(pipe).map_err(|error| {
-            let directory = std::env::temp_dir();
-            CliError::input(format!("cannot copy {name} to {}: {error}", directory.display()))
-        })?;
-        let mut input = Self::unchecked(copy, name)?;
-        let mut hash = String::new();
-        let first_command = input.scan(|command| hash = chain_hash(&hash, command))?;
-        input.pipe_hash = Some(hash);
-        input.origin = first_command.get().to_owned();
-        Ok(input)
+    /// Returns true if the first line is an array, which is a command only if the module's commands have no names.
+    pub(super) fn may_be_array(&self) -> Result<bool> {
+        Ok(matches!(self.format, Format::Lines) && self.input.opening_bracket()? == Some(b'['))
     }
 
-    /// Returns an incomplete value. The caller must call [`Self::scan`], and set `origin`.
-    fn unchecked(file: File, name: &str) -> Result<Self> {
-        let file = UnchangedFile::new(file).map_err(|error| unreadable(name, &error))?;
-        Ok(Self {
-            name: name.to_owned(),
-            origin: String::new(),
-            pipe_hash: None,
-            count: 0,
-            last_line: 0,
-            file,
-        })
+    pub(super) fn into_array(self) -> Result<Self> {
+        Self::scan(self.input, Format::Array)
     }
 
-    /// Checks all lines, and fills in `count` and `last_line`. Calls `visit` for each command, and returns the first.
-    fn scan(&mut self, mut visit: impl FnMut(&str)) -> Result<Box<RawValue>> {
-        self.check_format()?;
+    fn scan(input: Input, format: Format) -> Result<Self> {
+        let mut file =
+            Self { input, format, origin: String::new(), pipe_hash: None, count: 0, last_line: 0 };
+        let mut count = 0;
+        let mut last_line = 0;
         let mut first_command = None;
-        let mut lines = self.file.lines();
-        while let Some(CommandLine { number, json }) = self.next_command(&mut lines)? {
-            self.count += 1;
-            self.last_line = number;
-            visit(json.get());
-            if first_command.is_none() {
-                first_command = Some(json);
-            }
+        let mut pipe_hash = if file.input.path.is_none() { Some(String::new()) } else { None };
+        for command in file.commands() {
+            let CommandLine { number, json } = command?;
+            count += 1;
+            last_line = number;
+            pipe_hash = pipe_hash.map(|hash| chain_hash(&hash, json.get()));
+            first_command.get_or_insert(json);
         }
-        first_command.ok_or_else(|| CliError::input(format!("{} has no command", self.name)))
+        file.origin = match (&file.input.path, &file.format) {
+            // A table may be empty.
+            (_, Format::Lines | Format::Array) if count == 0 => {
+                return Err(CliError::input(format!("{} has no command", file.name())));
+            }
+            // The rows of one file can go to several commands.
+            (Some(path), Format::Rows(rows)) => {
+                format!("{}\0{}", path.display(), rows.command_name())
+            }
+            (Some(path), _) => path.display().to_string(),
+            (None, _) => first_command.map(|json| json.get().to_owned()).unwrap_or_default(),
+        };
+        Ok(Self { pipe_hash, count, last_line, ..file })
     }
 
-    /// Refuses compressed files and UTF-16. An error about their first line would not help the user.
-    fn check_format(&self) -> Result<()> {
-        let name = &self.name;
-        let start =
-            self.file.first_bytes(MAGIC_BYTES_MAX).map_err(|error| unreadable(name, &error))?;
-        if let Some((_, program)) = COMPRESSED.iter().find(|(magic, _)| start.starts_with(magic)) {
-            let text = format!("{name} is compressed with {program}");
-            return Err(CliError::input(text).hint("unpack it, or pipe it to `--lines -`"));
-        }
-        if is_utf_16(&start) {
-            return Err(CliError::input(format!("{name} is UTF-16, not UTF-8")).hint(UTF_8_HINT));
-        }
-        Ok(())
+    /// Names the input in error messages.
+    pub(super) fn name(&self) -> &str {
+        &self.input.name
     }
 
     /// Reads the file from its start. Fails once the file has changed, so all readers get the same commands.
-    pub(super) fn commands(&self) -> impl Iterator<Item = Result<CommandLine>> + Send {
-        let mut lines = self.file.lines();
-        std::iter::from_fn(move || self.next_command(&mut lines).transpose())
+    pub(super) fn commands(&self) -> Items<'_, CommandLine> {
+        match &self.format {
+            Format::Lines => {
+                let mut lines = self.input.lines();
+                until_end(move || next_command(&self.input, &mut lines))
+            }
+            Format::Array => {
+                Box::new(self.input.json_values(true).map(|item| {
+                    item.map(|item| CommandLine { number: item.number, json: item.json })
+                }))
+            }
+            Format::Rows(rows) => rows.commands(&self.input),
+        }
     }
 
-    fn next_command(&self, lines: &mut LineReader<'_>) -> Result<Option<CommandLine>> {
-        while lines.advance().map_err(|error| unreadable(&self.name, &error))? {
-            let number = lines.number();
-            if let Some(json) = self.parse_line(number, lines.line())? {
-                return Ok(Some(CommandLine { number, json }));
-            }
-        }
-        Ok(None)
-    }
-
-    /// Returns `None` for an empty line or a comment.
-    fn parse_line(&self, number: usize, line: &[u8]) -> Result<Option<Box<RawValue>>> {
-        // The reader cuts an overlong line off just beyond the limit. So measure the line with its byte order mark:
-        // without these bytes, a line that was cut off could seem to fit.
-        let is_too_long = line.len() > LINE_BYTES_MAX;
-        let line = without_byte_order_mark(line);
-        let invalid =
-            |problem: &str| CliError::input(format!("{} {problem}", self.location(number)));
-        if is_too_long {
-            // The user has probably put all commands into one JSON array.
-            if line.starts_with(b"[") {
-                return Err(self.array_error(number));
-            }
-            let max = Size::bytes(LINE_BYTES_MAX as u64);
-            return Err(invalid(&format!("is longer than {max}")));
-        }
-        let Ok(text) = str::from_utf8(line).map(str::trim) else {
-            return Err(invalid("is not UTF-8").hint(UTF_8_HINT));
+    /// Names a command in messages, by its [number](CommandLine::number).
+    pub(super) fn location(&self, number: usize) -> String {
+        let is_array = match &self.format {
+            Format::Lines => false,
+            Format::Array => true,
+            Format::Rows(rows) => rows.is_array(),
         };
-        if text.is_empty() || text.starts_with('#') {
-            return Ok(None);
-        }
-        match serde_json::from_slice(line) {
-            Ok(json) => Ok(Some(json)),
-            // The line opens an array and does not close it, so the file is probably one array over several lines.
-            Err(error) if error.is_eof() && text.starts_with('[') => Err(self.array_error(number)),
-            Err(error) => {
-                // The parser has seen only this line, so its own line number would mislead.
-                let cause = error.to_string().replace(" line 1 column", " column");
-                Err(invalid(&format!("is not JSON: {cause}"))
-                    .hint("nothing was sent; each line needs a whole command, such as {\"add\":5}"))
-            }
+        format!("{} {number} of {}", if is_array { "item" } else { "line" }, self.name())
+    }
+}
+
+fn next_command(input: &Input, lines: &mut LineReader<'_>) -> Result<Option<CommandLine>> {
+    while lines.advance().map_err(|error| unreadable(&input.name, &error))? {
+        let number = lines.number();
+        if let Some(json) = parse_line(&input.name, number, lines.line())? {
+            return Ok(Some(CommandLine { number, json }));
         }
     }
+    Ok(None)
+}
 
-    /// Names a line in messages.
-    pub(super) fn location(&self, line: usize) -> String {
-        format!("line {line} of {}", self.name)
+/// Returns `None` for an empty line or a comment.
+fn parse_line(name: &str, number: usize, line: &[u8]) -> Result<Option<Box<RawValue>>> {
+    // The reader cuts an overlong line off just beyond the limit. So measure the line with its byte order mark:
+    // without these bytes, a line that was cut off could seem to fit.
+    let is_too_long = line.len() > LINE_BYTES_MAX;
+    let line = without_byte_order_mark(line);
+    let invalid = |problem: &str| CliError::input(format!("line {number} of {name} {problem}"));
+    if is_too_long {
+        let max = Size::bytes(LINE_BYTES_MAX as u64);
+        return Err(invalid(&format!("is longer than {max}")));
     }
-
-    /// Returns the error for a file that has its commands in a JSON array.
-    pub(super) fn array_error(&self, line: usize) -> CliError {
-        CliError::input(format!("{} begins a JSON array", self.location(line))).hint(
-            "nothing was sent; each command needs a line of its own, as `jq -c '.[]'` writes them",
-        )
+    let Ok(text) = str::from_utf8(line).map(str::trim) else {
+        return Err(invalid("is not UTF-8").hint(UTF_8_HINT));
+    };
+    if text.is_empty() || text.starts_with('#') {
+        return Ok(None);
     }
-}
-
-/// Returns `None` if `path` leads to something that can be read only once, such as a pipe.
-fn canonical_regular_file(path: &Path) -> Option<PathBuf> {
-    path.canonicalize().ok().filter(|canonical| canonical.is_file())
-}
-
-fn copy_to_temporary_file(mut pipe: impl Read) -> io::Result<File> {
-    let mut file = tempfile::tempfile()?;
-    io::copy(&mut pipe, &mut file)?;
-    Ok(file)
-}
-
-fn unreadable(name: &str, error: &io::Error) -> CliError {
-    CliError::input(format!("cannot read {name}: {error}"))
+    match serde_json::from_slice(line) {
+        Ok(json) => Ok(Some(json)),
+        Err(error) => {
+            // The parser has seen only this line, so its own line number would mislead.
+            let cause = error.to_string().replace(" line 1 column", " column");
+            Err(invalid(&format!("is not JSON: {cause}"))
+                    .hint("nothing was sent; each line needs a whole command, such as {\"add\":5}. For rows, name their command: `quorate call add --lines FILE`"))
+        }
+    }
 }
 
 #[cfg(test)]
@@ -247,9 +206,9 @@ mod tests {
     fn refusal_names_the_format() {
         let long = |start: &str| start.to_owned() + &"1".repeat(LINE_BYTES_MAX);
         for (bytes, cause) in [
-            (&b"[\n  {\"add\":1}\n]\n"[..], "begins a JSON array"),
-            (b"[{\"add\":1},\n{\"add\":2}]", "begins a JSON array"),
-            (long("[").as_bytes(), "begins a JSON array"),
+            (&b"[{\"add\":1},\n{\"add\":2}"[..], "the array has no end"),
+            (b"[\n1]\n[2]", "text follows the end of the array"),
+            (long("[\"").as_bytes(), "too long for a command"),
             // The limit of a line is 16 MiB.
             (long("1").as_bytes(), "is longer than 16"),
             (b"\x1f\x8b\x08\0\0\0\0\0", "is compressed with gzip"),

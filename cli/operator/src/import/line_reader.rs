@@ -2,7 +2,7 @@
 //! same commands.
 
 use std::fs::File;
-use std::io::{self, BufRead as _, BufReader, Read};
+use std::io::{self, BufRead, BufReader, Read};
 use std::os::unix::fs::FileExt as _;
 use std::time::SystemTime;
 
@@ -41,6 +41,11 @@ impl UnchangedFile {
         let mut bytes = Vec::new();
         ByteReader { source: self, position: 0 }.take(count).read_to_end(&mut bytes)?;
         Ok(bytes)
+    }
+
+    /// Returns a new reader, which begins at the byte `position`.
+    pub(super) fn bytes_from(&self, position: u64) -> impl BufRead + Send {
+        BufReader::with_capacity(BUFFER_BYTES, ByteReader { source: self, position })
     }
 
     /// Returns a new reader, which is positioned before the first line.

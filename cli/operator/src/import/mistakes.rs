@@ -1,7 +1,4 @@
-//! Finds two common mistakes in the commands of an import, before any of them is sent:
-//!
-//! - The file has a JSON array of commands, instead of one command on each line.
-//! - A time is a number in a unit other than microseconds ([`SuspectTime`]).
+//! Finds a time that is a number in a unit other than microseconds ([`SuspectTime`]), before any command is sent.
 
 use quorate_schema::{Definition, Schema};
 
@@ -10,20 +7,14 @@ use super::file::{CommandFile, CommandLine};
 use crate::{CliError, Result, SuspectTime};
 
 pub(super) fn check(file: &CommandFile, schema: &Schema, options: &ImportOptions) -> Result<()> {
-    // If the schema has no named commands, the module's one command can have any type, and may really be an array.
-    let refuses_arrays = !schema.commands().is_empty();
     // Seconds or milliseconds that are read as microseconds give a time in early 1970. `allows_1970` accepts such
     // times.
     let checks_times = !options.allows_1970 && schema.types.values().any(Definition::is_timestamp);
+    if !checks_times {
+        return Ok(());
+    }
     for line in file.commands() {
         let line = line?;
-        if refuses_arrays && line.json.get().starts_with('[') {
-            return Err(file.array_error(line.number));
-        }
-        if !checks_times {
-            // The first command is enough to recognise a file with an array.
-            break;
-        }
         let is_sent = options.from_line.is_none_or(|first| line.number >= first);
         if is_sent {
             check_times(file, &line, schema)?;

@@ -102,8 +102,10 @@ impl<'a> SplitWatch<'a> {
         if !self.is_split().await? {
             return Ok(());
         }
-        let text =
-            format!("all lines of {} are applied, but the service was split meanwhile", file.name);
+        let text = format!(
+            "all lines of {} are applied, but the service was split meanwhile",
+            file.name()
+        );
         Err(wrong_place(text).hint(keyless_advice(last)))
     }
 

@@ -123,7 +123,7 @@ impl<'a> Target<'a> {
 
     /// After the first pass, fails with the reason if `file` does not continue the input of earlier runs.
     pub(super) fn check_input(&self, file: &CommandFile) -> Result<(), String> {
-        let name = &file.name;
+        let name = file.name();
         // Input from a pipe has no path, so its journal is named after its first command. The journal may thus belong
         // to a finished import of different input. Only the user knows whether this input continues that one.
         if let Some(finished) = self.journal.finished_pipe()

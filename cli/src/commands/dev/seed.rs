@@ -53,7 +53,7 @@ impl<'a> Seed<'a> {
         let import_options =
             ImportOptions { journal_directory: Some(self.marker.clone()), ..Default::default() };
         let progress = ProgressBar::new(options);
-        let result = import(&commands, &import_options, partitions, &progress).await;
+        let result = import(commands, &import_options, partitions, &progress).await;
         let imported = result.map_err(|error| {
             error.hint(
                 "correct this; the next start or deployment continues the seed, and new data begins it again",

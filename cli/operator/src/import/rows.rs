@@ -1,0 +1,173 @@
+//! Turns each row of a file into a command. The file has CSV (`table.rs`), a JSON array or JSON lines.
+//!
+//! The types of the command say how to read each value (`value_type.rs`, `values.rs`). A value that could mean two things,
+//! or that would lose digits, is refused. An option then says what it means.
+
+mod csv;
+mod numbers;
+mod postgres_array;
+mod problem;
+#[cfg(test)]
+mod rows_test;
+mod table;
+mod times;
+mod value_type;
+mod values;
+
+use quorate_schema::Schema;
+use serde_json::value::RawValue;
+
+pub use self::numbers::DecimalMark;
+use self::table::{Header, Table};
+pub use self::times::{DateOrder, UtcOffset};
+use self::value_type::{FieldType, ValueType};
+use self::values::{JsonObject, ValueReader, WrongValue};
+use super::file::CommandLine;
+use super::input::{Input, Items, until_end};
+use super::json_values::JsonValue;
+use crate::{CliError, Result};
+
+const COLUMN_HINT: &str =
+    "`--column NAME=FIELD` gives a column to a field, and `--column NAME=` leaves it out";
+
+#[derive(Debug, Clone, Default)]
+pub struct RowOptions {
+    /// The name of the command that gets each row.
+    pub command: String,
+    pub columns: Vec<ColumnChoice>,
+    pub date_order: Option<DateOrder>,
+    pub decimal_mark: Option<DecimalMark>,
+    /// Applies to the times that have no offset of their own.
+    pub utc_offset: Option<UtcOffset>,
+    pub empty_rows: Option<EmptyRows>,
+}
+
+/// Says which field gets a column of CSV, or a key of a row in JSON.
+#[derive(Debug, Clone)]
+pub struct ColumnChoice {
+    pub column: String,
+    /// `None` leaves the column out.
+    pub field: Option<String>,
+}
+
+/// The treatment of a row without any value, if the command would take it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum EmptyRows {
+    Skip,
+    Import,
+}
+
+impl RowOptions {
+    /// Returns `None` if the column is left out.
+    fn field_for(&self, column: String) -> Option<String> {
+        match self.columns.iter().find(|choice| choice.column == column) {
+            Some(choice) => choice.field.clone(),
+            None => Some(column),
+        }
+    }
+}
+
+/// All that is needed to read the rows of one file.
+#[derive(Debug)]
+pub(super) struct Rows {
+    options: RowOptions,
+    layout: Layout,
+}
+
+#[derive(Debug)]
+enum Layout {
+    Csv { fields: Vec<FieldType>, header: Header },
+    Json { argument: ValueType, is_array: bool },
+}
+
+impl Rows {
+    pub(super) fn new(input: &Input, schema: &Schema, options: RowOptions) -> Result<Self> {
+        let argument = argument_of(schema, &options.command)?;
+        let start = input.start()?;
+        let name = &input.name;
+        if start.trim_ascii().is_empty() {
+            return Err(CliError::input(format!("{name} is empty")));
+        }
+        let layout = match (argument, input.opening_bracket()?) {
+            (ValueType::Object(fields), None) => {
+                let header =
+                    Table { name, fields: &fields, options: &options }.find_header(&start)?;
+                Layout::Csv { fields, header }
+            }
+            (argument, bracket) => Layout::Json { argument, is_array: bracket == Some(b'[') },
+        };
+        Ok(Self { options, layout })
+    }
+
+    pub(super) fn command_name(&self) -> &str {
+        &self.options.command
+    }
+
+    pub(super) fn is_array(&self) -> bool {
+        matches!(self.layout, Layout::Json { is_array: true, .. })
+    }
+
+    /// Reads `input` from its start.
+    pub(super) fn commands<'a>(&'a self, input: &'a Input) -> Items<'a, CommandLine> {
+        let options = &self.options;
+        match &self.layout {
+            Layout::Csv { fields, header } => {
+                let table = Table { name: &input.name, fields, options };
+                let mut rows = table.rows(header, input.text_from(header.offset));
+                until_end(move || {
+                    rows.next_row()?.map(|(line, row)| self.command(line, &row)).transpose()
+                })
+            }
+            Layout::Json { argument, is_array } => {
+                let mut values = ValueReader::new(options, true);
+                Box::new(input.json_values(*is_array).map(move |row| {
+                    let JsonValue { number, line, json } = row?;
+                    let row = match argument {
+                        ValueType::Object(fields) => {
+                            values.object(fields, &json, |key| options.field_for(key))
+                        }
+                        _ => values.json(argument, &json),
+                    };
+                    let row = row.map_err(|wrong| {
+                        let item =
+                            if *is_array { format!(", item {number}") } else { String::new() };
+                        wrong_value(&format!("line {line} of {}{item}", input.name), &wrong)
+                    })?;
+                    self.command(number, &row)
+                }))
+            }
+        }
+    }
+
+    fn command(&self, number: usize, row: &str) -> Result<CommandLine> {
+        let mut command = JsonObject::default();
+        command.push(&self.options.command, row);
+        let json = RawValue::from_string(command.finish());
+        let json =
+            json.map_err(|error| CliError::input(format!("row {number} is not JSON: {error}")))?;
+        Ok(CommandLine { number, json })
+    }
+}
+
+fn argument_of(schema: &Schema, name: &str) -> Result<ValueType> {
+    let commands = schema.commands();
+    let Some(command) = commands.iter().find(|command| command.has_name(name)) else {
+        let text = format!("{} has no command `{name}`", schema.name);
+        return Err(CliError::input(text).hint("`quorate call` lists the commands"));
+    };
+    let Some(argument) = command.argument else {
+        return Err(CliError::input(format!("`{name}` has no fields, so it takes no rows")));
+    };
+    Ok(ValueType::of(schema, argument, &command.variant.schema["properties"][command.name]))
+}
+
+fn refusal(text: String, advice: &str) -> CliError {
+    CliError::input(text).hint(format!("nothing was sent; {advice}"))
+}
+
+fn wrong_value(location: &str, WrongValue { path, shown, problem }: &WrongValue) -> CliError {
+    let path: Vec<_> = path.iter().rev().map(String::as_str).collect();
+    let field = if path.is_empty() { String::new() } else { format!(", at {:?}", path.join(".")) };
+    let text = format!("{location}{field}: {shown} {problem}");
+    refusal(text, problem.advice().unwrap_or("correct the value, or the type of its field"))
+}

@@ -1,0 +1,181 @@
+//! Reads numbers as databases and spreadsheets write them, such as `-1234.5`, `1.234,5` and `1 234`.
+
+use std::fmt;
+
+use super::problem::Problem;
+
+/// A decimal of the Rust library has 96 bits, of which at most 28 digits follow the point.
+const DECIMAL_BITS: u32 = 96;
+const DECIMAL_SCALE_MAX: usize = 28;
+/// No float has more significant digits.
+const FLOAT_DIGITS_MAX: usize = 767;
+/// Separators of thousands, besides the point and the comma.
+const GAPS: [char; 6] = [' ', '\u{a0}', '\u{2009}', '\u{202f}', '\'', '’'];
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DecimalMark {
+    Point,
+    Comma,
+}
+
+impl DecimalMark {
+    /// Returns the mark that `text` shows by itself, or `None` if it has no point or comma.
+    pub(super) fn of(text: &str) -> Result<Option<Self>, Problem> {
+        let Some(last) = text.rfind(['.', ',']) else { return Ok(None) };
+        let mark = if text[last..].starts_with('.') { Self::Point } else { Self::Comma };
+        let before = split_sign(&text[..last]).1;
+        let after = &text[last + 1..];
+        if before.contains(mark.char()) {
+            return Ok(Some(mark.other()));
+        }
+        if is_first_group(before) && after.len() == 3 && is_digits(after) {
+            return Err(Problem::AmbiguousNumber);
+        }
+        Ok(Some(mark))
+    }
+
+    fn char(self) -> char {
+        match self {
+            Self::Point => '.',
+            Self::Comma => ',',
+        }
+    }
+
+    fn other(self) -> Self {
+        match self {
+            Self::Point => Self::Comma,
+            Self::Comma => Self::Point,
+        }
+    }
+}
+
+/// A number with all its digits. It is displayed as JSON.
+#[derive(Debug)]
+pub(super) struct Number<'a> {
+    is_negative: bool,
+    /// Without leading zeros.
+    whole: String,
+    fraction: &'a str,
+    exponent: Option<i32>,
+}
+
+impl<'a> Number<'a> {
+    pub(super) fn parse(text: &'a str, mark: DecimalMark) -> Result<Self, Problem> {
+        let no_number = Problem::Expected("a number");
+        let (is_negative, text) = split_sign(text);
+        if ["nan", "inf", "infinity"].iter().any(|word| text.eq_ignore_ascii_case(word)) {
+            return Err(Problem::NotFinite);
+        }
+        let (digits, exponent) = match text.split_once(['e', 'E']) {
+            Some((digits, exponent)) => {
+                (digits, Some(exponent.parse().map_err(|_| no_number.clone())?))
+            }
+            None => (text, None),
+        };
+        let (whole, fraction) = digits.split_once(mark.char()).unwrap_or((digits, ""));
+        let groups: Vec<_> =
+            whole.split(|char| char == mark.other().char() || GAPS.contains(&char)).collect();
+        let is_grouped_rightly = match &groups[..] {
+            // India has groups of two digits, as in 12,34,567.
+            [first, middle @ .., last] => {
+                is_first_group(first)
+                    && middle.iter().all(|group| matches!(group.len(), 2 | 3))
+                    && last.len() == 3
+            }
+            _ => true,
+        };
+        let whole = groups.concat();
+        let has_digits = !whole.is_empty() || !fraction.is_empty();
+        if !(has_digits && is_grouped_rightly && is_digits(&whole) && is_digits(fraction)) {
+            return Err(no_number);
+        }
+        let whole = whole.trim_start_matches('0').to_owned();
+        Ok(Self { is_negative, whole, fraction, exponent })
+    }
+
+    pub(super) fn integer(&self, min: i128, max: i128) -> Result<String, Problem> {
+        if self.exponent.is_some() {
+            return Err(Problem::Exponent);
+        }
+        if self.fraction.bytes().any(|digit| digit != b'0') {
+            return Err(Problem::Expected("an integer"));
+        }
+        let sign = if self.is_negative { "-" } else { "" };
+        let text =
+            if self.whole.is_empty() { "0".to_owned() } else { format!("{sign}{}", self.whole) };
+        // The schema cannot express the range of 128 bits, so the module checks that.
+        let is_wide = max > i128::from(u64::MAX);
+        if is_wide || text.parse().is_ok_and(|number: i128| (min..=max).contains(&number)) {
+            return Ok(text);
+        }
+        Err(Problem::OutOfRange { min, max })
+    }
+
+    /// Refuses a number whose digits the nearest float does not give back, such as an id of 64 bits.
+    pub(super) fn float(&self, is_single: bool) -> Result<String, Problem> {
+        let text = self.to_string();
+        let digits = significant_digits(&text);
+        let (nearest, shortest) = if is_single {
+            let nearest: f32 = text.parse().map_err(|_| Problem::Inexact)?;
+            (f64::from(nearest), format!("{nearest:e}"))
+        } else {
+            let nearest: f64 = text.parse().map_err(|_| Problem::Inexact)?;
+            (nearest, format!("{nearest:e}"))
+        };
+        let precision = digits.len().saturating_sub(1).min(FLOAT_DIGITS_MAX);
+        let is_exact = significant_digits(&shortest) == digits
+            || significant_digits(&format!("{nearest:.precision$e}")) == digits;
+        if nearest.is_finite() && is_exact { Ok(text) } else { Err(Problem::Inexact) }
+    }
+
+    /// Refuses a number that the library would round.
+    pub(super) fn decimal(&self) -> Result<String, Problem> {
+        if self.exponent.is_some() {
+            return Err(Problem::Exponent);
+        }
+        let fraction = self.fraction.trim_end_matches('0');
+        let mantissa = format!("0{}{fraction}", self.whole).parse::<u128>();
+        if fraction.len() > DECIMAL_SCALE_MAX
+            || !mantissa.is_ok_and(|number| number >> DECIMAL_BITS == 0)
+        {
+            return Err(Problem::Inexact);
+        }
+        Ok(self.to_string())
+    }
+}
+
+impl fmt::Display for Number<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let sign = if self.is_negative { "-" } else { "" };
+        let point = if self.fraction.is_empty() { "" } else { "." };
+        write!(f, "{sign}{:0>1}{point}{}", self.whole, self.fraction)?;
+        match self.exponent {
+            Some(exponent) => write!(f, "e{exponent}"),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Returns true for a negative number, and the text after the sign.
+fn split_sign(text: &str) -> (bool, &str) {
+    match text.strip_prefix(['-', '−']) {
+        Some(rest) => (true, rest),
+        None => (false, text.strip_prefix('+').unwrap_or(text)),
+    }
+}
+
+pub(super) fn is_digits(text: &str) -> bool {
+    text.bytes().all(|byte| byte.is_ascii_digit())
+}
+
+/// Returns true if a separator of thousands can follow.
+fn is_first_group(text: &str) -> bool {
+    (1..=3).contains(&text.len()) && is_digits(text) && !text.starts_with('0')
+}
+
+/// Returns `"1205"` for `-0.012050e3`.
+fn significant_digits(number: &str) -> String {
+    let digits: String =
+        number.chars().take_while(|char| *char != 'e').filter(char::is_ascii_digit).collect();
+    digits.trim_matches('0').to_owned()
+}

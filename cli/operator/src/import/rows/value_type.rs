@@ -1,0 +1,171 @@
+//! Finds out how each value of a row must be read, from the schema of the command.
+
+use quorate_schema::{Field, Schema, Type};
+use serde_json::Value;
+
+/// The pattern with which schemars describes a decimal begins like this.
+const DECIMAL_PATTERN: &str = r"^-?\d+(\.\d+)?";
+
+/// Like [`Type`], but also tells apart the kinds of strings.
+#[derive(Debug)]
+pub(super) enum ValueType {
+    Text,
+    /// One of these strings.
+    Choice(Vec<String>),
+    Boolean,
+    Integer {
+        min: i128,
+        max: i128,
+    },
+    Float {
+        is_single: bool,
+    },
+    Decimal,
+    Date,
+    /// The timestamp of the libraries, in microseconds since 1970.
+    Timestamp,
+    /// A time as text with its offset, such as chrono's `DateTime`.
+    DateTime,
+    /// A time as text without an offset, such as chrono's `NaiveDateTime`.
+    LocalDateTime,
+    Bytes,
+    List(Box<Self>),
+    Map(Box<Self>),
+    Object(Vec<FieldType>),
+    /// A cell has the first of these types that can read it.
+    Union(Vec<Self>),
+    Nullable(Box<Self>),
+    /// The value is passed on as it is, and only the module checks it.
+    Json,
+}
+
+#[derive(Debug)]
+pub(super) struct FieldType {
+    pub(super) field: Field,
+    pub(super) ty: ValueType,
+}
+
+impl ValueType {
+    /// `ty` was parsed from the JSON Schema `keywords`, which also has the format of a string.
+    pub(super) fn of(schema: &Schema, ty: &Type, keywords: &Value) -> Self {
+        Resolver { schema, enclosing: Vec::new() }.resolve(ty, keywords)
+    }
+
+    pub(super) fn has_null(&self) -> bool {
+        matches!(self, Self::Nullable(_) | Self::Json)
+    }
+
+    /// Returns true if the empty string is a value.
+    pub(super) fn has_empty_text(&self) -> bool {
+        match self {
+            Self::Text => true,
+            Self::Choice(choices) => choices.iter().any(String::is_empty),
+            Self::Union(variants) => variants.iter().any(Self::has_empty_text),
+            Self::Nullable(ty) => ty.has_empty_text(),
+            _ => false,
+        }
+    }
+}
+
+struct Resolver<'a> {
+    schema: &'a Schema,
+    /// The named types around the current one, to end a recursive type.
+    enclosing: Vec<&'a str>,
+}
+
+impl<'a> Resolver<'a> {
+    fn resolve(&mut self, ty: &'a Type, keywords: &Value) -> ValueType {
+        match ty {
+            _ if self.schema.is_timestamp(ty) => ValueType::Timestamp,
+            Type::Text | Type::Number if is_decimal(keywords) => ValueType::Decimal,
+            Type::Text if keywords["contentEncoding"] == "base64" => ValueType::Bytes,
+            Type::Text => match keywords["format"].as_str() {
+                Some("date") => ValueType::Date,
+                Some("date-time") => ValueType::DateTime,
+                Some("partial-date-time") => ValueType::LocalDateTime,
+                _ => ValueType::Text,
+            },
+            Type::Constant(text) => ValueType::Choice(vec![text.clone()]),
+            Type::Boolean => ValueType::Boolean,
+            Type::Integer { min, max } => ValueType::Integer { min: *min, max: *max },
+            Type::Number => ValueType::Float { is_single: keywords["format"] == "float" },
+            Type::List(item) => ValueType::List(Box::new(self.resolve(item, &keywords["items"]))),
+            Type::Map(_, value) => {
+                ValueType::Map(Box::new(self.resolve(value, &keywords["additionalProperties"])))
+            }
+            Type::Object(fields) => {
+                let resolve = |field: &'a Field| FieldType {
+                    field: field.clone(),
+                    ty: self.resolve(&field.ty, &keywords["properties"][&field.name]),
+                };
+                ValueType::Object(fields.iter().map(resolve).collect())
+            }
+            Type::Named(name) => self.resolve_name(name),
+            Type::OneOf(variants) => {
+                // With `"type":["string","null"]`, the other keywords describe each variant.
+                let shares_keywords = keywords["type"].is_array();
+                let mut types = Vec::new();
+                for variant in variants.iter().filter(|variant| !is_null(&variant.ty)) {
+                    let own = if shares_keywords { keywords } else { &variant.schema };
+                    types.push(self.resolve(&variant.ty, own));
+                }
+                let is_nullable = types.len() < variants.len();
+                let ty = union(types);
+                if is_nullable { ValueType::Nullable(Box::new(ty)) } else { ty }
+            }
+            _ => ValueType::Json,
+        }
+    }
+
+    fn resolve_name(&mut self, name: &'a str) -> ValueType {
+        let definition = self.schema.types.get(name).filter(|_| !self.enclosing.contains(&name));
+        let Some(definition) = definition else { return ValueType::Json };
+        self.enclosing.push(name);
+        let ty = self.resolve(&definition.ty, &self.schema.document()["$defs"][name]);
+        self.enclosing.pop();
+        ty
+    }
+}
+
+fn is_decimal(keywords: &Value) -> bool {
+    keywords["pattern"].as_str().is_some_and(|pattern| pattern.starts_with(DECIMAL_PATTERN))
+}
+
+/// A constant `null` has two parts.
+fn is_null(ty: &Type) -> bool {
+    matches!(ty, Type::All(parts) if parts.contains(&Type::Null)) || *ty == Type::Null
+}
+
+fn union(variants: Vec<ValueType>) -> ValueType {
+    let mut choices = Vec::new();
+    let mut types = Vec::new();
+    for variant in variants {
+        match variant {
+            ValueType::Choice(more) => choices.extend(more),
+            // A string keeps every character of a cell, such as the zeros of `007`.
+            ValueType::Text => types.insert(0, variant),
+            // A decimal is described as a string or a number.
+            ValueType::Decimal if matches!(types.last(), Some(ValueType::Decimal)) => {}
+            _ => types.push(variant),
+        }
+    }
+    if !choices.is_empty() {
+        types.insert(0, ValueType::Choice(choices));
+    }
+    if types.len() == 1 { types.remove(0) } else { ValueType::Union(types) }
+}
+
+/// Finds a field by its name or an alias. Failing that, `Created at` and `created_at` also find `createdAt`, unless two
+/// fields are so alike.
+pub(super) fn find_field(fields: &[FieldType], name: &str) -> Option<usize> {
+    fn letters(name: &str) -> impl Iterator<Item = char> {
+        let is_gap = |char: char| char.is_whitespace() || matches!(char, '_' | '-');
+        name.chars().filter(move |char| !is_gap(*char)).flat_map(char::to_lowercase)
+    }
+    if let Some(exact) = fields.iter().position(|typed| typed.field.has_name(name)) {
+        return Some(exact);
+    }
+    let is_alike = |own| letters(own).eq(letters(name));
+    let mut alike = (0..fields.len()).filter(|index| fields[*index].field.names().any(is_alike));
+    alike.next().filter(|_| alike.next().is_none())
+}

@@ -1,0 +1,364 @@
+//! Converts one value of a row to the JSON that its type has in a command.
+//!
+//! JSON stays text throughout, because `serde_json::Value` would round long numbers.
+
+use std::fmt;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use chrono::{DateTime, SecondsFormat, TimeDelta, Utc};
+use serde::de::{Deserializer as _, MapAccess, Visitor};
+use serde_json::value::RawValue;
+
+use super::RowOptions;
+use super::numbers::{DecimalMark, Number, is_digits};
+use super::postgres_array::{self, Element};
+use super::problem::Problem;
+use super::times::WrittenTime;
+use super::value_type::{FieldType, ValueType, find_field};
+use crate::SuspectTime;
+
+/// A smaller number in a cell for a time is something else, such as a spreadsheet's count of days.
+const TIME_DIGITS_MIN: usize = 9;
+/// Length of a value in an error message.
+const SHOWN_CHARS_MAX: usize = 60;
+
+/// A value that is refused.
+#[derive(Debug)]
+pub(super) struct WrongValue {
+    /// The fields and positions that lead to the value, the innermost first.
+    pub(super) path: Vec<String>,
+    /// The beginning of the value.
+    pub(super) shown: String,
+    pub(super) problem: Problem,
+}
+
+impl WrongValue {
+    pub(super) fn in_text(text: &str, problem: Problem) -> Self {
+        Self { path: Vec::new(), shown: format!("{:?}", shorten(text)), problem }
+    }
+
+    fn in_json(json: &str, problem: Problem) -> Self {
+        Self { path: Vec::new(), shown: shorten(json).replace(char::is_control, " "), problem }
+    }
+
+    fn within(mut self, part: impl ToString) -> Self {
+        self.path.push(part.to_string());
+        self
+    }
+}
+
+fn shorten(text: &str) -> String {
+    match text.char_indices().nth(SHOWN_CHARS_MAX) {
+        Some((end, _)) => format!("{}...", &text[..end]),
+        None => text.to_owned(),
+    }
+}
+
+/// The JSON of a value.
+type Converted = Result<String, WrongValue>;
+
+/// Reads the values of one file.
+pub(super) struct ValueReader<'a> {
+    options: &'a RowOptions,
+    /// The meaning of the point in `1.234`, which the number itself does not show.
+    point: Point,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Point {
+    Unknown,
+    /// It is a decimal mark, unless the file turns out to have decimal commas.
+    Expected,
+    /// A number has been read with that expectation.
+    Assumed,
+}
+
+impl<'a> ValueReader<'a> {
+    /// `expects_points` is true for the formats of databases: JSON, and CSV with commas.
+    pub(super) fn new(options: &'a RowOptions, expects_points: bool) -> Self {
+        Self { options, point: if expects_points { Point::Expected } else { Point::Unknown } }
+    }
+
+    /// Converts a cell, or a part of one.
+    pub(super) fn text(&mut self, ty: &ValueType, text: &str) -> Converted {
+        let wrong = |problem| WrongValue::in_text(text, problem);
+        let trimmed = text.trim();
+        match ty {
+            ValueType::Nullable(ty) => self.text(ty, text),
+            ValueType::Union(variants) => {
+                let mut refusal = wrong(Problem::Expected("a value of this field"));
+                for variant in variants {
+                    match self.text(variant, text) {
+                        Ok(json) => return Ok(json),
+                        // The text has this type, and must not slip into another one.
+                        Err(error) if error.problem.advice().is_some() => return Err(error),
+                        Err(error) => refusal = error,
+                    }
+                }
+                Err(refusal)
+            }
+            ValueType::List(item) if trimmed.starts_with('{') => self.postgres_array(item, trimmed),
+            ValueType::List(item) if trimmed.starts_with('\\') => {
+                byte_list(item, trimmed).map_err(wrong)
+            }
+            ValueType::List(_) | ValueType::Map(_) | ValueType::Object(_) | ValueType::Json => {
+                let json =
+                    serde_json::from_str(text).map_err(|_| wrong(Problem::Expected("JSON")))?;
+                self.json(ty, json)
+            }
+            ValueType::Text => Ok(to_json(text)),
+            ValueType::Bytes if !text.is_empty() && hex::decode(trimmed).is_ok() => {
+                Err(wrong(Problem::AmbiguousBytes))
+            }
+            _ => self.scalar(ty, trimmed, self.options.decimal_mark).map_err(wrong),
+        }
+    }
+
+    /// Converts a row in JSON, or a part of one.
+    pub(super) fn json(&mut self, ty: &ValueType, json: &RawValue) -> Converted {
+        let text = json.get();
+        let wrong = |problem| WrongValue::in_json(text, problem);
+        if text == "null" {
+            return if ty.has_null() { Ok(text.to_owned()) } else { Err(wrong(Problem::Null)) };
+        }
+        match ty {
+            ValueType::Nullable(ty) => self.json(ty, json),
+            ValueType::Json | ValueType::Union(_) => Ok(text.to_owned()),
+            ValueType::Object(fields) => self.object(fields, json, Some),
+            ValueType::List(ty) => {
+                let Ok(items) = serde_json::from_str::<Vec<&RawValue>>(text) else {
+                    let string = serde_json::from_str::<String>(text).unwrap_or_default();
+                    return byte_list(ty, &string).map_err(wrong);
+                };
+                let items = items.into_iter().enumerate();
+                list(
+                    items.map(|(index, item)| {
+                        self.json(ty, item).map_err(|error| error.within(index))
+                    }),
+                )
+            }
+            ValueType::Map(ty) => {
+                let mut object = JsonObject::default();
+                for (key, value) in entries(json)? {
+                    object.push(&key, &self.json(ty, value).map_err(|error| error.within(&key))?);
+                }
+                Ok(object.finish())
+            }
+            ValueType::Text if text.starts_with('"') => Ok(text.to_owned()),
+            ValueType::Text if text.starts_with(['[', '{']) => {
+                Err(wrong(Problem::Expected("a string")))
+            }
+            // A number keeps its digits.
+            ValueType::Text => Ok(to_json(text)),
+            ValueType::Timestamp if is_digits(text) => Ok(text.to_owned()),
+            _ => match serde_json::from_str::<String>(text) {
+                Ok(string) => self.scalar(ty, &string, self.options.decimal_mark).map_err(wrong),
+                Err(_) if matches!(ty, ValueType::Bytes) => {
+                    Err(wrong(Problem::Expected("a string")))
+                }
+                Err(_) => self.scalar(ty, text, Some(DecimalMark::Point)).map_err(wrong),
+            },
+        }
+    }
+
+    /// `rename` returns the field for a key of the object, or `None` to leave the key out.
+    pub(super) fn object(
+        &mut self,
+        fields: &[FieldType],
+        json: &RawValue,
+        rename: impl Fn(String) -> Option<String>,
+    ) -> Converted {
+        let wrong = |problem| WrongValue::in_json(json.get(), problem);
+        let mut object = JsonObject::default();
+        let mut is_given = vec![false; fields.len()];
+        for (key, value) in entries(json)? {
+            let Some(name) = rename(key) else { continue };
+            let Some(index) = find_field(fields, &name) else {
+                return Err(wrong(Problem::UnknownField(name)));
+            };
+            let FieldType { field, ty } = &fields[index];
+            if std::mem::replace(&mut is_given[index], true) {
+                return Err(wrong(Problem::RepeatedField(field.name.clone())));
+            }
+            let is_left_out = value.get() == "null" && !ty.has_null() && !field.is_required;
+            if !is_left_out {
+                object
+                    .push(&field.name, &self.json(ty, value).map_err(|error| error.within(name))?);
+            }
+        }
+        match fields
+            .iter()
+            .zip(is_given)
+            .find(|(typed, is_given)| typed.field.is_required && !is_given)
+        {
+            Some((missing, _)) => Err(wrong(Problem::MissingField(missing.field.name.clone()))),
+            None => Ok(object.finish()),
+        }
+    }
+
+    fn postgres_array(&mut self, ty: &ValueType, text: &str) -> Converted {
+        let wrong = |problem| WrongValue::in_text(text, problem);
+        let elements =
+            postgres_array::elements(text).ok_or_else(|| wrong(Problem::Expected("an array")))?;
+        let mut inner = ty;
+        while let ValueType::Nullable(ty) = inner {
+            inner = ty;
+        }
+        list(elements.into_iter().enumerate().map(|(index, element)| {
+            let converted = match (element, inner) {
+                (Element::Null, _) => self.json(ty, RawValue::NULL),
+                (Element::Text(text), _) => self.text(ty, &text),
+                (Element::Array(text), ValueType::List(item)) => self.postgres_array(item, text),
+                (Element::Array(text), _) => {
+                    Err(WrongValue::in_text(text, Problem::Expected("a single value")))
+                }
+            };
+            converted.map_err(|error| error.within(index))
+        }))
+    }
+
+    fn scalar(
+        &mut self,
+        ty: &ValueType,
+        text: &str,
+        mark: Option<DecimalMark>,
+    ) -> Result<String, Problem> {
+        let time = || WrittenTime::parse(text, self.options.date_order);
+        match ty {
+            ValueType::Choice(choices) if choices.iter().any(|choice| choice == text) => {
+                Ok(to_json(text))
+            }
+            ValueType::Choice(choices) => Err(Problem::NoChoice(choices.clone())),
+            ValueType::Boolean => match &*text.to_ascii_lowercase() {
+                "true" | "t" | "yes" | "y" | "1" => Ok("true".to_owned()),
+                "false" | "f" | "no" | "n" | "0" => Ok("false".to_owned()),
+                _ => Err(Problem::Expected("true or false")),
+            },
+            ValueType::Integer { min, max } => {
+                // `1.000` is no more likely to be 1 than 1000, in any format.
+                let mark = if mark.is_some() { mark } else { DecimalMark::of(text)? };
+                Number::parse(text, mark.unwrap_or(DecimalMark::Point))?.integer(*min, *max)
+            }
+            ValueType::Float { is_single } => self.fraction(text, mark)?.float(*is_single),
+            ValueType::Decimal => Ok(to_json(&self.fraction(text, mark)?.decimal()?)),
+            ValueType::Date => Ok(to_json(&time()?.date()?.to_string())),
+            // The import later checks that these are microseconds.
+            ValueType::Timestamp if text.len() >= TIME_DIGITS_MIN && is_digits(text) => {
+                Number::parse(text, DecimalMark::Point)?.integer(0, u64::MAX.into())
+            }
+            ValueType::Timestamp => timestamp(self.moment(&time()?)?),
+            ValueType::DateTime => Ok(rfc3339(self.moment(&time()?)?)),
+            ValueType::LocalDateTime => match time()? {
+                WrittenTime { local, offset: None } => Ok(to_json(&local)),
+                WrittenTime { .. } => Err(Problem::Expected("a time without an offset")),
+            },
+            ValueType::Bytes => {
+                let bytes = postgres_bytes(text).or_else(|| BASE64.decode(text).ok());
+                let bytes = bytes.ok_or(Problem::Expected(r"base64, or `\x` and hexadecimal"))?;
+                Ok(to_json(&BASE64.encode(bytes)))
+            }
+            _ => Err(Problem::Expected("JSON")),
+        }
+    }
+
+    /// Reads a number that may have a fraction.
+    fn fraction<'t>(
+        &mut self,
+        text: &'t str,
+        mark: Option<DecimalMark>,
+    ) -> Result<Number<'t>, Problem> {
+        if let Some(mark) = mark {
+            return Number::parse(text, mark);
+        }
+        let mark = match DecimalMark::of(text) {
+            Err(_) if text.contains('.') && self.point != Point::Unknown => {
+                self.point = Point::Assumed;
+                DecimalMark::Point
+            }
+            shown => shown?.unwrap_or(DecimalMark::Point),
+        };
+        let number = Number::parse(text, mark)?;
+        if mark == DecimalMark::Comma {
+            if self.point == Point::Assumed {
+                return Err(Problem::AmbiguousNumber);
+            }
+            self.point = Point::Unknown;
+        }
+        Ok(number)
+    }
+
+    fn moment(&self, time: &WrittenTime) -> Result<DateTime<Utc>, Problem> {
+        let offset = time.offset.or(self.options.utc_offset).ok_or(Problem::NoOffset)?;
+        Ok(time.local.and_utc() - TimeDelta::seconds(offset.0.into()))
+    }
+}
+
+/// Writes microseconds, which every module reads, unless the import would take them for a wrong unit.
+fn timestamp(time: DateTime<Utc>) -> Result<String, Problem> {
+    let micros = u64::try_from(time.timestamp_micros()).map_err(|_| Problem::Before1970)?;
+    if !time.timestamp_subsec_nanos().is_multiple_of(1000) {
+        return Err(Problem::TooPrecise);
+    }
+    let is_suspect = SuspectTime::new(String::new(), micros).is_some();
+    Ok(if is_suspect { rfc3339(time) } else { micros.to_string() })
+}
+
+fn rfc3339(time: DateTime<Utc>) -> String {
+    to_json(&time.to_rfc3339_opts(SecondsFormat::AutoSi, true))
+}
+
+fn postgres_bytes(text: &str) -> Option<Vec<u8>> {
+    hex::decode(text.strip_prefix(r"\x")?).ok()
+}
+
+/// Converts PostgreSQL's bytes for a `Vec<u8>`.
+fn byte_list(item: &ValueType, text: &str) -> Result<String, Problem> {
+    match (item, postgres_bytes(text)) {
+        (ValueType::Integer { min: 0, max: 255 }, Some(bytes)) => Ok(to_json(&bytes)),
+        _ => Err(Problem::Expected("an array")),
+    }
+}
+
+fn to_json(value: &(impl serde::Serialize + ?Sized)) -> String {
+    serde_json::to_string(value).expect("the value can be written as JSON")
+}
+
+fn list(items: impl Iterator<Item = Converted>) -> Converted {
+    Ok(format!("[{}]", items.collect::<Result<Vec<_>, _>>()?.join(",")))
+}
+
+/// Builds the JSON of an object.
+#[derive(Default)]
+pub(super) struct JsonObject(String);
+
+impl JsonObject {
+    pub(super) fn push(&mut self, key: &str, json: &str) {
+        let separator = if self.0.is_empty() { "" } else { "," };
+        self.0.extend([separator, &to_json(key), ":", json]);
+    }
+
+    pub(super) fn finish(self) -> String {
+        format!("{{{}}}", self.0)
+    }
+}
+
+/// Returns the entries of an object in their order. A map would hide a repeated key.
+fn entries(json: &RawValue) -> Result<Vec<(String, &RawValue)>, WrongValue> {
+    struct Entries;
+
+    impl<'de> Visitor<'de> for Entries {
+        type Value = Vec<(String, &'de RawValue)>;
+
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str("an object")
+        }
+
+        fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
+            std::iter::from_fn(|| map.next_entry().transpose()).collect()
+        }
+    }
+
+    let entries = serde_json::Deserializer::from_str(json.get()).deserialize_map(Entries);
+    entries.map_err(|_| WrongValue::in_json(json.get(), Problem::Expected("an object")))
+}
