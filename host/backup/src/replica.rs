@@ -16,10 +16,10 @@ use futures::future::BoxFuture;
 use quorate_core::state::{StateView, Value};
 use quorate_core::{keys, query};
 use quorate_engine::Engine;
-use quorate_runtime::drive::Driver;
+use quorate_runtime::drive::{Driver, Instant};
 use quorate_storage::LogDurability;
 use quorate_storage::disk::Disk;
-use quorate_storage::segment::Segment;
+use quorate_storage::segment::{LogPart, Segment};
 use quorate_storage::state::{Options, ReceiveError};
 use tokio::sync::watch;
 
@@ -35,6 +35,9 @@ use crate::tip::{Continuation, Tip};
 const WRITTEN_BYTES_MAX: usize = 4 << 20;
 /// The memory that a write takes in addition to its key and its value.
 const WRITE_OVERHEAD_BYTES: usize = 64;
+
+/// While the cluster is idle, it confirms the tip only this often. Each confirmation leaves a line in a node's audit log.
+const IDLE_CONFIRMATION_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Everything that a [`Replica`] needs to follow one cluster.
 #[derive(Clone, Copy)]
@@ -89,6 +92,8 @@ pub struct Replica<'a> {
     /// The last entries that the cluster has sent, or the reason why the state cannot be trusted.
     tip: Result<Tip, &'static str>,
     freshness: Freshness,
+    /// The moment at which the cluster last confirmed the tip, if it had no later entry then.
+    idle_since: Option<Instant>,
 }
 
 impl<'a> Replica<'a> {
@@ -106,7 +111,7 @@ impl<'a> Replica<'a> {
         })?;
         let tip = Err("there is no earlier copy to continue");
         let freshness = Freshness::new(0, site.driver.now());
-        Ok(Self { site, cluster, scratch, gate, tip, freshness })
+        Ok(Self { site, cluster, scratch, gate, tip, freshness, idle_since: None })
     }
 
     /// Brings a replica that was just opened to the state of `bookmark`. Returns false if its files or the cluster's
@@ -200,7 +205,7 @@ impl<'a> Replica<'a> {
         self.scratch.state.wait_for_capacity().await?;
         let required = last.unwrap_or_else(|| self.index());
         let asked_at = self.site.driver.now();
-        match tip.follow(self.site.source, self.cluster).await {
+        match self.next_entries(tip).await {
             Ok(Continuation::Entries { segment, is_full }) => {
                 self.apply(tip, segment, last, is_full).await
             }
@@ -218,6 +223,22 @@ impl<'a> Replica<'a> {
             Ok(Continuation::Diverged) => Ok(self.lose("the cluster has a different history")),
             Err(error) => self.ask_why(error, required).await,
         }
+    }
+
+    async fn next_entries(&mut self, tip: Tip) -> Result<Continuation> {
+        let ReplicaSite { source, driver, .. } = self.site;
+        let is_recent = |since: &Instant| driver.now() < *since + IDLE_CONFIRMATION_INTERVAL;
+        if let Some(since) = self.idle_since.take().filter(is_recent)
+            && let LogPart::End = source.log(self.cluster, tip.last + 1).await?
+        {
+            self.idle_since = Some(since);
+            return Ok(Continuation::Nothing { is_complete: true });
+        }
+        let continuation = tip.follow(source, self.cluster).await?;
+        if let Continuation::Nothing { is_complete: true } = continuation {
+            self.idle_since = Some(driver.now());
+        }
+        Ok(continuation)
     }
 
     /// Finds out whether waiting can help, after no node has sent the next entries. Returns `error` if it can.
