@@ -93,6 +93,12 @@ pub trait Codec<T> {
         None
     }
 
+    /// Returns the `formats` of the description, as an object in JSON.
+    #[doc(hidden)]
+    fn __formats() -> String {
+        "{}".to_owned()
+    }
+
     /// Encodes a value that is to be stored. Also returns the value as it will be read.
     #[doc(hidden)]
     fn __encode_stored(value: &T) -> Result<(Vec<u8>, T)> {
@@ -161,6 +167,10 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for Json {
     fn __describe() -> Option<(&'static str, String)> {
         let is_human_readable = true;
         Some((Self::NAME, stored_type::describe::<T>(is_human_readable)))
+    }
+
+    fn __formats() -> String {
+        stored_type::formats::<T>()
     }
 
     fn __encode_stored(value: &T) -> Result<(Vec<u8>, T)> {

@@ -59,9 +59,28 @@ function sourceOf(named: AnyType): unknown {
 const TIMESTAMP = sourceOf(timestamp);
 
 export function storedType(type: AnyType): StoredType {
+  return convert(storedSchema(type), 0);
+}
+
+/** Returns the fields `value` and `formats` of a collection's description. */
+export function storedValue(type: AnyType): { value: StoredType; formats: Record<string, string> } {
+  const schema = storedSchema(type);
+  const parts = Object.entries((schema.properties ?? { "": schema }) as Record<string, JsonSchema>);
+  const dates = parts.filter(([, part]) => isDate(part)).map(([name]) => [name, "date"]);
+  return { value: convert(schema, 0), formats: Object.fromEntries(dates) };
+}
+
+function storedSchema(type: AnyType): JsonSchema {
   // A type has one schema for values that clients send, and one for values that they have "received". The second one
   // describes what the module writes, and so also what it stores. In it, a field with a default is always present.
-  return convert(type.schema(new Inlining("received")), 0);
+  return type.schema(new Inlining("received"));
+}
+
+/** Returns true for a date, which may be optional. */
+function isDate(schema: JsonSchema): boolean {
+  if (!Array.isArray(schema.anyOf)) return schema.format === "date";
+  const variants = (schema.anyOf as JsonSchema[]).filter(({ type }) => type !== "null");
+  return variants.length > 0 && variants.every(isDate);
 }
 
 function convert(schema: JsonSchema, depth: number): StoredType {

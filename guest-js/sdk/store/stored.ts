@@ -17,7 +17,7 @@ import { type Keys, keysOf, valuesOf } from "./collection.ts";
 import { allowsEdits } from "./editable.ts";
 import type { RowVersions } from "./row-versions.ts";
 import { fingerprintAt } from "./stored-fingerprints.ts";
-import { keyFields, storedType } from "./stored-type.ts";
+import { keyFields, storedType, storedValue } from "./stored-type.ts";
 
 /** The types of a collection, an index, or a kind of timers. */
 export interface Stored {
@@ -71,7 +71,7 @@ export function describeTypes(upgradesFrom: number, dropped: readonly string[] =
     // Timers can have the name of a collection.
     edits: kind !== "timers" && allowsEdits(name),
     codec: value ? "json" : "raw",
-    value: value ? storedType(value) : "bytes",
+    ...(value ? storedValue(value) : { value: "bytes", formats: {} }),
     version: versions?.newest,
     upgrades: versions?.upgrades.map(({ version, oldType }) => ({ version, old: storedType(oldType) })),
     fingerprint: fingerprintAt(at),

@@ -59,6 +59,8 @@ pub struct Stored {
     index: Option<IndexOptions>,
     /// Returns the name of the codec and the description of the type. `None` for raw bytes.
     describe_value: fn() -> Option<(&'static str, String)>,
+    /// Returns the JSON that says which strings of a value are dates, for example.
+    formats: fn() -> String,
     /// Decodes a value, and encodes it again.
     rewrite: fn(&[u8]) -> Option<Vec<u8>>,
     /// The versions that a stored row can have, and the upgrades between them.
@@ -97,6 +99,7 @@ impl Stored {
             key_types: K::__types,
             index: None,
             describe_value: C::__describe,
+            formats: C::__formats,
             rewrite,
             versions: RowVersions::PLAIN,
         }
@@ -166,12 +169,13 @@ impl Stored {
         let rows = self.row_marker.map(|byte| byte.to_string()).unwrap_or_default();
         let name = quoted(self.name);
         let kind = self.kind;
+        let formats = (self.formats)();
         let versions = self.versions.describe();
         let key: Vec<_> = (self.key_types)().iter().map(|name| quoted(name)).collect();
         let key = key.join(",");
         let index = self.index.map(IndexOptions::describe).unwrap_or_default();
         format!(
-            r#"{{"name":{name},"kind":"{kind}","rows":[{rows}],"codec":"{codec}","key":[{key}],"edits":{allows_edits},"value":{value}{versions}{index}}}"#
+            r#"{{"name":{name},"kind":"{kind}","rows":[{rows}],"codec":"{codec}","key":[{key}],"edits":{allows_edits},"value":{value},"formats":{formats}{versions}{index}}}"#
         )
     }
 

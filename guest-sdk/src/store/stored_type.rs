@@ -58,12 +58,25 @@ pub(crate) fn meaning<T, E>(name: &'static str, result: Result<T, E>) -> Result<
 
 /// Returns the description of `T` in JSON. `is_human_readable` is true for the codec JSON.
 pub(crate) fn describe<T: DeserializeOwned>(is_human_readable: bool) -> String {
-    // `as_stored` decodes as for stored data, in which a timestamp is always a number. The result is dropped, because
-    // the probe records its findings in the run.
-    let deserialize = |probe: Probe<'_>| drop(as_stored(|| T::deserialize(probe)));
-    let mut tracer =
-        Tracer { deserialize: &deserialize, is_human_readable, path: Vec::new(), parts: 0 };
-    tracer.describe().json
+    Tracer::new::<T>(is_human_readable).describe().json
+}
+
+/// Returns the `formats` of `T` in the codec JSON, such as `{"born":"date"}`.
+pub(crate) fn formats<T: DeserializeOwned>() -> String {
+    let is_human_readable = true;
+    Tracer::new::<T>(is_human_readable).formats()
+}
+
+/// Returns the format of the strings that a type of another crate is stored as.
+fn format_of(type_name: &str) -> Option<&'static str> {
+    let path = type_name.split('<').next()?;
+    match (path.split("::").next()?, path.rsplit("::").next()?) {
+        ("chrono", "NaiveDate") => Some("date"),
+        ("chrono", "DateTime") => Some("date-time"),
+        ("rust_decimal", "Decimal") => Some("decimal"),
+        ("uuid", "Uuid") => Some("uuid"),
+        _ => None,
+    }
 }
 
 /// Returns `text` as a JSON string.
@@ -111,9 +124,9 @@ impl Part {
 }
 
 /// Walks through all parts of a type, depth first.
-struct Tracer<'a> {
+struct Tracer {
     /// Deserializes the whole type from a probe.
-    deserialize: &'a dyn Fn(Probe<'_>),
+    deserialize: fn(Probe<'_>),
     is_human_readable: bool,
     /// The path of the part that is being described.
     path: Vec<usize>,
@@ -134,11 +147,15 @@ struct Run {
     identity: Cell<Option<u64>>,
     /// What the type has asked for at the end of the path.
     found: Cell<Option<Part>>,
+    /// The Rust type that has asked for the last scalar.
+    scalar_type: Cell<&'static str>,
 }
 
 /// The result of the run that has reached a part.
 struct Found {
     part: Part,
+    /// The name of its Rust type, if the part is a scalar.
+    scalar_type: &'static str,
     /// Equal for the name of a field or variant and for its aliases.
     identity: Option<u64>,
 }
@@ -157,13 +174,49 @@ struct Member {
     ty: Described,
 }
 
-impl Tracer<'_> {
+impl Tracer {
+    fn new<T: DeserializeOwned>(is_human_readable: bool) -> Self {
+        // `as_stored` decodes as for stored data, in which a timestamp is always a number. The result is dropped,
+        // because the probe records its findings in the run.
+        let deserialize = |probe: Probe<'_>| drop(as_stored(|| T::deserialize(probe)));
+        Self { deserialize, is_human_readable, path: Vec::new(), parts: 0 }
+    }
+
+    fn formats(&mut self) -> String {
+        let mut formats = Vec::new();
+        let mut add = |name: &str, format: Option<&str>| {
+            formats.extend(format.map(|format| format!("{}:{}", quoted(name), quoted(format))));
+        };
+        if let Some(Found { part: Part::Fields(names), .. }) = self.find_part() {
+            for (index, name) in names.iter().enumerate() {
+                self.path = vec![index];
+                add(name, self.format());
+            }
+        } else {
+            add("", self.format());
+        }
+        format!("{{{}}}", formats.join(","))
+    }
+
+    /// Returns the format of the part at the current path, which may be optional.
+    fn format(&mut self) -> Option<&'static str> {
+        let found = self.find_part()?;
+        match found.part {
+            Part::Optional => {
+                self.path.push(0);
+                self.format()
+            }
+            Part::Scalar("string" | "any") => format_of(found.scalar_type),
+            _ => None,
+        }
+    }
+
     /// Describes the part at the current path, and all parts inside it.
     fn describe(&mut self) -> Described {
         self.parts += 1;
         // A part that no run reaches is described as `any`.
-        let unreachable = Found { part: Part::Scalar("any"), identity: None };
-        let Found { part, identity } = self.find_part().unwrap_or(unreachable);
+        let unreachable = Found { part: Part::Scalar("any"), scalar_type: "", identity: None };
+        let Found { part, identity, .. } = self.find_part().unwrap_or(unreachable);
         let json = match part {
             Part::Scalar(name) => describe_scalar(name),
             Part::Optional => format!(r#"{{"optional":{}}}"#, self.inner(0).json),
@@ -189,7 +242,8 @@ impl Tracer<'_> {
             MEANING.set(None);
             (self.deserialize)(Probe { run: &run, goal: Goal::along(&self.path), depth: 0 });
             if let Some(part) = run.found.get() {
-                return Some(Found { part, identity: run.identity.get() });
+                let scalar_type = run.scalar_type.get();
+                return Some(Found { part, scalar_type, identity: run.identity.get() });
             }
         }
         None
@@ -324,6 +378,7 @@ macro_rules! scalars {
     ($this:ident; $($method:ident $name:literal $visit:ident($($sample:expr)?),)*) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
             let $this = self;
+            $this.run.scalar_type.set(type_name::<V::Value>());
             // For the wanted part, `enter` returns an error. For any other, the visitor gets the made-up value.
             $this.enter(Part::Scalar($name))?;
             visitor.$visit($($sample)?)
@@ -582,6 +637,25 @@ mod tests {
         Done {
             by: u8,
         },
+    }
+
+    #[test]
+    #[cfg(all(feature = "chrono", feature = "decimal", feature = "uuid"))]
+    fn formats_name_the_strings_that_have_a_meaning() {
+        #[derive(Deserialize)]
+        #[expect(dead_code, reason = "only the type matters")]
+        struct Invoice {
+            id: uuid::Uuid,
+            title: String,
+            due: Option<chrono::NaiveDate>,
+            sent: chrono::DateTime<chrono::Utc>,
+            #[serde(with = "chrono::serde::ts_seconds")]
+            paid: chrono::DateTime<chrono::Utc>,
+            reminded: Vec<chrono::NaiveDate>,
+        }
+        assert_eq!(formats::<Invoice>(), r#"{"id":"uuid","due":"date","sent":"date-time"}"#);
+        assert_eq!(formats::<rust_decimal::Decimal>(), r#"{"":"decimal"}"#);
+        assert_eq!(formats::<Card>(), "{}");
     }
 
     #[test]

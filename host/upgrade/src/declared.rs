@@ -3,6 +3,8 @@
 //! The module answers with the same description as for the check before a deployment
 //! (specified in host/upgrade/src/description.rs).
 
+use std::collections::BTreeMap;
+
 use quorate_core::module::Modules;
 use quorate_core::query;
 use quorate_core::state::{Fault, StateView};
@@ -33,6 +35,8 @@ pub struct Declared {
     pub columns: Vec<Column>,
     /// The type in which rows are written.
     pub row_type: Type,
+    /// Says which fields are dates, for example. The empty name stands for a value without fields.
+    pub formats: BTreeMap<String, String>,
     /// Only an index has this.
     pub index: Option<IndexOptions>,
     /// True if the library can list the index entries of a row.
@@ -96,6 +100,7 @@ fn declared(collection: &Collection, lists_entries: bool) -> Declared {
         is_editable: collection.edits,
         columns,
         row_type: collection.value.clone(),
+        formats: collection.formats.clone(),
         index: collection.index.clone(),
         lists_entries,
     }

@@ -51,6 +51,8 @@
 //! collection share. The response has the key's type, a zero byte and the key, such as `(string, u32)` and
 //! `("ann", 12)`. The host compares these types as strings. The response is empty if the key cannot be decoded.
 
+use std::collections::BTreeMap;
+
 use quorate_types::Type;
 use serde::Deserialize;
 
@@ -118,6 +120,11 @@ pub(crate) struct Collection {
     /// The type of the values.
     #[serde(default)]
     pub(crate) value: Type,
+    /// The meaning of strings in JSON that `value` calls `string` or `any`: `date`, `date-time`, `decimal` or `uuid`.
+    /// Each key is a field of the value, or is empty for a value without fields. A deployment does not compare them.
+    /// Libraries before release 0.1.5 leave them out.
+    #[serde(default)]
+    pub(crate) formats: BTreeMap<String, String>,
     /// The version in which rows are written. `None` stands for 1.
     version: Option<u32>,
     /// The conversions of older rows, such as `[{"version":2,"old":TYPE}]`.

@@ -2,7 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use chrono::{DateTime, Datelike as _, NaiveDate, SecondsFormat, Timelike as _, Utc};
+use chrono::{DateTime, Datelike as _, FixedOffset, NaiveDate, SecondsFormat, Timelike as _};
 use quorate_types::Type;
 use serde_json::Value;
 
@@ -77,7 +77,7 @@ impl SqlType {
             "bool" => Self::Boolean,
             "u8" | "u16" | "i8" | "i16" | "i32" => Self::Integer,
             "u32" | "i64" => Self::Bigint,
-            "u64" | "u128" | "i128" => Self::Numeric,
+            "u64" | "u128" | "i128" | "decimal" => Self::Numeric,
             "f32" => Self::Real,
             "f64" => Self::Double,
             "string" | "char" => Self::Text,
@@ -130,7 +130,9 @@ impl SqlType {
             Self::Integer => Cell::if_valid(text, text.parse::<i32>().is_ok()),
             Self::Bigint => Cell::if_valid(text, text.parse::<i64>().is_ok()),
             Self::Numeric => {
-                Cell::if_valid(text, text.parse::<i128>().is_ok() || text.parse::<u128>().is_ok())
+                let has_only_digits = text.chars().all(|char| "-.0123456789".contains(char));
+                let is_number = has_only_digits && text.parse::<f64>().is_ok();
+                Cell::if_valid(text, is_number && text.len() <= NUMBER_CHARS_MAX)
             }
             // Written again, because PostgreSQL refuses a text that rounds to zero or to infinity.
             Self::Real => text
@@ -169,17 +171,19 @@ pub(super) fn of_bytes(bytes: &[u8]) -> Cell {
 
 pub(super) fn of_micros(micros: u64) -> Cell {
     let time = i64::try_from(micros).ok().and_then(DateTime::from_timestamp_micros);
-    time.map_or_else(|| Cell::infinite(false), of_time)
+    time.map_or_else(|| Cell::infinite(false), |time| of_time(time.fixed_offset()))
 }
 
-fn of_time(time: DateTime<Utc>) -> Cell {
+fn of_time(written: DateTime<FixedOffset>) -> Cell {
+    let time = written.to_utc();
     if !YEARS.contains(&time.year()) {
         return Cell::infinite(time.year() < *YEARS.start());
     }
-    // PostgreSQL has neither nanoseconds nor leap seconds, which chrono counts as further nanoseconds.
+    // PostgreSQL keeps neither offsets, nanoseconds nor leap seconds, which chrono counts as further nanoseconds.
     let nanos = time.nanosecond().min(999_999_999) / 1000 * 1000;
     let held = time.with_nanosecond(nanos).unwrap_or(time);
-    Cell::new(held.to_rfc3339_opts(SecondsFormat::Micros, true), held == time)
+    let is_exact = held == time && written.offset().local_minus_utc() == 0;
+    Cell::new(held.to_rfc3339_opts(SecondsFormat::Micros, true), is_exact)
 }
 
 fn of_jsonb(json: &str) -> Cell {
@@ -224,6 +228,14 @@ mod tests {
                 "340282366920938463463374607431768211455",
                 Some("340282366920938463463374607431768211455"),
                 true,
+            ),
+            (Numeric, r#""-0.10""#, Some("-0.10"), true),
+            (Numeric, r#""1-2""#, None, false),
+            (
+                Timestamp,
+                r#""2020-01-01T01:00:00+01:00""#,
+                Some("2020-01-01T00:00:00.000000Z"),
+                false,
             ),
             (Integer, "2147483648", None, false),
             (Double, "-0.0", Some("-0e0"), true),
