@@ -14,16 +14,13 @@ use crate::application::{is_library_name, key_types, rows_prefix, undeclared};
 use crate::pages::{COUNT_EFFORT_MAX, KeyCount, Span};
 use crate::{Application, collections};
 
-/// The declarations of these kinds have no rows of their own.
-const KINDS_WITHOUT_ROWS: [&str; 3] = ["index", "sessions", "timers"];
-
 impl Application {
     /// Lists the declared collections, and the stored ones that the module does not declare, in the order of their
     /// names.
     pub fn catalog(&self) -> Result<Catalog, Fault> {
         let mut by_name = BTreeMap::new();
         for declared in self.declarations() {
-            if !KINDS_WITHOUT_ROWS.contains(&declared.kind.as_str()) {
+            if declared.has_rows() {
                 let count = Span::with_prefix(rows_prefix(declared)).count(&*self.state)?;
                 by_name.insert(declared.name.clone(), self.catalog_collection(declared, count)?);
             }
