@@ -26,6 +26,7 @@ mod languages;
 mod live;
 mod many_clients;
 mod members;
+mod mirror;
 mod network;
 mod production;
 mod recovery;

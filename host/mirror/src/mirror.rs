@@ -16,7 +16,7 @@ use crate::target::{Position, Target};
 use crate::{Error, Result};
 
 /// The pause between two rounds, unless entries wait. A row that changes often is written only once in a round.
-const ROUND_PAUSE: Duration = Duration::from_millis(250);
+const ROUND_PAUSE: Duration = Duration::from_millis(500);
 /// The pause after a failure doubles up to this time.
 const BACKOFF_MAX: Duration = Duration::from_secs(8);
 /// A lasting problem is logged this often.
@@ -273,7 +273,7 @@ impl<'a> Mirror<'a> {
         }
         self.commit(target).await?;
         self.status.send_modify(|status| status.loads += 1);
-        tracing::info!("loaded {rows} rows in {:.1?}", self.driver().now() - began_at);
+        tracing::info!(rows, "loaded the copy in {:.1?}", self.driver().now() - began_at);
         Ok(())
     }
 

@@ -13,8 +13,12 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 use super::tls;
 use crate::{Error, Result};
 
-/// The time after which the mirror gives up a server that is silent on the network, or that does not finish the login.
-const SILENCE_MAX: Duration = Duration::from_secs(20);
+/// The time to connect to one of the hosts in the URL.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time to connect to any of them, and to log in.
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(30);
+/// A server that does not acknowledge data for this long is given up.
+const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The settings of a session. With the keepalives, the server frees the lock of a mirror whose host has failed. Tables
@@ -64,8 +68,10 @@ impl Database {
             config.application_name("quorate mirror");
         }
         if config.get_connect_timeout().is_none() {
-            // The driver then has time to try further hosts.
-            config.connect_timeout(SILENCE_MAX / 4);
+            config.connect_timeout(CONNECT_TIMEOUT);
+        }
+        if config.get_tcp_user_timeout().is_none() {
+            config.tcp_user_timeout(SEND_TIMEOUT);
         }
         config.keepalives_idle(KEEPALIVE_INTERVAL).keepalives_interval(KEEPALIVE_INTERVAL);
         config.keepalives_retries(3);
@@ -73,7 +79,7 @@ impl Database {
     }
 
     pub(super) async fn connect(&self, driver: &Driver) -> Result<Client> {
-        let connected = tokio::time::timeout(SILENCE_MAX, self.config.connect(self.tls.clone()));
+        let connected = tokio::time::timeout(LOGIN_TIMEOUT, self.config.connect(self.tls.clone()));
         let too_late = |_| Error::database("PostgreSQL does not answer".to_owned());
         let (client, connection) = connected.await.map_err(too_late)??;
         let encoding = connection.parameter("server_encoding").unwrap_or_default();

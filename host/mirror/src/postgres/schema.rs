@@ -236,6 +236,6 @@ async fn check_unused(
     let what = column.map_or_else(|| path.to_owned(), |name| format!("{path}.{}", quoted(name)));
     Err(Error::database(format!(
         "the copy waits until you drop what depends on {what}, which it no longer has: {}",
-        objects.join(", ")
+        objects.join(", ").replace("rule _RETURN on ", "")
     )))
 }

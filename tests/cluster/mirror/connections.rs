@@ -1,0 +1,104 @@
+//! Tests the login, the lock and the owner of a schema, and the lag while a side is away.
+
+use quorate_tests::authority::Authority;
+use quorate_tests::{Cluster, Settings, wait_until};
+
+use super::postgres::PASSWORD;
+use super::{Mirror, NODE, Postgres, prebuilt, quorate, restart, start_node};
+
+const GUESTS: &str = "select key, value from guests order by key";
+
+#[tokio::test]
+#[ignore = "tools"]
+async fn password_and_certificate_are_checked_and_never_logged() {
+    let postgres = Postgres::start().await;
+    let hotel = start_node(&prebuilt("hotel")).await;
+    let url = postgres.url();
+    let by_address = url.replace("localhost", "127.0.0.1");
+    let trusted = format!("sslrootcert={}", postgres.path("authority.crt").display());
+    std::fs::write(postgres.path("other.crt"), Authority::new().certificate).unwrap();
+    let other = format!("sslrootcert={}", postgres.path("other.crt").display());
+
+    let mut mirror = Mirror::new();
+    for (url, cause) in [
+        (url.replace(PASSWORD, "swordfish2"), "password authentication failed"),
+        (format!("{url}?sslmode=verify-full"), "invalid peer certificate"),
+        (format!("{url}?sslmode=verify-ca&{other}"), "invalid peer certificate"),
+        (format!("{url}?sslmode=require&{other}"), "invalid peer certificate"),
+        (format!("{by_address}?sslmode=verify-full&{trusted}"), "not valid for name"),
+    ] {
+        mirror.start(&mut hotel.quorate_command(&["mirror", "--to", &url]));
+        mirror.wait_for_refusal(cause).await;
+    }
+    for (name, url, is_encrypted) in [
+        ("a", format!("{url}?sslmode=verify-full&{trusted}&channel_binding=require"), "t"),
+        ("b", format!("{by_address}?sslmode=verify-ca&{trusted}"), "t"),
+        ("c", format!("{by_address}?sslmode=require"), "t"),
+        ("d", format!("{url}?sslmode=disable").replace(&format!(":{PASSWORD}"), ""), "f"),
+    ] {
+        let mut command = hotel.quorate_command(&["-vv", "mirror"]);
+        command.env("QUORATE_DATABASE", format!("{url}&application_name={name}"));
+        mirror.start(command.env("PGPASSWORD", PASSWORD));
+        let sessions = "pg_stat_ssl join pg_stat_activity using (pid)";
+        let query = format!("select ssl from {sessions} where application_name = '{name}'");
+        postgres.wait_for(&query, is_encrypted).await;
+    }
+    assert!(!mirror.log().contains(PASSWORD));
+}
+
+#[tokio::test]
+#[ignore = "tools"]
+async fn schema_has_one_writer_and_one_cluster_and_keeps_the_tables_of_users() {
+    let postgres = Postgres::start().await;
+    let hotel = start_node(&prebuilt("hotel")).await;
+    quorate(&hotel, &["call", "book", "room=1", "guest=ann"]);
+    postgres.sql(
+        "create schema quorate authorization mirror; set role mirror; \
+         create table guests as select 'mine' as note",
+    );
+    let first = Mirror::of(&hotel, &postgres);
+    first.wait_for_log("\"guests\" already exists").await;
+    postgres.sql("alter table guests rename to notes");
+    postgres.wait_for(GUESTS, "1|ann").await;
+    assert_eq!(first.log().matches("taking a snapshot").count(), 1);
+
+    // The second mirror waits, and takes over.
+    let second = Mirror::of(&hotel, &postgres);
+    second.wait_for_log("another mirror writes").await;
+    assert_eq!(second.metric("lag_seconds").await, f64::INFINITY);
+    drop(first);
+    quorate(&hotel, &["call", "book", "room=2", "guest=bob"]);
+    postgres.wait_for(GUESTS, "1|ann\n2|bob").await;
+
+    // Without its positions, the copy is loaded again.
+    postgres.sql("update guests set value = 'eve'; delete from _quorate_position");
+    postgres.wait_for(GUESTS, "1|ann\n2|bob").await;
+    drop(second);
+
+    let settings = Settings { nodes: 1, secure: true, ..Settings::default() };
+    let other = Cluster::start_with(settings).await.unwrap();
+    Mirror::of(&other, &postgres).wait_for_refusal("has the copy of the cluster \"test\"").await;
+    assert_eq!(postgres.sql("select note, count(*) from notes, guests group by 1"), "mine|2");
+}
+
+#[tokio::test]
+#[ignore = "tools"]
+async fn lag_grows_while_the_database_or_the_cluster_is_away() {
+    let mut postgres = Postgres::start().await;
+    let mut hotel = start_node(&prebuilt("hotel")).await;
+    let mirror = Mirror::of(&hotel, &postgres);
+    mirror.wait_for_log("loaded").await;
+    let is_behind = async || mirror.metric("lag_seconds").await > 2.0;
+
+    postgres.kill();
+    wait_until("the lag grows without the database", is_behind).await;
+    postgres.restart().await;
+    wait_until("the lag falls", async || !is_behind().await).await;
+    hotel.kill_node(NODE).unwrap();
+    wait_until("the lag grows without the cluster", is_behind).await;
+    restart(&mut hotel).await;
+    quorate(&hotel, &["call", "book", "room=1", "guest=ann"]);
+    postgres.wait_for(GUESTS, "1|ann").await;
+    assert_eq!(mirror.metric("loads_total").await, 1.0);
+    assert!(mirror.metric("failures_total").await >= 2.0);
+}
