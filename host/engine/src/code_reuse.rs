@@ -8,6 +8,9 @@
 //! The machine code is right for any data: a compiler cannot rely on the initial content of a memory, since the host
 //! may change it before any call.
 //!
+//! wasmtime does not support loading changed output, so Cargo.toml names its exact version, and a test compares the
+//! result for QuickJS with a full compilation. docs/internals/decisions.md has the cost of the supported way.
+//!
 //! Cranelift's own cache of functions does not help here: in a parallel compilation, its keys depend on the order in
 //! which the threads run.
 
@@ -69,19 +72,27 @@ fn compile_from_template(code: &[u8], cache: &FileCache) -> Result<Vec<u8>, Faul
     let Some(template) = Template::of(code) else { return compile(code) };
     // The engine needs room for only one instance, which `memory_ends_with` creates.
     let engine = wasmtime::Engine::new(&config::wasmtime_config(1)).map_err(fault)?;
-    let mut compiled = compile_cached(&engine, &template.code, cache).map_err(fault)?;
-    if let Some(place) = find_placeholder(&compiled, template.placeholder_bytes) {
-        let mut data = template.data.to_vec();
-        // Memory behind the module's data must be zero, so overwrite the whole placeholder.
-        data.resize(place.len(), 0);
-        compiled[place].copy_from_slice(&data);
-        // wasmtime copies the data into its output unchanged, but does not promise that. So check that an instance
-        // really gets the data. If it does not, the module is compiled in full below.
-        if memory_ends_with(&engine, &compiled, &data).unwrap_or(false) {
-            return Ok(compiled);
-        }
+    let compiled = compile_cached(&engine, &template.code, cache).map_err(fault)?;
+    match patch(&engine, &template, compiled) {
+        Some(patched) => Ok(patched),
+        None => compile_with(&engine, code).map_err(fault),
     }
-    compile_with(&engine, code).map_err(fault)
+}
+
+/// Writes the module's data into its `compiled` template. Returns `None` if that does not work.
+fn patch(
+    engine: &wasmtime::Engine,
+    template: &Template<'_>,
+    mut compiled: Vec<u8>,
+) -> Option<Vec<u8>> {
+    let place = find_placeholder(&compiled, template.placeholder_bytes)?;
+    let mut data = template.data.to_vec();
+    // Memory behind the module's data must be zero, so overwrite the whole placeholder.
+    data.resize(place.len(), 0);
+    compiled[place].copy_from_slice(&data);
+    // wasmtime copies the data into its output unchanged, but does not promise that. So check that an instance really
+    // gets the data.
+    if memory_ends_with(engine, &compiled, &data).ok()? { Some(compiled) } else { None }
 }
 
 fn compile_cached(
@@ -108,17 +119,27 @@ fn memory_ends_with(
     compiled: &[u8],
     data: &[u8],
 ) -> wasmtime::Result<bool> {
-    // SAFETY: this is output of the same engine, in which only the bytes of the placeholder have changed.
+    Ok(initial_memory(&load(engine, compiled)?)?.ends_with(data))
+}
+
+fn load(engine: &wasmtime::Engine, compiled: &[u8]) -> wasmtime::Result<Module> {
+    // SAFETY: this is output of the same engine, in which at most the bytes of the placeholder have changed.
     #[expect(unsafe_code, reason = "there is no other way to load compiled code")]
-    let module = unsafe { Module::deserialize(engine, compiled) }?;
+    unsafe {
+        Module::deserialize(engine, compiled)
+    }
+}
+
+fn initial_memory(module: &Module) -> wasmtime::Result<Vec<u8>> {
+    let engine = module.engine();
     let mut linker = Linker::new(engine);
-    linker.define_unknown_imports_as_traps(&module)?;
+    linker.define_unknown_imports_as_traps(module)?;
     let mut store = Store::new(engine, ());
     // The engine limits fuel and time, and a new store has neither. Instantiating may need both.
     store.set_fuel(u64::MAX)?;
     store.set_epoch_deadline(1);
-    let memory = linker.instantiate(&mut store, &module)?.get_memory(&mut store, "memory");
-    Ok(memory.is_some_and(|memory| memory.data(&store).ends_with(data)))
+    let memory = linker.instantiate(&mut store, module)?.get_memory(&mut store, "memory");
+    Ok(memory.map(|memory| memory.data(&store).to_vec()).unwrap_or_default())
 }
 
 struct Template<'a> {
@@ -247,6 +268,44 @@ mod tests {
         }
     }
 
+    /// Returns the runtime for TypeScript with one segment of data, as a build makes it. The data fills the memory.
+    fn quickjs_with_data() -> Vec<u8> {
+        let runtime = include_bytes!("../../../guest-js/runtime/runtime.wasm");
+        let mut module = wasm_encoder::Module::new();
+        let mut memory_bytes = 0;
+        for payload in Parser::new(0).parse_all(runtime) {
+            let payload = payload.expect("a valid module");
+            let Some((id, range)) = payload.as_section() else { continue };
+            match payload {
+                Payload::DataCountSection { .. } => continue,
+                Payload::DataSection(_) => {
+                    let data = runtime.iter().copied().cycle().take(memory_bytes - OFFSET);
+                    let offset = ConstExpr::i32_const(OFFSET as i32);
+                    module.section(DataSection::new().active(0, &offset, data.collect::<Vec<_>>()));
+                    continue;
+                }
+                Payload::MemorySection(memories) => {
+                    let memory = memories.into_iter().flatten().next().expect("a memory");
+                    memory_bytes = memory.initial as usize * PAGE_BYTES;
+                }
+                _ => {}
+            }
+            module.section(&RawSection { id, data: &runtime[range] });
+        }
+        module.finish()
+    }
+
+    #[test]
+    #[ignore = "soak"]
+    fn result_for_quickjs_equals_that_of_the_compiler() {
+        let code = quickjs_with_data();
+        let engine = wasmtime::Engine::new(&config::wasmtime_config(1)).expect("an engine");
+        let template = Template::of(&code).expect("a template");
+        let compiled = compile(&template.code).expect("it compiles");
+        let patched = patch(&engine, &template, compiled).expect("the data is found");
+        assert!(Ok(patched) == compile(&code));
+    }
+
     #[test]
     fn memory_behind_the_data_is_zero() {
         let directory = tempfile::tempdir().expect("a directory");
@@ -256,17 +315,10 @@ mod tests {
             let compiled = compile_reusing(&code, directory.path()).expect("it compiles");
             // Code from a template has the data padded with zeros, so it differs from that of a full compilation.
             assert!(Ok(&compiled) != compile(&code).as_ref(), "the template was not used");
-            // SAFETY: this is output of the same engine, with other data.
-            #[expect(unsafe_code, reason = "there is no other way to load compiled code")]
-            let module = unsafe { wasmtime::Module::deserialize(&engine, compiled) };
-            let mut store = wasmtime::Store::new(&engine, ());
-            store.set_fuel(u64::MAX).expect("fuel");
-            store.set_epoch_deadline(1);
-            let instance = wasmtime::Instance::new(&mut store, &module.expect("a module"), &[]);
-            let memory = instance.expect("an instance").get_memory(&mut store, "memory");
             let mut expected = vec![0; 2 << 16];
             expected[OFFSET..][..data.len()].copy_from_slice(data.as_bytes());
-            assert!(memory.expect("a memory").data(&store) == expected);
+            let module = load(&engine, &compiled).expect("a module");
+            assert!(initial_memory(&module).expect("an instance") == expected);
         }
         assert_eq!(templates(directory.path()), 1);
     }

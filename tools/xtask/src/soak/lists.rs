@@ -24,6 +24,8 @@ pub(super) const CI: &[&str] = &[
     "interop::generated::splits::",
     "partitions::split::import_of_lines",
     "partitions::access::one_key",
+    // The reused machine code of QuickJS.
+    "code_reuse::",
     // Workers.
     "typescript::workers::",
     "command_line::work_command::",
