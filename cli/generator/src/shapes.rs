@@ -4,6 +4,7 @@
 //! A runtime looks these up in the *shape* of a value. `JsonShape` in `client-ts/src/shapes.ts` describes
 //! the format of a shape. The runtime is the part of a generated client that all modules share.
 
+use quorate_layout::calls::JOB_FUNCTION;
 use quorate_schema::{CALL_KINDS, Field, Schema, Type, kind_name, path_segment, result_kind};
 
 use crate::merge::{Form, merge};
@@ -28,7 +29,7 @@ pub(super) fn entries(schema: &Schema, language: Language, precision: Precision)
     for (name, job) in &schema.jobs {
         add(&format!("job/{name}"), shapes.of(&job.payload));
         // A worker reports the outcome of a job with this reserved command.
-        add(&format!("command/quorate.jobs.{name}"), shapes.of_report(&job.result));
+        add(&format!("command/{JOB_FUNCTION}{name}"), shapes.of_report(&job.result));
     }
     for kind in TYPED_KINDS {
         add(kind_name(kind), shapes.of(schema.payload_type(kind)));

@@ -14,6 +14,7 @@ use quorate_core::module::{Export, ModuleHash, PayloadKind};
 use quorate_core::records::Activation;
 use quorate_core::{query, stored_modules};
 use quorate_gateway::converter::ConversionError;
+use quorate_layout::calls::is_reserved;
 use quorate_protocol::limits::COMMAND_BYTES_MAX;
 use quorate_protocol::{RequestId, SessionId};
 use serde_json::Value;
@@ -244,7 +245,7 @@ impl Cluster {
         let payload = request.payload.as_slice();
         let decode_at = |index| self.decode(PayloadKind::Request, payload.to_vec(), index);
         // A typed job is of use only if the active module knows it.
-        if payload.starts_with(br#"{"quorate."#) {
+        if is_reserved(payload) {
             return decode_at(None).await;
         }
         let view = self.view_with_newest_module().await;
