@@ -4,7 +4,7 @@
 //! fills the new index in small steps, while commands continue. `ledger` runs one fixed sequence on real nodes.
 //!
 //! `model` compares random sequences of `actions` with a plain map, using the modules in `variants`. After each action,
-//! it asks the `questions`: counts, sums and searches. `coverage` checks that each kind of event has occurred.
+//! it asks the `questions`: counts, sums, groups and searches. `coverage` checks that each kind of event has occurred.
 
 mod actions;
 mod coverage;

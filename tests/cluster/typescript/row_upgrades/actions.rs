@@ -30,7 +30,7 @@ pub(super) struct Word {
     pub(super) folded: &'static str,
 }
 
-const WORDS: [Word; 7] = [
+pub(super) const WORDS: [Word; 9] = [
     Word { written: "Müller", folded: "muller" },
     Word { written: "mull", folded: "mull" },
     Word { written: "Mum", folded: "mum" },
@@ -38,6 +38,8 @@ const WORDS: [Word; 7] = [
     Word { written: "Weiß", folded: "weiss" },
     Word { written: "WEISS", folded: "weiss" },
     Word { written: "Zoë", folded: "zoe" },
+    Word { written: "ヤマ", folded: "やま" },
+    Word { written: "やま", folded: "やま" },
 ];
 
 /// A row of the model. Its amount stays in euros, whichever variant is active. Days and words may repeat.

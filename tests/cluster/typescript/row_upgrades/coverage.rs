@@ -49,6 +49,8 @@ events! {
     HugeNegativeSum,
     /// A search had several pages, and two words of one row matched it.
     PagesWithRowThatMatchesTwice,
+    /// A search for several words had several pages.
+    PagesForSeveralWords,
 }
 
 #[derive(Default)]

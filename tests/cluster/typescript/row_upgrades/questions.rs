@@ -1,4 +1,4 @@
-//! Asks a library for random counts, sums and searches, and compares its answers with a scan of the model's rows.
+//! Asks a library for random counts, sums, groups and searches, and compares its answers with a scan of the model's rows.
 //!
 //! The *model* is the test's own copy of the rows. A *library* is the simulated module in Rust or in TypeScript. Its
 //! active *variant* (`variants.rs`) decides which indexes can be read, and whether amounts are in euros, cents or
@@ -14,7 +14,7 @@ use std::ops::{Bound, RangeBounds as _};
 use quorate_guest::Page;
 use serde_json::{Value, json};
 
-use super::actions::{Draw, Row};
+use super::actions::{Draw, Row, WORDS};
 use super::coverage::{Coverage, Event};
 use super::model::Model;
 use super::variants::{Indexes, Library, Rows};
@@ -45,6 +45,8 @@ impl Questions<'_, '_> {
         for _ in 0..3 {
             self.ask_for_days(Days::draw(draw));
         }
+        self.list_groups(Days::draw(draw), draw);
+        self.search_words(draw);
         let prefix = draw.pick(&PREFIXES);
         self.ask_for_prefix(prefix);
         self.search(prefix, draw);
@@ -84,16 +86,53 @@ impl Questions<'_, '_> {
         if is_descending {
             expected.reverse();
         }
-        for library in self.libraries.iter_mut() {
-            let arguments = json!({ "prefix": prefix, "after": null, "limit": limit, "descending": is_descending });
-            check_pages(&mut **library, arguments, &expected);
-        }
+        let arguments = json!({ "prefix": prefix, "limit": limit, "descending": is_descending });
+        self.assert_pages("search", arguments, &json!(expected));
 
         let has_several_pages = expected.len() > limit as usize;
         let matches_twice = |row: &Row| matching_words(row, prefix).len() > 1;
         if has_several_pages && self.model.rows.values().any(matches_twice) {
             self.coverage.add(Event::PagesWithRowThatMatchesTwice);
         }
+    }
+
+    /// Searches for one or two whole words, and then the beginning of another one.
+    fn search_words(&mut self, draw: &mut Draw) {
+        // Words that rows have are drawn more often.
+        let stored = self.model.rows.values().flat_map(|row| &row.words);
+        let choices: Vec<_> = stored.chain(&WORDS[..]).copied().collect();
+        let whole: Vec<_> = (0..=draw.below(2)).map(|_| draw.pick(&choices)).collect();
+        let prefix = draw.pick(&PREFIXES[1..]);
+        let is_match = |row: &Row| {
+            let has = |folded: &str| row.words.iter().any(|word| word.folded == folded);
+            whole.iter().all(|word| has(word.folded)) && !matching_words(row, prefix).is_empty()
+        };
+        let found = self.model.rows.iter().filter(|(_, row)| is_match(row));
+        let expected: Vec<u32> = found.map(|(key, _)| *key).collect();
+        let written: Vec<_> = whole.iter().map(|word| word.written).collect();
+        let text = format!("{} {prefix}", written.join(" "));
+        self.assert_pages("search-words", json!({ "text": text, "limit": 1 }), &json!(expected));
+        if expected.len() > 1 {
+            self.coverage.add(Event::PagesForSeveralWords);
+        }
+    }
+
+    fn list_groups(&mut self, days: Days, draw: &mut Draw) {
+        let found: BTreeSet<u32> =
+            self.model.rows.values().flat_map(|row| days.matches(row)).collect();
+        let mut expected = Vec::new();
+        for day in found {
+            expected
+                .push((day, self.totals(Rows::Mills, |row| usize::from(row.days.contains(&day)))));
+        }
+        let is_descending = draw.pick(&[false, true]);
+        if is_descending {
+            expected.reverse();
+        }
+        let limit = 4 + draw.below(20);
+        let arguments =
+            json!({ "bounds": days.to_json(), "limit": limit, "descending": is_descending });
+        self.assert_pages("groups-of-days", arguments, &json!(expected));
     }
 
     /// Returns the expected totals, as the module formats them, and records whether the sum exceeds 64 bits.
@@ -132,25 +171,31 @@ impl Questions<'_, '_> {
             assert_eq!(library.query(query), *expected, "{query}");
         }
     }
-}
 
-/// Reads all pages of the query `search`, and checks that they have the `expected` keys. `arguments` are those for the
-/// first page.
-fn check_pages(library: &mut dyn Library, mut arguments: Value, expected: &[u32]) {
-    let limit = arguments["limit"].as_u64().unwrap();
-    let mut found: Vec<u32> = Vec::new();
-    loop {
-        let answer = library.query(&json!({ "search": arguments }));
-        let page: Page<u32> = serde_json::from_value(answer).unwrap();
-        assert!(page.items.len() as u64 <= limit, "{arguments}: {page:?}");
-        found.extend(page.items);
-        assert!(expected.starts_with(&found), "{arguments}: {found:?}, not {expected:?}");
-        let Some(next) = page.next else { break };
-        let after = json!(next);
-        assert_ne!(after, arguments["after"], "{arguments}: the search does not advance");
-        arguments["after"] = after;
+    /// Reads all pages of a query. Together they must have the items of the array `expected`, and all libraries must
+    /// give the same pages. `arguments` lack the cursor.
+    fn assert_pages(&mut self, name: &str, mut arguments: Value, expected: &Value) {
+        let expected = expected.as_array().unwrap();
+        let limit = arguments["limit"].as_u64().unwrap();
+        let mut found = Vec::new();
+        arguments["after"] = Value::Null;
+        loop {
+            let query = json!({ name: arguments });
+            let answer = self.libraries[0].query(&query);
+            for library in &mut self.libraries[1..] {
+                assert_eq!(library.query(&query), answer, "{query}");
+            }
+            let page: Page<Value> = serde_json::from_value(answer).unwrap();
+            assert!(page.items.len() as u64 <= limit, "{query}: {page:?}");
+            found.extend(page.items);
+            assert!(expected.starts_with(&found), "{query}: {found:?}, not {expected:?}");
+            let Some(next) = page.next else { break };
+            let after = json!(next);
+            assert_ne!(after, arguments["after"], "{query}: the pages do not advance");
+            arguments["after"] = after;
+        }
+        assert_eq!(found, *expected, "{name} {arguments}: the pages end early");
     }
-    assert_eq!(found, expected, "{arguments}: the search ends early");
 }
 
 /// Returns the distinct words of a row that begin with `prefix`, in the form that the index stores: `muller` for

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use quorate_engine::{CompilerProcess, Config, Engine};
 use quorate_guest::prelude::*;
-use quorate_guest::{Totals, Upgrade, words};
+use quorate_guest::{Totals, Upgrade};
 use quorate_sim::{Builder, Checks, Failure, Sim, SimMachine};
 use quorate_tests::quorate_binary;
 use serde_json::Value;
@@ -237,7 +237,7 @@ macro_rules! variant {
             const BY_DAY: Index<u32, u32, $row> =
                 Index::each("rows-by-day", |row: &$row| row.days.clone()).with_sum(mills_of).with_ranges();
             const BY_WORD: Index<String, u32, $row> =
-                Index::each("rows-by-word", |row: &$row| words(&row.text)).with_sum(mills_of).with_ranges();
+                Index::searchable("rows-by-word", |row: &$row| Some(row.text.clone())).with_sum(mills_of).with_ranges();
             const STAGED_BY_TAG: Index<u8, u32, $row> = BY_TAG.staged();
             const STAGED_BY_DAY: Index<u32, u32, $row> = BY_DAY.staged();
             const STAGED_BY_WORD: Index<String, u32, $row> = BY_WORD.staged();
@@ -327,6 +327,20 @@ macro_rules! variant {
                     let rows = TABLE.search(cx, &BY_WORD, &prefix);
                     let rows = if descending { rows.descending() } else { rows };
                     Ok(rows.page(after.as_deref(), limit)?.map(|(key, _)| key))
+                }
+
+                #[query]
+                fn search_words(cx: &ReadContext, text: String, after: Option<String>, limit: u32) -> Result<Page<u32>> {
+                    Ok(TABLE.search_words(cx, &BY_WORD, &text).page(after.as_deref(), limit)?.map(|(key, _)| key))
+                }
+
+                #[query]
+                fn groups_of_days(
+                    cx: &ReadContext, bounds: BTreeMap<String, u32>, after: Option<String>, limit: u32, descending: bool,
+                ) -> Result<Page<(u32, String)>> {
+                    let groups = BY_DAY.groups(cx, range(bounds));
+                    let groups = if descending { groups.descending() } else { groups };
+                    Ok(groups.page(after.as_deref(), limit)?.map(|(day, totals)| (day, show(totals))))
                 }
             }
         }
@@ -420,7 +434,7 @@ impl Library for InRust {
 
 /// The source of all variants in TypeScript. [`source`] replaces the placeholders in capitals.
 const SOURCE: &str = r#"
-import { type Context, command, defineModule, type Infer, query, Refusal, t, table, words } from "quorate";
+import { type Context, command, defineModule, type Infer, query, Refusal, searchable, t, table } from "quorate";
 
 const fields = { amount: t.i64(), tag: t.u8(), owner: t.u8(), days: t.array(t.u32()), text: t.string() };
 const Row = t.object(fields);
@@ -475,7 +489,7 @@ export default defineModule({
 const OTHER_INDEXES: &str = r#"
   .index("byTag", t.u8(), (row) => row.tag, { unique: true, staged: IS_STAGED })
   .indexEach("byDay", t.u32(), (row) => row.days, { totals, staged: IS_STAGED })
-  .indexEach("byWord", t.string(), (row) => words(row.text), { totals, staged: IS_STAGED })"#;
+  .indexEach("byWord", t.string(), searchable((row) => row.text), { totals, staged: IS_STAGED })"#;
 const OWNER_QUERY: &str = r"totalsOfOwner: query({
       args: { owner: t.u8() },
       returns: t.string(),
@@ -507,6 +521,21 @@ const OTHER_QUERIES: &str = r"totalsOfDay: query({
       handler(cx, { prefix, after, limit, descending }) {
         const found = rows.byWord.entries(cx, { prefix });
         return (descending ? found.descending() : found).map(([key]) => key).page(after, limit);
+      },
+    }),
+    searchWords: query({
+      args: { text: t.string(), after: t.string().nullable(), limit: t.u32() },
+      returns: t.page(t.u32()),
+      handler: (cx, { text, after, limit }) => rows.byWord.search(cx, text).map(([key]) => key).page(after, limit),
+    }),
+    groupsOfDays: query({
+      args: { bounds: t.record(t.u32()), after: t.string().nullable(), limit: t.u32(), descending: t.boolean() },
+      returns: t.page(t.tuple(t.u32(), t.string())),
+      handler(cx, { bounds, after, limit, descending }) {
+        const groups = rows.byDay.bigGroups(cx, bounds);
+        return (descending ? groups.descending() : groups)
+          .map(({ field, count, sum }): [number, string] => [field, show(count, sum)])
+          .page(after, limit);
       },
     }),";
 const TO_CENTS: &str = ".upgrade(2, Row, (row) => ({ ...row, amount: 100n * row.amount }), \
