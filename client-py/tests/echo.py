@@ -18,10 +18,11 @@ def call_unnamed(client: Any, commands: list[Any]) -> None:
     """Calls each of `commands`, a list of `[name, fields]`, as a command and as a query.
 
     The generator changes names that Python does not allow. So methods and parameters are found by their position:
-    these methods are the last ones of their class. Each field gets its position as its value.
+    these methods are the last ones of their class that call the module. Each field gets its position as its value.
     """
     for owner in (client, client.query):
         methods = [member for member in vars(type(owner)).values() if inspect.isfunction(member)]
+        methods = [method for method in methods if {"_call", "_ask"} & set(method.__code__.co_names)]
         for method, (_, fields) in zip(methods[-len(commands) :], commands, strict=True):
             # The first parameter is `self`.
             names = list(inspect.signature(method).parameters)[1 : 1 + len(fields)]
