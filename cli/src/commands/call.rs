@@ -46,10 +46,10 @@ pub(crate) struct CommandArgs {
     #[arg(long, value_name = "FILE", conflicts_with_all = ["hex", "file", "session"])]
     lines: Option<PathBuf>,
     /// With --lines: send all commands from this line on, whatever earlier runs have sent
-    #[arg(long, value_name = "N", requires = "lines", conflicts_with_all = ["hex", "file"])]
+    #[arg(long, value_name = "N", requires = "lines", conflicts_with_all = ["hex", "file", "session"])]
     from_line: Option<usize>,
     /// With --lines: accept a time early in 1970, which is usually a mistake: timestamps are in microseconds
-    #[arg(long, requires = "lines", conflicts_with_all = ["hex", "file"])]
+    #[arg(long, requires = "lines", conflicts_with_all = ["hex", "file", "session"])]
     allow_1970: bool,
     #[command(flatten)]
     rows: RowArgs,
@@ -57,7 +57,7 @@ pub(crate) struct CommandArgs {
 
 /// Says what the rows of a file mean, where they do not show it themselves.
 #[derive(Debug, Args)]
-#[group(requires_all = ["lines", "arguments"])]
+#[group(requires_all = ["lines", "arguments"], conflicts_with = "session")]
 struct RowArgs {
     /// With rows: give the column NAME to FIELD, or without a FIELD leave it out
     #[arg(long, value_name = "NAME=[FIELD]", value_parser = parse_column)]

@@ -94,6 +94,13 @@ impl Rows {
                     Table { name, fields: &fields, options: &options }.find_header(&start)?;
                 Layout::Csv { fields, header }
             }
+            (_, None) if input.json_values(false).next().is_some_and(|first| first.is_err()) => {
+                let text = format!(
+                    "`{}` has no named fields for columns, and {name} is not JSON",
+                    options.command
+                );
+                return Err(refusal(text, "write each value as JSON, on a line of its own"));
+            }
             (argument, bracket) => Layout::Json { argument, is_array: bracket == Some(b'[') },
         };
         Ok(Self { options, layout })

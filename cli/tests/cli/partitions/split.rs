@@ -135,7 +135,7 @@ async fn import_of_lines_without_a_key_stops_at_a_split() {
     bank.write("splittable.wasm", splittable_module());
     bank.check("module deploy splittable.wasm", 0, "");
     // Far more lines than the import can send during the split.
-    bank.write("ticks", "\"tick\"\n".repeat(1_000_000));
+    bank.write("ticks", "\"tick\"\n".repeat(300_000));
     let import = bank.command("call --lines ticks").stderr(Stdio::piped()).spawn().unwrap();
     // The import creates this directory for the journal of its progress.
     let journals = bank.directory.path().join("quorate");

@@ -45,6 +45,8 @@ pub(super) struct Record {
 pub(super) struct CsvReader<R> {
     input: R,
     parser: Box<Reader>,
+    /// True if spaces before a cell are no part of it.
+    pub(super) is_padded: bool,
     line: usize,
     /// The current cell as the file has it.
     raw: Vec<u8>,
@@ -55,7 +57,7 @@ impl<R: BufRead> CsvReader<R> {
     /// `line` is the number of the first line of `input`.
     pub(super) fn new(input: R, delimiter: u8, line: usize) -> Self {
         let parser = Box::new(ReaderBuilder::new().delimiter(delimiter).build());
-        Self { input, parser, line, raw: Vec::new(), output: vec![0; 4096] }
+        Self { input, parser, is_padded: false, line, raw: Vec::new(), output: vec![0; 4096] }
     }
 
     pub(super) fn next_record(&mut self) -> Result<Option<Record>, CsvError> {
@@ -81,6 +83,9 @@ impl<R: BufRead> CsvReader<R> {
         let wrong_quote = CsvError::Quote { line: self.line, column: record.cells.len() + 1 };
         let mut bytes = Vec::new();
         self.raw.clear();
+        while self.is_padded && self.input.fill_buf()?.starts_with(b" ") {
+            self.input.consume(1);
+        }
         let (is_last, is_end_of_file) = loop {
             let input = self.input.fill_buf()?;
             let is_end_of_file = input.is_empty();

@@ -302,6 +302,13 @@ fn spreadsheet_has_a_title_and_gaps() {
 }
 
 #[test]
+fn space_after_a_delimiter_is_padding_only_if_the_header_has_it() {
+    let padded = read(&people(), "id, \"fullName\"\n1, a\n2, \" b, c\"\n").unwrap();
+    assert_eq!(padded, [r#"2 {"id":1,"fullName":"a"}"#, r#"3 {"id":2,"fullName":" b, c"}"#]);
+    assert_eq!(read(&people(), "id,fullName\n1, a\n").unwrap(), [r#"2 {"id":1,"fullName":" a"}"#]);
+}
+
+#[test]
 fn columns_can_be_renamed_and_left_out() {
     let choice = |column: &str, field: Option<&str>| ColumnChoice {
         column: column.to_owned(),

@@ -138,18 +138,25 @@ impl<'a> Table<'a> {
 
     /// `input` begins with the header.
     pub(super) fn rows<R: BufRead>(self, header: &'a Header, input: R) -> TableRows<'a, R> {
+        let mut records = CsvReader::new(input, header.delimiter, header.record.line);
+        // A header such as `id, name` shows that a space follows each delimiter.
+        let later_titles = &header.record.cells[1..];
+        records.is_padded = !later_titles.is_empty()
+            && later_titles.iter().all(|title| !title.is_quoted && title.bytes.starts_with(b" "));
         TableRows {
             table: self,
             header,
-            records: CsvReader::new(input, header.delimiter, header.record.line),
+            records,
             values: ValueReader::new(self.options, header.delimiter == b','),
+            titles: Vec::new(),
             first_empty_cells: vec![None; header.columns.len()],
         }
     }
 }
 
 fn title_of(cell: &Cell) -> String {
-    String::from_utf8_lossy(&cell.bytes).trim().to_owned()
+    // After `, `, the parser has not recognised the quotes.
+    String::from_utf8_lossy(&cell.bytes).trim().trim_matches('"').to_owned()
 }
 
 fn filled_cells(record: &Record) -> usize {
@@ -161,6 +168,8 @@ pub(super) struct TableRows<'a, R> {
     header: &'a Header,
     records: CsvReader<R>,
     values: ValueReader<'a>,
+    /// The header as `records` has read it.
+    titles: Vec<Cell>,
     /// For each column of strings without a null, whether its first empty cell had quotes.
     first_empty_cells: Vec<Option<bool>>,
 }
@@ -171,7 +180,9 @@ impl<R: BufRead> TableRows<'_, R> {
         while let Some(record) =
             self.records.next_record().map_err(|error| self.csv_error(error))?
         {
-            if record.line != self.header.record.line && !self.is_gap(&record)? {
+            if self.titles.is_empty() {
+                self.titles = record.cells;
+            } else if !self.is_gap(&record)? {
                 return Ok(Some((record.line, self.convert(&record)?)));
             }
         }
@@ -236,7 +247,7 @@ impl<R: BufRead> TableRows<'_, R> {
             );
             return Err(refusal(text, "a cell that contains the delimiter needs quotes"));
         }
-        if record.cells == header.record.cells {
+        if record.cells == self.titles {
             let text = format!("{} repeats the header", self.location(record.line));
             return Err(refusal(text, "delete the line, or put a cell in quotes if it is a row"));
         }
