@@ -178,7 +178,7 @@ async fn follow(
             purpose: &purpose,
         });
     }
-    Err(cli_error(Box::pin(Mirror::new(sites, &chosen, &status).run(&mut *target)).await))
+    Err(cli_error(Mirror::new(sites, &chosen, &status).run(&mut *target).await))
 }
 
 fn cli_error(error: Error) -> CliError {

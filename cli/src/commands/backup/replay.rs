@@ -31,7 +31,7 @@ pub(crate) fn on_module_thread<F: Future<Output = Result>>(
     let until_signal = async || {
         let mut signals = Signals::new()?;
         tokio::select! {
-            result = Box::pin(command()) => result,
+            result = command() => result,
             exit = signals.next() => Ok(exit),
         }
     };

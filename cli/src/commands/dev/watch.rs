@@ -67,7 +67,7 @@ pub(super) async fn run(
             logs.push(module_log::follow(target, id));
         }
     }
-    tokio::try_join!(Box::pin(watch_loop.repeat()), try_join_all(logs))?;
+    tokio::try_join!(watch_loop.repeat(), try_join_all(logs))?;
     Ok(())
 }
 
@@ -81,7 +81,7 @@ impl WatchLoop<'_> {
             // because it could run an unfinished migration.
             if !sources.have_changed(&self.built_sources) {
                 match built {
-                    Ok(build) => Box::pin(self.deploy(&build, started_at)).await?,
+                    Ok(build) => self.deploy(&build, started_at).await?,
                     Err(error) => self.report_not_deployed(&error),
                 }
                 sources.wait_for_change(&self.built_sources).await;
