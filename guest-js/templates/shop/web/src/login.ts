@@ -26,6 +26,8 @@ if (provider && new URLSearchParams(location.search).has("state")) {
 const profile = (await provider?.getUser())?.profile;
 /** The name of the user. A visitor has none. */
 export const user = provider ? (profile?.name ?? profile?.sub) : sessionStorage.getItem("test-user");
+/** The id in the user's tokens. */
+export const userId = user ? (profile?.sub ?? decodeURIComponent(user)) : null;
 
 export async function signIn(): Promise<void> {
   if (provider) return provider.signinRedirect();

@@ -7,7 +7,7 @@
 import { StrictMode, startTransition, useOptimistic, useState } from "react";
 import { createRoot } from "react-dom/client";
 import Shop, { QuorateProvider, skip, useCommand, useConnection, useLive, usePages } from "./client";
-import { signIn, signOut, token, user } from "./login";
+import { signIn, signOut, token, user, userId } from "./login";
 
 const shop = new Shop(import.meta.env.VITE_NODES.split(","), { token });
 const euros = (cents = 0) => (cents / 100).toLocaleString(undefined, { style: "currency", currency: "EUR" });
@@ -208,7 +208,7 @@ function Problem({ error }: { error: Error | undefined }) {
 
 createRoot(document.getElementById("root") as HTMLElement).render(
   <StrictMode>
-    <QuorateProvider client={shop} user={user}>
+    <QuorateProvider client={shop} userId={userId}>
       <Page />
     </QuorateProvider>
   </StrictMode>,
