@@ -144,3 +144,24 @@ async fn migration_in_steps_and_its_rollback_each_appear_at_once() {
     }
     assert_eq!(mirror.log().matches("loaded").count(), 3);
 }
+
+#[tokio::test]
+#[ignore = "soak"]
+async fn row_that_the_module_cannot_read_keeps_its_bytes() {
+    let project = Project::of_template("counter");
+    let numbers = PRICES.replace("MIGRATIONS", "");
+    let strings = numbers.replace("t.number()", "t.string()").replace("id, 1)", "id, \"one\")");
+    let postgres = Postgres::start().await;
+    let cluster = start_node(&build(&project, "numbers", &numbers)).await;
+    quorate(&cluster, &["call", "fill"]);
+    let _mirror = Mirror::of(&cluster, &postgres);
+    quorate(
+        &cluster,
+        &["module", "deploy", &build(&project, "strings", &strings), "--skip-data-check"],
+    );
+
+    let rows = "select value, _problem ~ '^unreadable', encode(_raw, 'escape'), count(*) from prices group by 1, 2, 3";
+    postgres.wait_for(rows, "|t|1.0|1000").await;
+    quorate(&cluster, &["call", "fill"]);
+    postgres.wait_for(rows, "one|||1000").await;
+}

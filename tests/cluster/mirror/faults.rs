@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
+use std::time::Duration;
 
 use quorate_tests::{Cluster, Settings, succeed, wait_until};
 
@@ -39,10 +40,14 @@ const TO_CENTS: &str = ".upgrade(2, InEuros, (old) => ({ amount: 100 * old.amoun
 const SUM: &str =
     "select count(*), sum(amount), max(unit), (select entry from _quorate_position) from accounts";
 
+/// Payments and queries each start a process, and must leave CPU time for the nodes.
+const PAUSE: Duration = Duration::from_millis(100);
+
 /// Checks the sum again and again, until the copy has this `unit`, and has moved on `moves` times.
 async fn check_sums(postgres: &Postgres, unit: u64, moves: usize) {
     let mut entries = Vec::new();
     wait_until("the copy moves on", async || {
+        tokio::time::sleep(PAUSE).await;
         let row = postgres.sql(SUM);
         let numbers: Vec<u64> = row.split('|').map(|number| number.parse().unwrap()).collect();
         let [count, sum, present_unit, entry] = numbers[..] else { panic!("{row}") };
@@ -76,7 +81,9 @@ async fn sum_stays_while_the_mirror_the_database_and_a_leader_are_killed_during_
         let mut pay = cluster.quorate_command(&["call", "pay"]);
         move || {
             // A payment may fail while there is no leader.
-            while !is_done.load(Ordering::Relaxed) && pay.output().is_ok() {}
+            while !is_done.load(Ordering::Relaxed) && pay.output().is_ok() {
+                thread::sleep(PAUSE);
+            }
         }
     });
     check_sums(&postgres, 1, 2).await;
@@ -102,12 +109,13 @@ async fn sum_stays_while_the_mirror_the_database_and_a_leader_are_killed_during_
     payments.join().unwrap();
 
     // The copy has the rows that the module reads, and was loaded only at first and after the deployment.
-    let exported = quorate(&cluster, &["data", "export", "accounts", "--as-read"]);
-    let amount_in = |line: &str| {
+    let exported = quorate(&cluster, &["data", "export", "accounts"]);
+    let cents_in = |line: &str| {
         let line: serde_json::Value = line.parse().unwrap();
-        line["json"]["amount"].to_string()
+        let field = |name| line["json"][name].as_u64().unwrap();
+        (100 * field("amount") / field("unit")).to_string()
     };
-    let amounts: Vec<_> = exported.lines().map(amount_in).collect();
+    let amounts: Vec<_> = exported.lines().map(cents_in).collect();
     postgres.wait_for("select amount from accounts order by key", &amounts.join("\n")).await;
     assert_eq!(mirror.log().matches("loaded").count(), 2);
 }

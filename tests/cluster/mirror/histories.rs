@@ -82,7 +82,7 @@ async fn copy_is_loaded_again_after_the_nodes_have_purged_their_log() {
     mirror.process = None;
     let next_entry = postgres.sql("select entry + 1 from _quorate_position");
 
-    let value = "x".repeat(10_000);
+    let value = "x".repeat(2000);
     let mut count = 0;
     let is_purged = async || {
         for _ in 0..100 {

@@ -4,6 +4,7 @@ use std::fs::{self, File, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use quorate_tests::authority::Authority;
 use quorate_tests::{Process, succeed, wait_for};
@@ -98,7 +99,14 @@ impl Postgres {
     }
 
     pub(super) async fn wait_for(&self, query: &str, expected: &str) {
-        let is_expected = async || self.try_sql(query).ok().filter(|rows| rows == expected);
+        let is_expected = async || {
+            let found = self.try_sql(query).ok().filter(|rows| rows == expected);
+            if found.is_none() {
+                // Each query starts two processes.
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+            found
+        };
         if wait_for(query, is_expected).await.is_err() {
             assert_eq!(self.try_sql(query).as_deref(), Ok(expected), "{query}");
         }

@@ -129,8 +129,7 @@ impl Columns {
                 Source::Problem => {
                     problems
                         .extend(fields.keys().next().map(|name| format!("{name:?} has no column")));
-                    let text = problems.join("; ").replace('\0', "");
-                    (!problems.is_empty()).then(|| SqlType::Text.cell_of_text(&text))
+                    (!problems.is_empty()).then(|| SqlType::Text.cell_of_text(&problems.join("; ")))
                 }
                 Source::Raw => (!problems.is_empty()).then(|| cells::of_bytes(&row.value)),
             };
