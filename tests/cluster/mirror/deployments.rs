@@ -28,6 +28,7 @@ export default defineModule({
 const COLUMNS: &str = "select string_agg(table_name || '.' || column_name || ' ' || data_type, ', ' \
                        order by table_name, column_name) from information_schema.columns \
                        where table_name in ('cards', 'drafts', 'tags') and column_name !~ '^(_|key$)'";
+const FILE_OF_CARDS: &str = "select pg_relation_filenode('cards')";
 
 #[tokio::test]
 #[ignore = "tools"]
@@ -68,9 +69,13 @@ async fn columns_follow_deployments_but_never_take_a_view_with_them() {
          create index by_old on cards (old); create view open_drafts as select * from drafts",
     );
 
-    // The copy stays as it was, until nothing depends on the column and the table that are dropped.
+    let first_file = postgres.sql(FILE_OF_CARDS);
+
+    // The copy stays as it was, until nothing depends on the columns and the table that are dropped.
     quorate(&cluster, &["module", "deploy", &second]);
     quorate(&cluster, &["call", "remove", "id=b"]);
+    mirror.wait_for_log("index quorate.by_votes").await;
+    postgres.sql("drop index by_votes");
     mirror.wait_for_log("index quorate.by_old").await;
     postgres.sql("drop index by_old");
     mirror.wait_for_log("view quorate.open_drafts").await;
@@ -80,7 +85,9 @@ async fn columns_follow_deployments_but_never_take_a_view_with_them() {
     let second_columns =
         "cards.color text, cards.name text, cards.votes bigint, tags.value boolean";
     assert_eq!(postgres.sql(COLUMNS), second_columns);
-    assert_eq!(postgres.sql("select title, 'by_votes'::regclass from titles"), "first|by_votes");
+    assert_eq!(postgres.sql("select title from titles"), "first");
+    // A rewritten table would look empty to the transactions that began before.
+    assert_eq!(postgres.sql(FILE_OF_CARDS), first_file);
 
     // A reinstall deletes all rows, and a different choice of collections drops the other tables.
     postgres.sql("drop view titles");
@@ -88,7 +95,6 @@ async fn columns_follow_deployments_but_never_take_a_view_with_them() {
     postgres.wait_for(COLUMNS, first_columns).await;
     assert_eq!(postgres.sql("select count(*) from cards"), "0");
     let only_drafts = ["mirror", "--to", &postgres.url(), "--collections", "drafts"];
-    postgres.sql("drop index by_votes");
     mirror.start(&mut cluster.quorate_command(&only_drafts));
     postgres.wait_for(COLUMNS, "drafts.value text").await;
 }

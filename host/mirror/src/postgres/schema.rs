@@ -186,6 +186,7 @@ async fn alter(
     mut existing: BTreeMap<String, String>,
     wanted: &[Column],
 ) -> Result<BTreeMap<String, String>> {
+    let own_columns = existing.clone();
     let mut columns = BTreeMap::new();
     let mut changes = Vec::new();
     for Column { names, ty, .. } in wanted {
@@ -194,13 +195,17 @@ async fn alter(
         let name = found.as_ref().map_or(&names[0], |(name, _)| name);
         match &found {
             Some((_, old_type)) if old_type == ty => {}
-            Some(_) => changes.push(format!("ALTER {} TYPE {ty} USING NULL", quoted(name))),
+            // `ALTER TYPE` would rewrite the table, which then looks empty to each older snapshot.
+            Some(_) => {
+                check_unused(client, path, Some(name), &own_columns).await?;
+                changes.push(format!("DROP {0}, ADD {0} {ty}", quoted(name)));
+            }
             None => changes.push(format!("ADD {} {ty}", quoted(name))),
         }
         columns.insert(name.clone(), ty.to_owned());
     }
     for name in existing.keys() {
-        check_unused(client, path, Some(name), &existing).await?;
+        check_unused(client, path, Some(name), &own_columns).await?;
         changes.push(format!("DROP {}", quoted(name)));
     }
     if !changes.is_empty() {
