@@ -46,11 +46,11 @@ class _Sequence:
         #: The calls without an outcome, in the order of their numbers.
         self.pending: dict[int, _Call] = {}
         self._lock = _threading.RLock()
-        #: A random name for the sequence. The first call chooses it, because `_idle_since` starts at 0.
+        #: A random name for the sequence. The first call chooses it, whatever the clock says.
         self._id = ""
         self._last_number = 0
         #: A time of the wall clock, because the monotonic clock stands still in a saved process.
-        self._idle_since = 0.0
+        self._idle_since = float("-inf")
 
     def add(self, call: _Call) -> int:
         """Returns a new number for a call. The caller must `remove` that number in the end."""

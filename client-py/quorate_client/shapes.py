@@ -26,7 +26,7 @@ ABSENT: Any = object()
 _SCALAR_TYPES: dict[str, tuple[type, ...]] = {
     "null": (type(None),),
     "boolean": (bool,),
-    "string": (str,),
+    "string": (str, _datetime.date),
     "float": (int, float),
     "integer": (int,),
     "wide": (int,),
@@ -81,7 +81,7 @@ def _decode(types: _ModuleTypes, value: Any, shape: Any) -> Any:
 
 
 def _encode_payload(types: _ModuleTypes, content: Any, shape_name: str) -> Any:
-    """Returns the content of a command or query with its dates as numbers."""
+    """Returns the content of a command or query with its timestamps as numbers, and other dates as text."""
     if content is ABSENT:
         return content
     return _encode(types, content, types.shapes.get(shape_name, "any"))
@@ -91,6 +91,8 @@ def _encode(types: _ModuleTypes, value: Any, shape: Any) -> Any:
     shape = _select_shape(types, value, shape)
     if shape == "date":
         return _micros_of(value)
+    if isinstance(value, _datetime.date):
+        return value.isoformat()
     if isinstance(shape, str):
         return value
     if isinstance(value, dict):

@@ -108,8 +108,8 @@ class CallQueue implements RequestOwner {
   private deletions = 0;
   private sequenceId = "";
   private lastNumber = 0;
-  /** Time at which the queue last became empty. It starts at 0, so the first call begins a sequence. */
-  private idleSince = 0;
+  /** Time at which the queue last became empty. The first call begins a sequence, whatever the clock says. */
+  private idleSince = -Infinity;
   private openRequests = 0;
   private isFlushScheduled = false;
   /** The request to which the current flush adds calls. */

@@ -144,7 +144,8 @@ class LiveRequest {
     if (isPage) await reservePageConnection(link, url, abort.signal);
     const entries = this.queries.map(({ query }, position) => `"${position}":${query}`);
     const request = { url: `${url}/v1/live`, body: `{${entries.join(",")}}`, signal: abort.signal };
-    const response = await link.transport.post(request, { wasRefused: this.options.needsNewToken });
+    const wasRefused = this.options.needsNewToken;
+    const response = await link.transport.openStream(request, { wasRefused });
     return { url, response, abort };
   }
 

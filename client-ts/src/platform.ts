@@ -1,5 +1,7 @@
 // Small helpers for timers, random numbers and generators, which work in both Node.js and browsers.
 
+import { QuorateError } from "./errors.ts";
+
 /** The global object, with the parts that only some platforms have. */
 const platform = globalThis as unknown as {
   process?: {
@@ -48,6 +50,10 @@ function setBackgroundTimeout(callback: () => void, milliseconds: number): void 
 
 /** Returns 32 random hexadecimal digits. */
 function randomDigits(): string {
+  if (typeof crypto === "undefined") {
+    const message = "this platform lacks the global `crypto`; load a polyfill of `getRandomValues`";
+    throw new QuorateError("unsupported-platform", message, "no");
+  }
   // `randomUUID` is many times faster, but a page has it only with HTTPS.
   const uuid = (crypto as { randomUUID?(): string }).randomUUID?.();
   if (uuid !== undefined) return uuid.replace(/-/g, "");

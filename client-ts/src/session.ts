@@ -241,7 +241,7 @@ class LinkSession {
       // A browser has only a few connections to each server.
       if (isPage) await reservePageConnection(link, url, signal);
       const request = { url: `${url}/v1/stream?ack=client`, headers, signal, place: options.place };
-      const response = await link.transport.post(request);
+      const response = await link.transport.openStream(request);
       this.id = response.headers.get("quorate-session") ?? "";
       return { url, response, abort };
     };

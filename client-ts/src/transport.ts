@@ -91,6 +91,24 @@ class HttpTransport {
     );
   }
 
+  /** Like `post`, for a response that does not end. Throws if `fetch` cannot read such a response. */
+  async openStream(request: NodeRequest, { wasRefused = false } = {}) {
+    const cannotStream = () => {
+      const message =
+        "this `fetch` cannot stream a response; pass one that can as the option `fetch`";
+      return harmlessFailure("unsupported-platform", message, "call");
+    };
+    const response = await this.post(request, { wasRefused }).catch((error) => {
+      // A polyfill on top of `XMLHttpRequest` waits for the end of the response, until the client aborts
+      // the request. Its class `Response` has no `body`.
+      const isBuffering =
+        this.link.options.fetch === undefined && !("body" in globalThis.Response.prototype);
+      throw request.signal.aborted && isBuffering ? cannotStream() : error;
+    });
+    if (response.body?.getReader === undefined) throw cannotStream();
+    return response;
+  }
+
   /** Acknowledges an event of a stream at the node `url`. Throws unless the node accepts that. */
   async acknowledge(url: string, id: string, signal: AbortSignal): Promise<void> {
     const response = await this.post({

@@ -2,7 +2,7 @@
 //
 // connections.rs starts it. The servers are in this file, and answer with exactly the bytes that a check gives them.
 
-const { rejects, deepStrictEqual: same } = require("node:assert");
+const { match, rejects, deepStrictEqual: same } = require("node:assert");
 const { execFile } = require("node:child_process");
 const { once } = require("node:events");
 const { globalAgent } = require("node:https");
@@ -166,6 +166,40 @@ test("calls use the option `fetch`, or else the current global one", async (cont
 
   const withBoth = new Counter(server.url.replace("http", "https"), { fetch: own, serverName: "node" });
   await rejects(withBoth.add(1), { type: "tls", applied: "no", message: /option `fetch`/ });
+});
+
+test("a clock that starts at 0 gets a sequence", async (context) => {
+  const server = await serve(context);
+  context.mock.method(Date, "now", () => 0);
+  same(await new Counter(server.url).add(1), 1);
+  match(server.requests[0].url, /sequence=[0-9a-f]{32}&/);
+});
+
+test("a platform without `crypto` is named", async (context) => {
+  context.mock.getter(globalThis, "crypto", () => undefined);
+  const counter = new Counter((await serve(context)).url);
+  const error = { type: "unsupported-platform", applied: "no", message: /`crypto`/ };
+  await rejects(counter.add(1), error);
+  await rejects(counter.query(), error);
+});
+
+test("a `fetch` that cannot stream is named", async (context) => {
+  const endless = ({ socket }) => socket.write(`${OK}\r\n`);
+  const server = await serve(context, Array(20).fill(endless));
+  const refusesStreams = (counter) => {
+    const error = { type: "unsupported-platform", message: /cannot stream/ };
+    return Promise.all([rejects(counter.live().next(), error), rejects(counter.session().requests().next(), error)]);
+  };
+  const realFetch = fetch;
+  // The package node-fetch has a different kind of body.
+  const otherBody = async (...args) => Object.defineProperty(await realFetch(...args), "body", { value: {} });
+  await refusesStreams(new Counter(server.url, { fetch: otherBody }));
+  // The `fetch` of React Native waits for the end of the response.
+  context.mock.method(globalThis, "fetch", async (...args) => (await realFetch(...args)).text());
+  const { Response } = globalThis;
+  context.after(() => Object.assign(globalThis, { Response }));
+  globalThis.Response = class {};
+  await refusesStreams(new Counter(server.url));
 });
 
 test("with options for TLS, calls use the agent of node:https", async (context) => {
