@@ -9,7 +9,7 @@ import { type IdOf, type IdOfOption, readIdOf } from "./split/forwards.ts";
 import { mismatch } from "./types/mismatch.ts";
 import { type Fields, type ObjectOf, object } from "./types/object.ts";
 import { Kind, OTHER } from "./types/shape.ts";
-import { type AnyType, type Exact, type Infer, Type } from "./types/type.ts";
+import { type AnyType, type Callback, type Exact, type Infer, Type } from "./types/type.ts";
 
 export type Args = Fields | AnyType;
 type NoArgs = Record<never, never>;
@@ -56,7 +56,9 @@ export interface FunctionDefinition<C, A extends Args, R, U extends boolean = bo
   /** Clients send just the argument (or `null`), without a name. The module may have no other function of this kind. */
   unnamed?: boolean;
   /** Runs the call. With `usersOnly: true`, the type of `cx` says that `cx.user` is always there. */
-  handler: (cx: [U] extends [true] ? C & { readonly user: User } : C, args: Received<A>) => NoInfer<R>;
+  handler: Callback<
+    (cx: [U] extends [true] ? C & { readonly user: User } : C, args: Received<A>) => NoInfer<R>
+  >;
 }
 
 /** A command or query that takes `I` and returns `R`. */

@@ -29,5 +29,5 @@ export { type Timers, timers } from "./store/timers.ts";
 export type { TypedJobs } from "./store/typed-jobs.ts";
 export { words } from "./store/words.ts";
 export type { Json } from "./types/containers.ts";
-export { type Page, t } from "./types/t.ts";
+export { type Id, type Page, t } from "./types/t.ts";
 export type { Infer, KeyType, Type } from "./types/type.ts";

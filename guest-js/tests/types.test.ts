@@ -5,7 +5,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { command, type Infer, map, query, Refusal, t, table, timers } from "quorate";
+import { command, type Id, type Infer, map, query, Refusal, sequence, t, table, timers } from "quorate";
 import { simulate } from "quorate/test";
 import { toHex } from "../sdk/bytes.ts";
 import { BAD } from "../sdk/types/mismatch.ts";
@@ -77,13 +77,29 @@ test("a field that the store would drop ends the command", async () => {
 // The library for Rust is checked with times.json too.
 test("times have the values and errors of the shared list", async () => {
   const sim = await start();
-  for (const [text, micros] of times.times) {
+  for (const [text, micros] of [...times.times, ...times.cut]) {
     assert.equal(await sim.send("call", `{"timestamp":"${text}"}`), `[[${micros},${micros}]]`);
     assert.equal(await sim.send("call", `{"time-or-text":"${text}"}`), `"${text}"`);
   }
   for (const [text, expected] of times.errors) {
     await assert.rejects(sim.send("call", `{"timestamp":"${text}"}`), new RegExp(`expected ${expected}`));
   }
+});
+
+test("the latest time of Python and .NET is stored exactly", async () => {
+  const sim = await start();
+  const micros = "253402300799999999";
+  for (const json of [micros, '"9999-12-31T23:59:59.9999999Z"']) {
+    assert.equal(await sim.send("call", `{"timestamp":${json}}`), `[[${micros},${micros}]]`);
+  }
+});
+
+test("a timer with a long key is refused with both sizes", async () => {
+  const sim = await start();
+  // The name `alarms` takes 7 bytes, and the end of the string 2.
+  await sim.call.setAlarm("a".repeat(247));
+  const error = { code: Refusal.KEY_TOO_LONG, message: /257 bytes, at most 256/ };
+  await assert.rejects(sim.call.setAlarm("a".repeat(248)), error);
 });
 
 test("bad input is refused with the name of its field", async () => {
@@ -171,6 +187,40 @@ export function mistakes() {
   // The start value of a `reduce` does not stay a literal.
   query({ returns: t.array(t.int()), handler: () => [["a"].reduce((sum, { length }) => sum + length, 0)] });
   query({ returns: t.array(t.i64()), handler: () => [["1"].reduce((sum, text) => sum + BigInt(text), 0n)] });
+  // A `reduce` or `map` in a result knows the type that it must produce.
+  const args = { names: t.array(t.string()) };
+  query({
+    args,
+    returns: t.array(t.object({ state: State, all: t.string() })),
+    handler: (_cx, { names }) => names.map(() => ({ state: "new", all: names.reduce((a, b) => a + b, "") })),
+  });
+  // @ts-expect-error: and it is checked.
+  query({ args, returns: t.array(State), handler: (_cx, { names }) => names.map(() => "other") });
+  query({ returns: Pair, handler: () => ["new", 1] });
+  table("joined", t.string(), t.array(t.u8()))
+    .index("byText", t.tuple(State, t.string()), (bytes) => ["new", bytes.reduce((a, b) => a + b, "")])
+    .indexEach("byByte", Pair, (bytes) => bytes.map((byte) => ["new", byte]));
+  // Ids with different names do not mix.
+  const CustomerId = t.id("customer");
+  const products = table("products", sequence("product-ids", t.id("product")), t.object({ by: CustomerId }));
+  const indexed = products.index("byCustomer", CustomerId, (product) => product.by);
+  const guests = map("guests", t.id("guest", t.uuid()), t.u8());
+  command({
+    args: { customer: CustomerId, token: t.id("token", t.uuid()) },
+    handler(cx, { customer, token }) {
+      const product: Id<"product"> = products.insert(cx, { by: customer });
+      products.patch(cx, 7, { by: customer });
+      guests.get(cx, cx.uuid());
+      // @ts-expect-error: not as a key,
+      products.get(cx, customer);
+      // @ts-expect-error: a field,
+      products.insert(cx, { by: product });
+      // @ts-expect-error: a bound,
+      indexed.byCustomer.keys(cx, { eq: product });
+      // @ts-expect-error: or a string.
+      guests.get(cx, token);
+    },
+  });
   // @ts-expect-error: a handler cannot be async.
   command({ async handler() {} });
   // @ts-expect-error: nor can that of a timer.

@@ -11,7 +11,6 @@ const DAYS_BEFORE_1970: i64 = 719_468;
 // The errors of `parse_time`. Each completes the sentence "expected ...".
 const NOT_A_TIME: &str = "a time such as 2020-01-02T03:04:05Z, or microseconds since 1970";
 const NO_OFFSET: &str = "a time that ends with its offset, such as Z or +01:00";
-const TOO_EXACT: &str = "a time with at most six digits of a second";
 const TOO_EARLY: &str = "a time in 1970 or later";
 
 /// A day of the Gregorian calendar. Months and days count from 1.
@@ -89,6 +88,8 @@ pub(crate) fn weekday(days: i64) -> i64 {
 /// Returns the microseconds since 1970 for a time of RFC 3339. The error says what was expected.
 ///
 /// Also takes the spellings of SQL: a space before the hour, and offsets such as `+01` and `+0100`.
+///
+/// Digits beyond the microsecond are cut off. Rounding could move a time into the next day.
 pub(crate) fn parse_time(text: &str) -> Result<u64, &'static str> {
     let mut reader = Reader { rest: text.as_bytes() };
     let local_seconds = reader.date_and_time().ok_or(NOT_A_TIME)?;
@@ -102,6 +103,12 @@ pub(crate) fn parse_time(text: &str) -> Result<u64, &'static str> {
     }
     let seconds = local_seconds - 60 * offset_minutes;
     u64::try_from(seconds * 1_000_000 + micros).map_err(|_| TOO_EARLY)
+}
+
+/// Returns true if [`parse_time`] cuts off a digit other than 0.
+pub(crate) fn has_nanoseconds(text: &str) -> bool {
+    let (_, fraction) = text.split_once('.').unwrap_or_default();
+    fraction.bytes().take_while(u8::is_ascii_digit).skip(6).any(|digit| digit != b'0')
 }
 
 /// Consumes the parts of a time from left to right.
@@ -161,11 +168,7 @@ impl Reader<'_> {
         for _ in 1..6 {
             micros = 10 * micros + self.digit().unwrap_or(0);
         }
-        // Only zeros may follow the sixth digit.
-        while self.take(b"0").is_some() {}
-        if self.digit().is_some() {
-            return Err(TOO_EXACT);
-        }
+        while self.digit().is_some() {}
         Ok(micros)
     }
 

@@ -8,7 +8,7 @@ use std::ops::Deref;
 
 use crate::codec::Codec;
 use crate::error::{Error, Result};
-use crate::host::{Host, LOG_BYTES_MAX, Level};
+use crate::host::{Host, LOG_BYTES_MAX, Level, TIMER_KEY_BYTES_MAX, TIMER_PAYLOAD_BYTES_MAX};
 use crate::ids::{self, Bucket};
 use crate::module::Module;
 use crate::random::{OwnPartition, Random};
@@ -242,6 +242,9 @@ pub struct Context<'a, M> {
     pub(crate) key_hash: Option<u32>,
     /// Set by the default [`Module::session_adopted`], so that `session_created` decides on a new worker.
     pub(crate) checks_new_worker: bool,
+    /// The error of the first timer that was too large. [`Context::set_timer`] has no result, so [`Context::run`]
+    /// returns it.
+    refused_timer: Option<Error>,
     module: PhantomData<fn() -> M>,
 }
 
@@ -257,8 +260,15 @@ impl<'a, M: Module> Context<'a, M> {
             is_handling_refusal: false,
             key_hash: None,
             checks_new_worker: false,
+            refused_timer: None,
             module: PhantomData,
         }
+    }
+
+    /// Runs an operation, or a part that can be undone. Fails if that has set a timer that is too large.
+    pub(crate) fn run<T>(&mut self, part: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
+        let result = part(self);
+        self.refused_timer.take().map_or(result, Err)
     }
 
     pub(crate) fn host(&self) -> &'a dyn Host {
@@ -304,8 +314,8 @@ impl<'a, M: Module> Context<'a, M> {
     pub(crate) fn with_host<T>(
         &mut self,
         host: &dyn Host,
-        part: impl FnOnce(&mut Context<'_, M>) -> T,
-    ) -> T {
+        part: impl FnOnce(&mut Context<'_, M>) -> Result<T>,
+    ) -> Result<T> {
         let mut inner = Context::new(host, self.read.header.clone());
         if self.read.is_migrating {
             inner.begin_migration();
@@ -317,7 +327,7 @@ impl<'a, M: Module> Context<'a, M> {
         // Lend the generator to the part, so that it does not repeat the numbers of this operation.
         std::mem::swap(&mut inner.random, &mut self.random);
         inner.read.bypassed_indexes = self.read.bypassed_indexes.take();
-        let result = part(&mut inner);
+        let result = inner.run(part);
         self.read.bypassed_indexes = inner.read.bypassed_indexes;
         self.random = inner.random;
         result
@@ -440,7 +450,8 @@ impl<'a, M: Module> Context<'a, M> {
     /// Sets a timer: the cluster calls [`Module::timer`] when replicated time reaches `due`.
     ///
     /// A timer with the same key is replaced. A key has at most 256 bytes, and a payload at most
-    /// 64 KiB. Otherwise the operation traps.
+    /// 64 KiB. Otherwise the operation fails with [`Error::KEY_TOO_LONG`] or [`Error::VALUE_TOO_LARGE`] once your
+    /// function returns.
     ///
     /// This method is for a module that implements [`Module`] by hand. With `#[module]`, use [`Timers`](crate::Timers).
     ///
@@ -488,7 +499,18 @@ impl<'a, M: Module> Context<'a, M> {
     /// # Ok::<(), quorate_sim::Failure>(())
     /// ```
     pub fn set_timer(&mut self, key: impl AsRef<[u8]>, due: Timestamp, payload: &[u8]) {
-        self.read.host.emit(&wire::set_timer_effect(due, key.as_ref(), payload));
+        let key = key.as_ref();
+        for (what, bytes, limit, code) in [
+            ("key", key.len(), TIMER_KEY_BYTES_MAX, Error::KEY_TOO_LONG),
+            ("payload", payload.len(), TIMER_PAYLOAD_BYTES_MAX, Error::VALUE_TOO_LARGE),
+        ] {
+            if bytes > limit {
+                let text = format!("a timer's {what} of {bytes} bytes, at most {limit} are stored");
+                self.refused_timer.get_or_insert(Error::reserved(code, text));
+                return;
+            }
+        }
+        self.read.host.emit(&wire::set_timer_effect(due, key, payload));
     }
 
     /// Cancels the timer with this key, if it is set.

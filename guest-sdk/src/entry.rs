@@ -103,7 +103,7 @@ fn user_operation<M: UserModule>(
                 return Err(Error::forbidden());
             }
             let command = decode::<M, M::Command>("command", payload)?;
-            let response = M::user_command(&mut Context::new(host, header), &user, command);
+            let response = Context::new(host, header).run(|cx| M::user_command(cx, &user, command));
             encode::<M, M::Response>(&response.map_err(for_client::<M>)?)
         }
         (Export::UserQuery, Call::Query { payload }) => {
@@ -136,7 +136,16 @@ fn operation<M: Module>(
         return query::<M>(cx, payload).map(Returned::Response);
     }
     let session = header.session;
-    let cx = &mut Context::<M>::new(host, header);
+    Context::<M>::new(host, header).run(|cx| change(cx, export, call, session))
+}
+
+/// Handles each call that is not a query.
+fn change<M: Module>(
+    cx: &mut Context<'_, M>,
+    export: Export,
+    call: Call<'_>,
+    session: Option<SessionId>,
+) -> Result<Returned> {
     match (export, call) {
         (Export::Apply, call) => apply(cx, call, session),
         (Export::Init, Call::Init { argument }) => {

@@ -9,6 +9,10 @@ use crate::session::SessionId;
 pub(crate) const KEY_BYTES_MAX: usize = 1024;
 /// Maximum length of a value, in bytes.
 pub(crate) const VALUE_BYTES_MAX: usize = 1 << 20;
+/// Maximum length of a timer's key, in bytes.
+pub(crate) const TIMER_KEY_BYTES_MAX: usize = 256;
+/// Maximum length of a timer's payload, in bytes.
+pub(crate) const TIMER_PAYLOAD_BYTES_MAX: usize = 64 << 10;
 /// Maximum number of keys that one scan or range deletion visits.
 pub(crate) const SCAN_KEYS_MAX: u32 = 10_000;
 /// Maximum length of a log line, in bytes. The rest is cut off.

@@ -5,7 +5,7 @@ does the opposite.
 """
 
 import sys
-from datetime import UTC, datetime, timedelta, timezone
+from datetime import UTC, date, datetime, timedelta, timezone
 from typing import Any
 
 from client import QuorateError, Shop
@@ -22,6 +22,14 @@ assert next(shop.live.time(millis=1500.25)) == time
 # Timestamps are also found inside a union and an array.
 event: Any = {"name": "a", "times": [datetime.now(UTC), None]}
 assert shop.echo(event) == event
+
+# The last time of Python comes back as it is.
+event = {"name": "a", "times": [datetime.max.replace(tzinfo=UTC)]}
+assert shop.echo(event) == event
+
+# A day is text, but a call also takes a `date`.
+days: Any = [{"day": date(1957, 3, 9)}, None]
+assert shop.query.days(days=days) == [{"day": "1957-03-09"}, None]
 
 
 def failure(query: Any, **args: object) -> str:

@@ -11,6 +11,7 @@ const Event = t.union(
   t.object({ name: t.string() }),
   t.object({ name: t.string(), times: t.array(t.timestamp().nullable()) }),
 );
+const Days = t.array(t.object({ day: t.date() }).nullable());
 /** Opens a function to all users. */
 const allow = () => true;
 
@@ -50,6 +51,7 @@ export default defineModule({
       allow,
       handler: (_, { millis }) => millis,
     }),
+    days: query({ args: { days: Days }, returns: Days, handler: (_, { days }) => days }),
     millis: query({
       args: { time: t.timestamp() },
       returns: t.number(),

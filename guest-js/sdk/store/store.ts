@@ -8,6 +8,7 @@ import { type Bytes, host } from "../runtime.ts";
 
 export const KEY_BYTES_MAX = 1024;
 export const VALUE_BYTES_MAX = 1 << 20;
+const TIMER_KEY_BYTES_MAX = 256;
 /** Maximum number of keys that one scan or range deletion visits. */
 export const SCAN_KEYS_MAX = 10_000;
 
@@ -51,6 +52,10 @@ export function removeRange(start: Bytes, end: Bytes, limit: number): number {
 
 /** `due` is in microseconds since 1970. */
 export function setTimer(key: Bytes, due: number | bigint, payload: Bytes = ""): void {
+  if (key.length > TIMER_KEY_BYTES_MAX) {
+    const message = `a timer's key of ${key.length} bytes, at most ${TIMER_KEY_BYTES_MAX} are stored`;
+    throw new Refusal(Refusal.KEY_TOO_LONG, message);
+  }
   emit(SET_TIMER + host.toLittleEndian(due, 8) + host.toLittleEndian(key.length, 4) + key + payload);
 }
 

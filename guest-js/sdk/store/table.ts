@@ -17,7 +17,7 @@ import { type Bytes, host, shortcut } from "../runtime.ts";
 import { declareOwnedKeys, type RowOwnerOptions } from "../split/declarations.ts";
 import { kebabCase, type RequiredFields } from "../types/object.ts";
 import { uuid } from "../types/scalars.ts";
-import type { AnyType, Exact, KeyType } from "../types/type.ts";
+import type { AnyType, Callback, Exact, KeyType } from "../types/type.ts";
 import { declareCollection } from "./collection.ts";
 import { declareEditable, type EditOptions } from "./editable.ts";
 import { type TotalsMethods, type TotalsOption, totalsMethods } from "./index-totals.ts";
@@ -123,13 +123,13 @@ export class Table<K, V> extends StoredMap<K, V> {
   index<F extends Exact>(
     property: string,
     type: KeyType<F>,
-    field: (row: V) => NoInfer<F> | null | undefined,
+    field: Callback<(row: V) => NoInfer<F> | null | undefined>,
     options: WithTotals<TotalsOption<V>> & { staged: true },
   ): this;
   index<Name extends string, F extends Exact, const T extends AnyTotals<V> = AnyTotals<V>>(
     property: Name,
     type: KeyType<F>,
-    field: (row: V) => NoInfer<F> | null | undefined,
+    field: Callback<(row: V) => NoInfer<F> | null | undefined>,
     options?: WithTotals<T>,
   ): this & { readonly [_ in Name]: Index<F, K, V> & TotalsMethods<F, T> };
   index(property: string, type: KeyType<unknown>, field: (row: V) => unknown, options = {}): this {
@@ -143,7 +143,7 @@ export class Table<K, V> extends StoredMap<K, V> {
   indexEach<F extends Exact>(
     property: string,
     type: KeyType<F>,
-    fields: (row: V) => readonly NoInfer<F>[] | null | undefined,
+    fields: Callback<(row: V) => readonly NoInfer<F>[] | null | undefined>,
     options: WithTotals<TotalsOption<V>> & { staged: true },
   ): this;
   indexEach<Name extends string, F extends TextField, const T extends AnyTotals<V> = AnyTotals<V>>(
@@ -155,7 +155,7 @@ export class Table<K, V> extends StoredMap<K, V> {
   indexEach<Name extends string, F extends Exact, const T extends AnyTotals<V> = AnyTotals<V>>(
     property: Name,
     type: KeyType<F>,
-    fields: (row: V) => readonly NoInfer<F>[] | null | undefined,
+    fields: Callback<(row: V) => readonly NoInfer<F>[] | null | undefined>,
     options?: WithTotals<T>,
   ): this & { readonly [_ in Name]: Index<F, K, V> & TotalsMethods<F, T> };
   indexEach(property: string, type: KeyType<unknown>, fields: (row: V) => unknown, options = {}): this {

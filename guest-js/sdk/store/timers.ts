@@ -29,7 +29,7 @@ function micros(millis: number, what: string): number | bigint {
 
 /**
  * One kind of timers, with a timer for each key. The name and an encoded key have at most 255 bytes together.
- * Otherwise the operation traps.
+ * Otherwise `set` and `repeat` throw `Refusal.KEY_TOO_LONG`.
  */
 export class Timers<K> {
   readonly name: string;

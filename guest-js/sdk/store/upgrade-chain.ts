@@ -4,7 +4,7 @@
 // one follows. So if its result does not fit the table, it returns a type that can only continue the declaration.
 
 import type { RequiredFields } from "../types/object.ts";
-import type { AnyType, Exact, KeyType } from "../types/type.ts";
+import type { AnyType, Callback, Exact, KeyType } from "../types/type.ts";
 import type { TotalsMethods, TotalsOption } from "./index-totals.ts";
 import type { Searchable, SearchMethods, TextField } from "./search.ts";
 import type { IndexOptions, UpgradeOptions } from "./table.ts";
@@ -87,7 +87,7 @@ type AddIndex<Result, Rows, K, V, Count extends "one" | "each"> = <
 >(
   property: Name,
   type: KeyType<F>,
-  field: (row: V) => { one: NoInfer<F>; each: readonly NoInfer<F>[] }[Count] | null | undefined,
+  field: Callback<(row: V) => { one: NoInfer<F>; each: readonly NoInfer<F>[] }[Count] | null | undefined>,
   options?: IndexOptions & { totals?: T },
 ) => UpgradeReturnsWrongRow<
   Result,

@@ -36,12 +36,13 @@ function daysOf(text: unknown): number | undefined {
 /**
  * Returns the microseconds since 1970 for a time of RFC 3339. Also takes the spellings of SQL: a space before the
  * hour, and offsets such as `+01` and `+0100`.
+ *
+ * Digits beyond the microsecond are cut off. Rounding could move a time into the next day.
  */
 export function parseTime(text: string): bigint | Bad {
   const [, day, hour, minute, second, fraction = "", rest = ""] = TIME.exec(text) ?? [];
   const days = daysOf(day);
   if (days === undefined) return mismatch(A_TIME, text);
-  if (/[1-9]/.test(fraction.slice(6))) return mismatch("a time with at most six digits of a second", text);
   if (rest === "") return mismatch("a time that ends with its offset, such as Z or +01:00", text);
   const offset = OFFSET.exec(rest);
   if (!offset) return mismatch(A_TIME, text);

@@ -136,11 +136,19 @@ export const float = new Type<number>({
   shape: [Kind.float],
 });
 
+/**
+ * The end of the year 9999, which is the latest time in Python and .NET, and often stands for "never". No `number`
+ * is closer to it within that year than `LATEST_MILLIS`, so the two convert to each other.
+ */
+const LATEST_MICROS = 253_402_300_799_999_999n;
+const LATEST_MILLIS = 253_402_300_800_000 - 1 / 32;
+
 /** Converts a time or duration from milliseconds to microseconds. Returns a bigint only beyond 2^53. */
 export function toMicros(millis: unknown): number | bigint | Bad {
   if (typeof millis !== "number" || !(millis >= 0 && millis <= MAX_SAFE_INTEGER)) {
     return mismatch("a number of milliseconds that is not negative", millis);
   }
+  if (millis === LATEST_MILLIS) return LATEST_MICROS;
   const whole = Math.floor(millis);
   const rest = Math.round((millis - whole) * 1000);
   const micros = whole * 1000 + rest;
@@ -155,6 +163,7 @@ function fromMicros(json: unknown): number | Bad {
   // Adding 0 turns -0 into 0.
   if (typeof json === "number" && json >= 0 && json < EXACT_MICROS_MAX && isSafeInteger(json))
     return json / 1000 + 0;
+  if (json === LATEST_MICROS) return LATEST_MILLIS;
   if (typeof json === "bigint" || isSafeInteger(json)) {
     const micros = BigInt(json as number | bigint);
     const millis = Number(micros / 1000n) + Number(micros % 1000n) / 1000;

@@ -16,6 +16,20 @@ export interface Page<T> {
   next: string | null;
 }
 
+declare const idName: unique symbol;
+
+/** The type of `t.id(name)`. A plain `T` fits it, but an id with a different name does not. */
+export type Id<Name extends string, T = number> = T & { readonly [idName]?: Name };
+
+function id<Name extends string>(name: Name): KeyType<Id<Name>>;
+function id<Name extends string, T extends number | bigint | string>(
+  name: Name,
+  type: KeyType<T>,
+): KeyType<Id<Name, T>>;
+function id(_name: string, type: KeyType<unknown> = integer(64, false)): KeyType<unknown> {
+  return type;
+}
+
 export const t = {
   string: (): KeyType<string> => string,
   boolean: (): KeyType<boolean> => boolean,
@@ -37,6 +51,11 @@ export const t = {
   u32: (limits?: Limits): KeyType<number> => integer(32, false, limits),
   /** A finite floating-point number. */
   number: (): Type<number> => float,
+  /**
+   * The id of one kind of things: `t.id("customer")`. It is a `t.uint()`, or the given type, which tsc tells from the
+   * ids with other names. The name is not stored, and clients do not see it.
+   */
+  id,
 
   /** Milliseconds since 1970, like `cx.time`. In JSON, it is microseconds, or text of RFC 3339. */
   timestamp: (): KeyType<number> => timestamp,

@@ -39,6 +39,13 @@ export type Exact =
   // biome-ignore lint/suspicious/noConfusingVoidType: a handler may have no result.
   | void;
 
+/**
+ * The type of a callback whose result must fit a type parameter. The second half makes TypeScript fill in that
+ * parameter before it reads the callback, so a `map` or `reduce` in the result knows the type that it must produce.
+ * The first half keeps `Exact` in force for a callback without parameters, which TypeScript reads earlier.
+ */
+export type Callback<F> = F & NoInfer<F>;
+
 export type AnyType<T = unknown> = Type<T, Presence>;
 
 /** A type that can be the key of a collection, or the field of an index. */

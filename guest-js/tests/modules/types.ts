@@ -1,7 +1,7 @@
 // The module of ../types.test.ts, with a command for each type. The command stores its argument, as a key if the type
 // can be one, and returns what it reads back.
 
-import { command, defineModule, item, type KeyType, map, query, t } from "quorate";
+import { command, defineModule, item, type KeyType, map, query, t, timers } from "quorate";
 import { OTHER } from "../../sdk/types/shape.ts";
 import { Type } from "../../sdk/types/type.ts";
 
@@ -112,10 +112,13 @@ function slowly({ args }: { args: unknown }, name: string) {
 
 const slow = Object.entries(commands).map(([name, usual]) => [`slow-${name}`, slowly(usual, `slow-${name}`)]);
 
+const alarms = timers("alarms", t.string(), () => {});
+
 export default defineModule({
   commands: {
     ...(Object.fromEntries(slow) as object),
     ...commands,
+    setAlarm: command({ args: t.string(), handler: (cx, key) => alarms.set(cx, key, cx.time + 1000) }),
     // Bypasses the type checker, so that a test can store fields that `visit` does not have.
     storeAsItIs: command({ args: t.json(), handler: (cx, json) => visit.set(cx, json as never) }),
   },

@@ -12,7 +12,7 @@ use std::fmt;
 use serde::de::{Error, Unexpected, Visitor};
 use serde::{Deserialize, Deserializer};
 
-use crate::calendar::parse_time;
+use crate::calendar::{has_nanoseconds, parse_time};
 use crate::store::stored_type::meaning;
 
 thread_local! {
@@ -68,11 +68,16 @@ impl Visitor<'_> for TimeVisitor {
     }
 
     fn visit_str<E: Error>(self, text: &str) -> Result<u64, E> {
-        // JSON quotes a number that is the key of a map.
-        if let Ok(micros) = text.parse::<u64>()
-            && self.deserializer_name.contains("MapKey")
-        {
-            return Ok(micros);
+        if self.deserializer_name.contains("MapKey") {
+            // JSON quotes a number that is the key of a map.
+            if let Ok(micros) = text.parse::<u64>() {
+                return Ok(micros);
+            }
+            // Two keys within one microsecond would become one, and a value would be lost.
+            if has_nanoseconds(text) {
+                let expected = "a key with at most six digits of a second";
+                return Err(E::invalid_value(Unexpected::Str(text), &expected));
+            }
         }
         // In an untagged enum, the string may be meant for a different variant. So refuse it, even if it is a time.
         if self.deserializer_name.contains("ContentRef") {

@@ -121,7 +121,8 @@ impl<K> Timers<K> {
 impl<K: Key> Timers<K> {
     /// Sets a timer for the time `due`. Replaces the timer with the same key.
     ///
-    /// The operation traps if the name and the encoded key have more than 255 bytes together.
+    /// If the name and the encoded key have more than 255 bytes together, the operation fails with
+    /// [`Error::KEY_TOO_LONG`] once your function returns.
     pub fn set<M: Module>(&self, cx: &mut Context<'_, M>, key: &K, due: Timestamp) {
         self.assert_handled(cx);
         self.replace(cx, key, due, b"");

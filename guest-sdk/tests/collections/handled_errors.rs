@@ -190,3 +190,32 @@ fn leftover_of_a_released_sdk_does_not_free_the_lock_of_another_session() {
     sim.expire(ann);
     assert_eq!(sim.by(cid).take(), Ok(false));
 }
+
+const ALARMS: Timers<String> = Timers::new("alarms");
+
+struct Clock;
+
+#[module(collections(SET))]
+impl Clock {
+    #[command]
+    fn set_alarm(cx: &mut Context<Self>, key: String) -> Result<()> {
+        ALARMS.set(cx, &key, cx.time());
+        SET.insert(cx, &key).map(drop)
+    }
+
+    #[timer(ALARMS)]
+    fn ring(_: &mut Context<Self>, _key: String) -> Result<()> {
+        Ok(())
+    }
+}
+
+#[test]
+fn timer_with_a_long_key_fails_its_command_with_both_sizes() {
+    let mut sim = Sim::native::<Clock>();
+    // The name takes 7 bytes, and the end of the string 2.
+    let failure = sim.set_alarm(long(248)).unwrap_err();
+    assert_eq!(failure.code(), Some(Error::KEY_TOO_LONG));
+    assert!(failure.to_string().contains("257 bytes, at most 256"), "{failure}");
+    assert!(sim.state().is_empty());
+    sim.set_alarm(long(247)).unwrap();
+}

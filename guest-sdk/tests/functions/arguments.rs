@@ -151,6 +151,8 @@ fn times_have_the_values_and_errors_of_the_shared_list() {
     #[derive(Deserialize)]
     struct Cases {
         times: Vec<(String, u64)>,
+        /// Times with digits beyond the microsecond.
+        cut: Vec<(String, u64)>,
         errors: Vec<(String, String)>,
     }
     let list = include_str!("../../../guest-js/tests/times.json");
@@ -160,6 +162,12 @@ fn times_have_the_values_and_errors_of_the_shared_list() {
         let read = over_http::<Older>(&format!(r#"{{"times":{{"{text}":7,"9":"{text}"}}}}"#));
         let expected = BTreeMap::from([(micros, 7), (9, micros)]);
         assert_eq!(read, serde_json::to_string(&expected).unwrap());
+    }
+    for (text, micros) in cases.cut {
+        let as_value = over_http::<Strict>(&format!(r#"{{"times":{{"9":"{text}"}}}}"#));
+        assert_eq!(as_value, format!(r#"{{"9":{micros}}}"#));
+        let as_key = over_http::<Strict>(&format!(r#"{{"times":{{"{text}":7}}}}"#));
+        assert!(as_key.contains("a key with at most six digits"), "{as_key}");
     }
     for (text, expected) in cases.errors {
         let refusal = over_http::<Strict>(&format!(r#"{{"times":{{"9":"{text}"}}}}"#));
