@@ -19,6 +19,7 @@ import {
   NODE_VERSION_MIN,
   projectRequire,
   readPackage,
+  refusePlugAndPlay,
   SEE_ABOVE,
 } from "./project.mjs";
 import { buildTests, TEST_NAME, TEST_OUTPUT } from "./tests.mjs";
@@ -129,6 +130,8 @@ async function build() {
   if (files.status === "rejected" && isSetupError(files.reason)) throw files.reason;
   // Type errors come before other failures, because they often explain an exception in top-level code.
   if (types.value !== undefined) {
+    // Inside `yarn run`, tsc starts, but finds no types.
+    if (process.versions.pnp && types.value.includes("TS2688")) refusePlugAndPlay();
     process.stderr.write(types.value);
     throw new BuildError("build-failed", `tsc has found errors in ${project.name}`, SEE_ABOVE);
   }

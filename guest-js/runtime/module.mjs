@@ -39,10 +39,10 @@ const FOR_BROWSERS = {
  * @param {string} main The file whose default export is the module.
  * @param {import("./project.mjs").Project} project
  */
-export async function buildModule(main, { name, version, strict, strictKeys }) {
+export async function buildModule(main, { name, version, strict, strictKeys, strictTimes }) {
   const entry = `import { start } from "quorate/start";
     import module from ${JSON.stringify(`./${main}`)};
-    start(module, ${JSON.stringify({ name, version, strict, strictKeys })});`;
+    start(module, ${JSON.stringify({ name, version, strict, strictKeys, strictTimes })});`;
 
   const marked = await bundleMarked(entry);
   // `REDIRECTS` replaces members of `Intl` and `crypto`, so that using one fails with advice.

@@ -43,6 +43,7 @@ export class EncodingError extends BuildError {}
  * @property {boolean} [strict] Whether the module refuses unknown fields.
  * @property {boolean} [strictKeys] Whether an id that a call generates stays with the call's partition key. It also
  *   makes a deployment refuse a module that would change its meaning on several partitions.
+ * @property {boolean} [strictTimes] Whether the HTTP API refuses a timestamp that seems to have the wrong unit.
  */
 
 /** @type {(problem: string, hint: string) => BuildError} */
@@ -67,7 +68,7 @@ export function readPackage() {
   const { version, main = DEFAULT_MAIN, quorate: settings } = json ?? {};
   const withoutScope = typeof json?.name === "string" ? json.name.replace(/^@[^/]+\//, "") : undefined;
   const { name = withoutScope, clients = [], tests = ["."], ...optional } = settings ?? {};
-  const { separateRuntime, worker, strict, strictKeys, ...unknown } = optional;
+  const { separateRuntime, worker, strict, strictKeys, strictTimes, ...unknown } = optional;
   if (typeof name !== "string" || !/^[a-z0-9-]{1,64}$/.test(name)) {
     const hint = `the module has the name of the package without its scope, or that in "quorate": { "name": "shop" }`;
     throw invalid('"name" must have 1 to 64 of a-z, 0-9 and -', hint);
@@ -80,13 +81,25 @@ export function readPackage() {
     typeof (worker ?? "") === "string" &&
     typeof (strict ?? true) === "boolean" &&
     typeof (strictKeys ?? true) === "boolean" &&
+    typeof (strictTimes ?? true) === "boolean" &&
     Object.keys(unknown).length === 0;
   if (!areValid) {
     const hint =
-      'it may be { "name": "shop", "strict": true, "strictKeys": true, "clients": ["web/client.ts"], "separateRuntime": true, "worker": "worker/main.ts", "tests": ["tests"] }';
+      'it may be { "name": "shop", "strict": true, "strictKeys": true, "strictTimes": true, "clients": ["web/client.ts"], "separateRuntime": true, "worker": "worker/main.ts", "tests": ["tests"] }';
     throw invalid('"quorate" is invalid', hint);
   }
-  return { name, version, main: String(main), clients, separateRuntime, tests, worker, strict, strictKeys };
+  const checks = { strict, strictKeys, strictTimes };
+  return { name, version, main: String(main), clients, separateRuntime, tests, worker, ...checks };
+}
+
+/** Throws if Yarn has installed the packages without node_modules, where tsc looks for their types. */
+export function refusePlugAndPlay(directory = resolve()) {
+  if (existsSync(resolve(directory, ".pnp.cjs"))) {
+    const hint = "run `yarn config set nodeLinker node-modules`, and then `yarn install`";
+    throw new BuildError("toolchain-missing", "tsc cannot read the packages of Yarn's Plug'n'Play", hint);
+  }
+  // In a workspace, the file is in the root.
+  if (dirname(directory) !== directory) refusePlugAndPlay(dirname(directory));
 }
 
 /** Returns the directory of an installed package. @param {string} name */
@@ -94,6 +107,7 @@ export function installed(name) {
   try {
     return dirname(projectRequire.resolve(`${name}/package.json`));
   } catch {
+    refusePlugAndPlay();
     const hint = `run \`npm install\`; package.json must list ${name} in "devDependencies"`;
     throw new BuildError("toolchain-missing", `the package ${name} is not installed`, hint);
   }

@@ -22,7 +22,7 @@ const NULL = { type: "null" };
  * Clients send commands, queries and the results of jobs. They receive *responses* to commands, *answers* to queries,
  * errors, jobs, and the *requests* that the module sends to sessions.
  */
-export function schemaOf(commands: Calls, queries: Calls, handlers: Handlers): object {
+export function schemaOf(commands: Calls, queries: Calls, handlers: Handlers, strictTimes?: boolean): object {
   const sent = new Definitions("sent");
   const received = new Definitions("received");
   const command = callsSchema(commands, sent);
@@ -55,6 +55,7 @@ export function schemaOf(commands: Calls, queries: Calls, handlers: Handlers): o
       command: asNamedType(command, "Command", "A command."),
       query: asNamedType(query, "Query", "A query."),
       "job-results": jobResults,
+      "strict-times": strictTimes,
       messages,
       // `strict-keys` promises that a new id belongs to the partition of the command that creates it. `unconfirmed`
       // lists the parts whose meaning changes with several partitions, such as a unique index.

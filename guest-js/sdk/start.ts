@@ -29,10 +29,12 @@ interface Settings {
    * of that call.
    */
   strictKeys?: boolean;
+  /** Makes the HTTP API refuse a timestamp that looks like seconds or milliseconds. */
+  strictTimes?: boolean;
 }
 
 /** Checks the declarations, sets the library's global settings, and registers the module. */
-export function start(module: Module, { name, version, strict, strictKeys }: Settings): void {
+export function start(module: Module, { name, version, strict, strictKeys, strictTimes }: Settings): void {
   if (!Array.isArray(module?.errors)) throw new TypeError("the default export must be defineModule({ ... })");
   checkDeclarations();
   const commands = new Calls("command", module.commands);
@@ -67,7 +69,7 @@ export function start(module: Module, { name, version, strict, strictKeys }: Set
       sdk: VERSION,
       strict,
     },
-    schema: schemaOf(commands, queries, handlers),
+    schema: schemaOf(commands, queries, handlers, strictTimes),
     exports: exportsOf(module, versions, commands, queries),
     fingerprints: requestFingerprints(),
   });

@@ -24,12 +24,13 @@
 //!   nodes.
 //!
 //! The features `json-view` (tools can show payloads as JSON), `postcard` (the codec) and `uuid`
-//! are on by default. `bytes`, `chrono` and `decimal` add these types. New projects have two more features:
+//! are on by default. `bytes`, `chrono` and `decimal` add these types. New projects have three more features:
 //!
 //! - `strict` refuses an argument with an unknown field at any depth. It also lets an `Option<Option<T>>` tell a field
 //!   that is `null` from a missing one.
 //! - `strict-keys` prepares a module for *partitions*, several clusters that each have a part of the data. A new id
 //!   then stays in the partition of the call that has created it, even after a split.
+//! - `strict-times` makes the HTTP API refuse a timestamp that looks like seconds or milliseconds.
 //!
 //! This counter is a complete module. The test at its end runs it in the simulator `quorate-sim`,
 //! which needs neither a cluster nor a WebAssembly compiler.

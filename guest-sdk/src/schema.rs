@@ -48,6 +48,9 @@ pub(crate) fn of<M: Module>() -> Value {
         add_partition_fields::<M>(&mut schema.sent);
     }
     add_split_fields::<M>(&mut schema.sent);
+    if cfg!(feature = "strict-times") {
+        schema.sent["strict-times"] = true.into();
+    }
     for (name, job) in jobs {
         schema.received["jobs"][name] = job.received;
         schema.sent["job-results"][name] = job.sent;

@@ -21,6 +21,8 @@ use quorate_runtime::drive::Driver;
 use quorate_storage::state::{AppliedView, StateStore};
 use tokio::sync::watch;
 
+use crate::schema::SchemaCache;
+
 /// A follower that has heard nothing from a leader for longer than this may have missed the activation of a module.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 
@@ -36,6 +38,7 @@ pub struct Cluster {
     /// Runs queries on this node, without the leader: stale ones, and those of visitors.
     pub queries: Queries,
     pub live_queries: LiveQueries,
+    pub schemas: SchemaCache,
     pub state: StateStore,
     pub apply_status: Arc<ApplyStatus>,
     /// Has an explanation while this node has been without a majority for longer than an election takes.

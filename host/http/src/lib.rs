@@ -53,3 +53,4 @@ pub use api::{Api, ApiOptions, CLIENTS_UNKNOWN, Clients};
 pub use cluster::{Cluster, ClusterKey};
 pub use limits::ApiLimits;
 pub use listener::{SimulatedApi, serve};
+pub use schema::SchemaCache;

@@ -4,6 +4,7 @@
 //! the name into the path instead, as in `/v1/call/add` with the body `5`.
 
 mod refusals;
+mod time_units;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -213,6 +214,7 @@ impl Cluster {
             let detail = format!("{bytes} bytes, at most {COMMAND_BYTES_MAX} are allowed");
             return Err(RequestError::Refused(Problem::too_large(detail)));
         }
+        self.check_time_units(&view, module, request).await?;
         Ok(Encoded { module, payload })
     }
 

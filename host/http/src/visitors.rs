@@ -14,7 +14,7 @@ use quorate_core::module::ModuleHash;
 use quorate_core::state::StateView;
 use quorate_gateway::module_queries::Asker;
 use quorate_protocol::v2::Consistency;
-use quorate_schema::{Schema, function_name};
+use quorate_schema::function_name;
 use quorate_storage::state::AppliedView;
 use tokio::sync::{Mutex, MutexGuard, OwnedSemaphorePermit, Semaphore};
 
@@ -39,15 +39,6 @@ const QUERIES_PER_STREAM: usize = 4;
 const TOO_MANY_LIVE_QUERIES: &str =
     "visitors have too many live queries; see `http.visitor-streams-max`";
 
-/// The schema of the module that was active at the last query of a visitor.
-#[derive(Debug, Default)]
-pub(crate) struct SchemaCache {
-    /// `None` before the first query.
-    module: Option<ModuleHash>,
-    /// `None` if the module has no schema.
-    schema: Option<Schema>,
-}
-
 /// The budget that all visitors of a node share.
 #[derive(Debug)]
 pub(crate) struct Visitors {
@@ -57,7 +48,8 @@ pub(crate) struct Visitors {
     threads: QueryThreads,
     /// Has one permit, so that the answers for visitors take at most one of the node's threads for conversions to JSON.
     pub(crate) conversions: Semaphore,
-    schema: Mutex<SchemaCache>,
+    /// Held while the module converts the JSON of a visitor to a payload.
+    encoding: Mutex<()>,
 }
 
 /// Refuses a visitor. The problem is always the same, so it does not reveal whether a closed query or route exists.
@@ -76,7 +68,7 @@ impl Visitors {
             live_queries: semaphore(limits.visitor_streams * QUERIES_PER_STREAM),
             threads: QueryThreads::new(THREAD_POOL),
             conversions: Semaphore::new(1),
-            schema: Mutex::new(SchemaCache::default()),
+            encoding: Mutex::new(()),
         }
     }
 
@@ -100,29 +92,23 @@ impl Visitors {
     /// Fails unless the schema of the module in `view` marks the query in `json` as public. So the module never sees
     /// any other query of a visitor, which a module that was written only for users could take for a user's query.
     ///
-    /// Returns the lock of the schema cache. Hold it while the module converts `json` to a payload, so that only one
+    /// Returns a lock. Hold it while the module converts `json` to a payload, so that only one
     /// such conversion runs at a time for all visitors.
     pub(crate) async fn admit(
         &self,
         cluster: &Cluster,
         view: &Arc<AppliedView>,
         json: &str,
-    ) -> Result<MutexGuard<'_, SchemaCache>, RequestError> {
+    ) -> Result<MutexGuard<'_, ()>, RequestError> {
         let module = active_module(cluster, view)?;
-        let mut cache = self.schema.lock().await;
-        if cache.module != Some(module) {
-            let view = Arc::clone(view);
-            let read_schema = move || Schema::stored(&*view, Some(module));
-            let schema = cluster.driver.blocking(read_schema).await.map_err(not_now)?;
-            *cache = SchemaCache { module: Some(module), schema };
-        }
+        let lock = self.encoding.lock().await;
+        let schema = cluster.schema_of(view, module).await?;
         let name = function_name(json);
-        let is_public =
-            cache.schema.as_ref().is_some_and(|schema| schema.is_public(name.as_deref()));
+        let is_public = schema.is_some_and(|schema| schema.is_public(name.as_deref()));
         if !is_public {
             return Err(RequestError::Refused(closed()));
         }
-        Ok(cache)
+        Ok(lock)
     }
 
     /// Runs a query on this node, and returns the answer in the same form as one from the leader. Unless the query

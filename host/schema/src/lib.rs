@@ -30,6 +30,7 @@
 //! | `reroutes` | `true` if it sends messages, and can redirect waiting ones after their receiver was split |
 //! | `id-collections` | the collections whose keys are ids, as `integer`, `string` or `uuid`: `{"orders":"uuid"}` |
 //! | `strict-keys` | `true` if new ids stay in their command's partition, and partitions need an empty `unconfirmed` |
+//! | `strict-times` | `true` if the HTTP API refuses a timestamp that seems to have the wrong unit |
 //! | `unconfirmed` | the parts whose meaning changes with several partitions: `["index by-email"]` |
 //!
 //! A *partition* is one of several clusters that share a service's data. The index `by-email`, for example, is then

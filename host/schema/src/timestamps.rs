@@ -26,6 +26,11 @@ impl Definition {
 }
 
 impl Schema {
+    /// Returns true if the module wants the HTTP API to refuse a timestamp that seems to have the wrong unit.
+    pub fn has_strict_times(&self) -> bool {
+        self.document["strict-times"] == true
+    }
+
     /// Returns true if `ty` names the timestamp of a library, or a direct alias of it.
     pub fn is_timestamp(&self, ty: &Type) -> bool {
         // The *outline* is the type without the parts that `#[serde(flatten)]` has added.

@@ -9,7 +9,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use super::guest_js;
-use super::project::{Project, succeeded};
+use super::project::{Project, run, succeeded};
 use crate::interop::environment::Environment;
 
 /// By default, a module may have 8 MiB, and zod alone adds 4.4 MB. The test spreads the packages over two modules:
@@ -158,6 +158,33 @@ fn test_in_workspace(manager: &Path, shared_version: &str) {
 #[ignore = "soak"]
 fn project_works_in_a_workspace_of_npm() {
     test_in_workspace(Path::new("npm"), "*");
+}
+
+#[test]
+#[ignore = "soak"]
+fn plug_and_play_of_yarn_is_named_with_a_remedy_that_works() {
+    let check = "require.resolve('@yarnpkg/cli-dist/package.json')";
+    let tools = Environment::node_with("node-yarn-4", check, "@yarnpkg/cli-dist@4");
+    let project = Project::without_packages("counter");
+    let registry = succeeded(project.command("npm").args(["config", "get", "registry"]));
+    let yarn = |arguments: &[&str]| {
+        let mut yarn = project.command(tools.file("node_modules/.bin/yarn"));
+        yarn.env("YARN_NPM_REGISTRY_SERVER", registry.lines().next().unwrap());
+        yarn.env("YARN_GLOBAL_FOLDER", tools.file("cache")).env("YARN_ENABLE_TELEMETRY", "0");
+        yarn.env("YARN_ENABLE_IMMUTABLE_INSTALLS", "0").args(arguments);
+        yarn
+    };
+    succeeded(&mut yarn(&["install"]));
+    let build = || project.quorate(&["module", "build"]);
+    let mut inside_yarn = yarn(&["exec"]);
+    inside_yarn.arg(build().get_program()).args(build().get_args());
+    for mut command in [build(), inside_yarn] {
+        let (code, text) = run(&mut command);
+        assert!(code == Some(1) && text.contains("set nodeLinker node-modules"), "{text}");
+    }
+    succeeded(&mut yarn(&["config", "set", "nodeLinker", "node-modules"]));
+    succeeded(&mut yarn(&["install"]));
+    project.build();
 }
 
 #[test]
