@@ -13,6 +13,7 @@ mod relay;
 mod row_upgrades;
 mod tools;
 mod values;
+mod webhooks;
 mod workers;
 
 use std::path::{Path, PathBuf};
