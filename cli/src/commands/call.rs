@@ -74,6 +74,9 @@ struct RowArgs {
     /// With rows: what happens to an empty row, if the command would take it
     #[arg(long, value_name = "ACTION", value_parser = either([("skip", EmptyRows::Skip), ("import", EmptyRows::Import)]))]
     empty_rows: Option<EmptyRows>,
+    /// With rows: cut off the digits of a timestamp beyond the microsecond
+    #[arg(long)]
+    cut_nanoseconds: bool,
 }
 
 fn parse_column(text: &str) -> Result<ColumnChoice, &'static str> {
@@ -144,7 +147,7 @@ async fn import_lines(
         [] => CommandFile::open(path)?,
         [command] => {
             let schema = partitions.schema(Instant::now() + options.timeout).await?;
-            let RowArgs { ref column, date_order, decimal_mark, utc_offset, empty_rows } =
+            let RowArgs { ref column, date_order, decimal_mark, utc_offset, empty_rows, .. } =
                 args.rows;
             let command = command.clone();
             let rows = RowOptions {
@@ -154,6 +157,7 @@ async fn import_lines(
                 decimal_mark,
                 utc_offset,
                 empty_rows,
+                cuts_nanoseconds: args.rows.cut_nanoseconds,
             };
             CommandFile::open_rows(path, &schema, rows)?
         }

@@ -40,6 +40,8 @@ pub struct RowOptions {
     /// Applies to the times that have no offset of their own.
     pub utc_offset: Option<UtcOffset>,
     pub empty_rows: Option<EmptyRows>,
+    /// Cuts off the digits of a timestamp beyond the microsecond. Two rows may then get the same key.
+    pub cuts_nanoseconds: bool,
 }
 
 /// Says which field gets a column of CSV, or a key of a row in JSON.

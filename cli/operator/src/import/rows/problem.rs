@@ -27,6 +27,8 @@ pub(super) enum Problem {
     Before1970,
     #[error("has more digits of a second than this field keeps")]
     TooPrecise,
+    #[error("has more than the six digits of a second that a timestamp keeps")]
+    Nanoseconds,
     #[error("may be hexadecimal or base64")]
     AmbiguousBytes,
     #[error("is no value, but this field needs one")]
@@ -55,6 +57,7 @@ impl Problem {
             Self::AmbiguousDate => "add `--date-order dmy` or `--date-order mdy`",
             Self::ShortYear => "write dates as 2024-03-01",
             Self::NoOffset => "add the offset of such times, as in `--utc-offset +01:00`",
+            Self::Nanoseconds => "add `--cut-nanoseconds`, unless these digits tell two rows apart",
             Self::AmbiguousBytes => r"write hexadecimal with `\x` before it",
             Self::Null | Self::NullAndEmpty => "fill it in, or make the field nullable",
             Self::NotUtf8 => crate::import::input::UTF_8_HINT,

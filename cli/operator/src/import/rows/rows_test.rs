@@ -192,6 +192,12 @@ fn dates_and_times_are_read_only_if_they_have_one_meaning() {
             ("45352", "!not a date"),
         ],
     );
+    let cutting = RowOptions { cuts_nanoseconds: true, ..RowOptions::default() };
+    let cases = [
+        ("2020-01-02T03:04:05.123456789Z", "1577934245123456"),
+        ("9999-12-31 23:59:59.9999999+00", r#""9999-12-31T23:59:59.999999Z""#),
+    ];
+    check_cells(&time(), ',', &cutting, &cases);
     let date_time = json!({ "type": "string", "format": "date-time" });
     check(&date_time, &[("1900-01-01 00:19:32+00:19:32", r#""1900-01-01T00:00:00Z""#)]);
     let options = RowOptions {

@@ -6,7 +6,7 @@ use std::fmt;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use chrono::{DateTime, SecondsFormat, TimeDelta, Utc};
+use chrono::{DateTime, SecondsFormat, SubsecRound as _, TimeDelta, Utc};
 use serde::de::{Deserializer as _, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
@@ -247,7 +247,7 @@ impl<'a> ValueReader<'a> {
             ValueType::Timestamp if text.len() >= TIME_DIGITS_MIN && is_digits(text) => {
                 Number::parse(text, DecimalMark::Point)?.integer(0, u64::MAX.into())
             }
-            ValueType::Timestamp => timestamp(self.moment(&time()?)?),
+            ValueType::Timestamp => timestamp(self.moment(&time()?)?, self.options),
             ValueType::DateTime => Ok(rfc3339(self.moment(&time()?)?)),
             ValueType::LocalDateTime => match time()? {
                 WrittenTime { local, offset: None } => Ok(to_json(&local)),
@@ -295,10 +295,11 @@ impl<'a> ValueReader<'a> {
 }
 
 /// Writes microseconds, which every module reads, unless the import would take them for a wrong unit.
-fn timestamp(time: DateTime<Utc>) -> Result<String, Problem> {
+fn timestamp(exact: DateTime<Utc>, options: &RowOptions) -> Result<String, Problem> {
+    let time = exact.trunc_subsecs(6);
     let micros = u64::try_from(time.timestamp_micros()).map_err(|_| Problem::Before1970)?;
-    if !time.timestamp_subsec_nanos().is_multiple_of(1000) {
-        return Err(Problem::TooPrecise);
+    if time != exact && !options.cuts_nanoseconds {
+        return Err(Problem::Nanoseconds);
     }
     let is_suspect = SuspectTime::new(String::new(), micros).is_some();
     Ok(if is_suspect { rfc3339(time) } else { micros.to_string() })
