@@ -506,7 +506,7 @@ impl<'a, M: Module> Context<'a, M> {
         ] {
             if bytes > limit {
                 let text = format!("a timer's {what} of {bytes} bytes, at most {limit} are stored");
-                self.refused_timer.get_or_insert(Error::reserved(code, text));
+                self.refused_timer.get_or_insert_with(|| Error::reserved(code, text));
                 return;
             }
         }
