@@ -10,7 +10,7 @@ import { messagesSchema, outboxesSchema } from "./messages/reserved.ts";
 import { partitioning } from "./place.ts";
 import { registry } from "./registry.ts";
 import { host } from "./runtime.ts";
-import { idCollectionsSchema } from "./split/forwards.ts";
+import { idsSchema } from "./split/forwards.ts";
 import type { JobsInterface } from "./store/typed-jobs.ts";
 import { Definitions, type JsonSchema } from "./types/definitions.ts";
 
@@ -61,7 +61,7 @@ export function schemaOf(commands: Calls, queries: Calls, handlers: Handlers, st
       // lists the parts whose meaning changes with several partitions, such as a unique index.
       "strict-keys": partitioning.isUsed ? partitioning.hasStrictKeys : undefined,
       unconfirmed: partitioning.isUsed ? partitioning.unconfirmed : undefined,
-      "id-collections": partitioning.hasStrictKeys ? idCollectionsSchema() : undefined,
+      ...(partitioning.hasStrictKeys ? idsSchema() : {}),
       // The module can redirect its waiting messages after their receiver was split.
       reroutes: registry.outboxes.length > 0 ? true : undefined,
       $defs: sent.schemas,

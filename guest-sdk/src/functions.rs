@@ -10,7 +10,7 @@ pub(crate) mod checks;
 mod null;
 #[cfg(any(feature = "schema", not(target_arch = "wasm32")))]
 mod null_probes;
-#[cfg(feature = "schema")]
+#[cfg(any(feature = "schema", not(target_arch = "wasm32")))]
 pub(crate) mod schema;
 mod value;
 

@@ -26,7 +26,7 @@ pub(crate) mod pairs;
 pub(crate) mod records;
 #[cfg(not(target_arch = "wasm32"))]
 pub mod relay;
-#[cfg(feature = "schema")]
+#[cfg(any(feature = "schema", not(target_arch = "wasm32")))]
 pub(crate) mod schema;
 
 use quorate_layout::key::encoded_key;

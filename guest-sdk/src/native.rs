@@ -13,6 +13,8 @@ use crate::store::current_row::locate_panic;
 pub use crate::compat::native::*;
 pub use crate::entry::Export;
 pub use crate::host::{Entry, Host, KeyRange, Parts};
+#[cfg(not(target_arch = "wasm32"))]
+pub use crate::split::forwards::schema::schema_of_keys;
 
 /// A module with its manifest, which has its name, versions and codec. [`export_module!`](crate::export_module!)
 /// implements this.

@@ -16,16 +16,9 @@ use schemars::JsonSchema;
 use schemars::generate::{SchemaGenerator, SchemaSettings};
 use serde_json::{Value, json};
 
+use crate::functions::schema::Directions;
 use crate::messages::schema::MessageSchemas;
 use crate::module::Module;
-
-/// The two halves of a schema.
-pub(crate) struct Directions {
-    /// The payloads that clients send to the module.
-    pub(crate) sent: Value,
-    /// The payloads that clients receive from it.
-    pub(crate) received: Value,
-}
 
 /// Returns the schemas of the payloads that clients send, and of those that they receive. They are
 /// separate because a type can differ: a field with a default may be absent only in what clients
@@ -118,10 +111,7 @@ fn add_split_fields<M: Module>(sent: &mut Value) {
     // A split keeps each of the shop's orders with its customer. A call that names only the order's id finds the right
     // partition only if the author has given it the option `id_of`. List the collections whose keys are such ids,
     // so that a split can check the calls.
-    let id_collections = crate::split::forwards::schema::id_collections::<M>();
-    if !id_collections.is_empty() {
-        sent["id-collections"] = id_collections.into();
-    }
+    crate::split::forwards::schema::add_ids::<M>(sent);
     if M::__MESSAGING.is_some_and(|messaging| !messaging.outboxes.is_empty()) {
         // Declare that this module can redirect its waiting messages to the new partitions if their receiver is split.
         // Modules of older releases cannot, so a split looks for this flag.

@@ -62,6 +62,7 @@ pub(crate) mod forwards;
 mod note;
 pub(crate) mod owner;
 mod parts;
+pub(crate) mod placement;
 mod sides;
 mod sums;
 

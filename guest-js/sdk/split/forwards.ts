@@ -13,9 +13,16 @@ import { checkOwned, hashOf, ownsHash, type Place } from "../place.ts";
 import { registry } from "../registry.ts";
 import { type Bytes, host } from "../runtime.ts";
 import { checkKey, KEY_BYTES_MAX, put } from "../store/store.ts";
+import type { OwnedKeys } from "./declarations.ts";
 
 /** A forward's key is this prefix, the collection's name, a zero byte and the id. Its value is the hash, in decimal. */
 const FORWARDS = "quorate.moved\0";
+
+/** Returns the prefix of the keys of a collection's forwards. */
+export const forwardsOf = (collection: string): Bytes => `${FORWARDS}${collection}\0`;
+
+/** Returns true if a split has separated this id from its row. */
+export const hasForward = (collection: string, id: number | bigint) => host.has(forwardsOf(collection) + id);
 
 /** The option `idOf`: a map or table, or `null`. */
 export type IdOfOption = { readonly name: string } | null;
@@ -41,7 +48,7 @@ export function readIdOf(option: IdOfOption | undefined, hasKey: boolean): IdOf 
 
 export function idIn(collection: string, text: string): Id {
   const bytes = host.toUtf8(text);
-  return { hash: hashOf(bytes), forwardKey: `${FORWARDS}${collection}\0${bytes}` };
+  return { hash: hashOf(bytes), forwardKey: forwardsOf(collection) + bytes };
 }
 
 /** Returns the hash in the forward of an id, if it has one. */
@@ -80,11 +87,18 @@ export function ownHashOfId(place: Place | undefined, collection: string, key: s
   throw new NamedRefusal("moved", Refusal.MOVED, message, fields, fields);
 }
 
-/** Returns a part of the module's schema: the key type of each collection whose keys are ids, if there is any. */
-export function idCollectionsSchema(): object | undefined {
-  const entries = [];
-  for (const owned of registry.owned) {
-    if (owned.kind === "rows" && owned.hasIds) entries.push([owned.name, owned.partitionKeyType]);
-  }
-  return entries.length === 0 ? undefined : Object.fromEntries(entries);
+/**
+ * Returns the parts of the module's schema that list the types of keys: of the collections whose keys are ids, and of the
+ * collections and timers with `owner: "key"`, which may have such ids as their keys. Returns nothing without ids.
+ */
+export function idsSchema(): object {
+  const typesWhere = (isListed: (owned: OwnedKeys) => boolean) => {
+    const listed = registry.owned.filter((owned) => "keys" in owned).filter(isListed);
+    return Object.fromEntries(listed.map(({ name, partitionKeyType }) => [name, partitionKeyType]));
+  };
+  const ids = typesWhere(({ hasIds }) => hasIds);
+  if (Object.keys(ids).length === 0) return {};
+  const collections = typesWhere(({ kind, rule }) => kind === "rows" && rule === "key");
+  const timers = typesWhere(({ kind, rule }) => kind === "timers" && rule === "key");
+  return { "id-collections": ids, "owned-by-key": { collections, timers } };
 }

@@ -13,9 +13,10 @@
 
 import type { Context } from "../context.ts";
 import { malformedPayload, Refusal, refusalOf } from "../errors.ts";
-import { checkOwned, partitioning, placeText, relyOnPlace } from "../place.ts";
+import { partitioning } from "../place.ts";
 import { registry } from "../registry.ts";
 import { type Bytes, host } from "../runtime.ts";
+import { checkChangedRow, checkNewRow } from "../split/placement.ts";
 import { withVisibleFractions } from "../types/fractions.ts";
 import { BAD, lastMismatch, reason } from "../types/mismatch.ts";
 import { isObject } from "../types/object.ts";
@@ -53,7 +54,7 @@ interface Correction {
   value: Bytes;
   /** `undefined` if the operator has seen no row. */
   seen: Bytes | undefined;
-  /** The partition key of a new row. */
+  /** The partition key of a new row. It counts only if the collection declares no owner. */
   partitionKey: string | undefined;
   /** The most likely one comes first. `types` are those of the key's fields, such as `string,u32`. */
   meanings: { types: string; bytes: Bytes }[];
@@ -131,6 +132,7 @@ function correctExistingRow(
   }
   const rowToPatch = correction.action === "patch" ? row : undefined;
   setRow(cx, rows, name, key(), newValue(stored, rowToPatch, correction.value));
+  if (partitioning.isUsed) checkChangedRow(name, row.key);
 }
 
 /** Removes a row and its index entries without decoding the row. Returns false if these entries are unknown. */
@@ -152,10 +154,11 @@ function removeUnread(rowKey: Bytes, { collection, entries }: Correction): boole
 function createRow(cx: Context, rows: EditableRows, stored: Stored, correction: Correction): void {
   const { name } = stored;
   if (correction.action !== "set") throw new Refusal(Refusal.NO_ROW, `${name} has no row with this key`);
-  const key = keysOf(name, stored.key).decode(newKey(stored, correction));
-  // A new row must belong to this partition. An item is a single value, of which each partition has its own.
-  if (partitioning.isUsed && stored.kind !== "item") checkPartition(correction.partitionKey);
+  const storedKey = newKey(stored, correction);
+  const key = keysOf(name, stored.key).decode(storedKey);
   setRow(cx, rows, name, key, newValue(stored, undefined, correction.value));
+  // The host undoes the write if the row belongs to another partition. Each partition has its own value of an item.
+  if (partitioning.isUsed && stored.kind !== "item") checkNewRow(name, storedKey, correction.partitionKey);
 }
 
 function setRow(cx: Context, rows: EditableRows, name: string, key: unknown, value: unknown): void {
@@ -230,20 +233,6 @@ function newKey({ name, key: keyType }: Stored, correction: Correction): Bytes {
   }
   if (correction.key === "") throw malformedPayload("key", `a row of ${name} needs a key`);
   throw malformedPayload("key", `\`${correction.key}\` does not have the type of the keys of ${name}`);
-}
-
-/**
- * Throws unless a new row belongs to this partition. Only the author's code knows the partition key of a row, so the
- * operator must name it.
- */
-function checkPartition(partitionKey: string | undefined): void {
-  const place = relyOnPlace();
-  if (partitionKey !== undefined) {
-    checkOwned(place, partitionKey);
-  } else if (place !== undefined && place.count > 1) {
-    const message = `this is ${placeText(place)}, so a new row needs its partition key`;
-    throw new Refusal(Refusal.WRONG_PARTITION, message);
-  }
 }
 
 /** Returns the parsed JSON of a row in which the fields of `patch` replace the old ones. */

@@ -23,7 +23,7 @@ export interface EditableRows {
 export interface Editable {
   readonly name: string;
   readonly options: EditOptions | undefined;
-  readonly rows?: EditableRows;
+  rows?: EditableRows;
   /** Only a table has this. */
   readonly indexes?: readonly StoredIndex<unknown, unknown, unknown>[];
   readonly jobs?: Pick<JobScheduler<unknown>, "retryFailed">;

@@ -35,15 +35,20 @@ export class Sequence<N extends number | bigint> {
   }
 
   next(_cx: Context): N {
-    let next = this.values.load(this.key) ?? this.zero;
+    return Sequence.nextAfter(this, this.values.load(this.key) ?? this.zero);
+  }
+
+  /** As `next`, but skips the numbers up to `last`, which may be beyond the range of the type. */
+  static nextAfter<N extends number | bigint>(sequence: Sequence<N>, last: N): N {
+    let next = last;
     if (partitioning.isUsed) next = nextOwned(next);
     else next++;
     // The encoding fails if the number is beyond the range of its type.
-    const json = host.toJsonAs(this.type.shape, next, "");
+    const json = host.toJsonAs(sequence.type.shape, next, "");
     if (json === undefined) {
       throw new Refusal(Refusal.SEQUENCE_EXHAUSTED, "every number of the sequence was given");
     }
-    put(this.key, json);
+    put(sequence.key, json);
     return next;
   }
 

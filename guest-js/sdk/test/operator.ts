@@ -14,7 +14,7 @@ export class Operator {
     this.#send = send;
   }
 
-  /** Creates or replaces a row. In a service with partitions, a new row needs its `partitionKey`. */
+  /** Creates or replaces a row. On partitions, a new row without a declared owner needs its `partitionKey`. */
   async set(collection: string, key: string | undefined, json: string, partitionKey?: string): Promise<void> {
     await this.#correct({ action: "set", collection, key, value: json, "partition-key": partitionKey });
   }

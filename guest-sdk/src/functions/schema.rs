@@ -11,8 +11,16 @@ use schemars::SchemaGenerator;
 use serde_json::{Map, Value, json};
 
 use super::{Definition, ErrorVariant, Field, Form, Function};
-use crate::schema::Directions;
 use crate::split::forwards;
+
+/// The two halves of a schema.
+pub(crate) struct Directions {
+    /// The payloads that clients send to the module.
+    pub(crate) sent: Value,
+    /// The payloads that clients receive from it.
+    #[cfg_attr(not(feature = "schema"), expect(dead_code))]
+    pub(crate) received: Value,
+}
 
 /// Returns the schemas of all commands, queries, results and errors.
 pub(crate) fn parts(

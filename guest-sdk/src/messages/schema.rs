@@ -12,6 +12,7 @@ pub(crate) struct MessageSchemas {
     /// The messages that the module accepts, by name.
     pub(crate) messages: Value,
     /// The messages that the module sends, by receiving service and name.
+    #[cfg_attr(not(feature = "schema"), expect(dead_code))]
     pub(crate) outboxes: Value,
 }
 

@@ -127,7 +127,7 @@ fn lacks_partition_key<M: Module>(division: Division<'_, M>, rule: Rule) -> bool
         Division::Timers(timers) => timers,
         _ => return false,
     };
-    rule == Rule::ByKey && !owned.has_partition_key()
+    rule == Rule::ByKey && owned.partition_key_type().is_none()
 }
 
 /// Returns the `summed` items that no `adds_to` names, and the names in an `adds_to` that are not `summed`.

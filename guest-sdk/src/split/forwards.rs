@@ -8,7 +8,9 @@
 //! The keys of a map or table count as *ids* if each is one string, integer or UUID, and the collection computes the
 //! owner of each row with `owned_by`.
 //!
-//! A forward is never deleted. It is stored like this, where `0` is a zero byte:
+//! A table's sequence skips the ids that have a forward, and a renamed collection takes its forwards along.
+//!
+//! A forward outlives its row. It is stored like this, where `0` is a zero byte:
 //!
 //! ```text
 //! key     quorate.moved 0 COLLECTION 0 TEXT_OF_THE_ID
@@ -52,7 +54,7 @@ pub(super) struct Id {
 
 impl Id {
     fn new(collection: &str, text: &str) -> Self {
-        let forward_key = stored_key(names::MOVED, &stored_key(collection, text.as_bytes()));
+        let forward_key = [&prefix(collection), text.as_bytes()].concat();
         Self { hash: key_hash(text), forward_key }
     }
 
@@ -74,6 +76,16 @@ impl Id {
     pub(super) fn set_forward<M: Module>(&self, cx: &mut Context<'_, M>, hash: u32) -> Result<()> {
         cx.store_mut().put(&self.forward_key, hash.to_string().as_bytes())
     }
+}
+
+/// Returns the prefix of the keys of a collection's forwards.
+pub(crate) fn prefix(collection: &str) -> Vec<u8> {
+    stored_key(names::MOVED, &stored_key(collection, &[]))
+}
+
+/// Returns true if a split has separated this id from its row.
+pub(crate) fn exists(cx: &ReadContext<'_>, collection: &str, id: u64) -> Result<bool> {
+    Ok(Id::new(collection, &id.to_string()).forward(cx)?.is_some())
 }
 
 fn forward_of(cx: &ReadContext<'_>, key: &str, id_of: IdOf) -> Result<Option<u32>> {
@@ -133,15 +145,16 @@ impl Error {
     }
 }
 
-#[cfg(feature = "schema")]
+#[cfg(any(feature = "schema", not(target_arch = "wasm32")))]
 pub(crate) mod schema {
-    //! The parts of a module's schema about ids. From them, a split learns which functions need the option `id_of`.
+    //! The parts of a module's schema about ids. From them, the host learns which keys may be ids that the author has not
+    //! declared as such (host/upgrade/src/ambiguous_keys.rs).
 
-    use serde_json::{Map, Value};
+    use serde_json::{Map, Value, json};
 
     use super::IdOf;
     use crate::module::Module;
-    use crate::store::division::Division;
+    use crate::store::division::{Division, Rule};
 
     /// Returns the value of `x-id-of`.
     pub(crate) fn id_of(id_of: IdOf) -> Option<Value> {
@@ -152,16 +165,45 @@ pub(crate) mod schema {
         }
     }
 
-    /// Returns the type of the keys, for each collection whose keys are ids.
-    pub(crate) fn id_collections<M: Module>() -> Map<String, Value> {
-        let mut types = Map::new();
+    /// Lists the types of keys: of the collections whose keys are ids, and of the collections and timers that are owned
+    /// by their key, which may have such ids as their keys. Adds nothing to a module without ids.
+    pub(crate) fn add_ids<M: Module>(sent: &mut Value) {
+        let mut ids = Map::new();
+        let mut owned_by_key = json!({ "collections": {}, "timers": {} });
         for collection in M::COLLECTIONS {
-            if let Division::Rows(rows) = collection.division()
-                && let Some(id_type) = rows.id_type()
+            let name = collection.declaration().name();
+            let (kind, key_type) = match collection.division() {
+                Division::Rows(rows) => {
+                    ids.extend(rows.id_type().map(|id_type| (name.to_owned(), id_type.into())));
+                    ("collections", rows.partition_key_type())
+                }
+                Division::Timers(timers) => ("timers", timers.partition_key_type()),
+                _ => continue,
+            };
+            if collection.declaration().rule == Rule::ByKey
+                && let Some(key_type) = key_type
             {
-                types.insert(collection.name().to_owned(), id_type.into());
+                owned_by_key[kind][name] = key_type.into();
             }
         }
-        types
+        if !ids.is_empty() {
+            sent["id-collections"] = ids.into();
+            sent["owned-by-key"] = owned_by_key;
+        }
+    }
+
+    /// Returns the parts of a module's schema that describe its partition keys. Unlike the whole schema, they need no
+    /// Cargo feature.
+    #[cfg(not(target_arch = "wasm32"))]
+    pub fn schema_of_keys<M: Module>() -> Value {
+        let Some(definition) = M::__DEFINITION else { return Value::Null };
+        let Some(messaging) = M::__MESSAGING else { return Value::Null };
+        let sent = &mut schemars::SchemaGenerator::default();
+        let received = &mut schemars::SchemaGenerator::default();
+        let mut schema = crate::functions::schema::parts(&definition, sent, received).sent;
+        schema["messages"] = crate::messages::schema::parts(&messaging, sent, received).messages;
+        schema["$defs"] = sent.take_definitions(true).into();
+        add_ids::<M>(&mut schema);
+        schema
     }
 }

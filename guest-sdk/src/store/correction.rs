@@ -21,7 +21,7 @@ use crate::context::{Context, ReadContext};
 use crate::error::{Error, Result};
 use crate::functions::Payload;
 use crate::module::Module;
-use crate::place;
+use crate::split::placement;
 use crate::store::index_entry::delete_entry;
 use crate::store::job_scheduler::{Delivery, JobScheduler};
 use crate::store::row_versions::RowVersions;
@@ -49,7 +49,7 @@ pub struct Correction<'a> {
     pub(crate) value: String,
     /// The stored value that the operator has seen. `None` if the operator has seen no row.
     pub(crate) seen: Option<&'a [u8]>,
-    /// The partition key of a new row.
+    /// The partition key of a new row. It counts only if the collection declares no owner.
     pub(crate) partition_key: Option<String>,
     /// The possible encodings of `key`. The most likely one comes first.
     pub(crate) meanings: Vec<KeyMeaning<'a>>,
@@ -101,11 +101,7 @@ struct UntypedRows<'a> {
     /// Returns the types of the fields of an encoded key, or `None` if it is not a key of these rows.
     key_types: fn(&[u8]) -> Option<String>,
     rewrite: Rewrite<'a>,
-    /// The function [`check_partition`] if the module can have partitions. Other modules do not contain its code.
-    check_partition: Option<PartitionCheck>,
 }
-
-type PartitionCheck = fn(&ReadContext<'_>, Option<&str>) -> Result<()>;
 
 /// A change of a row whose key and JSON are not decoded yet.
 struct UntypedChange {
@@ -155,8 +151,7 @@ pub(crate) fn run<M: Module>(
 
 impl<K: Key, V, C: Codec<V>, M: Module> Correctable<M> for Table<K, V, C> {
     fn correct(&self, cx: &mut Context<'_, M>, correction: &Correction<'_>) -> Result<()> {
-        let RowChange { stored_key, value } =
-            check_change::<K, V, C, M>(cx, &self.entries, correction)?;
+        let RowChange { stored_key, value } = check_change(cx, &self.entries, correction)?;
         if correction.entries.is_some() || self.indexes.is_empty() {
             // If the new row is refused below, the host undoes this removal.
             self.remove_unread(cx, &stored_key, correction.entries.as_deref().unwrap_or_default())?;
@@ -167,7 +162,8 @@ impl<K: Key, V, C: Codec<V>, M: Module> Correctable<M> for Table<K, V, C> {
         let key = self.entries.name().decode_key(&stored_key)?;
         let Some(value) = value else { return self.remove(cx, &key) };
         self.check_unique_for_operator(cx, &key, &value)?;
-        self.insert(cx, &key, &value)
+        self.replace(cx, &key, Some(&value))?;
+        check_partition(cx, &stored_key, correction)
     }
 }
 
@@ -221,11 +217,10 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
 
 impl<K: Key, V, C: Codec<V>, M: Module> Correctable<M> for Map<K, V, C> {
     fn correct(&self, cx: &mut Context<'_, M>, correction: &Correction<'_>) -> Result<()> {
-        let RowChange { stored_key, value } = check_change::<K, V, C, M>(cx, self, correction)?;
-        match value {
-            Some(value) => self.insert::<M, K>(cx, &self.name().decode_key(&stored_key)?, &value),
-            None => cx.store_mut().delete(&stored_key),
-        }
+        let RowChange { stored_key, value } = check_change(cx, self, correction)?;
+        let Some(value) = value else { return cx.store_mut().delete(&stored_key) };
+        self.put(cx, &stored_key, &value)?;
+        check_partition(cx, &stored_key, correction)
     }
 }
 
@@ -260,23 +255,16 @@ impl<J: Payload, R: Payload, M: Module> Correctable<M> for TypedJobs<J, R> {
 }
 
 /// Checks a correction of one of these rows, and returns what to write.
-fn check_change<K: Key, V, C: Codec<V>, M: Module>(
+fn check_change<K: Key, V, C: Codec<V>>(
     cx: &ReadContext<'_>,
     rows: &Map<K, V, C>,
     correction: &Correction<'_>,
 ) -> Result<RowChange<V>> {
-    // `__MESSAGING` is set only if the module has partition keys, messages or outboxes.
-    let has_partitions = const { M::__MESSAGING.is_some() };
     let untyped = UntypedRows {
         name: rows.name(),
         versions: rows.versions,
         key_types: key_types::<K>,
         rewrite: &|stored: &[u8]| C::encode(&rows.decode(stored)?),
-        check_partition: if has_partitions {
-            Some(check_partition as PartitionCheck)
-        } else {
-            None
-        },
     };
     let UntypedChange { stored_key, json } = check_untyped_change(cx, &untyped, correction)?;
     // The codec decodes the operator's JSON. A codec without support for JSON refuses it, so such rows can only be
@@ -305,14 +293,6 @@ fn check_untyped_change(
         None if correction.action == Action::Set => new_key(name, correction, rows.key_types)?,
         None => return Err(name.no_row()),
     };
-    // A new row needs a partition key. An item does not, because each partition has its own value of it. The stored key
-    // of an item is just the prefix.
-    let is_item = stored_key == name.prefix();
-    let needs_partition_key = row.is_none() && !is_item;
-    if needs_partition_key && let Some(check) = rows.check_partition {
-        check(cx, correction.partition_key.as_deref())?;
-    }
-
     let json = match (correction.action, &row) {
         (Action::Delete, _) => None,
         (Action::Patch, Some(row)) => {
@@ -379,18 +359,22 @@ fn new_key(
     Err(Error::malformed_payload("key", &Malformed::new(problem)))
 }
 
-/// Fails unless a new row belongs to this partition. Only the author's code knows the partition key of a row, so the
-/// operator must name it.
-fn check_partition(cx: &ReadContext<'_>, partition_key: Option<&str>) -> Result<()> {
-    // The *place* says which partition this cluster is, such as 2 of 4. A cluster without a place owns all rows.
-    let Some(place) = place::rely_on(cx)? else { return Ok(()) };
-    match partition_key {
-        Some(key) => place::check_key(Some(&place), key),
-        None if place.count == 1 => Ok(()),
-        None => {
-            let text = format!("this is {place}, so a new row needs its partition key");
-            Err(Error::reserved(Error::WRONG_PARTITION, text))
-        }
+/// Fails unless the row that a correction has just written belongs to this partition. The host then undoes the write.
+fn check_partition<M: Module>(
+    cx: &Context<'_, M>,
+    stored_key: &[u8],
+    correction: &Correction<'_>,
+) -> Result<()> {
+    // `__MESSAGING` is set only if the module has partition keys, messages or outboxes. Each partition has its own value
+    // of an item, whose stored key is just its name and a zero byte.
+    let is_item = stored_key.len() == correction.collection.len() + 1;
+    if const { M::__MESSAGING.is_none() } || is_item {
+        return Ok(());
+    }
+    if correction.seen.is_some() {
+        placement::check_changed_row::<M>(cx, stored_key)
+    } else {
+        placement::check_new_row::<M>(cx, stored_key, correction.partition_key.as_deref())
     }
 }
 

@@ -75,8 +75,8 @@ impl<'a, M: Module> Division<'a, M> {
 
 /// Rows or timers, each of which has a key and an owner.
 pub trait Owned: Sealed + Debug {
-    /// Returns true if the keys begin with a string, an integer or a UUID.
-    fn has_partition_key(&self) -> bool;
+    /// Returns the type with which the keys begin, if it is `string`, `integer` or `uuid`.
+    fn partition_key_type(&self) -> Option<&'static str>;
 
     /// Returns the first part of a key as the text of a partition key, if it has one of these types.
     fn partition_key(&self, key: &[u8]) -> Option<String>;
@@ -179,8 +179,8 @@ pub(crate) fn has_background_work(store: Store<'_>, table: &'static str) -> Resu
 }
 
 impl<K: Key, V, C: Codec<V>> Owned for Map<K, V, C> {
-    fn has_partition_key(&self) -> bool {
-        partition_key_type::<K>().is_some()
+    fn partition_key_type(&self) -> Option<&'static str> {
+        partition_key_type::<K>()
     }
 
     fn partition_key(&self, key: &[u8]) -> Option<String> {
@@ -232,8 +232,8 @@ impl<K: Key, V, C> HasRows<K> for Map<K, V, C> {
 }
 
 impl<K: Key, V, C: Codec<V>> Owned for Table<K, V, C> {
-    fn has_partition_key(&self) -> bool {
-        self.entries.has_partition_key()
+    fn partition_key_type(&self) -> Option<&'static str> {
+        self.entries.partition_key_type()
     }
 
     fn partition_key(&self, key: &[u8]) -> Option<String> {
@@ -285,8 +285,8 @@ impl<K: Key, V, C> HasRows<K> for Table<K, V, C> {
 }
 
 impl<K: Key> Owned for Set<K> {
-    fn has_partition_key(&self) -> bool {
-        partition_key_type::<K>().is_some()
+    fn partition_key_type(&self) -> Option<&'static str> {
+        partition_key_type::<K>()
     }
 
     fn partition_key(&self, key: &[u8]) -> Option<String> {
@@ -302,8 +302,8 @@ impl<K: Key> Owned for Set<K> {
 impl<K: Key, M: Module> OwnedRows<M> for Set<K> {}
 
 impl<K: Key> Owned for Timers<K> {
-    fn has_partition_key(&self) -> bool {
-        partition_key_type::<K>().is_some()
+    fn partition_key_type(&self) -> Option<&'static str> {
+        partition_key_type::<K>()
     }
 
     fn partition_key(&self, key: &[u8]) -> Option<String> {

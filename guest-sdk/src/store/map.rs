@@ -8,9 +8,10 @@ use crate::codec::{Codec, Json};
 use crate::context::{Context, ReadContext};
 use crate::error::Result;
 use crate::host::{Order, SCAN_KEYS_MAX};
+use crate::ids;
 use crate::migration::{MigrationProgress, MigrationStep};
 use crate::module::Module;
-use crate::split::Owner;
+use crate::split::{Owner, placement};
 use crate::store::correction::Correctable;
 use crate::store::cursor::Bounds;
 use crate::store::declaration::Declaration;
@@ -150,10 +151,36 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
     {
         // Panics if a `#[module]` does not list this map among its collections.
         cx.assert_may_fill(&self.declaration);
-        let stored = self.name().key(key);
-        self.name().check_new_key::<K>(&stored)?;
+        self.check_id(cx, key)?;
+        self.put(cx, &self.name().key(key), value)
+    }
+
+    pub(super) fn put<M: Module>(
+        &self,
+        cx: &mut Context<'_, M>,
+        stored: &[u8],
+        value: &V,
+    ) -> Result<()> {
+        self.name().check_new_key::<K>(stored)?;
         let (bytes, _) = self.name().encode_value::<V, C>(value)?;
-        cx.store_mut_for(&self.declaration).put(&stored, &bytes)
+        cx.store_mut_for(&self.declaration).put(stored, &bytes)
+    }
+
+    /// Fails for a new row whose id would lead calls to another partition.
+    pub(super) fn check_id<M, Q>(&self, cx: &Context<'_, M>, key: &Q) -> Result<()>
+    where
+        M: Module,
+        Q: EncodeKey + ?Sized,
+    {
+        if const { ids::follow_keys::<M>() } && self.owner.is_some() {
+            let stored = self.name().key(key);
+            if let Err(error) = placement::check_id::<M>(cx, self, &stored)
+                && cx.store().get(&stored)?.is_none()
+            {
+                return Err(error);
+            }
+        }
+        Ok(())
     }
 
     /// Changes the value of `key`, and returns the new value.
