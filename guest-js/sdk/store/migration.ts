@@ -12,6 +12,7 @@ import { type Context, synchronous } from "../context.ts";
 import { Refusal } from "../errors.ts";
 import { phase, registry } from "../registry.ts";
 import { type Bytes, host } from "../runtime.ts";
+import { forwardsOf } from "../split/forwards.ts";
 import { Budget, STEP_BYTES, visit } from "./budget.ts";
 import { type IndexDescription, namedInMigration, type PreviousIndexes, prefixOf } from "./collection.ts";
 import { firstKey } from "./cursor.ts";
@@ -179,7 +180,18 @@ export function rename(oldName: string, name: string, then: Pass[] = []): void {
     remove(key);
   };
   const moveAll: Pass = (from, budget) => visit(old, from, budget, move);
-  bypassing(oldName, () => convert(name, [moveAll, forgetVersions(oldName), ...then]));
+  const passes = [moveAll, copyForwards(oldName, name), forgetVersions(oldName), ...then];
+  bypassing(oldName, () => convert(name, passes));
+}
+
+/**
+ * Returns a pass that lets ids lead to the renamed rows that a split has moved. The old name keeps its forwards, because
+ * a migration may set the rows aside only to store them under that name again.
+ */
+function copyForwards(oldName: string, name: string): Pass {
+  const old = forwardsOf(oldName);
+  const copy = (key: Bytes, hash: Bytes) => put(checkKey(forwardsOf(name) + key.slice(old.length)), hash);
+  return (from, budget) => visit(old, from, budget, copy);
 }
 
 /** In a migration: deletes all entries of a collection or index of another version. The rules of `migrate` apply. */

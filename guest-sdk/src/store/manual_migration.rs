@@ -6,15 +6,19 @@
 use crate::codec::Codec;
 use crate::context::Context;
 use crate::error::Result;
+use crate::host::{Order, SCAN_KEYS_MAX};
 use crate::module::Module;
+use crate::split::forwards;
 use crate::store::atomic::Writes;
-use crate::store::cursor::Bounds;
+use crate::store::cursor::{Bounds, past};
 use crate::store::migration::{moved_key, require_one_version};
 use crate::store::{Item, Key, Map, Name};
 
 /// A call stops after the entry that reaches this number of bytes. Its writes then fit into an
 /// operation, unless the values grow to several times their size.
 const BATCH_BYTES_MAX: usize = 4 << 20;
+/// The same limit for the forwards that a rename moves together with its entries.
+const FORWARD_BYTES_MAX: usize = 1 << 20;
 
 /// Result of [`Map::migrate_values`], which processes a map in pieces.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -197,11 +201,23 @@ fn move_entries<M: Module>(
     // This fails if `old` was a table whose rows are still being upgraded in the background.
     require_one_version(cx, old)?;
     let entries = Bounds::all(old).first(cx.store(), limit, BATCH_BYTES_MAX)?;
-    let count = entries.len() as u32;
+    let mut count = entries.len() as u32;
     let mut writes = Writes::default();
     for (stored, value) in entries {
         writes.put(moved_key(cx, &stored, old, new)?, value)?;
         writes.delete(stored)?;
+    }
+    // Ids must still lead to the rows that a split has moved. Without a cursor, only moving their forwards ever ends.
+    let old_prefix = forwards::prefix(old.0);
+    let end = past(old_prefix.clone());
+    let room = limit.min(SCAN_KEYS_MAX) - count;
+    if room > 0 {
+        let scan = cx.store().scan(&old_prefix, &end, Order::Ascending, room, FORWARD_BYTES_MAX)?;
+        for (key, hash) in scan {
+            writes.put([&forwards::prefix(new.0), &key[old_prefix.len()..]].concat(), hash)?;
+            writes.delete(key)?;
+            count += 1;
+        }
     }
     writes.apply(cx);
     Ok(count)

@@ -21,9 +21,10 @@ use crate::context::{Context, ReadContext};
 use crate::error::{Error, Result};
 use crate::migration::{MigrationProgress, MigrationStep};
 use crate::module::Module;
+use crate::split::forwards;
 use crate::state_versions::StateVersions;
 use crate::store::activation::PreviousIndexes;
-use crate::store::budget::{Budget, visit};
+use crate::store::budget::{Budget, visit, visit_prefix};
 use crate::store::declaration::Declaration;
 use crate::store::leftovers::{delete_with_totals, first_key, prefix_of};
 use crate::store::removed_indexes::is_declared_index;
@@ -80,8 +81,7 @@ impl SavedCursor {
 /// The progress of one conversion.
 #[derive(Debug, Default)]
 struct Position {
-    /// True once all values are converted, and only the rebuild of the indexes is left.
-    /// The flag stays false in a conversion that rebuilds no indexes, such as a rename.
+    /// True once all entries are done. Only the rebuild of the indexes is left then, or in a rename the forwards.
     is_converted: bool,
     /// The stored key at which to continue. Empty at the start.
     next_key: Vec<u8>,
@@ -331,12 +331,22 @@ impl<M: Module> Context<'_, M> {
             state.note_change::<M>(new);
         }
         note_indexes_built(self, new.0, false);
-        each_entry(self, old, |cx, stored, value| {
-            bypass::set_bypassed(cx, old.0, true);
-            bypass::set_bypassed(cx, new.0, true);
-            let moved = moved_key(cx, stored, old, new)?;
-            cx.store_mut().put(&moved, value)?;
-            cx.store_mut().delete(stored)
+        run(self, old, |cx, position, budget| {
+            if !position.is_converted {
+                let next = visit(cx, old, &position.next_key, budget, |cx, stored, value| {
+                    bypass::set_bypassed(cx, old.0, true);
+                    bypass::set_bypassed(cx, new.0, true);
+                    let moved = moved_key(cx, stored, old, new)?;
+                    cx.store_mut().put(&moved, value)?;
+                    cx.store_mut().delete(stored)
+                })?;
+                if let Some(next_key) = next {
+                    return Ok(Some(Position { is_converted: false, next_key }));
+                }
+                table_record::delete(cx, old)?;
+            }
+            let next = copy_forwards(cx, old, new, &position.next_key, budget)?;
+            Ok(next.map(|next_key| Position { is_converted: true, next_key }))
         })
     }
 
@@ -359,6 +369,23 @@ impl<M: Module> Context<'_, M> {
             Ok(None)
         })
     }
+}
+
+/// Lets ids lead to the renamed rows that a split has moved. Returns the key at which to continue.
+///
+/// The old name keeps its forwards, because a migration may set the rows aside only to store them under that name again.
+fn copy_forwards<M: Module>(
+    cx: &mut Context<'_, M>,
+    old: Name,
+    new: Name,
+    from: &[u8],
+    budget: &mut Budget,
+) -> Result<Option<Vec<u8>>> {
+    let old_prefix = forwards::prefix(old.0);
+    let new_prefix = forwards::prefix(new.0);
+    visit_prefix(cx, &old_prefix, from, budget, |cx, key, hash| {
+        cx.store_mut().put(&[&new_prefix, &key[old_prefix.len()..]].concat(), hash)
+    })
 }
 
 /// Returns the key in `new` for a stored key of `old`. Fails if `new` has this key already.
