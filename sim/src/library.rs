@@ -11,8 +11,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use quorate_core::module::{
     Instance, Manifest, ModuleHash, ModuleLimits, ModuleRejection, Modules,
 };
-use quorate_core::state::Fault;
-use quorate_guest::native::ExportedModule;
+use quorate_core::state::{Fault, StateView};
+use quorate_guest::native::{ExportedModule, call_exported, schema_of_keys};
+use serde_json::Value;
 
 use crate::native::{Call, NativeInstance, manifest_of};
 use crate::notes::Notes;
@@ -46,6 +47,7 @@ struct NativeModule {
     manifest: Manifest,
     /// Calls an export of the module.
     call: Call,
+    schema_of_keys: fn() -> Value,
 }
 
 impl fmt::Debug for Library {
@@ -70,7 +72,11 @@ impl Library {
     /// Adds the native module `M` under `hash`.
     pub(crate) fn insert<M: ExportedModule>(&self, hash: ModuleHash) -> Result<(), String> {
         let manifest = manifest_of::<M>()?;
-        let module = NativeModule { manifest, call: quorate_guest::native::call_exported::<M> };
+        let module = NativeModule {
+            manifest,
+            call: call_exported::<M>,
+            schema_of_keys: schema_of_keys::<M>,
+        };
         lock(&self.native).insert(hash, module);
         Ok(())
     }
@@ -84,6 +90,18 @@ impl Library {
     /// Returns and removes the notes of all modules.
     pub(crate) fn take_notes(&self) -> Vec<crate::notes::Note> {
         self.notes.take()
+    }
+
+    /// Returns the parts of a stored module's schema that describe its partition keys, or `null` if it has no schema.
+    pub(crate) fn schema_of_keys(
+        &self,
+        state: &dyn StateView,
+        hash: ModuleHash,
+    ) -> Result<Value, Fault> {
+        match self.find_native(hash) {
+            Some(module) => Ok((module.schema_of_keys)()),
+            None => wasm_schema(state, hash),
+        }
     }
 
     fn find_native(&self, hash: ModuleHash) -> Option<NativeModule> {
@@ -192,6 +210,17 @@ impl Library {
     ) -> Result<Box<dyn Instance>, Fault> {
         Err(no_engine(hash))
     }
+}
+
+#[cfg(feature = "wasm")]
+fn wasm_schema(state: &dyn StateView, hash: ModuleHash) -> Result<Value, Fault> {
+    let schema = quorate_schema::Schema::stored(state, Some(hash))?;
+    Ok(schema.map_or(Value::Null, |schema| schema.document().clone()))
+}
+
+#[cfg(not(feature = "wasm"))]
+fn wasm_schema(_: &dyn StateView, hash: ModuleHash) -> Result<Value, Fault> {
+    Err(no_engine(hash))
 }
 
 #[cold]

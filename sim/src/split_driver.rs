@@ -147,6 +147,7 @@ impl SplitDriver {
                 http: Vec::new(),
             };
             source.apply_split(self.operation(SplitAction::Begin(plan.clone())))?;
+            source.check_keys_for_split()?;
             target.become_empty()?;
             let limits = source.limits().clone();
             target.set_limits(limits).map_err(|error| SplitError::new(error.to_string()))?;

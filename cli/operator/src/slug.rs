@@ -112,6 +112,7 @@ slugs! {
 /// the name of the broken rule.
 const ADMISSION_RULES: &[&str] = &[
     "module-abi",
+    "module-ambiguous-key",
     "module-component",
     "module-empty",
     "module-export",

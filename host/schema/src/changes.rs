@@ -22,6 +22,7 @@ mod trial;
 
 use std::fmt;
 
+use quorate_upgrade::ambiguous_keys::AmbiguousKey;
 use serde::{Deserialize, Serialize};
 
 use self::comparison::{Comparison, Reader};
@@ -56,6 +57,12 @@ pub struct Change {
 }
 
 impl Change {
+    /// Returns a warning about a key that the active module has too, and that a split would refuse.
+    pub fn of_inherited_key(key: &AmbiguousKey) -> Self {
+        let place = "the split service:".to_owned();
+        Self { impact: Impact::MayBreak, place, text: key.to_string(), opens_access: Some(false) }
+    }
+
     /// Returns true if more callers reach a function than before.
     pub fn opens_access(&self) -> bool {
         self.opens_access.unwrap_or_else(|| compat::text_opens_access(self))

@@ -29,6 +29,7 @@
 //! | `outboxes` | the messages that it sends, by the receiving service or `self`: `{"billing":{"charge":SCHEMA}}` |
 //! | `reroutes` | `true` if it sends messages, and can redirect waiting ones after their receiver was split |
 //! | `id-collections` | the collections whose keys are ids, as `integer`, `string` or `uuid`: `{"orders":"uuid"}` |
+//! | `owned-by-key` | beside `id-collections`, the key types of what its key owns: `{"collections":{"carts":"uuid"},"timers":{}}` |
 //! | `strict-keys` | `true` if new ids stay in their command's partition, and partitions need an empty `unconfirmed` |
 //! | `strict-times` | `true` if the HTTP API refuses a timestamp that seems to have the wrong unit |
 //! | `unconfirmed` | the parts whose meaning changes with several partitions: `["index by-email"]` |
@@ -63,7 +64,6 @@ mod function_names;
 mod openapi;
 mod payload_kind;
 mod per_partition;
-mod references;
 mod section;
 mod splitting;
 mod timestamps;
@@ -74,6 +74,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_core::module::{ModuleHash, PayloadKind};
 use quorate_core::state::{Fault, StateView};
 use quorate_core::{query, stored_modules};
+use quorate_types::references;
 use serde_json::Value;
 
 pub use assemble::append;

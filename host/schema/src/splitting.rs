@@ -1,33 +1,11 @@
 //! The parts of a schema that matter when a service is split (docs/build/partitions.md).
 //!
-//! A call goes to the partition that the hash of its *partition key* selects. A function declares this key in the
-//! schema, with the keyword `x-key`.
-//!
-//! Suppose that order 17 belongs to Ann, and the query `order` has the id as its partition key. A split moves the order
-//! to Ann's partition, but the query still goes to the partition that 17 selects. It can be forwarded from there only
-//! if the query says, with the keyword `x-id-of`, that its key is an id in the collection `orders`.
-//!
-//! A collection whose rows can move away from their ids in this way is an *id collection*. The schema lists each with
-//! the type of its ids: `"id-collections":{"orders":"integer"}`. [`Schema::split_problems`] uses this list to find the
-//! functions whose authors may have forgotten `x-id-of`.
+//! The simulator has no [`Schema`] of a native module, so the check itself is in [`ambiguous_keys`].
 
+use quorate_upgrade::ambiguous_keys::{self, ID_OF};
 use serde_json::Value;
 
-use crate::payload_kind::{CALL_KINDS, kind_name};
-use crate::{NAME_CHAIN_MAX, Schema, entries, items, references, types};
-
-/// The keyword that names the id collection of a key. With `null`, the author states that the key is not an id.
-const ID_OF: &str = "x-id-of";
-
-/// A command, query or message whose partition key is in its payload.
-struct KeyedFunction<'a> {
-    /// The kind and the name, such as `query order`.
-    label: String,
-    /// The JSON Schema that has `x-key`.
-    schema: &'a Value,
-    /// The JSON Schema of the key. `None` if the path to the key cannot be followed.
-    key: Option<&'a Value>,
-}
+use crate::Schema;
 
 /// Returns the collection whose ids are the key of a command, query or message.
 pub(crate) fn id_collection(schema: &Value) -> Option<&str> {
@@ -40,105 +18,14 @@ impl Schema {
         self.document["reroutes"] == true
     }
 
-    /// Returns a message for each function that lacks `x-id-of`, although its key has the type of a collection's ids.
+    /// Returns a message for each function, collection or timers whose key may be an id that is not declared as such.
     pub fn split_problems(&self) -> Vec<String> {
-        let mut problems = Vec::new();
-        for function in self.keyed_functions() {
-            if function.schema.get(ID_OF).is_some() {
-                continue;
-            }
-            let collections = self.collections_with_ids_like(function.key);
-            if collections.is_empty() {
-                continue;
-            }
-            problems.push(format!(
-                "the key of {} may be an id of {}, and a split can move such a row away from its id: name the \
-                 collection with `id_of` (`idOf` in TypeScript), or write `id_of = none` (`idOf: null`) if the \
-                 key is no id",
-                function.label,
-                collections.join(" or ")
-            ));
-        }
-        problems
+        ambiguous_keys::find(&self.document).iter().map(ToString::to_string).collect()
     }
 
-    /// Returns all commands, queries and messages that have `x-key`.
-    fn keyed_functions(&self) -> Vec<KeyedFunction<'_>> {
-        let mut functions = Vec::new();
-        for kind in CALL_KINDS {
-            let noun = kind_name(kind);
-            // A payload that is not an enum declares its key as a whole. In an enum, each function has its own.
-            let whole = self.payload_schema(kind);
-            functions.extend(self.keyed_function(format!("the {noun}"), whole, Some(whole)));
-            for function in self.operations_of(kind) {
-                let schema = &function.variant.schema;
-                // A function with arguments has the form `{"name":arguments}`.
-                let arguments = self.field_schema(schema, function.name);
-                let label = format!("{noun} {:?}", function.name);
-                functions.extend(self.keyed_function(label, schema, arguments));
-            }
-        }
-        for (name, schema) in entries(&self.document["messages"]) {
-            functions.extend(self.keyed_function(
-                format!("message {name:?}"),
-                schema,
-                Some(schema),
-            ));
-        }
-        functions
-    }
-
-    /// Finds the type of a function's partition key. Returns `None` if `schema` has no `x-key`.
-    ///
-    /// `x-key` is a path of field names, which begins at `arguments`. That is `schema` itself, unless the payload wraps
-    /// the arguments in an object with the function's name.
-    fn keyed_function<'a>(
-        &'a self,
-        label: String,
-        schema: &'a Value,
-        arguments: Option<&'a Value>,
-    ) -> Option<KeyedFunction<'a>> {
-        let mut key = arguments;
-        for field in types::key_path(schema)? {
-            key = key.and_then(|object| self.field_schema(object, &field));
-        }
-        Some(KeyedFunction { label, schema, key })
-    }
-
-    /// Returns the quoted names of the id collections whose ids have the type of `key`. A key of an unknown type could
-    /// be the id of any.
-    fn collections_with_ids_like(&self, key: Option<&Value>) -> Vec<String> {
-        let key_type = key.and_then(|key| id_type(self.definition(key)));
-        entries(&self.document["id-collections"])
-            .filter(|(_, type_of_ids)| key_type.is_none() || type_of_ids.as_str() == key_type)
-            .map(|(name, _)| format!("{name:?}"))
-            .collect()
-    }
-
-    /// Returns the JSON Schema of a field of an object, also if the field comes from `#[serde(flatten)]`.
-    fn field_schema<'a>(&'a self, object: &'a Value, name: &str) -> Option<&'a Value> {
-        let object = self.definition(object);
-        let flattened = items(&object["allOf"]).map(|part| self.definition(part));
-        std::iter::once(object).chain(flattened).find_map(|part| part["properties"].get(name))
-    }
-
-    /// Follows references to named types.
-    fn definition<'a>(&'a self, mut schema: &'a Value) -> &'a Value {
-        for _ in 0..NAME_CHAIN_MAX {
-            let Some(reference) = schema["$ref"].as_str() else { break };
-            schema = &self.document["$defs"][references::type_name(reference)];
-        }
-        schema
-    }
-}
-
-/// Returns the word by which `id-collections` names the type in a JSON Schema.
-fn id_type(schema: &Value) -> Option<&'static str> {
-    match schema["type"].as_str()? {
-        "integer" => Some("integer"),
-        "string" if schema["format"] == "uuid" => Some("uuid"),
-        "string" => Some("string"),
-        _ => None,
+    /// Returns false if [`Self::split_problems`] sees only the functions, because the library is that of 0.1.4.
+    pub fn lists_owners(&self) -> bool {
+        ambiguous_keys::lists_owners(&self.document)
     }
 }
 
@@ -193,6 +80,58 @@ mod tests {
         // The schema `true` allows any value, so the key of the query `order` may now be a UUID too.
         shop["$defs"]["OrderId"] = json!(true);
         assert_eq!(parse(&shop).split_problems().len(), 2);
+    }
+
+    #[test]
+    fn collection_or_timers_with_the_type_of_an_id_cannot_be_owned_by_the_key() {
+        let mut shop = shop();
+        shop["owned-by-key"] = json!({
+            "collections": { "addresses": "string", "payments": "integer" },
+            "timers": { "reminders": "integer" },
+        });
+        let problems = parse(&shop).split_problems();
+        assert_eq!(problems.len(), 4, "{problems:?}");
+        assert!(
+            problems[2].starts_with(r#"the key of collection "payments" may be an id of "orders""#)
+        );
+        assert!(problems[3].starts_with(r#"the key of timers "reminders""#));
+    }
+
+    #[test]
+    fn deployment_after_a_split_may_keep_an_ambiguous_key_but_not_add_one() {
+        let count_warnings = |active: &Value, new: &Value| {
+            let checked = ambiguous_keys::check_deployment(active, new);
+            checked.map(|inherited| inherited.len()).map_err(|rejection| rejection.detail)
+        };
+        let of_release_4 = shop();
+        let mut listed = shop();
+        listed["owned-by-key"] = json!({});
+        let mut with_payments = shop();
+        with_payments["owned-by-key"] = json!({ "collections": { "payments": "integer" } });
+
+        assert_eq!(count_warnings(&with_payments, &with_payments), Ok(3));
+        // The older module may have had the payments too.
+        assert_eq!(count_warnings(&of_release_4, &with_payments), Ok(3));
+        let refusal = count_warnings(&listed, &with_payments).unwrap_err();
+        assert!(refusal.contains("payments") && !refusal.contains("paid"), "{refusal}");
+    }
+
+    #[test]
+    fn collection_of_an_id_may_be_renamed_by_a_library_that_takes_the_forwards_along() {
+        let named = |name: &str| {
+            let mut shop = shop();
+            shop["query"]["oneOf"][0][ID_OF] = json!(name);
+            shop["id-collections"] = json!({ name: "integer" });
+            shop
+        };
+        let old = parse(&named("orders"));
+        let mut renamed = named("purchases");
+        assert_eq!(old.key_changes(&parse(&renamed)).len(), 1);
+        renamed["owned-by-key"] = json!({});
+        assert_eq!(old.key_changes(&parse(&renamed)), []);
+        // The query now names a second collection.
+        renamed["id-collections"]["orders"] = json!("integer");
+        assert_eq!(old.key_changes(&parse(&renamed)).len(), 1);
     }
 
     #[test]

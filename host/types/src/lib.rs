@@ -6,6 +6,7 @@
 //!
 //! This crate is internal: its API may change in any release.
 
+pub mod references;
 mod stored;
 mod timestamps;
 

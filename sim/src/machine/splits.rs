@@ -8,13 +8,16 @@ use quorate_core::entry::Operation;
 use quorate_core::keys;
 use quorate_core::module::ModuleHash;
 use quorate_core::query;
+use quorate_core::records::NotActivated;
 use quorate_core::result::{OperationResult, Refusal};
 use quorate_core::split::{self, SplitAction, SplitOperation, SplitStatus};
 use quorate_core::state::StateView;
+use quorate_upgrade::{ambiguous_keys, is_previous_module};
 
 use super::SimMachine;
 use super::clients::{End, unexpected};
-use crate::failure::Problem;
+use super::modules::not_activated;
+use crate::failure::{Problem, StartError};
 use crate::split_driver::SplitError;
 
 impl SimMachine {
@@ -39,6 +42,28 @@ impl SimMachine {
 
     pub(crate) fn module_hash(&self) -> Result<ModuleHash, Problem> {
         Ok(self.active()?.hash)
+    }
+
+    /// Fails if the active module has a key that may be an id, as `quorate service split` does.
+    pub(crate) fn check_keys_for_split(&self) -> Result<(), SplitError> {
+        let schema = self.library.schema_of_keys(&*self.state, self.module_hash()?);
+        let keys = ambiguous_keys::find(&schema.map_err(Problem::from)?);
+        let causes: Vec<String> = keys.iter().map(ToString::to_string).collect();
+        if causes.is_empty() { Ok(()) } else { Err(SplitError::new(causes.join("; "))) }
+    }
+
+    /// Fails if the uploaded module `new` adds such a key after a split, as a deployment does.
+    pub(super) fn check_keys_after_split(&self, new: ModuleHash) -> Result<(), StartError> {
+        let state = &*self.state;
+        if !ambiguous_keys::is_split(state)? || is_previous_module(state, new)? {
+            return Ok(());
+        }
+        let active = self.library.schema_of_keys(state, self.module_hash()?)?;
+        let new = self.library.schema_of_keys(state, new)?;
+        match ambiguous_keys::check_deployment(&active, &new) {
+            Ok(_inherited) => Ok(()),
+            Err(rejection) => Err(not_activated(NotActivated::Rejected(rejection), "", None)),
+        }
     }
 
     /// Deletes everything that the start of the simulation has stored, so that the cluster can be a target.

@@ -124,7 +124,7 @@ impl ModuleManager {
             if let Some((code, active)) = &replaced {
                 let old = ModuleVersion { hash: active.hash, manifest: &active.manifest, code };
                 let new = ModuleVersion { hash, manifest: &manifest, code: &candidate.code };
-                report.changes = dry_run.client_changes(old, new)?;
+                report.changes = dry_run.client_changes(old, new, mode != Mode::Reinstall)?;
             }
             Ok(report)
         })

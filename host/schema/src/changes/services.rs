@@ -8,6 +8,7 @@
 
 use std::fmt;
 
+use quorate_upgrade::ambiguous_keys;
 use serde_json::Value;
 
 use super::comparison::{Comparison, Reader};
@@ -78,10 +79,14 @@ impl Schema {
     /// because its data stays in the partitions that the old keys have chosen.
     pub fn key_changes(&self, new: &Self) -> Vec<Change> {
         let mut changes = Changes::default();
+        let is_renamed: IsRenamed<'_> = &|old_name, new_name| {
+            ambiguous_keys::is_renamed(&self.document, old_name, &new.document, new_name)
+        };
         for kind in CALL_KINDS {
             let noun = kind_name(kind);
             // A payload that is not an enum declares its key as a whole. In an enum, each function has its own.
-            let finding = compare_call_keys(self.payload_schema(kind), new.payload_schema(kind));
+            let finding =
+                compare_call_keys(self.payload_schema(kind), new.payload_schema(kind), is_renamed);
             changes.add(noun, "", finding);
 
             let new_functions = new.operations_of(kind);
@@ -89,21 +94,32 @@ impl Schema {
                 let name = old_function.name;
                 let successor = new_functions.iter().find(|function| function.has_name(name));
                 let Some(new_function) = successor else { continue };
-                let finding =
-                    compare_call_keys(&old_function.variant.schema, &new_function.variant.schema);
+                let finding = compare_call_keys(
+                    &old_function.variant.schema,
+                    &new_function.variant.schema,
+                    is_renamed,
+                );
                 changes.add(noun, name, finding);
             }
         }
         for (name, old_message) in &self.messages {
             if let Some(new_message) = new.messages.get(name) {
-                changes.add("message", name, compare_message_keys(old_message, new_message));
+                changes.add(
+                    "message",
+                    name,
+                    compare_message_keys(old_message, new_message, is_renamed),
+                );
             }
         }
         for (name, old_message) in &self.outboxes {
             if name.starts_with(OWN_SERVICE)
                 && let Some(new_message) = new.outboxes.get(name)
             {
-                changes.add("outbox", name, compare_message_keys(old_message, new_message));
+                changes.add(
+                    "outbox",
+                    name,
+                    compare_message_keys(old_message, new_message, is_renamed),
+                );
             }
         }
         changes.list
@@ -160,27 +176,38 @@ fn call_key(schema: &Value) -> Option<PartitionKey> {
     types::key_path(schema).map(PartitionKey::Field)
 }
 
-fn compare_call_keys(old: &Value, new: &Value) -> Option<Finding> {
+/// Says whether the new module has renamed the first collection to the second one.
+type IsRenamed<'a> = &'a dyn Fn(&str, &str) -> bool;
+
+fn compare_call_keys(old: &Value, new: &Value, is_renamed: IsRenamed<'_>) -> Option<Finding> {
     compare_keys(call_key(old), call_key(new))
-        .or_else(|| compare_id_collections(id_collection(old), id_collection(new)))
+        .or_else(|| compare_id_collections(id_collection(old), id_collection(new), is_renamed))
 }
 
-fn compare_message_keys(old: &MessageType, new: &MessageType) -> Option<Finding> {
+fn compare_message_keys(
+    old: &MessageType,
+    new: &MessageType,
+    is_renamed: IsRenamed<'_>,
+) -> Option<Finding> {
     let key = |message: &MessageType| message.key.clone().map(PartitionKey::Field);
     compare_keys(key(old), key(new))
-        .or_else(|| compare_id_collections(old.id_of.as_deref(), new.id_of.as_deref()))
+        .or_else(|| compare_id_collections(old.id_of.as_deref(), new.id_of.as_deref(), is_renamed))
 }
 
 /// Reports a function that no longer declares its partition key as an id in the same collection, such as `orders`.
 ///
 /// A call with an order's id goes to the partition that this id selects. But a split may have moved the order to the
 /// partition of its customer, and left a record of where it went. Only a function that names `orders` follows it.
-fn compare_id_collections(old: Option<&str>, new: Option<&str>) -> Option<Finding> {
-    if old == new {
-        return None;
-    }
+fn compare_id_collections(
+    old: Option<&str>,
+    new: Option<&str>,
+    is_renamed: IsRenamed<'_>,
+) -> Option<Finding> {
     // A function that named no collection may begin to name one.
     let old = old?;
+    if new.is_some_and(|new| new == old || is_renamed(old, new)) {
+        return None;
+    }
     Some(Finding::breaks(format!(
         "no longer takes its key as an id of {old:?}, so it would miss the rows that a split has moved"
     )))

@@ -12,6 +12,7 @@ use quorate_core::module::{
 use quorate_core::state::Fault;
 use quorate_gateway::reserved::stored_place;
 use quorate_schema::{Change, Converter, Interface, Schema};
+use quorate_upgrade::ambiguous_keys::{check_deployment, is_split};
 use quorate_upgrade::is_previous_module;
 
 use super::DryRun;
@@ -30,28 +31,35 @@ pub(super) struct ModuleVersion<'a> {
 
 impl DryRun<'_> {
     /// Returns the changes from `old` to `new`, the worst first. `new` must be the module that this dry run tries,
-    /// which is loaded already.
+    /// which is loaded already. Rejects a module that adds an ambiguous key to a split service, if it `keeps_data`.
     pub(super) fn client_changes(
         &self,
         old: ModuleVersion<'_>,
         new: ModuleVersion<'_>,
+        keeps_data: bool,
     ) -> Result<Vec<Change>, Error> {
         self.modules.load(old.hash, old.code, &self.candidate.limits.module)??;
         let old = ModuleConverter::new(self, old);
         let new = ModuleConverter::new(self, new);
-        let mut changes = if is_previous_module(&*self.deps.state.view(), new.version.hash)? {
+        let state = self.deps.state.view();
+        let is_rollback = is_previous_module(&*state, new.version.hash)?;
+        let mut changes = if is_rollback {
             old.interface().changes_back_to(&new.interface())
         } else {
             old.interface().changes_to(&new.interface())
         };
 
         // Some changes matter only if the service has several partitions. `place.count` is their number.
-        let place = stored_place(&*self.deps.state.view())?;
+        let place = stored_place(&*state)?;
         if place.is_some_and(|place| place.count > 1)
             && let Some(old_schema) = &old.schema
             && let Some(new_schema) = &new.schema
         {
             changes.extend(old_schema.changes_for_partitions(new_schema));
+            if keeps_data && !is_rollback && is_split(&*state)? {
+                let inherited = check_deployment(old_schema.document(), new_schema.document())?;
+                changes.extend(inherited.iter().map(Change::of_inherited_key));
+            }
             changes.sort_by_key(|change| change.impact);
         }
 

@@ -9,13 +9,13 @@ const LOCAL_PREFIX: &str = "#/$defs/";
 ///
 /// A reference is a JSON pointer inside a URI, so the name is escaped twice: with `%XX` for the URI,
 /// and with `~1` for `/` and `~0` for `~` in the pointer.
-pub(crate) fn type_name(reference: &str) -> String {
+pub fn type_name(reference: &str) -> String {
     let last_segment = reference.rsplit('/').next().unwrap_or_default();
     percent_decode(last_segment).replace("~1", "/").replace("~0", "~")
 }
 
 /// Returns the name of the type, if this entry of a JSON object is a reference into `$defs`.
-pub(crate) fn local_type_name(key: &str, value: &Value) -> Option<String> {
+pub fn local_type_name(key: &str, value: &Value) -> Option<String> {
     let reference = value.as_str()?;
     if key != "$ref" || !reference.starts_with(LOCAL_PREFIX) {
         return None;
