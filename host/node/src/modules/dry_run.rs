@@ -124,7 +124,8 @@ impl ModuleManager {
             if let Some((code, active)) = &replaced {
                 let old = ModuleVersion { hash: active.hash, manifest: &active.manifest, code };
                 let new = ModuleVersion { hash, manifest: &manifest, code: &candidate.code };
-                report.changes = dry_run.client_changes(old, new, mode != Mode::Reinstall)?;
+                let keeps_data = method == ActivationMethod::Change;
+                report.changes = dry_run.client_changes(old, new, keeps_data)?;
             }
             Ok(report)
         })

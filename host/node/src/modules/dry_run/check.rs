@@ -194,7 +194,7 @@ impl ModuleManager {
 
     /// Returns the changes that clients of the active module would notice.
     async fn changes_for_clients(&self, replacement: Replacement) -> Result<Vec<Change>, Error> {
-        let Replacement { active, manifest, candidate, .. } = replacement;
+        let Replacement { active, manifest, candidate, keeps_data, .. } = replacement;
         let active_code = self.code(active.hash).await?;
         // Only one such comparison runs at a time. It gets a thread of its own, so that the code of the modules does
         // not block the node. `watcher` tells it if the request has been dropped.
@@ -206,7 +206,7 @@ impl ModuleManager {
                 ModuleVersion { hash: active.hash, manifest: &active.manifest, code: &active_code };
             let new =
                 ModuleVersion { hash: candidate.hash, manifest: &manifest, code: &candidate.code };
-            dry_run.client_changes(old, new)
+            dry_run.client_changes(old, new, keeps_data)
         })
         .await
     }
