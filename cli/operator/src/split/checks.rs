@@ -27,7 +27,7 @@ pub(super) async fn problems(
     // Each source has its own plan, which describes its split.
     let plans = set_up::plans(clusters, doubling).await?;
     let mut problems = duplicate_clusters(clusters).await?;
-    problems.extend(module_problems(&mut clusters.members[0]).await?);
+    problems.extend(module_problems(order, &mut clusters.members[0]).await?);
     problems.extend(neighbour_problems(order, clusters.service()).await);
 
     let is_secure = clusters.first().cluster.identity().is_some();
@@ -69,7 +69,7 @@ async fn duplicate_clusters(clusters: &mut Clusters) -> Result<Vec<String>> {
 }
 
 /// Finds the problems that the module's schema shows. In [`source_problems`], each source also asks the module itself.
-async fn module_problems(first: &mut Member) -> Result<Vec<String>> {
+async fn module_problems(order: &SplitOrder<'_>, first: &mut Member) -> Result<Vec<String>> {
     let schema = match first.ask(async |node: AdminClient| node.module_schema(None).await).await {
         Ok(json) => Schema::parse(&json).ok(),
         Err(error) if error.is_missing_schema() => None,
@@ -88,6 +88,12 @@ async fn module_problems(first: &mut Member) -> Result<Vec<String>> {
             );
         }
         problems.extend(schema.split_problems());
+        if !schema.lists_owners() {
+            order.dialog.warn(
+                "the module's library is that of 0.1.4: it can repeat imported ids after a split, and hides whether the \
+                 keys of its collections are ids; first run `quorate module update-sdk`, and deploy",
+            );
+        }
     }
     Ok(problems)
 }
