@@ -23,4 +23,14 @@ pub struct ServiceInfo {
     /// A sentence if the split has held commands for too long, or seems abandoned.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub split_problem: Option<String>,
+    /// The partitions that were split off this cluster. The oldest comes first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub split_off: Vec<SplitOffPartition>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SplitOffPartition {
+    pub partition: u32,
+    /// The URLs that this cluster names to clients for that partition. A restore drops them.
+    pub http: Vec<String>,
 }

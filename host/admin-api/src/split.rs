@@ -92,7 +92,7 @@ pub struct PastSplitInfo {
     pub attempt: u32,
 }
 
-/// A source and its target have the same plan.
+/// A source and its target begin with the same plan.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlanInfo {
     pub id: String,
@@ -155,6 +155,8 @@ pub enum SplitRequest {
     Switch { id: String, attempt: u32 },
     /// Gives the split up, and deletes the half that the cluster has built.
     Cancel { id: String },
+    /// Replaces the URLs that a source names to its clients for the target. This also works after the split.
+    Announce { id: String, http: Vec<String> },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -267,18 +269,13 @@ impl PlanInfo {
     /// # Errors
     /// A sentence that names the malformed field.
     pub fn to_plan(&self) -> Result<SplitPlan, String> {
-        if self.http.len() > URLS_MAX || self.http.iter().any(|url| url.len() > URL_BYTES_MAX) {
-            return Err(format!(
-                "`http` may have at most {URLS_MAX} URLs of {URL_BYTES_MAX} bytes each"
-            ));
-        }
         Ok(SplitPlan {
             id: read_hex("id", &self.id)?,
             service: self.service.clone(),
             partition: self.partition,
             count: self.count,
             module: ModuleHash(read_hex("module", &self.module)?),
-            http: self.http.clone(),
+            http: read_urls(&self.http)?,
         })
     }
 }
@@ -350,6 +347,7 @@ impl SplitRequest {
             SplitAction::Thaw { attempt } => Self::Thaw { id, attempt },
             SplitAction::Switch { attempt } => Self::Switch { id, attempt },
             SplitAction::Cancel => Self::Cancel { id },
+            SplitAction::Announce { ref http } => Self::Announce { id, http: http.clone() },
             SplitAction::Take { .. } | SplitAction::Expire { .. } | SplitAction::Tidy => {
                 return None;
             }
@@ -377,6 +375,7 @@ impl SplitRequest {
             Self::Thaw { attempt, .. } => SplitAction::Thaw { attempt },
             Self::Switch { attempt, .. } => SplitAction::Switch { attempt },
             Self::Cancel { .. } => SplitAction::Cancel,
+            Self::Announce { ref http, .. } => SplitAction::Announce { http: read_urls(http)? },
         };
         Ok(SplitOperation { id: read_hex("id", self.id())?, action })
     }
@@ -393,6 +392,7 @@ impl SplitRequest {
             Self::Thaw { .. } => "thaw",
             Self::Switch { .. } => "switch",
             Self::Cancel { .. } => "cancel",
+            Self::Announce { .. } => "announce",
         }
     }
 
@@ -406,7 +406,8 @@ impl SplitRequest {
             | Self::Ready { id, .. }
             | Self::Thaw { id, .. }
             | Self::Switch { id, .. }
-            | Self::Cancel { id } => id,
+            | Self::Cancel { id }
+            | Self::Announce { id, .. } => id,
         }
     }
 
@@ -433,6 +434,15 @@ fn read_hex<const BYTES: usize>(field: &str, text: &str) -> Result<[u8; BYTES], 
         Ok(()) => Ok(bytes),
         Err(_) => Err(format!("`{field}` must have {} hexadecimal digits", 2 * BYTES)),
     }
+}
+
+fn read_urls(http: &[String]) -> Result<Vec<String>, String> {
+    if http.len() > URLS_MAX || http.iter().any(|url| url.len() > URL_BYTES_MAX) {
+        return Err(format!(
+            "`http` may have at most {URLS_MAX} URLs of {URL_BYTES_MAX} bytes each"
+        ));
+    }
+    Ok(http.to_vec())
 }
 
 fn within_limit(field: &str, value: u32, limit: u32) -> Result<u32, String> {
@@ -477,6 +487,7 @@ mod tests {
             SplitAction::Thaw { attempt: 4 },
             SplitAction::Switch { attempt: 4 },
             SplitAction::Cancel,
+            SplitAction::Announce { http: plan().http },
         ] {
             let operation = SplitOperation { id: ID, action };
             let request = SplitRequest::of(&operation).unwrap();
@@ -493,6 +504,7 @@ mod tests {
         for (request, cause) in [
             (json!({ "id": "01", "action": "cancel" }), "`id`"),
             (json!({ "id": id, "action": "tidy" }), "`tidy`"),
+            (json!({ "id": id, "action": "announce", "http": ["u".repeat(513)] }), "`http`"),
             (json!({ "id": id, "action": "cancel", "force": true }), "`force`"),
             (json!({ "id": id, "action": "step", "carried": id, "keys": 0 }), "`keys`"),
             (

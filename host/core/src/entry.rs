@@ -353,7 +353,7 @@ impl Operation {
             Self::ExpireKeys { .. } => crate::levels::KEY_CLOCK,
             Self::UserCommand { .. } => crate::levels::USERS,
             Self::OperatorCommand { .. } => crate::levels::CORRECTIONS,
-            Self::Split(_) => crate::levels::SPLITS,
+            Self::Split(split) => split.action.level(),
             Self::Pause { .. } | Self::Resume { .. } | Self::RefuseAsPaused => {
                 crate::levels::PAUSES
             }

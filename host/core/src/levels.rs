@@ -27,6 +27,7 @@
 //! | | a module can ask whether a session lives; see [`LIVE_SESSIONS`] |
 //! | | chains of commands; see [`CHAINS`] |
 //! | | an activation is remembered while a request of its module waits; see [`KEPT_SENDERS`] |
+//! | | the addresses of a new partition can change; see [`ANNOUNCEMENTS`] |
 
 /// Level of release 0.1.0. It differs from the next level in these rules:
 ///
@@ -122,6 +123,9 @@ pub const KEPT_SENDERS: u32 = 9;
 
 /// Level from which a command with an idempotency key can have a [`ChainLink`](quorate_protocol::v2::ChainLink).
 pub const CHAINS: u32 = 9;
+
+/// Level that adds the action `Announce` of a split.
+pub const ANNOUNCEMENTS: u32 = 9;
 
 /// Newest level that this release supports.
 pub const NEWEST: u32 = 9;

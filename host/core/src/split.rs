@@ -25,6 +25,7 @@
 //! - An answer comes from the place that its request names, or it is an error. A target answers no query before its
 //!   switch.
 //! - The two halves of a summed item add up to its value in the source, or the target refuses the last parcel.
+//! - A new cluster with old data never names an address that the old cluster has stored (`split/restored.rs`).
 
 use std::fmt;
 use std::sync::Arc;
@@ -44,6 +45,7 @@ pub(crate) mod followers;
 pub mod library;
 pub mod moves;
 pub(crate) mod parcels;
+pub mod restored;
 pub(crate) mod sums;
 pub(crate) mod views;
 
@@ -69,7 +71,7 @@ pub use quorate_layout::codes::MOVED;
 /// Number of characters of a module's own error that a [`SplitFailure`] shows.
 const SHOWN_CHARS_MAX: usize = 4000;
 
-/// Describes the split of one partition. A source and its target have the same plan.
+/// Describes the split of one partition. A source and its target begin with the same plan.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SplitPlan {
     pub id: SplitId,
@@ -80,8 +82,16 @@ pub struct SplitPlan {
     pub count: u32,
     /// The source's active module.
     pub module: ModuleHash,
-    /// URLs of the target, for clients.
+    /// URLs of the target, which the source names to its clients after the switch. They are configuration, so
+    /// [`SplitAction::Announce`] can change them.
     pub http: Vec<String>,
+}
+
+impl SplitPlan {
+    /// Returns the number that the target has among the partitions after the split.
+    pub fn new_partition(&self) -> u32 {
+        self.partition + self.count
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -225,6 +235,16 @@ impl SplitStatus {
     pub fn has_switched(&self, id: SplitId) -> bool {
         self.past.iter().any(|past| past.plan.id == id)
     }
+
+    /// Returns the cluster's split if it has been neither switched nor cancelled.
+    pub fn unfinished(&self) -> Option<&Split> {
+        self.split.as_ref().filter(|split| !split.is_tidying())
+    }
+
+    /// Returns the plans of the splits that have moved data out of this cluster, oldest first.
+    pub fn split_off(&self) -> impl Iterator<Item = &SplitPlan> {
+        self.past.iter().filter(|past| past.role == Role::Source).map(|past| &past.plan)
+    }
 }
 
 /// An operation of the split `id`. Each action names what it expects, so a late or repeated one is refused.
@@ -264,6 +284,8 @@ pub enum SplitAction {
     Cancel,
     /// Does a part of the work that follows a switch or a cancellation. The leader proposes this.
     Tidy,
+    /// Replaces the URLs of the target, in an unfinished split or in a past one.
+    Announce { http: Vec<String> },
 }
 
 impl SplitAction {
@@ -281,6 +303,15 @@ impl SplitAction {
             Self::Switch { .. } => "switch",
             Self::Cancel => "cancel",
             Self::Tidy => "tidy",
+            Self::Announce { .. } => "announce",
+        }
+    }
+
+    /// Returns the core level that introduced the action.
+    pub fn level(&self) -> u32 {
+        match self {
+            Self::Announce { .. } => levels::ANNOUNCEMENTS,
+            _ => levels::SPLITS,
         }
     }
 }

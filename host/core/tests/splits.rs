@@ -12,6 +12,7 @@
 //! - `Goal::Thaw` ends a freeze, and keeps the copied data. `Goal::Undo` cancels the split.
 
 mod random;
+mod restored;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

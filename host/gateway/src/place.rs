@@ -13,7 +13,7 @@
 
 use quorate_core::split::{Phase, Role};
 use quorate_core::state::{Fault, StateView};
-use quorate_layout::place::ExpectedPlace;
+use quorate_layout::place::{ExpectedPlace, Place};
 use quorate_raft::machine::known_splits::KnownSplits;
 
 use crate::reserved::stored_place;
@@ -21,6 +21,10 @@ use crate::reserved::stored_place;
 /// The reason for refusing a client that names no place.
 const NO_PLACE_NAMED: &str = "the service has been split, so this cluster has only a part of its data; use a \
                               client of all partitions, such as `PartitionedClient` or `quorate --service`";
+
+/// Is added to the reason for a client that expects a split which this cluster does not know.
+const RESTART_ADVICE: &str = "if the service was restored to a time before a split, restart the client with the \
+                              partitions of that time";
 
 /// The reason why a client cannot be served at the place that it expects.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,7 +56,18 @@ pub fn check_stored(
     if is_about_to_switch_to(expected, state)? {
         return Ok(Err(PlaceRefusal::NotYet));
     }
+    if could_be_split_into(stored.as_ref(), expected) {
+        return Ok(Err(PlaceRefusal::Wrong(format!("{why}; {RESTART_ADVICE}"))));
+    }
     Ok(Err(PlaceRefusal::Wrong(why)))
+}
+
+/// Returns true if splits could give the cluster the place `later`. A cluster without a place counts as `1 of 1`.
+fn could_be_split_into(stored: Option<&Place>, later: ExpectedPlace) -> bool {
+    let partition = stored.map_or(1, |place| place.partition);
+    let count = stored.map_or(1, |place| place.count);
+    let is_doubled = later.count.is_multiple_of(count) && (later.count / count).is_power_of_two();
+    later.partition == partition && is_doubled
 }
 
 /// Returns true if this cluster is the source of a split, and needs only its switch to have `place`.

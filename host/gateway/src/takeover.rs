@@ -3,7 +3,7 @@
 //! 1. Do a ReadIndex in the new term. After it, the leader has applied everything that was acknowledged before.
 //! 2. If the *core level*, the version of the replicated behaviour, is below the minimum for serving, raise it.
 //! 3. In a new cluster, complete *genesis*: the first entries, with the limits and the first module.
-//! 4. If the data was restored from a different cluster, end that cluster's sessions.
+//! 4. If the data was restored from a different cluster, end that cluster's sessions and its split.
 //! 5. Load the sessions.
 
 use std::collections::BTreeMap;
@@ -13,8 +13,9 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use quorate_core::entry::Operation;
 use quorate_core::records::{FeatureLevels, MembershipPlan, PlannedMember};
-use quorate_core::state::Fault;
-use quorate_core::{levels, query};
+use quorate_core::split::SplitAction;
+use quorate_core::state::{Fault, StateView};
+use quorate_core::{levels, query, split};
 use quorate_raft::seat::{self, INVITATION_TIME, NOBODY};
 
 use super::GatewayDeps;
@@ -92,8 +93,8 @@ async fn raise_first_level(deps: &GatewayDeps) -> Result<(), TakeoverError> {
     Ok(())
 }
 
-/// Ends all sessions if the data comes from a different cluster (`host/node/src/repair/new_cluster.rs`), and
-/// then makes this node the only planned member. If this is interrupted, the next leader continues.
+/// If the data comes from a different cluster (`host/node/src/repair/new_cluster.rs`), leaves its splits and ends all
+/// sessions. Then makes this node the only planned member. If this is interrupted, the next leader continues.
 async fn leave_old_cluster(deps: &GatewayDeps) -> Result<(), TakeoverError> {
     while let Some(operations) = next_operations(deps).map_err(TakeoverError::Fault)? {
         let proposed = deps.consensus.propose_operations(NO_TIME, operations).await;
@@ -109,6 +110,9 @@ fn next_operations(deps: &GatewayDeps) -> Result<Option<Vec<Operation>>, Fault> 
     let Some(old) = query::membership_plan(&*view)?.filter(|plan| plan.cluster != cluster) else {
         return Ok(None);
     };
+    if let Some(operation) = leave_splits(&*view)? {
+        return Ok(Some(vec![operation]));
+    }
     // `core` limits the work of one entry, and may refuse some of these expiries. Their sessions then still exist, so
     // the next call finds them again.
     let sessions = query::sessions(&*view, None, EXPIRIES_PER_ENTRY, usize::MAX)?.sessions;
@@ -120,6 +124,25 @@ fn next_operations(deps: &GatewayDeps) -> Result<Option<Vec<Operation>>, Fault> 
         Operation::ExpireSession { session, generation }
     });
     Ok(Some(expiries.collect()))
+}
+
+/// Returns the next operation of [`split::restored`]. With the data of an earlier release, it may have to raise the
+/// level first. No other member has to be asked, because none can join before this node has its own plan.
+fn leave_splits(state: &dyn StateView) -> Result<Option<Operation>, Fault> {
+    let Some(operation) = split::restored::next_operation(&split::status(state)?) else {
+        return Ok(None);
+    };
+    let current = query::levels(state)?;
+    let needed = operation.action.level();
+    if current.core < needed {
+        return Ok(Some(Operation::RaiseLevels(FeatureLevels { core: needed, ..current })));
+    }
+    if operation.action == SplitAction::Cancel {
+        tracing::warn!("undoing the unfinished split of the old cluster");
+    } else {
+        tracing::warn!("dropping the addresses of a split; `quorate service announce` sets them");
+    }
+    Ok(Some(Operation::Split(operation)))
 }
 
 /// Returns the plan that replaces the `old` one of another cluster. This node is its only member, but the plan already

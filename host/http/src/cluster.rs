@@ -15,6 +15,7 @@ use quorate_gateway::live_queries::LiveQueries;
 use quorate_gateway::local_connections::LocalConnections;
 use quorate_gateway::module_queries::Queries;
 use quorate_raft::Consensus;
+use quorate_raft::local_node::LocalNode;
 use quorate_raft::machine::ApplyStatus;
 use quorate_raft::types::NodeId;
 use quorate_runtime::drive::Driver;
@@ -33,6 +34,7 @@ pub type ClusterKey = Arc<dyn Fn() -> Option<SecretKey> + Send + Sync>;
 #[derive(Clone)]
 pub struct Cluster {
     pub driver: Driver,
+    pub local_node: LocalNode,
     pub consensus: Consensus,
     pub converter: Converter,
     /// Runs queries on this node, without the leader: stale ones, and those of visitors.

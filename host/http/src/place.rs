@@ -6,11 +6,11 @@
 //! arrives, before each attempt to send it to the leader, and against the log entry of its answer.
 
 use axum::http::{HeaderMap, HeaderName, StatusCode};
-use quorate_core::split::Role;
+use quorate_core::query;
+use quorate_core::split::{self, Role};
 use quorate_core::state::Fault;
 use quorate_gateway::place::{self, PlaceRefusal};
 use quorate_layout::place::ExpectedPlace;
-use quorate_raft::machine::known_splits::KnownSplits;
 
 use crate::api::Api;
 use crate::cluster::Cluster;
@@ -59,14 +59,12 @@ impl NamedPlace {
     /// Compares the request's place with the one in this node's data. Without the header, fails only after a split.
     pub(crate) fn check(self, cluster: &Cluster) -> Result<(), Problem> {
         let view = cluster.state.view();
-        let unreadable = |fault: Fault| Problem::unavailable(&fault.to_string());
         match place::check_stored(self.expected, &*view).map_err(unreadable)? {
             Ok(()) => Ok(()),
             // A running split has not given this cluster the place yet.
             Err(PlaceRefusal::NotYet) => Err(Problem::unavailable(SPLITTING)),
             Err(PlaceRefusal::Wrong(detail)) => {
-                let splits = KnownSplits::read(&*view).map_err(unreadable)?;
-                Err(wrong_place(&detail, &splits))
+                Err(wrong_place(&detail, cluster).unwrap_or_else(unreadable))
             }
         }
     }
@@ -89,20 +87,40 @@ impl NamedPlace {
     fn check_at(self, cluster: &Cluster, index: u64) -> Result<(), Problem> {
         let splits = cluster.apply_status.splits();
         place::check_not_split(self.expected, &splits, index)
-            .map_err(|detail| wrong_place(&detail, &splits))
+            .map_err(|detail| wrong_place(&detail, cluster).unwrap_or_else(unreadable))
     }
 }
 
 /// Returns the refusal. It lists the partitions that were split off this cluster, so that the client can follow.
-fn wrong_place(detail: &str, splits: &KnownSplits) -> Problem {
-    let as_source = splits.past.iter().filter(|past| past.role == Role::Source);
-    // A split of partition `p of n` creates the new partition `p+n of 2n`.
-    let new_partitions = as_source.map(|past| NewPartition {
-        partition: past.plan.partition + past.plan.count,
-        count: 2 * past.plan.count,
-        http: past.plan.http.clone(),
-    });
+fn wrong_place(detail: &str, cluster: &Cluster) -> Result<Problem, Fault> {
+    let view = cluster.state.view();
+    // Restored data has the addresses of the original's partitions, until the first leader has dropped them. After
+    // that, it replaces the membership plan.
+    let plan = query::membership_plan(&*view)?;
+    if plan.is_some_and(|plan| plan.cluster != cluster.local_node.cluster()) {
+        return Ok(Problem::unavailable("the restored cluster is starting"));
+    }
+    let mut detail = detail.to_owned();
+    let mut new_partitions = Vec::new();
+    for past in split::past(&*view)?.into_iter().filter(|past| past.role == Role::Source) {
+        let partition = past.plan.new_partition();
+        if past.plan.http.is_empty() {
+            detail += &format!(
+                "; this cluster knows no address of partition {partition}, until an operator runs \
+                 `quorate service announce`"
+            );
+        }
+        new_partitions.push(NewPartition {
+            partition,
+            count: 2 * past.plan.count,
+            http: past.plan.http,
+        });
+    }
     let title = "the list of partitions is wrong";
-    Problem::new(StatusCode::PRECONDITION_FAILED, "wrong-place", title, detail)
-        .with_new_partitions(new_partitions.collect())
+    let problem = Problem::new(StatusCode::PRECONDITION_FAILED, "wrong-place", title, &detail);
+    Ok(problem.with_new_partitions(new_partitions))
+}
+
+fn unreadable(fault: Fault) -> Problem {
+    Problem::unavailable(&fault.to_string())
 }

@@ -308,6 +308,7 @@ fn cluster_for_http(
 ) -> Cluster {
     Cluster {
         driver: driver.clone(),
+        local_node: group.local_node().clone(),
         consensus: group.consensus().clone(),
         converter: group.converter().clone(),
         queries: group.queries().clone(),

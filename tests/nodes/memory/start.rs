@@ -182,6 +182,7 @@ impl Host {
         change(&mut options);
         let cluster = quorate_http::Cluster {
             driver: driver.clone(),
+            local_node: group.local_node().clone(),
             consensus: group.consensus().clone(),
             converter: group.converter().clone(),
             queries: group.queries().clone(),

@@ -13,7 +13,7 @@ use super::extract::{StateArgs, extract};
 use super::location::ArchiveArgs;
 use super::moment::now_us;
 use super::replay::{ThisHost, temporary_directory};
-use crate::commands::snapshot::restore::{Restore, RestoreOutput, RestoredAccessArgs};
+use crate::commands::snapshot::restore::{DecisionArg, Restore, RestoreOutput, RestoredAccessArgs};
 use crate::error::{CliError, Result};
 use crate::local_node::config::{ConfigSourceArgs, read_config};
 use crate::options::GlobalArgs;
@@ -43,6 +43,9 @@ pub(crate) struct BackupRestoreArgs {
     source: ConfigSourceArgs,
     #[command(flatten)]
     access: RestoredAccessArgs,
+    /// End a split as partition 1 does; pass it only where `quorate service restore` prints it
+    #[arg(long, value_name = "DECISION")]
+    split: Option<DecisionArg>,
     /// Restore to a temporary directory, and delete it again; the old nodes may still run
     #[arg(long)]
     dry_run: bool,
@@ -56,7 +59,11 @@ impl BackupRestoreArgs {
         source: ConfigSourceArgs,
         access: RestoredAccessArgs,
     ) -> Self {
-        Self { state: StateArgs::at(time_us, archive), source, access, dry_run: false }
+        Self { state: StateArgs::at(time_us, archive), source, access, split: None, dry_run: false }
+    }
+
+    pub(crate) fn with_decision(self, split: Option<DecisionArg>) -> Self {
+        Self { split, ..self }
     }
 }
 
@@ -99,6 +106,7 @@ pub(crate) async fn restore(
     // Check that the data directory is empty, and keep nodes from starting in it. This comes before the long replay of
     // the log, so that an unsuitable directory fails early.
     let restore = Restore::begin(config.clone(), "the backup".to_owned()).await?;
+    let restore = restore.with_decision(args.split.map(Into::into));
 
     let store = archive_source.open().await?;
     let reader = args.state.archive.reader(&*store).await?;

@@ -13,6 +13,7 @@ use quorate_storage::LogPosition;
 use serde::Serialize;
 
 use crate::commands::backup::location;
+use crate::commands::snapshot::restore::RestoredSplits;
 use crate::error::{CliError, Exit, Result, Slug};
 use crate::local_node::config::{ConfigSourceArgs, read_config};
 use crate::local_node::data_dir::{next_steps, open_data_dir};
@@ -61,6 +62,8 @@ struct SurvivorOutput {
     last_log_term: String,
     last_log_index: String,
     committed_index: String,
+    #[serde(flatten)]
+    splits: RestoredSplits,
 }
 
 pub(crate) async fn run(args: &RepairQuorumArgs, options: &GlobalArgs) -> Result {
@@ -130,6 +133,7 @@ impl SurvivorOutput {
             last_log_term: survivor.last.term.to_string(),
             last_log_index: survivor.last.index.to_string(),
             committed_index: survivor.committed.to_string(),
+            splits: RestoredSplits::of(&survivor.splits, None),
         }
     }
 
@@ -146,7 +150,8 @@ impl SurvivorOutput {
             ("committed", format!("up to entry {}", self.committed_index)),
         ]);
         let is_even = self.voters.len().is_multiple_of(2);
-        format!("{fields}\n{ADVICE}{}", if is_even { ADVICE_FOR_EVEN } else { "" })
+        let splits = self.splits.text();
+        format!("{fields}\n{splits}{ADVICE}{}", if is_even { ADVICE_FOR_EVEN } else { "" })
     }
 }
 

@@ -7,6 +7,7 @@
 //! keeps this list if it replaces the old cluster, but not if it is only a copy, as for a test (`restore/access.rs`).
 
 mod access;
+mod splits;
 
 use std::error::Error;
 use std::io::{self, Read};
@@ -17,6 +18,7 @@ use clap::Args;
 use quorate_backup::LaterAccess;
 use quorate_core::access::AccessList;
 use quorate_core::snapshot::{CHUNK_BYTES_MAX, SnapshotSource};
+use quorate_core::split::restored::Decision;
 use quorate_node::config::Config;
 use quorate_node::repair::new_cluster::{self, ForkError, RestoredSnapshot};
 use quorate_operator::Progress as _;
@@ -27,6 +29,7 @@ use serde::Serialize;
 
 use self::access::RestoredAccess;
 pub(crate) use self::access::RestoredAccessArgs;
+pub(crate) use self::splits::{DecisionArg, RestoredSplits};
 use crate::error::{CliError, Exit, Result, Slug};
 use crate::local_node::config::{ConfigSourceArgs, read_config};
 use crate::local_node::data_dir::next_steps;
@@ -69,6 +72,8 @@ pub(crate) struct RestoreOutput {
     /// Name and version of the active module.
     module: Option<String>,
     ended_sessions: u64,
+    #[serde(flatten)]
+    splits: RestoredSplits,
     /// Absent if the old cluster never had a list of clients.
     #[serde(skip_serializing_if = "Option::is_none")]
     access: Option<RestoredAccess>,
@@ -92,6 +97,8 @@ pub(crate) struct Restore {
     disk: Arc<dyn Disk>,
     /// Names the snapshot or the backup in errors.
     source: String,
+    /// Ends a split in which the cluster waits for partition 1.
+    decision: Option<Decision>,
 }
 
 impl Restore {
@@ -103,7 +110,11 @@ impl Restore {
         let disk: Arc<dyn Disk> = Arc::new(disk);
         let marked = new_cluster::begin_restore(&disk, &driver()?).await;
         marked.map_err(|error| restore_error(&source, &config, &error))?;
-        Ok(Self { config, disk, source })
+        Ok(Self { config, disk, source, decision: None })
+    }
+
+    pub(crate) fn with_decision(self, decision: Option<Decision>) -> Self {
+        Self { decision, ..self }
     }
 
     /// Restores the snapshot in `file`, where `-` is standard input. `later` has the versions of the list of clients
@@ -115,7 +126,7 @@ impl Restore {
         later: &LaterAccess,
         options: &GlobalArgs,
     ) -> Result<RestoreOutput> {
-        let Self { config, disk, source } = self;
+        let Self { config, disk, source, decision } = self;
         let snapshot = input::open(file)
             .and_then(SnapshotStream::new)
             .map_err(|error| CliError::input(format!("cannot read {source}: {error}")))?;
@@ -132,10 +143,11 @@ impl Restore {
         // Brings the snapshot's `list` of clients up to date, and returns `None` if the new cluster leaves it out.
         let choose_list = |list: &AccessList| access.choose(later.newest(list), &config);
         let restored =
-            new_cluster::restore_with(disk, &driver()?, node, snapshot, &choose_list).await;
+            new_cluster::restore_with(disk, &driver()?, node, snapshot, &choose_list, decision)
+                .await;
         progress.end();
         let restored = restored.map_err(|error| restore_error(&source, &config, &error))?;
-        Ok(RestoreOutput::new(restored, later, &config))
+        Ok(RestoreOutput::new(restored, later, decision, &config))
     }
 }
 
@@ -180,6 +192,9 @@ fn restore_error(source: &str, config: &Config, error: &ForkError) -> CliError {
             "if a restore has just succeeded here, start the node. Otherwise move the files in \
              {data_dir} away, and keep them until you have checked the restored data"
         )),
+        ForkError::NothingToDecide => refused(source, Slug::RecoveryRefused, error).hint(
+            "pass --split only where `quorate service restore` prints it, with the same --at",
+        ),
         _ => refused(source, Slug::RecoveryRefused, error),
     }
 }
@@ -216,7 +231,12 @@ impl SnapshotSource for SnapshotStream {
 }
 
 impl RestoreOutput {
-    fn new(restored: RestoredSnapshot, later: &LaterAccess, config: &Config) -> Self {
+    fn new(
+        restored: RestoredSnapshot,
+        later: &LaterAccess,
+        decision: Option<Decision>,
+        config: &Config,
+    ) -> Self {
         let access = RestoredAccess::of(&restored, later);
         Self {
             data_dir: config.node.data_dir.display().to_string(),
@@ -225,6 +245,7 @@ impl RestoreOutput {
             time: restored.time,
             module: restored.module.map(|module| format!("{} {}", module.name, module.version)),
             ended_sessions: restored.sessions,
+            splits: RestoredSplits::of(&restored.splits, decision),
             next_steps: next_steps(config),
             access,
         }
@@ -240,11 +261,14 @@ impl RestoreOutput {
         )
     }
 
-    /// Returns the lines that say which data and which clients the new cluster has.
+    /// Returns the lines that say which data, splits and clients the new cluster has.
     pub(crate) fn contents(&self) -> String {
         let Self { old_cluster_id, index, time, module, access, .. } = self;
         let access = access.as_ref().map(RestoredAccess::text).unwrap_or_default();
         let module = module.as_deref().unwrap_or("no module");
-        format!("from cluster {old_cluster_id}, entry {index} of {time}, {module}\n{access}")
+        let splits = self.splits.text();
+        format!(
+            "from cluster {old_cluster_id}, entry {index} of {time}, {module}\n{splits}{access}"
+        )
     }
 }

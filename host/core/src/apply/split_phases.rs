@@ -22,7 +22,7 @@ use crate::split::{
     SplitOperation, SplitPlan, calls, library,
 };
 use crate::state::{Fault, Visit, is_range_empty};
-use crate::{levels, query, stored_modules};
+use crate::{query, stored_modules};
 
 /// Maximum number of sessions that one `Seal` ends.
 const SEALED_SESSIONS_MAX: usize = 256;
@@ -55,7 +55,7 @@ impl EntryExecutor<'_> {
         &mut self,
         SplitOperation { id, action }: &SplitOperation,
     ) -> Result<OperationResult, EarlyExit> {
-        require(self.level >= levels::SPLITS)?;
+        require(self.level >= action.level())?;
         let id = *id;
         let outcome = match action {
             SplitAction::Begin(plan) => self.become_source(id, plan),
@@ -78,6 +78,7 @@ impl EntryExecutor<'_> {
             SplitAction::Switch { attempt } => self.switch(self.split_in_attempt(id, *attempt)?),
             SplitAction::Cancel => self.cancel_split(id),
             SplitAction::Tidy => self.tidy(self.split_with_id(id)?),
+            SplitAction::Announce { http } => self.announce_target(id, http),
         };
         outcome.map(|()| OperationResult::Done)
     }
@@ -318,6 +319,22 @@ impl EntryExecutor<'_> {
             self.records.put_bytes(keys::module_entry(entry.key), entry.value);
         }
         Ok(self.leave_attempt(Split { cursor: Vec::new(), ..split }, Phase::Settling)?)
+    }
+
+    /// Replaces the URLs in the plan. From the switch on, only the plan in the list of past splits counts.
+    fn announce_target(&mut self, id: SplitId, http: &[String]) -> Result<(), EarlyExit> {
+        let mut past = split::past(self.base)?;
+        if let Some(switched) = past.iter_mut().find(|past| past.plan.id == id) {
+            require(switched.plan.http != http)?;
+            switched.plan.http = http.to_vec();
+            self.records.put(keys::PAST_SPLITS.to_vec(), &past);
+            return Ok(());
+        }
+        let mut split = self.split_with_id(id)?;
+        require(!split.is_tidying() && split.plan.http != http)?;
+        split.plan.http = http.to_vec();
+        self.store_split(split);
+        Ok(())
     }
 
     /// Remembers the id even if the cluster does not have the split yet, so that a late `Begin` is refused.

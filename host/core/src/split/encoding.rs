@@ -42,6 +42,7 @@ impl Record for SplitAction {
             Self::Switch { attempt } => out.u8(10).u32(*attempt),
             Self::Cancel => out.u8(11),
             Self::Tidy => out.u8(12),
+            Self::Announce { http } => out.u8(13).raw(&http.to_bytes()),
         };
     }
 
@@ -59,6 +60,7 @@ impl Record for SplitAction {
             10 => Self::Switch { attempt: input.u32()? },
             11 => Self::Cancel,
             12 => Self::Tidy,
+            13 => Self::Announce { http: Record::decode(input)? },
             other => return Err(DecodeError::unknown("action of a split", other)),
         })
     }

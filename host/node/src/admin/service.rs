@@ -2,8 +2,9 @@
 //! other clusters that are stuck, and the phase of a running split.
 
 use axum::Json;
-use quorate_admin_api::ServiceInfo;
+use quorate_admin_api::{ServiceInfo, SplitOffPartition};
 use quorate_core::query;
+use quorate_core::split::{self, Role};
 use quorate_core::state::{Fault, StateView};
 use quorate_gateway::reserved::stored_place;
 
@@ -29,10 +30,16 @@ fn service_info(state: &dyn StateView, now_us: u64) -> Result<ServiceInfo, Fault
     // A *pair* is the flow of messages from this cluster to one receiving partition.
     let stuck_pairs = WaitingMessages::read(state, now_us)?.stuck_pairs;
     let progress = SplitProgress::read(state, now_us)?;
+    let as_source = split::past(state)?.into_iter().filter(|past| past.role == Role::Source);
+    let split_off = as_source.map(|past| SplitOffPartition {
+        partition: past.plan.new_partition(),
+        http: past.plan.http,
+    });
     Ok(ServiceInfo {
         place: stored_place(state)?,
         stuck_pairs,
         split: progress.as_ref().map(SplitProgress::describe),
         split_problem: progress.as_ref().and_then(SplitProgress::problem),
+        split_off: split_off.collect(),
     })
 }

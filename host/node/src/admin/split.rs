@@ -116,7 +116,7 @@ impl RaftGroup {
     /// Fails if this cluster could not begin the split as its source.
     pub async fn check_split(&self, plan: SplitPlan) -> Result<(), HttpError> {
         confirm_leader(self).await?;
-        require_level(self).await?;
+        require_level(self, levels::SPLITS).await?;
         let view: Arc<dyn StateView> = self.state().view();
         let modules = Arc::clone(&self.node.modules);
         let check = move || split::check(&view, &*modules, &plan);
@@ -133,7 +133,7 @@ impl RaftGroup {
         if !self.gateway().is_serving() {
             return Err(self.consensus().not_leader().into());
         }
-        require_level(self).await?;
+        require_level(self, operation.action.level()).await?;
         // `Expect` makes this cluster a target, which must be able to run the source's module.
         if let SplitAction::Expect(plan) = &operation.action {
             self.modules().wait_until_compiled(plan.module).await?;
@@ -168,17 +168,18 @@ async fn confirm_leader(group: &RaftGroup) -> Result<(), HttpError> {
     Ok(())
 }
 
-/// Fails unless the cluster has reached the feature level that splits need.
-async fn require_level(group: &RaftGroup) -> Result<(), HttpError> {
+/// Fails unless the cluster has reached the core level `needed`.
+async fn require_level(group: &RaftGroup, needed: u32) -> Result<(), HttpError> {
     let level = query::levels(&*group.state().view())?.core;
-    if level >= levels::SPLITS {
+    if level >= needed {
         return Ok(());
     }
-    let reasons = older_members(&group.node, &group.members().announced, levels::SPLITS).await;
+    let reasons = older_members(&group.node, &group.members().announced, needed).await;
     if reasons.is_empty() {
         return Err(busy("the cluster has not raised its level after the upgrade yet"));
     }
-    let message = format!("all nodes must support splits: {}", reasons.join("; "));
+    let message =
+        format!("all nodes must support this operation of a split: {}", reasons.join("; "));
     Err(HttpError::conflict(ErrorCode::NodeTooOld, message).hint("upgrade and start all nodes"))
 }
 

@@ -2,7 +2,8 @@
 //! snapshot (`quorate snapshot restore`, [`restore`]).
 //!
 //! The new cluster has a different id, and one member. Nodes of the old cluster cannot talk to it, even
-//! if they still run. Its first leader ends the old sessions before it serves clients.
+//! if they still run. Its first leader ends the old sessions before it serves clients, and
+//! [leaves the splits](quorate_core::split::restored) of the old cluster.
 //! The step from the old cluster to the new one is called a *fork*. The leader notices a fork because the membership
 //! plan in the data still has the id of the old cluster.
 
@@ -16,6 +17,8 @@ use quorate_core::entry::{Entry, Operation};
 use quorate_core::module::Manifest;
 use quorate_core::records::{MembershipPlan, Record as _};
 use quorate_core::snapshot::SnapshotSource;
+use quorate_core::split::restored::Decision;
+use quorate_core::split::{self, SplitStatus};
 use quorate_core::state::{Fault, StateView};
 use quorate_core::{keys, query};
 use quorate_raft::encoding::only_member;
@@ -46,6 +49,8 @@ pub struct Survivor {
     /// Index of the last entry that this node knows to be committed.
     pub committed: u64,
     pub sessions: u64,
+    /// The splits as of the last flush. The log may have later operations.
+    pub splits: SplitStatus,
     /// A membership plan with the id of the old cluster. It is set only if the data has no plan, and is then added to
     /// the log, so that the new leader notices the fork.
     missing_plan: Option<MembershipPlan>,
@@ -63,6 +68,8 @@ pub struct RestoredSnapshot {
     /// Time of that entry, in RFC 3339.
     pub time: String,
     pub sessions: u64,
+    /// The splits in the snapshot.
+    pub splits: SplitStatus,
     pub module: Option<Manifest>,
     /// The list of clients in the snapshot.
     pub access: AccessList,
@@ -79,6 +86,8 @@ pub enum ForkError {
     OnlyVoter { node: NodeId },
     #[error("no running cluster has written this data")]
     NoCluster,
+    #[error("this state has no split that waits for partition 1")]
+    NothingToDecide,
     #[error(transparent)]
     Files(#[from] StartError),
     #[error(transparent)]
@@ -123,6 +132,7 @@ impl Survivor {
             last: log.bounds().last.ok_or(ForkError::NoCluster)?,
             committed: log.committed().max(state.applied()).map_or(0, |position| position.index),
             sessions: query::meta(&*view)?.sessions,
+            splits: split::status(&*view)?,
             missing_plan,
             disk,
             driver,
@@ -140,7 +150,8 @@ impl Survivor {
         // any log. So the state has no id while the log changes, and a crash in between does no harm.
         state.adopt_cluster(NO_CLUSTER);
         state.flush_memtable().await?;
-        begin_log(&self.driver, &log, self.last, self.missing_plan).await?;
+        let operations = self.missing_plan.map(Operation::SetMembershipPlan);
+        begin_log(&self.driver, &log, self.last, operations).await?;
         state.adopt_cluster(log.identity().cluster);
         state.flush_memtable().await?;
         close(log, state).await;
@@ -184,11 +195,12 @@ pub async fn restore(
     node: NodeId,
     snapshot: impl SnapshotSource,
 ) -> Result<RestoredSnapshot, ForkError> {
-    restore_with(disk, driver, node, snapshot, &|list| Some(list.clone())).await
+    restore_with(disk, driver, node, snapshot, &|list| Some(list.clone()), None).await
 }
 
 /// Restores like [`restore`], but replaces the snapshot's access list (the clients that may connect) with the one that
-/// `choose_access` returns for it. With `None`, the new cluster has no list.
+/// `choose_access` returns for it. With `None`, the new cluster has no list. `decision` ends a split in which the
+/// cluster waits for partition 1.
 ///
 /// # Errors
 /// See [`ForkError`].
@@ -198,9 +210,10 @@ pub async fn restore_with(
     node: NodeId,
     snapshot: impl SnapshotSource,
     choose_access: &(dyn Fn(&AccessList) -> Option<AccessList> + Sync),
+    decision: Option<Decision>,
 ) -> Result<RestoredSnapshot, ForkError> {
     begin_restore(&disk, driver).await?;
-    let restored = restore_files(&disk, driver, node, snapshot, choose_access).await;
+    let restored = restore_files(&disk, driver, node, snapshot, choose_access, decision).await;
     if restored.is_ok() {
         disk.remove(RESTORING_FILE)?
     } else {
@@ -222,6 +235,7 @@ async fn restore_files(
     node: NodeId,
     mut snapshot: impl SnapshotSource,
     choose_access: &(dyn Fn(&AccessList) -> Option<AccessList> + Sync),
+    decision: Option<Decision>,
 ) -> Result<RestoredSnapshot, ForkError> {
     let expected = ExpectedIdentity::Node { node, new_incarnation: driver.random() };
     let (log, state) = open(driver, disk, &expected).await?;
@@ -241,12 +255,18 @@ async fn restore_files(
     let old_membership = SavedMembership::of_snapshot(&received)?;
     let missing_plan = missing_plan(&*view, cluster, &old_membership)?;
     drop(view);
+    let mut operations = Vec::from_iter(missing_plan.map(Operation::SetMembershipPlan));
+    if let Some(decision) = decision {
+        let waiting = restored.splits.unfinished().filter(|split| split.awaits_decision());
+        let waiting = waiting.ok_or(ForkError::NothingToDecide)?;
+        operations.push(Operation::Split(decision.operation(waiting)));
+    }
 
     // Make the empty log begin after the snapshot, by purging it up to there. A log refuses a purge beyond its *purge
     // floor*, so raise the floor first.
     log.set_purge_floor(last.index).await?;
     log.purge(last).await?;
-    let membership = begin_log(driver, &log, last, missing_plan).await?;
+    let membership = begin_log(driver, &log, last, operations).await?;
     state.adopt_cluster(log.identity().cluster);
     state.install(received).await?;
 
@@ -273,6 +293,7 @@ impl RestoredSnapshot {
             index,
             time: rfc3339(meta.time_us),
             sessions: meta.sessions,
+            splits: split::status(view)?,
             module: query::active_module(view)?.map(|active| active.manifest),
             access: query::access_list(view)?,
             keeps_access: true,
@@ -299,12 +320,12 @@ fn missing_plan(
 }
 
 /// Gives the log the id of a new cluster. After the entry `last`, appends a membership with only this node, and then
-/// the `missing_plan`. Returns that membership.
+/// an entry for each of the `operations`. Returns that membership.
 async fn begin_log(
     driver: &Driver,
     log: &LogStore,
     last: LogPosition,
-    missing_plan: Option<MembershipPlan>,
+    operations: impl IntoIterator<Item = Operation>,
 ) -> Result<state::Membership, ForkError> {
     let Identity { node, incarnation, .. } = log.identity();
     // `incarnation` is the random id of the data directory. The node adds its addresses once it leads.
@@ -312,11 +333,11 @@ async fn begin_log(
     let after_last = |count| LogPosition { index: last.index + count, ..last };
     let (entry, membership) = only_member(after_last(1), node, member);
     let mut entries = vec![entry];
-    if let Some(plan) = missing_plan {
-        let operations = vec![Operation::SetMembershipPlan(plan)];
+    for (count, operation) in (2..).zip(operations) {
+        let operations = vec![operation];
         // The replicated clock never goes back, so an entry with the time 0 only advances it by a microsecond.
         let content = Entry { time_us: 0, seed: driver.random(), operations }.encode().into();
-        entries.push(LogEntry { position: after_last(2), kind: EntryKind::Normal, content });
+        entries.push(LogEntry { position: after_last(count), kind: EntryKind::Normal, content });
     }
     let new_cluster_id = driver.random();
     log.fork(new_cluster_id, entries).await?;
