@@ -17,8 +17,10 @@
 //! - `driver.rs` copies and switches, with steps whose size `pace.rs` chooses.
 //! - `messages.rs` makes sure that a relay delivers the messages that wait in the sources.
 //! - `recovery.rs` thaws or undoes a doubling, even if some clusters do not answer.
+//! - `addresses.rs` changes the URLs that the partitions name to clients.
 //! - `fit.rs` notices a cluster that was restored or replaced, and no longer fits partition 1.
 
+mod addresses;
 mod checks;
 mod clusters;
 mod driver;
@@ -37,6 +39,7 @@ use quorate_core::split::SplitId;
 use serde::Serialize;
 use tokio::time::{Instant, timeout_at};
 
+pub use self::addresses::{Announcement, announce};
 use self::clusters::{Clusters, Doubling};
 use self::driver::Driver;
 use crate::deployment::Dialog;
@@ -94,7 +97,7 @@ pub struct SplitOutcome {
     /// The longest time for which commands have waited.
     pub pause_ms: u64,
     pub copied_keys: u64,
-    /// True if this run has cancelled an open doubling. Only the text output tells this.
+    /// True if this run has cancelled a doubling at any cluster. Only the text output tells this.
     #[serde(skip)]
     pub has_cancelled: bool,
 }
@@ -138,12 +141,20 @@ struct SplitRun<'a> {
     doubling: Option<Doubling>,
     longest_pause: Duration,
     copied_keys: u64,
+    has_cancelled: bool,
 }
 
 impl<'a> SplitRun<'a> {
     fn new(order: &'a SplitOrder<'a>) -> Self {
         let clusters = Clusters::new(&order.listed);
-        Self { order, clusters, doubling: None, longest_pause: Duration::ZERO, copied_keys: 0 }
+        Self {
+            order,
+            clusters,
+            doubling: None,
+            longest_pause: Duration::ZERO,
+            copied_keys: 0,
+            has_cancelled: false,
+        }
     }
 
     async fn carry_out(&mut self) -> Result<SplitOutcome> {
@@ -199,25 +210,36 @@ impl<'a> SplitRun<'a> {
         Ok(self.outcome(from, count, SplitEnding::Done))
     }
 
-    /// Cancels the open doubling. Succeeds if there is none, unless the user seems to mean one that has switched.
+    /// Cancels the open doubling. Succeeds if there is none, unless the user seems to mean one that has switched. Only
+    /// the sources must be listed, and must answer.
     async fn undo(&mut self) -> Result<SplitOutcome> {
-        let count = self.clusters.read_count().await?;
-        if let Some(open) = self.clusters.open_doubling() {
-            self.doubling = Some(open);
-            recovery::undo(&mut self.clusters, open).await?;
-            self.complete_earlier_work().await?;
-            let outcome = self.outcome(count, count, SplitEnding::Undone);
-            return Ok(SplitOutcome { has_cancelled: true, ..outcome });
+        self.clusters.read_count_of_sources().await?;
+        let open = self.clusters.open_doubling();
+        if let Some(open) = open {
+            let undone = recovery::undo(&mut self.clusters, open).await;
+            self.has_cancelled =
+                undone.map_err(|error| commands_may_wait("the undo is not complete", &error))?;
         }
-        self.complete_earlier_work().await?;
+        let count = self.complete_earlier_work().await?;
+        for spare in &self.clusters.members[count..] {
+            let Some(error) = &spare.failure else { continue };
+            self.order.dialog.warn(&format!(
+                "{}\n  this cluster may still have a copy; the next split or undo deletes it",
+                error.message()
+            ));
+        }
+        if self.has_cancelled {
+            return Ok(self.outcome(count, count, SplitEnding::Undone));
+        }
         // No doubling is open. That is fine if the user repeats an undo. But a doubling that has switched must not be
         // reported as undone. Either of two signs shows this case: all listed clusters are in use, or the service has
         // more partitions than the services file says.
         let has_split = self.clusters.newest_doubling().is_some();
         let uses_all_clusters = count == self.clusters.listed_count();
         let is_file_outdated = count > self.clusters.count_in_file();
-        if has_split && (uses_all_clusters || is_file_outdated) {
-            return Err(refused(format!("it is too late to undo: {}", self.describe_count(count))));
+        if open.is_some() || (has_split && (uses_all_clusters || is_file_outdated)) {
+            let text = format!("it is too late to undo: {}", self.describe_count(count));
+            return Err(refused(text).hint("all partitions have switched, and commands run"));
         }
         Ok(self.outcome(count, count, SplitEnding::Undone))
     }
@@ -239,9 +261,8 @@ impl<'a> SplitRun<'a> {
         self.doubling = self.clusters.open_doubling();
         let count = self.clusters.read_count().await?;
         if self.doubling.is_none() {
-            // A doubling that was undone may have left data in its targets. So with 2 partitions, tidy up 4 clusters.
-            let concerned = self.clusters.listed_count().min(2 * count);
-            recovery::tidy_up(&mut self.clusters, concerned, self.order.dialog.progress()).await?;
+            let progress = self.order.dialog.progress();
+            self.has_cancelled |= recovery::tidy_up(&mut self.clusters, count, progress).await?;
         }
         fit::check(&mut self.clusters, count).await?;
         Ok(count)
@@ -335,7 +356,7 @@ impl<'a> SplitRun<'a> {
         // If a cluster has refused for good, undo the doubling. The user may have to deploy a corrected module, and an
         // open doubling blocks deployments.
         if cause.slug() == Slug::SplitRefused
-            && recovery::undo(&mut self.clusters, doubling).await.is_ok()
+            && matches!(recovery::undo(&mut self.clusters, doubling).await, Ok(true))
         {
             if self.clusters.open_doubling().is_some() {
                 return refused(why).hint(
@@ -346,9 +367,7 @@ impl<'a> SplitRun<'a> {
             return refused(why).hint(format!("the doubling was undone, and {count}"));
         }
         if let Err(error) = recovery::release(&mut self.clusters, doubling).await {
-            let text = format!("{why}\n  commands may still wait: {}", error.message());
-            return unfinished(text)
-                .hint("run the same command again as soon as all clusters answer");
+            return commands_may_wait(&why, &error);
         }
         if self.clusters.open_doubling().is_some() {
             let count = self.describe_count(doubling.count);
@@ -374,7 +393,7 @@ impl<'a> SplitRun<'a> {
             phase,
             pause_ms: self.longest_pause.as_millis() as u64,
             copied_keys: self.copied_keys,
-            has_cancelled: false,
+            has_cancelled: self.has_cancelled,
         }
     }
 }
@@ -383,6 +402,12 @@ impl<'a> SplitRun<'a> {
 pub fn describe_count(service: &str, count: usize) -> String {
     let noun = if count == 1 { "partition" } else { "partitions" };
     format!("{service} has {count} {noun}")
+}
+
+/// The error for a run that has ended because of `why`, and could not release a cluster because of `obstacle`.
+fn commands_may_wait(why: &str, obstacle: &CliError) -> CliError {
+    unfinished(format!("{why}\n  commands may still wait: {}", obstacle.message()))
+        .hint("run the same command again as soon as all clusters answer")
 }
 
 /// The error for a doubling of which nothing is left.

@@ -137,13 +137,6 @@ async fn source_problems(source: &mut Member, plan: &SplitPlan) -> Result<Vec<St
     let info = source.ask(async |node: AdminClient| node.service().await).await?;
     let mut problems: Vec<String> =
         info.stuck_pairs.iter().map(|pair| format!("partition {number}: {pair}")).collect();
-    if has_begun_with_other_urls(source, plan) {
-        problems.push(format!(
-            "the `http` of partition {} has changed since the split began, and clients would get the old one; \
-             change it back, or use --undo and begin again",
-            plan.partition + plan.count
-        ));
-    }
     if source.takes_part_in(plan.id) {
         return Ok(problems);
     }
@@ -155,12 +148,6 @@ async fn source_problems(source: &mut Member, plan: &SplitPlan) -> Result<Vec<St
         problems.push(error.message());
     }
     Ok(problems)
-}
-
-/// A source stores the URLs of its target when it begins, and gives these to its clients after the switch.
-fn has_begun_with_other_urls(source: &Member, plan: &SplitPlan) -> bool {
-    let Some(begun) = source.open_record() else { return false };
-    begun.plan.id == plan.id && begun.plan.http != plan.http
 }
 
 /// Checks that a spare is healthy, empty and unused, and that its nodes support splits.

@@ -111,6 +111,13 @@ impl Clusters {
     /// Asks partition 1 how many partitions the service has, and also reads its status. Fails if the services file
     /// does not fit these answers.
     pub(super) async fn read_count(&mut self) -> Result<usize> {
+        let count = self.read_count_of_sources().await?;
+        self.check_lists_newest_doubling()?;
+        Ok(count)
+    }
+
+    /// Like [`Self::read_count`], but the file need not list the targets of an open doubling.
+    pub(super) async fn read_count_of_sources(&mut self) -> Result<usize> {
         let first = &mut self.members[0];
         first.read().await?;
         // A *place* is the position of a cluster in its service, such as `bank 1 of 4`.
@@ -123,7 +130,6 @@ impl Clusters {
                 return Err(wrong_place(format!("the first listed cluster is {}", place.label())));
             }
         };
-        self.check_lists_newest_doubling()?;
         self.check_doubles_to_listed(count)?;
         Ok(count as usize)
     }
@@ -135,7 +141,7 @@ impl Clusters {
         let needed = doubling.cluster_count();
         if listed < needed {
             let text = format!("the split has {needed} clusters, but the file lists only {listed}");
-            return Err(wrong_place(text));
+            return Err(wrong_place(text).hint("list the new clusters too, or add --undo"));
         }
         Ok(())
     }

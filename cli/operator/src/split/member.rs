@@ -59,7 +59,7 @@ impl Member {
 
     /// Returns this cluster's record of the split while the split is *open*: neither switched nor cancelled.
     pub(super) fn open_record(&self) -> Option<&Split> {
-        self.status.split.as_ref().filter(|record| !record.is_tidying())
+        self.status.unfinished()
     }
 
     pub(super) fn is_open(&self, id: SplitId) -> bool {
@@ -193,7 +193,7 @@ impl Member {
         if let Some(Split { plan, role, .. }) = &status.split {
             let number = match role {
                 Role::Source => plan.partition,
-                Role::Target => plan.partition + plan.count,
+                Role::Target => plan.new_partition(),
             };
             if plan.service != self.service || number != self.number {
                 let text =

@@ -16,11 +16,11 @@ use tokio::time::{Instant, sleep};
 
 use super::clusters::{Clusters, Doubling, check_answered};
 use super::member::Member;
-use super::{refused, unfinished};
+use super::unfinished;
 use crate::{Progress, Result};
 
-/// In each round, the clusters get their next *moves*: operations of the split, such as a cancellation. Thawing or
-/// undoing needs at most three rounds. The limit is higher, because a move has no effect if it was chosen from an
+/// In each round, the clusters get their next *moves*: operations of the split, such as a thaw. Thawing or
+/// switching needs at most three rounds. The limit is higher, because a move has no effect if it was chosen from an
 /// outdated status.
 const ROUNDS_MAX: usize = 10;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -32,7 +32,7 @@ const TIDYING_STALL_MAX: Duration = Duration::from_secs(60);
 /// # Errors
 /// If commands may still wait.
 pub(super) async fn release(clusters: &mut Clusters, doubling: Doubling) -> Result<()> {
-    pursue(clusters, doubling, Goal::Thaw).await?;
+    release_where_possible(clusters, doubling).await?;
     // The clusters in service are the sources, and after the switch also the targets.
     check_answered(clusters.in_service(doubling))?;
     // A split is *open* at a cluster until it has switched or was cancelled there.
@@ -51,79 +51,87 @@ pub(super) async fn release(clusters: &mut Clusters, doubling: Doubling) -> Resu
     Ok(())
 }
 
-/// Cancels the doubling at all clusters. They delete their copies in the background.
-pub(super) async fn undo(clusters: &mut Clusters, doubling: Doubling) -> Result<()> {
-    pursue(clusters, doubling, Goal::Undo).await?;
-    if clusters.has_switched(doubling) {
-        return Err(refused("it is too late to undo, because partition 1 has switched"));
-    }
-    // The list begins with the sources and targets of this doubling. Any further clusters take no part in it.
-    let members = &clusters.members[..doubling.cluster_count()];
-    check_answered(members)?;
-    match members.iter().find(|member| member.is_open(doubling.id)) {
-        Some(member) => Err(member.name_error(unfinished("the split is not cancelled yet"))),
-        None => Ok(()),
-    }
-}
-
-/// Makes the moves towards `goal` at each cluster that answers. Fails only if partition 1 does not answer.
-async fn pursue(clusters: &mut Clusters, doubling: Doubling, goal: Goal) -> Result<()> {
+/// Thaws or switches each cluster that answers. Fails only if partition 1 does not answer.
+async fn release_where_possible(clusters: &mut Clusters, doubling: Doubling) -> Result<()> {
     // Reading a cluster that is down takes the whole timeout, and commands may be waiting. So first act on the last
     // known statuses, and only then read them again. Clearing the failures gives each cluster another chance.
-    for member in &mut clusters.members {
+    for member in &mut clusters.members[..doubling.cluster_count()] {
         member.failure = None;
     }
-    make_possible_moves(clusters, doubling, goal).await?;
+    make_possible_moves(clusters, doubling).await?;
     clusters.read_where_possible(doubling.cluster_count()).await;
-    make_possible_moves(clusters, doubling, goal).await
+    make_possible_moves(clusters, doubling).await
 }
 
-async fn make_possible_moves(
-    clusters: &mut Clusters,
-    doubling: Doubling,
-    goal: Goal,
-) -> Result<()> {
-    // Thawing and undoing copy no keys, so any value will do.
+async fn make_possible_moves(clusters: &mut Clusters, doubling: Doubling) -> Result<()> {
+    // Thawing copies no keys, so any value will do.
     let keys_per_step = 1;
     for _ in 0..ROUNDS_MAX {
         clusters.first().check_answered()?;
-        let Next::Moves(moves) = clusters.next(doubling, goal, keys_per_step) else { break };
+        let Next::Moves(moves) = clusters.next(doubling, Goal::Thaw, keys_per_step) else { break };
         // The results can be ignored: a cluster that fails has its error in `failure`, and gets no further move.
         clusters.make_moves(doubling, &moves).await;
     }
     clusters.first().check_answered()
 }
 
-/// Completes an interrupted undo at the first `count` clusters. Then waits until they have deleted what earlier
-/// doublings have left.
+/// Cancels the doubling at all listed clusters, which delete their copies in the background. Returns false if it is too
+/// late, because partition 1 has switched.
+///
+/// # Errors
+/// If a source does not answer. A target that does not answer only has its error in `failure`.
+pub(super) async fn undo(clusters: &mut Clusters, doubling: Doubling) -> Result<bool> {
+    clusters.members[0].propose(doubling.id, SplitAction::Cancel).await?;
+    if clusters.has_switched(doubling) {
+        return Ok(false);
+    }
+    // Partition 1 can no longer switch, so the others may follow in any order.
+    let others = clusters.members.iter_mut().take(doubling.cluster_count()).skip(1);
+    join_all(others.map(|member| member.propose(doubling.id, SplitAction::Cancel))).await;
+    check_answered(clusters.sources(doubling))?;
+    Ok(true)
+}
+
+/// Completes an interrupted undo in a service with `count` partitions. Then waits until the clusters have deleted what
+/// earlier doublings have left. Returns true if it has cancelled a split at any cluster.
+///
+/// # Errors
+/// If a partition does not answer. A former target that does not answer only has its error in `failure`.
 pub(super) async fn tidy_up(
     clusters: &mut Clusters,
     count: usize,
     progress: &dyn Progress,
-) -> Result<()> {
-    clusters.read_where_possible(count).await;
-    let (first, others) = clusters.members[..count].split_at_mut(1);
-    let first = &first[0];
-    first.check_answered()?;
-    join_all(others.iter_mut().map(|member| cancel_stray_split(member, first))).await;
-    check_answered(others)?;
+) -> Result<bool> {
+    // The partitions come first, because their commands may be waiting, and a lost target takes the whole timeout.
+    let (first, others) = clusters.members.split_first_mut().expect("a service has a partition");
+    let (partitions, spares) = others.split_at_mut(count - 1);
+    let mut has_cancelled = cancel_stray_splits(first, partitions.iter_mut().collect()).await?;
+    check_answered(partitions)?;
+    // With 2 partitions, only the next 2 clusters can have been targets. This run does not wait again for a lost one.
+    let targets = spares.iter_mut().take(count).filter(|spare| spare.failure.is_none());
+    has_cancelled |= cancel_stray_splits(first, targets.collect()).await?;
 
     progress.begin(0, "deleting the data that is no longer needed");
-    try_join_all(clusters.members[..count].iter_mut().map(wait_until_tidy)).await?;
+    let answering = clusters.members.iter_mut().filter(|member| member.failure.is_none());
+    try_join_all(answering.map(wait_until_tidy)).await?;
     progress.end();
-    Ok(())
+    Ok(has_cancelled)
 }
 
-/// Cancels the open split of `member` if partition 1 (`first`) has cancelled it. An error is left in `member.failure`.
-///
-/// `first` must have been read after `member`, as `read_where_possible` does. Otherwise a split that has just begun
-/// would look cancelled.
-async fn cancel_stray_split(member: &mut Member, first: &Member) {
-    let Some(id) = member.open_record().map(|record| record.plan.id) else { return };
-    // The split began at partition 1. So if that no longer takes part, the split was cancelled there.
-    if member.failure.is_none() && !first.takes_part_in(id) {
-        let _ = member.propose(id, SplitAction::Cancel).await;
+/// Cancels each open split of `others` in which partition 1 (`first`) takes no part. Each split begins at partition 1,
+/// so such a split was cancelled there. Returns true if there was one. An error of `others` is left in their `failure`.
+async fn cancel_stray_splits(first: &mut Member, mut others: Vec<&mut Member>) -> Result<bool> {
+    join_all(others.iter_mut().map(|member| member.read())).await;
+    // Partition 1 is read last. Otherwise a split that has just begun would look cancelled.
+    first.read().await?;
+    let mut cancellations = Vec::new();
+    for member in others {
+        let Some(id) = member.open_record().map(|record| record.plan.id) else { continue };
+        if member.failure.is_none() && !first.takes_part_in(id) {
+            cancellations.push(member.propose(id, SplitAction::Cancel));
+        }
     }
+    Ok(join_all(cancellations).await.iter().any(Result::is_ok))
 }
 
 async fn wait_until_tidy(member: &mut Member) -> Result<()> {

@@ -57,12 +57,17 @@ pub(super) async fn begin(clusters: &mut Clusters, doubling: Doubling) -> Result
     // split, a later run of the CLI would conclude that it was cancelled.
     for (source, plan) in sources.iter_mut().zip(plans) {
         if !source.takes_part_in(doubling.id) {
-            source.propose(doubling.id, SplitAction::Begin(plan)).await?;
+            source.propose(doubling.id, SplitAction::Begin(plan.clone())).await?;
         }
         // Check again, with the status that `propose` has got in its reply. A source ignores the proposal if it
         // remembers that this split was cancelled.
         if !source.takes_part_in(doubling.id) {
             return Err(source.name_error(unfinished("the split was undone here; add --undo")));
+        }
+        // The services file may have changed since an earlier run has begun the split.
+        let has_other_urls = source.open_record().is_some_and(|open| open.plan.http != plan.http);
+        if has_other_urls && !plan.http.is_empty() {
+            source.propose(doubling.id, SplitAction::Announce { http: plan.http }).await?;
         }
     }
     let mut work = Vec::new();
@@ -78,8 +83,7 @@ async fn prepare_target(source: &mut Member, target: &mut Member, id: SplitId) -
     if target.takes_part_in(id) {
         return Ok(());
     }
-    // Source and target need the same plan, even if the services file has changed since the source began. So take it
-    // from the source's record of the split. `open_record` is `None` if the source has already switched or cancelled
+    // The target gets the plan of its source. `open_record` is `None` if the source has already switched or cancelled
     // the split, and nothing is left to prepare then.
     let Some(plan) = source.open_record().map(|record| record.plan.clone()) else { return Ok(()) };
     copy_limits(source, target).await?;

@@ -1,0 +1,88 @@
+//! Gives the partitions the URLs that they name to clients.
+//!
+//! A client that has an outdated list of partitions asks an old cluster, which names the partitions that were split off
+//! it. Their URLs are configuration: they come from `http` in the services file, and a restore drops them.
+
+use quorate_core::split::{Role, SplitAction, SplitPlan};
+use serde::Serialize;
+
+use super::SplitCluster;
+use super::clusters::Clusters;
+use super::member::Member;
+use crate::place::wrong_place;
+use crate::{CliError, Result};
+
+/// An item in the JSON of `quorate service announce`.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct Announcement {
+    pub partition: u32,
+    pub http: Vec<String>,
+    /// The partition from which it was split off, and which names `http`.
+    pub source: u32,
+    pub changed: bool,
+}
+
+/// Lets each partition name the listed URLs for those that were split off it. `listed` has the clusters of the service
+/// in their order.
+///
+/// # Errors
+/// If a partition does not answer, or if a new one has no URL in the list. All other URLs are still stored.
+///
+/// # Panics
+/// If `listed` is empty, or has a cluster without a place.
+pub async fn announce(listed: &[SplitCluster]) -> Result<Vec<Announcement>> {
+    let mut clusters = Clusters::new(listed);
+    let count = clusters.read_count().await?;
+    clusters.read_where_possible(count).await;
+    let mut announcements = Vec::new();
+    let mut errors = Vec::new();
+    for source in &mut clusters.members[..count] {
+        errors.extend(source.failure.clone());
+        for plan in plans_as_source(source) {
+            match announce_target(source, &plan, listed).await {
+                Ok(announcement) => announcements.push(announcement),
+                Err(error) => errors.push(error),
+            }
+        }
+    }
+    announcements.sort_by_key(|announcement| announcement.partition);
+    match errors.into_iter().reduce(CliError::and) {
+        Some(error) => Err(error),
+        None => Ok(announcements),
+    }
+}
+
+/// Returns the plans of the past splits of this cluster, and that of an open one.
+fn plans_as_source(member: &Member) -> Vec<SplitPlan> {
+    let open = member.open_record().filter(|record| record.role == Role::Source);
+    member.status.split_off().chain(open.map(|record| &record.plan)).cloned().collect()
+}
+
+async fn announce_target(
+    source: &mut Member,
+    plan: &SplitPlan,
+    listed: &[SplitCluster],
+) -> Result<Announcement> {
+    let partition = plan.new_partition();
+    let is_listed_source = plan.service == source.service && plan.partition == source.number;
+    let Some(target) = listed.get(partition as usize - 1).filter(|_| is_listed_source) else {
+        let text = format!(
+            "the cluster was split as partition {} of {} of {}, which does not fit the services file",
+            plan.partition, plan.count, plan.service
+        );
+        return Err(source.name_error(wrong_place(text)));
+    };
+    let http = target.http.clone();
+    if http.is_empty() {
+        return Err(CliError::input(format!(
+            "partition {partition} has no `http` in the services file"
+        ))
+        .hint("add the URLs at which clients reach it, and run the command again"));
+    }
+    let changed = plan.http != http;
+    if changed {
+        source.propose(plan.id, SplitAction::Announce { http: http.clone() }).await?;
+    }
+    Ok(Announcement { partition, http, source: source.number, changed })
+}
