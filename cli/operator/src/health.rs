@@ -60,8 +60,10 @@ impl Cluster {
         };
         let verdict = service::verdict(leader(), self.place()).await;
         let mut report = ClusterReport::new(survey, Ok(members));
+        report.notes.extend(verdict.notes());
         report.service_problems = Some(verdict.problems);
         report.split = verdict.split;
+        report.split_off = verdict.split_off;
         Ok(report)
     }
 }

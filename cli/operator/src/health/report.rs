@@ -2,7 +2,7 @@
 //!
 //! A *problem* makes the cluster unhealthy. A *note* only informs. The *survey* has the status of each node.
 
-use quorate_admin_api::{MemberStatus, Role, Status};
+use quorate_admin_api::{MemberStatus, Role, SplitOffPartition, Status};
 use quorate_protocol::v2::Member;
 use serde::Serialize;
 
@@ -32,6 +32,9 @@ pub struct ClusterReport {
     /// A sentence on the split that is in progress.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub split: Option<String>,
+    /// The partitions that were split off this cluster, with the URLs that it names to clients.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub split_off: Vec<SplitOffPartition>,
     /// Settings of operators, changes under way and warnings.
     pub notes: Vec<String>,
     pub nodes: Vec<NodeReport>,
@@ -97,6 +100,7 @@ impl ClusterReport {
             problems,
             service_problems: None,
             split: None,
+            split_off: Vec::new(),
             notes,
             nodes,
             members,

@@ -3,6 +3,7 @@
 //!
 //! A *place* is the position of a cluster among the partitions of its service, such as `bank 2 of 4`.
 
+use quorate_admin_api::SplitOffPartition;
 use quorate_layout::place::Place;
 
 use crate::escape::one_line;
@@ -13,6 +14,20 @@ pub(super) struct ServiceVerdict {
     pub(super) problems: Vec<String>,
     /// A sentence on the split that is in progress.
     pub(super) split: Option<String>,
+    pub(super) split_off: Vec<SplitOffPartition>,
+}
+
+impl ServiceVerdict {
+    /// Returns a sentence for each partition that clients cannot find through this cluster. It is only a note, because
+    /// a service may have no clients over HTTP. `quorate service list` knows that from the services file.
+    pub(super) fn notes(&self) -> impl Iterator<Item = String> {
+        self.split_off.iter().filter(|new| new.http.is_empty()).map(|new| {
+            format!(
+                "clients over HTTP get no address of partition {}; `quorate --service NAME service announce` sets it",
+                new.partition
+            )
+        })
+    }
 }
 
 /// Asks the leader. `listed` is the place of the cluster in the services file, if it is in one.
@@ -21,7 +36,7 @@ pub(super) async fn verdict(leader: LeaderClient, listed: Option<&Place>) -> Ser
         Ok(info) => info,
         Err(error) => {
             let problem = format!("it is unknown whether messages are stuck: {}", error.message());
-            return ServiceVerdict { problems: vec![problem], split: None };
+            return ServiceVerdict { problems: vec![problem], split: None, split_off: Vec::new() };
         }
     };
     let mut problems = Vec::new();
@@ -36,6 +51,7 @@ pub(super) async fn verdict(leader: LeaderClient, listed: Option<&Place>) -> Ser
     ServiceVerdict {
         problems: problems.iter().map(|problem| one_line(problem)).collect(),
         split: info.split.as_deref().map(one_line),
+        split_off: info.split_off,
     }
 }
 

@@ -1,10 +1,13 @@
 //! Judges all clusters in a services file: each one by its own report, and then against the others.
 //!
 //! A *services file* lists the partitions of each service, with their endpoints. The comparison finds a cluster that is
-//! listed twice, partitions with different modules, and revocations of clients that have missed a partition.
+//! listed twice, partitions with different modules, revocations of clients that have missed a partition, and clusters
+//! that send clients to other addresses than those in the file.
+
+use std::collections::BTreeMap;
 
 use futures::future::{join, join_all};
-use quorate_admin_api::AccessInfo;
+use quorate_admin_api::{AccessInfo, SplitOffPartition};
 use quorate_layout::place::Place;
 use serde::Serialize;
 use tokio::time::Instant;
@@ -12,6 +15,7 @@ use tokio::time::Instant;
 use super::nodes::describe_module;
 use super::report::ClusterReport;
 use crate::access::Revocations;
+use crate::escape::one_line;
 use crate::{CliError, Cluster, Exit, Result, Slug};
 
 /// A cluster in the services file.
@@ -57,6 +61,8 @@ pub struct ClusterSummary {
     /// Only a secure cluster that is one of several partitions is asked for its list of clients.
     #[serde(skip)]
     clients: Option<AccessInfo>,
+    #[serde(skip)]
+    split_off: Vec<SplitOffPartition>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -76,6 +82,7 @@ impl ServiceList {
         mark_shared_clusters(&mut clusters);
         mark_mixed_modules(&mut clusters);
         mark_missed_revocations(&mut clusters);
+        mark_wrong_addresses(&mut clusters);
         let healthy = clusters.iter().all(|cluster| cluster.health == ClusterHealth::Healthy);
         Self { healthy, clusters }
     }
@@ -112,6 +119,7 @@ impl ClusterSummary {
             http: listed.http,
             place: listed.place,
             clients: None,
+            split_off: Vec::new(),
         };
         let report = report_of(listed.cluster.clone(), deadline);
         let clients = clients_of(listed.cluster.ok(), deadline);
@@ -135,6 +143,7 @@ impl ClusterSummary {
     fn fill_in(&mut self, report: &ClusterReport) {
         self.problems = report.all_problems();
         self.split.clone_from(&report.split);
+        self.split_off.clone_from(&report.split_off);
         // If no node has answered, the health stays `Unknown`.
         let Some(status) = report.newest_status() else { return };
         self.health = if self.problems.is_empty() {
@@ -182,6 +191,31 @@ fn mark_missed_revocations(clusters: &mut [ClusterSummary]) {
             let Some(clients) = &cluster.clients else { continue };
             for problem in revocations.missed_by(clients) {
                 cluster.add_problem(problem);
+            }
+        }
+    }
+}
+
+/// Adds a problem to each partition that does not name the listed `http` for a partition that was split off it.
+fn mark_wrong_addresses(clusters: &mut [ClusterSummary]) {
+    for partitions in clusters.chunk_by_mut(|one, next| one.service == next.service) {
+        let listed: BTreeMap<u32, Vec<String>> =
+            partitions.iter().map(|cluster| (cluster.partition, cluster.http.clone())).collect();
+        for cluster in partitions {
+            for SplitOffPartition { partition, http } in cluster.split_off.clone() {
+                if listed.get(&partition).is_none_or(|urls| urls.is_empty() || *urls == http) {
+                    continue;
+                }
+                let named = if http.is_empty() {
+                    "no address".to_owned()
+                } else {
+                    one_line(&http.join(", "))
+                };
+                cluster.add_problem(format!(
+                    "it gives clients {named} for partition {partition}, unlike the services file: \
+                     run `quorate --service {} service announce`",
+                    cluster.service
+                ));
             }
         }
     }
