@@ -8,9 +8,10 @@
 //! - `mending.rs` asks a sender for its pairs, gives messages up, and resumes a pair.
 //! - `loss.rs` says which side lacks which messages, and `lost_messages.rs` finds these in an archive.
 //! - `agreement.rs` checks that the states of several clusters fit together, before they are restored.
-//! - `stored.rs` reads the records from such a state.
+//! - `archived.rs` decides which of these states count during a split, and `stored.rs` reads their records.
 
 mod agreement;
+mod archived;
 mod loss;
 mod lost_messages;
 mod mending;
@@ -22,6 +23,7 @@ use quorate_layout::messages::OWN_SERVICE;
 pub use quorate_layout::messages::{BATCH_MESSAGES_MAX, Batch, Message, Pair, Peer};
 
 pub use self::agreement::{Agreement, PairRecords};
+pub use self::archived::{ArchivedPartition, ArchivedService};
 pub use self::loss::{Loss, Side};
 pub use self::lost_messages::{Fate, LostMessage, LostMessages};
 pub use self::mending::{GiveUpOrder, ListedPair, PairList, Verdict};

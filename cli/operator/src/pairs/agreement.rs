@@ -10,7 +10,6 @@
 
 use std::collections::BTreeMap;
 
-use quorate_core::split::{self, Role};
 use quorate_core::state::StateView;
 use quorate_layout::messages::{BATCH_MESSAGES_MAX, OWN_SERVICE, Pair, Receipt, UNROUTED};
 use quorate_layout::place::Place;
@@ -74,8 +73,7 @@ impl PairRecords {
     /// services file, which lists the clusters of each service.
     ///
     /// # Errors
-    /// If the state is that of another partition or service, had another count of partitions, or is that of a new
-    /// partition before its switch.
+    /// If the state is that of another partition or service, or had another count of partitions.
     pub fn read(state: &dyn StateView, listed: &Place) -> Result<Self> {
         let checked = match stored::place(state)? {
             Some(stored) => check_stored(listed, &stored),
@@ -84,9 +82,9 @@ impl PairRecords {
         };
         checked.map_err(|why| {
             wrong_place(format!("in this archive at this time, {why}"))
-                .hint("check --from. For a time before a split, use the services file of that time")
+                .hint("check --from, and that the services file lists all partitions in their order. If a split has\n\
+                       switched at this time, choose a slightly earlier or later one")
         })?;
-        check_has_its_data(state)?;
 
         let mut sent = Vec::new();
         for pair in stored::pairs(state)? {
@@ -106,19 +104,6 @@ impl PairRecords {
     fn other_end<'a>(&'a self, name: &'a str, partition: u32) -> End<'a> {
         End { service: real_service(name, &self.place.service), partition }
     }
-}
-
-/// Fails for a new partition that has not switched yet. It has its place from the start of the split, but its data is
-/// complete only at its switch.
-fn check_has_its_data(state: &dyn StateView) -> Result<()> {
-    let running = split::current(state).map_err(|fault| stored::unreadable(&fault))?;
-    if running.is_some_and(|split| split.role == Role::Target) {
-        let text = "in this archive at this time, a split has not completed the partition yet";
-        return Err(CliError::new(Exit::REFUSED, Slug::RecoveryRefused, text).hint(
-            "choose a later time. Or choose one before the switch, and use the services file of that time",
-        ));
-    }
-    Ok(())
 }
 
 fn first_marks(state: &dyn StateView, pair: &Pair) -> Result<Vec<String>> {
@@ -209,11 +194,7 @@ impl Sides<'_> {
 
 #[cfg(test)]
 mod tests {
-    use quorate_core::keys;
     use quorate_core::memory::InMemoryState;
-    use quorate_core::module::ModuleHash;
-    use quorate_core::records::Record as _;
-    use quorate_core::split::{Phase, Split, SplitPlan};
 
     use super::*;
     use crate::pairs::test_states::{pair, place, receipt, receiver_state, sender_state};
@@ -256,39 +237,6 @@ mod tests {
         let agreement = Agreement::of(&[shop]);
         assert_eq!(agreement.agreeing_pairs, 0);
         assert_eq!(agreement.unchecked.len(), 1);
-    }
-
-    #[test]
-    fn state_from_the_middle_of_a_split_is_refused_only_for_the_new_partition() {
-        let read_as = |role| {
-            let plan = SplitPlan {
-                id: [1; 16],
-                service: "shop".to_owned(),
-                partition: 1,
-                count: 1,
-                module: ModuleHash([2; 32]),
-                http: Vec::new(),
-            };
-            let split = Split {
-                plan,
-                role,
-                phase: Phase::Copying,
-                attempt: 0,
-                parcels: 1,
-                digest: [3; 16],
-                copied_keys: 1,
-                is_pass_complete: false,
-                cursor: Vec::new(),
-                touched_us: 0,
-                frozen_us: 0,
-                thaws_us: 0,
-            };
-            let mut state = InMemoryState::default();
-            state.0.insert(keys::SPLIT.to_vec(), split.to_bytes().into());
-            PairRecords::read(&state, &place("shop"))
-        };
-        assert!(read_as(Role::Source).is_ok());
-        assert_eq!(read_as(Role::Target).unwrap_err().slug(), Slug::RecoveryRefused);
     }
 
     #[test]
