@@ -27,6 +27,7 @@ pub(crate) struct DataGetArgs {
     #[arg(value_parser = parse_collection)]
     collection: String,
     /// Key, such as drill, 42 or ann,42; an Item has none
+    #[arg(allow_negative_numbers = true)]
     key: Option<String>,
     /// Write exactly the stored bytes, to a file or a pipe
     #[arg(long)]

@@ -35,6 +35,10 @@ pub(super) enum Problem {
     Null,
     #[error("is one of two kinds of empty cells in this column, but the field has no null")]
     NullAndEmpty,
+    #[error("is a NULL in a format with backslashes, which is not CSV")]
+    EscapedNull,
+    #[error("is no plausible time in microseconds since 1970")]
+    ImplausibleTime,
     #[error("is not UTF-8")]
     NotUtf8,
     #[error("has no field `{0}`")]
@@ -60,6 +64,10 @@ impl Problem {
             Self::Nanoseconds => "add `--cut-nanoseconds`, unless these digits tell two rows apart",
             Self::AmbiguousBytes => r"write hexadecimal with `\x` before it",
             Self::Null | Self::NullAndEmpty => "fill it in, or make the field nullable",
+            Self::EscapedNull => {
+                r"export with `csv header`, or put the cell in quotes if it is a text"
+            }
+            Self::ImplausibleTime => "write the time as 2024-03-01T09:30:00Z",
             Self::NotUtf8 => crate::import::input::UTF_8_HINT,
             Self::MissingField(_) | Self::UnknownField(_) => super::COLUMN_HINT,
             _ => return None,

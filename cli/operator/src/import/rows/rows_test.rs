@@ -190,8 +190,12 @@ fn dates_and_times_are_read_only_if_they_have_one_meaning() {
             ("2020-01-02T03:04:05.0000001Z", "!digits of a second"),
             ("1969-12-31 23:59:59+00", "!before 1970"),
             ("45352", "!not a date"),
+            ("20240313093002", "!no plausible time"),
+            ("20240313093002123", "!no plausible time"),
         ],
     );
+    let days = read(&json!({ "at": time() }), r#"{"at":45123}"#);
+    assert!(days.unwrap_err().contains("no plausible time"));
     let cutting = RowOptions { cuts_nanoseconds: true, ..RowOptions::default() };
     let cases = [
         ("2020-01-02T03:04:05.123456789Z", "1577934245123456"),
@@ -250,6 +254,13 @@ fn cells_of_postgresql_are_read() {
     );
     check(&list(&bytes()), &[(r#"{"\\x00ff"}"#, r#"["AP8="]"#)]);
     check(&json!(true), &[(r#"{"id": 1780480268876910593}"#, r#"{"id": 1780480268876910593}"#)]);
+    let exact = r#"["\\", 19.90, "\" 1234567890.123456789"]"#;
+    check(&json!(true), &[(exact, exact), (r#"{"p": [1234567890.123456789]}"#, "!exactly")]);
+    let uuid = "a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11";
+    check(
+        &json!({ "type": "string", "format": "uuid" }),
+        &[(uuid, &format!("{uuid:?}")), ("n/a", "!not a UUID")],
+    );
 }
 
 #[test]
@@ -308,6 +319,23 @@ fn spreadsheet_has_a_title_and_gaps() {
 }
 
 #[test]
+fn row_above_a_header_is_never_taken_for_a_title() {
+    let fields = json!({ "name": of("string"), "city?": of("string"), "count?": of("integer") });
+    for (file, cause) in [
+        ("name,city\nann,Bonn\nname,city,count\nbob,Oslo,2", "line 3 of FILE has 3 columns"),
+        ("ann\nname\nzoe", "line 1 of FILE looks like a row"),
+        ("ann,,\nname,city,count\nzoe,Rome,1", "line 1 of FILE looks like a row"),
+        ("\"Send\nname,city\nann,Bonn\"", "FILE has an unclosed quote"),
+        ("name,age\nann,3\nname\nbob", "line 1 of FILE: `add` has no field"),
+    ] {
+        let error = read(&fields, file).expect_err(cause);
+        assert!(error.starts_with(cause), "{error}");
+    }
+    let rows = read(&fields, "name\n\"Send\nname,city\nann,Bonn\"").unwrap();
+    assert_eq!(rows, [r#"2 {"name":"Send\nname,city\nann,Bonn"}"#]);
+}
+
+#[test]
 fn space_after_a_delimiter_is_padding_only_if_the_header_has_it() {
     let padded = read(&people(), "id, \"fullName\"\n1, a\n2, \" b, c\"\n").unwrap();
     assert_eq!(padded, [r#"2 {"id":1,"fullName":"a"}"#, r#"3 {"id":2,"fullName":" b, c"}"#]);
@@ -355,6 +383,8 @@ fn wrong_file_is_refused_with_its_line() {
         (b"id,fullName,ID\n", "line 1 of FILE: two columns"),
         (b"1,a\nid,fullName\n", "line 1 of FILE looks like a row"),
         (b"id,fullName\n1,a\nid,fullName\n", "line 3 of FILE repeats the header"),
+        (b"id,fullName\n1,a\n\xef\xbb\xbfid,fullName\n", "line 3 of FILE repeats the header"),
+        (b"id\tfullName\n1\t\\N\n", r#"line 2 of FILE, column 2 ("fullName"): "\\N" is a NULL"#),
         (b"id,fullName\n1,a,b\n", "line 2 of FILE has 3 columns"),
         (b"id,fullName\n1\n", "line 2 of FILE has 1 columns"),
         (b"id,fullName,\n1,a,b\n", "line 2 of FILE, column 3"),

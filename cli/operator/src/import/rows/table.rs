@@ -1,6 +1,8 @@
 //! Reads a CSV file as a table: finds its header and its delimiter, and gives each column to a field of the command.
 
-use std::io::BufRead;
+use std::io::{self, BufRead};
+
+use quorate_protocol::text::without_byte_order_mark;
 
 use super::csv::{Cell, CsvError, CsvReader, Record, line_ends};
 use super::problem::Problem;
@@ -42,33 +44,46 @@ pub(super) struct Table<'a> {
 }
 
 impl<'a> Table<'a> {
-    /// Takes the line of `start` that names the most fields. The lines above it are a title.
+    /// Takes the first line of `start` that is a valid header. The lines above it are a title.
     pub(super) fn find_header(self, start: &[u8]) -> Result<Header> {
-        let mut best: Option<(usize, Header)> = None;
+        // The line that names the most fields is most likely meant as the header, so its error is the one to report.
+        let mut most_known = 0;
+        let mut error = self.no_header();
         let offsets = [0].into_iter().chain(line_ends(start));
         for (line, offset) in (1..=HEADER_LINE_MAX).zip(offsets) {
             for delimiter in DELIMITERS {
                 let mut reader = CsvReader::new(&start[offset..], delimiter, line);
                 let Ok(Some(record)) = reader.next_record() else { continue };
                 let known = self.count_known(&record);
-                if known > best.as_ref().map_or(0, |(most, _)| *most) {
-                    best = Some((known, Header { offset, delimiter, record, columns: Vec::new() }));
+                if known <= most_known {
+                    continue;
+                }
+                match self.columns(&record) {
+                    Ok(columns) => {
+                        let header = Header { offset, delimiter, record, columns };
+                        self.check_title(&start[..offset], &header)?;
+                        if !start[..offset].trim_ascii().is_empty() {
+                            tracing::warn!("skipping the title above line {line} of {}", self.name);
+                        }
+                        return Ok(header);
+                    }
+                    Err(wrong_header) => {
+                        most_known = known;
+                        error = wrong_header;
+                    }
                 }
             }
         }
-        let Some((_, mut header)) = best else {
-            let names: Vec<_> = self.fields.iter().map(|typed| &*typed.field.name).collect();
-            let Self { name, options, .. } = self;
-            let text = format!(
-                "{name} has no header with the fields of `{}`: {}",
-                options.command,
-                names.join(", ")
-            );
-            return Err(refusal(text, COLUMN_HINT));
-        };
-        header.columns = self.columns(&header.record)?;
-        self.check_title(&start[..header.offset], &header)?;
-        Ok(header)
+        Err(error)
+    }
+
+    fn no_header(self) -> CliError {
+        let names: Vec<_> = self.fields.iter().map(|typed| &*typed.field.name).collect();
+        let Self { name, options, .. } = self;
+        let command = &options.command;
+        let text =
+            format!("{name} has no header with the fields of `{command}`: {}", names.join(", "));
+        refusal(text, COLUMN_HINT)
     }
 
     fn count_known(self, record: &Record) -> usize {
@@ -121,19 +136,35 @@ impl<'a> Table<'a> {
 
     /// Refuses a title that looks like a row, as after a table was sorted together with its header.
     fn check_title(self, title: &[u8], header: &Header) -> Result<()> {
-        let width = filled_cells(&header.record);
+        let header_line = header.record.line;
         let mut reader = CsvReader::new(title, header.delimiter, 1);
-        while let Ok(Some(record)) = reader.next_record() {
-            let is_as_wide = record.cells.len() == header.columns.len();
-            if is_as_wide && filled_cells(&record) > 1.max(width / 2) {
-                let text = format!(
-                    "line {} of {} looks like a row, but is above the header in line {}",
-                    record.line, self.name, header.record.line
-                );
-                return Err(refusal(text, "move it below the header, or delete it"));
-            }
+        loop {
+            let problem = match reader.next_record() {
+                Ok(None) => return Ok(()),
+                Ok(Some(record)) if !self.looks_like_row(&record, header) => continue,
+                Ok(Some(record)) => {
+                    format!("line {} of {} looks like a row", record.line, self.name)
+                }
+                // The header may be the text of a cell.
+                Err(_) => format!("{} has an unclosed quote", self.name),
+            };
+            let text = format!("{problem}, above the header in line {header_line}");
+            return Err(refusal(text, "move it below the header, or delete it"));
         }
-        Ok(())
+    }
+
+    fn looks_like_row(self, record: &Record, header: &Header) -> bool {
+        let filled = filled_cells(record);
+        if record.cells.len() != header.columns.len() || filled == 0 {
+            return false;
+        }
+        let has_required_fields = header.columns.iter().zip(&record.cells).all(|(column, cell)| {
+            let Column::Field(index) = column else { return true };
+            !self.fields[*index].field.is_required || !cell.bytes.trim_ascii().is_empty()
+        });
+        let is_valid =
+            has_required_fields && self.rows(header, io::empty()).convert(record).is_ok();
+        is_valid || filled > 1.max(filled_cells(&header.record) / 2)
     }
 
     /// `input` begins with the header.
@@ -247,7 +278,7 @@ impl<R: BufRead> TableRows<'_, R> {
             );
             return Err(refusal(text, "a cell that contains the delimiter needs quotes"));
         }
-        if record.cells == self.titles {
+        if self.repeats_header(record) {
             let text = format!("{} repeats the header", self.location(record.line));
             return Err(refusal(text, "delete the line, or put a cell in quotes if it is a row"));
         }
@@ -262,6 +293,18 @@ impl<R: BufRead> TableRows<'_, R> {
             })?;
         }
         Ok(object.finish())
+    }
+
+    /// Returns true for the header of a second file that was appended, which may begin with a byte order mark.
+    fn repeats_header(&self, record: &Record) -> bool {
+        let Some((first_title, later_titles)) = self.titles.split_first() else { return false };
+        if record.cells[1..] != *later_titles {
+            return false;
+        }
+        let first = &record.cells[0];
+        let unmarked = Cell { bytes: without_byte_order_mark(&first.bytes).to_vec(), ..*first };
+        let is_marked = unmarked.bytes.len() < first.bytes.len();
+        first == first_title || (is_marked && title_of(&unmarked) == title_of(first_title))
     }
 
     fn add_cell(
@@ -279,6 +322,9 @@ impl<R: BufRead> TableRows<'_, R> {
             Column::Unnamed | Column::LeftOut => return Ok(()),
         };
         let text = str::from_utf8(&cell.bytes).map_err(|_| wrong(Problem::NotUtf8))?;
+        if text == r"\N" && !cell.is_quoted && self.header.delimiter == b'\t' {
+            return Err(wrong(Problem::EscapedNull));
+        }
         // psql writes NULL as nothing, and the empty string as `""`.
         let is_null = if ty.has_empty_text() {
             text.is_empty() && !cell.is_quoted

@@ -21,6 +21,7 @@ pub(super) enum ValueType {
         is_single: bool,
     },
     Decimal,
+    Uuid,
     Date,
     /// The timestamp of the libraries, in microseconds since 1970.
     Timestamp,
@@ -80,6 +81,7 @@ impl<'a> Resolver<'a> {
             Type::Text | Type::Number if is_decimal(keywords) => ValueType::Decimal,
             Type::Text if keywords["contentEncoding"] == "base64" => ValueType::Bytes,
             Type::Text => match keywords["format"].as_str() {
+                Some("uuid") => ValueType::Uuid,
                 Some("date") => ValueType::Date,
                 Some("date-time") => ValueType::DateTime,
                 Some("partial-date-time") => ValueType::LocalDateTime,

@@ -3,12 +3,14 @@
 //! JSON stays text throughout, because `serde_json::Value` would round long numbers.
 
 use std::fmt;
+use std::ops::Range;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use chrono::{DateTime, SecondsFormat, SubsecRound as _, TimeDelta, Utc};
 use serde::de::{Deserializer as _, MapAccess, Visitor};
 use serde_json::value::RawValue;
+use uuid::Uuid;
 
 use super::RowOptions;
 use super::numbers::{DecimalMark, Number, is_digits};
@@ -20,6 +22,10 @@ use crate::SuspectTime;
 
 /// A smaller number in a cell for a time is something else, such as a spreadsheet's count of days.
 const TIME_DIGITS_MIN: usize = 9;
+/// As microseconds, these numbers would be before 1973, or around the year 2600. They are more likely something else,
+/// such as 20240313093002 with or without its milliseconds.
+const IMPLAUSIBLE_MICROS: [Range<u64>; 2] =
+    [1..100_000_000_000_000, 19_000_000_000_000_000..21_000_000_000_000_000];
 /// Length of a value in an error message.
 const SHOWN_CHARS_MAX: usize = 60;
 
@@ -124,7 +130,9 @@ impl<'a> ValueReader<'a> {
         }
         match ty {
             ValueType::Nullable(ty) => self.json(ty, json),
-            ValueType::Json | ValueType::Union(_) => Ok(text.to_owned()),
+            ValueType::Json | ValueType::Union(_) => {
+                check_fractions(text).map(|()| text.to_owned())
+            }
             ValueType::Object(fields) => self.object(fields, json, Some),
             ValueType::List(ty) => {
                 let Ok(items) = serde_json::from_str::<Vec<&RawValue>>(text) else {
@@ -151,7 +159,7 @@ impl<'a> ValueReader<'a> {
             }
             // A number keeps its digits.
             ValueType::Text => Ok(to_json(text)),
-            ValueType::Timestamp if is_digits(text) => Ok(text.to_owned()),
+            ValueType::Timestamp if is_digits(text) => micros(text).map_err(wrong),
             _ => match serde_json::from_str::<String>(text) {
                 Ok(string) => self.scalar(ty, &string, self.options.decimal_mark).map_err(wrong),
                 Err(_) if matches!(ty, ValueType::Bytes) => {
@@ -242,10 +250,13 @@ impl<'a> ValueReader<'a> {
             }
             ValueType::Float { is_single } => self.fraction(text, mark)?.float(*is_single),
             ValueType::Decimal => Ok(to_json(&self.fraction(text, mark)?.decimal()?)),
+            ValueType::Uuid => match Uuid::try_parse(text) {
+                Ok(uuid) => Ok(to_json(&uuid.to_string())),
+                Err(_) => Err(Problem::Expected("a UUID")),
+            },
             ValueType::Date => Ok(to_json(&time()?.date()?.to_string())),
-            // The import later checks that these are microseconds.
             ValueType::Timestamp if text.len() >= TIME_DIGITS_MIN && is_digits(text) => {
-                Number::parse(text, DecimalMark::Point)?.integer(0, u64::MAX.into())
+                micros(text)
             }
             ValueType::Timestamp => timestamp(self.moment(&time()?)?, self.options),
             ValueType::DateTime => Ok(rfc3339(self.moment(&time()?)?)),
@@ -292,6 +303,30 @@ impl<'a> ValueReader<'a> {
         let offset = time.offset.or(self.options.utc_offset).ok_or(Problem::NoOffset)?;
         Ok(time.local.and_utc() - TimeDelta::seconds(offset.0.into()))
     }
+}
+
+/// Reads a time that is a bare number.
+fn micros(digits: &str) -> Result<String, Problem> {
+    let number = digits.parse().map_err(|_| Problem::ImplausibleTime)?;
+    // A later check names the likely unit of a suspect number, and has an option to accept it.
+    let is_suspect = SuspectTime::new(String::new(), number).is_some();
+    if !is_suspect && IMPLAUSIBLE_MICROS.iter().any(|range| range.contains(&number)) {
+        return Err(Problem::ImplausibleTime);
+    }
+    Ok(number.to_string())
+}
+
+/// Refuses JSON with a fraction that a module would round, because it reads each fraction as a float.
+fn check_fractions(json: &str) -> Result<(), WrongValue> {
+    let without_escapes = json.replace(r"\\", "").replace(r#"\""#, "");
+    let outside_strings = without_escapes.split('"').step_by(2);
+    let tokens = outside_strings.flat_map(|text| text.split(|char| "[]{},: \t\r\n".contains(char)));
+    for fraction in tokens.filter(|token| token.contains('.')) {
+        let float =
+            Number::parse(fraction, DecimalMark::Point).and_then(|number| number.float(false));
+        float.map_err(|problem| WrongValue::in_json(fraction, problem))?;
+    }
+    Ok(())
 }
 
 /// Writes microseconds, which every module reads, unless the import would take them for a wrong unit.
