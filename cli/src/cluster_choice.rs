@@ -3,6 +3,7 @@
 //! A *service* is one module in one or more clusters, its *partitions*. The *services file* (`services.toml`) has
 //! their addresses. The *place* of a cluster is its position there, such as `bank 2 of 4`. The file can also list
 //! *spares*: empty clusters that become partitions when the service is split. Most commands ignore them.
+//! The async methods ask the clusters how many of them are in use. The others go by the file alone.
 //!
 //! `--service` chooses clusters that are *listed* in this file. `--endpoints` and `--via` choose an *unlisted* one.
 //! If both a service and endpoints are given, a flag overrides an environment variable. Two flags, or two variables,
@@ -12,8 +13,9 @@ use std::path::{Path, PathBuf};
 
 use clap::ArgMatches;
 use clap::parser::ValueSource;
+use futures::future::join_all;
 use quorate_layout::place::Place;
-use quorate_operator::{Cluster, GrowingService, Identities, Partitions};
+use quorate_operator::{Cluster, GrowingService, Identities, PartitionCount, Partitions};
 
 use crate::error::{CliError, Result};
 use crate::keys::client_folder::partition_directory;
@@ -59,9 +61,19 @@ impl ListedCluster {
 }
 
 impl GlobalArgs {
-    /// Returns the cluster of a command that works on exactly one.
-    pub(crate) fn cluster(&self) -> Result<Cluster> {
+    /// Returns the cluster of a command that works on exactly one. `--partition` may name a spare.
+    pub(crate) async fn cluster(&self) -> Result<Cluster> {
         let Some(service) = self.chosen_service()? else { return self.unlisted_cluster() };
+        self.one_cluster_of(&self.as_it_is_now(service).await)
+    }
+
+    /// Like [`Self::cluster`], for work that does not depend on the place, and that must start while clusters are down.
+    pub(crate) fn cluster_by_file(&self) -> Result<Cluster> {
+        let Some(service) = self.chosen_service()? else { return self.unlisted_cluster() };
+        self.one_cluster_of(&service)
+    }
+
+    fn one_cluster_of(&self, service: &Service) -> Result<Cluster> {
         let count = service.count();
         if self.partition.is_none() && count > 1 {
             let name = &service.name;
@@ -69,12 +81,28 @@ impl GlobalArgs {
             return Err(CliError::input(text).hint(format!("add --partition N, from 1 to {count}")));
         }
         let number = self.partition.unwrap_or(1);
-        self.listed_cluster(&service, number, &mut Identities::default()).cluster
+        let cluster = self.listed_cluster(service, number, &mut Identities::default()).cluster?;
+        // A spare has no place yet, and that is no problem.
+        Ok(if number > count { cluster.without_place() } else { cluster })
     }
 
     /// Returns all partitions of the service, unless `--partition` names one. Without a service, there is one cluster.
-    pub(crate) fn partitions(&self) -> Result<Partitions> {
-        let clusters = match self.listed_partitions()? {
+    pub(crate) async fn partitions(&self) -> Result<Partitions> {
+        self.to_partitions(self.listed_partitions().await?)
+    }
+
+    /// Like [`Self::partitions`], for a deployment that deletes all data. A cluster without a place can then become one
+    /// of several partitions, so its data does not decide.
+    pub(crate) async fn partitions_to_reinstall(&self) -> Result<Partitions> {
+        let Some(mut service) = self.chosen_service()? else { return self.to_partitions(None) };
+        if let PartitionCount::Stored(count) = self.ask_count(&service).await {
+            service = service.with_count(count);
+        }
+        self.to_partitions(Some(self.chosen_partitions_of(&service)?))
+    }
+
+    fn to_partitions(&self, listed: Option<Vec<ListedCluster>>) -> Result<Partitions> {
+        let clusters = match listed {
             Some(partitions) => partitions.into_iter().map(ListedCluster::into_cluster).collect(),
             None => vec![Ok(self.unlisted_cluster()?)],
         };
@@ -82,27 +110,57 @@ impl GlobalArgs {
     }
 
     /// Like [`Self::partitions`], with the place of each. Returns `None` without a service.
-    pub(crate) fn listed_partitions(&self) -> Result<Option<Vec<ListedCluster>>> {
+    pub(crate) async fn listed_partitions(&self) -> Result<Option<Vec<ListedCluster>>> {
         let Some(service) = self.chosen_service()? else { return Ok(None) };
+        self.chosen_partitions_of(&self.as_it_is_now(service).await).map(Some)
+    }
+
+    /// Refuses a spare, which must stay empty.
+    fn chosen_partitions_of(&self, service: &Service) -> Result<Vec<ListedCluster>> {
         let numbers = match self.partition {
+            Some(number) if number > service.count() => {
+                let name = &service.name;
+                let text =
+                    format!("cluster {number} of {name} is a spare, and not a partition yet");
+                return Err(CliError::input(text).hint("`quorate service split` makes it one"));
+            }
             Some(number) => number..=number,
             None => 1..=service.count(),
         };
         let mut identities = Identities::default();
-        let clusters = numbers.map(|number| self.listed_cluster(&service, number, &mut identities));
-        Ok(Some(clusters.collect()))
+        Ok(numbers.map(|number| self.listed_cluster(service, number, &mut identities)).collect())
     }
 
-    /// Like [`Self::partitions`], but adds the spares if the whole service is chosen. Changes of the list of clients
-    /// need this, because a spare must know the clients before a split.
+    /// Like [`Self::partitions`], but with the spares. Changes of the list of clients need this, because a spare must
+    /// know the clients before a split.
     pub(crate) fn partitions_and_spares(&self) -> Result<Partitions> {
-        match self.chosen_service()? {
-            Some(service) if self.partition.is_none() => {
-                let listed = self.clusters_and_spares(&service);
-                Ok(Partitions::new(listed.into_iter().map(ListedCluster::into_cluster).collect()))
-            }
-            _ => self.partitions(),
+        let service = self.chosen_service()?;
+        self.to_partitions(service.map(|service| self.chosen_clusters_and_spares(&service)))
+    }
+
+    /// Like [`Self::clusters_and_spares`], unless `--partition` names one.
+    pub(crate) fn chosen_clusters_and_spares(&self, service: &Service) -> Vec<ListedCluster> {
+        match self.partition {
+            Some(number) => vec![self.listed_cluster(service, number, &mut Identities::default())],
+            None => self.clusters_and_spares(service),
         }
+    }
+
+    /// Returns the service with the number of partitions that its clusters know. If they know none, the file decides.
+    async fn as_it_is_now(&self, service: Service) -> Service {
+        match self.ask_count(&service).await.known() {
+            Some(count) => service.with_count(count),
+            None => service,
+        }
+    }
+
+    async fn ask_count(&self, service: &Service) -> PartitionCount {
+        if service.listed_count() == 1 {
+            return PartitionCount::Unknown;
+        }
+        let listed = self.clusters_and_spares(service).into_iter();
+        let clusters: Vec<Cluster> = listed.filter_map(|listed| listed.cluster.ok()).collect();
+        PartitionCount::ask(&clusters, service.listed_count()).await
     }
 
     /// Returns the partitions of a service, and then its spares.
@@ -122,12 +180,18 @@ impl GlobalArgs {
         Ok(GrowingService::new(clusters?))
     }
 
-    /// Returns every partition of every service in the file, whatever `--service` chooses.
-    pub(crate) fn all_clusters(&self) -> Result<Vec<ListedCluster>> {
+    /// Returns every service in the file, whatever `--service` chooses.
+    pub(crate) async fn all_services(&self) -> Result<Vec<Service>> {
         self.refuse_via()?;
+        let listed = Services::read(self)?.services;
+        Ok(join_all(listed.into_iter().map(|service| self.as_it_is_now(service))).await)
+    }
+
+    /// Returns every partition of [`Self::all_services`].
+    pub(crate) async fn all_clusters(&self) -> Result<Vec<ListedCluster>> {
         let mut identities = Identities::default();
         let mut clusters = Vec::new();
-        for service in &Services::read(self)?.services {
+        for service in &self.all_services().await? {
             for number in 1..=service.count() {
                 clusters.push(self.listed_cluster(service, number, &mut identities));
             }
@@ -160,11 +224,11 @@ impl GlobalArgs {
         Ok(self.service.as_deref())
     }
 
-    /// Reads the chosen service from the file, and checks that it has the partition of `--partition`.
+    /// Reads the chosen service from the file, and checks that it lists the cluster of `--partition`.
     pub(crate) fn chosen_service(&self) -> Result<Option<Service>> {
         let Some(name) = self.chosen_service_name()? else { return Ok(None) };
         let service = Services::read(self)?.get(name)?.clone();
-        let count = service.count();
+        let count = service.listed_count();
         if self.partition.is_some_and(|number| number > count) {
             return Err(CliError::input(format!(
                 "--partition must be from 1 to {count} for {name}"
@@ -238,17 +302,18 @@ mod tests {
     use crate::command_line::Cli;
     use crate::services::FILE_NAME;
 
+    /// No node listens at these addresses, so the file decides how many partitions a service has.
     const FILE: &str = r#"
         [services.billing]
-        endpoints = ["tcp://a:1", "tcp://b:1"]
+        endpoints = ["tcp://127.0.0.1:1", "tcp://127.0.0.2:1"]
         http = ["https://example.org/billing"]
 
         [services.shop]
-        partitions = [{ endpoints = ["tcp://a:4"] }, { endpoints = ["tcp://a:5"] }]
+        partitions = [{ endpoints = ["tcp://127.0.0.1:4"] }, { endpoints = ["tcp://127.0.0.1:5"] }]
 
         [services.bank]
         identity = "keys/bank"
-        partitions = [{ endpoints = ["tcp://a:2"] }, { endpoints = ["tcp://a:3"], identity = "/other" }]
+        partitions = [{ endpoints = ["tcp://127.0.0.1:2"] }, { endpoints = ["tcp://127.0.0.1:3"], identity = "/other" }]
     "#;
 
     fn directory_with_file() -> TempDir {
@@ -263,23 +328,23 @@ mod tests {
         Cli::parse_line(line.into_iter().chain(flags.split_whitespace())).unwrap().options
     }
 
-    #[test]
-    fn service_and_partition_choose_a_cluster() {
+    #[tokio::test]
+    async fn service_and_partition_choose_a_cluster() {
         let directory = directory_with_file();
-        let billing = options(&directory, "--service billing").cluster().unwrap();
-        assert_eq!(billing.endpoints(), ["tcp://a:1", "tcp://b:1"]);
+        let billing = options(&directory, "--service billing").cluster().await.unwrap();
+        assert_eq!(billing.endpoints(), ["tcp://127.0.0.1:1", "tcp://127.0.0.2:1"]);
         assert_eq!(billing.place().unwrap().label(), "billing");
 
         let second = options(&directory, "--service shop --partition 2");
-        assert_eq!(second.cluster().unwrap().endpoints(), ["tcp://a:5"]);
-        assert_eq!(second.cluster().unwrap().place().unwrap().to_string(), "shop 2 of 2");
+        assert_eq!(second.cluster().await.unwrap().endpoints(), ["tcp://127.0.0.1:5"]);
+        assert_eq!(second.cluster().await.unwrap().place().unwrap().to_string(), "shop 2 of 2");
         // `count` counts the chosen partitions, not those of the service.
-        assert_eq!(second.partitions().unwrap().count(), 1);
-        assert_eq!(options(&directory, "--service shop").partitions().unwrap().count(), 2);
+        assert_eq!(second.partitions().await.unwrap().count(), 1);
+        assert_eq!(options(&directory, "--service shop").partitions().await.unwrap().count(), 2);
     }
 
-    #[test]
-    fn each_partition_has_its_identity_unless_the_flag_names_one() {
+    #[tokio::test]
+    async fn each_partition_has_its_identity_unless_the_flag_names_one() {
         let directory = directory_with_file();
         let identities = |flags| -> Vec<PathBuf> {
             let options = options(&directory, flags);
@@ -295,35 +360,40 @@ mod tests {
 
         // The bank's identities do not exist on disk. That makes its clusters fail, but not those of other services.
         // `all` is sorted by service: the bank's partitions are at 0 and 1, and billing is at 2.
-        let all = options(&directory, "--service bank").all_clusters().unwrap();
+        let all = options(&directory, "--service bank").all_clusters().await.unwrap();
         assert!(all[0].cluster.is_err());
-        let bank = options(&directory, "--service bank").partitions().unwrap();
+        let bank = options(&directory, "--service bank").partitions().await.unwrap();
         assert!(bank.all().unwrap_err().message().starts_with("bank 1 of 2: "));
         assert_eq!(all[2].place.service, "billing");
         assert!(all[2].cluster.as_ref().unwrap().identity().is_none());
     }
 
-    #[test]
-    fn ordinary_commands_ignore_the_spares() {
+    #[tokio::test]
+    async fn ordinary_commands_ignore_the_spares() {
         let directory = tempfile::tempdir().unwrap();
         let file = r#"
             [services.bank]
             count = 1
-            partitions = [{ endpoints = ["tcp://a:1"] }, { endpoints = ["tcp://b:1"], via = "c:2" }]
+            partitions = [{ endpoints = ["tcp://127.0.0.1:1"] }, { endpoints = ["tcp://127.0.0.2:1"], via = "127.0.0.3:2" }]
         "#;
         std::fs::write(directory.path().join(FILE_NAME), file).unwrap();
         let bank = options(&directory, "--service bank");
-        assert_eq!(bank.cluster().unwrap().place().unwrap().count, 1);
-        assert_eq!(bank.all_clusters().unwrap().len(), 1);
+        assert_eq!(bank.cluster().await.unwrap().place().unwrap().count, 1);
+        assert_eq!(bank.all_clusters().await.unwrap().len(), 1);
 
         let listed = bank.partitions_and_spares().unwrap();
         let spare = listed.all().unwrap()[1];
         assert_eq!(spare.place().unwrap().to_string(), "bank 2 of 2");
-        assert_eq!(spare.tunnel(), Some("c:2"));
+        assert_eq!(spare.tunnel(), Some("127.0.0.3:2"));
+
+        // An operator can name a spare, but can neither call it nor deploy to it.
+        let second = options(&directory, "--service bank --partition 2");
+        assert_eq!(second.cluster().await.unwrap().endpoints(), ["tcp://127.0.0.2:1"]);
+        assert!(second.partitions().await.unwrap_err().message().contains("is a spare"));
     }
 
-    #[test]
-    fn unclear_choice_gives_no_cluster() {
+    #[tokio::test]
+    async fn unclear_choice_gives_no_cluster() {
         let directory = directory_with_file();
         for (flags, expected) in [
             ("--service bank", "bank has 2 partitions"),
@@ -334,7 +404,7 @@ mod tests {
             ("--service billing --endpoints tcp://c:1", "both a service and endpoints"),
             ("--service billing --via a:1", "cannot be used with a services file"),
         ] {
-            let message = options(&directory, flags).cluster().unwrap_err().message();
+            let message = options(&directory, flags).cluster().await.unwrap_err().message();
             assert!(message.contains(expected), "{flags}: {message}");
         }
     }

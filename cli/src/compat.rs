@@ -58,7 +58,7 @@ pub(crate) struct WatchArgs {
 
 /// Runs `quorate watch`, which is `quorate stream watch key=KEY` with a different output.
 pub(crate) async fn watch(args: &WatchArgs, options: &GlobalArgs) -> Result {
-    let cluster = options.cluster()?;
+    let cluster = options.cluster().await?;
     let key = &args.key;
     // The module kv has this limit.
     if !(1..=256).contains(&key.len()) {

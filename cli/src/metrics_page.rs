@@ -20,7 +20,7 @@ pub(crate) async fn serve_page(
     page: impl Fn() -> MetricsPage + Clone + Send + Sync + 'static,
 ) -> Result<HttpServer> {
     let scrape = move || {
-        let text = page().text;
+        let text = page().text();
         async { ([(CONTENT_TYPE, CLASSIC_CONTENT_TYPE)], text) }
     };
     let router = Router::new().route("/metrics", get(scrape));
@@ -34,12 +34,26 @@ pub(crate) async fn serve_page(
 pub(crate) struct MetricsPage {
     /// Begins each name.
     prefix: &'static str,
-    text: String,
+    /// The labels of the next samples, with their braces.
+    labels: String,
+    /// In the order in which they were added.
+    metrics: Vec<Metric>,
+}
+
+/// The format demands that all samples of a metric follow each other.
+struct Metric {
+    name: String,
+    lines: String,
 }
 
 impl MetricsPage {
     pub(crate) fn new(prefix: &'static str) -> Self {
-        Self { prefix, text: String::new() }
+        Self { prefix, labels: String::new(), metrics: Vec::new() }
+    }
+
+    /// Labels the samples that are added from now on.
+    pub(crate) fn set_partition(&mut self, partition: u32) {
+        self.labels = format!("{{partition=\"{partition}\"}}");
     }
 
     pub(crate) fn gauge(&mut self, name: &str, help: &str, value: impl Display) {
@@ -60,6 +74,16 @@ impl MetricsPage {
 
     fn add(&mut self, kind: &str, name: &str, help: &str, value: impl Display) {
         let name = format!("{}{name}", self.prefix);
-        self.text += &format!("# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}\n");
+        let sample = format!("{name}{} {value}\n", self.labels);
+        if let Some(metric) = self.metrics.iter_mut().find(|metric| metric.name == name) {
+            metric.lines += &sample;
+            return;
+        }
+        let lines = format!("# HELP {name} {help}\n# TYPE {name} {kind}\n{sample}");
+        self.metrics.push(Metric { name, lines });
+    }
+
+    fn text(self) -> String {
+        self.metrics.into_iter().map(|metric| metric.lines).collect()
     }
 }

@@ -3,6 +3,7 @@
 //!
 //! A *service* is a module that runs on one or more clusters, its *partitions*. `cluster_choice.rs` picks among them.
 //! The file can list further, empty clusters for a service. These *spares* become partitions when it is split.
+//! Only the clusters know for sure how many of them are in use, so `cluster_choice.rs` asks them.
 
 use std::collections::BTreeMap;
 use std::env;
@@ -71,7 +72,7 @@ struct ServiceTable {
     identity: Option<PathBuf>,
     via: Option<HostPort>,
     partitions: Option<Vec<Partition>>,
-    /// The number of `partitions` that are in use. All of them by default.
+    /// The number of `partitions` that are in use, for as long as the clusters do not know it. All of them by default.
     count: Option<u32>,
 }
 
@@ -101,6 +102,21 @@ impl Services {
             CliError::input(format!("{} has no service {name:?}", self.path.display()))
                 .hint(format!("its services are: {}", names.join(", ")))
         })
+    }
+
+    /// Returns the names that a cluster can have in paths, such as `bank-2`. The first is the name for something new.
+    ///
+    /// Partition 1 has the name of its service, so a split does not rename it. Up to release 0.1.4, it became `bank-1`.
+    pub(crate) fn cluster_names(&self, service: &str, partition: u32) -> Vec<String> {
+        let numbered = format!("{service}-{partition}");
+        if partition > 1 {
+            return vec![numbered];
+        }
+        let mut names = vec![service.to_owned()];
+        if self.services.iter().all(|other| other.name != numbered) {
+            names.push(numbered);
+        }
+        names
     }
 }
 
@@ -275,6 +291,13 @@ impl Service {
     /// Returns the number of partitions.
     pub(crate) fn count(&self) -> u32 {
         self.partitions.len() as u32
+    }
+
+    /// Returns the service with its first `count` clusters as partitions. It must list at least that many.
+    pub(crate) fn with_count(mut self, count: u32) -> Self {
+        self.partitions.append(&mut self.spares);
+        self.spares = self.partitions.split_off(count as usize);
+        self
     }
 
     /// Returns the position of a partition in this service, such as `bank 2 of 4`. Partitions count from 1.

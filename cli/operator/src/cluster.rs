@@ -55,6 +55,11 @@ impl Cluster {
         self
     }
 
+    pub fn without_place(mut self) -> Self {
+        self.place = None;
+        self
+    }
+
     pub fn endpoints(&self) -> &[String] {
         &self.endpoints
     }

@@ -163,7 +163,7 @@ pub(crate) fn check_stored(listed: &Place, stored: &Place) -> Result<(), String>
 
 pub(crate) fn wrong_place(text: impl Into<String>) -> CliError {
     CliError::new(Exit::REFUSED, Slug::WrongPlace, text).hint(
-        "name the service with --service; its file must list all partitions, in their order. After a split,\n\
-         remove `count` there. A new service gets its places from `quorate --service NAME module deploy`",
+        "name the service with --service; its file must list all partitions, in their order.\n\
+         A new service gets its places from `quorate --service NAME module deploy`",
     )
 }

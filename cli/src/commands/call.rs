@@ -110,7 +110,7 @@ struct CommandOutput<'a> {
 }
 
 pub(crate) async fn run(args: &CommandArgs, options: &GlobalArgs) -> Result {
-    let partitions = options.partitions()?;
+    let partitions = options.partitions().await?;
     match &args.lines {
         Some(path) => import_lines(path, args, &partitions, options).await,
         None => send_command(&args.call, &partitions, options).await,

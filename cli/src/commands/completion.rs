@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use crate::command_line::{Cli, Command};
 use crate::error::{Exit, Result};
 use crate::online::block_on;
+use crate::options::GlobalArgs;
 use crate::payload::by_name::next_words;
 use crate::terminal::output::print;
 
@@ -103,8 +104,9 @@ fn ask_cluster(
         Command::Query(args) => (CallKind::Query, &args.call.payload),
         _ => return None,
     };
-    let partitions = options.partitions().ok()?;
-    let schema = block_on(partitions.schema(Instant::now() + ANSWER_TIME_MAX)).ok()?;
+    let options = GlobalArgs { timeout: ANSWER_TIME_MAX, ..options };
+    let deadline = Instant::now() + ANSWER_TIME_MAX;
+    let schema = block_on(async { options.partitions().await?.schema(deadline).await }).ok()?;
     let mut candidates = Vec::new();
     for next in next_words(&schema, kind, &payload.arguments, current) {
         let help = next.description.map(|description| description.to_owned().into());

@@ -48,9 +48,9 @@ pub(crate) fn run(args: &ConsoleArgs, options: &GlobalArgs) -> Result {
 }
 
 /// Returns the chosen cluster, or the partitions of the chosen service.
-fn chosen_clusters(options: &GlobalArgs) -> Result<Vec<ClusterProxy>> {
-    let Some(partitions) = options.listed_partitions()? else {
-        return Ok(vec![ClusterProxy::unlisted(options.cluster()?)]);
+async fn chosen_clusters(options: &GlobalArgs) -> Result<Vec<ClusterProxy>> {
+    let Some(partitions) = options.listed_partitions().await? else {
+        return Ok(vec![ClusterProxy::unlisted(options.cluster().await?)]);
     };
     // The page opens with the first partition. The others may fail later, each for its own requests.
     if let Err(error) = &partitions[0].cluster {
@@ -60,8 +60,8 @@ fn chosen_clusters(options: &GlobalArgs) -> Result<Vec<ClusterProxy>> {
 }
 
 /// Returns all clusters in the services file. The chosen ones come first, because the page opens with the first one.
-fn all_clusters(options: &GlobalArgs) -> Result<Vec<ClusterProxy>> {
-    let mut clusters = options.all_clusters()?;
+async fn all_clusters(options: &GlobalArgs) -> Result<Vec<ClusterProxy>> {
+    let mut clusters = options.all_clusters().await?;
     if let Some(service) = options.chosen_service()? {
         let is_chosen = |place: &Place| {
             place.service == service.name
@@ -74,8 +74,11 @@ fn all_clusters(options: &GlobalArgs) -> Result<Vec<ClusterProxy>> {
 }
 
 async fn serve(args: &ConsoleArgs, options: &GlobalArgs) -> Result {
-    let clusters =
-        if args.all_services { all_clusters(options)? } else { chosen_clusters(options)? };
+    let clusters = if args.all_services {
+        all_clusters(options).await?
+    } else {
+        chosen_clusters(options).await?
+    };
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, args.port));
     let cannot_listen = |error| {
         CliError::new(Exit::REFUSED, Slug::CannotListen, format!("listen on {address}: {error}"))

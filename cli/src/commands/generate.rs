@@ -129,7 +129,7 @@ pub(crate) async fn run(args: &GenerateArgs, options: &GlobalArgs) -> Result {
     let schema: Schema = match &args.module {
         Some(file) => read_schema(file, &read_module(file)?)?,
         None => {
-            let partitions = options.partitions()?;
+            let partitions = options.partitions().await?;
             partitions.schema(Instant::now() + options.timeout).await?
         }
     };

@@ -52,13 +52,13 @@ pub(crate) fn run(command: &LimitsCommand, options: &GlobalArgs) -> Result {
 }
 
 async fn show(options: &GlobalArgs) -> Result {
-    let cluster = options.cluster()?;
+    let cluster = options.cluster().await?;
     let limits = cluster.ask_any(async |node| node.limits().await).await?;
     print_result(&limits, format_limits, options)
 }
 
 async fn set(args: &LimitsSetArgs, options: &GlobalArgs) -> Result {
-    let cluster = options.cluster()?;
+    let cluster = options.cluster().await?;
     let set = args.changes.iter().map(|change| (change.name.to_owned(), change.value)).collect();
     // If the leader may have got the request but does not confirm it, report an unknown outcome with this hint.
     let unconfirmed = UnconfirmedPolicy::Unknown(

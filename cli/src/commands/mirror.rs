@@ -134,7 +134,7 @@ fn clusters(directory: &Path, options: &GlobalArgs) -> Result<Vec<FollowedCluste
             let listed = options.clusters_and_spares(&service);
             listed.into_iter().map(ListedCluster::into_cluster).collect()
         }
-        None => vec![options.cluster()],
+        None => vec![options.cluster_by_file()],
     };
     let mut followed = Vec::new();
     for (number, cluster) in (1..).zip(clusters) {

@@ -78,12 +78,12 @@ fn parse_receiver(text: &str) -> Result<Peer, String> {
 
 /// Returns the clusters that the global flags choose, or else all in the services file. Each cluster has its own
 /// `Result`, so that a problem with one does not hide the others.
-fn chosen_senders(options: &GlobalArgs) -> Result<Vec<Result<Cluster>>> {
-    let listed = match options.listed_partitions()? {
+async fn chosen_senders(options: &GlobalArgs) -> Result<Vec<Result<Cluster>>> {
+    let listed = match options.listed_partitions().await? {
         Some(partitions) => partitions,
         // The flags choose no service, but a single cluster, for example with `--endpoints`.
-        None if options.names_a_cluster() => return Ok(vec![options.cluster()]),
-        None => options.all_clusters()?,
+        None if options.names_a_cluster() => return Ok(vec![options.cluster().await]),
+        None => options.all_clusters().await?,
     };
     let with_named_error = |ListedCluster { place, cluster, .. }: ListedCluster| {
         cluster.map_err(|error| error.about(&place.label()))

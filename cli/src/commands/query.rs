@@ -58,7 +58,7 @@ impl<'a> QueryOutput<'a> {
 }
 
 pub(crate) async fn run(args: &QueryArgs, options: &GlobalArgs) -> Result {
-    let partitions = options.partitions()?;
+    let partitions = options.partitions().await?;
     let deadline = Instant::now() + options.timeout;
     if args.call.payload.is_empty() {
         let schema = partitions.schema(deadline).await?;

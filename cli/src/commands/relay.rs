@@ -8,6 +8,7 @@ use axum::Router;
 use axum::http::header::CONTENT_TYPE;
 use axum::routing::get;
 use clap::Args;
+use futures::future::join_all;
 use quorate_node::admin::{HttpServer, serve};
 use quorate_operator::GrowingService;
 use quorate_operator::relay::{Outboxes, Relay};
@@ -42,6 +43,7 @@ pub(crate) async fn run(args: &RelayArgs, options: &GlobalArgs) -> Result {
     for service in &Services::read(options)?.services {
         services.push(options.growing_service(service)?);
     }
+    join_all(services.iter_mut().map(GrowingService::update)).await;
     let mut signals = Signals::new()?;
     let mut relay = Relay::new(services.iter().flat_map(GrowingService::in_use).collect())?;
     // The server runs until this value is dropped.

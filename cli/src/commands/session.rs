@@ -111,7 +111,7 @@ pub(crate) fn run(command: &SessionCommand, options: &GlobalArgs) -> Result {
 }
 
 async fn list(args: &SessionListArgs, options: &GlobalArgs) -> Result {
-    let cluster = options.cluster()?;
+    let cluster = options.cluster().await?;
     let page = cluster.sessions(args.after, args.limit as usize).await?;
     print_result(&page, |page| sessions_table(&page.sessions), options)?;
     if options.output == Format::Text
@@ -123,7 +123,7 @@ async fn list(args: &SessionListArgs, options: &GlobalArgs) -> Result {
 }
 
 async fn show(args: &SessionIdArgs, options: &GlobalArgs) -> Result {
-    let cluster = options.cluster()?;
+    let cluster = options.cluster().await?;
     let session = cluster.ask_any(async |node| node.session(args.id).await).await?;
     print_result(&session, session_details, options)
 }
@@ -135,7 +135,7 @@ struct NewSessionOutput {
 }
 
 async fn new(args: &SessionNewArgs, options: &GlobalArgs) -> Result {
-    let cluster = options.cluster()?;
+    let cluster = options.cluster().await?;
     let mut capabilities = BTreeMap::new();
     for (key, value) in &args.capabilities {
         if capabilities.insert(key, value).is_some() {
@@ -160,7 +160,7 @@ async fn new(args: &SessionNewArgs, options: &GlobalArgs) -> Result {
 }
 
 async fn close(args: &SessionIdArgs, options: &GlobalArgs) -> Result {
-    let cluster = options.cluster()?;
+    let cluster = options.cluster().await?;
     confirm(&format!("this closes session {} and disconnects its client", args.id), options)?;
     let unconfirmed = UnconfirmedPolicy::Unknown(
         "check with `quorate session show`; closing the session again does no harm",

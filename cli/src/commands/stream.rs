@@ -55,7 +55,7 @@ pub(crate) async fn run(args: &CallArgs, options: &GlobalArgs) -> Result {
         format: options.output,
     };
     if !args.payload.is_empty() {
-        let partitions = options.partitions()?;
+        let partitions = options.partitions().await?;
         // `send_routed` calls this with the partition that owns the command's partition key. `naming_errors` adds that
         // partition to an error.
         let send = async |command: WrittenCall, cluster: &Cluster| {
@@ -66,11 +66,11 @@ pub(crate) async fn run(args: &CallArgs, options: &GlobalArgs) -> Result {
     }
     // With neither a command nor a session, there is nothing to stream. List the commands instead.
     let Some(session_text) = session_option else {
-        let schema = options.partitions()?.schema(deadline).await?;
+        let schema = options.partitions().await?.schema(deadline).await?;
         return by_name::list(&schema, CallKind::Command, options);
     };
     // Without a command, there is no partition key that could choose a partition.
-    let cluster = options.cluster()?;
+    let cluster = options.cluster().await?;
     // An empty option or variable names no session.
     if session_text.trim().is_empty() {
         let schema = cluster.active_schema(deadline).await?;

@@ -7,6 +7,7 @@
 //! first state is that of 10:00. So both timelines have a state of 10:00, and the reader must choose between them.
 
 use std::cell::RefCell;
+use std::time::Duration;
 
 use crate::archive::Archive;
 use crate::contents::{Contents, Loss};
@@ -107,6 +108,25 @@ impl<'a> Reader<'a> {
             return Err(Error::Ambiguous(text));
         }
         Ok(self.archive(current))
+    }
+
+    /// Returns false for a new archive.
+    pub fn has_had_snapshot(&self) -> bool {
+        self.contents.last_copied().is_some()
+    }
+
+    /// Returns the recorded retention of the timeline that the backup has copied last.
+    pub fn retention(&self) -> Option<Duration> {
+        let keep_us = self.contents.promise(self.contents.last_copied()?).keep_us?;
+        Some(Duration::from_micros(keep_us))
+    }
+
+    /// Returns the public keys to which the timeline that the backup has copied last is encrypted.
+    pub fn recipients(&self) -> &[String] {
+        match self.contents.last_copied() {
+            Some(timeline) => &self.contents.promise(timeline).recipients,
+            None => &[],
+        }
     }
 
     /// Returns the newest timeline that began after `timeline` had ended. Ignores the selector.

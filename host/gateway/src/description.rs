@@ -5,9 +5,9 @@
 
 use quorate_core::records::ActivationKind;
 use quorate_core::split::library::has_waiting_messages;
-use quorate_core::state::{Fault, StateView};
-use quorate_core::{levels, query, split, stored_modules};
-use quorate_layout::place::Place;
+use quorate_core::state::{Fault, Order, StateView, Visit};
+use quorate_core::{keys, levels, query, split, stored_modules};
+use quorate_layout::place::{Place, UNUSED_KEY};
 use quorate_protocol::limits::COMMAND_BYTES_MAX;
 use quorate_protocol::v2::Outcome;
 use quorate_schema::Schema;
@@ -29,6 +29,9 @@ pub struct Description {
     pub schema: Option<Value>,
     /// The position of the cluster in its service, such as partition 2 of 4, if a deployment has stored one.
     pub place: Option<Place>,
+    /// True if the module could run in partitions, but has stored data without a place, as the owner of all keys.
+    #[serde(default)]
+    pub undivided: bool,
     /// True if messages to other services wait in the data, even if the active module knows nothing of them.
     #[serde(default)]
     pub waiting: bool,
@@ -62,12 +65,15 @@ impl Description {
         let Some(active) = query::active_module(state)? else { return Ok(Outcome::NoModule) };
         let activations = describe_activations(state)?;
         let schema = Schema::stored(state, None)?;
+        let place = stored_place(state)?;
+        let lacks_place = place.is_none() && schema.as_ref().is_some_and(Schema::takes_a_place);
         let description = Self {
             cluster,
             module: active.hash.0,
             codec: active.manifest.codec,
             schema: schema.map(|schema| schema.document().clone()),
-            place: stored_place(state)?,
+            place,
+            undivided: lacks_place && is_used(state)?,
             waiting: has_waiting_messages(state)?,
             // Older nodes omit this field, which then reads as false.
             converts: true,
@@ -81,6 +87,20 @@ impl Description {
         }
         Ok(Outcome::Success { payload })
     }
+}
+
+/// Returns true if the module has data, and not the marker of an unused cluster.
+fn is_used(state: &dyn StateView) -> Result<bool, Fault> {
+    if state.get(&keys::module_entry(UNUSED_KEY))?.is_some() {
+        return Ok(false);
+    }
+    let (start, end) = keys::module_data();
+    let mut has_data = false;
+    state.scan(&start, Some(&end), Order::Ascending, &mut |_, _| {
+        has_data = true;
+        Visit::Stop
+    })?;
+    Ok(has_data)
 }
 
 fn describe_activations(state: &dyn StateView) -> Result<Vec<DescribedActivation>, Fault> {

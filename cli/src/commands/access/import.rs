@@ -27,7 +27,7 @@ pub(crate) struct ImportArgs {
 }
 
 pub(super) async fn run(args: &ImportArgs, options: &GlobalArgs) -> Result {
-    let cluster = options.cluster()?;
+    let cluster = options.cluster().await?;
     let keys = parse_clients(&read_text(&args.file, FILE_BYTES_MAX)?)
         .map_err(|problem| CliError::input(format!("{}: {problem}", name(&args.file))))?;
     // `describe` converts the keys to the form that the admin API has for them.

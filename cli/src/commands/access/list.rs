@@ -23,7 +23,7 @@ pub(crate) struct ListArgs {
 }
 
 pub(super) async fn run(args: &ListArgs, options: &GlobalArgs) -> Result {
-    let cluster = options.cluster()?;
+    let cluster = options.cluster().await?;
     let list = cluster.ask_any(async |node| node.access(args.stale).await).await?;
     if list.file_only {
         eprintln!("warning: the node has security.file-only, and admits only its file `clients`");

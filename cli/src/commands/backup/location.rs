@@ -10,6 +10,7 @@ use quorate_backup::{Directory, Keys, Reader, S3Bucket, Store};
 use quorate_operator::Cluster;
 use quorate_operator::backup::cannot_open;
 
+use super::pattern::PLACEHOLDER;
 use crate::error::{CliError, Exit, Result, Slug};
 use crate::options::GlobalArgs;
 use crate::terminal::input::read_text;
@@ -36,6 +37,25 @@ impl ArchiveArgs {
         Self { from: Some(location), cluster: None, key_file }
     }
 
+    /// Returns the same flags with another `--from`.
+    pub(super) fn with_location(&self, location: &str) -> Self {
+        Self { from: Some(location.to_owned()), ..self.clone() }
+    }
+
+    /// Fails if the key comes from standard input, which can be read for only one archive.
+    pub(crate) fn check_key_is_file(key_file: Option<&str>) -> Result<()> {
+        if key_file == Some("-") {
+            return Err(CliError::input(
+                "--key needs a file here, because it is read for each archive",
+            ));
+        }
+        Ok(())
+    }
+
+    pub(super) fn key_file(&self) -> Option<&str> {
+        self.key_file.as_deref()
+    }
+
     /// Returns the value of `--from`. An empty value counts as unset.
     pub(super) fn location(&self) -> Option<&str> {
         self.from.as_deref().filter(|from| !from.is_empty())
@@ -50,7 +70,7 @@ impl ArchiveArgs {
     pub(crate) fn source(&self, options: &GlobalArgs) -> Result<ArchiveSource> {
         match self.location() {
             Some(location) => Ok(ArchiveSource::Location(location.to_owned())),
-            None => Ok(ArchiveSource::Development(options.cluster()?)),
+            None => Ok(ArchiveSource::Development(options.cluster_by_file()?)),
         }
     }
 
@@ -105,6 +125,10 @@ pub(crate) fn open(
     open_directory: fn(&Path) -> std::io::Result<Directory>,
 ) -> Result<Box<dyn Store>> {
     let invalid = |why: &str| CliError::input(format!("cannot use {location:?}: {why}"));
+    if location.contains(PLACEHOLDER) {
+        return Err(invalid("this command works on one archive")
+            .hint(format!("replace {PLACEHOLDER} with the name of a cluster, such as bank-2")));
+    }
     if let Some(bucket) = location.strip_prefix(S3_SCHEME) {
         let bucket = S3Bucket::from_environment(bucket).map_err(|why| invalid(&why))?;
         return Ok(Box::new(bucket));
@@ -116,6 +140,15 @@ pub(crate) fn open(
     let path = expand_home(location).ok_or_else(|| invalid("write the home directory in full"))?;
     let directory = open_directory(&path).map_err(|error| cannot_open(location, &error))?;
     Ok(Box::new(directory))
+}
+
+/// Like [`open`], but returns `None` for a directory that does not exist.
+pub(super) fn open_if_present(location: &str) -> Result<Option<Box<dyn Store>>> {
+    let is_missing = |path: PathBuf| path.try_exists().is_ok_and(|exists| !exists);
+    if !location.contains(":/") && expand_home(location).is_some_and(is_missing) {
+        return Ok(None);
+    }
+    open(location, Directory::open).map(Some)
 }
 
 /// Returns the same string for all spellings of a location. Nodes group the reports of the backup by it.

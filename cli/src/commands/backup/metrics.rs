@@ -10,18 +10,36 @@ use tokio::sync::watch;
 use crate::error::Result;
 use crate::metrics_page::{MetricsPage, serve_page};
 
-/// Listens until the returned server is dropped.
-pub(super) async fn serve_metrics(
-    address: SocketAddr,
-    status: watch::Receiver<CopyStatus>,
-    driver: &Driver,
-) -> Result<HttpServer> {
-    let clock = driver.clone();
-    serve_page(address, driver, move || metrics(&status.borrow(), &clock)).await
+/// The copier of one cluster.
+#[derive(Clone)]
+pub(super) struct WatchedCopy {
+    /// The label of its metrics, in the backup of a service.
+    pub(super) partition: Option<u32>,
+    pub(super) status: watch::Receiver<CopyStatus>,
 }
 
-fn metrics(status: &CopyStatus, driver: &Driver) -> MetricsPage {
-    let mut page = MetricsPage::new("quorate_backup_");
+/// Listens at `address`, if there is one, until the returned server is dropped.
+pub(super) async fn serve_metrics(
+    address: Option<SocketAddr>,
+    copies: Vec<WatchedCopy>,
+    driver: &Driver,
+) -> Result<Option<HttpServer>> {
+    let Some(address) = address else { return Ok(None) };
+    let clock = driver.clone();
+    let page = move || {
+        let mut page = MetricsPage::new("quorate_backup_");
+        for copy in &copies {
+            if let Some(partition) = copy.partition {
+                page.set_partition(partition);
+            }
+            add_metrics(&mut page, &copy.status.borrow(), &clock);
+        }
+        page
+    };
+    serve_page(address, driver, page).await.map(Some)
+}
+
+fn add_metrics(page: &mut MetricsPage, status: &CopyStatus, driver: &Driver) {
     // `newest` is the last entry that can be restored. While there is none, the age is infinite. Otherwise it is
     // the age of that entry, or the time since the archive was last known to be complete, whichever is shorter.
     let age = status.newest.map(|newest| newest.age(driver));
@@ -47,5 +65,4 @@ fn metrics(status: &CopyStatus, driver: &Driver) -> MetricsPage {
 
     let help = "Failed attempts to read the cluster or to use the archive.";
     page.counter("failures_total", help, status.failures);
-    page
 }

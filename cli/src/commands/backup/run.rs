@@ -1,8 +1,9 @@
 //! `quorate backup run`: copies snapshots and the log to an archive, until a signal stops it.
 //!
 //! The *copier* of `quorate_backup` does the work, and publishes its status in a channel.
-//! Two readers pass that on: as reports to the nodes, and as metrics.
+//! Two readers pass that on: as reports to the nodes, and as metrics. For a whole service, each cluster has a copier.
 
+use std::convert::Infallible;
 use std::ffi::OsStr;
 use std::mem::discriminant;
 use std::net::SocketAddr;
@@ -11,28 +12,41 @@ use std::time::Duration;
 use clap::builder::TypedValueParser;
 use clap::parser::ValueSource;
 use clap::{Arg, Args, Command};
+use futures::future::try_join_all;
 use humantime_serde::re::humantime::parse_duration;
-use quorate_backup::{AcceptedCluster, Copier, Directory, Policy, Recipient};
+use quorate_backup::{
+    AcceptedCluster, Copier, CopyStatus, Directory, Keys, Policy, Reader, Recipient, Store,
+};
+use quorate_operator::Cluster;
 use quorate_operator::backup::Nodes;
+use quorate_runtime::drive::Driver;
 use tokio::sync::watch;
+use tokio::time::sleep;
+use tracing::Instrument as _;
 
 use super::location;
-use super::metrics::serve_metrics;
+use super::metrics::{WatchedCopy, serve_metrics};
+use super::pattern::{ChosenCluster, PLACEHOLDER, PossibleArchives, chosen_clusters};
 use crate::error::{CliError, Exit, Result};
 use crate::local_node::runtime::driver;
 use crate::options::{GlobalArgs, parse_timeout};
+use crate::services::Services;
 use crate::terminal::signals::Signals;
 
 pub(crate) const HELP: &str = "\
 Takes a snapshot each day, and copies the log in between. After a failure, it logs a warning and
 tries again. The cluster never waits for it.
 
+With --service and {name} in --to, it copies all clusters of the service, also the spares for a
+split. Their archives are bank, bank-2 and so on.
+
 For S3, set AWS_REGION, and AWS_ENDPOINT_URL for a server other than Amazon's. Credentials come
 from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or from a role.
 
 Examples:
   quorate backup run --to /var/lib/quorate-backup
-  quorate backup run --to s3://backups/orders --keep 7d --metrics 0.0.0.0:7404";
+  quorate backup run --to s3://backups/orders --keep 7d --metrics 0.0.0.0:7404
+  quorate --service bank backup run --to 's3://backups/{name}'";
 
 /// A new snapshot is due after this much log (1 GiB), which limits the time of a replay.
 const LOG_BYTES_PER_SNAPSHOT: u64 = 1 << 30;
@@ -136,9 +150,7 @@ fn parse_recipients(keys: &[String]) -> Result<Vec<Recipient>> {
 }
 
 pub(crate) async fn run(args: &BackupRunArgs, options: &GlobalArgs) -> Result {
-    let cluster = options.cluster()?;
     let mut signals = Signals::new()?;
-    cluster.check_operator()?;
     let policy = Policy {
         interval: args.interval,
         review_interval: REVIEW_INTERVAL,
@@ -149,22 +161,142 @@ pub(crate) async fn run(args: &BackupRunArgs, options: &GlobalArgs) -> Result {
         recipients: parse_recipients(&args.encrypt_to)?,
         cluster: args.cluster.clone().map_or(AcceptedCluster::Continuing, AcceptedCluster::Named),
     };
-    let store = location::open(&args.to, Directory::create)?;
-    let archive_name = location::full_name(&args.to);
-    let driver = driver()?;
-    let status = watch::Sender::default();
-    // The server runs until this value is dropped.
-    let _server = match args.metrics {
-        Some(address) => Some(serve_metrics(address, status.subscribe(), &driver).await?),
-        None => None,
+    let copying = async {
+        if args.to.contains(PLACEHOLDER) {
+            copy_service(args, policy, options).await
+        } else {
+            copy_one_cluster(args, policy, options).await
+        }
     };
-
-    let nodes = Nodes::new(cluster);
-    let copier =
-        Copier { source: &nodes, store: &*store, policy, driver: &driver, status: &status };
     tokio::select! {
-        never = copier.run() => match never {},
-        never = nodes.keep_reporting(&archive_name, status.subscribe(), &driver) => match never {},
+        failure = copying => failure,
         () = signals.next_stop() => Ok(Exit::OK),
     }
+}
+
+/// Returns only with an error.
+async fn copy_one_cluster(args: &BackupRunArgs, policy: Policy, options: &GlobalArgs) -> Result {
+    if let Some(service) = options.chosen_service()?
+        && options.partition.is_none()
+        && service.listed_count() > 1
+    {
+        let text = format!("{} has {} clusters", service.name, service.listed_count());
+        let hint =
+            format!("to copy all, write {PLACEHOLDER} in --to; to copy one, add --partition");
+        if service.count() > 1 {
+            return Err(CliError::input(text).hint(hint));
+        }
+        tracing::warn!("{text}, and only the first is copied; {hint}");
+    }
+    let cluster = options.cluster_by_file()?;
+    cluster.check_operator()?;
+    let destination = Destination::open(&args.to, policy)?;
+    let driver = driver()?;
+    let status = watch::Sender::default();
+    let watched = vec![WatchedCopy { partition: None, status: status.subscribe() }];
+    // The server runs until this value is dropped.
+    let _server = serve_metrics(args.metrics, watched, &driver).await?;
+    match destination.copy_from(cluster, &status, &driver).await {}
+}
+
+/// Returns only with an error. A cluster or an archive that is down does not hold up the others.
+async fn copy_service(args: &BackupRunArgs, policy: Policy, options: &GlobalArgs) -> Result {
+    let clusters = chosen_clusters(&args.to, options)?;
+    if args.cluster.is_some() && clusters.len() > 1 {
+        return Err(CliError::input("--cluster names one cluster, so it needs --partition"));
+    }
+    let service = options.service.as_deref().unwrap_or_default();
+    let first_archives = PossibleArchives::new(&args.to, &Services::read(options)?, service, 1);
+    let driver = driver()?;
+    let mut watched = Vec::new();
+    let mut copies = Vec::new();
+    for chosen in clusters {
+        chosen.cluster.naming_errors(async { chosen.cluster.check_operator() }).await?;
+        let status = watch::Sender::default();
+        watched.push(WatchedCopy { partition: Some(chosen.partition), status: status.subscribe() });
+        let span = tracing::warn_span!("backup", partition = chosen.partition);
+        let copy = copy_partition(chosen, &first_archives, &policy, status, &driver);
+        copies.push(Box::pin(copy.instrument(span)));
+    }
+    // The server runs until this value is dropped.
+    let _server = serve_metrics(args.metrics, watched, &driver).await?;
+    try_join_all(copies).await?;
+    Ok(Exit::OK)
+}
+
+async fn copy_partition(
+    chosen: ChosenCluster,
+    first_archives: &PossibleArchives,
+    policy: &Policy,
+    status: watch::Sender<CopyStatus>,
+    driver: &Driver,
+) -> Result<Infallible> {
+    loop {
+        match Destination::find(&chosen.archives, first_archives, policy.clone()).await {
+            Ok(destination) => {
+                return Ok(destination.copy_from(chosen.cluster, &status, driver).await);
+            }
+            Err(error) if error.exit() == Exit::USAGE => return Err(error),
+            Err(error) => tracing::warn!("{}", error.message()),
+        }
+        status.send_modify(|status| status.failures += 1);
+        sleep(policy.interval).await;
+    }
+}
+
+/// An open archive, and the rules for writing to it.
+struct Destination {
+    store: Box<dyn Store>,
+    /// The name under which the nodes keep the reports.
+    full_name: String,
+    policy: Policy,
+}
+
+impl Destination {
+    fn open(location: &str, policy: Policy) -> Result<Self> {
+        let store = location::open(location, Directory::create)?;
+        Ok(Self { store, full_name: location::full_name(location), policy })
+    }
+
+    /// Opens the archive of one cluster of a service. `first_archives` are those of partition 1.
+    async fn find(
+        archives: &PossibleArchives,
+        first_archives: &PossibleArchives,
+        policy: Policy,
+    ) -> Result<Self> {
+        let mut destination = Self::open(&archives.current().await?.location, policy)?;
+        let reader = Reader::open(&*destination.store, Keys::default(), "").await?;
+        if !reader.has_had_snapshot() {
+            inherit_settings(&mut destination.policy, first_archives).await?;
+        }
+        Ok(destination)
+    }
+
+    async fn copy_from(
+        self,
+        cluster: Cluster,
+        status: &watch::Sender<CopyStatus>,
+        driver: &Driver,
+    ) -> Infallible {
+        let nodes = Nodes::new(cluster);
+        let copier =
+            Copier { source: &nodes, store: &*self.store, policy: self.policy, driver, status };
+        tokio::select! {
+            never = copier.run() => never,
+            never = nodes.keep_reporting(&self.full_name, status.subscribe(), driver) => never,
+        }
+    }
+}
+
+/// Gives a new archive the settings that the archive of partition 1 has recorded, unless flags name others. Otherwise a
+/// split would move rows from an encrypted archive to a plain one.
+async fn inherit_settings(policy: &mut Policy, first_archives: &PossibleArchives) -> Result<()> {
+    let first = first_archives.current().await?;
+    let Some(store) = location::open_if_present(&first.location)? else { return Ok(()) };
+    let reader = Reader::open(&*store, Keys::default(), "").await?;
+    policy.keep = policy.keep.or(reader.retention());
+    if policy.recipients.is_empty() {
+        policy.recipients = parse_recipients(reader.recipients())?;
+    }
+    Ok(())
 }

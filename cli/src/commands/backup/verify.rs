@@ -12,11 +12,13 @@ use humantime_serde::re::humantime::parse_duration;
 use quorate_admin_api::BackupReportKind;
 use quorate_backup::time::{show, show_duration};
 use quorate_backup::{Scope, Verified};
+use quorate_operator::Cluster;
 use quorate_operator::backup::{Finding, OLDER_SNAPSHOTS, REPLAY, Restorable};
 use serde::Serialize;
 
 use super::location::{ArchiveArgs, ArchiveSource, full_name};
 use super::moment::now_us;
+use super::pattern::{ChosenCluster, PLACEHOLDER, chosen_clusters};
 use super::replay::ThisHost;
 use crate::error::{CliError, Exit, Result, Slug};
 use crate::options::GlobalArgs;
@@ -25,7 +27,8 @@ use crate::terminal::output::print_result;
 pub(crate) const HELP: &str = "\
 Installs the newest snapshot, replays the log after it, and compares the hashes of the data with
 those of the cluster. Fails if an object is damaged, or if anything is missing that the retention
-does not explain. The package has a timer that runs it every night.
+does not explain. The package has a timer that runs it every night. With --service and {name} in
+--from, it verifies the archive of each cluster of the service.
 
 Examples:
   quorate backup verify --from s3://backups/orders
@@ -34,7 +37,7 @@ Examples:
 /// Without `--max-age`, an older archive gets a warning.
 const USUAL_AGE_MAX: Duration = Duration::from_secs(3600);
 
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 pub(crate) struct BackupVerifyArgs {
     #[command(flatten)]
     archive: ArchiveArgs,
@@ -67,6 +70,19 @@ struct VerifyOutput {
     age_seconds: u64,
 }
 
+/// The archives of a service that have passed.
+#[derive(Debug, Serialize)]
+struct ServiceOutput {
+    archives: Vec<ArchiveOutput>,
+}
+
+#[derive(Debug, Serialize)]
+struct ArchiveOutput {
+    name: String,
+    #[serde(flatten)]
+    verified: VerifyOutput,
+}
+
 /// A verification that has succeeded.
 struct Verification {
     verified: Verified,
@@ -79,18 +95,56 @@ struct Verification {
 }
 
 pub(crate) async fn run(args: &BackupVerifyArgs, options: &GlobalArgs) -> Result {
-    let source = args.archive.source(options)?;
-    let result = match &source {
-        ArchiveSource::Location(location) if options.names_a_cluster() => {
-            let cluster = options.cluster()?;
-            let result = verify(args, &source, options).await;
-            let kind = BackupReportKind::Verification;
-            cluster.report_backup(kind, &full_name(location), finding_of(&result, args)).await;
-            result
+    let verification = match args.archive.source(options)? {
+        ArchiveSource::Location(pattern) if pattern.contains(PLACEHOLDER) => {
+            return verify_service(args, &pattern, options).await;
         }
-        _ => verify(args, &source, options).await,
+        ArchiveSource::Location(location) if options.names_a_cluster() => {
+            verify_and_report(args, &location, &options.cluster_by_file()?, options).await?
+        }
+        source => verify(args, &source, options).await?,
     };
-    print_result(&VerifyOutput::new(&result?), VerifyOutput::text, options)
+    print_result(&VerifyOutput::new(&verification), VerifyOutput::text, options)
+}
+
+/// Verifies one archive after the other, even after a failure.
+async fn verify_service(args: &BackupVerifyArgs, pattern: &str, options: &GlobalArgs) -> Result {
+    ArchiveArgs::check_key_is_file(args.archive.key_file())?;
+    let mut archives = Vec::new();
+    let mut errors = Vec::new();
+    for chosen in chosen_clusters(pattern, options)? {
+        match verify_partition(args, &chosen, options).await {
+            Ok(output) => archives.push(output),
+            Err(error) => errors.push(error.about(chosen.archives.name())),
+        }
+    }
+    print_result(&ServiceOutput { archives }, ServiceOutput::text, options)?;
+    errors.into_iter().reduce(CliError::and).map_or(Ok(Exit::OK), Err)
+}
+
+async fn verify_partition(
+    args: &BackupVerifyArgs,
+    chosen: &ChosenCluster,
+    options: &GlobalArgs,
+) -> Result<ArchiveOutput> {
+    let archive = chosen.archives.current().await?;
+    let args =
+        BackupVerifyArgs { archive: args.archive.with_location(&archive.location), ..args.clone() };
+    let verification =
+        verify_and_report(&args, &archive.location, &chosen.cluster, options).await?;
+    Ok(ArchiveOutput { name: archive.name, verified: VerifyOutput::new(&verification) })
+}
+
+async fn verify_and_report(
+    args: &BackupVerifyArgs,
+    location: &str,
+    cluster: &Cluster,
+    options: &GlobalArgs,
+) -> Result<Verification> {
+    let result = verify(args, &ArchiveSource::Location(location.to_owned()), options).await;
+    let kind = BackupReportKind::Verification;
+    cluster.report_backup(kind, &full_name(location), finding_of(&result, args)).await;
+    result
 }
 
 async fn verify(
@@ -158,6 +212,13 @@ fn finding_of(result: &Result<Verification>, args: &BackupVerifyArgs) -> Finding
             left_out,
         },
         Err(error) => Finding { restorable: None, problem: Some(error.message()), left_out },
+    }
+}
+
+impl ServiceOutput {
+    fn text(&self) -> String {
+        let describe = |one: &ArchiveOutput| format!("{}: {}", one.name, one.verified.text());
+        self.archives.iter().map(describe).collect::<Vec<_>>().join("\n")
     }
 }
 

@@ -25,7 +25,7 @@ pub(crate) struct DrainArgs {
 
 pub(crate) async fn run(args: &DrainArgs, options: &GlobalArgs) -> Result {
     let node = args.node;
-    let drained = options.cluster()?.drain(node, Drain { drained: !args.off }).await?;
+    let drained = options.cluster().await?.drain(node, Drain { drained: !args.off }).await?;
     let text = |drain: &Drain| {
         if drain.drained {
             format!("node {node} does not lead, until it restarts or `--off`")

@@ -15,7 +15,7 @@ Examples:
   quorate cluster hash --timeout 1m";
 
 pub(crate) async fn run(options: &GlobalArgs) -> Result {
-    let cluster = options.cluster()?;
+    let cluster = options.cluster().await?;
     // Without this check, an unusable identity would show as a problem of each node.
     cluster.check_operator()?;
     let comparison = cluster.compare_hashes().await?;

@@ -22,7 +22,7 @@ pub(crate) struct RemoveArgs {
 }
 
 pub(crate) async fn run(args: &RemoveArgs, options: &GlobalArgs) -> Result {
-    let cluster = options.cluster()?;
+    let cluster = options.cluster().await?;
     let node = args.node;
     confirm(&format!("node {node} leaves for good, and its data becomes useless"), options)?;
     // If the leader's answer is lost, do not retry. Report an unknown outcome, with this hint.

@@ -141,7 +141,7 @@ pub(super) async fn delete(args: &DataDeleteArgs, options: &GlobalArgs) -> Resul
 pub(super) async fn retry(args: &DataRetryArgs, options: &GlobalArgs) -> Result {
     let id = args.id;
     let request = new_request(CorrectionAction::Retry, &args.jobs, Some(id.to_string()))?;
-    let corrected = options.cluster()?.correct(&request).await?;
+    let corrected = options.cluster().await?.correct(&request).await?;
     let text = format!("job {id} gets another attempt, as of entry {}", corrected.index);
     print_result(&corrected, |_| text, options)
 }
@@ -171,7 +171,7 @@ async fn correct_row(
 ) -> Result {
     // Report a mistake in the arguments before the question.
     quorate_rows::correction::from_request(&request).map_err(CliError::input)?;
-    let cluster = options.cluster()?;
+    let cluster = options.cluster().await?;
     let row = read_row(&cluster, &request).await?;
     let name = row_name(&request);
     if row.is_none() && request.action != CorrectionAction::Set {

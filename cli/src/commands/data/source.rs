@@ -61,7 +61,8 @@ impl SourceArgs {
         if let Some(path) = &self.snapshot {
             return SnapshotFile::open(path, options);
         }
-        let file = download_to_temporary_file(&options.cluster()?, self.stale, options).await?;
+        let file =
+            download_to_temporary_file(&options.cluster().await?, self.stale, options).await?;
         if self.stale {
             warn_of_stale_data();
         }
@@ -80,7 +81,7 @@ impl SourceArgs {
             let data = read_file(&mut file)?;
             return Ok(DataAt { node_id: None, index: file.header.index, stale: false, data });
         }
-        let cluster = options.cluster()?;
+        let cluster = options.cluster().await?;
         if self.stale {
             // Ask the node that has applied the most entries, which needs no majority.
             let answer = cluster.ask_newest(ask).await?;

@@ -92,13 +92,16 @@ impl ModuleDeployArgs {
 }
 
 pub(crate) async fn run(args: &ModuleDeployArgs, options: &GlobalArgs) -> Result {
-    let partitions = options.partitions()?;
+    let mode = args.mode.into();
+    let partitions = match mode {
+        Mode::Reinstall => options.partitions_to_reinstall().await?,
+        _ => options.partitions().await?,
+    };
     let clusters = partitions.all()?;
     let settings = args.activation.settings()?;
     let code = Bytes::from(read_module(&args.file)?);
     let dialog = TerminalDialog::new(options);
-    let deployment =
-        Deployment { code: &code, mode: args.mode.into(), settings: &settings, dialog: &dialog };
+    let deployment = Deployment { code: &code, mode, settings: &settings, dialog: &dialog };
     let is_dry_run = args.dry_run || args.plan;
     match clusters[..] {
         [cluster] if is_dry_run => dry_run(deployment, cluster, args, options).await,

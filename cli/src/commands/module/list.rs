@@ -16,7 +16,7 @@ Examples:
   quorate module list -o json";
 
 pub(crate) async fn run(options: &GlobalArgs) -> Result {
-    let cluster = options.cluster()?;
+    let cluster = options.cluster().await?;
     let overview = cluster.ask_any(async |node| node.modules().await).await?;
     print_result(&overview, format_overview, options)
 }

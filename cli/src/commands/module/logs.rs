@@ -50,7 +50,7 @@ struct LineOutput<'a> {
 }
 
 pub(crate) async fn run(args: &ModuleLogsArgs, options: &GlobalArgs) -> Result {
-    let cluster = options.cluster()?;
+    let cluster = options.cluster().await?;
     let deadline = cluster.deadline();
     let selection = LogSelection {
         age_max: args.since,

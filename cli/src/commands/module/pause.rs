@@ -43,7 +43,7 @@ pub(crate) async fn resume(args: &FunctionArgs, options: &GlobalArgs) -> Result 
 }
 
 async fn send(change: &PauseChange, options: &GlobalArgs) -> Result {
-    let cluster = options.cluster()?;
+    let cluster = options.cluster().await?;
     let unconfirmed =
         UnconfirmedPolicy::RetryThenUnknown("`quorate cluster status` shows what is paused");
     let list =

@@ -38,7 +38,7 @@ pub(crate) struct ModuleDetails {
 }
 
 pub(crate) async fn run(args: &ModuleShowArgs, options: &GlobalArgs) -> Result {
-    let cluster = options.cluster()?;
+    let cluster = options.cluster().await?;
     let overview = cluster.ask_any(async |node| node.modules().await).await?;
     let hash = find_module(&overview, &args.module)?;
     print_result(&ModuleDetails::new(overview, hash), ModuleDetails::text, options)

@@ -45,7 +45,7 @@ pub(super) struct PairOutput {
 }
 
 pub(super) async fn run(options: &GlobalArgs) -> Result {
-    let list = PairList::ask(chosen_senders(options)?).await;
+    let list = PairList::ask(chosen_senders(options).await?).await;
     let pairs = list.pairs.iter().map(|listed| PairOutput::new(&listed.sender, &listed.pair));
     print_result(&PairsOutput { pairs: pairs.collect() }, format_pairs, options)?;
     // If a sender did not answer, fail only now, after the pairs of the others were printed.

@@ -37,7 +37,7 @@ pub(crate) struct PairLostArgs {
 }
 
 pub(super) async fn run(args: &PairLostArgs, options: &GlobalArgs) -> Result {
-    let sender = options.cluster()?;
+    let sender = options.cluster().await?;
     let Some(place) = sender.place() else {
         return Err(CliError::input("this command needs --service, to know both sides by name"));
     };

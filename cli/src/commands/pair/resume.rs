@@ -35,7 +35,7 @@ pub(crate) struct PairResumeArgs {
 pub(super) async fn run(args: &PairResumeArgs, options: &GlobalArgs) -> Result {
     let stopped = match &args.receiver {
         Some(receiver) => {
-            let sender = options.cluster()?;
+            let sender = options.cluster().await?;
             let pair = sender.pair(receiver).await?;
             vec![ListedPair { sender, pair }]
         }
@@ -61,7 +61,7 @@ pub(super) async fn run(args: &PairResumeArgs, options: &GlobalArgs) -> Result {
 }
 
 async fn all_disagreeing_pairs(options: &GlobalArgs) -> Result<Vec<ListedPair>> {
-    let list = PairList::ask(chosen_senders(options)?).await;
+    let list = PairList::ask(chosen_senders(options).await?).await;
     // Fails if a sender did not answer.
     list.verdict()?;
     // `found` says how far the receiver has got in the queue. The sender stores it only while the two sides disagree.

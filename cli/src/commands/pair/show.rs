@@ -45,7 +45,7 @@ pub(super) struct MessageOutput<'a> {
 }
 
 pub(super) async fn run(args: &PairShowArgs, options: &GlobalArgs) -> Result {
-    let sender = options.cluster()?;
+    let sender = options.cluster().await?;
     let pair = sender.pair(&args.to.receiver).await?;
     let batch = sender.waiting_messages(&pair, args.limit).await?;
     // `done` is the last message that has left the pair.

@@ -16,7 +16,7 @@ Examples:
   quorate service list --services production.toml -o json";
 
 pub(super) async fn run(options: &GlobalArgs) -> Result {
-    let partitions = options.all_clusters()?.into_iter().map(|listed| ListedPartition {
+    let partitions = options.all_clusters().await?.into_iter().map(|listed| ListedPartition {
         place: listed.place,
         endpoints: listed.addresses.endpoint_list(),
         http: listed.addresses.http,

@@ -1,7 +1,8 @@
 //! `quorate service restore`: takes all clusters in the services file back to one moment.
 //!
 //! The command chooses the moment, and replays the archive of each cluster up to it. It checks that each *pair*, a
-//! sender and a receiver of messages, agrees at that moment on which messages were delivered.
+//! sender and a receiver of messages, agrees at that moment on which messages were delivered. The archive of partition 1
+//! says how many of a service's listed clusters were in use then.
 //!
 //! A restored cluster begins with one node, its *first seat*. The restore writes that node's data directory, so it must
 //! run on that node's host. This command therefore restores only the clusters whose first seat is on this host. For
@@ -12,25 +13,29 @@ use std::path::PathBuf;
 use clap::Args;
 use quorate_backup::time::{self, Moment};
 use quorate_backup::{Point, Replay};
+use quorate_core::state::StateView;
 use quorate_layout::place::Place;
 use quorate_operator::pairs::{Agreement, PairRecords};
+use quorate_operator::{PartitionCount, doubles_to};
 use serde::Serialize;
 
 use crate::commands::backup::location::ArchiveArgs;
 use crate::commands::backup::moment::parse_time;
+use crate::commands::backup::pattern::{NamedArchive, PLACEHOLDER, PossibleArchives};
 use crate::commands::backup::replay::{ThisHost, warn_of_damage};
 use crate::commands::backup::restore::{BackupRestoreArgs, BackupRestoreOutput, restore};
 use crate::commands::snapshot::restore::RestoredAccessArgs;
 use crate::error::{CliError, Exit, Result};
 use crate::local_node::config::ConfigSourceArgs;
 use crate::options::GlobalArgs;
-use crate::services::Services;
+use crate::services::{Service, Services};
 use crate::terminal::output::print_result;
 
 pub(crate) const HELP: &str = "\
 Replays the archives of all clusters in the services file, also if --service chooses one, and
 checks that senders and receivers agree on their messages at that moment. In --from and --config,
-{name} stands for a cluster: billing, or bank-2 for a partition.
+{name} stands for a cluster: bank for its first partition, then bank-2 and so on. Clusters that
+were not partitions at that moment are left out.
 
 A cluster whose configuration is on this host is then restored as by `quorate backup restore`, so
 stop the old nodes first. For each other cluster, the command prints the line to run on its first
@@ -39,9 +44,6 @@ seat. Without --config, it changes nothing, and needs no running node.
 Examples:
   quorate service restore --from 's3://backups/{name}' --at 2026-12-26T09:10:00Z
   quorate service restore --from 's3://backups/{name}' --config '/etc/quorate/{name}/quorate.toml'";
-
-/// Stands for the name of a cluster in `--from` and `--config`.
-const PLACEHOLDER: &str = "{name}";
 
 #[derive(Debug, Args)]
 pub(crate) struct ServiceRestoreArgs {
@@ -102,18 +104,24 @@ struct ClusterOutput {
 }
 
 pub(super) async fn run(args: &ServiceRestoreArgs, options: &GlobalArgs) -> Result {
-    let clusters = archived_clusters(args, &Services::read(options)?)?;
+    let file = Services::read(options)?;
+    check_flags(args, &file)?;
+    let finder = ClusterFinder { args, file: &file, options };
     let time_us = match &args.at {
         // A time in milliseconds, such as `09:10:00.123`, stands for that whole millisecond. Take its last microsecond,
         // so that all entries of that millisecond are restored.
         Some(moment) => *moment.end(),
-        None => newest_common_time(&clusters, options).await?,
+        None => finder.newest_common_time().await?,
     };
 
+    let mut clusters = Vec::new();
     let mut records = Vec::new();
-    for cluster in &clusters {
-        let replayed = cluster.records_at(time_us, options).await;
-        records.push(replayed.map_err(|error| error.about(&cluster.name))?);
+    for service in &file.services {
+        for replayed in finder.replay_service(service, time_us).await? {
+            check_no_file_is_shared(&replayed.cluster, &clusters)?;
+            clusters.push(replayed.cluster);
+            records.push(replayed.records);
+        }
     }
     let agreement = Agreement::of(&records);
     if !args.force {
@@ -149,17 +157,19 @@ pub(super) async fn run(args: &ServiceRestoreArgs, options: &GlobalArgs) -> Resu
     }
 }
 
-/// Returns all clusters of the file, and checks the flags that name their archives and configurations.
-fn archived_clusters(args: &ServiceRestoreArgs, file: &Services) -> Result<Vec<ArchivedCluster>> {
-    if args.key_file.as_deref() == Some("-") {
-        return Err(CliError::input(
-            "--key needs a file here, because it is read for each archive",
-        ));
-    }
+/// Checks the flags that name the archives and configurations, before anything is replayed.
+fn check_flags(args: &ServiceRestoreArgs, file: &Services) -> Result<()> {
+    ArchiveArgs::check_key_is_file(args.key_file.as_deref())?;
     let mut clusters: Vec<ArchivedCluster> = Vec::new();
     for service in &file.services {
-        for partition in 1..=service.count() {
-            let cluster = ArchivedCluster::new(service.place(partition), args);
+        // Without a placeholder, the flags of a file with `count = 1` name its only partition.
+        let has_placeholders = args.from.contains(PLACEHOLDER)
+            && args.config.as_ref().is_none_or(|config| config.contains(PLACEHOLDER));
+        let count = if has_placeholders { service.listed_count() } else { service.count() };
+        for partition in 1..=count {
+            let archives = PossibleArchives::new(&args.from, file, &service.name, partition);
+            let cluster =
+                ArchivedCluster::new(service.place(partition), archives.first(), args, file);
             check_no_file_is_shared(&cluster, &clusters)?;
             clusters.push(cluster);
         }
@@ -172,7 +182,7 @@ fn archived_clusters(args: &ServiceRestoreArgs, file: &Services) -> Result<Vec<A
             CliError::input(text).hint("without --config, the command only prints the steps")
         );
     }
-    Ok(clusters)
+    Ok(())
 }
 
 fn check_no_file_is_shared(cluster: &ArchivedCluster, others: &[ArchivedCluster]) -> Result<()> {
@@ -192,60 +202,160 @@ fn check_no_file_is_shared(cluster: &ArchivedCluster, others: &[ArchivedCluster]
     Ok(())
 }
 
-/// Returns the last time up to which every archive has all commands, and says which archive ends there.
-async fn newest_common_time(clusters: &[ArchivedCluster], options: &GlobalArgs) -> Result<u64> {
-    let mut common_us = u64::MAX;
-    let mut first_to_end = "";
-    for cluster in clusters {
-        let end = cluster.end_of_archive(options).await;
-        let end_us = end.map_err(|error| error.about(&cluster.name))?;
-        if end_us < common_us {
-            common_us = end_us;
-            first_to_end = &cluster.name;
+/// Finds the clusters that were in use at a moment, and their archives.
+struct ClusterFinder<'a> {
+    args: &'a ServiceRestoreArgs,
+    file: &'a Services,
+    options: &'a GlobalArgs,
+}
+
+/// A cluster, and its side of its pairs at the chosen moment.
+struct ReplayedCluster {
+    cluster: ArchivedCluster,
+    records: PairRecords,
+}
+
+impl ClusterFinder<'_> {
+    /// Returns the last time up to which every partition's archive has all commands, and says which archive ends there.
+    async fn newest_common_time(&self) -> Result<u64> {
+        let mut ends = Vec::new();
+        for service in &self.file.services {
+            let first = self.archives_of(service.place(1)).await?.remove(0);
+            let end_us = first.end_of_archive(self.options).await?;
+            // The archive of a spare may be missing or old, and must not limit the moment.
+            let count = match service.listed_count() {
+                1 => 1,
+                _ => first.read_at(end_us, self.options, |state| count_in(state, service)).await?,
+            };
+            ends.push((end_us, first.name));
+            for partition in 2..=count {
+                let cluster = self.archives_of(service.place(partition)).await?.remove(0);
+                ends.push((cluster.end_of_archive(self.options).await?, cluster.name));
+            }
         }
+        let (common_us, first_to_end) = ends.into_iter().min().expect("a file has a service");
+        eprintln!("the archive of {first_to_end} ends first, at {}", time::show(common_us));
+        Ok(common_us)
     }
-    eprintln!("the archive of {first_to_end} ends first, at {}", time::show(common_us));
-    Ok(common_us)
+
+    /// Replays the partitions that a service had at a time.
+    async fn replay_service(
+        &self,
+        service: &Service,
+        time_us: u64,
+    ) -> Result<Vec<ReplayedCluster>> {
+        let mut replayed = Vec::new();
+        let mut count = 1;
+        for partition in 1..=service.listed_count() {
+            if partition > count {
+                break;
+            }
+            let mut cluster = self.cluster_at(service.place(partition), time_us).await?;
+            let place = |count| Place { count, ..service.place(partition) };
+            let read = |state: &dyn StateView| {
+                if partition == 1 {
+                    count = count_in(state, service)?;
+                }
+                PairRecords::read(state, &place(count))
+            };
+            let records = cluster.read_at(time_us, self.options, read).await?;
+            cluster.place = place(count);
+            replayed.push(ReplayedCluster { cluster, records });
+        }
+        Ok(replayed)
+    }
+
+    /// Returns the cluster with the archive that has this time. If none has, its replay will say so.
+    async fn cluster_at(&self, place: Place, time_us: u64) -> Result<ArchivedCluster> {
+        let mut candidates = self.archives_of(place).await?;
+        if candidates.len() > 1 {
+            for (index, candidate) in candidates.iter().enumerate() {
+                if candidate.check_has(time_us, self.options).await.is_ok() {
+                    return Ok(candidates.swap_remove(index));
+                }
+            }
+        }
+        Ok(candidates.remove(0))
+    }
+
+    /// Returns the cluster once for each of its archives, beginning with the one that ends last. There is at least one.
+    async fn archives_of(&self, place: Place) -> Result<Vec<ArchivedCluster>> {
+        let possible =
+            PossibleArchives::new(&self.args.from, self.file, &place.service, place.partition);
+        let archives =
+            possible.newest_first().await.map_err(|error| error.about(possible.name()))?;
+        let cluster = |archive| ArchivedCluster::new(place.clone(), archive, self.args, self.file);
+        Ok(archives.iter().map(cluster).collect())
+    }
+}
+
+/// Returns the number of partitions in a state of partition 1. If the file does not fit it, returns the number of the
+/// file, which [`PairRecords::read`] then refuses.
+fn count_in(state: &dyn StateView, service: &Service) -> Result<u32> {
+    let count = PartitionCount::in_state(state)?;
+    Ok(if doubles_to(count, service.listed_count()) { count } else { service.count() })
 }
 
 impl ArchivedCluster {
-    fn new(place: Place, args: &ServiceRestoreArgs) -> Self {
-        let name = if place.count == 1 {
-            place.service.clone()
-        } else {
-            format!("{}-{}", place.service, place.partition)
-        };
-        let location = args.from.replace(PLACEHOLDER, &name);
+    fn new(
+        place: Place,
+        archive: &NamedArchive,
+        args: &ServiceRestoreArgs,
+        file: &Services,
+    ) -> Self {
+        let NamedArchive { name, location } = archive.clone();
         let archive = ArchiveArgs::new(location.clone(), args.key_file.clone());
-        let config = args.config.as_ref().map(|files| files.replace(PLACEHOLDER, &name));
-        // Without permission for its directory, we cannot tell whether the file exists. Assume that it does, so that
-        // the restore reports the error instead of skipping the cluster.
-        let config = config.map(PathBuf::from).filter(|file| file.try_exists().unwrap_or(true));
+        // A cluster with two possible names has its configuration under that of its archive, or else under the other.
+        let mut names = file.cluster_names(&place.service, place.partition);
+        names.sort_by_key(|other| *other != name);
+        let config = args.config.as_ref().and_then(|pattern| {
+            let mut files =
+                names.iter().map(|name| PathBuf::from(pattern.replace(PLACEHOLDER, name)));
+            // Without permission for its directory, we cannot tell whether the file exists. Assume that it does, so
+            // that the restore reports the error instead of skipping the cluster.
+            files.find(|file| file.try_exists().unwrap_or(true))
+        });
         Self { place, name, location, archive, config }
     }
 
     /// Returns the time up to which the archive has every command, in microseconds since 1970.
     async fn end_of_archive(&self, options: &GlobalArgs) -> Result<u64> {
-        let source = self.archive.source(options)?;
-        let store = source.open().await?;
-        let reader = self.archive.reader(&*store).await?;
-        let archive = reader.current()?;
-        // A span is a part of the archive in which every state can be restored.
-        let newest_span = archive.newest()?;
-        Ok(archive.complete_until(&newest_span))
+        let read_end = async {
+            let store = self.archive.source(options)?.open().await?;
+            let reader = self.archive.reader(&*store).await?;
+            let archive = reader.current()?;
+            // A span is a part of the archive in which every state can be restored.
+            let newest_span = archive.newest()?;
+            Ok(archive.complete_until(&newest_span))
+        };
+        read_end.await.map_err(|error: CliError| error.about(&self.name))
     }
 
-    /// Replays the archive up to a time, and returns the cluster's side of its pairs.
-    async fn records_at(&self, time_us: u64, options: &GlobalArgs) -> Result<PairRecords> {
-        let source = self.archive.source(options)?;
-        let store = source.open().await?;
-        let reader = self.archive.reader(&*store).await?;
-        let (archive, index) = reader.find(&Point::Time(time_us..=time_us)).await?;
-        let host = ThisHost::new(options)?;
-        let replay = Replay::up_to(&archive, &host, index).await?;
-        warn_of_damage(&archive);
-        let state = replay.state();
-        PairRecords::read(&*state, &self.place)
+    /// Fails unless the archive has the state of this time.
+    async fn check_has(&self, time_us: u64, options: &GlobalArgs) -> Result<()> {
+        let store = self.archive.source(options)?.open().await?;
+        self.archive.reader(&*store).await?.find(&Point::Time(time_us..=time_us)).await?;
+        Ok(())
+    }
+
+    /// Replays the archive up to a time, and calls `read` with the state.
+    async fn read_at<T>(
+        &self,
+        time_us: u64,
+        options: &GlobalArgs,
+        read: impl FnOnce(&dyn StateView) -> Result<T>,
+    ) -> Result<T> {
+        let replay_and_read = async {
+            let store = self.archive.source(options)?.open().await?;
+            let reader = self.archive.reader(&*store).await?;
+            let (archive, index) = reader.find(&Point::Time(time_us..=time_us)).await?;
+            let host = ThisHost::new(options)?;
+            let replay = Replay::up_to(&archive, &host, index).await?;
+            warn_of_damage(&archive);
+            let state = replay.state();
+            read(&*state)
+        };
+        replay_and_read.await.map_err(|error| error.about(&self.name))
     }
 
     /// Returns `None` if the cluster's first seat is on another host.
@@ -320,23 +430,27 @@ mod tests {
         args: ServiceRestoreArgs,
     }
 
-    fn clusters(flags: &[&str]) -> Result<Vec<ArchivedCluster>> {
+    fn parse(flags: &[&str]) -> (ServiceRestoreArgs, Services) {
         let line = Line::parse_from([&["restore"], flags].concat());
-        archived_clusters(&line.args, &Services::parse(FILE, "services.toml".into())?)
+        (line.args, Services::parse(FILE, "services.toml".into()).unwrap())
     }
 
     #[test]
     fn each_cluster_has_its_archive_and_only_local_ones_have_a_configuration() {
         let directory = tempfile::tempdir().unwrap();
-        std::fs::write(directory.path().join("bank-2.toml"), "").unwrap();
+        // The configuration of partition 1 has the name that release 0.1.4 has given it.
+        std::fs::write(directory.path().join("bank-1.toml"), "").unwrap();
         let configs = format!("{}/{PLACEHOLDER}.toml", directory.path().display());
-        let clusters = clusters(&["--from", "my backups/{name}", "--config", &configs]).unwrap();
+        let (args, file) = parse(&["--from", "my backups/{name}", "--config", &configs]);
+        let clusters = [("bank", 1), ("bank", 2), ("billing", 1)].map(|(service, partition)| {
+            let archives = PossibleArchives::new(&args.from, &file, service, partition);
+            let place = file.get(service).unwrap().place(partition);
+            ArchivedCluster::new(place, archives.first(), &args, &file)
+        });
 
-        let names: Vec<&str> = clusters.iter().map(|cluster| cluster.name.as_str()).collect();
-        assert_eq!(names, ["bank-1", "bank-2", "billing"]);
-        let are_local: Vec<bool> =
-            clusters.iter().map(|cluster| cluster.config.is_some()).collect();
-        assert_eq!(are_local, [false, true, false]);
+        assert_eq!(clusters.each_ref().map(|cluster| &cluster.name), ["bank", "bank-2", "billing"]);
+        let are_local = clusters.each_ref().map(|cluster| cluster.config.is_some());
+        assert_eq!(are_local, [true, false, false]);
         assert_eq!(
             clusters[2].command(0),
             "quorate backup restore --from 'my backups/billing' --at 1970-01-01T00:00:00.000000Z --config FILE"
@@ -345,7 +459,11 @@ mod tests {
 
     #[test]
     fn shared_archive_and_mistyped_configuration_are_refused() {
-        assert!(clusters(&["--from", "backups"]).is_err());
-        assert!(clusters(&["--from", "b/{name}", "--config", "/nonexistent/{name}"]).is_err());
+        for flags in
+            [&["--from", "backups"][..], &["--from", "b/{name}", "--config", "/nonexistent/{name}"]]
+        {
+            let (args, file) = parse(flags);
+            assert!(check_flags(&args, &file).is_err(), "{flags:?}");
+        }
     }
 }

@@ -11,7 +11,7 @@ use quorate_operator::split::{
 
 use crate::error::{CliError, Result};
 use crate::options::{GlobalArgs, parse_timeout};
-use crate::services::Service;
+use crate::services::{Service, Services};
 use crate::terminal::dialog::TerminalDialog;
 use crate::terminal::output::print_result;
 use crate::terminal::signals::Signals;
@@ -107,12 +107,12 @@ fn listed_clusters(service: &Service, options: &GlobalArgs) -> Result<Vec<SplitC
 /// messages to `service`.
 fn neighbours_of(service: &Service, options: &GlobalArgs) -> Result<Vec<Cluster>> {
     let mut neighbours = Vec::new();
-    for listed in options.all_clusters()? {
-        let name = &listed.place.service;
-        if *name == service.name || listed.place.partition != 1 {
+    for other in &Services::read(options)?.services {
+        let name = &other.name;
+        if *name == service.name {
             continue;
         }
-        match listed.cluster {
+        match options.clusters_and_spares(other).remove(0).cluster {
             Ok(cluster) => neighbours.push(cluster),
             Err(error) => eprintln!("warning: cannot check {name}: {}", error.message()),
         }

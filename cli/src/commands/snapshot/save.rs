@@ -56,7 +56,7 @@ impl SnapshotOutput {
 }
 
 pub(crate) async fn run(args: &SnapshotSaveArgs, options: &GlobalArgs) -> Result {
-    let cluster = options.cluster()?;
+    let cluster = options.cluster().await?;
     let target = Target::open(&args.file, options)?;
     let progress = ProgressBar::new(options);
     let mut signals = Signals::new()?;
