@@ -12,7 +12,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{PausedFunction, ReceivedBackupReport};
+use super::{Offer, PausedFunction, ReceivedBackupReport};
 use crate::{compat, text};
 
 /// The node as it sees itself. Fields marked `with = "text"` are strings in the JSON, because many JSON readers round
@@ -105,6 +105,9 @@ pub struct Status {
     pub load: Option<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub paused: Vec<PausedFunction>,
+    /// Absent in older releases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub offer: Option<Offer>,
 }
 
 /// The module takes so much time that calls wait. The fields name the function and the caller that take the most.

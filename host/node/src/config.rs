@@ -9,6 +9,7 @@
 mod diagnose;
 mod join_token;
 mod load;
+mod offer;
 mod validate;
 mod values;
 

@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use axum::extract::State;
-use quorate_admin_api::{ErrorCode, Health};
+use quorate_admin_api::{ErrorCode, Health, Offer};
 use quorate_core::module::Trap;
 use quorate_gateway::client_socket::ClientSocket;
 use quorate_http::Api;
@@ -42,6 +42,7 @@ pub(crate) struct AdminState {
     pub(super) node: u64,
     pub(super) name: String,
     pub(super) cluster_name: String,
+    pub(super) offer: Offer,
     pub(super) metrics: Metrics,
     pub(super) driver: Driver,
     pub(super) started_at: Instant,
@@ -83,6 +84,7 @@ impl AdminState {
             node,
             name: config.node_name(node),
             cluster_name: config.cluster.name.clone(),
+            offer: config.offer(),
             metrics,
             started_at: driver.now(),
             apply_status,

@@ -78,6 +78,7 @@ impl AdminState {
             busy: None,
             load: None,
             paused: Vec::new(),
+            offer: Some(self.offer.clone()),
         };
         if let Some(group) = self.started() {
             add_started_node(&mut status, group);
