@@ -8,3 +8,4 @@ mod files;
 pub(crate) mod kubernetes;
 pub(crate) mod node_config;
 pub(crate) mod seat_config;
+pub(crate) mod shared_settings;

@@ -19,6 +19,7 @@ use crate::keys::kubernetes::{Release, SECRET};
 use crate::keys::node_config::{
     CLIENT_PORT, Host, NodeNumber, OptionalPorts, RAFT_PORT, node_config, parse_host,
 };
+use crate::keys::shared_settings::SharedSettings;
 use crate::options::GlobalArgs;
 use crate::terminal::output::print_result;
 
@@ -29,6 +30,7 @@ directory in it. A node that loses its data takes its seat again by itself. The 
 
 Examples:
   quorate identity new prod --host 10.0.0.1 --host 10.0.0.2 --host 10.0.0.3
+  quorate identity new prod-2 --host 10.0.2.1 --config-from prod/seat-1/quorate.toml
   quorate identity new orders --kubernetes orders.shop --seats 5";
 
 const CLUSTER_NAME_BYTES_MAX: usize = 64;
@@ -44,6 +46,10 @@ pub(crate) struct NewIdentityArgs {
     #[arg(long = "host", value_name = "[SEAT=]HOST", value_parser = parse_node)]
     #[arg(required_unless_present_any = ["seats", "nodes"], conflicts_with_all = ["seats", "nodes", "kubernetes"])]
     hosts: Vec<NodeArg>,
+    /// Configuration of a node of another cluster, from which the settings for users, HTTP
+    /// and clients are copied
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["seats", "nodes", "kubernetes"])]
+    config_from: Option<PathBuf>,
     /// Like --host, but without seats, and with the ports for HTTP and probes closed
     #[arg(long = "node", value_name = "[ID=]HOST", value_parser = parse_node, hide = true)]
     nodes: Vec<NodeArg>,
@@ -111,13 +117,16 @@ pub(super) fn run(args: &NewIdentityArgs, options: &GlobalArgs) -> Result {
     }
 
     let nodes = number_nodes(args)?;
+    let settings = args.config_from.as_deref().map(SharedSettings::read).transpose()?;
     let cluster = ClusterFolder::create(&path)?;
     cluster.add_operator(FIRST_OPERATOR, OperatorRole::Admin)?;
     let shared_tail = shared_config(args, &nodes);
     // The three cases are `--seats` (with or without `--node`), `--host`, and `--node` alone.
     match args.seats {
         Some(seats) => add_numbered_seats(&cluster, name, seats, &nodes, &shared_tail)?,
-        None if args.uses_host_flag() => add_seats_of_hosts(&cluster, name, &nodes, &shared_tail)?,
+        None if args.uses_host_flag() => {
+            add_seats_of_hosts(&cluster, name, &nodes, &shared_tail, settings.as_ref())?;
+        }
         None => add_nodes_with_fixed_ids(&cluster, name, &nodes, &shared_tail)?,
     }
 
@@ -201,11 +210,19 @@ fn add_seats_of_hosts(
     cluster_name: &str,
     nodes: &[Node<'_>],
     shared_tail: &str,
+    settings: Option<&SharedSettings>,
 ) -> Result<()> {
     for node in nodes {
         let seat = NodeNumber::Seat(node.id);
-        let config = node_config(node.host, cluster_name, seat, OptionalPorts::Open, shared_tail);
-        cluster.add_seat(node.id, &[node.host.to_string()], Some(&config))?;
+        let mut config =
+            node_config(node.host, cluster_name, seat, OptionalPorts::Open, shared_tail);
+        if let Some(settings) = settings {
+            config = settings.add_to(&config, node.host);
+        }
+        let directory = cluster.add_seat(node.id, &[node.host.to_string()], Some(&config))?;
+        if let Some(settings) = settings {
+            settings.copy_files_to(&directory)?;
+        }
     }
     Ok(())
 }
