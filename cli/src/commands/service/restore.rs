@@ -2,20 +2,22 @@
 //!
 //! The command chooses the moment, and replays the archive of each cluster up to it. It checks that each *pair*, a
 //! sender and a receiver of messages, agrees at that moment on which messages were delivered. The archive of partition 1
-//! says how many of a service's listed clusters were in use then.
+//! says how many of a service's listed clusters were in use then, and how an unfinished split ends.
 //!
 //! A restored cluster begins with one node, its *first seat*. The restore writes that node's data directory, so it must
 //! run on that node's host. This command therefore restores only the clusters whose first seat is on this host. For
 //! each of the others, it prints the command to run there.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use clap::Args;
 use quorate_backup::time::{self, Moment};
 use quorate_backup::{Point, Replay};
 use quorate_core::state::StateView;
 use quorate_layout::place::Place;
-use quorate_operator::pairs::{Agreement, PairRecords};
+use quorate_operator::pairs::{Agreement, ArchivedPartition, ArchivedService};
+use quorate_operator::split::describe_count;
 use quorate_operator::{PartitionCount, doubles_to};
 use serde::Serialize;
 
@@ -24,7 +26,7 @@ use crate::commands::backup::moment::parse_time;
 use crate::commands::backup::pattern::{NamedArchive, PLACEHOLDER, PossibleArchives};
 use crate::commands::backup::replay::{ThisHost, warn_of_damage};
 use crate::commands::backup::restore::{BackupRestoreArgs, BackupRestoreOutput, restore};
-use crate::commands::snapshot::restore::RestoredAccessArgs;
+use crate::commands::snapshot::restore::{DecisionArg, RestoredAccessArgs};
 use crate::error::{CliError, Exit, Result};
 use crate::local_node::config::ConfigSourceArgs;
 use crate::options::GlobalArgs;
@@ -35,7 +37,7 @@ pub(crate) const HELP: &str = "\
 Replays the archives of all clusters in the services file, also if --service chooses one, and
 checks that senders and receivers agree on their messages at that moment. In --from and --config,
 {name} stands for a cluster: bank for its first partition, then bank-2 and so on. Clusters that
-were not partitions at that moment are left out.
+were not partitions at that moment are left out, and an unfinished split ends.
 
 A cluster whose configuration is on this host is then restored as by `quorate backup restore`, so
 stop the old nodes first. For each other cluster, the command prints the line to run on its first
@@ -80,6 +82,8 @@ struct ArchivedCluster {
     archive: ArchiveArgs,
     /// The configuration of its first seat, if that is on this host.
     config: Option<PathBuf>,
+    /// Set if the restored cluster would wait for partition 1 in a split.
+    decision: Option<DecisionArg>,
 }
 
 #[derive(Debug, Serialize)]
@@ -91,7 +95,22 @@ struct Output {
     disagreeing_pairs: Vec<String>,
     /// Sentences about the pairs of which only one side is among the clusters.
     unchecked_pairs: Vec<String>,
+    services: Vec<ServiceOutput>,
     clusters: Vec<ClusterOutput>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "kebab-case")]
+struct ServiceOutput {
+    name: String,
+    /// The number of partitions after the restore.
+    partitions: u32,
+    /// The way in which a split ends that is unfinished at the moment.
+    unfinished_split: Option<DecisionArg>,
+    /// The numbers of the listed clusters that are not partitions at the moment, and are not restored.
+    left_out: Vec<u32>,
+    /// True if its partitions must be given the addresses of those that were split off them.
+    needs_announcement: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -114,13 +133,17 @@ pub(super) async fn run(args: &ServiceRestoreArgs, options: &GlobalArgs) -> Resu
         None => finder.newest_common_time().await?,
     };
 
+    let mut services = Vec::new();
     let mut clusters = Vec::new();
     let mut records = Vec::new();
     for service in &file.services {
-        for replayed in finder.replay_service(service, time_us).await? {
-            check_no_file_is_shared(&replayed.cluster, &clusters)?;
-            clusters.push(replayed.cluster);
-            records.push(replayed.records);
+        let partitions = finder.replay_service(service, time_us).await?;
+        services.push(ServiceOutput::new(service, &partitions));
+        for ReplayedCluster { mut cluster, state } in partitions {
+            check_no_file_is_shared(&cluster, &clusters)?;
+            cluster.decision = state.decision.filter(|_| state.awaits_decision).map(Into::into);
+            clusters.push(cluster);
+            records.push(state.records);
         }
     }
     let agreement = Agreement::of(&records);
@@ -148,6 +171,7 @@ pub(super) async fn run(args: &ServiceRestoreArgs, options: &GlobalArgs) -> Resu
         agreeing_pairs: agreement.agreeing_pairs,
         disagreeing_pairs: agreement.disagreements,
         unchecked_pairs: agreement.unchecked,
+        services,
         clusters: outputs,
     };
     print_result(&output, Output::text, options)?;
@@ -209,10 +233,10 @@ struct ClusterFinder<'a> {
     options: &'a GlobalArgs,
 }
 
-/// A cluster, and its side of its pairs at the chosen moment.
+/// A cluster, and its state at the chosen moment.
 struct ReplayedCluster {
     cluster: ArchivedCluster,
-    records: PairRecords,
+    state: ArchivedPartition,
 }
 
 impl ClusterFinder<'_> {
@@ -225,7 +249,9 @@ impl ClusterFinder<'_> {
             // The archive of a spare may be missing or old, and must not limit the moment.
             let count = match service.listed_count() {
                 1 => 1,
-                _ => first.read_at(end_us, self.options, |state| count_in(state, service)).await?,
+                _ => {
+                    first.read_at(end_us, self.options, |state| count_in(&*state, service)).await?
+                }
             };
             ends.push((end_us, first.name));
             for partition in 2..=count {
@@ -244,23 +270,19 @@ impl ClusterFinder<'_> {
         service: &Service,
         time_us: u64,
     ) -> Result<Vec<ReplayedCluster>> {
-        let mut replayed = Vec::new();
-        let mut count = 1;
-        for partition in 1..=service.listed_count() {
-            if partition > count {
-                break;
-            }
-            let mut cluster = self.cluster_at(service.place(partition), time_us).await?;
-            let place = |count| Place { count, ..service.place(partition) };
-            let read = |state: &dyn StateView| {
-                if partition == 1 {
-                    count = count_in(state, service)?;
-                }
-                PairRecords::read(state, &place(count))
-            };
-            let records = cluster.read_at(time_us, self.options, read).await?;
-            cluster.place = place(count);
-            replayed.push(ReplayedCluster { cluster, records });
+        let first = self.cluster_at(service.place(1), time_us).await?;
+        let read_first = |state: Arc<dyn StateView>| {
+            let archived = ArchivedService::read(&*state, count_in(&*state, service)?)?;
+            let state = archived.partition(state, &first.place)?;
+            Ok((archived, state))
+        };
+        let (archived, state) = first.read_at(time_us, self.options, read_first).await?;
+        let mut replayed = vec![ReplayedCluster { cluster: first, state }];
+        for partition in 2..=archived.count {
+            let cluster = self.cluster_at(service.place(partition), time_us).await?;
+            let read = |state| archived.partition(state, &cluster.place);
+            let state = cluster.read_at(time_us, self.options, read).await?;
+            replayed.push(ReplayedCluster { cluster, state });
         }
         Ok(replayed)
     }
@@ -290,7 +312,7 @@ impl ClusterFinder<'_> {
 }
 
 /// Returns the number of partitions in a state of partition 1. If the file does not fit it, returns the number of the
-/// file, which [`PairRecords::read`] then refuses.
+/// file, which [`ArchivedService::partition`] then refuses.
 fn count_in(state: &dyn StateView, service: &Service) -> Result<u32> {
     let count = PartitionCount::in_state(state)?;
     Ok(if doubles_to(count, service.listed_count()) { count } else { service.count() })
@@ -315,7 +337,7 @@ impl ArchivedCluster {
             // that the restore reports the error instead of skipping the cluster.
             files.find(|file| file.try_exists().unwrap_or(true))
         });
-        Self { place, name, location, archive, config }
+        Self { place, name, location, archive, config, decision: None }
     }
 
     /// Returns the time up to which the archive has every command, in microseconds since 1970.
@@ -343,7 +365,7 @@ impl ArchivedCluster {
         &self,
         time_us: u64,
         options: &GlobalArgs,
-        read: impl FnOnce(&dyn StateView) -> Result<T>,
+        read: impl FnOnce(Arc<dyn StateView>) -> Result<T>,
     ) -> Result<T> {
         let replay_and_read = async {
             let store = self.archive.source(options)?.open().await?;
@@ -352,8 +374,7 @@ impl ArchivedCluster {
             let host = ThisHost::new(options)?;
             let replay = Replay::up_to(&archive, &host, index).await?;
             warn_of_damage(&archive);
-            let state = replay.state();
-            read(&*state)
+            read(replay.state())
         };
         replay_and_read.await.map_err(|error| error.about(&self.name))
     }
@@ -369,7 +390,7 @@ impl ArchivedCluster {
         let config = ConfigSourceArgs::of_file(file.clone(), args.insecure);
         let restore_args =
             BackupRestoreArgs::at(time_us, self.archive.clone(), config, args.access);
-        Ok(Some(restore(&restore_args, options).await?))
+        Ok(Some(restore(&restore_args.with_decision(self.decision), options).await?))
     }
 
     /// Returns the command line that restores this cluster alone.
@@ -380,7 +401,9 @@ impl ArchivedCluster {
             Some(file) => quoted_for_shell(&file.to_string_lossy()),
             None => "FILE".to_owned(),
         };
-        format!("quorate backup restore --from {location} --at {time} --config {config}")
+        let split = self.decision.map(|decision| format!(" --split {}", decision.name()));
+        let split = split.unwrap_or_default();
+        format!("quorate backup restore --from {location} --at {time} --config {config}{split}")
     }
 }
 
@@ -401,6 +424,9 @@ impl Output {
         for pair in &self.unchecked_pairs {
             text += &format!("This pair was NOT checked: {pair}\n");
         }
+        for service in &self.services {
+            text += &service.text();
+        }
         for ClusterOutput { name, command, restored } in &self.clusters {
             text += &match restored {
                 Some(restored) => format!("\n{name} is restored:\n{}\n", restored.text.trim_end()),
@@ -410,6 +436,47 @@ impl Output {
             };
         }
         text + "\nStop the old nodes of all clusters before you start a restored one."
+    }
+}
+
+impl ServiceOutput {
+    fn new(service: &Service, partitions: &[ReplayedCluster]) -> Self {
+        let count = partitions.len() as u32;
+        let decision = partitions.iter().find_map(|partition| partition.state.decision);
+        Self {
+            name: service.name.clone(),
+            partitions: count,
+            unfinished_split: decision.map(Into::into),
+            left_out: (count + 1..=service.listed_count()).collect(),
+            needs_announcement: partitions.iter().any(|partition| partition.state.was_split),
+        }
+    }
+
+    /// Returns whole lines, or nothing for a service without splits.
+    fn text(&self) -> String {
+        let name = &self.name;
+        let count = describe_count(name, self.partitions as usize);
+        let mut text = match self.unfinished_split {
+            Some(DecisionArg::Undo) => {
+                format!("The restore undoes an unfinished split, so {count}.\n")
+            }
+            Some(DecisionArg::Switch) => {
+                format!("The restore completes an unfinished split, so {count}.\n")
+            }
+            None => String::new(),
+        };
+        if let Some(first) = self.left_out.first() {
+            text += &format!(
+                "At this time, {count}, so its clusters from number {first} on are left out.\n\
+                 If a later split has added them, restart the relays, workers and clients of {name}.\n"
+            );
+        }
+        if self.needs_announcement {
+            text += &format!(
+                "Once {name} runs, give it its addresses for clients over HTTP: `quorate --service {name} service announce`.\n"
+            );
+        }
+        text
     }
 }
 
