@@ -1,5 +1,6 @@
 //! `quorate service` and its subcommands.
 
+mod announce;
 mod list;
 mod restore;
 mod split;
@@ -22,6 +23,9 @@ pub(crate) enum ServiceCommand {
     /// Double the partitions of a running service, with its data
     #[command(after_help = split::HELP)]
     Split(split::SplitArgs),
+    /// Update the addresses at which clients find the partitions after a split
+    #[command(after_help = announce::HELP)]
+    Announce,
 }
 
 /// `online` runs a command with an async runtime. `on_module_thread` adds the large stack that `restore` needs, because
@@ -31,5 +35,6 @@ pub(crate) fn run(command: &ServiceCommand, options: &GlobalArgs) -> Result {
         ServiceCommand::List => online(list::run(options), options),
         ServiceCommand::Restore(args) => on_module_thread(|| restore::run(args, options), options),
         ServiceCommand::Split(args) => online(split::run(args, options), options),
+        ServiceCommand::Announce => online(announce::run(options), options),
     }
 }

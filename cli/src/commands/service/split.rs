@@ -94,7 +94,10 @@ pub(super) async fn run(args: &SplitArgs, options: &GlobalArgs) -> Result {
 
 /// Returns the partitions of the service, and then its *spares*: the empty clusters that the services file lists for a
 /// split.
-fn listed_clusters(service: &Service, options: &GlobalArgs) -> Result<Vec<SplitCluster>> {
+pub(super) fn listed_clusters(
+    service: &Service,
+    options: &GlobalArgs,
+) -> Result<Vec<SplitCluster>> {
     let mut clusters = Vec::new();
     for listed in options.clusters_and_spares(service) {
         let http = listed.addresses.http.clone();
