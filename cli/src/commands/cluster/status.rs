@@ -174,6 +174,7 @@ mod tests {
             problems: vec!["node 3 does not answer: refused".to_owned()],
             service_problems: None,
             split: None,
+            split_off: Vec::new(),
             notes: vec![note.to_owned()],
             nodes: vec![
                 node(1, NodeStatus::Answered(Box::new(status(1)))),
