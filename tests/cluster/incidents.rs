@@ -7,6 +7,7 @@ use futures::future::join_all;
 use quorate_client::{CallError, CallRejection};
 use quorate_core::pauses::PAUSED;
 use quorate_protocol::NodeId;
+use quorate_tests::tally::Tally;
 use quorate_tests::till::till_with_schema;
 use quorate_tests::{Cluster, Settings, kv, wait_for};
 use serde_json::Value;
@@ -204,6 +205,18 @@ async fn paused_command_is_refused_on_each_way_in_also_by_the_next_leader() {
     run(&cluster, &["module", "resume", "set"]);
     assert_eq!(set(&cluster, "during").await, 200);
     client.call_bytes(kv::set("a", "2")).await.unwrap();
+}
+
+#[tokio::test]
+async fn status_names_a_failure_that_no_caller_sees() {
+    let module = NamedTempFile::with_suffix(".wasm").unwrap();
+    fs::write(module.path(), Tally { hook: "(unreachable)", ..Tally::new(1, 1) }.wasm()).unwrap();
+    let cluster = single_node(&module).await;
+    let _ = client(cluster.endpoints()).connect().await;
+    let Output { stdout, stderr, .. } =
+        cluster.quorate_command(&["cluster", "status"]).output().unwrap();
+    let status = String::from_utf8([stdout, stderr].concat()).unwrap();
+    assert!(status.contains("the hook session-start failed"), "{status}");
 }
 
 #[tokio::test]

@@ -228,7 +228,11 @@ impl Leader<'_> {
     /// Follows a deployment, a pause or a resume.
     fn reload_functions(&mut self) -> Result<(), Fault> {
         let view = self.deps.state.view();
-        self.state.functions = self.deps.monitor.functions.known(active_module(&*view)?);
+        let functions = self.deps.monitor.functions.known(active_module(&*view)?);
+        if functions.module != self.state.functions.module {
+            self.deps.monitor.forget_failures();
+        }
+        self.state.functions = functions;
         self.state.pauses = Pauses::read(&*view)?;
         self.state.timers.set_pauses(&self.state.pauses);
         self.withdraw_timers(Source::has_timers);

@@ -6,6 +6,7 @@
 
 mod functions;
 mod lines;
+mod unseen_failures;
 mod usage;
 
 use std::fmt;
@@ -29,6 +30,7 @@ use quorate_runtime::drive::{Driver, Instant};
 use quorate_runtime::metrics::{CallOutcome, Metrics};
 
 pub use self::functions::{Function, FunctionId, Functions, ModuleFunctions};
+use self::unseen_failures::UnseenFailures;
 pub use self::usage::HighLoad;
 use self::usage::Usage;
 use crate::module_queries::Asker;
@@ -45,6 +47,7 @@ pub struct CallMonitor {
     engine: Arc<Engine>,
     driver: Driver,
     usage: Arc<Mutex<Usage>>,
+    failures: Arc<Mutex<UnseenFailures>>,
 }
 
 /// The sender of a call, and the means to find the call in the log.
@@ -157,7 +160,13 @@ impl CallMonitor {
     pub fn new(engine: Arc<Engine>, driver: Driver, metrics: Arc<Metrics>) -> Self {
         let functions = Functions::new(Arc::clone(&engine), driver.clone(), Arc::clone(&metrics));
         let usage = Usage::new(metrics, driver.now());
-        Self { functions: Arc::new(functions), engine, driver, usage: Arc::new(Mutex::new(usage)) }
+        Self {
+            functions: Arc::new(functions),
+            engine,
+            driver,
+            usage: Arc::new(Mutex::new(usage)),
+            failures: Arc::default(),
+        }
     }
 
     pub(crate) fn now(&self) -> Instant {
@@ -171,6 +180,16 @@ impl CallMonitor {
 
     pub fn high_load(&self) -> Option<HighLoad> {
         self.usage.lock().high_load(self.now())
+    }
+
+    /// Returns a sentence for each timer, hook or background task that has failed recently.
+    pub fn unseen_failures(&self) -> Vec<String> {
+        self.failures.lock().describe(self.now())
+    }
+
+    /// Forgets the failures of the previous module.
+    pub(crate) fn forget_failures(&self) {
+        *self.failures.lock() = UnseenFailures::default();
     }
 
     /// Forgets the recent calls, which say nothing about a new module, or about the time after a pause.
@@ -189,6 +208,9 @@ impl CallMonitor {
             };
             call.function.series.count(outcome, took);
             self.usage.lock().add(call, took, waited, now);
+            if let Some(failure) = failure {
+                self.failures.lock().add(&call.function.name, failure, now);
+            }
         }
         if let Some(line) = lines::line_for(call, waited) {
             let operation = match call.entry {

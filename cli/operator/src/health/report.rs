@@ -69,6 +69,8 @@ impl ClusterReport {
         let mut notes: Vec<String> = survey.statuses().flat_map(node_notes).collect();
         notes.extend(members.iter().filter_map(member_note));
         notes.extend(survey.statuses().filter_map(load_note));
+        let failures = survey.statuses().flat_map(|status| &status.failures);
+        notes.extend(failures.map(|failure| format!("{failure}: see `quorate module logs`")));
         if let Some(newest) = survey.statuses().max_by_key(|status| status.applied_index) {
             // The leader's note has the pauses too, if the leader has answered.
             for pause in newest.paused.iter().map(ToString::to_string) {

@@ -77,6 +77,7 @@ impl AdminState {
             backup: self.backup_reports.list(self.driver.now()),
             busy: None,
             load: None,
+            failures: Vec::new(),
             paused: Vec::new(),
             offer: Some(self.offer.clone()),
         };
@@ -135,6 +136,7 @@ fn add_started_node(status: &mut Status, group: &RaftGroup) {
     status.disk = group.reserve().problem().map(str::to_owned);
     status.load =
         group.monitor().high_load().filter(|load| !load.is_busy()).map(|load| load.to_string());
+    status.failures = group.monitor().unseen_failures();
     status.busy = group.monitor().busy().map(|busy| BusyStatus {
         message: busy.to_string(),
         kind: busy.function.kind.slug().to_owned(),
