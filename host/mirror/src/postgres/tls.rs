@@ -5,12 +5,18 @@ use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{
+    WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature_with_raw_key,
+};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
-use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
+};
 use tokio_postgres::Config;
 use tokio_postgres::config::SslMode;
+use x509_cert::Certificate;
+use x509_cert::der::{Decode as _, Encode as _};
 
 /// As the value of `sslrootcert`, this stands for the authorities that the system trusts.
 const SYSTEM: &str = "system";
@@ -59,23 +65,30 @@ pub(super) fn configure(
     Ok(tls)
 }
 
-fn read_authorities(file: &str) -> Result<RootCertStore, String> {
+fn read_authorities(file: &str) -> Result<Authorities, String> {
     let found = match file {
         SYSTEM => rustls_native_certs::load_native_certs(),
         file => rustls_native_certs::load_certs_from_paths(Some(Path::new(file)), None),
     };
-    let mut authorities = RootCertStore::empty();
-    authorities.add_parsable_certificates(found.certs);
-    if authorities.is_empty() {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(found.certs.iter().cloned());
+    if roots.is_empty() {
         return Err(format!("cannot read any certificate from sslrootcert={file}"));
     }
-    Ok(authorities)
+    Ok(Authorities { roots, certificates: found.certs })
+}
+
+#[derive(Debug)]
+struct Authorities {
+    roots: RootCertStore,
+    /// A server may present one of these itself, as it does with a self-signed certificate.
+    certificates: Vec<CertificateDer<'static>>,
 }
 
 #[derive(Debug)]
 struct Verifier {
     /// With `None`, any certificate is accepted.
-    authorities: Option<RootCertStore>,
+    authorities: Option<Authorities>,
     checks_name: bool,
     algorithms: WebPkiSupportedAlgorithms,
 }
@@ -89,19 +102,25 @@ impl ServerCertVerifier for Verifier {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        if let Some(authorities) = &self.authorities {
-            let parsed = ParsedCertificate::try_from(certificate)?;
-            let algorithms = self.algorithms.all;
+        let Some(authorities) = &self.authorities else {
+            return Ok(ServerCertVerified::assertion());
+        };
+        let parsed = ParsedCertificate::try_from(certificate).map_err(|error| {
+            let advice = "the server needs a certificate of X.509 version 3, with a subjectAltName";
+            rustls::Error::General(format!("{advice} ({error})"))
+        })?;
+        if !authorities.certificates.iter().any(|trusted| trusted == certificate) {
+            let Authorities { roots, .. } = authorities;
             verify_server_cert_signed_by_trust_anchor(
                 &parsed,
-                authorities,
+                roots,
                 intermediates,
                 now,
-                algorithms,
+                self.algorithms.all,
             )?;
-            if self.checks_name {
-                verify_server_name(&parsed, name)?;
-            }
+        }
+        if self.checks_name {
+            verify_server_name(&parsed, name)?;
         }
         Ok(ServerCertVerified::assertion())
     }
@@ -121,7 +140,11 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, certificate, signature, &self.algorithms)
+        // rustls cannot parse version 1 of X.509, which `openssl x509 -req` writes.
+        let key = Certificate::from_der(certificate)
+            .and_then(|parsed| parsed.tbs_certificate.subject_public_key_info.to_der())
+            .map_err(|_| CertificateError::BadEncoding)?;
+        verify_tls13_signature_with_raw_key(message, &key.into(), signature, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
