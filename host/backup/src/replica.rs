@@ -26,9 +26,10 @@ use tokio::sync::watch;
 use crate::error::{Error, Result};
 use crate::freshness::Freshness;
 use crate::names::ClusterId;
+use crate::owner::Owner;
 use crate::replay::{Step, apply_entry};
 use crate::scratch::{Scratch, clear};
-use crate::source::{Source, SourceSnapshot};
+use crate::source::{Contact, Source, SourceSnapshot};
 use crate::tip::{Continuation, Tip};
 
 /// [`Replica::advance`] stops after the entry with which its writes reach this size, which limits its memory.
@@ -87,6 +88,7 @@ pub enum Advance {
 pub struct Replica<'a> {
     site: ReplicaSite<'a>,
     cluster: ClusterId,
+    owner: Owner,
     scratch: Scratch,
     gate: Arc<FlushGate>,
     /// The last entries that the cluster has sent, or the reason why the state cannot be trusted.
@@ -102,7 +104,7 @@ impl<'a> Replica<'a> {
     /// # Errors
     /// If no node answers, or the disk fails.
     pub async fn open(site: ReplicaSite<'a>) -> Result<Self> {
-        let cluster = site.source.connect().await?.cluster;
+        let Contact { cluster, owner, .. } = site.source.connect().await?;
         let gate = Arc::default();
         // Files that are damaged, or that belong to a different cluster, are worth nothing.
         let scratch = open_store(&site, cluster, &gate).or_else(|_| {
@@ -111,7 +113,7 @@ impl<'a> Replica<'a> {
         })?;
         let tip = Err("there is no earlier copy to continue");
         let freshness = Freshness::new(0, site.driver.now());
-        Ok(Self { site, cluster, scratch, gate, tip, freshness, idle_since: None })
+        Ok(Self { site, cluster, owner, scratch, gate, tip, freshness, idle_since: None })
     }
 
     /// Brings a replica that was just opened to the state of `bookmark`. Returns false if its files or the cluster's
@@ -157,7 +159,9 @@ impl<'a> Replica<'a> {
     /// If the snapshot fails. The replica is then lost.
     pub async fn download(&mut self) -> Result<()> {
         self.tip = Err("the last download has failed");
-        self.cluster = self.site.source.connect().await?.cluster;
+        let contact = self.site.source.connect().await?;
+        self.cluster = contact.cluster;
+        self.owner = contact.owner;
         self.close().await;
         clear(&**self.site.disk).map_err(Error::fault)?;
         self.gate = Arc::default();
@@ -317,6 +321,11 @@ impl<'a> Replica<'a> {
         let mut digest = [0; 12];
         hasher.finalize_xof().fill(&mut digest);
         Ok(Bookmark { index: self.index(), tip_first: tip.first, digest })
+    }
+
+    /// Returns the owner of the cluster whose state the replica has.
+    pub fn owner(&self) -> &Owner {
+        &self.owner
     }
 
     pub fn freshness(&self) -> Freshness {

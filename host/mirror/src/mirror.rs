@@ -15,8 +15,9 @@ use crate::tables::TableReader;
 use crate::target::{Position, Target};
 use crate::{Error, Result};
 
-/// The pause between two rounds, unless entries wait. A row that changes often is written only once in a round.
-const ROUND_PAUSE: Duration = Duration::from_millis(500);
+/// The time from the start of a round to the next, unless entries wait. A row that changes often is written only once in
+/// a round.
+const ROUND_INTERVAL: Duration = Duration::from_millis(500);
 /// The pause after a failure doubles up to this time.
 const BACKOFF_MAX: Duration = Duration::from_secs(8);
 /// A lasting problem is logged this often.
@@ -48,6 +49,8 @@ pub struct Mirror<'a> {
     replicas: Vec<Replica<'a>>,
     copy: CopyState<'a>,
     backoff: Duration,
+    /// True from a failure that has ended a round until the next commit.
+    has_failed: bool,
     last_warning: Option<(Instant, String)>,
 }
 
@@ -109,7 +112,8 @@ impl<'a> Mirror<'a> {
             status,
             replicas: Vec::new(),
             copy: CopyState::Unknown,
-            backoff: ROUND_PAUSE,
+            backoff: ROUND_INTERVAL,
+            has_failed: false,
             last_warning: None,
         }
     }
@@ -122,6 +126,7 @@ impl<'a> Mirror<'a> {
                 return error;
             }
             self.note_failure(&error);
+            self.has_failed = true;
             // The last commit may or may not have happened. A load, though, needs no bookmarks. Its replicas stay open,
             // so that a failing database does not make the nodes send one snapshot after the other.
             if !matches!(self.copy, CopyState::NeedsLoad) {
@@ -139,10 +144,19 @@ impl<'a> Mirror<'a> {
             self.copy = self.resume(&bookmarks).await?;
         }
         loop {
+            let began_at = self.driver().now();
             let round = self.advance().await?;
+            // A different cluster may have taken the address, and a replica may have its snapshot by now.
+            let found = self.replicas[0].owner();
+            if !owner.is(&found.name, found.key.as_slice()) {
+                let text =
+                    format!("the copy is of the cluster {owner}, but the nodes are now {found}");
+                return Err(Error::Refused(text));
+            }
             self.pass_on(&round, target).await?;
             if !round.has_more {
-                self.driver().sleep(ROUND_PAUSE).await;
+                let took = self.driver().now() - began_at;
+                self.driver().sleep(ROUND_INTERVAL.saturating_sub(took)).await;
             }
         }
     }
@@ -161,7 +175,9 @@ impl<'a> Mirror<'a> {
                 return Ok(CopyState::NeedsLoad);
             }
         }
-        tracing::info!("continuing after entry {}", bookmarks[0].index);
+        if !self.has_failed {
+            tracing::info!("continuing after entry {}", bookmarks[0].index);
+        }
         Ok(CopyState::Current { editions: self.editions()?, readers: self.readers()? })
     }
 
@@ -286,7 +302,10 @@ impl<'a> Mirror<'a> {
         target.commit(&positions).await?;
         let freshness = self.replicas.iter().map(Replica::freshness).collect();
         self.status.send_modify(|status| status.freshness = freshness);
-        self.backoff = ROUND_PAUSE;
+        if std::mem::take(&mut self.has_failed) {
+            tracing::info!("the copy is written again");
+        }
+        self.backoff = ROUND_INTERVAL;
         Ok(())
     }
 

@@ -1,7 +1,9 @@
 //! Tests the login, the lock and the owner of a schema, and the lag while a side is away.
 
+use std::process::Command;
+
 use quorate_tests::authority::Authority;
-use quorate_tests::{Cluster, Settings, wait_until};
+use quorate_tests::{Cluster, Settings, succeed, wait_until};
 
 use super::postgres::PASSWORD;
 use super::{Mirror, NODE, Postgres, prebuilt, quorate, restart, start_node};
@@ -47,6 +49,35 @@ async fn password_and_certificate_are_checked_and_never_logged() {
 }
 
 #[tokio::test]
+#[ignore = "soak"]
+async fn certificates_that_openssl_makes_by_default_are_accepted() {
+    let mut postgres = Postgres::start().await;
+    let hotel = start_node(&prebuilt("hotel")).await;
+    let request = "openssl req -new -key server.key -subj /CN=localhost";
+    let trusted = postgres.path("server.crt").display().to_string();
+    for (number, (script, options)) in [
+        (format!("{request} | openssl x509 -req -key server.key"), "sslmode=require".to_owned()),
+        (
+            format!("{request} -x509 -addext subjectAltName=DNS:localhost"),
+            format!("sslmode=verify-full&sslrootcert={trusted}"),
+        ),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let script = format!("{script} > server.crt");
+        succeed(Command::new("sh").args(["-c", &script]).current_dir(postgres.path("")));
+        postgres.kill();
+        postgres.restart().await;
+        let url = format!("{}?{options}", postgres.url());
+        let schema = format!("copy{number}");
+        let mut mirror = Mirror::new();
+        mirror.start(&mut hotel.quorate_command(&["mirror", "--to", &url, "--schema", &schema]));
+        mirror.wait_for_log("loaded").await;
+    }
+}
+
+#[tokio::test]
 #[ignore = "tools"]
 async fn schema_has_one_writer_and_one_cluster_and_keeps_the_tables_of_users() {
     let postgres = Postgres::start().await;
@@ -73,12 +104,19 @@ async fn schema_has_one_writer_and_one_cluster_and_keeps_the_tables_of_users() {
     // Without its positions, the copy is loaded again.
     postgres.sql("update guests set value = 'eve'; delete from _quorate_position");
     postgres.wait_for(GUESTS, "1|ann\n2|bob").await;
+
+    // The log names an index that refuses a row, and a table that was renamed is created again.
+    postgres.sql("create unique index one_room on guests (value)");
+    quorate(&hotel, &["call", "book", "room=3", "guest=bob"]);
+    second.wait_for_log("until you drop it").await;
+    postgres.sql("alter table guests rename to old_guests");
+    postgres.wait_for(GUESTS, "1|ann\n2|bob\n3|bob").await;
     drop(second);
 
     let settings = Settings { nodes: 1, secure: true, ..Settings::default() };
     let other = Cluster::start_with(settings).await.unwrap();
     Mirror::of(&other, &postgres).wait_for_refusal("has the copy of the cluster \"test\"").await;
-    assert_eq!(postgres.sql("select note, count(*) from notes, guests group by 1"), "mine|2");
+    assert_eq!(postgres.sql("select note, count(*) from notes, guests group by 1"), "mine|3");
 }
 
 #[tokio::test]

@@ -1,8 +1,10 @@
 //! Tests that the tables follow new versions of a module, and spare the objects of users.
 
+use std::io::Write as _;
+use std::process::Stdio;
 use std::thread;
 
-use quorate_tests::{succeed, wait_until};
+use quorate_tests::{Process, succeed, wait_until};
 
 use super::{Mirror, Postgres, build, quorate, start_node};
 use crate::typescript::project::Project;
@@ -91,7 +93,17 @@ async fn columns_follow_deployments_but_never_take_a_view_with_them() {
 
     // A reinstall deletes all rows, and a different choice of collections drops the other tables.
     postgres.sql("drop view titles");
+    // The mirror says that it waits for a reader, and lets other readers through meanwhile.
+    let (input, mut statements) = std::io::pipe().unwrap();
+    let _reader = Process::spawn(postgres.client("psql").stdin(input).stdout(Stdio::null()));
+    writeln!(statements, "begin; select from cards;").unwrap();
+    postgres
+        .wait_for("select count(*) from pg_stat_activity where query = 'select from cards;'", "1")
+        .await;
     quorate(&cluster, &["module", "deploy", &first, "--mode=reinstall"]);
+    mirror.wait_for_log("the transaction that holds one of its tables").await;
+    assert_eq!(postgres.sql("select count(*) from cards"), "1");
+    drop(statements);
     postgres.wait_for(COLUMNS, first_columns).await;
     assert_eq!(postgres.sql("select count(*) from cards"), "0");
     let only_drafts = ["mirror", "--to", &postgres.url(), "--collections", "drafts"];

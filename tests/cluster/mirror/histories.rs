@@ -4,6 +4,7 @@ use std::fs;
 use std::thread;
 
 use quorate_tests::{Cluster, Settings, succeed, wait_for, wait_until};
+use rustix::process::Signal;
 
 use super::{Mirror, NODE, Postgres, prebuilt, quorate, restart, start_node};
 use crate::http::call;
@@ -20,7 +21,7 @@ fn book(hotel: &Cluster, room: u32) {
 async fn copy_follows_a_restored_cluster_old_disks_and_a_restored_database() {
     let postgres = Postgres::start().await;
     let mut hotel = start_node(&prebuilt("hotel")).await;
-    let mirror = Mirror::of(&hotel, &postgres);
+    let mut mirror = Mirror::of(&hotel, &postgres);
     book(&hotel, 1);
     postgres.wait_for(ROOMS, "1").await;
     let dump = postgres.path("dump").display().to_string();
@@ -66,6 +67,17 @@ async fn copy_follows_a_restored_cluster_old_disks_and_a_restored_database() {
     book(&hotel, 6);
     postgres.wait_for(ROOMS, "1,2,4,6").await;
     assert!(mirror.log().contains("the cluster has a new id"));
+
+    // A different cluster takes the address, while the mirror does not look.
+    mirror.process.as_mut().unwrap().signal(Signal::STOP);
+    hotel.stop_node(NODE).await.unwrap();
+    fs::remove_dir_all(&data).unwrap();
+    let renamed = fs::read_to_string(&config).unwrap().replace("\"test\"", "\"staging\"");
+    fs::write(&config, renamed).unwrap();
+    restart(&mut hotel).await;
+    mirror.process.as_mut().unwrap().signal(Signal::CONT);
+    mirror.wait_for_refusal("staging").await;
+    assert_eq!(postgres.sql(ROOMS), "1,2,4,6");
 }
 
 #[tokio::test]

@@ -22,9 +22,12 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The settings of a session. With the keepalives, the server frees the lock of a mirror whose host has failed. Tables
-/// are always read by their keys, even while their statistics still say that they are empty.
+/// are always read by their keys, even while their statistics still say that they are empty. While a statement
+/// waits for the lock of a table, all new readers wait behind it, so it gives up soon. A load may take any time.
 const SETTINGS: &str = "SET tcp_keepalives_idle = 10; SET tcp_keepalives_interval = 5; \
-                        SET tcp_keepalives_count = 3; SET enable_seqscan = off; SET jit = off";
+                        SET tcp_keepalives_count = 3; SET enable_seqscan = off; SET jit = off; \
+                        SET lock_timeout = '2s'; SET statement_timeout = 0; \
+                        SET idle_in_transaction_session_timeout = 0";
 
 /// The address of a database, with the means to log in.
 pub struct Database {
@@ -133,7 +136,22 @@ impl From<tokio_postgres::Error> for Error {
         let cause = error.source().and_then(|cause| cause.downcast_ref::<io::Error>()?.get_ref());
         let is_refusal = error.code().is_some_and(|code| refusals.contains(code))
             || cause.is_some_and(|cause| cause.is::<rustls::Error>());
-        Self::Database { text: format!("PostgreSQL: {}", describe(&error)), is_refusal }
+        let advice = error.code().map_or("", advice_for);
+        Self::Database { text: format!("PostgreSQL: {}{advice}", describe(&error)), is_refusal }
+    }
+}
+
+/// Explains the errors that the objects or transactions of users cause.
+fn advice_for(code: &SqlState) -> &'static str {
+    const CONSTRAINT_VIOLATIONS: &str = "23";
+    if *code == SqlState::LOCK_NOT_AVAILABLE {
+        "; the copy waits until the transaction that holds one of its tables ends"
+    } else if code.code().starts_with(CONSTRAINT_VIOLATIONS)
+        || *code == SqlState::PROGRAM_LIMIT_EXCEEDED
+    {
+        "; if you have added this index or constraint, the copy waits until you drop it"
+    } else {
+        ""
     }
 }
 

@@ -147,8 +147,7 @@ fn name_of(table: &Table) -> String {
 async fn lock(client: &Client, schema: &str) -> Result<()> {
     let hash = blake3::hash(format!("quorate mirror {schema}").as_bytes());
     let key = i64::from_be_bytes(*hash.as_bytes().first_chunk().expect("a hash has 32 bytes"));
-    let lock = format!("SET LOCAL lock_timeout = '2s'; SELECT pg_advisory_lock({key})");
-    match client.batch_execute(&lock).await {
+    match client.batch_execute(&format!("SELECT pg_advisory_lock({key})")).await {
         Err(error) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => {
             Err(Error::database(format!("another mirror writes to the schema {schema:?}")))
         }
@@ -168,8 +167,10 @@ async fn create(
         definitions += &format!("{} {}, ", quoted(&names[0]), ty.name());
         columns.insert(names[0].clone(), ty.name().to_owned());
     }
-    // The default name of the index, such as `orders_pkey`, could be that of another collection.
-    let hash = blake3::hash(path.as_bytes()).to_hex();
+    // The default name of the index, such as `orders_pkey`, could be that of another collection. A table that a user
+    // has renamed keeps its index, so the path alone is not enough either.
+    let transaction: i64 = client.query_one("SELECT txid_current()", &[]).await?.try_get(0)?;
+    let hash = blake3::hash(format!("{path} {transaction}").as_bytes()).to_hex();
     let create = format!(
         "CREATE TABLE {path} ({definitions} _partition integer, \
          CONSTRAINT _quorate_{} PRIMARY KEY (_key, _partition))",
