@@ -31,5 +31,6 @@ same(await deliver("c", payment(100).padEnd(70_000)), 413);
 
 // A failed command does not use up the id of its event.
 same([await deliver("c", payment(-1)), await balance()], [500, 15n]);
+same(await deliver("c", payment("9007199254740993")), 400);
 same([await deliver("c", payment(100)), await balance()], [204, 115n]);
 process.exit();
