@@ -1,6 +1,6 @@
 // Requests to `quorate console`, the process that serves this page. That process passes them on to the nodes.
 
-/** @import { CallKind, Correction, DryRun, History, Report } from "./types.js" */
+/** @import { CallKind, Corrected, Correction, DryRun, History, Report } from "./types.js" */
 
 /** Time limit for the status. `quorate console` needs at most 8 s for it, even if nodes are silent. */
 const STATUS_MS_MAX = 12_000;
@@ -98,7 +98,7 @@ export const callModule = (kind, json) => request(`/${kind}`, { method: "POST", 
  * Sends a *correction*, an operator's change of one row or job. `quorate console` finds the leader, and repeats the
  * request if that is safe.
  * @param {Correction & { "idempotency-key": string }} correction
- * @returns {Promise<{ index: string }>}
+ * @returns {Promise<Corrected>}
  */
 export const postCorrection = (correction) =>
   request("/correction", { method: "POST", body: JSON.stringify(correction) });

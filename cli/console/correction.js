@@ -5,7 +5,7 @@
 
 /** @import { Cluster } from "./cluster.js" */
 /** @import { Content } from "./elements.js" */
-/** @import { Correction, Entry } from "./types.js" */
+/** @import { Corrected, Correction, Entry } from "./types.js" */
 import { button, needsLeader, showDialog } from "./actions.js";
 import { hasCode, messageOf, postCorrection } from "./api.js";
 import { create, notice, present } from "./elements.js";
@@ -32,10 +32,10 @@ const UNKNOWN_OUTCOMES = ["outcome-unknown", "node-error", "no-answer"];
  */
 
 /**
- * Shows the dialog. Returns the index of the log entry that has applied the correction, or null if the user has left.
+ * Shows the dialog. Returns the log entry that has applied the correction, or null if the user has left.
  * @param {Cluster} cluster
  * @param {Question} question
- * @returns {Promise<string | null>}
+ * @returns {Promise<Corrected | null>}
  */
 export function askForCorrection(cluster, question) {
   return new CorrectionDialog(cluster, question).show();
@@ -51,7 +51,7 @@ class CorrectionDialog {
   #output = create("div");
   /** @type {Promise<unknown>} The last attempt to send the correction. */
   #attempt = Promise.resolve();
-  /** @type {string | null} The index of the log entry that has applied the correction. */
+  /** @type {Corrected | null} The log entry that has applied the correction. */
   #appliedAt = null;
 
   /**
@@ -143,15 +143,14 @@ class CorrectionSender {
   mayHaveApplied = false;
 
   /**
-   * Returns the index of the log entry that has applied the correction.
+   * Returns the log entry that has applied the correction.
    * @param {Correction} correction
    */
   async send(correction) {
     const json = JSON.stringify(correction);
     if (this.#lastSent?.json !== json) this.#lastSent = { json, key: crypto.randomUUID() };
     try {
-      const { index } = await postCorrection({ ...correction, "idempotency-key": this.#lastSent.key });
-      return index;
+      return await postCorrection({ ...correction, "idempotency-key": this.#lastSent.key });
     } catch (error) {
       if (UNKNOWN_OUTCOMES.some((code) => hasCode(error, code))) this.mayHaveApplied = true;
       if (FINAL_REFUSALS.some((code) => hasCode(error, code))) {

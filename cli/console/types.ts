@@ -399,6 +399,13 @@ export interface Correction {
   "partition-key"?: string;
 }
 
+/** The log entry that has applied a correction. */
+export interface Corrected {
+  index: string;
+  /** Set if the console has chosen the partition of a new row. */
+  partition?: number;
+}
+
 /** One change of a row. `before` and `after` are null if the row did not exist. */
 export interface Change {
   time: string;

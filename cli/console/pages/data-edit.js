@@ -63,6 +63,7 @@ export function addRow(cluster, collection) {
   // `collection.key` has the types of the key's parts, such as `["string", "u64"]`.
   key.placeholder = collection.key?.join(",") ?? "";
   const partitionKey = create("input", { autocomplete: "off", spellcheck: "false" });
+  partitionKey.placeholder = "only if the collection declares no owner";
   const hasPartitions = (cluster.report?.partitions ?? 1) > 1;
   const isSet = collection.kind === "set";
   const value = jsonArea(isSet ? "null" : emptyRow(collection));
@@ -152,8 +153,10 @@ function deleteRow(cluster, collection, entry) {
  */
 async function correct(cluster, collection, question, describe) {
   const check = () => checkVersion(cluster, collection);
-  const index = await askForCorrection(cluster, { ...question, check });
-  return index === null ? null : `${describe()}, at log entry ${count(index)}.`;
+  const corrected = await askForCorrection(cluster, { ...question, check });
+  if (corrected === null) return null;
+  const partition = corrected.partition ? ` of partition ${corrected.partition}` : "";
+  return `${describe()}, at log entry ${count(corrected.index)}${partition}.`;
 }
 
 /**

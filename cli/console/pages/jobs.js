@@ -234,7 +234,7 @@ class JobsPage {
     this.#output.replaceChildren();
     const effect = "The job gets one more attempt, with the same idempotency key.";
     const warning = "The module has already handled its failure, and does so again if this attempt fails.";
-    const index = await askForCorrection(this.#cluster, {
+    const corrected = await askForCorrection(this.#cluster, {
       title: `Try job ${job.id} of ${queue.name} again?`,
       action: "Try again",
       content: [
@@ -243,8 +243,8 @@ class JobsPage {
       ],
       read: () => ({ collection: queue.name, key: job.id, action: "retry" }),
     });
-    if (index === null) return;
-    const result = `Job ${job.id} of ${queue.name} gets another attempt, as of log entry ${count(index)}.`;
+    if (corrected === null) return;
+    const result = `Job ${job.id} of ${queue.name} gets another attempt, as of log entry ${count(corrected.index)}.`;
     this.#output.replaceChildren(notice("good", result));
     await this.reload();
   }

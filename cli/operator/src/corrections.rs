@@ -5,13 +5,105 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use quorate_admin_api::{Corrected, CorrectionRequest, ErrorCode};
+use futures::future::try_join_all;
+use quorate_admin_api::{
+    Corrected, CorrectionRequest, DataAt, Entries, Entry, EntrySelection, ErrorCode,
+};
 
-use crate::{AdminClient, CliError, Cluster, Exit, RequestError, Result, Slug, UnconfirmedPolicy};
+use crate::{
+    AdminClient, CliError, Cluster, Exit, Partitions, RequestError, Result, Slug, UnconfirmedPolicy,
+};
 
 const HOW_TO_FIND_OUT: &str = "`quorate data get` shows whether the correction was made";
 
+/// The row that a correction is about, and the cluster that has it.
+#[derive(Debug)]
+pub struct FoundRow<'a> {
+    pub cluster: &'a Cluster,
+    pub entry: Entry,
+}
+
+/// A correction that has been made, and its cluster.
+#[derive(Debug)]
+pub struct MadeCorrection<'a> {
+    pub cluster: &'a Cluster,
+    pub corrected: Corrected,
+}
+
+impl Partitions {
+    /// Looks for the row of a correction in all partitions. Fails if several have it.
+    pub async fn find_row(&self, request: &CorrectionRequest) -> Result<Option<FoundRow<'_>>> {
+        let choose_one = |text: String| {
+            CliError::input(text).hint(format!("add --partition N, from 1 to {}", self.count()))
+        };
+        let name = &request.collection;
+        if request.key.is_none() && self.count() > 1 {
+            return Err(choose_one(format!("without a key, each partition has its own {name}")));
+        }
+        let clusters = self.all()?;
+        let reads = clusters.iter().map(|cluster| cluster.naming_errors(cluster.read_row(request)));
+        let entries = try_join_all(reads).await?;
+        let rows = clusters.into_iter().zip(entries);
+        let mut found =
+            rows.filter_map(|(cluster, entry)| Some(FoundRow { cluster, entry: entry? }));
+        let first = found.next();
+        if found.next().is_some() {
+            return Err(choose_one(format!("several partitions have this row of {name}")));
+        }
+        Ok(first)
+    }
+
+    /// Makes a correction where [`Self::find_row`] has found its row, or else in the partition to which it belongs.
+    ///
+    /// Only the module knows the owner of a new row, and refuses the row in all other partitions. So they are asked in
+    /// turn.
+    pub async fn correct<'a>(
+        &'a self,
+        request: &CorrectionRequest,
+        row: Option<&FoundRow<'a>>,
+    ) -> Result<MadeCorrection<'a>> {
+        let candidates = match row {
+            Some(row) => vec![row.cluster],
+            None => self.all()?,
+        };
+        let mut refusals: Vec<CliError> = Vec::new();
+        for cluster in candidates {
+            match cluster.correct(request).await {
+                Ok(corrected) => return Ok(MadeCorrection { cluster, corrected }),
+                Err(error) if error.slug() != Slug::CorrectionRefused => {
+                    return Err(cluster.name_partition(error));
+                }
+                Err(refusal) if refusals.contains(&refusal) => {}
+                Err(refusal) => refusals.push(refusal),
+            }
+        }
+        Err(refusals.into_iter().reduce(CliError::and).expect("a service has a partition"))
+    }
+}
+
 impl Cluster {
+    async fn read_row(&self, request: &CorrectionRequest) -> Result<Option<Entry>> {
+        let selection = EntrySelection {
+            collection: request.collection.clone(),
+            // An item has no key in the request, and is stored under the empty one.
+            key: Some(request.key.clone().unwrap_or_default()),
+            ..EntrySelection::default()
+        };
+        let ask = async |node: AdminClient| node.rows(&selection).await;
+        let mut found: DataAt<Entries> = self.ask_leader(UnconfirmedPolicy::Retry, ask).await?;
+        let row = found.data.entries.pop();
+        // An old node does not refuse a value that was written for the old version of the row.
+        if let Some(Entry { unreadable: Some(cause), .. }) = &row
+            && !found.data.interpreted
+            && request.value.is_some()
+        {
+            return Err(CliError::new(Exit::REFUSED, Slug::NodeTooOld, cause.clone()).hint(
+                "wait for the conversion, which `quorate module list` shows, or upgrade the nodes",
+            ));
+        }
+        Ok(row)
+    }
+
     /// Changes one row, or has a failed job tried again.
     ///
     /// # Errors

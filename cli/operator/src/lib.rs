@@ -21,7 +21,7 @@ mod call_errors;
 mod cluster;
 mod compat;
 mod converter;
-mod corrections;
+pub mod corrections;
 mod credentials;
 pub mod deployment;
 mod description;

@@ -4,17 +4,17 @@
 //! |---|---|
 //! | `/status` | the report of `quorate cluster status` |
 //! | `/command`, `/query` | the module's reply to the JSON in the body |
-//! | `/correction` | the leader's answer to the correction in the body |
 //! | `/nodes/ID/PATH` | the response of that node's admin API to `/PATH` |
 
 use std::cell::RefCell;
 
 use bytes::Bytes;
 use hyper::Method;
-use quorate_admin_api::{ApiError, CorrectionRequest};
+use quorate_admin_api::{ApiError, CorrectionAction, CorrectionRequest};
 use quorate_layout::place::Place;
+use quorate_operator::corrections::MadeCorrection;
 use quorate_operator::health::ClusterWatch;
-use quorate_operator::{CallKind, Cluster, RequestError, UserPayload};
+use quorate_operator::{CallKind, Cluster, Partitions, RequestError, UserPayload};
 use quorate_protocol::v2::Member;
 use serde_json::json;
 use serde_json::value::RawValue;
@@ -78,9 +78,39 @@ impl ClusterProxy {
             "/status" => self.status(watch).await,
             "/command" => call(cluster, CallKind::Command, &body).await,
             "/query" => call(cluster, CallKind::Query, &body).await,
-            "/correction" => correct(cluster, &body).await,
             _ => Err(CliError::input(format!("there is no {path}"))),
         }
+    }
+
+    /// Changes one row, or has a failed job tried again. `all` are the console's clusters.
+    ///
+    /// A new row goes to the partition of its owner, unless the operator has chosen this one with a partition key.
+    pub(super) async fn correct(&self, body: &[u8], all: &[Self]) -> Result<Answer> {
+        let request: CorrectionRequest = serde_json::from_slice(body)
+            .map_err(|error| CliError::input(format!("this is not a correction: {error}")))?;
+        let is_new_row = request.action == CorrectionAction::Set
+            && request.key.is_some()
+            && request.seen.is_none();
+        let service: Vec<_> = all
+            .iter()
+            .filter(|other| other.service() == self.service())
+            .map(Self::cluster)
+            .collect();
+        if !is_new_row || request.partition_key.is_some() || service.len() == 1 {
+            return Ok(Answer::json(&json!(self.cluster()?.correct(&request).await?)));
+        }
+        let partitions = Partitions::new(service);
+        // A partition that has the row already refuses the correction, or recognises it as a repeat.
+        let row = partitions.find_row(&request).await?;
+        let MadeCorrection { cluster, corrected } =
+            partitions.correct(&request, row.as_ref()).await?;
+        let mut answer = json!(corrected);
+        answer["partition"] = json!(cluster.place().map(|place| place.partition));
+        Ok(Answer::json(&answer))
+    }
+
+    fn service(&self) -> Option<&str> {
+        self.place.as_ref().map(|place| place.service.as_str())
     }
 
     async fn status(&self, watch: &ClusterWatch) -> Result<Answer> {
@@ -138,14 +168,6 @@ async fn call(cluster: &Cluster, kind: CallKind, body: &[u8]) -> Result<Answer> 
     let discovery = cluster.discover(deadline).await?;
     let reply = discovery.call(kind, UserPayload::Json(json), None, deadline).await?;
     Ok(Answer::json(&json!({ "index": reply.index.to_string(), "answer": reply.payload.text() })))
-}
-
-/// Changes one row, or has a failed job tried again.
-async fn correct(cluster: &Cluster, body: &[u8]) -> Result<Answer> {
-    let request: CorrectionRequest = serde_json::from_slice(body)
-        .map_err(|error| CliError::input(format!("this is not a correction: {error}")))?;
-    let corrected = cluster.correct(&request).await?;
-    Ok(Answer::json(&json!(corrected)))
 }
 
 /// Returns the flags with which the CLI chooses this cluster. The page shows them in the commands that it suggests.

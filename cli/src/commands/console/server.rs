@@ -78,6 +78,7 @@ impl ConsoleServer {
                 let names: Vec<_> = self.clusters.iter().map(ClusterProxy::name).collect();
                 Ok(Answer::json(&json!(names)))
             }
+            "/correction" => self.cluster(&head.headers)?.correct(&body, &self.clusters).await,
             "/dry-run-problem" => judge_dry_run(&body),
             // This route has a query string, so only its path is compared.
             _ if head.uri.path() == "/history" => {

@@ -7,12 +7,9 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use quorate_admin_api::{
-    CorrectionAction, CorrectionRequest, DataAt, Entries, Entry, EntrySelection, SeenValue,
-    ValueFormat,
-};
+use quorate_admin_api::{CorrectionAction, CorrectionRequest, Entry, SeenValue, ValueFormat};
+use quorate_operator::corrections::MadeCorrection;
 use quorate_operator::escape::{escape_controls, one_line};
-use quorate_operator::{AdminClient, Cluster, UnconfirmedPolicy};
 use serde_json::value::RawValue;
 
 use super::parse_collection;
@@ -58,7 +55,7 @@ pub(crate) struct DataSetArgs {
     /// Key, such as 42 or ann,42, and then the new value as JSON; an Item has no key
     #[arg(value_name = "KEY_AND_VALUE", required = true, num_args = 1..=2, allow_negative_numbers = true)]
     words: Vec<String>,
-    /// Partition key of a new row, in a service with several partitions
+    /// Partition key of a new row, if its collection declares no owner
     #[arg(long, value_name = "KEY")]
     partition_key: Option<String>,
 }
@@ -171,49 +168,32 @@ async fn correct_row(
 ) -> Result {
     // Report a mistake in the arguments before the question.
     quorate_rows::correction::from_request(&request).map_err(CliError::input)?;
-    let cluster = options.cluster().await?;
-    let row = read_row(&cluster, &request).await?;
+    let partitions = options.partitions().await?;
+    let found = partitions.find_row(&request).await?;
+    let row = found.as_ref().map(|found| &found.entry);
     let name = row_name(&request);
     if row.is_none() && request.action != CorrectionAction::Set {
         return Err(CliError::new(Exit::REFUSED, Slug::NoKey, format!("there is no row {name}"))
             .hint("`quorate data list` shows the collections, and with a collection its keys"));
     }
     request.seen = match &target.expect {
-        Some(expected) => Some(expected_value(expected, row.as_ref())),
-        None => row.as_ref().map(seen_value),
+        Some(expected) => Some(expected_value(expected, row)),
+        None => row.map(seen_value),
     };
-    confirm(&one_line(&describe_change(&request, row.as_ref())), options)?;
+    confirm(&one_line(&describe_change(&request, row)), options)?;
 
-    let corrected = cluster.correct(&request).await?;
+    let MadeCorrection { cluster, corrected } =
+        partitions.correct(&request, found.as_ref()).await?;
     let verb = match request.action {
         CorrectionAction::Delete => "deleted",
         _ if row.is_none() => "created",
         _ => "changed",
     };
-    let text = one_line(&format!("{verb} {name}, in entry {}", corrected.index));
-    print_result(&corrected, |_| text, options)
-}
-
-async fn read_row(cluster: &Cluster, request: &CorrectionRequest) -> Result<Option<Entry>> {
-    let selection = EntrySelection {
-        collection: request.collection.clone(),
-        // An item has no key in the request, and is stored under the empty one.
-        key: Some(request.key.clone().unwrap_or_default()),
-        ..EntrySelection::default()
-    };
-    let ask = async |node: AdminClient| node.rows(&selection).await;
-    let mut found: DataAt<Entries> = cluster.ask_leader(UnconfirmedPolicy::Retry, ask).await?;
-    let row = found.data.entries.pop();
-    // An old node does not refuse a value that was written for the old version of the row.
-    if let Some(Entry { unreadable: Some(cause), .. }) = &row
-        && !found.data.interpreted
-        && request.value.is_some()
-    {
-        return Err(CliError::new(Exit::REFUSED, Slug::NodeTooOld, cause.clone()).hint(
-            "wait for the conversion, which `quorate module list` shows, or upgrade the nodes",
-        ));
+    let mut text = one_line(&format!("{verb} {name}, in entry {}", corrected.index));
+    if let Some(place) = cluster.place().filter(|place| place.count > 1) {
+        text += &format!(" of partition {}", place.partition);
     }
-    Ok(row)
+    print_result(&corrected, |_| text, options)
 }
 
 fn seen_value(row: &Entry) -> SeenValue {

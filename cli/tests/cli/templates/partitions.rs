@@ -127,4 +127,10 @@ fn order_split_doubles_the_service_with_its_data() {
     stop(&mut process);
     let _running = start(bank.dev(1).stdin(Stdio::piped()));
     assert_eq!(bank.run("query balance account=carol"), "30\n");
+
+    // A correction finds the partition of a row, and that of a new row's owner, whatever partition key it is given.
+    assert!(bank.run("data delete balances carol --yes").ends_with("of partition 2\n"));
+    let created = bank.run("data set balances carol 31 --partition-key alice --yes");
+    assert!(created.ends_with("of partition 2\n"), "{created}");
+    assert_eq!(bank.run("query balance account=carol"), "31\n");
 }
