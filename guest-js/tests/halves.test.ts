@@ -24,17 +24,21 @@ async function start(seed = 0) {
 }
 
 test("halves have the bytes of partitions that never had other data", async () => {
-  const { services, service } = await start();
-  await services.split(service);
+  const services = new Services();
+  const service = await services.add("shop", shop, { module: "halves" });
   const expected = await new Services().add("shop", shop, { module: "halves", partitions: 2 });
   for (const id of IDS) {
-    const customer = customerOf(id);
-    await expected.partition(partitionOf(customer, 2)).call.sell({ id, customer });
+    // A partition takes a new sale only if its id leads there.
+    const partition = partitionOf(`${id}`, 2);
+    const customer = partition === 1 ? "alice" : id % 2 === 0 ? "carol" : "erin";
+    await service.call.sell({ id, customer });
+    await expected.partition(partition).call.sell({ id, customer });
   }
+  await services.split(service);
   for (const partition of [1, 2]) {
     const data = await service.partition(partition).data();
-    // Leave out the forwards, and the marker that the partition comes from a split.
-    const ownData = data.filter(([key]) => !/^quorate\.(moved|halved)\0/.test(key));
+    // Leave out the marker that the partition comes from a split.
+    const ownData = data.filter(([key]) => key !== "quorate.halved\0");
     assert.deepEqual(ownData, await expected.partition(partition).data());
   }
 });

@@ -370,6 +370,9 @@ fn halves_have_the_bytes_of_partitions_that_never_had_other_data() {
         let customer = ["alice", "carol", "erin"][id as usize % 3];
         let expected = if customer == "alice" { &expected_staying } else { &expected_moving };
         source.sell(id.into(), customer, id);
+        // A partition takes a new sale only if its id leads there.
+        let hash = quorate_layout::place::key_hash(customer).to_string();
+        expected.put(format!("quorate.moved\0sales\0{id}").as_bytes(), hash.as_bytes());
         expected.sell(id.into(), customer, id);
     }
     for data in [&source, &expected_staying, &expected_moving] {
@@ -384,9 +387,9 @@ fn halves_have_the_bytes_of_partitions_that_never_had_other_data() {
     for key in split.carried_keys() {
         split.carry(&key, true).unwrap();
     }
-    // Only a split stores forwards, so the expected partitions have none.
-    split.staying.remove_forwards();
-    split.moving.remove_forwards();
+    for data in [&split.staying, &split.moving, &expected_staying, &expected_moving] {
+        data.remove_forwards();
+    }
     assert_eq!(split.staying, expected_staying);
     assert_eq!(split.moving, expected_moving);
 }
