@@ -3,8 +3,12 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { Refusal } from "quorate";
 import { partitionOf, Services } from "quorate/test";
 import keys from "./modules/keys.ts";
+import oldIds from "./modules/old-ids.ts";
+import renamedIds from "./modules/old-ids-2.ts";
+import careless from "./modules/old-ids-careless.ts";
 import ledger, { mails } from "./modules/splits.ts";
 
 const ACCOUNTS = ["ann", "bob", "carol", "dave", "erin", "fred"];
@@ -93,4 +97,94 @@ test("a module without owners is not split, and the error names its collections"
   await assert.rejects(services.split(shop), /notes/);
   assert.equal(shop.partitions.length, 1);
   await shop.call.order("ann");
+});
+
+/** Returns the first text that is in this partition of two. */
+function firstIn<T>(partition: number, textAt: (number: number) => T): T {
+  for (let number = 0; ; number++) {
+    if (partitionOf(`${textAt(number)}`, 2) === partition) return textAt(number);
+  }
+}
+const customerIn = (partition: number) => firstIn(partition, (number) => `customer-${number}`);
+const idIn = (partition: number, start: number) => firstIn(partition, (number) => BigInt(start + number));
+const wrongPartition = (message: RegExp) => ({ code: Refusal.WRONG_PARTITION, message });
+
+/** Imports the orders from `first` to `last` for a customer of partition 2, and splits the service. */
+async function splitAfterImport(first: bigint, last: bigint) {
+  const services = new Services();
+  const shop = await services.add("shop", oldIds, { module: "old-ids" });
+  await shop.call.adopt({ customer: customerIn(2), first, last });
+  await services.split(shop);
+  return shop;
+}
+
+// sim/tests/sim/splits/ids.rs has the following tests too, and expects the same ids.
+
+test("insert passes the ids of rows in the other partition", async () => {
+  const shop = await splitAfterImport(1n, 2000n);
+  const ids = [await shop.call.buy(customerIn(1)), await shop.call.buy(customerIn(2))];
+  assert.deepEqual(ids, [2910n, 2004n]);
+  for (const [index, id] of ids.entries()) assert.equal(await shop.query.customer(id), customerIn(index + 1));
+});
+
+test("a large id matters only to a sequence that reaches it", async () => {
+  const largest = 2n ** 64n - 1n;
+  const shop = await splitAfterImport(largest - 500n, largest);
+  for (const customer of [customerIn(1), customerIn(2)]) {
+    assert.ok((await shop.call.buy(customer)) < 1000n);
+    await shop.call.skipTo({ customer, last: largest - 500n });
+    await assert.rejects(shop.call.buy(customer), { code: Refusal.SEQUENCE_EXHAUSTED });
+  }
+});
+
+test("a new row cannot take an id that leads to another partition", async () => {
+  const shop = await splitAfterImport(1n, 20n);
+  const adopt = (partition: number, id: bigint) =>
+    shop.call.adopt({ customer: customerIn(partition), first: id, last: id });
+  const moved = idIn(1, 1);
+  await assert.rejects(adopt(1, moved), wrongPartition(/go to partition 2 of 2/));
+  await assert.rejects(adopt(1, idIn(2, 100)), wrongPartition(/go to partition 2 of 2/));
+  await adopt(2, moved);
+  await adopt(1, idIn(1, 100));
+});
+
+test("a correction creates a row only in the partition of its owner", async () => {
+  const shop = await splitAfterImport(1n, 20n);
+  const local = JSON.stringify(customerIn(1));
+  const stranger = JSON.stringify(customerIn(2));
+  const moved = `${idIn(1, 1)}`;
+
+  const first = shop.partition(1).operator;
+  const before = await shop.partition(1).data();
+  const withOtherKey = first.set("wallets", customerIn(2), "5", customerIn(1));
+  await assert.rejects(withOtherKey, wrongPartition(/partition 2 of 2/));
+  await assert.rejects(first.set("payments", moved, "5"), wrongPartition(/follows a row/));
+  await assert.rejects(first.set("orders", moved, local), wrongPartition(/would miss/));
+  assert.deepEqual(await shop.partition(1).data(), before);
+  const id = `${idIn(1, 100)}`;
+  await first.set("orders", id, local);
+  await assert.rejects(first.set("orders", id, stranger), wrongPartition(/partition 2 of 2/));
+
+  const second = shop.partition(2).operator;
+  await second.set("wallets", customerIn(2), "5");
+  await second.set("payments", moved, "5");
+  await second.set("orders", moved, stranger);
+});
+
+test("a key that may be an id prevents a split, and cannot be deployed after one", async () => {
+  const allParts = /command "refund" may be an id.*collection "refunds" may.*timers "reminders" may/;
+  const services = new Services();
+  const whole = await services.add("shop", careless, { module: "old-ids-careless" });
+  await assert.rejects(services.split(whole), allParts);
+  const shop = await splitAfterImport(1n, 20n);
+  await assert.rejects(shop.partition(1).upgrade(careless, { module: "old-ids-careless" }), allParts);
+});
+
+test("ids lead to the moved rows of a renamed table", async () => {
+  const shop = await splitAfterImport(1n, 20n);
+  const moved = idIn(1, 1);
+  const first = await shop.partition(1).upgrade(renamedIds, { module: "old-ids-2" });
+  const second = await shop.partition(2).upgrade(renamedIds, { module: "old-ids-2" });
+  await assert.rejects(first.query.customer(moved), { code: Refusal.MOVED });
+  assert.equal(await second.query.customer(moved), customerIn(2));
 });
