@@ -41,6 +41,19 @@ type QuorateHandler = (tag: number) => QuorateBytes;
 type QuorateShape = readonly [kind: number, ...parts: unknown[]];
 
 /**
+ * Lets the runtime leave a single field of a row to the library. The shape of the row must be that of an object, and a
+ * *position* counts its fields. The runtime trusts these rules. If a function throws, the runtime gives up on the row.
+ */
+type QuorateFieldRules = readonly [
+  /** The position for each name in JSON, and for each alias. A field with any other name is skipped. */
+  positions: Readonly<Record<string, number>>,
+  /** Converts parsed JSON, or `undefined` for an absent field. Must not use the store. Returns a symbol to give up. */
+  read: (position: number, json: unknown) => unknown,
+  /** Returns the JSON of a value, or `undefined` to give up. */
+  encode: (position: number, value: unknown) => QuorateBytes | undefined,
+];
+
+/**
  * The operations that `shortcut` can run in C, with their parameters: `get(cx, key)`, `set(cx, key, value)`,
  * `append(sequenceKey, row)`, `encodeKey(key)`, `load(storedKey)`, `encode(value)` and `decode(bytes)`.
  */
@@ -194,6 +207,8 @@ interface QuorateHost {
   toKeyAs(shape: QuorateShape, value: unknown, prefix: QuorateBytes): QuorateBytes | undefined;
   /** Decodes a key that reaches from `offset` to the end of `bytes`. */
   fromKeyAs(shape: QuorateShape, bytes: QuorateBytes, offset: number): unknown;
+  /** Returns the offset at which a valid key ends. The key begins at `offset`, and other bytes may follow it. */
+  endOfKeyAs(shape: QuorateShape, bytes: QuorateBytes, offset: number): number | undefined;
   /**
    * Returns a faster replacement for `general`, the library's own implementation of `operation`. The replacement
    * handles the usual keys and values in C, and calls `general` for all others. A stored key is `prefix`, followed by a
@@ -205,6 +220,7 @@ interface QuorateHost {
     key: QuorateShape,
     value: QuorateShape,
     general: F,
+    rules?: QuorateFieldRules,
   ): F;
 
   // Indexes with totals, as in sdk/store/totals.ts. Take an index of orders by day that sums their prices. Each order

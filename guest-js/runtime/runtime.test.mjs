@@ -211,6 +211,18 @@ test("shortcut handles usual values, and leaves the others to the general functi
   }
 });
 
+test("a string is escaped wherever its special character is", () => {
+  // The runtime tests eight bytes at once. `[1]` is the shape of a string.
+  const listMistakes = `const mistakes = [];
+    for (let code = 0; code < 256; code++) for (let at = 0; at < 19; at++) {
+      const text = "!".repeat(at) + String.fromCharCode(code) + "#".repeat(18 - at);
+      const json = host.toUtf8(JSON.stringify(text));
+      if (host.toJsonAs([1], text, "") !== json || host.fromJsonAs([1], json) !== text) mistakes.push(text);
+    }
+    mistakes`;
+  assert.equal(run(listMistakes), "[]");
+});
+
 test("integers of each length are written and read with a shape", () => {
   // The kind 4 is an integer, here signed, and the kind 12 an array. The last argument of `toJsonAs` is a prefix for
   // its result. That of `fromJsonAs` is returned if the function gives up.

@@ -5,7 +5,7 @@
 
 #define SAFE_INTEGER_MAX ((1ll << 53) - 1)
 
-/* The result of an encoding. No JavaScript runs while it is in use. */
+/* The result of an encoding. No JavaScript runs while it is in use, unless a copy is kept. */
 static DynBuf encoded;
 
 /* Empties a buffer, and makes room for `capacity` bytes. Throws nothing. */
@@ -15,10 +15,17 @@ static INLINE int reserve(DynBuf *buffer, size_t capacity) {
     return capacity <= buffer->allocated_size ? 0 : dbuf_claim(buffer, capacity);
 }
 
-/* As `memcpy`, but faster for the few bytes of a name, a key or a number. */
+/* Copies at least eight bytes. The C library would copy four at a time, and shift them unless they are aligned. */
+static no_inline void copy_words(uint8_t *to, const uint8_t *from, size_t length) {
+    size_t last = length - 8;
+    for (size_t i = 0; i < last; i += 8) put_u64(to + i, get_u64(from + i));
+    put_u64(to + last, get_u64(from + last));
+}
+
+/* As `memcpy`, but faster, above all for the few bytes of a name, a key or a number. */
 static INLINE void copy_bytes(uint8_t *to, const uint8_t *from, size_t length) {
     if (length > 16) {
-        memcpy(to, from, length);
+        copy_words(to, from, length);
     } else if (length >= 8) {
         /* The two halves may overlap. */
         memcpy(to, from, 8);
@@ -31,6 +38,32 @@ static INLINE void copy_bytes(uint8_t *to, const uint8_t *from, size_t length) {
         to[length / 2] = from[length / 2];
         to[length - 1] = from[length - 1];
     }
+}
+
+/* Compares as `copy_bytes` copies, in parts that may overlap. */
+static INLINE bool are_same_bytes(const uint8_t *one, const uint8_t *other, size_t length) {
+    if (length < 2) return !length || *one == *other;
+    if (length < 4) return get_u16(one) == get_u16(other) && one[length - 1] == other[length - 1];
+    size_t last = length - 4;
+    for (size_t i = 0; i < last; i += 4) {
+        if (get_u32(one + i) != get_u32(other + i)) return false;
+    }
+    return get_u32(one + last) == get_u32(other + last);
+}
+
+/* Returns the first byte that JSON must escape, or that is not ASCII. Returns `end` if there is none. */
+static INLINE const uint8_t *end_of_plain(const uint8_t *at, const uint8_t *end) {
+    const uint64_t each = 0x0101010101010101;
+    for (; end - at >= 8; at += 8) {
+        /* A subtraction sets the top bit of each byte that is too small. Its borrow disturbs only later bytes. */
+        uint64_t bytes = get_u64(at);
+        uint64_t quotes = (bytes ^ each * '"') - each;
+        uint64_t backslashes = (bytes ^ each * '\\') - each;
+        uint64_t found = (bytes | (bytes - each * ' ') | quotes | backslashes) & each * 0x80;
+        if (found) return at + ctz64(found) / 8;
+    }
+    while (at < end && *at >= ' ' && *at < 0x80 && *at != '"' && *at != '\\') at++;
+    return at;
 }
 
 /* Returns the end of a buffer, with room for `length` more bytes. After a failure, returns NULL and throws nothing. */
@@ -126,7 +159,8 @@ static bool is_utf8(const uint8_t *bytes, size_t length) {
             continue;
         }
         const uint8_t *begin = at;
-        uint32_t character = utf8_decode_len(begin, end - begin, &at);
+        uint32_t character;
+        [[clang::always_inline]] character = utf8_decode_len(begin, end - begin, &at);
         /* An error consumes one byte. */
         if (at == begin + 1 || is_surrogate(character)) return false;
     }
@@ -138,9 +172,9 @@ static JSValue new_text(JSContext *ctx, const uint8_t *bytes, size_t length) {
     return JS_NewStringLen(ctx, (const char *)bytes, length);
 }
 
-static void put_utf8(DynBuf *buffer, uint32_t character) {
-    uint8_t bytes[UTF8_CHAR_LEN_MAX];
-    dbuf_put(buffer, bytes, utf8_encode(bytes, character));
+static INLINE void put_utf8(DynBuf *buffer, uint32_t character) {
+    uint8_t *end = room_in(buffer, UTF8_CHAR_LEN_MAX);
+    if (end) [[clang::always_inline]] buffer->size += utf8_encode(end, character);
 }
 
 typedef enum { ESCAPE_NOTHING, ESCAPE_KEY, ESCAPE_JSON } Escape;
@@ -157,7 +191,7 @@ static INLINE int put_text(JSContext *ctx, JSString *text, Escape escape) {
     uint32_t i = 0;
     if (!text->is_wide_char) {
         const uint8_t *bytes = str8(text);
-        while (i < text->len && bytes[i] >= ' ' && bytes[i] < 0x80 && bytes[i] != '"' && bytes[i] != '\\') i++;
+        i = end_of_plain(bytes, bytes + text->len) - bytes;
         put_bytes(&encoded, bytes, i);
     }
     while (i < text->len) {

@@ -442,10 +442,11 @@ static const HostFunction host_functions[] = {
     {"inputCall", host_input_call, 2},
     {"toKeyAs", host_to_key_as, 3},
     {"fromKeyAs", host_from_key_as, 3},
+    {"endOfKeyAs", host_end_of_key_as, 3},
     {"hashKey", host_hash_key, 1},
     {"firstIdFrom", host_first_id_from, 4},
     {"replaceEntry", host_replace_entry, 7},
     {"foldText", host_fold_text, 4},
     {"withJournal", host_with_journal, 2},
-    {"shortcut", host_shortcut, 5},
+    {"shortcut", host_shortcut, 6},
 };

@@ -32,6 +32,19 @@ static int check_depth(JSContext *ctx, int depth) {
 static int put_json(JSContext *ctx, JSValueConst value, int depth);
 
 static int put_quoted(JSContext *ctx, JSValueConst text) {
+    /* Most strings are their own JSON. */
+    JSString *narrow = as_narrow_string(text);
+    uint8_t *end = narrow ? room_in(&encoded, narrow->len + 2) : NULL;
+    if (end) {
+        const uint8_t *bytes = str8(narrow);
+        uint32_t length = narrow->len;
+        if (end_of_plain(bytes, bytes + length) == bytes + length) {
+            end[0] = end[length + 1] = '"';
+            copy_bytes(end + 1, bytes, length);
+            encoded.size += length + 2;
+            return 0;
+        }
+    }
     dbuf_putc(&encoded, '"');
     int result = put_string(ctx, text, ESCAPE_JSON);
     dbuf_putc(&encoded, '"');
@@ -49,6 +62,32 @@ static no_inline int put_number(JSContext *ctx, double number) {
                                                        : (size_t)js_dtoa(digits, number, 10, 0, flags, &memory);
     dbuf_put(&encoded, digits, length);
     return 0;
+}
+
+/* Appends a number as serde_json writes an `f64`, such as `1.0` and `1e+16`. */
+static no_inline int put_float(JSContext *ctx, double number) {
+    double size = fabs(number);
+    bool has_exponent = size >= 1e16 || (size < 1e-5 && size != 0);
+    if (number == 0 && signbit(number)) dbuf_putc(&encoded, '-');
+    if (isfinite(number) && (has_exponent || size > (double)SAFE_INTEGER_MAX)) {
+        char digits[32];
+        int flags = JS_DTOA_FORMAT_FREE | (has_exponent ? JS_DTOA_EXP_ENABLED : JS_DTOA_EXP_AUTO);
+        dbuf_put(&encoded, digits, js_dtoa(digits, number, 10, 0, flags, &(JSDTOATempMem){0}));
+    } else if (put_number(ctx, number)) {
+        return -1;
+    }
+    if (!has_exponent && number == trunc(number)) dbuf_put(&encoded, ".0", 2);
+    return 0;
+}
+
+static size_t base64_length(size_t bytes) { return (bytes + 2) / 3 * 4; }
+
+/* Appends bytes as a string in base64. */
+static void put_base64(const uint8_t *bytes, size_t length) {
+    dbuf_putc(&encoded, '"');
+    uint8_t *end = room_in(&encoded, base64_length(length));
+    if (end) encoded.size += b64_encode(bytes, length, (char *)end, b64_enc);
+    dbuf_putc(&encoded, '"');
 }
 
 /* Appends a string that the caller has just created, and frees it. */
@@ -86,11 +125,14 @@ static int put_array(JSContext *ctx, JSObject *array, int depth) {
     return 0;
 }
 
-/* Returns false for a property that is deleted, is not enumerable, has a symbol as its name, or is undefined. */
-static bool appears_in_json(JSContext *ctx, JSShapeProperty *descriptor, JSProperty *property) {
+/* Returns true for a property that `Object.keys` lists: it is not deleted, is enumerable, and its name is a string. */
+static bool is_listed(JSContext *ctx, JSShapeProperty *descriptor) {
     if (descriptor->atom == JS_ATOM_NULL || !(descriptor->flags & JS_PROP_ENUMERABLE)) return false;
-    if (JS_AtomGetKind(ctx, descriptor->atom) != JS_ATOM_KIND_STRING) return false;
-    return !is_plain_value(descriptor) || !JS_IsUndefined(property->u.value);
+    return JS_AtomGetKind(ctx, descriptor->atom) == JS_ATOM_KIND_STRING;
+}
+
+static bool appears_in_json(JSContext *ctx, JSShapeProperty *descriptor, JSProperty *property) {
+    return is_listed(ctx, descriptor) && (!is_plain_value(descriptor) || !JS_IsUndefined(property->u.value));
 }
 
 static int put_fields(JSContext *ctx, JSObject *object, int depth) {
@@ -219,11 +261,7 @@ static int take_escape(JsonReader *reader) {
 }
 
 /* Skips ASCII characters that need no escape. */
-static INLINE void skip_plain(JsonReader *reader) {
-    const uint8_t *at = reader->at;
-    while (at < reader->end && *at >= ' ' && *at < 0x80 && *at != '"' && *at != '\\') at++;
-    reader->at = at;
-}
+static INLINE void skip_plain(JsonReader *reader) { reader->at = end_of_plain(reader->at, reader->end); }
 
 /* Reads a string. The caller has taken its opening quote. */
 static JSValue read_string(JsonReader *reader) {
@@ -242,12 +280,30 @@ static JSValue read_string(JsonReader *reader) {
         } else if (peek(reader) < ' ') {
             return invalid_json(reader, "unfinished string");
         } else {
-            dbuf_putc(&encoded, *reader->at++);
+            const uint8_t *at = begin = reader->at;
+            while (at < reader->end && *at >= ' ' && *at != '"' && *at != '\\') at++;
+            put_bytes(&encoded, begin, at - begin);
+            reader->at = at;
         }
     }
     if (finish_encoding(reader->ctx)) return JS_EXCEPTION;
     if (!is_utf8(encoded.buf, encoded.size)) return invalid_json(reader, "invalid UTF-8");
     return JS_NewStringLen(reader->ctx, (const char *)encoded.buf, encoded.size);
+}
+
+/* Reads a Uint8Array, after the opening quote. Takes only base64 as `put_base64` writes it. */
+static no_inline JSValue read_base64(JsonReader *reader) {
+    const uint8_t *begin = reader->at;
+    skip_plain(reader);
+    size_t length = reader->at - begin;
+    /* The buffer gets the bytes, and behind them their encoding, which must equal the text. */
+    if (reserve(&encoded, length + base64_length(length) + 1)) return JS_ThrowOutOfMemory(reader->ctx);
+    int error;
+    size_t count = b64_decode((const char *)begin, length, encoded.buf, &error);
+    char *again = (char *)encoded.buf + count;
+    bool is_canonical = b64_encode(encoded.buf, count, again, b64_enc) == length && !memcmp(again, begin, length);
+    if (!is_canonical || !take(reader, '"')) return invalid_json(reader, "invalid base64");
+    return JS_NewUint8ArrayCopy(reader->ctx, encoded.buf, count);
 }
 
 /* Reads the name of a field, after its opening quote, as an interned string. A name that QuickJS has interned already

@@ -8,22 +8,33 @@
  *   BIGINT   is_signed                         DEFAULT  inner shape, the value for an absent field
  *   ENUM     its strings                       ARRAY    the shape of the items
  *   TUPLE    the shape of each item            OBJECT   an object with the JSON name of each field, and their shapes
- *   UNION    the shape of each variant
+ *   UNION    the shape of each variant         RECORD   the shape of the values
+ *   MIXED    the same as UNION                 SELF     the shape of the recursive type for which it stands
  *
  * QuickJS has an unrelated type JSShape. This file calls it a *layout* (see `layout_of`).
  *
  * These functions handle only the usual cases. They give up on all others, and on every mistake, and the library
  * then converts the value itself. So here, JS_EXCEPTION or false means "given up", and no exception need be pending.
+ * A stored row is not given up because of one field: the library converts only that field (see `FieldRule`).
+ *
+ * The parameter `depth` counts the arrays and objects around a value.
  */
 
 typedef enum {
     SHAPE_OTHER, SHAPE_STRING, SHAPE_BOOLEAN, SHAPE_NULL, SHAPE_INTEGER, SHAPE_BIGINT, SHAPE_FLOAT, SHAPE_TIMESTAMP,
     SHAPE_UUID, SHAPE_ENUM, SHAPE_MAYBE, SHAPE_DEFAULT, SHAPE_ARRAY, SHAPE_TUPLE, SHAPE_OBJECT, SHAPE_UNION,
-    SHAPE_DATE,
+    SHAPE_DATE, SHAPE_BYTES, SHAPE_JSON, SHAPE_RECORD, SHAPE_MIXED, SHAPE_SELF,
 } ShapeKind;
 
-/* Objects with more fields are left to the library. */
-#define FIELDS_MAX 32
+/* The indexes into `rules`, with which the library converts single fields of a row (QuorateFieldRules in host.d.ts).
+ * `rules` is NULL for any other object.
+ */
+typedef enum { FIELD_POSITIONS, READ_FIELD, ENCODE_FIELD } FieldRule;
+
+/* The deepest nesting of a stored value (sdk/store/collection.ts). Any deeper value is left to the library. */
+#define LEVELS_MAX 100
+/* The number of characters of -(2^53 - 1). A longer integer is not a safe one. */
+#define SAFE_INTEGER_CHARACTERS 17
 /* The number of items for which an array has room before its first one is read. */
 #define FIRST_CAPACITY 4
 /* The digits of any integer fit into this many bytes, and those of a u32 into half of them. */
@@ -60,6 +71,22 @@ static INLINE Shape shape_of(JSValueConst value) {
     return (Shape){JS_VALUE_GET_INT(items[0]), array->u.array.count - 1, items + 1};
 }
 
+/* Returns true if there is room for one more level of nesting, and for this many bytes on the stack. */
+static INLINE bool can_enter(JSContext *ctx, int depth, size_t stack_bytes) {
+    return depth < LEVELS_MAX && !js_check_stack_overflow(ctx->rt, stack_bytes);
+}
+
+static INLINE void drop_exception(JSContext *ctx) {
+    if (JS_HasException(ctx)) JS_FreeValue(ctx, JS_GetException(ctx));
+}
+
+/* Calls one of the `rules` with the position of a field and its value. */
+static JSValue apply_rule(JSContext *ctx, JSValueConst rule, uint32_t position, JSValueConst value) {
+    drop_exception(ctx);
+    JSValueConst arguments[] = {js_int32(position), value};
+    return JS_Call(ctx, rule, JS_UNDEFINED, countof(arguments), arguments);
+}
+
 /* Returns NaN for any other value. */
 static INLINE double as_number(JSValueConst value) {
     if (JS_VALUE_GET_TAG(value) == JS_TAG_INT) return JS_VALUE_GET_INT(value);
@@ -89,9 +116,9 @@ static bool is_uuid(JSValueConst value) {
            are_lower_hex_digits(get_u64(at + 28));
 }
 
-/* Returns true for a date such as 2020-01-31. Leaves the 29th of February to the library. */
+/* Returns true for a date such as 2020-01-31. */
 static bool is_date(JSValueConst value) {
-    static const uint8_t month_days[] = {0, 31, 28, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31};
+    static const uint8_t month_days[] = {0, 31, 29, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31};
     JSString *text = as_narrow_string(value);
     if (!text || text->len != DATE_CHARACTERS) return false;
     const uint8_t *at = str8(text);
@@ -99,7 +126,10 @@ static bool is_date(JSValueConst value) {
         if (i == 4 || i == 7 ? at[i] != '-' : !is_digit(at[i])) return false;
     }
     int month = 10 * (at[5] - '0') + at[6] - '0', day = 10 * (at[8] - '0') + at[9] - '0';
-    return month <= 12 && 1 <= day && day <= month_days[month];
+    if (month > 12 || day < 1 || day > month_days[month]) return false;
+    if (month != 2 || day != 29) return true;
+    int year = 1000 * (at[0] - '0') + 100 * (at[1] - '0') + 10 * (at[2] - '0') + at[3] - '0';
+    return year % 4 == 0 && (year % 100 != 0 || year % 400 == 0);
 }
 
 /* Returns true if `value` fits the shape of a string, UUID, date or enum. The parts of an enum are its strings. */
@@ -193,7 +223,7 @@ static INLINE bool append(JSContext *ctx, JSValue array, JSValue item) {
 
 /* Writing JSON. */
 
-static bool put_other_as(JSContext *ctx, JSValueConst description, JSValueConst value);
+static bool put_other_as(JSContext *ctx, JSValueConst description, JSValueConst value, int depth);
 
 static INLINE bool put_integer_as(JSContext *ctx, Shape shape, JSValueConst value) {
     uint64_t bits;
@@ -218,9 +248,14 @@ static INLINE bool put_integer_as(JSContext *ctx, Shape shape, JSValueConst valu
 }
 
 /* Integers are the most common values, and need no call. */
-static INLINE bool put_as(JSContext *ctx, JSValueConst description, JSValueConst value) {
+static INLINE bool put_nested_as(JSContext *ctx, JSValueConst description, JSValueConst value, int depth) {
     Shape shape = shape_of(description);
-    return is_stored_as_integer(shape) ? put_integer_as(ctx, shape, value) : put_other_as(ctx, description, value);
+    if (is_stored_as_integer(shape)) return put_integer_as(ctx, shape, value);
+    return put_other_as(ctx, description, value, depth);
+}
+
+static INLINE bool put_as(JSContext *ctx, JSValueConst description, JSValueConst value) {
+    return put_nested_as(ctx, description, value, 0);
 }
 
 /* The next four functions name the parts of the shape of an OBJECT. */
@@ -234,15 +269,47 @@ static JSValueConst field_description(Shape shape, uint32_t i) { return shape.pa
 
 static JSAtom field_atom(Shape shape, uint32_t i) { return get_shape_prop(layout_of(field_names(shape)))[i].atom; }
 
-/* Takes only a plain object: one without a class, getters, or fields that the type does not know. */
-static bool put_object_as(JSContext *ctx, Shape shape, JSValueConst value) {
+static JSObject *object_prototype(JSContext *ctx) { return JS_VALUE_GET_OBJ(ctx->class_proto[JS_CLASS_OBJECT]); }
+
+/* Returns NULL unless `value` is an object without a class. */
+static INLINE JSObject *as_plain_object(JSContext *ctx, JSValueConst value) {
     JSObject *object = JS_IsObject(value) ? JS_VALUE_GET_OBJ(value) : NULL;
-    if (!object || object->class_id != JS_CLASS_OBJECT) return false;
-    bool has_plain_prototype = layout_of(object)->proto == JS_VALUE_GET_OBJ(ctx->class_proto[JS_CLASS_OBJECT]);
-    if (!has_plain_prototype) return false;
+    if (!object || object->class_id != JS_CLASS_OBJECT) return NULL;
+    return layout_of(object)->proto == object_prototype(ctx) || !layout_of(object)->proto ? object : NULL;
+}
+
+/* Returns true for the shape of a field that is both nullable and optional. JSON leaves out its `undefined`. */
+static bool omits_undefined(Shape field) {
+    if (field.kind != SHAPE_DEFAULT || !JS_IsUndefined(field.parts[1])) return false;
+    Shape inner = shape_of(field.parts[0]);
+    return inner.kind == SHAPE_MAYBE && JS_IsNull(inner.parts[1]);
+}
+
+/* Appends the JSON that the library writes for one field. The library uses `encoded` too, so this keeps a copy. */
+static no_inline bool put_by_rule(JSContext *ctx, const JSValue *rules, uint32_t position, JSValueConst value) {
+    /* A getter within the value could delete the field. */
+    JSValue held = js_dup(value);
+    JSValue before = take_encoded(ctx);
+    JSValue json = JS_IsException(before) ? JS_EXCEPTION : apply_rule(ctx, rules[ENCODE_FIELD], position, held);
+    JSString *bytes = as_narrow_string(json);
+    if (bytes) {
+        reserve(&encoded, 0);
+        put_bytes(&encoded, str8(JS_VALUE_GET_STRING(before)), JS_VALUE_GET_STRING(before)->len);
+        put_bytes(&encoded, str8(bytes), bytes->len);
+    }
+    JS_FreeValue(ctx, json);
+    JS_FreeValue(ctx, before);
+    JS_FreeValue(ctx, held);
+    return bytes;
+}
+
+/* Takes only a plain object: one without a class, getters, or fields that the type does not know. */
+static bool put_object_as(JSContext *ctx, Shape shape, JSValueConst value, int depth, const JSValue *rules) {
+    JSObject *object = as_plain_object(ctx, value);
+    if (!object || !can_enter(ctx, depth, 0)) return false;
     JSObject *names = field_names(shape);
     int found_fields = 0;
-    dbuf_putc(&encoded, '{');
+    uint8_t separator = '{';
     for (uint32_t i = 0; i < field_count(shape); i++) {
         JSString *json_name = as_narrow_string(names->prop[i].u.value);
         /* QuickJS stores a property in two places: its name and flags in the layout, and its value in the object. */
@@ -250,23 +317,116 @@ static bool put_object_as(JSContext *ctx, Shape shape, JSValueConst value) {
         JSShapeProperty *in_layout = find_own_property(&in_object, object, field_atom(shape, i));
         if (!json_name || (in_layout && !is_plain_value(in_layout))) return false;
         if (in_layout) found_fields++;
+        JSValueConst field = in_layout ? in_object->u.value : JS_UNDEFINED;
+        if (JS_IsUndefined(field) && omits_undefined(shape_of(field_description(shape, i)))) continue;
         uint8_t *end = room_in(&encoded, json_name->len + strlen(",\"\":"));
         if (!end) return false;
-        if (i) *end++ = ',';
+        *end++ = separator;
+        separator = ',';
         *end++ = '"';
         copy_bytes(end, str8(json_name), json_name->len);
         end += json_name->len;
         *end++ = '"';
         *end++ = ':';
-        encoded.size = end - encoded.buf;
-        if (!put_as(ctx, field_description(shape, i), in_layout ? in_object->u.value : JS_UNDEFINED)) return false;
+        size_t start = encoded.size = end - encoded.buf;
+        if (put_nested_as(ctx, field_description(shape, i), field, depth + 1)) continue;
+        encoded.size = start;
+        if (!rules || !put_by_rule(ctx, rules, i, field)) return false;
     }
+    if (separator == '{') dbuf_putc(&encoded, '{');
     dbuf_putc(&encoded, '}');
     /* Give up if the value has a field that the type does not know. */
-    return found_fields == layout_of(object)->prop_count;
+    return found_fields == layout_of(object)->prop_count - layout_of(object)->deleted_prop_count;
 }
 
-static bool put_other_as(JSContext *ctx, JSValueConst description, JSValueConst value) {
+/* An entry of a record. It owns its key. */
+typedef struct {
+    JSValue key;
+    JSValueConst value;
+} RecordEntry;
+
+/* Orders the units of UTF-16 like the bytes of UTF-8, in which surrogate pairs come last. */
+static INLINE int rank_of(int unit) { return is_surrogate(unit) ? unit + 0x10000 : unit; }
+
+static int compare_entries(const void *one, const void *other, void *unused) {
+    JSString *left = JS_VALUE_GET_STRING(((const RecordEntry *)one)->key);
+    JSString *right = JS_VALUE_GET_STRING(((const RecordEntry *)other)->key);
+    for (uint32_t i = 0; i < left->len && i < right->len; i++) {
+        int difference = rank_of(string_get(left, i)) - rank_of(string_get(right, i));
+        if (difference) return difference;
+    }
+    return (int)left->len - (int)right->len;
+}
+
+/* Writes an object with any keys, in the order of a `BTreeMap` in Rust. `item` describes its values. */
+static no_inline bool put_record_as(JSContext *ctx, JSValueConst item, JSValueConst value, int depth) {
+    JSObject *object = as_plain_object(ctx, value);
+    if (!object || !can_enter(ctx, depth, 0)) return false;
+    RecordEntry *entries = js_malloc(ctx, (layout_of(object)->prop_count + 1) * sizeof(RecordEntry));
+    if (!entries) return false;
+    uint32_t count = 0;
+    bool is_done = true;
+    for (int i = 0; i < layout_of(object)->prop_count && is_done; i++) {
+        JSShapeProperty *descriptor = &get_shape_prop(layout_of(object))[i];
+        if (!is_listed(ctx, descriptor)) continue;
+        JSValue key = is_plain_value(descriptor) ? JS_AtomToString(ctx, descriptor->atom) : JS_EXCEPTION;
+        is_done = !JS_IsException(key);
+        if (is_done) entries[count++] = (RecordEntry){key, object->prop[i].u.value};
+    }
+    if (count > 1) rqsort(entries, count, sizeof(RecordEntry), compare_entries, NULL);
+    dbuf_putc(&encoded, '{');
+    for (uint32_t i = 0; i < count; i++) {
+        if (i) dbuf_putc(&encoded, ',');
+        is_done = is_done && !put_quoted(ctx, entries[i].key) && !dbuf_putc(&encoded, ':') &&
+                  put_nested_as(ctx, item, entries[i].value, depth + 1);
+        JS_FreeValue(ctx, entries[i].key);
+    }
+    dbuf_putc(&encoded, '}');
+    js_free(ctx, entries);
+    return is_done;
+}
+
+/* Writes an array, or a tuple. `items` describes each item of a tuple, or has one description for all items. */
+static bool put_items_as(JSContext *ctx, JSObject *array, const JSValue *items, bool is_tuple, int depth) {
+    if (!can_enter(ctx, depth, 0)) return false;
+    dbuf_putc(&encoded, '[');
+    for (uint32_t i = 0; i < array->u.array.count; i++) {
+        if (i) dbuf_putc(&encoded, ',');
+        if (!put_nested_as(ctx, items[is_tuple ? i : 0], array->u.array.u.values[i], depth + 1)) return false;
+    }
+    dbuf_putc(&encoded, ']');
+    return true;
+}
+
+/* Writes a value of `t.json()`, whose shape is `description`. */
+static no_inline bool put_any_as(JSContext *ctx, JSValueConst description, JSValueConst value, int depth) {
+    JSObject *array = as_dense_array(value);
+    if (array) return put_items_as(ctx, array, &description, false, depth);
+    if (JS_IsObject(value)) return put_record_as(ctx, description, value, depth);
+    if (JS_IsNumber(value)) {
+        double number = as_number(value);
+        bool is_minus_zero = number == 0 && signbit(number);
+        bool is_integer = number == trunc(number) && fabs(number) <= (double)SAFE_INTEGER_MAX && !is_minus_zero;
+        if (!is_integer) return !put_float(ctx, number);
+    }
+    size_t start = encoded.size;
+    if (JS_IsUndefined(value) || put_json(ctx, value, depth)) return false;
+    /* A small bigint would read back as a number. */
+    return !JS_IsBigInt(value) || encoded.size - start > SAFE_INTEGER_CHARACTERS;
+}
+
+static no_inline bool put_byte_array(JSContext *ctx, JSValueConst value) {
+    JSObject *array = JS_IsObject(value) ? JS_VALUE_GET_OBJ(value) : NULL;
+    if (!array || array->class_id != JS_CLASS_UINT8_ARRAY) return false;
+    if (layout_of(array)->proto != JS_VALUE_GET_OBJ(ctx->class_proto[JS_CLASS_UINT8_ARRAY])) return false;
+    uint8_t *bytes;
+    size_t length;
+    if (get_uint8array_bytes(ctx, array, &bytes, &length) || length > VALUE_BYTES_MAX) return false;
+    put_base64(bytes, length);
+    return true;
+}
+
+static bool put_other_as(JSContext *ctx, JSValueConst description, JSValueConst value, int depth) {
     Shape shape = shape_of(description);
     switch (shape.kind) {
     case SHAPE_STRING:
@@ -278,38 +438,36 @@ static bool put_other_as(JSContext *ctx, JSValueConst description, JSValueConst 
         return JS_IsBool(value) && !put_json(ctx, value, 0);
     case SHAPE_NULL:
         return JS_IsNull(value) && !put_bytes(&encoded, "null", 4);
-    case SHAPE_FLOAT: {
-        /* serde_json writes a whole float as `1.0`. Exponents and -0 are left to the library. */
-        double number = as_number(value), size = fabs(number);
-        bool needs_no_exponent = number == 0 ? !signbit(number) : 1e-5 <= size && size < 1e15;
-        if (!needs_no_exponent || put_number(ctx, number)) return false;
-        if (number == trunc(number)) dbuf_put(&encoded, ".0", 2);
-        return true;
-    }
+    case SHAPE_FLOAT:
+        return isfinite(as_number(value)) && !put_float(ctx, as_number(value));
+    case SHAPE_BYTES:
+        return put_byte_array(ctx, value);
+    case SHAPE_JSON:
+        return put_any_as(ctx, description, value, depth);
     case SHAPE_MAYBE:
         if (JS_IsUndefined(value) || JS_IsNull(value)) return !put_bytes(&encoded, "null", 4);
-        return put_as(ctx, shape.parts[0], value);
+        return put_nested_as(ctx, shape.parts[0], value, depth);
     case SHAPE_DEFAULT:
-        return !JS_IsUndefined(value) && put_as(ctx, shape.parts[0], value);
+        return !JS_IsUndefined(value) && put_nested_as(ctx, shape.parts[0], value, depth);
+    case SHAPE_SELF:
+        /* This counts as a level, because a type may be nothing but itself. */
+        return can_enter(ctx, depth, 0) && put_nested_as(ctx, shape.parts[0], value, depth + 1);
     case SHAPE_ARRAY:
     case SHAPE_TUPLE: {
         JSObject *array = as_dense_array(value);
         bool is_tuple = shape.kind == SHAPE_TUPLE;
         if (!array || (is_tuple && array->u.array.count != shape.count)) return false;
-        dbuf_putc(&encoded, '[');
-        for (uint32_t i = 0; i < array->u.array.count; i++) {
-            if (i) dbuf_putc(&encoded, ',');
-            if (!put_as(ctx, shape.parts[is_tuple ? i : 0], array->u.array.u.values[i])) return false;
-        }
-        dbuf_putc(&encoded, ']');
-        return true;
+        return put_items_as(ctx, array, shape.parts, is_tuple, depth);
     }
     case SHAPE_OBJECT:
-        return put_object_as(ctx, shape, value);
-    case SHAPE_UNION: {
+        return put_object_as(ctx, shape, value, depth, NULL);
+    case SHAPE_RECORD:
+        return put_record_as(ctx, shape.parts[0], value, depth);
+    case SHAPE_UNION:
+    case SHAPE_MIXED: {
         size_t start = encoded.size;
         for (uint32_t i = 0; i < shape.count; i++) {
-            if (put_as(ctx, shape.parts[i], value)) return true;
+            if (put_nested_as(ctx, shape.parts[i], value, depth)) return true;
             /* Cut off what the failed variant has written. */
             encoded.size = start;
         }
@@ -322,7 +480,7 @@ static bool put_other_as(JSContext *ctx, JSValueConst description, JSValueConst 
 
 /* Reading JSON. */
 
-static JSValue read_other_as(JsonReader *reader, JSValueConst description);
+static JSValue read_other_as(JsonReader *reader, JSValueConst description, int depth);
 
 static INLINE JSValue read_integer_as(JsonReader *reader, Shape shape) {
     bool is_negative = take_token(reader, '-');
@@ -338,51 +496,88 @@ static INLINE JSValue read_integer_as(JsonReader *reader, Shape shape) {
 }
 
 /* Integers are the most common values, and need no call. */
-static INLINE JSValue read_as(JsonReader *reader, JSValueConst description) {
+static INLINE JSValue read_nested_as(JsonReader *reader, JSValueConst description, int depth) {
     Shape shape = shape_of(description);
-    return is_stored_as_integer(shape) ? read_integer_as(reader, shape) : read_other_as(reader, description);
+    return is_stored_as_integer(shape) ? read_integer_as(reader, shape) : read_other_as(reader, description, depth);
 }
 
-/* Takes the bytes of `text` and a closing quote, if they come next. `text` must need no escapes. */
+static INLINE JSValue read_as(JsonReader *reader, JSValueConst description) {
+    return read_nested_as(reader, description, 0);
+}
+
+/* Takes the bytes of `text` and a closing quote, if they come next. `text` must be spelt as in JSON. */
 static INLINE bool take_quoted(JsonReader *reader, JSString *text) {
     const uint8_t *at = reader->at;
     const uint8_t *wanted = str8(text);
     uint32_t length = text->len;
     if ((size_t)(reader->end - at) <= length || at[length] != '"') return false;
-    uint32_t i = 0;
-    for (; i + 4 <= length; i += 4) {
-        if (get_u32(at + i) != get_u32(wanted + i)) return false;
-    }
-    for (; i < length; i++) {
-        if (at[i] != wanted[i]) return false;
-    }
+    if (!are_same_bytes(at, wanted, length)) return false;
     reader->at = at + length + 1;
     return true;
 }
 
-/* Reads `"name":`, and returns the index of that field, or -1. The search begins at `likely`, and wraps around. */
+/* The results of `take_field` and `take_other_field`, besides the position of a field. */
+enum { NO_FIELD = -1, SKIPPED_FIELD = -2 };
+
+/* Reads `name":`, and returns the position of that field. The search begins at `likely`, and wraps around. */
 static INLINE int take_field(JsonReader *reader, JSObject *names, uint32_t count, uint32_t likely) {
-    if (!take_token(reader, '"')) return -1;
     for (uint32_t tried = 0, i = likely; tried < count; tried++, i++) {
         if (i == count) i = 0;
         JSString *name = as_narrow_string(names->prop[i].u.value);
-        if (name && take_quoted(reader, name)) return take_token(reader, ':') ? (int)i : -1;
+        if (name && take_quoted(reader, name)) return take_token(reader, ':') ? (int)i : NO_FIELD;
     }
-    return -1;
+    return NO_FIELD;
+}
+
+/* As `take_field`, for a row that an earlier type has written. Knows aliases, and skips a field that was removed. */
+static no_inline int take_other_field(JsonReader *reader, const JSValue *rules) {
+    JSAtom name = read_name(reader);
+    if (name == JS_ATOM_NULL) return NO_FIELD;
+    JSProperty *position;
+    bool is_known = find_own_property(&position, JS_VALUE_GET_OBJ(rules[FIELD_POSITIONS]), name);
+    JS_FreeAtom(reader->ctx, name);
+    if (!take_token(reader, ':')) return NO_FIELD;
+    if (is_known) return JS_VALUE_GET_INT(position->u.value);
+    JSValue skipped = read_json(reader, 1);
+    JS_FreeValue(reader->ctx, skipped);
+    return JS_IsException(skipped) ? NO_FIELD : SKIPPED_FIELD;
+}
+
+/* Returns the value that the library reads from the parsed JSON of one field. Frees `json`. */
+static no_inline JSValue read_by_rule(JSContext *ctx, const JSValue *rules, uint32_t position, JSValue json) {
+    if (JS_IsException(json)) return json;
+    JSValue value = apply_rule(ctx, rules[READ_FIELD], position, json);
+    JS_FreeValue(ctx, json);
+    if (!JS_IsSymbol(value)) return value;
+    JS_FreeValue(ctx, value);
+    return JS_EXCEPTION;
 }
 
 /* Fills `values`, which the caller has set to JS_UNINITIALIZED, in the order of the shape. An absent field gets its
- * default. Gives up on a repeated field, and on a default that is an object, because each value needs its own copy.
+ * default, but only the library can copy a default that is an object. Gives up on a repeated field.
  */
-static INLINE bool read_fields_as(JsonReader *reader, Shape shape, JSValue *values) {
+static INLINE bool read_fields_as(JsonReader *reader, Shape shape, JSValue *values, int depth, const JSValue *rules) {
     uint32_t count = field_count(shape);
     if (!take_token(reader, '{')) return false;
     if (!take_token(reader, '}')) {
-        int i = -1;
+        uint32_t next = 0;
         do {
-            i = take_field(reader, field_names(shape), count, i + 1);
-            if (i < 0 || !JS_IsUninitialized(values[i])) return false;
-            values[i] = read_as(reader, field_description(shape, i));
+            if (!take_token(reader, '"')) return false;
+            const uint8_t *begin = reader->at;
+            int i = take_field(reader, field_names(shape), count, next);
+            if (i == NO_FIELD) {
+                reader->at = begin;
+                if (rules) i = take_other_field(reader, rules);
+                if (i == SKIPPED_FIELD) continue;
+                if (i == NO_FIELD) return false;
+            }
+            if (!JS_IsUninitialized(values[i])) return false;
+            next = i + 1;
+            begin = reader->at;
+            values[i] = read_nested_as(reader, field_description(shape, i), depth + 1);
+            if (!JS_IsException(values[i])) continue;
+            reader->at = begin;
+            if (rules) values[i] = read_by_rule(reader->ctx, rules, i, read_json(reader, 1));
             if (JS_IsException(values[i])) return false;
         } while (take_token(reader, ','));
         if (!take(reader, '}')) return false;
@@ -391,35 +586,39 @@ static INLINE bool read_fields_as(JsonReader *reader, Shape shape, JSValue *valu
         if (!JS_IsUninitialized(values[i])) continue;
         Shape field = shape_of(field_description(shape, i));
         bool has_default = field.kind == SHAPE_MAYBE || field.kind == SHAPE_DEFAULT;
-        if (!has_default || JS_IsObject(field.parts[1])) return false;
-        values[i] = js_dup(field.parts[1]);
+        if (has_default && !JS_IsObject(field.parts[1])) values[i] = js_dup(field.parts[1]);
+        else values[i] = rules ? read_by_rule(reader->ctx, rules, i, JS_UNDEFINED) : JS_EXCEPTION;
+        if (JS_IsException(values[i])) return false;
     }
     return true;
 }
 
-/* Builds an object with the names of `layout`, one property at a time. An undefined value gets no property. */
-static JSValue new_object_with(JSContext *ctx, JSShape *layout, const JSValue *values, uint32_t count) {
-    JSValue object = JS_NewObject(ctx);
-    if (JS_IsException(object)) return object;
+/* Builds an object with a layout of its own, which has the names of `all`. An undefined value gets no property, unless
+ * that property must hide one of the prototype, such as `constructor`.
+ */
+static no_inline JSValue new_object_with(JSContext *ctx, JSShape *all, const JSValue *values, uint32_t count) {
+    JSShape *layout = js_new_shape_nohash(ctx, all->proto, all->prop_hash_mask + 1, all->prop_size);
+    JSValue result = layout ? JS_NewObjectFromShape(ctx, layout, JS_CLASS_OBJECT, NULL) : JS_EXCEPTION;
+    if (JS_IsException(result)) return result;
+    JSObject *object = JS_VALUE_GET_OBJ(result);
     for (uint32_t i = 0; i < count; i++) {
-        if (JS_IsUndefined(values[i])) continue;
-        JSAtom name = get_shape_prop(layout)[i].atom;
-        if (JS_DefinePropertyValue(ctx, object, name, js_dup(values[i]), JS_PROP_C_W_E) < 0) {
-            JS_FreeValue(ctx, object);
-            return JS_EXCEPTION;
-        }
+        JSAtom name = get_shape_prop(all)[i].atom;
+        if (JS_IsUndefined(values[i]) && !find_own_property1(all->proto, name)) continue;
+        /* The layout has room for all names, so this cannot fail. */
+        add_shape_property(ctx, &object->shape, object, name, JS_PROP_C_W_E);
+        object->prop[layout->prop_count - 1].u.value = js_dup(values[i]);
     }
-    return object;
+    return result;
 }
 
-static no_inline JSValue read_object_as(JsonReader *reader, Shape shape) {
+static no_inline JSValue read_object_as(JsonReader *reader, Shape shape, int depth, const JSValue *rules) {
     JSContext *ctx = reader->ctx;
-    JSValue values[FIELDS_MAX];
     uint32_t count = field_count(shape);
-    if (count > FIELDS_MAX) return JS_EXCEPTION;
+    if (!can_enter(ctx, depth, count * sizeof(JSValue))) return JS_EXCEPTION;
+    JSValue *values = __builtin_alloca(count * sizeof(JSValue));
     for (uint32_t i = 0; i < count; i++) values[i] = JS_UNINITIALIZED;
     JSValue object = JS_EXCEPTION;
-    if (read_fields_as(reader, shape, values)) {
+    if (read_fields_as(reader, shape, values, depth, rules)) {
         /* The fastest way is to share the layout of the object with the names. QuickJS shares only hashed layouts,
          * and the new object must have all fields.
          */
@@ -438,6 +637,29 @@ static no_inline JSValue read_object_as(JsonReader *reader, Shape shape) {
     return object;
 }
 
+/* Reads `"key":value` into a record. */
+static INLINE bool read_entry_as(JsonReader *reader, JSValueConst item, JSValueConst record, int depth) {
+    JSAtom key = take_token(reader, '"') ? read_name(reader) : JS_ATOM_NULL;
+    if (key == JS_ATOM_NULL) return false;
+    JSValue value = take_token(reader, ':') ? read_nested_as(reader, item, depth) : JS_EXCEPTION;
+    bool is_done = !JS_IsException(value) && JS_DefinePropertyValue(reader->ctx, record, key, value, JS_PROP_C_W_E) > 0;
+    JS_FreeAtom(reader->ctx, key);
+    return is_done;
+}
+
+/* A record has no prototype, so `__proto__` is a key like any other. */
+static no_inline JSValue read_record_as(JsonReader *reader, JSValueConst item, int depth) {
+    if (!take_token(reader, '{') || !can_enter(reader->ctx, depth, 0)) return JS_EXCEPTION;
+    JSValue record = JS_NewObjectProto(reader->ctx, JS_NULL);
+    if (JS_IsException(record) || take_token(reader, '}')) return record;
+    while (read_entry_as(reader, item, record, depth + 1)) {
+        if (take_token(reader, '}')) return record;
+        if (!take(reader, ',')) break;
+    }
+    JS_FreeValue(reader->ctx, record);
+    return JS_EXCEPTION;
+}
+
 /* Returns an empty array with room for some items. QuickJS would grow it at almost each of the first ones. */
 static JSValue new_array_for(JSContext *ctx, uint32_t capacity) {
     JSValue array = JS_NewArray(ctx);
@@ -446,15 +668,16 @@ static JSValue new_array_for(JSContext *ctx, uint32_t capacity) {
     return JS_EXCEPTION;
 }
 
-static no_inline JSValue read_array_as(JsonReader *reader, Shape shape) {
-    if (!take_token(reader, '[')) return JS_EXCEPTION;
+static no_inline JSValue read_array_as(JsonReader *reader, Shape shape, int depth) {
+    if (!take_token(reader, '[') || !can_enter(reader->ctx, depth, 0)) return JS_EXCEPTION;
     bool is_tuple = shape.kind == SHAPE_TUPLE;
     if (!is_tuple && take_token(reader, ']')) return JS_NewArray(reader->ctx);
     JSValue array = new_array_for(reader->ctx, is_tuple ? shape.count : FIRST_CAPACITY);
     if (JS_IsException(array)) return array;
     uint32_t count = 0;
     do {
-        if (!append(reader->ctx, array, read_as(reader, shape.parts[is_tuple ? count : 0]))) return JS_EXCEPTION;
+        JSValue item = read_nested_as(reader, shape.parts[is_tuple ? count : 0], depth + 1);
+        if (!append(reader->ctx, array, item)) return JS_EXCEPTION;
         count++;
     } while (!(is_tuple && count == shape.count) && take_token(reader, ','));
     if (take_token(reader, ']') && (!is_tuple || count == shape.count)) return array;
@@ -475,7 +698,7 @@ static JSValue read_enum_as(JsonReader *reader, Shape shape) {
     return checked_text(reader->ctx, shape, read_string(reader));
 }
 
-static JSValue read_other_as(JsonReader *reader, JSValueConst description) {
+static JSValue read_other_as(JsonReader *reader, JSValueConst description, int depth) {
     Shape shape = shape_of(description);
     skip_blanks(reader);
     const uint8_t *begin = reader->at;
@@ -496,18 +719,27 @@ static JSValue read_other_as(JsonReader *reader, JSValueConst description) {
         JS_FreeValue(reader->ctx, number);
         return JS_EXCEPTION;
     }
+    case SHAPE_BYTES:
+        return take(reader, '"') ? read_base64(reader) : JS_EXCEPTION;
+    case SHAPE_JSON:
+        return read_json(reader, depth);
     case SHAPE_MAYBE:
-        return take_word(reader, "null", 4) ? js_dup(shape.parts[1]) : read_as(reader, shape.parts[0]);
+        return take_word(reader, "null", 4) ? js_dup(shape.parts[1]) : read_nested_as(reader, shape.parts[0], depth);
     case SHAPE_DEFAULT:
-        return read_as(reader, shape.parts[0]);
+        return read_nested_as(reader, shape.parts[0], depth);
+    case SHAPE_SELF:
+        return can_enter(reader->ctx, depth, 0) ? read_nested_as(reader, shape.parts[0], depth + 1) : JS_EXCEPTION;
     case SHAPE_ARRAY:
     case SHAPE_TUPLE:
-        return read_array_as(reader, shape);
+        return read_array_as(reader, shape, depth);
     case SHAPE_OBJECT:
-        return read_object_as(reader, shape);
+        return read_object_as(reader, shape, depth, NULL);
+    case SHAPE_RECORD:
+        return read_record_as(reader, shape.parts[0], depth);
     case SHAPE_UNION:
+    case SHAPE_MIXED:
         for (uint32_t i = 0; i < shape.count; i++) {
-            JSValue value = read_as(reader, shape.parts[i]);
+            JSValue value = read_nested_as(reader, shape.parts[i], depth);
             if (!JS_IsException(value)) return value;
             reader->at = begin;
         }
@@ -534,7 +766,7 @@ static JSValue read_call(JsonReader *reader, JSValueConst entries) {
     if (!has_content && !JS_VALUE_GET_BOOL(parts[2])) return JS_EXCEPTION;
     const uint8_t *empty = (const uint8_t *)"{}";
     JsonReader empty_reader = {ctx, empty, empty, empty + 2};
-    JSValue arguments = read_as(has_content ? reader : &empty_reader, parts[1]);
+    JSValue arguments = read_nested_as(has_content ? reader : &empty_reader, parts[1], 1);
     if (JS_IsException(arguments)) return arguments;
     JSValue pair[] = {parts[0], arguments};
     JSValue call = !has_content || take_token(reader, '}') ? js_create_array(ctx, 2, pair) : JS_EXCEPTION;
@@ -542,15 +774,19 @@ static JSValue read_call(JsonReader *reader, JSValueConst entries) {
     return call;
 }
 
-/* Runs `read`, and gives up if more than blanks are left. */
+/* Returns the value that was read, or gives up if more than blanks are left. */
+static INLINE JSValue if_at_end(JsonReader *reader, JSValue value) {
+    skip_blanks(reader);
+    if (reader->at == reader->end) return value;
+    JS_FreeValue(reader->ctx, value);
+    return JS_EXCEPTION;
+}
+
+/* Runs `read` on all of the bytes. */
 static INLINE JSValue decode_as(JSContext *ctx, const uint8_t *bytes, size_t length, JSValueConst description,
                                 JSValue (*read)(JsonReader *, JSValueConst)) {
     JsonReader reader = {ctx, bytes, bytes, bytes + length};
-    JSValue value = read(&reader, description);
-    skip_blanks(&reader);
-    if (reader.at == reader.end) return value;
-    JS_FreeValue(ctx, value);
-    return JS_EXCEPTION;
+    return if_at_end(&reader, read(&reader, description));
 }
 
 /* Keys of the store, in the encoding of guest-sdk/src/store/key.rs. These borrow `JsonReader` to read plain bytes. */
@@ -650,7 +886,7 @@ static JSValue read_key_as(JsonReader *reader, JSValueConst description) {
 
 /* Returns the result, or `otherwise`. Drops any exception, which the library will meet again. */
 static INLINE JSValue or_else(JSContext *ctx, JSValue result, JSValueConst otherwise) {
-    if (JS_HasException(ctx)) JS_FreeValue(ctx, JS_GetException(ctx));
+    drop_exception(ctx);
     return JS_IsException(result) ? js_dup(otherwise) : result;
 }
 
@@ -689,6 +925,18 @@ HOST_FUNCTION(input_call) {
     if (!JS_IsObject(arguments[0]) || offset > call.rest_length) return JS_UNDEFINED;
     JSValue value = decode_as(ctx, call.rest + offset, call.rest_length - offset, arguments[0], read_call);
     return or_else(ctx, value, JS_UNDEFINED);
+}
+
+/* (shape, bytes, offset of the key). Other bytes may follow the key. */
+HOST_FUNCTION(end_of_key_as) {
+    JSString *key = as_narrow_string(arguments[1]);
+    uint32_t offset;
+    if (to_size(ctx, arguments[2], &offset)) return JS_EXCEPTION;
+    if (!key || offset > key->len) return JS_UNDEFINED;
+    JsonReader reader = {ctx, str8(key), str8(key) + offset, str8(key) + key->len};
+    JSValue value = read_key_as(&reader, arguments[0]);
+    JS_FreeValue(ctx, value);
+    return or_else(ctx, JS_IsException(value) ? value : js_int32(reader.at - reader.begin), JS_UNDEFINED);
 }
 
 /* (shape, bytes, offset of the key) */

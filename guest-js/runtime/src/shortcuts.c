@@ -10,7 +10,7 @@
  */
 
 /* Indexes into `kept`, the values that a shortcut captures when `shortcut` (at the end of this file) creates it. */
-enum { PREFIX, KEY_SHAPE, VALUE_SHAPE, GENERAL_FUNCTION, KEPT_COUNT };
+enum { PREFIX, KEY_SHAPE, VALUE_SHAPE, GENERAL_FUNCTION, FIELD_RULES, KEPT_COUNT };
 
 /* Defines a shortcut. The comment above each one lists its JavaScript `arguments`. */
 #define SHORTCUT(name)                                                                                     \
@@ -19,7 +19,7 @@ enum { PREFIX, KEY_SHAPE, VALUE_SHAPE, GENERAL_FUNCTION, KEPT_COUNT };
 
 /* Calls the general function. Drops any pending exception first, because that function repeats the work. */
 static no_inline JSValue give_up(JSContext *ctx, int count, JSValueConst *arguments, JSValueConst *kept) {
-    if (JS_HasException(ctx)) JS_FreeValue(ctx, JS_GetException(ctx));
+    drop_exception(ctx);
     return JS_Call(ctx, kept[GENERAL_FUNCTION], JS_UNDEFINED, count, arguments);
 }
 
@@ -31,18 +31,29 @@ static INLINE bool encode_stored_key(JSContext *ctx, JSValueConst *kept, JSValue
     return put_key_as(ctx, kept[KEY_SHAPE], key) && encoded.size <= KEY_BYTES_MAX && !encoded.error;
 }
 
+/* Returns the `rules` for the fields of a row (shapes.c), or NULL if the library has passed none. */
+static INLINE const JSValue *field_rules(JSValueConst *kept) {
+    return JS_IsObject(kept[FIELD_RULES]) ? JS_VALUE_GET_OBJ(kept[FIELD_RULES])->u.array.u.values : NULL;
+}
+
 /* Appends the JSON of a value to `encoded`. Returns false to give up. */
 static INLINE bool put_stored_value(JSContext *ctx, JSValueConst *kept, JSValueConst value) {
     size_t start = encoded.size;
-    bool is_done = put_as(ctx, kept[VALUE_SHAPE], value);
+    const JSValue *rules = field_rules(kept);
+    JSValueConst description = kept[VALUE_SHAPE];
+    bool is_done = rules ? put_object_as(ctx, shape_of(description), value, 0, rules) : put_as(ctx, description, value);
     /* An exception can be pending even after a success: one variant of a union may throw before another one fits. */
     return is_done && encoded.size - start <= VALUE_BYTES_MAX && !encoded.error && !JS_HasException(ctx);
 }
 
 /* Parses the JSON of a value. Returns JS_EXCEPTION to give up. */
 static INLINE JSValue decode_stored_value(JSContext *ctx, JSValueConst *kept, const uint8_t *bytes, size_t length) {
-    /* `decode_as` parses the bytes with the function `read_as`. `or_else` drops any pending exception. */
-    return or_else(ctx, decode_as(ctx, bytes, length, kept[VALUE_SHAPE], read_as), JS_EXCEPTION);
+    JsonReader reader = {ctx, bytes, bytes, bytes + length};
+    const JSValue *rules = field_rules(kept);
+    JSValueConst description = kept[VALUE_SHAPE];
+    JSValue value = rules ? read_object_as(&reader, shape_of(description), 0, rules) : read_as(&reader, description);
+    /* `or_else` drops any pending exception. */
+    return or_else(ctx, if_at_end(&reader, value), JS_EXCEPTION);
 }
 
 /* Returns `undefined` if there is no such key, and JS_EXCEPTION to give up. */
@@ -146,7 +157,7 @@ static const struct {
     {"decode", shortcut_decode, 1},
 };
 
-/* Creates a shortcut. Its arguments are (operation, prefix, key shape, value shape, general function). */
+/* Creates a shortcut. Its arguments are (operation, prefix, key shape, value shape, general function, rules). */
 HOST_FUNCTION(shortcut) {
     JSValueConst *kept = arguments + 1;
     /* Shortcuts copy the prefix as bytes. If it is not a narrow string, the general function must do all the work. */

@@ -11,14 +11,14 @@ import { type Bytes, host, shortcut } from "../runtime.ts";
 import { writeWhole } from "../types/containers.ts";
 import { fit } from "../types/fit.ts";
 import { BAD, type Bad, reason, wrongType } from "../types/mismatch.ts";
-import { OTHER } from "../types/shape.ts";
+import { Kind, OTHER } from "../types/shape.ts";
 import type { AnyType, KeyCodec, KeyType } from "../types/type.ts";
-import { convertWhole } from "../types/unknown-fields.ts";
+import { convertWhole, refusingUnknown } from "../types/unknown-fields.ts";
 import type { Budget } from "./budget.ts";
 import type { CapabilityList } from "./session-hooks.ts";
 import { checkKey, past, VALUE_BYTES_MAX, valueTooLarge } from "./store.ts";
 
-const { fromKeyAs } = host;
+const { fromKeyAs, toKeyAs } = host;
 
 /** The deepest nesting of a stored value. JSON allows 127 levels, and a result needs some to wrap the value. */
 const LEVELS_MAX = 100;
@@ -128,6 +128,11 @@ export function keysOf<K>(name: string, type: KeyType<K>): Keys<K> {
   const codec = type?.key;
   if (codec === undefined) throw new TypeError(`the key of ${name} has a type that cannot be a key`);
   const shape = type.shape;
+  // For a tuple, the shapes of its starts: that of no items, that of the first item, and so on.
+  const startShapes =
+    shape[0] === Kind.tuple
+      ? shape.map((_, items) => [Kind.tuple, ...shape.slice(1, items + 1)] as const)
+      : [];
   const decodeSlowly = (stored: Bytes) => {
     const reader = { bytes: stored, at: prefix.length };
     const key = codec.decode(reader);
@@ -141,7 +146,10 @@ export function keysOf<K>(name: string, type: KeyType<K>): Keys<K> {
     codec,
     encodePrefix(start) {
       if (!codec.encodePrefix) throw new TypeError("only tuples, strings and bytes have a prefix");
-      return checkKey(prefix + codec.encodePrefix(start));
+      const startShape = Array.isArray(start) ? startShapes[start.length] : undefined;
+      return (
+        (startShape && toKeyAs(startShape, start, prefix)) ?? checkKey(prefix + codec.encodePrefix(start))
+      );
     },
     // `shortcut(operation, prefix, keyShape, valueShape, fallback)` returns a function that tries the C code, and then
     // `fallback`. No value is converted here, so its shape is the placeholder `OTHER`.
@@ -160,6 +168,38 @@ export interface Values<V> {
   readonly decode: (bytes: Bytes) => V;
 }
 
+/** Converts a stored value's parsed JSON. Types have stricter rules here than for payloads (types/fit.ts). */
+function readStored<V>(read: (json: unknown) => V | Bad, json: unknown): V | Bad {
+  fit.isLoading = true;
+  try {
+    return read(json);
+  } finally {
+    fit.isLoading = false;
+  }
+}
+
+/**
+ * Returns the functions that convert a single field of a row, if the runtime gives up on it. So an unusual field slows
+ * only itself. They explain no mistake: the runtime then leaves the whole row to the library.
+ */
+export function fieldRulesOf({ shape, fields, fieldPositions }: AnyType): QuorateFieldRules | undefined {
+  if (!fields || !fieldPositions || shape[0] !== Kind.object) return undefined;
+  const reads = [...fields.values()].map(({ read }) => read);
+  const writes = [...fields.values()].map(({ write }) => write);
+  const read = (at: number, json: unknown) => readStored(reads[at] as AnyType["read"], json);
+  const encode = (at: number, value: unknown) => {
+    fit.isStoring = true;
+    try {
+      const json = refusingUnknown(writes[at] as AnyType["write"], value);
+      // The row itself takes one level.
+      return json === BAD || json === undefined ? undefined : host.toJsonWithin(json, LEVELS_MAX - 1);
+    } finally {
+      fit.isStoring = false;
+    }
+  };
+  return [fieldPositions, read, encode];
+}
+
 /**
  * Returns the conversions for the values of a collection. Each first tries the runtime. If that gives up, the slow
  * functions handle the unusual values, and explain mistakes.
@@ -174,14 +214,7 @@ export function valuesOf<V>(name: string, type: AnyType<V>): Values<V> {
     } catch (error) {
       throw error instanceof SyntaxError ? malformedState(name, error.message) : error;
     }
-    let value: V | Bad;
-    // Types have stricter rules for stored values than for payloads. The flags in `fit` tell them (types/fit.ts).
-    fit.isLoading = true;
-    try {
-      value = read(json);
-    } finally {
-      fit.isLoading = false;
-    }
+    const value = readStored(read, json);
     if (value === BAD) throw malformedState(name, reason());
     return value;
   };
@@ -205,11 +238,12 @@ export function valuesOf<V>(name: string, type: AnyType<V>): Values<V> {
     const bytes = host.get(stored);
     return bytes === undefined ? undefined : decodeSlowly(bytes);
   };
+  const rules = fieldRulesOf(type);
   // These operations encode no key, so the prefix is empty, and the key's shape is the placeholder `OTHER`.
   return {
-    load: shortcut("load", "", OTHER, shape, loadSlowly),
-    decode: shortcut("decode", "", OTHER, shape, decodeSlowly),
-    encode: shortcut("encode", "", OTHER, shape, encodeSlowly),
+    load: shortcut("load", "", OTHER, shape, loadSlowly, rules),
+    decode: shortcut("decode", "", OTHER, shape, decodeSlowly, rules),
+    encode: shortcut("encode", "", OTHER, shape, encodeSlowly, rules),
   };
 }
 

@@ -6,7 +6,7 @@ import { phase } from "../registry.ts";
 import { type Bytes, shortcut } from "../runtime.ts";
 import { declareOwnedKeys, type RowOwnerOptions } from "../split/declarations.ts";
 import type { AnyType, KeyType } from "../types/type.ts";
-import { declareCollection, type Values, valuesOf } from "./collection.ts";
+import { declareCollection, fieldRulesOf, type Values, valuesOf } from "./collection.ts";
 import { declareEditable, type EditOptions } from "./editable.ts";
 import { Keyed } from "./keyed.ts";
 import { forgetVersions, watchWrites } from "./migration.ts";
@@ -33,10 +33,11 @@ export class StoredMap<K, V> extends Keyed<K> {
     const { load, encode } = this.storedValues;
     const get = (_cx: ReadContext, key: K) => load(encodeKey(key));
     const set = (_cx: Context, key: K, value: V) => put(encodeKey(key), encode(value));
+    const rules = fieldRulesOf(valueType);
     // For speed, `shortcut` returns a function in the runtime's C code, to which a `shape` describes a type. That code
     // handles the usual keys and values itself, and calls the two functions above for all others.
-    this.get = shortcut("get", prefix, keyType.shape, valueType.shape, get);
-    this.set = shortcut("set", prefix, keyType.shape, valueType.shape, set);
+    this.get = shortcut("get", prefix, keyType.shape, valueType.shape, get, rules);
+    this.set = shortcut("set", prefix, keyType.shape, valueType.shape, set, rules);
   }
 
   delete(_cx: Context, key: K): void {

@@ -32,7 +32,7 @@ import { keyText } from "./stored.ts";
 import { type Integer, type StoredTotals, valueOfEntry } from "./totals.ts";
 
 // `callPure` calls a function of the author, and traps if that function uses the time, random numbers or the store.
-const { callPure, toKeyAs, toLittleEndian } = host;
+const { callPure, endOfKeyAs, toKeyAs, toLittleEndian } = host;
 const { isSafeInteger } = Number;
 
 /** Maximum number of distinct fields that a row has in one index. */
@@ -281,6 +281,8 @@ export class StoredIndex<F, K, V> {
 
   /** Returns the stored key of the row to which an entry points, or `undefined` if its field cannot be decoded. */
   rowKeyOf(entry: Bytes): Bytes | undefined {
+    const fieldEnd = endOfKeyAs(this.shape, entry, this.prefix.length);
+    if (fieldEnd !== undefined) return this.rowKeys.prefix + entry.slice(fieldEnd);
     const reader = { bytes: entry, at: this.prefix.length };
     return this.fields.codec.decode(reader) === BAD
       ? undefined

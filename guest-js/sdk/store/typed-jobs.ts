@@ -87,10 +87,7 @@ class TypedScheduler<J, R> extends JobScheduler<J> {
   // The types of an attempt in a request: for a worker that begins at once, and for one that must confirm.
   private readonly request: AnyType;
   private readonly offer: AnyType;
-  /**
-   * The start of each request: `{"quorate.jobs.NAME":`. It is written by hand, and is not part of the two types above,
-   * because the runtime's fast JSON encoder cannot handle a field name with dots (types/shape.ts).
-   */
+  /** The start of each request: `{"quorate.jobs.NAME":`. It is not part of the two types above. */
   private readonly requestStart: Bytes;
   private readonly results: Values<R>;
 

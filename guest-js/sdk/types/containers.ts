@@ -13,7 +13,7 @@ import { fit } from "./fit.ts";
 import { BAD, type Bad, inside, mismatch, wrongType } from "./mismatch.ts";
 import { floatJson } from "./numbers.ts";
 import { isObject } from "./object.ts";
-import { Kind } from "./shape.ts";
+import { Kind, OTHER, type Shape } from "./shape.ts";
 import { type AnyType, type Infer, type KeyCodec, type KeyType, Type } from "./type.ts";
 
 type Convert = (value: unknown) => unknown;
@@ -143,6 +143,7 @@ export function record<T>(item: AnyType<T>): Type<Record<string, T>> {
     read: (value) => eachValue(value, Object.keys, item.read) as Record<string, T> | Bad,
     write: (value) => eachValue(value, sortedKeys, write),
     schema: (definitions) => ({ type: "object", additionalProperties: item.schema(definitions) }),
+    shape: [Kind.record, item.shape],
   });
 }
 
@@ -153,11 +154,13 @@ export function record<T>(item: AnyType<T>): Type<Record<string, T>> {
 export function recursive<T>(name: string, describe: (self: Type<T>) => Type<T>): Type<T> {
   let whole: Type<T> | undefined;
   const schema = (definitions: Definitions) => (whole as Type<T>).schema(definitions);
+  const shape: [kind: number, whole: Shape] = [Kind.self, OTHER];
   const standIn = ({ hasNull, hasUndefined }: { hasNull: boolean; hasUndefined: boolean }) =>
     new Type<T>({
       read: (value) => (whole ? whole.read(value) : mismatch(`no ${name} within its own description`, value)),
       write: (value) => (whole as Type<T>).write(value),
       schema: (definitions) => definitions.refer(name, schema),
+      shape,
       hasNull,
       hasUndefined,
     });
@@ -166,6 +169,7 @@ export function recursive<T>(name: string, describe: (self: Type<T>) => Type<T>)
   whole = describe(standIn({ hasNull: false, hasUndefined: false }));
   const self = standIn(whole);
   if (self.hasNull || self.hasUndefined) whole = describe(self);
+  shape[1] = whole.shape;
   return self;
 }
 
@@ -192,6 +196,7 @@ export const json = new Type<Json>({
   read: (value) => (value === undefined ? mismatch("JSON", value) : (value as Json)),
   write: writeJson,
   schema: () => ({}),
+  shape: [Kind.json],
   hasNull: true,
 });
 

@@ -3,7 +3,7 @@
 import type { Definitions, JsonSchema } from "./definitions.ts";
 import { DROPPED, fit, inexact } from "./fit.ts";
 import { BAD, inside, mismatch, NO_SUCH_FIELD } from "./mismatch.ts";
-import { OTHER, objectShape, type Shape } from "./shape.ts";
+import { objectShape } from "./shape.ts";
 import { type AnyType, type Infer, type Presence, Type } from "./type.ts";
 
 export type Fields = Record<string, AnyType>;
@@ -146,9 +146,12 @@ export function object<F extends Fields>(fields: F, jsonName = (name: string) =>
     read: renaming(renames, converter(readSteps)),
     write: converter(writeSteps),
     schema: (definitions) => schemaOf(all, definitions),
-    shape: shapeOf(all),
+    shape: objectShape(all.map(({ name, json, type }) => ({ name, json, shape: type.shape }))),
     fieldNames: new Set([...all.map(({ name }) => name), ...jsonNames]),
     fields: new Map(Object.entries(fields)),
+    fieldPositions: Object.fromEntries(
+      all.flatMap(({ json, type }, at) => [json, ...type.aliases].map((name) => [name, at])),
+    ),
   });
 }
 
@@ -181,14 +184,6 @@ function schemaOf(fields: Field[], definitions: Definitions): JsonSchema {
     properties: Object.fromEntries(properties),
     required: fields.filter(isRequired).map(({ json }) => json),
   };
-}
-
-/** Describes the object to the runtime's C code, which converts it faster. With `OTHER`, only `converter` is used. */
-function shapeOf(fields: Field[]): Shape {
-  // The C code creates no property for an absent field. If the field has a name such as `constructor`, the module
-  // would then read the inherited property instead of `undefined`.
-  if (fields.some(({ name, type }) => type.hasUndefined && name in Object.prototype)) return OTHER;
-  return objectShape(fields.map(({ name, json, type }) => ({ name, json, shape: type.shape })));
 }
 
 /** Turns `payOut` into `pay-out`, and `getURL` into `get-url`. */

@@ -147,6 +147,7 @@ export const bytes = keyType<Uint8Array>({
   },
   write: (value) => (checkArray(value) === BAD ? BAD : toBase64(value as Uint8Array)),
   schema: () => ({ type: "string", contentEncoding: "base64" }),
+  shape: [Kind.bytes],
   key: {
     encode: (value) => `${escaped(value)}\0\x01`,
     decode(reader) {

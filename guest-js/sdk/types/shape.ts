@@ -4,7 +4,10 @@
 // `[Kind.array, [Kind.string]]`.
 //
 // The C code handles only the common cases. It *gives up* on an unusual or invalid value, and the library then converts
-// that value itself. Whenever the C code gives a result, it must equal that of the library.
+// that value itself, or only one field if the value is a stored row (store/collection.ts). Whenever the C code gives a
+// result, it must equal that of the library.
+
+import { host, isInModule } from "../runtime.ts";
 
 export type Shape = QuorateShape;
 
@@ -37,17 +40,44 @@ export const Kind = {
   /** [...shapes], of which no two take the same value */
   union: 15,
   date: 16,
+  bytes: 17,
+  json: 18,
+  /** [the shape of the values] */
+  record: 19,
+  /** [...shapes] as for `union`, but some differ only in their form in JSON, as a string does from a number */
+  mixed: 20,
+  /** [the shape of the recursive type for which this one stands] */
+  self: 21,
 } as const;
 
 /** A type that only the library converts. */
 export const OTHER: Shape = [Kind.other];
 
 export function objectShape(fields: { name: string; json: string; shape: Shape }[]): Shape {
-  // The runtime writes the names without escapes.
-  if (!fields.every(({ json }) => /^[\w$-]+$/.test(json))) return OTHER;
-  const names = Object.fromEntries(fields.map(({ name, json }) => [name, json]));
+  if (!fields.every(({ json }) => json.isWellFormed())) return OTHER;
+  // The runtime copies and compares the bytes between the quotes of a name.
+  const spelt = (json: string) => (isInModule ? host.toJson(json).slice(1, -1) : json);
+  const names = Object.fromEntries(fields.map(({ name, json }) => [name, spelt(json)]));
   return [Kind.object, names, ...fields.map(({ shape }) => shape)];
 }
+
+/** The form in JSON of each kind that has only one. */
+const FORMS = new Map<number, string>([
+  [Kind.string, "string"],
+  [Kind.uuid, "string"],
+  [Kind.enum, "string"],
+  [Kind.date, "string"],
+  [Kind.bytes, "string"],
+  [Kind.integer, "number"],
+  [Kind.bigint, "number"],
+  [Kind.float, "number"],
+  [Kind.boolean, "boolean"],
+  [Kind.null, "null"],
+  [Kind.array, "array"],
+  [Kind.tuple, "array"],
+  [Kind.object, "object"],
+  [Kind.record, "object"],
+]);
 
 /**
  * Returns the shape of a union, or `OTHER` if a value could fit two variants.
@@ -57,10 +87,15 @@ export function objectShape(fields: { name: string; json: string; shape: Shape }
  */
 export function unionShape(variants: Shape[]): Shape {
   // Test each pair of variants in both orders, and skip the pair of a variant with itself (`at === to`).
-  const areDistinct = variants.every((one, at) =>
-    variants.every((other, to) => at === to || excludes(one, other)),
-  );
-  return areDistinct ? [Kind.union, ...variants] : OTHER;
+  const holdsForAll = (test: (one: Shape, other: Shape) => boolean) =>
+    variants.every((one, at) => variants.every((other, to) => at === to || test(one, other)));
+  if (holdsForAll(excludes)) return [Kind.union, ...variants];
+  const areDistinct = holdsForAll((one, other) => differInForm(one, other) || excludes(one, other));
+  return areDistinct ? [Kind.mixed, ...variants] : OTHER;
+}
+
+function differInForm([kind]: Shape, [otherKind]: Shape): boolean {
+  return FORMS.has(kind) && FORMS.has(otherKind) && FORMS.get(kind) !== FORMS.get(otherKind);
 }
 
 /**
@@ -79,15 +114,28 @@ function excludes(one: Shape, other: Shape): boolean {
   return kind !== otherKind && kinds.includes(kind) && kinds.includes(otherKind);
 }
 
+/**
+ * The absence of a field of these kinds rules out no variant. The first four may be optional. The others must stay in
+ * this list, because a union that may overlap refuses more writes that would lose a field (union.ts).
+ */
+const INCONCLUSIVE: number[] = [
+  Kind.maybe,
+  Kind.default,
+  Kind.other,
+  Kind.self,
+  Kind.bytes,
+  Kind.json,
+  Kind.record,
+  Kind.mixed,
+];
+
 /** As `excludes`, for objects. The value has only fields of `other`, because the runtime gives up on unknown ones. */
 function objectExcludes(one: Shape, other: Shape): boolean {
   const otherFields = fieldsOf(other);
   return [...fieldsOf(one)].some(([name, field]) => {
     const otherField = otherFields.get(name);
-    // `Kind.other` says nothing about a type, so such a field may be optional too.
-    const isRequired = field[0] !== Kind.maybe && field[0] !== Kind.default && field[0] !== Kind.other;
     // The value lacks this field, so it is not a valid `one` if the field is required.
-    if (!otherField) return isRequired;
+    if (!otherField) return !INCONCLUSIVE.includes(field[0]);
     // A common field can also tell them apart, such as a `type` that is "circle" in one and "square" in the other.
     return field[0] === Kind.enum && otherField[0] === Kind.enum && excludes(field, otherField);
   });

@@ -75,6 +75,7 @@ interface Parts<T> {
   readonly key?: KeyCodec<T> | undefined;
   readonly fieldNames?: ReadonlySet<string> | undefined;
   readonly fields?: ReadonlyMap<string, AnyType> | undefined;
+  readonly fieldPositions?: Readonly<Record<string, number>> | undefined;
   readonly aliases?: readonly string[];
   readonly hasNull?: boolean;
   readonly hasUndefined?: boolean;
@@ -94,6 +95,8 @@ export class Type<T, P extends Presence = "required"> implements Parts<T> {
   readonly fieldNames: Parts<T>["fieldNames"];
   /** The types of the fields, if this is an object. */
   readonly fields: Parts<T>["fields"];
+  /** The position in `fields` for each name in JSON and each alias, if this is an object. */
+  readonly fieldPositions: Parts<T>["fieldPositions"];
   /** The earlier names of the field that has this type. */
   readonly aliases: readonly string[];
   /** True if `null` is a value of the type, as after `nullable()`. */
@@ -110,6 +113,7 @@ export class Type<T, P extends Presence = "required"> implements Parts<T> {
     this.key = parts.key;
     this.fieldNames = parts.fieldNames;
     this.fields = parts.fields;
+    this.fieldPositions = parts.fieldPositions;
     this.aliases = parts.aliases ?? [];
     this.hasNull = parts.hasNull ?? false;
     this.hasUndefined = parts.hasUndefined ?? false;

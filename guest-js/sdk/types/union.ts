@@ -13,7 +13,7 @@
 import { DROPPED, fit } from "./fit.ts";
 import { BAD, type Bad, lastMismatch, type Mismatch, mismatch, NO_SUCH_FIELD, restore } from "./mismatch.ts";
 import { hasFields } from "./object.ts";
-import { OTHER, unionShape } from "./shape.ts";
+import { Kind, unionShape } from "./shape.ts";
 import { type AnyType, type Infer, reparsed, Type } from "./type.ts";
 
 /** A variant that accepts a value, with the result of its conversion. */
@@ -25,9 +25,9 @@ interface Choice {
 
 export function union<D extends AnyType[]>(variants: D): Type<Infer<D[number]>> {
   const shape = unionShape(variants.map((variant) => variant.shape));
-  // A *shape* lets the runtime's C code convert values faster (shape.ts). A union has one only if no two variants
-  // accept the same value. Otherwise it gets `OTHER`, and only this library converts it.
-  const mayOverlap = shape === OTHER;
+  // A *shape* lets the runtime's C code convert values faster (shape.ts). It has the kind `union` only if tags or
+  // required fields tell all variants apart.
+  const mayOverlap = shape[0] !== Kind.union;
 
   /** Returns the closest variant. If there is none, records a mismatch. */
   const choose = (direction: "read" | "write", value: unknown): Choice | undefined => {

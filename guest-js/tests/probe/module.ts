@@ -6,12 +6,13 @@ import { fromHex } from "quorate/bytes";
 import { phase } from "quorate/registry";
 import { host } from "quorate/runtime";
 import * as checks from "./checks.ts";
+import * as codecs from "./codecs.ts";
 import { examples } from "./examples.ts";
 import * as readers from "./readers.ts";
 
 const { command, defineModule, query, t } = library;
 /** The names that a program can use, besides `cx`. */
-const scope = { ...library, ...checks, ...readers, examples, fromHex };
+const scope = { ...library, ...checks, ...codecs, ...readers, examples, fromHex };
 
 export default defineModule({
   commands: {

@@ -54,6 +54,11 @@ const TYPES: AnyType[] = [
   t.object({ 1: t.u8(), lines: t.array(Line).default([]), constructor: t.boolean().nullable() }),
   t.union(t.null(), t.literal("a"), t.object({ a: t.u8() }), t.object({ b: t.string() })),
   t.union(t.object({ kind: t.literal("a"), x: t.u8() }), t.object({ x: t.string(), kind: t.literal("b") })),
+  t.bytes(),
+  t.json(),
+  t.record(t.u8().optional()),
+  t.union(t.string(), t.int(), t.array(t.boolean()), t.record(t.bytes())),
+  t.recursive<unknown>("List", (list) => t.object({ größe: t.date(), next: list.nullable() }) as never),
 ];
 
 /**

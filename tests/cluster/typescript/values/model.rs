@@ -31,6 +31,7 @@ impl Case {
             table.write(&mut random);
         }
         table.check_indexes(&mut random);
+        table.compare_codecs(&mut random);
         let mut case = Self { data: table.data(), program: table.lines.join("\n") };
 
         // End with a check that is independent of the table: values of a random union. If a value fits both variants,
@@ -63,8 +64,7 @@ struct Table {
     value_type: Type,
     /// The position of the unique index in [`INDEXES`], if there is one.
     unique_index: Option<usize>,
-    /// True if rows have the field `tags`, a `t.record`. This chooses which of two implementations is tested: the
-    /// library in TypeScript handles such rows, and the runtime's code in C handles simpler ones.
+    /// True if rows have the field `tags`, a `t.record`.
     has_tags: bool,
     /// The rows by their encoded key.
     rows: BTreeMap<Vec<u8>, Row>,
@@ -89,10 +89,12 @@ impl Table {
 
         let [key, a, b, value] = [&key_type, &a_type, &b_type, &value_type].map(Type::source);
         let tags = if has_tags { ", tags: t.record(t.null())" } else { "" };
+        // This chooses the implementation that is tested: the library in TypeScript, or the runtime's code in C.
+        let stored_type = if random.one_in(3) { "withoutShape(Row)" } else { "Row" };
         let declaration = format!(
             "const unique = (at) => ({{ unique: at === {unique_index} }});
-const Row = t.object({{ a: {a}, b: {b}.optional(), value: {value}{tags} }});
-const rows = table('rows', {key}, Row)
+const Row = t.object({{ a: {a}, b: {b}.optional(), value: {value}.alias('earlier'){tags} }});
+const rows = table('rows', {key}, {stored_type})
   .index('byA', {a}, (row) => row.a, unique(0))
   .index('byB', {b}, (row) => row.b, unique(1))
   .index('byTags', t.string(), (row) => row.tags && Object.keys(row.tags).join(''), unique(2));"
@@ -207,6 +209,17 @@ const rows = table('rows', {key}, Row)
             within.map(|(_, row)| row).collect(),
         ));
         self.lines.extend(lines);
+    }
+
+    /// Adds comparisons of the runtime with the library: for a row, and for a value that is not in a row.
+    fn compare_codecs(&mut self, random: &mut Random) {
+        let key = random.pick(&self.keys);
+        let row = self.row(random, key).value.given;
+        let value = random.value(&self.value_type).given;
+        let seed = random.below(1 << 30);
+        let list_type = format!("t.array({})", self.value_type.source());
+        self.lines.push(format!("compareCodecs(Row, {row}, {seed});"));
+        self.lines.push(format!("compareCodecs({list_type}, [{value}], {seed});"));
     }
 
     /// Returns the keys and values that must be stored: each row as JSON, and each index entry with an empty value.

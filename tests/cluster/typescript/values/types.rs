@@ -224,7 +224,7 @@ impl Random {
     fn non_null_type(&mut self, depth: usize) -> Type {
         let inner = depth.saturating_sub(1);
         // The cases from 3 on contain other types.
-        match self.below(if depth == 0 { 3 } else { 12 }) {
+        match self.below(if depth == 0 { 3 } else { 13 }) {
             0 => Type::Float,
             1 | 2 => self.key_type(),
             3 => Type::Array(self.any_type(inner).into()),
@@ -245,6 +245,13 @@ impl Random {
                 let variants = if self.one_in(4) { [wide, narrow] } else { [narrow, wide] };
                 let nest = |fields| Type::Object(vec![("x", Type::Object(fields))]);
                 Type::Union(variants.map(nest).into())
+            }
+            // A union whose variants differ in their form in JSON.
+            9 => {
+                let text = if self.one_in(2) { Type::String } else { Type::Bytes };
+                let list = Type::Array(self.any_type(inner).into());
+                let record = Type::Record(self.any_type(inner).into());
+                Type::Union(vec![text, Type::Float, Type::Boolean, list, record])
             }
             _ => {
                 let mut fields = Vec::new();

@@ -1,0 +1,53 @@
+// An unusual field slows only itself, and not its whole row. modules/fields.ts has the rows.
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { simulate } from "quorate/test";
+import fields, { type Variety } from "./modules/fields.ts";
+
+/** Returns a function that measures the fuel for reading and writing a row, without that of its command. */
+async function meter(): Promise<(variety: Variety) => Promise<number>> {
+  const sim = await simulate(fields, { module: "fields" });
+  return async (variety) => {
+    await sim.call.copy({ variety, times: 1 });
+    const once = sim.fuel;
+    await sim.call.copy({ variety, times: 11 });
+    return (sim.fuel - once) / 10;
+  };
+}
+
+test("a row with one small unusual field costs about as much as a plain row", async () => {
+  const fuelOf = await meter();
+  const plain = await fuelOf("plain");
+  const limits: [Variety, number][] = [
+    ["bytes", 1.25],
+    ["json", 1.35],
+    ["record", 1.3],
+    ["recursive", 1.2],
+    ["textOrNumber", 1.2],
+    ["optional", 1.2],
+    ["nullOrAbsent", 1.2],
+    ["inheritedName", 1.2],
+    ["foreignName", 1.2],
+    ["tinyNumber", 1.35],
+    ["leapDay", 1.2],
+    ["hash", 1.5],
+  ];
+  for (const [variety, limit] of limits) {
+    const ratio = (await fuelOf(variety)) / plain;
+    assert.ok(ratio < limit, `${variety} costs ${ratio} times as much`);
+  }
+});
+
+test("the 33rd field costs no more than the others", async () => {
+  const fuelOf = await meter();
+  const ratio = (await fuelOf("fields33")) / (await fuelOf("fields32"));
+  assert.ok(ratio < 1.05, `${ratio}`);
+});
+
+test("a field that only the library converts costs the same in a wider row", async () => {
+  const fuelOf = await meter();
+  const inNarrowRow = (await fuelOf("overlapping")) - (await fuelOf("plain"));
+  const inWideRow = (await fuelOf("overlapping33")) - (await fuelOf("fields33"));
+  assert.ok(inWideRow < 1.1 * inNarrowRow, `${inWideRow} against ${inNarrowRow}`);
+});
