@@ -11,7 +11,9 @@ export function changedFields(name: string, { fields }: AnyType, patch: unknown)
   if (!fields)
     throw new TypeError(`the values of ${name} are not a t.object, so use update instead of patch`);
   if (!hasFields(patch)) throw new TypeError(`a patch for ${name} must be an object with some of its fields`);
-  const changes = Object.entries(patch).filter(([field, value]) => {
+  const changes: Record<string, unknown> = {};
+  for (const field of Object.keys(patch)) {
+    const value = patch[field];
     const type = fields.get(field);
     if (!type) throw new TypeError(`the rows of ${name} have no field ${field}`);
     // `hasUndefined` is true if `undefined` is itself a value of the field, as with `.optional()`.
@@ -21,7 +23,7 @@ export function changedFields(name: string, { fields }: AnyType, patch: unknown)
       );
     }
     // For any other field, `undefined` keeps the old value.
-    return value !== undefined;
-  });
-  return Object.fromEntries(changes);
+    if (value !== undefined) changes[field] = value;
+  }
+  return changes;
 }

@@ -19,7 +19,7 @@ import { hasForward } from "../split/forwards.ts";
 import { kebabCase, type RequiredFields } from "../types/object.ts";
 import { uuid } from "../types/scalars.ts";
 import type { AnyType, Callback, Exact, KeyType } from "../types/type.ts";
-import { declareCollection } from "./collection.ts";
+import { declareCollection, fieldRulesOf } from "./collection.ts";
 import { declareEditable, type EditOptions } from "./editable.ts";
 import { type TotalsMethods, type TotalsOption, totalsMethods } from "./index-totals.ts";
 import { isClearing } from "./leftovers.ts";
@@ -99,7 +99,8 @@ export class Table<K, V> extends StoredMap<K, V> {
     this.#plainIds = ids;
     if (ids) {
       this.#sequenceKey = Sequence.keyOf(ids);
-      this.#append = shortcut("append", this.storedKeys.prefix, key.shape, value.shape, () => undefined);
+      const { prefix } = this.storedKeys;
+      this.#append = shortcut("append", prefix, key.shape, value.shape, () => undefined, fieldRulesOf(value));
     }
     this.#versions = new RowVersions(name, value);
     this.#rebuild = new TableRebuild(this.storedKeys, this.storedValues, this.#versions, this.storedIndexes);
@@ -259,10 +260,12 @@ export class Table<K, V> extends StoredMap<K, V> {
   override readonly set = (_cx: Context, key: K, value: V): void => {
     const stored = this.storedKeys.encode(key);
     const bytes = this.storedValues.encode(value);
-    // A value may read back differently, for example with its properties in another order. A later write computes the
-    // entries to remove from the row as it reads back, so the entries to add must be computed from that form too.
-    const row = this.storedIndexes.length > 0 ? this.storedValues.decode(bytes) : undefined;
-    this.updateIndexes(0, stored, this.storedValues.load(stored), row);
+    if (this.storedIndexes.length > 0) {
+      // A value may read back differently, for example with its properties in another order. A later write computes the
+      // entries to remove from the row as it reads back, so the entries to add must be computed from that form too.
+      const row = this.storedValues.decode(bytes);
+      this.updateIndexes(0, stored, this.storedValues.load(stored), row);
+    }
     put(stored, bytes);
   };
 
@@ -328,7 +331,8 @@ export class Table<K, V> extends StoredMap<K, V> {
 
   override delete(_cx: Context, key: K): void {
     const stored = this.storedKeys.encode(key);
-    this.updateIndexes(0, stored, this.storedValues.load(stored), undefined);
+    if (this.storedIndexes.length > 0)
+      this.updateIndexes(0, stored, this.storedValues.load(stored), undefined);
     remove(stored);
   }
 
@@ -367,7 +371,8 @@ export class Table<K, V> extends StoredMap<K, V> {
     if (newEntry !== undefined) {
       // `checkKey` throws. Testing the length here saves a call for all other entries.
       if (newEntry.length > KEY_BYTES_MAX) checkKey(newEntry);
-      if (index.isUnique) index.checkUnique(newEntry, key);
+      // A row that keeps its field cannot become a duplicate.
+      if (index.isUnique && newEntry !== oldEntry) index.checkUnique(newEntry, key);
     }
     if (at + 1 < indexes.length) this.updateIndexes(at + 1, key, oldRow, row);
     if (newEntry === oldEntry) return;

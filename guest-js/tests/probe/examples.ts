@@ -123,6 +123,33 @@ export const examples: Record<string, (cx: Context) => void> = {
     }
   },
 
+  "a row of an earlier type is read with its aliases and defaults"(cx) {
+    const Earlier = t.object({ label: t.string(), removed: t.array(t.u8()) });
+    const Row = t.object({ title: t.string().alias("label"), tags: t.array(t.string()).default(["new"]) });
+    const rows = map("rows", t.u8(), Row);
+    map("rows", t.u8(), Earlier).set(cx, 1, { label: "a", removed: [1] });
+    rows.get(cx, 1)?.tags.push("changed");
+    expect(rows.get(cx, 1), { title: "a", tags: ["new"] });
+    map("rows", t.u8(), t.json()).set(cx, 1, { label: "a", title: "b" });
+    expectError(() => rows.get(cx, 1), /only one of `title` and `label`/);
+  },
+
+  "a getter may use the store while its row is written"(cx) {
+    const names = map("names", t.u8(), t.string());
+    const rows = map("rows", t.u8(), t.object({ first: t.string(), inner: t.object({ name: t.string() }) }));
+    names.set(cx, 7, "ann");
+    const inner = Object.defineProperty({ name: "" }, "name", { get: () => names.get(cx, 7) });
+    rows.set(cx, 1, { first: "a", inner });
+    expect(rows.entries(cx).toArray(), [[1, { first: "a", inner: { name: "ann" } }]]);
+  },
+
+  "the 29th of February exists only in leap years"(cx) {
+    for (const year of ["0000", "2000", "2028"])
+      expect(throughStore(cx, t.date(), `${year}-02-29`), `${year}-02-29`);
+    for (const year of ["1900", "2027"])
+      expectError(() => throughStore(cx, t.date(), `${year}-02-29`), /a date/);
+  },
+
   "bytes can fill a value"(cx) {
     const picture = item("picture", t.bytes());
     // In base64, this is just below the limit of 1 MiB for a value.
@@ -146,6 +173,28 @@ export const examples: Record<string, (cx: Context) => void> = {
     const before = host.scan("", "", 0, 99);
     expectError(() => rows.deleteRange(cx, {}, 9), /malformed state/);
     expect(host.scan("", "", 0, 99), before);
+  },
+
+  "a table without indexes overwrites and deletes a row without reading it"(cx) {
+    const rows = table("rows", t.u8(), t.string());
+    for (const key of [1, 2]) map("rows", t.u8(), t.null()).set(cx, key, null);
+    rows.set(cx, 1, "a");
+    rows.delete(cx, 2);
+    expect(rows.entries(cx).toArray(), [[1, "a"]]);
+  },
+
+  "a prefix selects the tuples that begin with it"(cx) {
+    // The runtime encodes the first two items, and leaves bytes to the library.
+    const rows = map("rows", t.tuple(t.string(), t.i8(), t.bytes()), t.u8());
+    const blob = Uint8Array.of(0);
+    rows.set(cx, ["a", -1, blob], 1);
+    rows.set(cx, ["a", 1, blob], 2);
+    rows.set(cx, ["ab", 1, blob], 3);
+    const under = (...prefix: unknown[]) => rows.values(cx, { prefix: prefix as never }).toArray();
+    expect([under(), under("a"), under("a", -1), under("ab", 1, blob)], [[1, 2, 3], [1, 2], [1], [3]]);
+    expectError(() => under("a", 128), /the key has the wrong type/);
+    expectError(() => under("a", 1, blob, 1), /up to 3 items/);
+    expectError(() => under("a".repeat(1024)), /at most 1024/);
   },
 
   "an async callback is refused"(cx) {
