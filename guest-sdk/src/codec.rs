@@ -99,13 +99,17 @@ pub trait Codec<T> {
         "{}".to_owned()
     }
 
+    /// Decodes a stored value. In it, a timestamp is always a number, and never the string that clients may send.
+    #[doc(hidden)]
+    fn __decode_stored(bytes: &[u8]) -> Result<T, Malformed> {
+        time::as_stored(|| Self::decode(bytes))
+    }
+
     /// Encodes a value that is to be stored. Also returns the value as it will be read.
     #[doc(hidden)]
     fn __encode_stored(value: &T) -> Result<(Vec<u8>, T)> {
         let bytes = Self::encode(value)?;
-        // Decode as a later read will. Inside `as_stored`, a timestamp is always a number, and never a string.
-        let read = time::as_stored(|| Self::decode(&bytes));
-        let read = read.map_err(|malformed| unreadable(&malformed))?;
+        let read = Self::__decode_stored(&bytes).map_err(|malformed| unreadable(&malformed))?;
         Ok((bytes, read))
     }
 
@@ -173,6 +177,10 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for Json {
         stored_type::formats::<T>()
     }
 
+    fn __decode_stored(bytes: &[u8]) -> Result<T, Malformed> {
+        time::as_stored(|| from_stored_json(bytes))
+    }
+
     fn __encode_stored(value: &T) -> Result<(Vec<u8>, T)> {
         to_stored_json(value)
     }
@@ -182,12 +190,12 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for Json {
     }
 
     fn __from_operator(json: &str) -> Result<T, Malformed> {
-        // Decode from bytes, as a read of the collection does. Decoding from a string would compile a second decoder
-        // for each stored type into the module.
+        // Decode as a read of the collection does. `from_json` would compile a second decoder for each stored type
+        // into the module.
         let reread =
-            |json: &str| serde_json::to_string(&from_json::<T>(json.as_bytes()).ok()?).ok();
+            |json: &str| serde_json::to_string(&from_stored_json::<T>(json.as_bytes()).ok()?).ok();
         check_nothing_lost(json, &reread)?;
-        from_json(json.as_bytes())
+        from_stored_json(json.as_bytes())
     }
 
     fn __encode_call(value: &T) -> Result<Vec<u8>> {
@@ -342,7 +350,7 @@ where
     R: Serialize + DeserializeOwned,
 {
     let json = serde_json::to_vec(value).map_err(|error| not_json(&error))?;
-    let read = read_back(value, Format::Json, || from_json(&json))?;
+    let read = read_back(value, Format::Json, || from_stored_json(&json))?;
     Ok((json, read))
 }
 
@@ -372,6 +380,12 @@ pub(crate) fn not_json(error: &dyn fmt::Display) -> Error {
 
 pub(crate) fn from_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Malformed> {
     serde_json::from_slice(bytes).map_err(|error| Malformed::new(error.to_string()))
+}
+
+/// As [`from_json`], but checks the UTF-8 of the whole value at once, which is much faster than for each string.
+fn from_stored_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Malformed> {
+    let json = str::from_utf8(bytes).map_err(|error| Malformed::new(error.to_string()))?;
+    serde_json::from_str(json).map_err(|error| Malformed::new(error.to_string()))
 }
 
 /// Fails if an integer or a decimal in `json` was rounded when `value` was decoded from it.

@@ -91,7 +91,6 @@ pub use words::words;
 
 use std::fmt;
 
-use crate::codec::time::as_stored;
 use crate::codec::{Codec, Malformed};
 use crate::error::{Error, Result};
 use crate::host::{Host, KEY_BYTES_MAX, KeyRange, Order, Parts, VALUE_BYTES_MAX};
@@ -354,9 +353,7 @@ impl Name {
 
     /// Decodes a stored value of this collection.
     fn decode_value<V, C: Codec<V>>(self, stored: &[u8]) -> Result<V> {
-        // `as_stored` accepts a timestamp only as a number, and not as the string that clients may send.
-        as_stored(|| C::decode(stored))
-            .map_err(|malformed| Error::malformed_state(self.0, &malformed))
+        C::__decode_stored(stored).map_err(|malformed| Error::malformed_state(self.0, &malformed))
     }
 
     /// Checks that a stored entry can be decoded. Returns `None` if it belongs to another collection.

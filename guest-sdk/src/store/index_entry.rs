@@ -189,7 +189,12 @@ impl EntryChanges {
         if !self.skips_checks {
             for entry in &new_entries {
                 entry.check_limits()?;
-                entry.check_unique(store)?;
+                // A row that keeps its field cannot become a duplicate. A staged index may not have the row yet.
+                let is_kept =
+                    || !entry.is_staged && position_of_entry(&old_entries, &entry.stored).is_some();
+                if entry.is_unique && !is_kept() {
+                    entry.check_unique(store)?;
+                }
             }
         }
         let has_staged_totals = index.is_staged() && index.totals_kind().is_some();

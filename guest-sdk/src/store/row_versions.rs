@@ -16,7 +16,6 @@ use quorate_layout::tables::{VersionedRow, split_version, with_version};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::codec::time::as_stored;
 use crate::codec::{Codec, Json, Malformed};
 use crate::error::{Error, Result};
 use crate::store::{Name, check_value, stored_type};
@@ -142,7 +141,7 @@ where
     }
 
     fn rewrite_old(&self, json: &[u8]) -> Option<Vec<u8>> {
-        let old: Old = as_stored(|| Json::decode(json)).ok()?;
+        let old: Old = Json::__decode_stored(json).ok()?;
         Json::encode(&old).ok()
     }
 

@@ -16,7 +16,6 @@ use std::fmt::Debug;
 
 use quorate_layout::tables::with_version;
 
-use crate::codec::time::as_stored;
 use crate::codec::{Codec, Raw};
 use crate::module::Module;
 use crate::state_versions::StateVersions;
@@ -87,8 +86,7 @@ impl IndexOptions {
 impl Stored {
     pub(super) fn new<K: Key, V, C: Codec<V>>(name: &'static str, kind: &'static str) -> Self {
         let rewrite = |bytes: &[u8]| {
-            // `as_stored` applies the rule for stored data: only a number is accepted as a timestamp.
-            let value = as_stored(|| C::decode(bytes)).ok()?;
+            let value = C::__decode_stored(bytes).ok()?;
             C::encode(&value).ok()
         };
         Self {

@@ -207,7 +207,10 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         let stored_key = name.key(key);
         // The stored key is the name of the table, a zero byte, and the key of the row.
         let row_key = &stored_key[name.0.len() + 1..];
-        let old_row = self.get(cx, key)?;
+        // Called only for its check: it panics if the module must list its collections, and lacks this table.
+        cx.store_for(&self.entries.declaration);
+        // Only the indexes need the old row.
+        let old_row = if self.indexes.is_empty() { None } else { self.get(cx, key)? };
         // The key of a new row must be one that can be decoded again.
         if new.is_some() && old_row.is_none() {
             name.check_new_key::<K>(&stored_key)?;
