@@ -13,6 +13,7 @@
 //! [`Bank`] has both clusters, and drives the split. [`Api`] calls the HTTP API of a follower.
 
 mod fixture;
+mod restored;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

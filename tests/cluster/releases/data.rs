@@ -170,6 +170,16 @@ async fn last_node_of_ed451dc_becomes_a_cluster_without_the_old_sessions() {
     assert_job(&connect(&cluster).await, json!("4"), "\"state\":\"failed\"").await;
 }
 
+#[tokio::test]
+#[ignore = "tools"]
+async fn restored_archive_of_0_1_4_has_no_address_of_its_split() {
+    let data = unpack("0.1.4/split");
+    let cluster = fork(&data, &["backup", "restore", "--from", "archive/shop-1"]).await;
+    let (_, service) = cluster.get(cluster.ids()[0], "/v1/service").await.unwrap();
+    let service: Value = serde_json::from_str(&service).unwrap();
+    assert_eq!(service["split-off"], json!([{ "partition": 2, "http": [] }]));
+}
+
 #[test]
 #[ignore = "tools"]
 fn snapshots_of_all_releases_are_inspected_and_exported() {

@@ -54,7 +54,7 @@ const WALL_US: u64 = 1_700_000_000_000_000;
 
 impl NodeSetup {
     /// Returns the setup of a node with the module kv, in a cluster with the nodes 1 to `nodes`.
-    fn with_kv(node: NodeId, nodes: NodeId, disk: MemoryDisk, network: &Network) -> Self {
+    pub fn with_kv(node: NodeId, nodes: NodeId, disk: MemoryDisk, network: &Network) -> Self {
         // Each start needs a different seed, because an emptied data directory gets a new random
         // identity.
         static STARTS: AtomicU64 = AtomicU64::new(0);

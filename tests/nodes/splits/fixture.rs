@@ -210,7 +210,7 @@ async fn pass_frames(
     }
 }
 
-/// The HTTP API of a follower.
+/// The HTTP API of one node. `of` chooses a follower.
 pub(super) struct Api<'a> {
     pub(super) host: &'a Host,
     api: SimulatedApi,
@@ -220,8 +220,11 @@ pub(super) struct Api<'a> {
 
 impl<'a> Api<'a> {
     pub(super) async fn of(cluster: &'a Cluster) -> Self {
-        let host = &cluster.hosts[&cluster.follower(cluster.leader().await)];
-        let (api, stop) = host.http_api(Arc::new(ToNodes(cluster.network.clone())), |_| ());
+        Self::at(&cluster.hosts[&cluster.follower(cluster.leader().await)], &cluster.network)
+    }
+
+    pub(super) fn at(host: &'a Host, network: &Network) -> Self {
+        let (api, stop) = host.http_api(Arc::new(ToNodes(network.clone())), |_| ());
         Self { host, api, _stop: stop }
     }
 
