@@ -10,6 +10,9 @@
 # names the new cluster. The client learns of the split of each place separately. So for a while it may
 # know "1 of 2" together with "2 of 4" and "4 of 4". Its places always cover each hash exactly once.
 #
+# A restore can take the service back to a time before a split. The client does not follow that, because it
+# cannot know whether the moved half was restored too. It is then *outdated*, and refuses all further calls.
+#
 # A *link* is the client's state for one cluster: the addresses of its nodes, and a session.
 
 from __future__ import annotations
@@ -41,7 +44,13 @@ class _Halves(_typing.NamedTuple):
 class _Partition:
     """One place, and the link to its cluster."""
 
-    def __init__(self, link: _Link, place: str, partition_urls: _PartitionUrls | None) -> None:
+    def __init__(
+        self,
+        link: _Link,
+        place: str,
+        partition_urls: _PartitionUrls | None,
+        parent: _Partition | None = None,
+    ) -> None:
         #: After a split, the staying half uses the same link. Pending commands thus keep the numbers by
         #: which the cluster recognises their repeats.
         self.link = link
@@ -52,6 +61,14 @@ class _Partition:
         #: Is set once `learn_split` has found that this place is split.
         self.halves: _Halves | None = None
         self._partition_urls = partition_urls
+        #: The place that the client was given, and from which splits have led to this one.
+        self._root: _Partition = self if parent is None else parent._root
+        #: For a staying half, the place of the half that has moved out of its cluster.
+        self._moved_place: str | None = None
+        if parent is not None and parent.link is link:
+            self._moved_place = f"{parent.number + parent.count} of {self.count}"
+        #: Is set at the root, to the half that its cluster no longer knows.
+        self._forgotten_half: _Partition | None = None
 
     def fork(self, capabilities: dict[str, str]) -> _Link:
         """Returns a link for a new session at this place."""
@@ -83,6 +100,10 @@ class _Partition:
         If the error names the new cluster, this sets `halves`.
         Raises if the client cannot follow that split, because the new partition has no usable address.
         """
+        # A refusal names all splits of the cluster, unless a restore has removed them.
+        has_forgotten = self._moved_place is not None and self._moved_place not in error._split_off
+        if error.type == "wrong-place" and self.halves is None and has_forgotten:
+            self._root._forgotten_half = self
         if self.halves is None:
             moving_number = self.number + self.count
             # `_split_off` has the addresses that the refusal names, by the places of the new clusters.
@@ -92,11 +113,19 @@ class _Partition:
         # Without a known split, "wrong-place" has a different cause, such as a wrong address.
         return error.type == "wrong-place" and self.halves is not None
 
+    def check_not_outdated(self, applied: str) -> None:
+        """Raises if the client is outdated. The moved halves may still run with abandoned data."""
+        half = self._root._forgotten_half
+        if half is not None:
+            cause = "was restored to a time before its split, or replaced"
+            message = f"the cluster of partition {half.place} {cause}; restart this client"
+            raise QuorateError("wrong-place", message, applied)
+
     def _split(self, urls: list[str]) -> None:
         count = 2 * self.count
         link = self.link.to_new_partition(urls, f"{self.number + self.count} of {count}")
-        staying = _Partition(self.link, f"{self.number} of {count}", self._partition_urls)
-        moving = _Partition(link, link.place, self._partition_urls)
+        staying = _Partition(self.link, f"{self.number} of {count}", self._partition_urls, self)
+        moving = _Partition(link, link.place, self._partition_urls, self)
         with _SPLIT_LOCK:
             if self.halves is None:
                 self.halves = _Halves(staying, moving)

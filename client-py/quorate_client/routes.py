@@ -172,6 +172,11 @@ class _Route:
         return self._attach(call if link is call.link else call.copy_for(link))
 
     def _choose(self, token: str | None, applied: str) -> _Partition:
+        partition = self._find_partition(token, applied)
+        partition.check_not_outdated(applied)
+        return partition
+
+    def _find_partition(self, token: str | None, applied: str) -> _Partition:
         """Returns the partition for the newest forward, or else for the key. Raises if there is none."""
         if self._forward_hash is not None:
             return self.scope.partition_of(self._forward_hash)

@@ -9,9 +9,12 @@
 // cluster, and `6 of 8`, which *moves* to a new one. The old cluster then refuses the old place, and
 // names the new cluster. The client learns of the split of each place separately. So for a while it may
 // know `1 of 2` together with `2 of 4` and `4 of 4`. Its places always cover each hash exactly once.
+//
+// A restore can take the service back to a time before a split. The client does not follow that, because it
+// cannot know whether the moved half was restored too. It is then *outdated*, and refuses all further calls.
 
 import type { QuorateClientOptions } from "./client.ts";
-import type { SplitOffPartition } from "./errors.ts";
+import { QuorateError, type SplitOffPartition } from "./errors.ts";
 import { ClusterLink } from "./link.ts";
 import { LiveConnection } from "./live.ts";
 import type { ModuleTypes } from "./module-types.ts";
@@ -46,8 +49,17 @@ class PartitionClient {
   readonly live: LiveConnection;
   /** Is set once the client has learned that this place is split. */
   halves: PartitionHalves | undefined;
+  /** The place that the client was given, and from which splits have led to this one. */
+  private readonly root: PartitionClient;
+  private readonly isStayingHalf: boolean;
+  /** True once a node has reported a split of this place, even if the client could not follow it. */
+  private isSplit = false;
+  /** Is set at the root, to the half that its cluster no longer knows. */
+  private forgottenHalf: PartitionClient | undefined;
 
-  constructor(link: ClusterLink, number: number, count: number) {
+  constructor(link: ClusterLink, number: number, count: number, parent?: PartitionClient) {
+    this.root = parent?.root ?? this;
+    this.isStayingHalf = parent?.link === link;
     this.number = number;
     this.count = count;
     this.link = link;
@@ -85,6 +97,19 @@ class PartitionClient {
     return this.halves?.staying.find(place) ?? this.halves?.moving.find(place);
   }
 
+  /** Notes `wrong-place`. Unless it is split again, a staying half gets that only from a restored cluster. */
+  noteWrongPlace(): void {
+    if (this.isStayingHalf && !this.isSplit) this.root.forgottenHalf = this;
+  }
+
+  /** Throws if the client is outdated. The clusters of the moved halves may still run with abandoned data. */
+  checkNotOutdated(applied: QuorateError["applied"]): void {
+    const half = this.root.forgottenHalf;
+    if (half === undefined) return;
+    const cause = `the cluster of partition ${half.place} was restored to a time before its split, or replaced`;
+    throw new QuorateError("wrong-place", `${cause}; restart this client`, applied);
+  }
+
   /**
    * Records the splits that a node has reported. `splitOff` lists the halves that have moved out of its
    * cluster. Throws if such a half has no usable address.
@@ -102,14 +127,15 @@ class PartitionClient {
   }
 
   private split(moving: SplitOffPartition): void {
+    this.isSplit = true;
     const { link } = this;
     const newLink = new ClusterLink(this.urlsOf(moving), link.options, link.tokens, link.types);
     // A command that is pending on the old link may belong to the moving half. So reserve a position in the
     // new link's queue for each pending ordered command. Later commands then cannot overtake it.
     link.reserveTurnsAt(newLink);
     this.halves = {
-      staying: new PartitionClient(link, this.number, moving.count),
-      moving: new PartitionClient(newLink, moving.partition, moving.count),
+      staying: new PartitionClient(link, this.number, moving.count, this),
+      moving: new PartitionClient(newLink, moving.partition, moving.count, this),
     };
     // Each live query now chooses one of the halves.
     this.live.handOver();

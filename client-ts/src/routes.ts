@@ -97,6 +97,7 @@ class CallRoute {
       hash === undefined
         ? scope.onlyPartition(`\`${this.key.functionName}\``, applied)
         : scope.partitionOf(hash);
+    this.lastChoice.checkNotOutdated(applied);
     return this.lastChoice;
   }
 
@@ -105,7 +106,9 @@ class CallRoute {
    * This also serves a command that has certainly had no effect.
    */
   follow(error: unknown, from: PartitionClient, token: string | undefined): PartitionClient {
-    if (!(error instanceof QuorateError) || this.scope.limits.isPinned) throw error;
+    if (!(error instanceof QuorateError)) throw error;
+    if (error.type === "wrong-place") from.noteWrongPlace();
+    if (this.scope.limits.isPinned) throw error;
     // `from.halves` is set once the client has learned that `from` is split.
     const isSplit = error.type === "wrong-place" && from.halves !== undefined;
     if (isSplit) return this.choose(token, error.applied);

@@ -210,6 +210,41 @@ async def new_partition_needs_an_address(service: Service) -> None:
     assert proxied.query.find("hal") == "2 of 2"
 
 
+async def client_goes_on_once_the_address_is_announced(service: Service) -> None:
+    bank = Bank(service.first)
+    service.control("split")
+    assert bank.query.find("cy") == "1 of 2"
+    service.control("hideUrls", "split")
+    with fails_with("wrong-place"):
+        bank.query.find("bob")
+    service.control("announce")
+    assert bank.query.find("bob") == "3 of 4"
+
+
+async def client_asks_for_a_restart_after_a_restore(service: Service) -> None:
+    bank = Bank(service.first)
+    service.control("split")
+    bank.add(account="hal", text="a")
+    service.control("restore")
+    with fails_with("wrong-place"):
+        bank.add(account="cy", text="b")
+    # The former partition 2 would still take this command.
+    with fails_with("wrong-place", "restart"):
+        bank.add(account="hal", text="c")
+    Bank(service.first).add(account="hal", text="d")
+    assert service.control("effects") == ["a at 2 of 2", "d at 1 of 1"]
+
+
+async def worker_ends_after_a_restore(service: Service) -> None:
+    async def handler(place: str, job: JobAttempt) -> None:
+        if place == "1 of 2":
+            service.control("restore")
+
+    service.control("split")
+    with fails_with("wrong-place"):
+        await AsyncBank(service.first).work.mails(handler)
+
+
 for check in (
     follows_two_doublings_from_one_url,
     command_with_lost_answer_runs_once,
@@ -220,5 +255,8 @@ for check in (
     live_queries_follow_their_keys,
     worker_takes_the_jobs_of_both_halves,
     new_partition_needs_an_address,
+    client_goes_on_once_the_address_is_announced,
+    client_asks_for_a_restart_after_a_restore,
+    worker_ends_after_a_restore,
 ):
     asyncio.run(check(Service(check.__name__)))

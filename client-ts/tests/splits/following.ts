@@ -200,6 +200,36 @@ async function newPartitionNeedsAnAddress(service: Service): Promise<void> {
   deepStrictEqual(await proxied.query.find("hal"), "2 of 2");
 }
 
+async function clientGoesOnOnceTheAddressIsAnnounced(service: Service): Promise<void> {
+  const bank = service.client();
+  await service.control("split");
+  deepStrictEqual(await bank.query.find("cy"), "1 of 2");
+  await service.control("hideUrls", "split");
+  await rejects(bank.query.find("bob"), { type: "wrong-place" });
+  await service.control("announce");
+  deepStrictEqual(await bank.query.find("bob"), "3 of 4");
+}
+
+async function clientAsksForARestartAfterARestore(service: Service): Promise<void> {
+  const bank = service.client();
+  await service.control("split");
+  await bank.add({ account: "hal", text: "a" });
+  await service.control("restore");
+  await rejects(bank.add({ account: "cy", text: "b" }), { type: "wrong-place" });
+  // The former partition 2 would still take this command.
+  await rejects(bank.add({ account: "hal", text: "c" }), { applied: "no", message: /restart/ });
+  await service.client().add({ account: "hal", text: "d" });
+  deepStrictEqual(await service.effects(), ["a at 2 of 2", "d at 1 of 1"]);
+}
+
+async function workerEndsAfterARestore(service: Service): Promise<void> {
+  await service.control("split");
+  const handler = async (place: string) => {
+    if (place === "1 of 2") await service.control("restore");
+  };
+  await rejects(service.client().work.mails(handler, { onError() {} }), { type: "wrong-place" });
+}
+
 async function main(): Promise<void> {
   for (const check of [
     followsTwoDoublingsFromOneUrl,
@@ -212,6 +242,9 @@ async function main(): Promise<void> {
     storeFollowsWithTheSameSource,
     workerTakesTheJobsOfBothHalves,
     newPartitionNeedsAnAddress,
+    clientGoesOnOnceTheAddressIsAnnounced,
+    clientAsksForARestartAfterARestore,
+    workerEndsAfterARestore,
   ]) {
     await check(new Service(check.name));
   }

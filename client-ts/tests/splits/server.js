@@ -244,6 +244,20 @@ class Control {
     this.service.losesNextAnswer = true;
   }
 
+  /** Takes partition 1 back to a time before all splits. The other clusters keep running. */
+  restore() {
+    const { clusters } = this.service;
+    for (const stream of clusters.get(1).sessionStreams) stream.end();
+    clusters.set(1, new Cluster(this.service, 1, 1));
+  }
+
+  /** Lets the clusters name the addresses of their past splits. */
+  announce() {
+    for (const cluster of this.service.clusters.values()) {
+      for (const split of cluster.splits) split.http = [`${this.service.url}/${split.partition}/`];
+    }
+  }
+
   /** Makes later splits name no address for their new partition. */
   hideUrls() {
     this.service.namesUrls = false;
