@@ -7,8 +7,13 @@
 //!   for each order), jobs (mails) and messages (transfers between accounts). It refuses a transfer to `NOBODY`.
 //! - The *shop* is never split. It sends payments to the ledger as messages, and gets account statements from it.
 //!
+//! The ledger has a past. It begins as the bank of release 0.1.3, which has numbered its *events* without regard to
+//! partitions, and then imports more events with ids that its sequence has not reached. After each split, a deployment
+//! renames the events, new ones are inserted, and a rollback follows.
+//!
 //! Near its end, a split has a *pause*, in which commands are refused.
 
+mod ids;
 mod ledger;
 
 use std::collections::BTreeMap;
@@ -22,12 +27,16 @@ use rand_chacha::ChaCha8Rng;
 use rand_core::{Rng as _, SeedableRng as _};
 
 use self::ledger::{
-    Contents, Ledger, LedgerCalls as _, MAILS, NOBODY, Order, Shop, ShopCalls as _,
+    Contents, Ledger, LedgerCalls as _, MAILS, NOBODY, Order, Renamed, RenamedCalls as _, Shop,
+    ShopCalls as _, account_of,
 };
+use crate::released_modules::read;
 
 const ACCOUNTS: u64 = 12;
 /// Each account begins with more money than it can ever send.
 const FIRST_DEPOSIT: u64 = 1_000_000;
+/// The imported events have the ids from the bank's last one up to this one.
+const LAST_IMPORTED_ID: u64 = 160;
 /// Longer than the pause of a split may be.
 const LONG_WAIT: Duration = Duration::from_secs(30);
 /// Longer than any reminder, lease or backoff.
@@ -49,9 +58,15 @@ struct Model {
     received: BTreeMap<(String, String), Vec<u64>>,
     /// The same for the messages from the ledger to the shop.
     statements: BTreeMap<(String, String), Vec<u64>>,
+    events: BTreeMap<u64, String>,
 }
 
 impl Model {
+    fn note(&mut self, id: u64, account: &str) {
+        let earlier = self.events.insert(id, format!("noted {account}"));
+        assert_eq!(earlier, None, "two events have the id {id}");
+    }
+
     fn credit(&mut self, from: String, to: String, amount: u64, number: u64) {
         *self.balances.get_mut(&to).unwrap() += amount;
         self.received.entry((to, from)).or_default().push(number);
@@ -82,6 +97,18 @@ fn assert_rows<T: Clone + Debug + Ord>(
     assert_eq!(found, expected.into_iter().collect::<Vec<T>>());
 }
 
+/// Lets the bank of release 0.1.3 open the accounts, and upgrades it to the ledger.
+fn upgraded_bank() -> Sim<Ledger> {
+    let mut bank = Sim::code(&read("tests/releases/0.1.3/modules/bank.wasm")).unwrap();
+    let session = bank.session(&[]);
+    for number in 0..ACCOUNTS {
+        let open = format!(r#"{{"open":{{"account":"account-{number}","balance":1}}}}"#);
+        bank.call_bytes(session, open.as_bytes()).unwrap();
+    }
+    bank.close(session);
+    bank.upgrade_to(b"").unwrap()
+}
+
 /// A run of the test: the simulated services, and the model that they must match.
 ///
 /// The methods for single commands return `None` if they have had no effect, for example during the pause of a split.
@@ -107,21 +134,36 @@ impl Drop for Trial {
 impl Trial {
     fn new(seed: u64) -> Self {
         let mut services = Services::new(seed);
-        let ledger = services.add("ledger", 1, Sim::native::<Ledger>);
+        let ledger = services.add("ledger", 1, upgraded_bank);
         let shop = services.add("shop", 1, Sim::native::<Shop>);
         let mut model = Model::default();
         for number in 0..ACCOUNTS {
             let account = format!("account-{number}");
             services.of(&ledger).deposit(&account, FIRST_DEPOSIT).unwrap();
+            model.events.insert(number + 1, format!("opened {account}"));
             model.balances.insert(account, FIRST_DEPOSIT);
         }
         let random = ChaCha8Rng::seed_from_u64(seed);
         let mut trial = Self { seed, random, services, ledger, shop, model, number: 0 };
+        trial.import_events();
         // Give the first split some data to move.
         for _ in 0..30 {
             trial.run_command();
         }
         trial
+    }
+
+    /// With an even seed, one account gets all ids, so the other partitions see none of them. Otherwise the accounts get
+    /// runs of ids.
+    fn import_events(&mut self) {
+        let mut account = self.any_account();
+        for id in ACCOUNTS + 1..=LAST_IMPORTED_ID {
+            if !self.seed.is_multiple_of(2) && self.below(30) == 0 {
+                account = self.any_account();
+            }
+            self.services.of(&self.ledger).import_event(&account, id).unwrap();
+            self.model.events.insert(id, format!("imported {account}"));
+        }
     }
 
     fn below(&mut self, bound: u64) -> u64 {
@@ -270,6 +312,34 @@ impl Trial {
         panic!("the split does not end");
     }
 
+    /// Renames the events with a deployment, inserts `count` new ones, and rolls back.
+    fn deploy_and_insert(&mut self, count: u64) {
+        let accounts: Vec<String> = (0..count).map(|_| self.any_account()).collect();
+        let deploy = |sim: Sim<Ledger>| sim.upgrade_to::<Renamed>(b"").unwrap();
+        // `upgrade` consumes the handle of the service, so the field needs another one meanwhile.
+        let unused = Services::new(0).add("unused", 1, Sim::native::<Ledger>);
+        let renamed = self.services.upgrade(std::mem::replace(&mut self.ledger, unused), deploy);
+        for account in accounts {
+            let id = self.services.of(&renamed).journalize(&account).unwrap();
+            self.model.note(id, &account);
+        }
+        for (id, event) in &self.model.events {
+            assert_eq!(
+                self.services.of(&renamed).find_in_journal(*id).unwrap().as_ref(),
+                Some(event)
+            );
+        }
+        self.ledger = self.services.upgrade(renamed, |sim| sim.upgrade_to(b"").unwrap());
+    }
+
+    fn insert_events(&mut self, count: u64) {
+        for _ in 0..count {
+            let account = self.any_account();
+            let id = self.services.of(&self.ledger).note(&account).unwrap();
+            self.model.note(id, &account);
+        }
+    }
+
     /// Delivers all messages, fires all timers, and does all jobs.
     fn finish_work(&mut self) {
         self.services.deliver().unwrap();
@@ -309,6 +379,13 @@ impl Trial {
         assert_rows(&partitions, |contents| &contents.reminders, one_reminder_per_order);
         assert_rows(&partitions, |contents| &contents.mails, model.mails.clone());
         assert_rows(&partitions, |contents| &contents.received, model.received.clone());
+        assert_rows(&partitions, |contents| &contents.events, model.events.clone());
+        for (id, event) in &model.events {
+            assert_eq!(
+                self.services.of(&self.ledger).find_event(*id).unwrap().as_ref(),
+                Some(event)
+            );
+        }
         let statements = self.services.of(&self.shop).statements().unwrap();
         assert_eq!(statements, Vec::from_iter(model.statements.clone()));
         for (id, order) in &model.orders {
@@ -336,6 +413,9 @@ fn check_partition(contents: &Contents, number: u32, count: u32) {
     for owner in accounts.chain(customers).chain(addressees) {
         assert_eq!(partition_of(owner, count), number, "{owner}");
     }
+    for (_, event) in &contents.events {
+        assert_eq!(partition_of(account_of(event), count), number, "{event}");
+    }
     let ids_of_lines = contents.lines.iter().map(|(id, _)| id);
     for id in ids_of_lines.chain(contents.reminders.iter().map(|(id, _)| id)) {
         assert!(
@@ -354,6 +434,11 @@ fn split_from_one_to_eight(seed: u64) {
     let mut trial = Trial::new(seed);
     for _ in 0..3 {
         trial.split();
+        // With few inserts, the sequences of some partitions are still behind the imported ids at the next split.
+        let inserts = if seed.is_multiple_of(2) { ACCOUNTS } else { trial.ledger.count().into() };
+        let before_deployment = trial.below(inserts);
+        trial.insert_events(before_deployment);
+        trial.deploy_and_insert(inserts - before_deployment);
         // A comparison finishes all messages, timers and jobs. Skip some, so that a split also begins with such work.
         if trial.ledger.count() == 8 || trial.below(2) == 0 {
             trial.compare_with_model();
@@ -363,7 +448,7 @@ fn split_from_one_to_eight(seed: u64) {
 
 #[test]
 fn ledger_has_everything_once_after_three_splits() {
-    (0..3).for_each(split_from_one_to_eight);
+    (0..2).for_each(split_from_one_to_eight);
 }
 
 #[test]

@@ -1,4 +1,5 @@
-//! Two modules for the tests of splits. The ledger has each kind of data that a split moves. The shop is never split,
+//! The modules for the tests of splits. The ledger has each kind of data that a split moves. It takes over the accounts
+//! and events of the bank of release 0.1.3, and has a later version that renames the events. The shop is never split,
 //! and exchanges messages with the ledger.
 //!
 //! `owned_by` and `owned_by_key` name the *owner* of a row: a partition key such as a customer, or another row. A split
@@ -53,8 +54,29 @@ pub(super) struct Contents {
     pub(super) reminders: Vec<(u64, u32)>,
     pub(super) mails: Vec<((String, u64), u32)>,
     pub(super) received: Vec<Received>,
+    pub(super) events: Vec<(u64, String)>,
 }
 
+/// A row that the bank of release 0.1.3 has written.
+#[derive(Debug, Serialize, Deserialize)]
+struct OpenedAccount {
+    #[serde(alias = "cents")]
+    balance: u64,
+}
+
+/// The text of an event ends with its account, as in `opened account-3`.
+pub(super) fn account_of(event: &str) -> &str {
+    event.rsplit(' ').next().unwrap()
+}
+
+const fn events(name: &'static str) -> Table<u64, String> {
+    Table::new(name, &[]).owned_by(|_: &u64, event: &String| Owner::key(account_of(event)))
+}
+
+const OPENED: Map<String, OpenedAccount> = Map::new("accounts").owned_by_key();
+const EVENT_IDS: Sequence = Sequence::new("event-ids");
+const EVENTS: Table<u64, String> = events("events");
+const JOURNAL: Table<u64, String> = events("journal");
 const BALANCES: Map<String, u64> = Map::new("balances")
     .owned_by_key()
     .adds_to("total", |_: &String, balance: &u64| i128::from(*balance));
@@ -111,8 +133,11 @@ pub(super) struct Ledger;
 // - `id_of` says that this argument is the id of a row. The call then follows the row if a split has moved it.
 // - `__strict_keys` makes each new id select the same partition as the call's partition key, also after later splits.
 #[module(
-    name = "ledger",
-    collections(BALANCES, TOTAL, IDS, ORDERS, LINES, REMINDED, MAILS, MAILED, RECEIVED),
+    name = "bank",
+    collections(
+        BALANCES, TOTAL, IDS, ORDERS, LINES, REMINDED, MAILS, MAILED, RECEIVED, OPENED, EVENT_IDS,
+        EVENTS
+    ),
     per_partition("index by-number"),
     __strict_keys
 )]
@@ -170,6 +195,22 @@ impl Ledger {
         ORDERS.remove(cx, &id)
     }
 
+    /// Stores an event under the id that it had in another system.
+    #[command(key = account)]
+    fn import_event(cx: &mut Context<Self>, account: String, id: u64) -> Result<()> {
+        EVENTS.insert(cx, &id, &format!("imported {account}"))
+    }
+
+    #[command(key = account)]
+    fn note(cx: &mut Context<Self>, account: String) -> Result<u64> {
+        EVENTS.insert_next(cx, &EVENT_IDS, &format!("noted {account}"))
+    }
+
+    #[query(key = id, id_of = EVENTS)]
+    fn find_event(cx: &ReadContext, id: u64) -> Result<Option<String>> {
+        EVENTS.get(cx, &id)
+    }
+
     #[command(key = to)]
     fn mail(cx: &mut Context<Self>, to: String, number: u64) -> Result<()> {
         MAILS.submit(cx, Mail { to, number }).map(drop)
@@ -202,6 +243,7 @@ impl Ledger {
             reminders: REMINDED.iter(cx).collect::<Result<_>>()?,
             mails: MAILED.iter(cx).collect::<Result<_>>()?,
             received: RECEIVED.iter(cx).collect::<Result<_>>()?,
+            events: EVENTS.iter(cx).collect::<Result<_>>()?,
         })
     }
 
@@ -240,6 +282,57 @@ impl Ledger {
         let key = (job.payload.to, job.payload.number);
         let count = MAILED.get(cx, &key)?.unwrap_or(0);
         MAILED.insert(cx, &key, &(count + 1))
+    }
+}
+
+/// The next version of the ledger, in which the events are called `journal`. The test rolls it back before a message is
+/// delivered or a timer fires.
+pub(super) struct Renamed;
+
+#[module(
+    name = "bank",
+    state_version = 2,
+    collections(
+        BALANCES, TOTAL, IDS, ORDERS, LINES, REMINDED, MAILS, MAILED, RECEIVED, OPENED, EVENT_IDS,
+        JOURNAL
+    ),
+    per_partition("index by-number"),
+    __strict_keys
+)]
+impl Renamed {
+    #[migrate(from = 1)]
+    fn rename(cx: &mut Context<Self>) -> Result<()> {
+        cx.rename_collection("events", "journal")
+    }
+
+    #[migrate_down(to = 1)]
+    fn rename_back(cx: &mut Context<Self>) -> Result<()> {
+        cx.rename_collection("journal", "events")
+    }
+
+    #[command(key = account)]
+    fn journalize(cx: &mut Context<Self>, account: String) -> Result<u64> {
+        JOURNAL.insert_next(cx, &EVENT_IDS, &format!("noted {account}"))
+    }
+
+    #[query(key = id, id_of = JOURNAL)]
+    fn find_in_journal(cx: &ReadContext, id: u64) -> Result<Option<String>> {
+        JOURNAL.get(cx, &id)
+    }
+
+    #[refused(CREDITS)]
+    fn refund(_cx: &mut Context<Self>) -> Result<()> {
+        unreachable!("no message is delivered")
+    }
+
+    #[refused(STATEMENTS)]
+    fn not_stated(_cx: &mut Context<Self>) -> Result<()> {
+        unreachable!("no message is delivered")
+    }
+
+    #[timer(REMINDERS)]
+    fn remind(_cx: &mut Context<Self>, _id: u64) -> Result<()> {
+        unreachable!("no time passes")
     }
 }
 

@@ -1,0 +1,212 @@
+//! Ids that a split has separated from their rows: what commands, operators and later deployments may do with them.
+
+use quorate_guest::prelude::*;
+use quorate_guest::{Owner, partition_of};
+use quorate_sim::{Failure, Service, Services, Sim};
+
+/// The customer of each order.
+const ORDERS: Table<u64, String> =
+    Table::new("orders", &[]).owned_by(|_: &u64, customer: &String| Owner::key(customer));
+const IDS: Sequence = Sequence::new("ids");
+const WALLETS: Map<String, u64> = Map::new("wallets").owned_by_key();
+const PAYMENTS: Map<u64, u64> =
+    Map::new("payments").owned_by(|id: &u64, _: &u64| Owner::row(&ORDERS, id));
+
+struct Orders;
+
+#[module(name = "orders", collections(ORDERS, IDS, WALLETS, PAYMENTS), __strict_keys)]
+impl Orders {
+    #[command(key = customer)]
+    fn import(cx: &mut Context<Self>, customer: String, first: u64, last: u64) -> Result<()> {
+        (first..=last).try_for_each(|id| ORDERS.insert(cx, &id, &customer))
+    }
+
+    #[command(key = customer)]
+    fn skip_to(cx: &mut Context<Self>, customer: String, last: u64) -> Result<()> {
+        let _ = customer;
+        IDS.continue_after(cx, last)
+    }
+
+    #[command(key = customer)]
+    fn buy(cx: &mut Context<Self>, customer: String) -> Result<u64> {
+        ORDERS.insert_next(cx, &IDS, &customer)
+    }
+
+    #[query(key = id, id_of = ORDERS)]
+    fn customer(cx: &ReadContext, id: u64) -> Result<Option<String>> {
+        ORDERS.get(cx, &id)
+    }
+}
+
+const REFUNDS: Map<u64, u64> = Map::new("refunds").owned_by_key();
+const REMINDERS: Timers<u64> = Timers::new("reminders").owned_by_key();
+
+/// Has a function, a collection and timers that take an order's id for an ordinary partition key.
+struct Careless;
+
+#[module(name = "orders", collections(ORDERS, IDS, WALLETS, PAYMENTS, REFUNDS), __strict_keys)]
+impl Careless {
+    #[command(key = id)]
+    fn refund(cx: &mut Context<Self>, id: u64) -> Result<()> {
+        REFUNDS.insert(cx, &id, &1)
+    }
+
+    #[timer(REMINDERS)]
+    fn remind(_cx: &mut Context<Self>, _id: u64) -> Result<()> {
+        Ok(())
+    }
+}
+
+/// Returns a customer in this partition of two.
+fn customer_in(partition: u32) -> String {
+    let mut names = (0..).map(|number| format!("customer-{number}"));
+    names.find(|name| partition_of(name, 2) == partition).unwrap()
+}
+
+/// Imports the orders from `first` to `last` for a customer of partition 2, and splits the service.
+fn split_after_import(first: u64, last: u64) -> (Services, Service<Orders>) {
+    let mut services = Services::new(0);
+    let mut shop = services.add("shop", 1, Sim::native::<Orders>);
+    services.of(&shop).import(customer_in(2), first, last).unwrap();
+    services.split(&mut shop, Sim::native::<Orders>).unwrap();
+    (services, shop)
+}
+
+/// Returns the first id from `start` on whose own hash selects this partition of two.
+fn id_in(partition: u32, start: u64) -> u64 {
+    (start..).find(|id| partition_of(&id.to_string(), 2) == partition).unwrap()
+}
+
+#[track_caller]
+fn assert_wrong_partition(result: Result<(), Failure>, cause: &str) {
+    let failure = result.unwrap_err();
+    assert_eq!(failure.code(), Some(Error::WRONG_PARTITION), "{failure}");
+    assert!(failure.to_string().contains(cause), "{failure}");
+}
+
+/// `guest-js/tests/splits.test.ts` expects the same ids.
+#[test]
+fn insert_passes_the_ids_of_rows_in_the_other_partition() {
+    let (mut services, shop) = split_after_import(1, 2000);
+    let ids = [1, 2].map(|partition| services.of(&shop).buy(customer_in(partition)).unwrap());
+    assert_eq!(ids, [2910, 2004]);
+    for (partition, id) in (1..).zip(ids) {
+        assert_eq!(services.of(&shop).customer(id), Ok(Some(customer_in(partition))));
+    }
+}
+
+#[test]
+fn large_id_matters_only_to_a_sequence_that_reaches_it() {
+    let first = u64::MAX - 500;
+    let (mut services, shop) = split_after_import(first, u64::MAX);
+    for partition in [1, 2] {
+        let customer = customer_in(partition);
+        assert!(services.of(&shop).buy(&customer).unwrap() < 1000);
+        services.of(&shop).skip_to(&customer, first).unwrap();
+        let failure = services.of(&shop).buy(&customer).unwrap_err();
+        assert_eq!(failure.code(), Some(Error::SEQUENCE_EXHAUSTED), "{failure}");
+    }
+}
+
+#[test]
+fn new_row_cannot_take_an_id_that_leads_to_another_partition() {
+    let (mut services, shop) = split_after_import(1, 20);
+    let mut import = |partition, id| services.of(&shop).import(customer_in(partition), id, id);
+    let moved = id_in(1, 1);
+    assert_wrong_partition(import(1, moved), "go to partition 2 of 2");
+    assert_wrong_partition(import(1, id_in(2, 100)), "go to partition 2 of 2");
+    assert_eq!(import(2, moved), Ok(()));
+    assert_eq!(import(1, id_in(1, 100)), Ok(()));
+}
+
+#[test]
+fn correction_creates_a_row_only_in_the_partition_of_its_owner() {
+    let (mut services, shop) = split_after_import(1, 20);
+    let stranger = format!("{:?}", customer_in(2));
+    let moved = id_in(1, 1);
+
+    let first = services.partition(&shop, 1);
+    let before = first.state();
+    let with_other_key = first.as_operator().partition_key(&customer_in(1));
+    assert_wrong_partition(with_other_key.set("wallets", &customer_in(2), "5"), "partition 2 of 2");
+    assert_wrong_partition(first.as_operator().set("payments", &moved, "5"), "follows a row");
+    let local = format!("{:?}", customer_in(1));
+    assert_wrong_partition(first.as_operator().set("orders", &moved, &local), "would miss");
+    assert_eq!(first.state(), before);
+    let id = id_in(1, 100);
+    first.as_operator().set("orders", &id, &local).unwrap();
+    assert_wrong_partition(first.as_operator().set("orders", &id, &stranger), "partition 2 of 2");
+
+    let second = services.partition(&shop, 2);
+    second.as_operator().set("wallets", &customer_in(2), "5").unwrap();
+    second.as_operator().set("payments", &moved, "5").unwrap();
+    second.as_operator().set("orders", &moved, &stranger).unwrap();
+}
+
+#[track_caller]
+fn assert_names_all_ambiguous_keys(error: &str) {
+    for part in [r#"command "refund""#, r#"collection "refunds""#, r#"timers "reminders""#] {
+        assert!(error.contains(&format!("the key of {part} may be an id of")), "{error}");
+    }
+}
+
+#[test]
+fn key_that_may_be_an_id_prevents_a_split() {
+    let mut services = Services::new(0);
+    let mut shop = services.add("shop", 1, Sim::native::<Careless>);
+    let refusal = services.split(&mut shop, Sim::native::<Careless>).unwrap_err();
+    assert_names_all_ambiguous_keys(&refusal.to_string());
+    services.of(&shop).refund(1).unwrap();
+}
+
+#[test]
+fn key_that_may_be_an_id_cannot_be_deployed_after_a_split() {
+    Sim::native::<Orders>().upgrade_to::<Careless>(b"").unwrap();
+    let (mut services, shop) = split_after_import(1, 20);
+    services.upgrade(shop, |sim| {
+        let refused = sim.upgrade_to::<Careless>(b"").unwrap_err();
+        assert_names_all_ambiguous_keys(&refused.why.to_string());
+        refused.sim
+    });
+}
+
+const OLD_PAYMENTS: Map<u64, u64> = Map::new("payments");
+const RECEIPTS: Map<u64, u64> =
+    Map::new("receipts").owned_by(|id: &u64, _: &u64| Owner::row(&ORDERS, id));
+
+/// Renames a map in pieces of its own.
+struct Receipts;
+
+#[module(
+    name = "orders",
+    state_version = 2,
+    collections(ORDERS, IDS, WALLETS, RECEIPTS),
+    __strict_keys
+)]
+impl Receipts {
+    #[migrate(from = 1)]
+    fn rename(cx: &mut Context<Self>) -> Result<()> {
+        while RECEIPTS.move_from(cx, &OLD_PAYMENTS, 3)? > 0 {}
+        Ok(())
+    }
+
+    #[query(key = id, id_of = RECEIPTS)]
+    fn receipt(cx: &ReadContext, id: u64) -> Result<Option<u64>> {
+        RECEIPTS.get(cx, &id)
+    }
+}
+
+#[test]
+fn ids_follow_a_map_that_is_moved_in_pieces() {
+    let mut services = Services::new(0);
+    let mut shop = services.add("shop", 1, Sim::native::<Orders>);
+    services.of(&shop).import(customer_in(2), 1, 20).unwrap();
+    for id in 1..=20_u64 {
+        services.partition(&shop, 1).as_operator().set("payments", &id, "5").unwrap();
+    }
+    services.split(&mut shop, Sim::native::<Orders>).unwrap();
+    let shop = services.upgrade(shop, |sim| sim.upgrade_to::<Receipts>(b"").unwrap());
+    for id in 1..=20 {
+        assert_eq!(services.of(&shop).receipt(id), Ok(Some(5)));
+    }
+}
