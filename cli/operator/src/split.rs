@@ -14,6 +14,7 @@
 //!
 //! - `member.rs` sends the requests to one cluster, and `clusters.rs` to all of them.
 //! - `checks.rs` finds the reasons against a doubling, before `set_up.rs` begins it.
+//! - `handover.rs` checks that the new clusters serve clients as the old ones do, and have a backup.
 //! - `driver.rs` copies and switches, with steps whose size `pace.rs` chooses.
 //! - `messages.rs` makes sure that a relay delivers the messages that wait in the sources.
 //! - `recovery.rs` thaws or undoes a doubling, even if some clusters do not answer.
@@ -25,6 +26,7 @@ mod checks;
 mod clusters;
 mod driver;
 mod fit;
+mod handover;
 mod member;
 mod messages;
 mod pace;
@@ -100,6 +102,9 @@ pub struct SplitOutcome {
     /// True if this run has cancelled a doubling at any cluster. Only the text output tells this.
     #[serde(skip)]
     pub has_cancelled: bool,
+    /// True if the nodes know of a backup, so that the new clusters needed one too. Only the text output tells this.
+    #[serde(skip)]
+    pub has_backup: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -142,6 +147,7 @@ struct SplitRun<'a> {
     longest_pause: Duration,
     copied_keys: u64,
     has_cancelled: bool,
+    has_backup: bool,
 }
 
 impl<'a> SplitRun<'a> {
@@ -154,6 +160,7 @@ impl<'a> SplitRun<'a> {
             longest_pause: Duration::ZERO,
             copied_keys: 0,
             has_cancelled: false,
+            has_backup: false,
         }
     }
 
@@ -272,7 +279,8 @@ impl<'a> SplitRun<'a> {
     async fn check_doubling(&mut self, count: usize) -> Result<Doubling> {
         let open = self.clusters.open_doubling();
         let doubling = open.unwrap_or_else(|| Doubling { id: self.new_id(), count });
-        let problems = checks::problems(self.order, &mut self.clusters, doubling).await?;
+        let mut problems = checks::problems(self.order, &mut self.clusters, doubling).await?;
+        problems.extend(self.handover_problems(doubling, self.clusters.listed_count()).await);
         if problems.is_empty() {
             return Ok(doubling);
         }
@@ -286,6 +294,24 @@ impl<'a> SplitRun<'a> {
             "{}; `quorate explain split-refused` says what a split needs",
             self.describe_count(count)
         )))
+    }
+
+    /// Checks the new clusters among the first `cluster_count`.
+    async fn handover_problems(&mut self, doubling: Doubling, cluster_count: usize) -> Vec<String> {
+        let (sources, new) = self.clusters.members[..cluster_count].split_at(doubling.count);
+        let handover = handover::check(sources, new, self.has_backup).await;
+        self.has_backup = handover.has_backup;
+        handover.problems
+    }
+
+    /// Fails if a target has lost a setting or its backup during the copy.
+    async fn check_targets_again(&mut self, doubling: Doubling) -> Result<()> {
+        let problems = self.handover_problems(doubling, doubling.cluster_count()).await;
+        if problems.is_empty() {
+            return Ok(());
+        }
+        let service = self.clusters.service();
+        Err(unfinished(format!("{service} cannot switch\n  {}", problems.join("\n  "))))
     }
 
     fn new_id(&self) -> SplitId {
@@ -303,10 +329,12 @@ impl<'a> SplitRun<'a> {
     }
 
     /// Takes the last steps before the freeze: copies the admitted clients and the changed keys once more, because
-    /// the first copy may have taken long. Then says how long commands will wait, and fails if that is too long.
+    /// the first copy may have taken long, and checks the targets again. Then says how long commands will wait,
+    /// and fails if that is too long.
     async fn announce_pause(&mut self, doubling: Doubling, driver: &mut Driver<'_>) -> Result<()> {
         set_up::copy_clients(&self.clusters, doubling).await?;
         let time_for_messages = messages::time_to_deliver(&self.clusters, doubling).await?;
+        self.check_targets_again(doubling).await?;
         driver.catch_up(&mut self.clusters).await?;
         let expected = driver.time_to_finish(&mut self.clusters).await? + time_for_messages;
 
@@ -394,6 +422,7 @@ impl<'a> SplitRun<'a> {
             pause_ms: self.longest_pause.as_millis() as u64,
             copied_keys: self.copied_keys,
             has_cancelled: self.has_cancelled,
+            has_backup: self.has_backup,
         }
     }
 }

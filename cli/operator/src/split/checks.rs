@@ -32,7 +32,7 @@ pub(super) async fn problems(
 
     let is_secure = clusters.first().cluster.identity().is_some();
     let (sources, spares) = clusters.members.split_at_mut(doubling.count);
-    warn_of_missing_urls(order, spares);
+    problems.extend(url_problems(order, sources, spares));
     let source_checks =
         sources.iter_mut().zip(&plans).map(|(source, plan)| source_problems(source, plan));
     for found in join_all(source_checks).await {
@@ -45,13 +45,23 @@ pub(super) async fn problems(
     Ok(problems)
 }
 
-fn warn_of_missing_urls(order: &SplitOrder<'_>, spares: &[Member]) {
+/// Finds the spares without `http`. If no source has one either, the service may have no clients over HTTP, and a
+/// warning is enough.
+fn url_problems(order: &SplitOrder<'_>, sources: &[Member], spares: &[Member]) -> Vec<String> {
+    let has_urls = sources.iter().any(|source| !source.http.is_empty());
+    let mut problems = Vec::new();
     for spare in spares.iter().filter(|spare| spare.http.is_empty()) {
-        order.dialog.warn(&format!(
+        let text = format!(
             "partition {} has no `http` in the services file, so clients over HTTP cannot find it by themselves",
             spare.number
-        ));
+        );
+        if has_urls {
+            problems.push(text);
+        } else {
+            order.dialog.warn(&text);
+        }
     }
+    problems
 }
 
 /// Finds clusters that the file lists twice, under different addresses.

@@ -17,8 +17,9 @@ use crate::terminal::output::print_result;
 use crate::terminal::signals::Signals;
 
 pub(crate) const HELP: &str = "\
-First start empty clusters, and add them to the partitions in the services file, with `count` for
-the present number. The command doubles the service until it uses all of them.
+First start empty clusters with the settings of the old ones, add them to the partitions in the
+services file, and let the backup copy them too. The command doubles the service until it uses all
+of them.
 
 The data is copied while the service runs. Commands wait only for the last changes, and the command
 says beforehand how long. After an interruption, run it again. --timeout is for each request.
@@ -31,7 +32,7 @@ Examples:
 
 #[derive(Debug, Args)]
 pub(crate) struct SplitArgs {
-    /// Only check the module and the clusters
+    /// Only check the module and the clusters, but no row
     #[arg(long, conflicts_with_all = ["prepare", "undo"])]
     dry_run: bool,
     /// Copy the data for the next doubling, and stop before commands have to wait
@@ -89,7 +90,7 @@ pub(super) async fn run(args: &SplitArgs, options: &GlobalArgs) -> Result {
         signals.next().await;
     };
     let outcome = split(&order, interrupted).await?;
-    print_result(&outcome, |outcome| describe(outcome, &service), options)
+    print_result(&outcome, describe, options)
 }
 
 /// Returns the partitions of the service, and then its *spares*: the empty clusters that the services file lists for a
@@ -124,7 +125,7 @@ fn neighbours_of(service: &Service, options: &GlobalArgs) -> Result<Vec<Cluster>
 }
 
 /// Returns the text output. `from` and `to` are the numbers of partitions before and after the split.
-fn describe(outcome: &SplitOutcome, service: &Service) -> String {
+fn describe(outcome: &SplitOutcome) -> String {
     let SplitOutcome { service: name, from, to, phase, .. } = outcome;
     let present = describe_count(name, *from);
     match phase {
@@ -138,22 +139,34 @@ fn describe(outcome: &SplitOutcome, service: &Service) -> String {
             "{name} is copied for {to} partitions\n\
              run the command again without --prepare, or with --undo; until then, {name} refuses deployments"
         ),
-        SplitEnding::Checked if from < to => format!("{name} can be split into {to} partitions"),
-        // The services file lists no spares, so there was nothing to split.
-        SplitEnding::Checked | SplitEnding::Done if from == to && service.spares.is_empty() => {
+        SplitEnding::Checked if from < to => format!(
+            "the module and the clusters allow {to} partitions of {name}\n{NOT_CHECKED}{}",
+            backup_advice(outcome)
+        ),
+        SplitEnding::Checked | SplitEnding::Done if from == to => {
             format!("{present}, and the services file lists no further cluster")
         }
-        // This run has split the service, or an earlier run has, and the file still lists the new partitions as spares.
         SplitEnding::Checked | SplitEnding::Done => {
-            format!("{}\n{NEXT_STEPS}", describe_count(name, *to))
+            format!("{}\n{NEXT_STEPS}{}", describe_count(name, *to), backup_advice(outcome))
         }
     }
 }
 
+fn backup_advice(outcome: &SplitOutcome) -> &'static str {
+    if outcome.has_backup {
+        return "";
+    }
+    "\n  - A backup. The nodes know of none. If you need one, run `quorate backup run` with --service,\n    \
+     and with {name} in --to."
+}
+
+const NOT_CHECKED: &str = "\
+Not checked:
+  - The rows. The split checks them while it copies, and undoes itself if one is wrong.
+  - Whether clients reach the new partitions at their `http`.";
+
 const NEXT_STEPS: &str = "\
 Next steps:
-  - Remove `count` from the services file.
-  - Start a backup for each new partition.
   - In a secure service, repeat `quorate --service NAME access add CLIENT --out DIR` with each
     client's directory. Until then, that identity cannot reach the new partitions over ZeroMQ.
   - Give your programs the addresses of all partitions, when it is convenient.";
