@@ -59,9 +59,7 @@ fn place_problem(listed: &Place, stored: Option<&Place>) -> Option<String> {
     match stored {
         Some(stored) if has_grown(listed, stored) => {
             let problem = check_stored(listed, stored).err()?;
-            Some(format!(
-                "{problem}; after a split, list all partitions in the services file, and remove `count`"
-            ))
+            Some(format!("{problem}; after a split, list all partitions in the services file"))
         }
         Some(stored) => check_stored(listed, stored).err(),
         None if listed.count > 1 => {

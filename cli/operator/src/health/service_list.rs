@@ -35,6 +35,18 @@ pub struct ListedPartition {
 pub struct ServiceList {
     healthy: bool,
     pub clusters: Vec<ClusterSummary>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub spares: Vec<SpareSummary>,
+}
+
+/// A listed cluster that waits for a split. Its health does not count, because no client needs it yet.
+#[derive(Debug, Serialize)]
+pub struct SpareSummary {
+    pub service: String,
+    /// The number that it will have.
+    pub partition: u32,
+    endpoints: Vec<String>,
+    pub http: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -76,15 +88,31 @@ pub enum ClusterHealth {
 
 impl ServiceList {
     /// Asks all clusters at once. The partitions of a service must follow each other, in their order.
-    pub async fn ask(partitions: Vec<ListedPartition>, deadline: Instant) -> Self {
+    pub async fn ask(
+        partitions: Vec<ListedPartition>,
+        spares: Vec<ListedPartition>,
+        deadline: Instant,
+    ) -> Self {
         let requests = partitions.into_iter().map(|listed| ClusterSummary::ask(listed, deadline));
-        let mut clusters = join_all(requests).await;
+        let spare_requests = spares.iter().map(|spare| place_in_use(spare, deadline));
+        let (mut clusters, used_places) = join(join_all(requests), join_all(spare_requests)).await;
+        for (spare, used_place) in spares.iter().zip(used_places) {
+            if let Some(used_place) = used_place {
+                mark_used_spare(&mut clusters, &spare.place, &used_place);
+            }
+        }
         mark_shared_clusters(&mut clusters);
         mark_mixed_modules(&mut clusters);
         mark_missed_revocations(&mut clusters);
         mark_wrong_addresses(&mut clusters);
         let healthy = clusters.iter().all(|cluster| cluster.health == ClusterHealth::Healthy);
-        Self { healthy, clusters }
+        let spares = spares.into_iter().map(|spare| SpareSummary {
+            service: spare.place.service,
+            partition: spare.place.partition,
+            endpoints: spare.endpoints,
+            http: spare.http,
+        });
+        Self { healthy, clusters, spares: spares.collect() }
     }
 
     /// Fails with all problems if a cluster is unhealthy, or if its health is unknown.
@@ -176,6 +204,22 @@ async fn clients_of(cluster: Option<Cluster>, deadline: Instant) -> Result<Optio
     }
     cluster.check_operator()?;
     Ok(Some(cluster.access_list(deadline).await?))
+}
+
+/// Returns the place of a spare that serves as a partition, as after a restore of partition 1 alone.
+async fn place_in_use(spare: &ListedPartition, deadline: Instant) -> Option<Place> {
+    let standing = spare.cluster.as_ref().ok()?.standing(deadline).await.ok()?;
+    if standing.is_unsettled { None } else { standing.place }
+}
+
+/// Adds a problem to the first partition of the service of `spare`, which does not know of the `used` place.
+fn mark_used_spare(clusters: &mut [ClusterSummary], spare: &Place, used: &Place) {
+    if let Some(first) = clusters.iter_mut().find(|cluster| cluster.service == spare.service) {
+        first.add_problem(format!(
+            "cluster {} should be an empty spare, but is {used}, so rows may exist twice",
+            spare.partition
+        ));
+    }
 }
 
 /// Adds a problem to each partition that admits a client which another partition of its service has revoked.

@@ -75,7 +75,7 @@ impl<'a> SplitWatch<'a> {
             return stop;
         }
         let mut hint = format!(
-            "the service was split during the import: continue with the new services file, and `--from-line {line}`"
+            "the service was split during the import: with all partitions in the services file, continue with `--from-line {line}`"
         );
         match pending {
             0 => {}

@@ -3,6 +3,7 @@
 use quorate_operator::health::{ClusterHealth, ClusterSummary, ListedPartition, ServiceList};
 use tokio::time::Instant;
 
+use crate::cluster_choice::ListedCluster;
 use crate::error::{Exit, Result};
 use crate::options::GlobalArgs;
 use crate::terminal::output::{format_table, print_result};
@@ -16,17 +17,28 @@ Examples:
   quorate service list --services production.toml -o json";
 
 pub(super) async fn run(options: &GlobalArgs) -> Result {
-    let partitions = options.all_clusters().await?.into_iter().map(|listed| ListedPartition {
-        place: listed.place,
-        endpoints: listed.addresses.endpoint_list(),
-        http: listed.addresses.http,
-        cluster: listed.cluster,
-    });
-    let list = ServiceList::ask(partitions.collect(), Instant::now() + options.timeout).await;
+    let deadline = Instant::now() + options.timeout;
+    let mut partitions = Vec::new();
+    let mut spares = Vec::new();
+    for service in &options.all_services().await? {
+        let mut clusters = options.clusters_and_spares(service).into_iter().map(listed_partition);
+        partitions.extend(clusters.by_ref().take(service.count() as usize));
+        spares.extend(clusters);
+    }
+    let list = ServiceList::ask(partitions, spares, deadline).await;
     print_result(&list, format_list, options)?;
     // Fails if a cluster is unhealthy, or if its health is unknown.
     list.verdict()?;
     Ok(Exit::OK)
+}
+
+fn listed_partition(listed: ListedCluster) -> ListedPartition {
+    ListedPartition {
+        place: listed.place,
+        endpoints: listed.addresses.endpoint_list(),
+        http: listed.addresses.http,
+        cluster: listed.cluster,
+    }
 }
 
 fn format_list(list: &ServiceList) -> String {
@@ -36,6 +48,10 @@ fn format_list(list: &ServiceList) -> String {
         if let Some(split) = &cluster.split {
             text += &format!("\n{}: {split}", cluster.place.label());
         }
+    }
+    for spares in list.spares.chunk_by(|one, next| one.service == next.service) {
+        let numbers: Vec<_> = spares.iter().map(|spare| spare.partition.to_string()).collect();
+        text += &format!("\n{}: spares for a split: {}", spares[0].service, numbers.join(", "));
     }
     text
 }
