@@ -15,7 +15,7 @@ use super::{QUORATE, Service};
 use crate::dev::start_with;
 
 /// Returns the module in `split.wat`, with a schema and a manifest.
-fn splittable_module() -> Vec<u8> {
+pub(super) fn splittable_module() -> Vec<u8> {
     let account = json!({ "account": { "type": "string" } });
     let argument = json!({ "type": "object", "properties": account, "required": ["account"] });
     let deposit = json!({
@@ -39,7 +39,7 @@ fn splittable_module() -> Vec<u8> {
 
 /// Starts two clusters. The services file lists both, but `count = 1` says that only the first is in use. The second
 /// one is a spare: an empty cluster for a later split.
-fn start_with_spare(flags: &[&str]) -> Service {
+pub(super) fn start_with_spare(flags: &[&str]) -> Service {
     let bank = Service::start(flags);
     let partitions = fs::read_to_string(bank.directory.path().join("services.toml")).unwrap();
     bank.write("services.toml", format!("[services.bank]\ncount = 1\n{partitions}"));
@@ -68,7 +68,7 @@ fn prepared_split_can_be_undone_and_a_completed_one_cannot() {
     bank.check("limits set sessions-max=1234", 0, "1234");
     // The end of the test checks that the new partition inherits this client.
     bank.check("access add shop --out shop --partition 1", 0, "admitted on");
-    bank.check("service split --dry-run", 0, "bank can be split into 2 partitions");
+    bank.check("service split --dry-run", 0, "allow 2 partitions of bank");
 
     // `--prepare` copies the data, and stops before the switch. Commands then run, but limits and modules cannot
     // change.
@@ -94,12 +94,8 @@ fn prepared_split_can_be_undone_and_a_completed_one_cannot() {
     bank.check("service split -o json", 0, r#""from":2,"to":2,"phase":"done""#);
     bank.check("service split --undo", 1, "too late");
 
-    // The file still says `count = 1`, but partition 1 must not answer for the whole service.
-    bank.check("query total", 1, "remove `count`");
-    bank.check("service list", 5, "remove `count`");
-
-    // Write the file without `count`. Both partitions answer, and the new one has the old one's limits and clients.
-    bank.list_as_partitions(&[0, 1]);
+    // The file still says `count = 1`. Both partitions answer, and the new one has the old one's limits and clients.
+    bank.check("query total", 2, "from 1 to 2");
     bank.check("query total --all-partitions", 0, "0\n0\n");
     bank.check("--partition 2 limits show", 0, "2345");
     bank.check("--partition 2 access list", 0, "shop");
@@ -126,6 +122,9 @@ fn clusters_from_both_sides_of_a_switch_are_not_reported_as_split_or_undone() {
     bank.clusters[0] = empty;
     bank.list_as_partitions(&[0, 1]);
     bank.check("service split --undo", 1, "has switched in a split, but partition 1 has not");
+    let listed = fs::read_to_string(bank.directory.path().join("services.toml")).unwrap();
+    bank.write("services.toml", format!("[services.bank]\ncount = 1\n{listed}"));
+    bank.check("service list", 5, "cluster 2 should be an empty spare, but is bank 2 of 2");
 }
 
 #[tokio::test]
@@ -146,5 +145,5 @@ async fn import_of_lines_without_a_key_stops_at_a_split() {
     let shown = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(1), "{shown}");
     assert!(shown.contains("this command has no partition key"), "{shown}");
-    assert!(shown.contains("continue with the new services file"), "{shown}");
+    assert!(shown.contains("continue with `--from-line"), "{shown}");
 }

@@ -374,14 +374,9 @@ async fn split_with_faults(bank: &mut Bank, shop: &Shop) {
 async fn one_cluster_becomes_four_while_leaders_and_the_command_are_killed() {
     let mut bank = start_bank().await;
     let shop = Shop::new(&bank);
-    // Back up two clusters during the splits, and verify the archives at the end. The first cluster is a source in both
-    // splits. The second is first a target, and then a source.
-    let archives = ["bank-1", "bank-2"];
-    let mut backups = Vec::new();
-    for (cluster, archive) in bank.clusters.iter().zip(archives) {
-        let mut backup = cluster.quorate_command(&["backup", "run", "--to", archive]);
-        backups.push(Process::spawn(backup.current_dir(bank.directory.path())));
-    }
+    // Back up the service during the splits, and verify the archives at the end.
+    let _backup =
+        Process::spawn(&mut bank.command("--service bank backup run --to archives/{name}"));
 
     let transfers = join_all((0..4).map(|seed| shop.transfer_until_stopped(seed)));
     let sums = Box::pin(shop.check_sums_until_stopped());
@@ -402,16 +397,12 @@ async fn one_cluster_becomes_four_while_leaders_and_the_command_are_killed() {
     let output = bank.clusters[0].quorate(&["query", "\"accounts\""]).unwrap();
     assert!(String::from_utf8_lossy(&output.stderr).contains("error[wrong-place]"), "{output:?}");
 
-    // With the new number in the services file, the service is healthy, and the nodes of each cluster have the same
-    // data.
-    list_clusters(&bank, 4);
+    // With the same services file, the service is healthy, and the nodes of each cluster have the same data.
     bank.wait_for_list(HEALTHY, "4 of 4").await;
     for cluster in &bank.clusters {
         cluster.equal_hash().await.unwrap();
     }
-    for archive in archives {
-        succeed(&mut bank.command(&format!("backup verify --from {archive}")));
-    }
+    succeed(&mut bank.command("--service bank backup verify --from archives/{name}"));
     // A timer or a message that was doubled would have arrived by now.
     assert_eq!(shop.read_balances().await, expected);
 }
