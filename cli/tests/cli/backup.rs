@@ -56,6 +56,16 @@ fn assert_fails(output: &Output, code: i32, text: &str) {
     assert!(output.status.code() == Some(code) && errors.contains(text), "{output:?}");
 }
 
+/// Returns the metric `quorate_backup_NAME` of the process at `address`. `name` includes the labels.
+pub(crate) fn metric_at(address: &str, name: &str) -> Option<f64> {
+    let mut stream = TcpStream::connect(address).ok()?;
+    let mut text = String::new();
+    stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n").ok()?;
+    stream.read_to_string(&mut text).ok()?;
+    let start = format!("quorate_backup_{name} ");
+    text.lines().find_map(|line| line.strip_prefix(&start)?.parse().ok())
+}
+
 /// A running `quorate backup run`. It is killed if the test fails.
 struct BackupProcess {
     child: Process,
@@ -80,12 +90,7 @@ impl BackupProcess {
 
     /// Returns the metric `quorate_backup_NAME`, or `None` if the process does not serve it yet.
     fn metric(&self, name: &str) -> Option<f64> {
-        let mut stream = TcpStream::connect(&self.metrics).ok()?;
-        let mut text = String::new();
-        stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n").ok()?;
-        stream.read_to_string(&mut text).ok()?;
-        let start = format!("quorate_backup_{name} ");
-        text.lines().find_map(|line| line.strip_prefix(&start)?.parse().ok())
+        metric_at(&self.metrics, name)
     }
 
     /// Waits until the archive has its first snapshot. An archive begins with a snapshot, so its last index is at least

@@ -90,6 +90,42 @@ fn seats_wait_for_the_command_and_keep_their_certificates_after_a_renewal() {
 }
 
 #[test]
+fn new_cluster_takes_the_settings_of_an_old_one_but_not_its_addresses() {
+    let folder = tempfile::tempdir().unwrap();
+    let run = |arguments: &str| quorate(folder.path(), arguments);
+    let old = r#"
+        node = { id = 7, data-dir = "/old" }
+        security = { identity = "/old", plain-clients = true }
+        listen = { advertise-client = "tcp://10.0.0.1:8400", leader-proxy = "tcp://10.0.0.1:7405" }
+        http = { visitors = true, origins = ["https://bank.example"] }
+        users = { issuer = "https://login.example", audience = "bank", keys = "provider.json" }
+        genesis.module = "./bank.wasm"
+    "#;
+    fs::write(folder.path().join("old.toml"), old).unwrap();
+    let new = "identity new new --host 10.0.2.1 --host 10.0.2.2 --config-from old.toml";
+
+    // A missing file is noticed before anything is written.
+    assert!(run(new).unwrap_err().contains("provider.json"));
+    fs::write(folder.path().join("provider.json"), "the keys").unwrap();
+    run(new).unwrap();
+
+    let files = read_private_files(&folder.path().join("new"));
+    assert_eq!(files["seat-2/jwks.json"], "the keys");
+    let config = &files["seat-2/quorate.toml"];
+    for line in [
+        "visitors = true",
+        "plain-clients = true",
+        r#"audience = "bank""#,
+        r#"keys = "jwks.json""#,
+        r#"leader-proxy = "tcp://0.0.0.0:7405""#,
+        r#"module = "kv""#,
+    ] {
+        assert!(config.lines().any(|other| other == line), "{line}: {config}");
+    }
+    assert!(!config.contains("10.0.0.1") && !config.contains("/old"), "{config}");
+}
+
+#[test]
 fn hosts_get_seats_and_open_ports_but_the_older_flags_do_not() {
     let folder = new_cluster();
     let run = |arguments: &str| quorate(folder.path(), arguments);

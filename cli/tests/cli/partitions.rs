@@ -11,6 +11,7 @@
 
 mod access;
 mod split;
+mod split_operation;
 
 use std::fs;
 use std::process::Command;

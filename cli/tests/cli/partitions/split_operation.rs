@@ -1,0 +1,117 @@
+//! Tests what surrounds a split for an operator: a services file that nobody edits, the backup of the whole service,
+//! and new clusters that must offer what the old ones do.
+
+use std::fs;
+
+use quorate_tests::{Cluster, Process, Settings, free_ports, succeed, wait_until};
+use serde_json::Value;
+
+use super::Service;
+use super::split::{splittable_module, start_with_spare};
+use crate::backup::metric_at;
+
+/// Returns the output of a command line as JSON.
+fn json(bank: &Service, line: &str) -> Value {
+    serde_json::from_str(&succeed(&mut bank.command(&format!("{line} -o json")))).unwrap()
+}
+
+/// Waits until a cluster has the report of a backup that can restore it. Returns the newest time that it can restore.
+async fn wait_for_backup(bank: &Service, partition: u32) -> String {
+    let copy = || {
+        let status = json(bank, &format!("--partition {partition} cluster status"));
+        status["backup"]["archives"][0]["copy"].clone()
+    };
+    wait_until("the backup reports", async || copy()["state"] == "ok").await;
+    copy()["restorable"]["to"].as_str().unwrap().to_owned()
+}
+
+/// Returns the archives from which `service restore` would restore, or nothing if it fails.
+fn archives_to_restore(bank: &Service, flags: &str) -> Vec<String> {
+    let line = format!("service restore --from archives/{{name}} {flags}");
+    let output = bank.command(&line).output().unwrap();
+    let plan: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+    let clusters = plan["clusters"].as_array().into_iter().flatten();
+    clusters.map(|cluster| cluster["name"].as_str().unwrap().to_owned()).collect()
+}
+
+#[test]
+fn clusters_know_which_of_the_listed_ones_are_spares() {
+    // The file lists both clusters, and has no `count`. The first gets its module without --service, and so no place.
+    let bank = Service::start(&[]);
+    let module = bank.directory.path().join("v1.wasm");
+    bank.clusters[0].json(&["module", "deploy", module.to_str().unwrap()]);
+    bank.clusters[0].json(&["call", "deposit", "account=alice"]);
+
+    // With two partitions, carol would belong to the second.
+    bank.check("call deposit account=carol", 0, "2\n");
+    assert_eq!(bank.command_counts(), [2]);
+    bank.check("service list", 0, "bank: spares for a split: 2");
+    bank.check("--partition 2 cluster status -o json", 0, r#""service-problems":[]"#);
+    bank.check("--partition 2 module deploy v1.wasm", 2, "is a spare");
+
+    // A reinstallation deletes the data, so it may still use all listed clusters.
+    bank.write("v2.wasm", super::module(2, 1, "account"));
+    bank.check("module deploy v2.wasm --mode reinstall --yes", 0, "bank 2 of 2");
+}
+
+#[tokio::test]
+async fn one_backup_covers_a_split_and_one_file_restores_both_sides_of_it() {
+    let bank = start_with_spare(&[]);
+    bank.write("splittable.wasm", splittable_module());
+    bank.check("module deploy splittable.wasm", 0, "");
+
+    // The backup of the first cluster alone does not allow a split. Its archive has the name of earlier releases.
+    let first_only = "backup run --to archives/bank-1 --keep 90d --interval 100ms";
+    let backup = Process::spawn(&mut bank.command(first_only));
+    let before = wait_for_backup(&bank, 1).await;
+    bank.check("service split", 1, "partition 2: the service has a backup, but none reports");
+    drop(backup);
+
+    // The backup of the service continues that archive, and gives its retention to the new one.
+    let metrics = format!("127.0.0.1:{}", free_ports());
+    let whole = format!("backup run --to archives/{{name}} --interval 100ms --metrics {metrics}");
+    let _backup = Process::spawn(&mut bank.command(&whole));
+    wait_for_backup(&bank, 2).await;
+    let retention = || metric_at(&metrics, "keep_seconds{partition=\"2\"}");
+    wait_until("the retention is 90 days", async || retention() == Some(90.0 * 86_400.0)).await;
+    assert!(!bank.directory.path().join("archives/bank").exists());
+    bank.check("service split", 0, "bank has 2 partitions");
+
+    let has_both = async || {
+        bank.check("call deposit account=alice", 0, "");
+        bank.check("call deposit account=carol", 0, "");
+        archives_to_restore(&bank, "-o json") == ["bank-1", "bank-2"]
+    };
+    wait_until("the archives have the split", has_both).await;
+    assert_eq!(archives_to_restore(&bank, &format!("--at {before} -o json")), ["bank-1"]);
+    bank.check("backup verify --from archives/{name}", 0, "bank-2: timeline");
+    bank.check("--partition 2 cluster status", 0, "verified");
+
+    // The file still says `count = 1`. Partition 2 knows better, and stays usable while partition 1 is down.
+    let mut call = bank.command("call deposit account=carol");
+    let [first, _second] = bank.clusters;
+    drop(first);
+    succeed(&mut call);
+}
+
+#[tokio::test]
+async fn prepared_split_does_not_switch_to_a_cluster_without_http() {
+    let bank = start_with_spare(&[]);
+    bank.write("splittable.wasm", splittable_module());
+    bank.check("module deploy splittable.wasm", 0, "");
+    bank.check("service split --dry-run", 0, "Not checked:");
+    bank.check("service split --prepare", 0, "bank is copied");
+
+    let settings = Settings { nodes: 1, http: false, ..Settings::default() };
+    let without_http = Cluster::start_with(settings).await.unwrap();
+    let file = bank.directory.path().join("services.toml");
+    let listed = fs::read_to_string(file).unwrap();
+    let replaced = without_http.endpoints().remove(0);
+    bank.write("services.toml", listed.replace(&bank.clusters[1].endpoint, &replaced));
+
+    let problem = "partition 2: node 1 lacks settings of partition 1: ";
+    bank.check("service split", 5, problem);
+    bank.check("service split --undo", 0, "the split was undone");
+    bank.check("service split --dry-run", 1, "listen.http");
+    bank.check("service split", 1, problem);
+}
