@@ -1,4 +1,5 @@
 // The tables and the pool of connections that postgres_function.ts and postgres_transaction.ts share.
+// postgres_wholesale.ts uses only the pool.
 //
 // In both programs, a transfer changes the account with the lower id first. So all transfers lock rows in the same
 // order, which prevents deadlocks without an extra `select for update`.
@@ -22,9 +23,13 @@ begin
 end $$;`;
 
 /** Opens a pool. `address` is `HOST:PORT`, or `HOST:PORT/SIZE` with the size of the pool. */
-export function connect(address: string, transfer: (pool: pg.Pool, transfer: Transfer) => Promise<unknown>): Accounts {
+export function openPool(address: string): pg.Pool {
   const [host, port, size = 1] = address.split(/[:/]/);
-  const pool = new pg.Pool({ host, port: Number(port), max: Number(size), user: "bank", database: "postgres" });
+  return new pg.Pool({ host, port: Number(port), max: Number(size), user: "bank", database: "postgres" });
+}
+
+export function connect(address: string, transfer: (pool: pg.Pool, transfer: Transfer) => Promise<unknown>): Accounts {
+  const pool = openPool(address);
   return {
     async open() {
       await pool.query(SCHEMA);

@@ -1,8 +1,8 @@
 //! Installs and prepares the load programs in `clients/`, which are written in TypeScript and Python.
 //!
 //! Each language has two: one calls Quorate through its generated client, and one calls etcd through a library.
-//! Both run the same loops, so the comparison is between the clients and servers alone. `compare --parts bank` has
-//! further programs in TypeScript, which make transfers between accounts.
+//! Both run the same loops, so the comparison is between the clients and servers alone. The parts `bank` and
+//! `wholesale` of `compare` have further programs in TypeScript.
 
 use std::io;
 use std::path::Path;
@@ -57,11 +57,11 @@ pub(crate) fn generated(language: Language, cluster: &Cluster) -> Result<Driver>
     driver(language, "quorate_load")
 }
 
-/// Like [`generated`], for a cluster that runs the module in `bank/`.
-pub(crate) fn generated_for_bank(cluster: &Cluster) -> Result<Driver> {
-    let file = format!("{DIRECTORY}/bank.ts");
+/// Like [`generated`] in TypeScript, for a cluster that runs the module `bank` or `wholesale`.
+pub(crate) fn generated_for(module: &str, cluster: &Cluster) -> Result<Driver> {
+    let file = format!("{DIRECTORY}/{module}.ts");
     run(&mut cluster.quorate_command(&["generate", "ts", "--out", &file]))?;
-    driver(Language::TypeScript, "quorate_bank")
+    driver(Language::TypeScript, &format!("quorate_{module}"))
 }
 
 /// Returns the load program for etcd.

@@ -5,7 +5,8 @@
 //! measures the requested parts. The program prints the medians of the rounds. tools/bench/README.md has the method.
 //!
 //! Two parts move money between accounts. `transfers` compares Quorate with etcd and ZooKeeper, from Rust. `bank` also
-//! writes a history, and compares Quorate with PostgreSQL and etcd, mostly from Node.js.
+//! writes a history, and compares Quorate with PostgreSQL and etcd, mostly from Node.js. The part `wholesale` compares
+//! a whole application with PostgreSQL.
 //!
 //! A [`Driver`] makes the load, either in this process or in a child process. A [`Row`] is the result of one system
 //! under one load. [`Measurements`] has methods that run the parts and collect their rows. They skip a part that was
@@ -40,6 +41,7 @@ mod ratios;
 mod restate;
 mod results;
 mod servers;
+mod wholesale;
 mod zookeeper;
 
 use delays::Limit;
@@ -88,6 +90,15 @@ pub(crate) struct Arguments {
     /// Transfers in flight in the part `bank`. Each number is measured, and the largest also on ten accounts.
     #[arg(long, value_delimiter = ',', value_parser = at_least(1), default_value = "1,16,256")]
     bank_transfers: Vec<usize>,
+    /// Calls in flight in the part `wholesale`. Each number is measured.
+    #[arg(long, value_delimiter = ',', value_parser = at_least(1), default_value = "1,16,128")]
+    wholesale_calls: Vec<usize>,
+    /// Warehouses in the part `wholesale`, each with about 47,000 rows. Each number is measured.
+    #[arg(long, value_delimiter = ',', value_parser = at_least(1), default_value = "4")]
+    warehouses: Vec<usize>,
+    /// Seconds of each measurement in the part `wholesale`, which should include flushes
+    #[arg(long, value_parser = seconds, default_value = "20")]
+    wholesale_seconds: Duration,
     /// Sizes of the pool of connections to PostgreSQL. The fastest for each load counts.
     #[arg(long, value_delimiter = ',', value_parser = at_least(1), default_value = "2,4,8,16,32,64")]
     pools: Vec<usize>,
@@ -197,8 +208,16 @@ enum Part {
     Reads,
     Transfers,
     Bank,
+    Wholesale,
     Sessions,
     Failover,
+}
+
+impl Part {
+    /// Returns true for a part that PostgreSQL has too. Such a part gets servers of its own.
+    fn is_application(self) -> bool {
+        matches!(self, Self::Bank | Self::Wholesale)
+    }
 }
 
 pub(crate) async fn run(binary: Option<&Path>, mut arguments: Arguments) -> Result<()> {
@@ -280,8 +299,8 @@ fn systems_in_order(arguments: &Arguments) -> Vec<SystemName> {
     systems
 }
 
-/// Measures all parts that a system has. The part `bank` gets servers of its own. `earlier` has the
-/// results so far, from which `bank` takes the fastest size of PostgreSQL's connection pool.
+/// Measures all parts that a system has. `earlier` has the results so far, which tell the fastest size of
+/// PostgreSQL's connection pool.
 async fn measure(
     system: SystemName,
     binary: Option<&Path>,
@@ -295,16 +314,19 @@ async fn measure(
         settings.relay = Some(delays::relay);
     }
     let mut rows = Vec::new();
-    if arguments.parts.iter().any(|part| *part != Part::Bank) {
+    if arguments.parts.iter().any(|part| !part.is_application()) {
         rows.extend(Box::pin(measure_store(system, settings.clone(), arguments)).await?);
     }
     if arguments.parts.contains(&Part::Bank) {
-        rows.extend(Box::pin(bank::measure(system, settings, arguments, earlier)).await?);
+        rows.extend(Box::pin(bank::measure(system, settings.clone(), arguments, earlier)).await?);
+    }
+    if arguments.parts.contains(&Part::Wholesale) {
+        rows.extend(Box::pin(wholesale::measure(system, settings, arguments, earlier)).await?);
     }
     Ok(rows)
 }
 
-/// Starts a system, and measures its parts other than `bank`. The failover comes last, because it kills a server.
+/// Starts a system, and measures its parts other than applications. The failover comes last, because it kills a server.
 async fn measure_store(
     system: SystemName,
     settings: Settings,
@@ -328,7 +350,7 @@ async fn measure_store(
             nats.sessions().await?;
             nats.failover().await
         }
-        // PostgreSQL has only the part `bank`.
+        // PostgreSQL has only the applications.
         SystemName::PostgresFunction | SystemName::PostgresTransaction => Ok(Vec::new()),
         // The other systems have only writes and reads.
         _ if !wants_writes_or_reads => Ok(Vec::new()),
@@ -356,7 +378,7 @@ async fn measure_store(
 /// After the writes and after the transfers, `equal_hash` checks that all nodes have the same data.
 async fn measure_rust(settings: Settings, arguments: &Arguments) -> Result<Vec<Row>> {
     let mut rows = Vec::new();
-    if arguments.parts.iter().any(|part| !matches!(part, Part::Transfers | Part::Bank)) {
+    if arguments.parts.iter().any(|part| *part != Part::Transfers && !part.is_application()) {
         let mut cluster = Cluster::start_with(settings.clone()).await?;
         let leader = cluster.leader_address().await?;
         let driver = Driver::Here(loops::start::<Client>);

@@ -1,8 +1,9 @@
 //! CPU time, memory and threads that the servers and the load use during a measurement.
 
+use std::fs;
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use quorate_tests::Usage;
 
 use crate::closed_loop::Phase;
@@ -64,4 +65,27 @@ impl Cost {
         cost.load_cpu = load_cpu()? - load_before;
         Ok(cost)
     }
+}
+
+/// Returns the mean CPU time of the threads with this name, in the children of this process.
+pub(crate) fn mean_cpu_of_threads(name: &str) -> Result<Duration> {
+    // A thread or process may end at any time, and then has no files.
+    let threads_of = |process: &str| {
+        let threads = fs::read_dir(format!("/proc/{process}/task"));
+        threads.into_iter().flatten().flatten().map(|thread| thread.path())
+    };
+    let read = |file| fs::read_to_string(file).unwrap_or_default();
+    let children: String = threads_of("self").map(|thread| read(thread.join("children"))).collect();
+    let mut total = Duration::ZERO;
+    let mut count = 0;
+    for thread in children.split_whitespace().flat_map(threads_of) {
+        if read(thread.join("comm")).trim_end() == name {
+            // The first number is the time on a CPU.
+            let statistics = fs::read_to_string(thread.join("schedstat"))?;
+            let nanoseconds = statistics.split(' ').next().unwrap_or_default();
+            total += Duration::from_nanos(nanoseconds.parse()?);
+            count += 1;
+        }
+    }
+    total.checked_div(count).with_context(|| format!("no server has a thread {name}"))
 }

@@ -64,6 +64,8 @@ pub(crate) enum Work {
     Reads,
     Sessions,
     Transfers,
+    /// The calls of `clients/orders.ts`.
+    Wholesale,
 }
 
 /// Describes one load.
@@ -74,7 +76,7 @@ pub(crate) struct Job {
     pub(crate) work: Work,
     /// Number of loops.
     pub(crate) in_flight: usize,
-    /// Number of keys or accounts.
+    /// Number of keys, accounts or warehouses.
     pub(crate) size: u64,
 }
 

@@ -5,7 +5,6 @@
 mod apply;
 mod backup;
 mod bad_timers;
-mod bank_module;
 mod clients;
 mod closed_loop;
 mod cluster;
@@ -27,6 +26,7 @@ mod long;
 mod loops;
 mod machine;
 mod migrate;
+mod module_project;
 mod module_versions;
 mod partitions;
 mod queries;

@@ -14,22 +14,23 @@ use quorate_tests::{Cluster, Settings};
 use tokio::task::JoinSet;
 
 use super::etcd::Etcd;
-use super::measurements::Measurements;
+use super::measurements::{Measurements, pools_to_try};
 use super::postgres::Postgres;
 use super::results::{Medians, Row, Table};
 use super::servers::ServerGroup as _;
 use super::{Arguments, SystemName, start};
-use crate::bank_module::{BankProject, RUST, TYPESCRIPT};
 use crate::clients::{self, Language};
 use crate::driver::Driver;
 use crate::loops::{CONNECTIONS, Caller, Job, Loops, Progress, Work};
 use crate::machine::name;
+use crate::module_project::{BANK_IN_RUST, BANK_IN_TYPESCRIPT, ModuleProject};
 
 /// The accounts that the modules and the load programs open.
 const ACCOUNTS: u64 = 10_000;
 const OPENING_BALANCE: u64 = 1_000_000;
 /// Accounts for which the transfers of [`Table::ContendedTransfers`] compete.
 const CONTENDED_ACCOUNTS: u64 = 10;
+const MODULE_NAME: &str = "bank";
 /// Directory of the built modules.
 const TARGET: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/bank/target");
 
@@ -48,14 +49,15 @@ pub(super) struct BankLoad {
 pub(super) fn build_modules(quorate: &Path, arguments: &Arguments) -> Result<()> {
     fs::create_dir_all(TARGET)?;
     if arguments.systems.contains(&SystemName::Quorate) && arguments.bank.is_none() {
-        BankProject::rust(quorate)?.build(RUST, &built_module(SystemName::Quorate))?;
+        let project = ModuleProject::rust(quorate, MODULE_NAME)?;
+        project.build(BANK_IN_RUST, &built_module(SystemName::Quorate))?;
     }
     if arguments.systems.contains(&SystemName::TypeScript) {
-        let project = BankProject::typescript(quorate)?;
-        project.build(TYPESCRIPT, &built_module(SystemName::TypeScript))?;
+        let project = ModuleProject::typescript(quorate, MODULE_NAME)?;
+        project.build(BANK_IN_TYPESCRIPT, &built_module(SystemName::TypeScript))?;
         if let Some(baseline) = &arguments.baseline {
-            let project = BankProject::typescript(baseline)?;
-            project.build(TYPESCRIPT, &built_module(SystemName::BaselineTypeScript))?;
+            let project = ModuleProject::typescript(baseline, MODULE_NAME)?;
+            project.build(BANK_IN_TYPESCRIPT, &built_module(SystemName::BaselineTypeScript))?;
         }
     }
     Ok(())
@@ -95,7 +97,7 @@ pub(super) async fn measure(
             let module = built_module(system).display().to_string();
             let settings = Settings { module, http: true, ..settings };
             let mut cluster = Cluster::start_with(settings).await?;
-            let driver = clients::generated_for_bank(&cluster)?;
+            let driver = clients::generated_for(MODULE_NAME, &cluster)?;
             let leader = cluster.wait_for_leader().await?;
             let address = cluster.http_address(leader).to_string();
             let measurements = Measurements::new(cluster, driver, address, arguments);
@@ -138,17 +140,6 @@ fn loads(system: SystemName, arguments: &Arguments, earlier: &Medians) -> Vec<Ba
         loads.push(load(Table::ContendedTransfers, CONTENDED_ACCOUNTS, most));
     }
     loads
-}
-
-/// Returns the pool sizes to measure. The first round tries all `sizes`, each capped at `in_flight`, because further
-/// connections would stay idle. Later rounds use only `best_pool`, the fastest size of the first round.
-fn pools_to_try(sizes: &[usize], in_flight: usize, best_pool: Option<f64>) -> Vec<usize> {
-    if let Some(size) = best_pool {
-        return vec![size as usize];
-    }
-    let mut pools: Vec<usize> = sizes.iter().map(|size| in_flight.min(*size)).collect();
-    pools.dedup();
-    pools
 }
 
 fn start_loops(job: Job) -> Loops {

@@ -13,7 +13,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
-use super::{Arguments, Part, SystemName, bank, delays, ledger, postgres, restate};
+use super::{Arguments, Part, SystemName, bank, delays, ledger, postgres, restate, wholesale};
 use crate::{clients, cluster};
 
 /// Options of `unshare` that run a command in a network that has only loopback.
@@ -53,12 +53,17 @@ pub(super) fn exec(binary: Option<&Path>, arguments: &Arguments) -> Result<Infal
     if needs_ledger && arguments.ledger.is_none() {
         line.extend(["--ledger".into(), ledger::build(&quorate)?.into()]);
     }
+    let needs_postgres = arguments.systems.iter().any(|system| system.is_postgres())
+        && arguments.parts.iter().any(|part| part.is_application());
+    if needs_postgres {
+        // Fail early if PostgreSQL is not installed.
+        postgres::programs()?;
+    }
     if arguments.parts.contains(&Part::Bank) {
-        if arguments.systems.iter().any(|system| system.is_postgres()) {
-            // Fail early if PostgreSQL is not installed.
-            postgres::programs()?;
-        }
         bank::build_modules(&quorate, arguments)?;
+    }
+    if arguments.parts.contains(&Part::Wholesale) {
+        wholesale::build_modules(&quorate, arguments)?;
     }
     // The separate program in `peers/` makes the load for etcd, ZooKeeper and NATS.
     let needs_peers = arguments.systems.iter().any(|system| system.is_in_peers());

@@ -1,8 +1,8 @@
 //! Measures one running system, such as Quorate or etcd, for the benchmark that compares several systems.
 //!
-//! The benchmark has the *parts* writes, reads, transfers, bank, sessions and failover. A part measures one or more
-//! *loads*, such as 64 writes in flight, and gives a row of results for each. A [`Job`] describes a load to the clients
-//! that generate it. Its `size` is the number of keys or accounts.
+//! The benchmark has the *parts* writes, reads, transfers, bank, wholesale, sessions and failover. A part measures one
+//! or more *loads*, such as 64 writes in flight, and gives a row of results for each. A [`Job`] describes a load to the
+//! clients that generate it. Its `size` is the number of keys, accounts or warehouses.
 //!
 //! A system with a just-in-time compiler is slow at first. So it runs under load for up to `JIT_TIME` before it is
 //! measured. For the other systems, that time is zero.
@@ -23,9 +23,22 @@ use crate::loops::{Job, Work};
 
 /// Requests in flight while the keys are set, and while a just-in-time compiler warms up.
 const SETUP_IN_FLIGHT: usize = 64;
-/// The columns of the part `bank`. Memory is not among them, because the processes of PostgreSQL share their memory.
-const BANK_COLUMNS: [&str; 5] =
-    ["ops-per-second", "p50-ms", "p99-ms", "server-cpu-us", "load-cpu-us"];
+/// The columns of a [`PooledLoad`]. Memory is not among them, because the processes of PostgreSQL share their memory.
+const POOLED_COLUMNS: [&str; 6] =
+    ["ops-per-second", "p50-ms", "p99-ms", "server-cpu-us", "load-cpu-us", "apply-cpu-us"];
+
+/// A load that PostgreSQL takes too, through a pool of connections. The fields are those of a [`Job`].
+pub(super) struct PooledLoad {
+    pub(super) work: Work,
+    pub(super) size: u64,
+    pub(super) in_flight: usize,
+}
+
+/// The result of a load with a pool of `pool` connections.
+pub(super) struct PoolTrial {
+    pub(super) pool: usize,
+    values: Values,
+}
 
 /// A system under test, and its results so far. A part is measured only if `--parts` asks for it.
 pub(super) struct Measurements<'a, G> {
@@ -124,29 +137,47 @@ impl<'a, G: ServerGroup> Measurements<'a, G> {
     /// Creates the accounts first. Each load is then tried with every size of the connection pool that it lists, and
     /// its row has the fastest result.
     pub(super) async fn bank(&self, loads: &[BankLoad]) -> Result<Vec<Row>> {
-        self.driver.run(self.job(Work::Fill, 1)).await?;
+        self.fill(self.arguments.keys).await?;
         let mut rows = Vec::new();
-        for load in loads {
-            let mut attempts = Vec::new();
-            for &pool in &load.pools {
-                attempts.push(self.measure_with_pool(load, pool).await?);
-            }
-            let fastest = attempts.into_iter().max_by(|a, b| rate_of(a).total_cmp(&rate_of(b)));
-            let values = fastest.context("there is no size of a pool")?;
-            rows.push(Row { table: load.table, load: vec![("in-flight", load.in_flight)], values });
+        for &BankLoad { table, accounts, in_flight, ref pools } in loads {
+            let load = PooledLoad { work: Work::Transfers, size: accounts, in_flight };
+            let values = self.try_pools(&load, pools).await?.values;
+            rows.push(Row { table, load: vec![("in-flight", in_flight)], values });
         }
         Ok(rows)
     }
 
+    /// Creates the data of an application.
+    pub(super) async fn fill(&self, size: u64) -> Result<()> {
+        self.driver.run(Job { size, ..self.job(Work::Fill, 1) }).await
+    }
+
+    /// Measures a load with each of these sizes of the pool, and returns the fastest result.
+    pub(super) async fn try_pools(&self, load: &PooledLoad, pools: &[usize]) -> Result<PoolTrial> {
+        let mut trials = Vec::new();
+        for &pool in pools {
+            let values = self.measure_with_pool(load, pool, self.arguments.seconds).await?;
+            trials.push(PoolTrial { pool, values });
+        }
+        let fastest =
+            trials.into_iter().max_by(|a, b| rate_of(&a.values).total_cmp(&rate_of(&b.values)));
+        fastest.context("there is no size of a pool")
+    }
+
     /// Measures a load with a pool of `pool` connections to PostgreSQL. For the other systems, `pool` is 0.
-    async fn measure_with_pool(&self, load: &BankLoad, pool: usize) -> Result<Values> {
-        let mut job = Job { size: load.accounts, ..self.job(Work::Transfers, load.in_flight) };
+    pub(super) async fn measure_with_pool(
+        &self,
+        load: &PooledLoad,
+        pool: usize,
+        length: Duration,
+    ) -> Result<Values> {
+        let mut job = Job { size: load.size, ..self.job(load.work, load.in_flight) };
         if pool > 0 {
             // The load program reads the size of its pool from the end of the address.
             job.address = format!("{}/{pool}", job.address);
         }
-        let mut values = self.measure(job, self.arguments.seconds).await?;
-        values.retain(|(name, _)| BANK_COLUMNS.contains(name));
+        let mut values = self.measure(job, length).await?;
+        values.retain(|(name, _)| POOLED_COLUMNS.contains(name));
         values.push(("pool", pool as f64));
         Ok(values)
     }
@@ -190,7 +221,9 @@ impl<'a, G: ServerGroup> Measurements<'a, G> {
         // times the median latency of the warm-up.
         let [median_us, ..] = Latencies(warm_up.latencies).quantiles();
         let length = length.max(4 * Duration::from_micros(median_us.into()));
+        let apply_cpu_before = self.servers.apply_cpu()?;
         let (tally, cost) = load.measure(length, || self.servers.usages()).await?;
+        let apply_cpu = self.servers.apply_cpu()?.saturating_sub(apply_cpu_before);
         let seconds = started.elapsed().as_secs_f64();
         load.finish().await?;
 
@@ -216,8 +249,26 @@ impl<'a, G: ServerGroup> Measurements<'a, G> {
             values.push(("retries-per-op", tally.retries as f64 / count));
             values.push(("refused-percent", 100.0 * refused / (count + refused)));
         }
+        if work == Work::Wholesale {
+            values.push(("apply-cpu-us", micros_per_call(apply_cpu)));
+        }
         Ok(values)
     }
+}
+
+/// Returns the pool sizes to measure. The first round tries all `sizes`, each capped at `in_flight`, because further
+/// connections would stay idle. Later rounds use only `best_pool`, the fastest size of the first round.
+pub(super) fn pools_to_try(
+    sizes: &[usize],
+    in_flight: usize,
+    best_pool: Option<f64>,
+) -> Vec<usize> {
+    if let Some(size) = best_pool {
+        return vec![size as usize];
+    }
+    let mut pools: Vec<usize> = sizes.iter().map(|size| in_flight.min(*size)).collect();
+    pools.dedup();
+    pools
 }
 
 /// Returns the calls per second, which are the first column of a measurement.

@@ -10,6 +10,7 @@ use super::SystemName::{
     Quorate, Restate, TypeScript, ZooKeeper,
 };
 use super::results::{Filter, Medians, Table, round};
+use super::wholesale;
 use crate::machine::name;
 
 /// The other systems, each through its client in Rust.
@@ -92,7 +93,7 @@ pub(super) fn with_commas(number: u64) -> String {
 }
 
 /// A line of the summary: its label and its number.
-type Line = (String, f64);
+pub(super) type Line = (String, f64);
 
 pub(super) fn print(medians: &Medians) {
     for (heading, lines) in sections(medians) {
@@ -106,7 +107,7 @@ pub(super) fn print(medians: &Medians) {
 }
 
 /// Returns the heading and the lines of each section of the summary.
-fn sections(medians: &Medians) -> [(&'static str, Vec<Line>); 8] {
+fn sections(medians: &Medians) -> [(&'static str, Vec<Line>); 9] {
     let against = |system, others: &[SystemName]| -> Vec<Line> {
         let figures = Figure::all(medians).into_iter();
         figures.filter_map(|figure| figure.against(medians, system, others)).collect()
@@ -124,6 +125,10 @@ fn sections(medians: &Medians) -> [(&'static str, Vec<Line>); 8] {
             [against(TypeScript, &[EtcdNode]), against(Python, &[EtcdPython])].concat(),
         ),
         ("against PostgreSQL, where above 1 is better", against_postgres(medians)),
+        (
+            "wholesale, which is not a TPC-C result, and where above 1 is better",
+            wholesale::ratios(medians),
+        ),
         ("HTTP against Restate", against(Http, &[Restate])),
         ("against the baseline", [Quorate, TypeScript, Python, Http].map(baseline).concat()),
         ("costs of writes with 256 in flight", costs(medians)),
@@ -132,8 +137,7 @@ fn sections(medians: &Medians) -> [(&'static str, Vec<Line>); 8] {
 
 /// Compares Quorate with PostgreSQL. For a time, PostgreSQL is the numerator, so that more is always better.
 ///
-/// PostgreSQL runs only `bank`, a part of the benchmark that moves money between accounts. So the figures of the other
-/// parts give no lines.
+/// Of these figures, PostgreSQL has only those of `bank`, a part of the benchmark that moves money between accounts.
 fn against_postgres(medians: &Medians) -> Vec<Line> {
     let mut lines = Vec::new();
     for system in [TypeScript, Quorate] {

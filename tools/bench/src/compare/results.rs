@@ -21,6 +21,7 @@ pub(super) enum Table {
     Transfers,
     BankTransfers,
     ContendedTransfers,
+    Wholesale,
     Sessions,
     Failover,
     Idle,
@@ -145,13 +146,24 @@ impl Medians {
     pub(super) fn get(
         &self,
         table: Table,
-        (load, size): Filter,
+        filter: Filter,
+        system: SystemName,
+        column: &str,
+    ) -> Option<f64> {
+        self.matching(table, &[filter], system, column)
+    }
+
+    /// As [`Self::get`], for the rows that pass all `filters`.
+    pub(super) fn matching(
+        &self,
+        table: Table,
+        filters: &[Filter],
         system: SystemName,
         column: &str,
     ) -> Option<f64> {
         let rate = |row: &Value| row["ops-per-second"].as_f64().unwrap_or_default();
-        let rows =
-            self.rows(table).filter(|row| row["system"] == name(system) && row[load] == size);
+        let passes = |row: &Value| filters.iter().all(|(load, size)| row[load] == *size);
+        let rows = self.rows(table).filter(|row| row["system"] == name(system) && passes(row));
         rows.max_by(|a, b| rate(a).total_cmp(&rate(b)))?[column].as_f64()
     }
 }

@@ -21,10 +21,12 @@ use tokio::time::timeout;
 use super::delays;
 use crate::driver::Driver;
 use crate::loops::{Job, Work};
-use crate::{disk, load};
+use crate::{cost, disk, load};
 
 /// Time for an attempt to prepare the servers.
 const PREPARE_TIME: Duration = Duration::from_secs(5);
+/// The name of the thread in which a node applies commands.
+const APPLY_THREAD: &str = "quorate-apply";
 
 /// Loopback addresses of a server.
 #[derive(Debug)]
@@ -90,6 +92,11 @@ pub(crate) trait ServerGroup {
     /// Returns the CPU time and memory of each process.
     fn usages(&self) -> Result<Vec<Usage>>;
 
+    /// Returns the CPU time of the thread that applies commands, as the mean of all servers. Only Quorate has one.
+    fn apply_cpu(&self) -> Result<Duration> {
+        Ok(Duration::ZERO)
+    }
+
     /// Kills a server with SIGKILL.
     fn kill(&mut self, n: usize) -> Result<()>;
 }
@@ -106,6 +113,10 @@ impl ServerGroup for Cluster {
 
     fn usages(&self) -> Result<Vec<Usage>> {
         load::usages(self)
+    }
+
+    fn apply_cpu(&self) -> Result<Duration> {
+        cost::mean_cpu_of_threads(APPLY_THREAD)
     }
 
     fn kill(&mut self, n: usize) -> Result<()> {

@@ -10,24 +10,27 @@ use anyhow::{Result, ensure};
 use quorate_tests::{Cluster, Settings};
 
 use super::{Spread, deploy};
-use crate::bank_module::{BankProject, TYPESCRIPT};
 use crate::cluster;
+use crate::module_project::{BANK_IN_TYPESCRIPT, ModuleProject};
 
 const CONDITION: &str = "available < amount";
 
 pub(super) async fn run(binary: Option<&Path>, rounds: usize) -> Result<()> {
-    ensure!(TYPESCRIPT.contains(CONDITION), "the module lacks the line that is to be changed");
-    let project = BankProject::typescript(&cluster::program(binary)?)?;
+    ensure!(
+        BANK_IN_TYPESCRIPT.contains(CONDITION),
+        "the module lacks the line that is to be changed"
+    );
+    let project = ModuleProject::typescript(&cluster::program(binary)?, "bank")?;
     let directory = tempfile::tempdir()?;
     let file = |version: usize| directory.path().join(format!("{version}.wasm"));
-    project.build(TYPESCRIPT, &file(0))?;
+    project.build(BANK_IN_TYPESCRIPT, &file(0))?;
     let module = file(0).display().to_string();
     let cluster = Cluster::start_with(Settings { module, ..cluster::settings(binary)? }).await?;
 
     println!("round  build s  deploy s");
     let mut times = Vec::new();
     for round in 1..=rounds {
-        let source = TYPESCRIPT.replace(CONDITION, &format!("{CONDITION} + {round}"));
+        let source = BANK_IN_TYPESCRIPT.replace(CONDITION, &format!("{CONDITION} + {round}"));
         let started = Instant::now();
         project.build(&source, &file(round))?;
         let built = started.elapsed();

@@ -36,6 +36,7 @@ pub(super) const CI: &[&str] = &[
     "checks::",
     // The calculations of `tools/bench`.
     "compare::ratios::tests::",
+    "compare::wholesale::tests::",
     "long::tests::",
     "transfers::tests::",
 ];

@@ -1,4 +1,4 @@
-//! Builds the module in `bank/`, which `compare` and `deploy --changed-line` measure.
+//! Builds the modules in `bank/` and `wholesale/`, which `compare` and `deploy --changed-line` measure.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,32 +8,39 @@ use anyhow::Result;
 use quorate_tests::succeed;
 use tempfile::TempDir;
 
-pub(crate) const TYPESCRIPT: &str = include_str!("../bank/module.ts");
-pub(crate) const RUST: &str = include_str!("../bank/module.rs");
+pub(crate) const BANK_IN_TYPESCRIPT: &str = include_str!("../bank/module.ts");
+pub(crate) const BANK_IN_RUST: &str = include_str!("../bank/module.rs");
 
 /// A temporary project from `quorate new`. It has the library for modules of that `quorate`.
-pub(crate) struct BankProject {
+pub(crate) struct ModuleProject {
     quorate: PathBuf,
+    /// The name of the module.
+    name: &'static str,
     directory: TempDir,
     /// The path of the module's source in the project.
     source_file: &'static str,
 }
 
-impl BankProject {
-    pub(crate) fn typescript(quorate: &Path) -> Result<Self> {
-        let project = Self::new(quorate, "ts", "src/module.ts")?;
+impl ModuleProject {
+    pub(crate) fn typescript(quorate: &Path, name: &'static str) -> Result<Self> {
+        let project = Self::new(quorate, name, "ts", "src/module.ts")?;
         project.run(Path::new("npm"), &["install", "--no-audit", "--prefer-offline"]);
         Ok(project)
     }
 
-    pub(crate) fn rust(quorate: &Path) -> Result<Self> {
-        Self::new(quorate, "rust", "src/lib.rs")
+    pub(crate) fn rust(quorate: &Path, name: &'static str) -> Result<Self> {
+        Self::new(quorate, name, "rust", "src/lib.rs")
     }
 
-    fn new(quorate: &Path, language: &str, source_file: &'static str) -> Result<Self> {
+    fn new(
+        quorate: &Path,
+        name: &'static str,
+        language: &str,
+        source_file: &'static str,
+    ) -> Result<Self> {
         let directory = tempfile::tempdir()?;
-        let project = Self { quorate: quorate.canonicalize()?, directory, source_file };
-        project.run(&project.quorate, &["new", ".", "--language", language, "--name", "bank"]);
+        let project = Self { quorate: quorate.canonicalize()?, name, directory, source_file };
+        project.run(&project.quorate, &["new", ".", "--language", language, "--name", name]);
         // These tests belong to the template's module, which `build` replaces.
         fs::remove_dir_all(project.directory.path().join("tests"))?;
         Ok(project)
@@ -44,7 +51,7 @@ impl BankProject {
         let directory = self.directory.path();
         fs::write(directory.join(self.source_file), source)?;
         self.run(&self.quorate, &["module", "build"]);
-        fs::copy(directory.join("target/bank.wasm"), file)?;
+        fs::copy(directory.join(format!("target/{}.wasm", self.name)), file)?;
         Ok(())
     }
 
