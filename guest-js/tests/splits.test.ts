@@ -127,6 +127,14 @@ test("insert passes the ids of rows in the other partition", async () => {
   for (const [index, id] of ids.entries()) assert.equal(await shop.query.customer(id), customerIn(index + 1));
 });
 
+test("insert passes the ids of rows that have stayed", async () => {
+  const services = new Services();
+  const shop = await services.add("shop", oldIds, { module: "old-ids" });
+  await shop.call.adoptNotes("ann");
+  await services.split(shop);
+  for (let number = 0; number < 10; number++) assert.ok((await shop.call.note(`customer-${number}`)) > 2000n);
+});
+
 test("a large id matters only to a sequence that reaches it", async () => {
   const largest = 2n ** 64n - 1n;
   const shop = await splitAfterImport(largest - 500n, largest);

@@ -96,6 +96,8 @@ export interface OwnedKeys {
    * split records where the order went (forwards.ts).
    */
   readonly hasIds: boolean;
+  /** True for a table whose keys a sequence could give out. */
+  readonly hasNumberedRows: boolean;
   /** Sets and timers have none. */
   readonly values?: Values<unknown>;
   readonly addsTo?: Record<string, AnyFunction<number | bigint>>;
@@ -132,7 +134,7 @@ const INTEGER_TYPE = /^[iu]\d+$/;
 
 /** Checks the options `owner` and `addsTo` of a map, set, table or timers, and registers them for splits. */
 export function declareOwnedKeys(
-  owned: Omit<OwnedKeys, "name" | "partitionKeyType" | "hasIds">,
+  owned: Omit<OwnedKeys, "name" | "partitionKeyType" | "hasIds" | "hasNumberedRows">,
   keyType: AnyType,
 ): OwnedKeys {
   const { keys, rule, values, addsTo = {} } = owned;
@@ -145,7 +147,9 @@ export function declareOwnedKeys(
   const partitionKeyType = partitionKeyTypeOf(fields[0] ?? "");
   const isSingleKey = fields.length === 1 && partitionKeyType !== undefined;
   const hasIds = isSingleKey && values !== undefined && typeof rule === "function";
-  return declare(registry.owned, { ...owned, name, partitionKeyType, hasIds }, `the collection ${name}`);
+  const hasNumberedRows = isSingleKey && partitionKeyType === "integer" && owned.updateIndexes !== undefined;
+  const declared = { ...owned, name, partitionKeyType, hasIds, hasNumberedRows };
+  return declare(registry.owned, declared, `the collection ${name}`);
 }
 
 export function declareOwnedItem(name: string, type: AnyType, rule: Rule): void {

@@ -17,8 +17,8 @@ import { type Bytes, host } from "../runtime.ts";
 import { SCHEDULE_PREFIX } from "../store/schedules.ts";
 import { noOwner, type OwnedJobs, type OwnedKeys, type Rule } from "./declarations.ts";
 import { encodeList, encodeNote, type Note, Reader, withLength } from "./encoding.ts";
-import { forwardOf, type Id } from "./forwards.ts";
-import { callPurely, follow, Origin, type Trail, trailOf } from "./owners.ts";
+import { forwardOf, type Id, idIn } from "./forwards.ts";
+import { callPurely, follow, Origin, partitionKeyIn, type Trail, trailOf } from "./owners.ts";
 import { about, nameIn, type Parts, partOf, partsOfModule, unknown } from "./parts.ts";
 
 /** Each key in the host's list has a kind: 1 for a stored entry, and 2 for a timer. */
@@ -102,6 +102,9 @@ class Source {
   }
 
   #answerForRow(rows: OwnedKeys, key: Bytes): Answer {
+    if (rows.rule === "stays" && rows.hasNumberedRows) {
+      return this.#answerForStayingId(idIn(rows.name, `${partitionKeyIn(rows, rows.keys.decode(key))}`));
+    }
     const fixed = fixedSide(rows.rule);
     if (fixed) return { side: fixed };
     // With the rule "key", the row's key names the owner, so its value is not needed. The host asks only about entries
@@ -118,6 +121,13 @@ class Source {
     if (isLeftToHalves) return { side: Side.both, note: encodeNote(note), followed };
     const needsForward = note.ids.some((id) => this.#sideOf(id.hash) !== side);
     return { side, note: encodeNote(note), tellsOtherHalf: needsForward, followed };
+  }
+
+  /** A row that stays needs a forward if its id leads to the moving half, whose sequence could give that id out again. */
+  #answerForStayingId(id: Id): Answer {
+    if (this.#sideOf(id.hash) !== Side.moves || forwardOf(id) !== undefined) return { side: Side.stays };
+    const note = { hash: this.#guessOwner(undefined, undefined), origin: Origin.key, ids: [id] };
+    return { side: Side.stays, note: encodeNote(note), tellsOtherHalf: true };
   }
 
   #answerForJob({ records, rule }: OwnedJobs, key: Bytes): Answer {

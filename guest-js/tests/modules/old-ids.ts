@@ -5,6 +5,7 @@ import { command, defineModule, map, ownerOf, query, sequence, t, table } from "
 const ids = sequence("ids", t.u64());
 /** The customer of each order. */
 const orders = table("orders", ids, t.string(), { owner: (_, customer) => customer });
+const notes = table("notes", ids, t.string(), { owner: "stays" });
 map("wallets", t.string(), t.uint(), { owner: "key" });
 map("payments", t.u64(), t.uint(), { owner: (id) => ownerOf(orders, id) });
 
@@ -16,6 +17,19 @@ export default defineModule({
       handler(cx, { customer, first, last }) {
         for (let id = first; id <= last; id++) orders.set(cx, id, customer);
       },
+    }),
+    adoptNotes: command({
+      args: t.string(),
+      key: "",
+      handler(cx, customer) {
+        for (let id = 1n; id <= 2000n; id++) notes.set(cx, id, customer);
+      },
+    }),
+    note: command({
+      args: t.string(),
+      key: "",
+      returns: t.u64(),
+      handler: (cx, customer) => notes.insert(cx, customer),
     }),
     skipTo: command({
       args: { customer: t.string(), last: t.u64() },

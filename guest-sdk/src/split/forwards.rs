@@ -61,6 +61,10 @@ impl Id {
     /// Returns the id of the row with this stored key, if the keys of its collection are ids.
     pub(super) fn of_row(rows: &dyn Owned, key: &[u8]) -> Option<Self> {
         rows.id_type()?;
+        Self::of_key(rows, key)
+    }
+
+    pub(super) fn of_key(rows: &dyn Owned, key: &[u8]) -> Option<Self> {
         Some(Self::new(rows.declaration().name(), &rows.partition_key(key)?))
     }
 

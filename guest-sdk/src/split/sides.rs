@@ -137,6 +137,9 @@ impl Source<'_> {
     }
 
     fn answer_for_row<M: Module>(&self, rows: &dyn Owned, key: &[u8]) -> Result<Answer> {
+        if rows.declaration().rule == Rule::Stays && rows.has_numbered_rows() {
+            return self.answer_for_staying_id(Id::of_key(rows, key));
+        }
         if let Some(side) = fixed_side(rows.declaration().rule) {
             return Ok(side.into());
         }
@@ -156,6 +159,17 @@ impl Source<'_> {
         // An id needs a forward if it hashes to another half than the row goes to. Both halves must store the forward.
         let needs_forward = note.ids.iter().any(|id| self.side_of(id.hash) != Some(side));
         Ok(Answer { side, tells_other_half: needs_forward, note: note.encode(), followed })
+    }
+
+    /// A row that stays needs a forward if its id leads to the moving half, whose sequence could give that id out again.
+    fn answer_for_staying_id(&self, id: Option<Id>) -> Result<Answer> {
+        let moving_id = id.filter(|id| self.side_of(id.hash) == Some(Side::Moves));
+        let ids = self.check_ids(moving_id.into_iter().collect())?.without_forward;
+        if ids.is_empty() {
+            return Ok(Side::Stays.into());
+        }
+        let note = Note { hash: self.hash_without_owner(None), origin: Origin::Key, ids };
+        Ok(Answer { tells_other_half: true, note: note.encode(), ..Answer::from(Side::Stays) })
     }
 
     fn answer_for_job<M: Module>(&self, jobs: &dyn OwnedJobs<M>, key: &[u8]) -> Result<Answer> {

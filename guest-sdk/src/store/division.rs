@@ -93,6 +93,11 @@ pub trait Owned: Sealed + Debug {
         None
     }
 
+    /// Returns true for a table whose keys a sequence could give out.
+    fn has_numbered_rows(&self) -> bool {
+        false
+    }
+
     /// Returns the owner of a row or timer, under the rule `ByKey` or `ByFunction`.
     fn owner(&self, key: &[u8], value: &[u8]) -> Result<Owner> {
         if self.declaration().rule == Rule::ByKey {
@@ -246,6 +251,10 @@ impl<K: Key, V, C: Codec<V>> Owned for Table<K, V, C> {
 
     fn id_type(&self) -> Option<&'static str> {
         self.entries.id_type()
+    }
+
+    fn has_numbered_rows(&self) -> bool {
+        K::__types().len() == 1 && partition_key_type::<K>() == Some("integer")
     }
 }
 

@@ -7,6 +7,7 @@ use quorate_sim::{Failure, Service, Services, Sim};
 /// The customer of each order.
 const ORDERS: Table<u64, String> =
     Table::new("orders", &[]).owned_by(|_: &u64, customer: &String| Owner::key(customer));
+const NOTES: Table<u64, String> = Table::new("notes", &[]).stays();
 const IDS: Sequence = Sequence::new("ids");
 const WALLETS: Map<String, u64> = Map::new("wallets").owned_by_key();
 const PAYMENTS: Map<u64, u64> =
@@ -14,7 +15,7 @@ const PAYMENTS: Map<u64, u64> =
 
 struct Orders;
 
-#[module(name = "orders", collections(ORDERS, IDS, WALLETS, PAYMENTS), __strict_keys)]
+#[module(name = "orders", collections(ORDERS, NOTES, IDS, WALLETS, PAYMENTS), __strict_keys)]
 impl Orders {
     #[command(key = customer)]
     fn import(cx: &mut Context<Self>, customer: String, first: u64, last: u64) -> Result<()> {
@@ -32,6 +33,16 @@ impl Orders {
         ORDERS.insert_next(cx, &IDS, &customer)
     }
 
+    #[command(key = customer)]
+    fn import_notes(cx: &mut Context<Self>, customer: String, last: u64) -> Result<()> {
+        (1..=last).try_for_each(|id| NOTES.insert(cx, &id, &customer))
+    }
+
+    #[command(key = customer)]
+    fn note(cx: &mut Context<Self>, customer: String) -> Result<u64> {
+        NOTES.insert_next(cx, &IDS, &customer)
+    }
+
     #[query(key = id, id_of = ORDERS)]
     fn customer(cx: &ReadContext, id: u64) -> Result<Option<String>> {
         ORDERS.get(cx, &id)
@@ -44,7 +55,11 @@ const REMINDERS: Timers<u64> = Timers::new("reminders").owned_by_key();
 /// Has a function, a collection and timers that take an order's id for an ordinary partition key.
 struct Careless;
 
-#[module(name = "orders", collections(ORDERS, IDS, WALLETS, PAYMENTS, REFUNDS), __strict_keys)]
+#[module(
+    name = "orders",
+    collections(ORDERS, NOTES, IDS, WALLETS, PAYMENTS, REFUNDS),
+    __strict_keys
+)]
 impl Careless {
     #[command(key = id)]
     fn refund(cx: &mut Context<Self>, id: u64) -> Result<()> {
@@ -92,6 +107,19 @@ fn insert_passes_the_ids_of_rows_in_the_other_partition() {
     assert_eq!(ids, [2910, 2004]);
     for (partition, id) in (1..).zip(ids) {
         assert_eq!(services.of(&shop).customer(id), Ok(Some(customer_in(partition))));
+    }
+}
+
+#[test]
+fn insert_passes_the_ids_of_rows_that_have_stayed() {
+    let mut services = Services::new(0);
+    let mut shop = services.add("shop", 1, Sim::native::<Orders>);
+    services.of(&shop).import_notes("ann", 2000).unwrap();
+    for _ in 0..2 {
+        services.split(&mut shop, Sim::native::<Orders>).unwrap();
+    }
+    for number in 0..20 {
+        assert!(services.of(&shop).note(format!("customer-{number}")).unwrap() > 2000);
     }
 }
 
@@ -180,7 +208,7 @@ struct Receipts;
 #[module(
     name = "orders",
     state_version = 2,
-    collections(ORDERS, IDS, WALLETS, RECEIPTS),
+    collections(ORDERS, NOTES, IDS, WALLETS, RECEIPTS),
     __strict_keys
 )]
 impl Receipts {
