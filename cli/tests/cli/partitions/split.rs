@@ -8,7 +8,7 @@
 use std::process::{Command, Stdio};
 use std::{fs, mem};
 
-use quorate_tests::wait_until;
+use quorate_tests::{free_ports, wait_until};
 use serde_json::json;
 
 use super::{QUORATE, Service};
@@ -77,13 +77,6 @@ fn prepared_split_can_be_undone_and_a_completed_one_cannot() {
     bank.check("limits set sessions-max=999", 1, "error[splitting]");
     bank.check("service list -o json", 0, "\"split\":");
 
-    // The prepared split has recorded the URLs of the new partition for its clients. It refuses to go on if the file
-    // now has different ones.
-    let listed = fs::read_to_string(bank.directory.path().join("services.toml")).unwrap();
-    bank.write("services.toml", format!("{listed}http = ['https://bank.example/2']\n"));
-    bank.check("service split", 5, "the `http` of partition 2 has changed");
-    bank.write("services.toml", listed);
-
     // Undoing can be repeated, and the limits can change again.
     bank.check("service split --undo", 0, "the split was undone; bank has 1 partition");
     bank.check("service split --undo", 0, "there was nothing to undo; bank has 1 partition");
@@ -100,6 +93,63 @@ fn prepared_split_can_be_undone_and_a_completed_one_cannot() {
     bank.check("--partition 2 limits show", 0, "2345");
     bank.check("--partition 2 access list", 0, "shop");
     bank.check("service list", 0, "2 of 2");
+}
+
+/// Lists both clusters, and gives the second one this URL.
+fn list_with_url(bank: &Service, url: &str) {
+    bank.list_as_partitions(&[0, 1]);
+    let listed = fs::read_to_string(bank.directory.path().join("services.toml")).unwrap();
+    bank.write("services.toml", format!("{listed}http = ['{url}']\n"));
+}
+
+#[test]
+fn address_of_a_new_partition_follows_the_services_file() {
+    let bank = start_with_spare(&[]);
+    bank.write("splittable.wasm", splittable_module());
+    bank.check("module deploy splittable.wasm", 0, "");
+    bank.check("service announce", 0, "bank was never split");
+    list_with_url(&bank, "https://prepared.example");
+    bank.check("service split --prepare", 0, "");
+    list_with_url(&bank, "https://mistyped.example");
+    bank.check("service split", 0, "bank has 2 partitions");
+    bank.check("service list", 0, "");
+
+    list_with_url(&bank, "https://bank.example");
+    bank.check("service list", 5, "it gives clients https://mistyped.example for partition 2");
+    bank.check("service announce -o json", 0, r#""changed":true"#);
+    bank.check("service announce -o json", 0, r#""changed":false"#);
+    bank.check("service list", 0, "");
+
+    // A file without the address does not delete it.
+    bank.list_as_partitions(&[0, 1]);
+    bank.check("service announce", 2, "partition 2 has no `http`");
+    bank.check("--partition 1 cluster status -o json", 0, "https://bank.example");
+}
+
+#[test]
+fn undo_needs_only_the_source() {
+    let mut bank = start_with_spare(&[]);
+    bank.write("splittable.wasm", splittable_module());
+    bank.check("module deploy splittable.wasm", 0, "");
+    bank.check("service split --prepare", 0, "");
+
+    bank.list_as_partitions(&[0]);
+    bank.check("service split", 1, "list the new clusters too, or add --undo");
+    bank.check("service split --undo", 0, "the split was undone");
+    bank.check("limits set sessions-max=1234", 0, "1234");
+
+    // The target still has its copy, as after an interrupted undo.
+    bank.list_as_partitions(&[0, 1]);
+    bank.check("service split --undo", 0, "the split was undone");
+    bank.check("service split --undo", 0, "there was nothing to undo");
+
+    bank.check("service split --prepare", 0, "");
+    // Nothing listens at this address, as if the target were lost.
+    bank.clusters[1].endpoint = format!("tcp://127.0.0.1:{}", free_ports());
+    bank.list_as_partitions(&[0, 1]);
+    bank.check("service split --undo --timeout 2s", 0, "this cluster may still have a copy");
+    bank.list_as_partitions(&[0]);
+    bank.check("limits set sessions-max=2345", 0, "2345");
 }
 
 #[test]
