@@ -6,6 +6,8 @@
 //! [`Shop`] is the client that sends the transfers. Meanwhile, it checks that the numbers of accounts in all partitions
 //! add up.
 
+mod copies;
+
 use std::cell::{Cell, RefCell};
 use std::fs;
 use std::net::SocketAddr;
