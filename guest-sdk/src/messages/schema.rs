@@ -12,7 +12,10 @@ pub(crate) struct MessageSchemas {
     /// The messages that the module accepts, by name.
     pub(crate) messages: Value,
     /// The messages that the module sends, by receiving service and name.
-    #[cfg_attr(not(feature = "schema"), expect(dead_code))]
+    #[cfg_attr(
+        not(feature = "schema"),
+        expect(dead_code, reason = "only the whole schema has it")
+    )]
     pub(crate) outboxes: Value,
 }
 
