@@ -246,7 +246,7 @@ impl Faults {
                 self.wait(0, 300).await;
             }
             self.trace.event("fault", format_args!("{fault:?}"));
-            self.inject(fault, cluster).await;
+            Box::pin(self.inject(fault, cluster)).await;
             self.trace.count(name(fault));
             if self.one_in(4) {
                 self.trace.count("two faults at once");
@@ -282,7 +282,7 @@ impl Faults {
         match fault {
             Fault::Partition(shape) => self.partition(shape, cluster).await,
             Fault::Members(change) => self.change_members(change, cluster).await,
-            Fault::WipeSeat(wipe) => self.wipe_seat(wipe, cluster).await,
+            Fault::WipeSeat(wipe) => Box::pin(self.wipe_seat(wipe, cluster)).await,
             Fault::Loss => self.disturb_links(LinkFaults { loss_percent: 50, ..sound }).await,
             Fault::Delay => self.disturb_links(LinkFaults { delay_ms: (25, 125), ..sound }).await,
             Fault::Duplicates => {
