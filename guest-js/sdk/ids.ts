@@ -16,6 +16,8 @@ import { host } from "./runtime.ts";
 export interface Bucket {
   readonly divisor: number;
   readonly remainder: number;
+  /** True if the cluster is one of several partitions. */
+  readonly isPartitioned?: boolean;
 }
 
 /**
@@ -52,7 +54,7 @@ export function currentBucket(): Bucket | undefined {
   if (place === undefined) return { divisor: PARTITIONS_MAX, remainder: hash % PARTITIONS_MAX };
   if ((hash % place.count) + 1 !== place.partition) return undefined;
   const divisor = bucketCount(place.count);
-  return { divisor, remainder: hash % divisor };
+  return { divisor, remainder: hash % divisor, isPartitioned: place.count > 1 };
 }
 
 /** Returns the number of partitions after the last possible doubling. */

@@ -5,6 +5,8 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Refusal } from "quorate";
 import { partitionOf, Services } from "quorate/test";
+import desk from "./modules/desk.ts";
+import numbered from "./modules/desk-numbered.ts";
 import keys from "./modules/keys.ts";
 import oldIds from "./modules/old-ids.ts";
 import renamedIds from "./modules/old-ids-2.ts";
@@ -186,6 +188,49 @@ test("a key that may be an id prevents a split, and cannot be deployed after one
   await assert.rejects(services.split(whole), allParts);
   const shop = await splitAfterImport(1n, 20n);
   await assert.rejects(shop.partition(1).upgrade(careless, { module: "old-ids-careless" }), allParts);
+});
+
+/** Stores a ticket that a split separates from its id, and in `collection` a row with that id as its key and value. */
+async function storeTicket(
+  operator: { set(name: string, key: string, value: string): unknown },
+  collection: string,
+) {
+  const id = Number(idIn(1, 1));
+  await operator.set("tickets", `${id}`, JSON.stringify(customerIn(2)));
+  await operator.set(collection, `${id}`, `${id}`);
+  return id;
+}
+
+test("an owner that is an id stops a split, unless it may be a customer number", async () => {
+  const services = new Services();
+  const mistaken = await services.add("mistaken", desk, { module: "desk" });
+  await storeTicket(mistaken.partition(1).operator, "claims");
+  await assert.rejects(services.split(mistaken), /claims.*is an id of tickets.*ownerOf/);
+
+  const right = await services.add("right", numbered, { module: "desk-numbered" });
+  const id = await storeTicket(right.partition(1).operator, "claims");
+  await services.split(right);
+  assert.equal(await right.query.claim(id), id);
+});
+
+test("`idOf` of rows that borrow their ids stops a split, unless the ids are equal by chance", async () => {
+  const services = new Services();
+  const mistaken = await services.add("mistaken", desk, { module: "desk" });
+  await storeTicket(mistaken.partition(1).operator, "fees");
+  await assert.rejects(services.split(mistaken), /name tickets instead of fees/);
+
+  const right = await services.add("right", desk, { module: "desk" });
+  const id = await storeTicket(right.partition(1).operator, "invoices");
+  await services.split(right);
+  assert.equal(await right.query.invoice(id), id);
+});
+
+test("a sequence passes the ids of a map in the other partition", async () => {
+  const services = new Services();
+  const shop = await services.add("desk", desk, { module: "desk" });
+  await shop.call.adopt(customerIn(2));
+  await services.split(shop);
+  assert.deepEqual([await shop.call.open(customerIn(1)), await shop.call.open(customerIn(2))], [2910, 2004]);
 });
 
 test("ids lead to the moved rows of a renamed table", async () => {

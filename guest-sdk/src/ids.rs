@@ -21,6 +21,8 @@
 //! The random id of a message, and the idempotency key of a job, only record the bucket. They get a *stamp*: their last
 //! two hexadecimal digits are replaced with the number of the bucket. [`stamped`] says why.
 
+use std::str::FromStr;
+
 use quorate_layout::place::{PARTITIONS_MAX, hash_bytes, key_hash};
 use serde::Serialize;
 
@@ -104,6 +106,17 @@ pub(crate) fn current_bucket<M: Module>(cx: &mut Context<'_, M>) -> Option<Bucke
     if const { follow_keys::<M>() } { cx.random().bucket } else { None }
 }
 
+/// Returns the [`current_bucket`], and true if this is one of several partitions of a module that can be split.
+pub(crate) fn bucket_and_is_partitioned<M: Module>(
+    cx: &mut Context<'_, M>,
+) -> (Option<Bucket>, bool) {
+    if const { !follow_keys::<M>() } {
+        return (None, false);
+    }
+    let random = cx.random();
+    (random.bucket, random.partition.is_some_and(|partition| partition.count > 1))
+}
+
 /// Makes the key with this hash the current key for the rest of the operation.
 pub(crate) fn set_key<M: Module>(cx: &mut Context<'_, M>, hash: Option<u32>) {
     if const { follow_keys::<M>() } {
@@ -165,6 +178,31 @@ pub(crate) fn partition_key_in<K: Key>(mut encoded: &[u8]) -> Option<String> {
         _ => return None,
     };
     decode(&mut encoded)
+}
+
+/// The reverse of [`partition_key_in`]: encodes the first part of a key. `None` if the text does not fit its type.
+pub(crate) fn encode_partition_key<K: Key>(text: &str) -> Option<Vec<u8>> {
+    fn encoded<T: Key + FromStr>(text: &str) -> Option<Vec<u8>> {
+        let mut bytes = Vec::new();
+        text.parse::<T>().ok()?.encode(&mut bytes);
+        Some(bytes)
+    }
+    match K::__types().first()?.as_str() {
+        "string" => encoded::<String>(text),
+        #[cfg(feature = "uuid")]
+        "uuid" => encoded::<crate::Uuid>(text),
+        "u8" => encoded::<u8>(text),
+        "u16" => encoded::<u16>(text),
+        "u32" => encoded::<u32>(text),
+        "u64" => encoded::<u64>(text),
+        "u128" => encoded::<u128>(text),
+        "i8" => encoded::<i8>(text),
+        "i16" => encoded::<i16>(text),
+        "i32" => encoded::<i32>(text),
+        "i64" => encoded::<i64>(text),
+        "i128" => encoded::<i128>(text),
+        _ => None,
+    }
 }
 
 impl<M: Module> Context<'_, M> {

@@ -59,6 +59,7 @@
 mod adoption;
 mod check;
 pub(crate) mod forwards;
+mod mistaken_ids;
 mod note;
 pub(crate) mod owner;
 mod parts;

@@ -17,6 +17,7 @@ import type { Keys, Values } from "../store/collection.ts";
 import type { JobRecords } from "../store/job-records.ts";
 import type { StoredMap } from "../store/map.ts";
 import { keyFields, storedType } from "../store/stored-type.ts";
+import { BAD } from "../types/mismatch.ts";
 import type { AnyType } from "../types/type.ts";
 
 /** The result of `ownerOf`. */
@@ -98,6 +99,8 @@ export interface OwnedKeys {
   readonly hasIds: boolean;
   /** True for a table whose keys a sequence could give out. */
   readonly hasNumberedRows: boolean;
+  /** Returns the key that consists of this partition key, if it has the right type. */
+  readonly keyOf: (partitionKey: unknown) => unknown;
   /** Sets and timers have none. */
   readonly values?: Values<unknown>;
   readonly addsTo?: Record<string, AnyFunction<number | bigint>>;
@@ -134,7 +137,7 @@ const INTEGER_TYPE = /^[iu]\d+$/;
 
 /** Checks the options `owner` and `addsTo` of a map, set, table or timers, and registers them for splits. */
 export function declareOwnedKeys(
-  owned: Omit<OwnedKeys, "name" | "partitionKeyType" | "hasIds" | "hasNumberedRows">,
+  owned: Omit<OwnedKeys, "name" | "partitionKeyType" | "hasIds" | "hasNumberedRows" | "keyOf">,
   keyType: AnyType,
 ): OwnedKeys {
   const { keys, rule, values, addsTo = {} } = owned;
@@ -148,7 +151,13 @@ export function declareOwnedKeys(
   const isSingleKey = fields.length === 1 && partitionKeyType !== undefined;
   const hasIds = isSingleKey && values !== undefined && typeof rule === "function";
   const hasNumberedRows = isSingleKey && partitionKeyType === "integer" && owned.updateIndexes !== undefined;
-  const declared = { ...owned, name, partitionKeyType, hasIds, hasNumberedRows };
+  const keyOf = (partitionKey: unknown) => {
+    // `read` takes parsed JSON, which has a bigint only beyond the safe integers.
+    const isSmall = typeof partitionKey === "bigint" && Number.isSafeInteger(Number(partitionKey));
+    const key = keyType.read(isSmall ? Number(partitionKey) : partitionKey);
+    return key === BAD ? undefined : key;
+  };
+  const declared = { ...owned, name, partitionKeyType, hasIds, hasNumberedRows, keyOf };
   return declare(registry.owned, declared, `the collection ${name}`);
 }
 

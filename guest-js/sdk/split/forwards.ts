@@ -21,8 +21,15 @@ const FORWARDS = "quorate.moved\0";
 /** Returns the prefix of the keys of a collection's forwards. */
 export const forwardsOf = (collection: string): Bytes => `${FORWARDS}${collection}\0`;
 
-/** Returns true if a split has separated this id from its row. */
-export const hasForward = (collection: string, id: number | bigint) => host.has(forwardsOf(collection) + id);
+/** Returns true if a split has separated this id from a row of any collection. */
+export function hasForward(id: number | bigint): boolean {
+  for (const owned of registry.owned) {
+    if (owned.kind !== "rows" || owned.partitionKeyType !== "integer") continue;
+    const mayHaveForwards = owned.rule === "stays" ? owned.hasNumberedRows : owned.hasIds;
+    if (mayHaveForwards && host.has(forwardsOf(owned.name) + id)) return true;
+  }
+  return false;
+}
 
 /** The option `idOf`: a map or table, or `null`. */
 export type IdOfOption = { readonly name: string } | null;

@@ -97,7 +97,7 @@ export function follow(firstOwner: unknown, ids: Id[] = []): Trail {
   throw noOwner(`its owner leads through more than ${FOLLOWED_ROWS_MAX} rows`);
 }
 
-function ownerOfEntry(owned: OwnedKeys, key: unknown, value: Bytes): unknown {
+export function ownerOfEntry(owned: OwnedKeys, key: unknown, value: Bytes): unknown {
   const { rule, values } = owned;
   return typeof rule === "function"
     ? callPurely(rule, key, values?.decode(value))
@@ -108,7 +108,7 @@ function ownerOfEntry(owned: OwnedKeys, key: unknown, value: Bytes): unknown {
  * Returns the row's key for `Trail.ids`, or `[]` if it is not an id. A key is an id if it is one string, integer or
  * UUID, and `owner` is a function. With `owner: "key"`, the key already leads to the row's half, and needs no pointer.
  */
-function idsOf(rows: OwnedKeys, key: unknown): Id[] {
+export function idsOf(rows: OwnedKeys, key: unknown): Id[] {
   return rows.hasIds ? [idIn(rows.name, `${firstPart(key)}`)] : [];
 }
 

@@ -43,7 +43,7 @@ function checkId(place: Place, rows: OwnedKeys, key: Bytes): void {
   if (ownsHash(place, hash)) return;
   const other = partitionText(hash, place);
   throw wrongPartition(
-    `calls with this id of ${rows.name} go to ${other}, and would miss the new row: let the module draw its id`,
+    `calls with this id of ${rows.name} go to ${other}, and would miss the new row: let the module draw its id, or, if the row has the id of a row that it follows, name the collection of that row with \`idOf\` instead`,
   );
 }
 

@@ -18,7 +18,8 @@ import { SCHEDULE_PREFIX } from "../store/schedules.ts";
 import { noOwner, type OwnedJobs, type OwnedKeys, type Rule } from "./declarations.ts";
 import { encodeList, encodeNote, type Note, Reader, withLength } from "./encoding.ts";
 import { forwardOf, type Id, idIn } from "./forwards.ts";
-import { callPurely, follow, Origin, partitionKeyIn, type Trail, trailOf } from "./owners.ts";
+import { MistakenIds } from "./mistaken-ids.ts";
+import { callPurely, follow, idsOf, Origin, ownerOfEntry, partitionKeyIn, type Trail } from "./owners.ts";
 import { about, nameIn, type Parts, partOf, partsOfModule, unknown } from "./parts.ts";
 
 /** Each key in the host's list has a kind: 1 for a stored entry, and 2 for a timer. */
@@ -84,12 +85,14 @@ class Source {
   readonly #count: number;
   readonly #dropped: readonly string[];
   readonly #parts: Parts;
+  readonly #mistakenIds: MistakenIds;
 
   constructor(partition: number, count: number, dropped: readonly string[]) {
     this.#partition = partition;
     this.#count = count;
     this.#dropped = dropped;
     this.#parts = partsOfModule(dropped);
+    this.#mistakenIds = new MistakenIds(2 * count);
   }
 
   answerForEntry(key: Bytes): Answer {
@@ -110,7 +113,13 @@ class Source {
     // With the rule "key", the row's key names the owner, so its value is not needed. The host asks only about entries
     // that exist.
     const value = rows.rule === "key" ? "" : (host.get(key) as Bytes);
-    const trail = trailOf(rows, rows.keys.decode(key), value);
+    const rowKey = rows.keys.decode(key);
+    const owner = ownerOfEntry(rows, rowKey, value);
+    if (rows.rule !== "key") {
+      this.#mistakenIds.checkOwner(owner, rows.name);
+      this.#mistakenIds.checkRow(rows, rowKey, value, owner);
+    }
+    const trail = follow(owner, idsOf(rows, rowKey));
     const note = this.#noteFor(trail);
     const side = this.#sideOfOwner(note.hash);
     const followed = { side, keys: trail.rowKeys };
@@ -140,7 +149,9 @@ class Source {
     const note = notedRecords.map(withLength).join("");
     if (typeof rule !== "function") return { side: Side.stays, note };
     const { payload } = records.values.decode(host.get(key) as Bytes);
-    return { ...this.#answerForTrail(follow(callPurely(rule, payload))), note };
+    const owner = callPurely(rule, payload);
+    this.#mistakenIds.checkOwner(owner);
+    return { ...this.#answerForTrail(follow(owner)), note };
   }
 
   answerForTimer(key: Bytes): Answer {
@@ -156,7 +167,10 @@ class Source {
       if (owned.kind === "jobs") return { side: Side.both };
       if (owned.kind === "timers") {
         const fixed = fixedSide(owned.rule);
-        return fixed ? { side: fixed } : this.#answerForTrail(trailOf(owned, owned.keys.decode(key), ""));
+        if (fixed) return { side: fixed };
+        const owner = ownerOfEntry(owned, owned.keys.decode(key), "");
+        if (owned.rule !== "key") this.#mistakenIds.checkOwner(owner);
+        return this.#answerForTrail(follow(owner));
       }
     }
     if (this.#dropped.includes(name)) return { side: Side.stays };

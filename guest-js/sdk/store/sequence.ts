@@ -2,9 +2,10 @@
 
 import type { Context, ReadContext } from "../context.ts";
 import { Refusal } from "../errors.ts";
-import { currentBucket, nextInBucket } from "../ids.ts";
-import { owns, partitioning, relyOnPlace } from "../place.ts";
+import { type Bucket, currentBucket, nextInBucket } from "../ids.ts";
+import { owns, type Place, partitioning, relyOnPlace } from "../place.ts";
 import { type Bytes, host } from "../runtime.ts";
+import { hasForward } from "../split/forwards.ts";
 import { BAD } from "../types/mismatch.ts";
 import { integer } from "../types/numbers.ts";
 import type { KeyType } from "../types/type.ts";
@@ -35,20 +36,15 @@ export class Sequence<N extends number | bigint> {
   }
 
   next(_cx: Context): N {
-    return Sequence.nextAfter(this, this.values.load(this.key) ?? this.zero);
-  }
-
-  /** As `next`, but skips the numbers up to `last`, which may be beyond the range of the type. */
-  static nextAfter<N extends number | bigint>(sequence: Sequence<N>, last: N): N {
-    let next = last;
+    let next = this.values.load(this.key) ?? this.zero;
     if (partitioning.isUsed) next = nextOwned(next);
     else next++;
     // The encoding fails if the number is beyond the range of its type.
-    const json = host.toJsonAs(sequence.type.shape, next, "");
+    const json = host.toJsonAs(this.type.shape, next, "");
     if (json === undefined) {
       throw new Refusal(Refusal.SEQUENCE_EXHAUSTED, "every number of the sequence was given");
     }
-    put(sequence.key, json);
+    put(this.key, json);
     return next;
   }
 
@@ -97,9 +93,33 @@ export class Sequence<N extends number | bigint> {
 function nextOwned<N extends number | bigint>(last: N): N {
   // A bucket is a set of keys that stay in one partition through all splits.
   const bucket = currentBucket();
-  if (bucket) return nextInBucket(bucket, last);
+  if (bucket) {
+    const next = nextInBucket(bucket, last);
+    return bucket.isPartitioned ? skipForwards(next, bucket, nextInBucket) : next;
+  }
   // The place says which partition this cluster is. Without one, it owns all numbers.
   const place = relyOnPlace();
+  const next = nextInPlace(place, last);
+  return place && place.count > 1 ? skipForwards(next, place, nextInPlace) : next;
+}
+
+/**
+ * Passes the ids of rows in other partitions. A new number hashes to this partition, so the forward of such a row is
+ * here. There may be a million in a row, which the doubling gap passes in few steps.
+ */
+function skipForwards<N extends number | bigint, Group extends Bucket | Place>(
+  first: N,
+  group: Group,
+  nextIn: (group: Group, last: N) => N,
+): N {
+  let next = first;
+  for (let gap = 0; hasForward(next); gap = 2 * gap + 1) {
+    next = nextIn(group, (typeof next === "bigint" ? next + BigInt(gap) : Number(next) + gap) as N);
+  }
+  return next;
+}
+
+function nextInPlace<N extends number | bigint>(place: Place | undefined, last: N): N {
   let next = last;
   next++;
   // Beyond the safe integers, `++` may leave a number as it is.

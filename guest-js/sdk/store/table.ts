@@ -15,7 +15,6 @@ import { partitioning } from "../place.ts";
 import { phase } from "../registry.ts";
 import { type Bytes, host, shortcut } from "../runtime.ts";
 import { declareOwnedKeys, type RowOwnerOptions } from "../split/declarations.ts";
-import { hasForward } from "../split/forwards.ts";
 import { kebabCase, type RequiredFields } from "../types/object.ts";
 import { uuid } from "../types/scalars.ts";
 import type { AnyType, Callback, Exact, KeyType } from "../types/type.ts";
@@ -314,19 +313,13 @@ export class Table<K, V> extends StoredMap<K, V> {
       );
     }
     // The author's code may have stored a row under the next number with `set`, and perhaps under many more. So skip to
-    // the largest key. Rows that a split has moved may have larger ones, which the doubling gap passes in few steps.
+    // the largest key.
     let id = ids.next(cx);
-    for (let gap = 0; this.#isTaken(cx, id); gap = 2 * gap + 1) {
-      const largest = (this.keys(cx).descending().first() ?? id) as number | bigint;
-      const afterGap = typeof id === "bigint" ? id + BigInt(gap) : id + gap;
-      id = Sequence.nextAfter(ids, largest > afterGap ? largest : afterGap);
+    while (this.has(cx, id as K)) {
+      ids.continueAfter(cx, (this.keys(cx).descending().first() ?? id) as number | bigint);
+      id = ids.next(cx);
     }
     return id as K;
-  }
-
-  /** A new id hashes to this partition. So if a split has moved a row with this id away, its forward is here. */
-  #isTaken(cx: Context, id: number | bigint): boolean {
-    return this.has(cx, id as K) || (partitioning.isUsed && hasForward(this.name, id));
   }
 
   override delete(_cx: Context, key: K): void {

@@ -8,7 +8,7 @@
 //! The keys of a map or table count as *ids* if each is one string, integer or UUID, and the collection computes the
 //! owner of each row with `owned_by`.
 //!
-//! A table's sequence skips the ids that have a forward, and a renamed collection takes its forwards along.
+//! Each sequence skips the ids that have a forward, and a renamed collection takes its forwards along.
 //!
 //! A forward outlives its row. It is stored like this, where `0` is a zero byte:
 //!
@@ -31,7 +31,7 @@ use crate::host::KEY_BYTES_MAX;
 use crate::messages::records;
 use crate::module::Module;
 use crate::place;
-use crate::store::division::Owned;
+use crate::store::division::{Division, Owned, Rule};
 
 /// The option `id_of` of a command, query or message: says whether its partition key is the id of a row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -87,9 +87,21 @@ pub(crate) fn prefix(collection: &str) -> Vec<u8> {
     stored_key(names::MOVED, &stored_key(collection, &[]))
 }
 
-/// Returns true if a split has separated this id from its row.
-pub(crate) fn exists(cx: &ReadContext<'_>, collection: &str, id: u64) -> Result<bool> {
-    Ok(Id::new(collection, &id.to_string()).forward(cx)?.is_some())
+/// Returns true if a split has separated this id from a row of any collection.
+pub(crate) fn exists<M: Module>(cx: &ReadContext<'_>, id: u64) -> Result<bool> {
+    let text = id.to_string();
+    for collection in M::COLLECTIONS {
+        let Division::Rows(rows) = collection.division() else { continue };
+        let declaration = rows.declaration();
+        let may_have_forwards = match declaration.rule {
+            Rule::Stays => rows.has_numbered_rows(),
+            _ => rows.id_type() == Some("integer"),
+        };
+        if may_have_forwards && Id::new(declaration.name(), &text).forward(cx)?.is_some() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 fn forward_of(cx: &ReadContext<'_>, key: &str, id_of: IdOf) -> Result<Option<u32>> {

@@ -10,6 +10,7 @@ use serde::Serialize;
 use super::forwards::Id;
 use super::no_owner;
 use super::parts::Part;
+use crate::codec::to_json;
 use crate::context::ReadContext;
 use crate::error::Result;
 use crate::module::Module;
@@ -40,8 +41,11 @@ pub struct Owner(Target);
 
 #[derive(Debug)]
 enum Target {
-    /// The text of a partition key. `Owner::key` cannot fail, so an error waits here until the split uses the owner.
-    Key(Result<String>),
+    /// A partition key that the author's function has named. `Owner::key` cannot fail, so an error waits here until the
+    /// split uses the owner.
+    Named { text: Result<String>, is_integer: bool },
+    /// The text of the entry's own key.
+    Key(String),
     /// The stored key of a row.
     Row(Vec<u8>),
 }
@@ -49,7 +53,8 @@ enum Target {
 impl Owner {
     /// The data belongs to this partition key: a string, an integer or a UUID. Any other type fails the split.
     pub fn key(key: impl Serialize) -> Self {
-        Self(Target::Key(place::key_text(&key)))
+        let is_integer = to_json(&key).is_ok_and(|json| !json.starts_with(b"\""));
+        Self(Target::Named { text: place::key_text(&key), is_integer })
     }
 
     /// The data goes with this row of a [`Map`](crate::Map) or [`Table`](crate::Table), which may follow another row
@@ -62,7 +67,23 @@ impl Owner {
     }
 
     pub(crate) fn of_text(key: String) -> Self {
-        Self(Target::Key(Ok(key)))
+        Self(Target::Key(key))
+    }
+
+    pub(super) fn of_stored_key(key: Vec<u8>) -> Self {
+        Self(Target::Row(key))
+    }
+
+    /// Returns the text of the partition key that was given to [`Owner::key`], and true if it is an integer.
+    pub(super) fn named_key(&self) -> Option<(&str, bool)> {
+        let Target::Named { text: Ok(text), is_integer } = &self.0 else { return None };
+        Some((text, *is_integer))
+    }
+
+    /// Returns the collection and the stored key of the row that was given to [`Owner::row`].
+    pub(super) fn followed_row<M: Module>(&self) -> Option<(&'static dyn OwnedRows<M>, &[u8])> {
+        let Target::Row(key) = &self.0 else { return None };
+        Some((followed_rows::<M>(key).ok()?, key))
     }
 
     /// Follows rows until one names a partition key, or is missing.
@@ -73,9 +94,10 @@ impl Owner {
         let mut row_keys = Vec::new();
         for _ in 0..=FOLLOWED_ROWS_MAX {
             let key = match target {
-                Target::Key(text) => {
-                    return Ok(Trail { hash: Some(key_hash(&text?)), origin, ids, row_keys });
+                Target::Named { text: Ok(text), .. } | Target::Key(text) => {
+                    return Ok(Trail { hash: Some(key_hash(&text)), origin, ids, row_keys });
                 }
+                Target::Named { text: Err(error), .. } => return Err(error),
                 Target::Row(key) => key,
             };
             let rows = followed_rows::<M>(&key)?;

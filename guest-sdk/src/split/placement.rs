@@ -23,7 +23,7 @@ pub(crate) fn check_id<M: Module>(
     key: &[u8],
 ) -> Result<()> {
     let name = rows.declaration().name();
-    if !has_calls_by_id::<M>(name) {
+    if !has_id_of::<M>(IdOf::Collection(name)) {
         return Ok(());
     }
     let Some(place) = place::stored(cx)?.filter(|place| place.count > 1) else { return Ok(()) };
@@ -34,17 +34,17 @@ pub(crate) fn check_id<M: Module>(
     }
     let other = partition_text(hash, &place);
     Err(wrong_partition(format!(
-        "calls with this id of {name} go to {other}, and would miss the new row: let the module draw its id"
+        "calls with this id of {name} go to {other}, and would miss the new row: let the module draw its id, or, if the row has the id of a row that it follows, name the collection of that row with `id_of` instead"
     )))
 }
 
-/// Returns true if a command, query or message names this collection with `id_of`.
-fn has_calls_by_id<M: Module>(collection: &'static str) -> bool {
+/// Returns true if a command, query or message has this value in its option `id_of`.
+pub(super) fn has_id_of<M: Module>(wanted: IdOf) -> bool {
     let Some(definition) = M::__DEFINITION else { return false };
     let Some(messaging) = M::__MESSAGING else { return false };
     let of_functions = definition.commands.iter().chain(definition.queries).map(|call| call.id_of);
     let of_messages = messaging.handlers.iter().map(|handler| handler.id_of);
-    of_functions.chain(of_messages).any(|id_of| id_of == IdOf::Collection(collection))
+    of_functions.chain(of_messages).any(|id_of| id_of == wanted)
 }
 
 /// Fails unless the row that an operator has created under `key` belongs to this partition. The operator's

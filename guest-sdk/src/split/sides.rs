@@ -18,6 +18,7 @@ use quorate_layout::place::partition_of_hash;
 
 use super::check::push_list;
 use super::forwards::Id;
+use super::mistaken_ids::MistakenIds;
 use super::note::Note;
 use super::owner::{Origin, Owner, Trail};
 use super::parts::{self, Part, has_any_name, has_name};
@@ -100,6 +101,7 @@ struct Source<'a> {
     cx: &'a ReadContext<'a>,
     partition: u32,
     count: u32,
+    mistaken_ids: MistakenIds,
 }
 
 /// Returns an encoded [`Answer`] for each key in the host's request.
@@ -107,7 +109,7 @@ pub(super) fn find<M: Module>(cx: &ReadContext<'_>, payload: &[u8]) -> Result<Ve
     let mut reader = Reader::new(payload);
     let partition = reader.u32().expect(AS_IN_ABI);
     let count = reader.u32().expect(AS_IN_ABI);
-    let source = Source { cx, partition, count };
+    let source = Source { cx, partition, count, mistaken_ids: MistakenIds::new::<M>(2 * count) };
     let mut response = Vec::new();
     for _ in 0..reader.u32().expect(AS_IN_ABI) {
         let kind = reader.u8().expect(AS_IN_ABI);
@@ -143,8 +145,12 @@ impl Source<'_> {
         if let Some(side) = fixed_side(rows.declaration().rule) {
             return Ok(side.into());
         }
+        let value = self.value_of(key)?;
+        let owner = rows.owner(key, &value)?;
+        self.mistaken_ids.check_owner::<M>(self.cx, &owner, Some(rows.declaration().name()))?;
+        self.mistaken_ids.check_row::<M>(rows, key, &value, &owner)?;
         // Follow the rows to the owner. The `trail` has the owner's hash, and the ids and keys of the followed rows.
-        let mut trail = rows.owner(key, &self.value_of(key)?)?.follow::<M>(self.cx)?;
+        let mut trail = owner.follow::<M>(self.cx)?;
         // Clients may also ask for this row by its own key, so that key may need a forward too.
         if let Some(own_id) = Id::of_row(rows, key) {
             trail.ids.insert(0, own_id);
@@ -216,6 +222,7 @@ impl Source<'_> {
 
     /// Returns the answer for a job or timer with this owner.
     fn answer_for_owner<M: Module>(&self, owner: Owner) -> Result<Answer> {
+        self.mistaken_ids.check_owner::<M>(self.cx, &owner, None)?;
         let mut trail = owner.follow::<M>(self.cx)?;
         let row_keys = mem::take(&mut trail.row_keys);
         // Jobs and timers send no `Note`, but choose their half by the same hash as rows.

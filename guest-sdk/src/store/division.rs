@@ -81,6 +81,12 @@ pub trait Owned: Sealed + Debug {
     /// Returns the first part of a key as the text of a partition key, if it has one of these types.
     fn partition_key(&self, key: &[u8]) -> Option<String>;
 
+    /// For a map or table: returns the stored key that consists of this partition key, if it has the right type.
+    fn stored_key_of(&self, text: &str) -> Option<Vec<u8>> {
+        let _ = text;
+        None
+    }
+
     /// Calls the function of `owned_by`, if there is one.
     fn call_owner(&self, key: &[u8], value: &[u8]) -> Result<Option<Owner>>;
 
@@ -197,6 +203,10 @@ impl<K: Key, V, C: Codec<V>> Owned for Map<K, V, C> {
         Ok(Some(owner(&self.name().decode_key::<K>(key)?, &self.decode(value)?)))
     }
 
+    fn stored_key_of(&self, text: &str) -> Option<Vec<u8>> {
+        Some([self.name().prefix(), ids::encode_partition_key::<K>(text)?].concat())
+    }
+
     fn id_type(&self) -> Option<&'static str> {
         // A key with several parts cannot be the partition key of a call.
         let has_ids = self.declaration.rule == Rule::ByFunction && K::__types().len() == 1;
@@ -247,6 +257,10 @@ impl<K: Key, V, C: Codec<V>> Owned for Table<K, V, C> {
 
     fn call_owner(&self, key: &[u8], value: &[u8]) -> Result<Option<Owner>> {
         self.entries.call_owner(key, value)
+    }
+
+    fn stored_key_of(&self, text: &str) -> Option<Vec<u8>> {
+        self.entries.stored_key_of(text)
     }
 
     fn id_type(&self) -> Option<&'static str> {

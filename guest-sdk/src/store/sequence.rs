@@ -3,9 +3,10 @@
 use crate::codec::Json;
 use crate::context::{Context, ReadContext};
 use crate::error::{Error, Result};
-use crate::ids;
+use crate::ids::{self, Bucket};
 use crate::module::Module;
 use crate::place::{self, partition_of};
+use crate::split::forwards;
 use crate::store::division::Division;
 use crate::store::stored::Stored;
 use crate::store::{Collection, Item, handle};
@@ -19,7 +20,8 @@ use crate::store::{Collection, Item, handle};
 /// has issued it.
 ///
 /// The feature `strict-keys` keeps this true after a split. A call with the partition key `ann`, for example, then gets
-/// only numbers that are in the same partition as `ann`, however often the partitions are doubled.
+/// only numbers that are in the same partition as `ann`, however often the partitions are doubled. After a split, a
+/// sequence also skips the ids of imported rows that are now in another partition.
 ///
 /// ```
 /// # use quorate_guest::prelude::*;
@@ -69,15 +71,17 @@ impl Sequence {
     /// [`Error::SEQUENCE_EXHAUSTED`] after 2^64 - 1; [`Error::MALFORMED_STATE`].
     pub fn next<M: Module>(&self, cx: &mut Context<'_, M>) -> Result<u64> {
         let last = self.last(cx)?;
-        // A *bucket* is a group of partition keys that no split separates. With `strict-keys`, take a number from the
-        // bucket of this call's partition key.
-        let next = match ids::current_bucket(cx) {
-            Some(bucket) => bucket.number_after(last),
-            None => owned_number_after(cx, last)?,
-        };
-        let next = next.ok_or_else(|| {
-            Error::reserved(Error::SEQUENCE_EXHAUSTED, "every number of the sequence was given")
-        })?;
+        let (bucket, is_partitioned) = ids::bucket_and_is_partitioned(cx);
+        let mut next = number_after(cx, bucket, last)?;
+        if is_partitioned {
+            // A new number hashes to this partition. So if a row elsewhere has it as its id, the forward is here. There
+            // may be a million in a row, which the doubling gap passes in few steps.
+            let mut gap = 0_u64;
+            while forwards::exists::<M>(cx, next)? {
+                next = number_after(cx, bucket, next.saturating_add(gap))?;
+                gap = 2 * gap + 1;
+            }
+        }
         self.last.set(cx, &next)?;
         Ok(next)
     }
@@ -98,6 +102,19 @@ impl Sequence {
     pub fn continue_after<M: Module>(&self, cx: &mut Context<'_, M>, last: u64) -> Result<()> {
         self.last.set(cx, &last)
     }
+}
+
+#[inline]
+fn number_after<M: Module>(cx: &Context<'_, M>, bucket: Option<Bucket>, last: u64) -> Result<u64> {
+    // A *bucket* is a group of partition keys that no split separates. With `strict-keys`, take a number from the
+    // bucket of this call's partition key.
+    let next = match bucket {
+        Some(bucket) => bucket.number_after(last),
+        None => owned_number_after(cx, last)?,
+    };
+    next.ok_or_else(|| {
+        Error::reserved(Error::SEQUENCE_EXHAUSTED, "every number of the sequence was given")
+    })
 }
 
 /// Returns the next number that belongs to this partition, if a `u64` has one.

@@ -14,7 +14,6 @@ use crate::context::{Context, ReadContext};
 use crate::error::Error;
 use crate::error::Result;
 use crate::module::Module;
-use crate::split::forwards;
 use crate::store::activation::PreviousIndexes;
 use crate::store::atomic::atomically;
 use crate::store::bypass;
@@ -410,8 +409,8 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
 }
 
 impl<V, C: Codec<V>> Table<u64, V, C> {
-    /// Adds a value under the next number of `ids`, and returns the number. If the table has that key already, or a
-    /// split has moved a row with that key to another partition, the sequence first skips to the table's largest key.
+    /// Adds a value under the next number of `ids`, and returns the number. If the table has that key already, the
+    /// sequence first skips to the table's largest key.
     ///
     /// # Errors
     /// As [`Sequence::next`] and [`Table::insert`]. The table and the sequence are then unchanged.
@@ -423,27 +422,15 @@ impl<V, C: Codec<V>> Table<u64, V, C> {
     ) -> Result<u64> {
         atomically(cx, |cx| {
             let mut key = ids.next(cx)?;
-            // Rows that a split has moved may have larger keys than those here. The doubling gap passes them in few steps.
-            let mut gap = 0_u64;
-            while self.is_taken(cx, key)? {
+            while self.contains(cx, &key)? {
                 let largest = self.iter(cx).descending().next().transpose()?;
-                let largest = largest.map_or(key, |(largest, _)| largest);
-                ids.continue_after(cx, largest.max(key.saturating_add(gap)))?;
+                ids.continue_after(cx, largest.map_or(key, |(largest, _)| largest))?;
                 key = ids.next(cx)?;
-                gap = 2 * gap + 1;
             }
             cx.assert_may_fill(&self.entries.declaration);
             self.replace(cx, &key, Some(value))?;
             Ok(key)
         })
-    }
-
-    /// A new id hashes to this partition. So if a split has moved a row with this id away, its forward is here.
-    fn is_taken<M: Module>(&self, cx: &Context<'_, M>, id: u64) -> Result<bool> {
-        if const { M::__MESSAGING.is_some() } && forwards::exists(cx, self.entries.name().0, id)? {
-            return Ok(true);
-        }
-        self.contains(cx, &id)
     }
 }
 

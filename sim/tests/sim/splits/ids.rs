@@ -1,5 +1,6 @@
 //! Ids that a split has separated from their rows: what commands, operators and later deployments may do with them.
 
+use quorate_guest::native::ExportedModule;
 use quorate_guest::prelude::*;
 use quorate_guest::{Owner, partition_of};
 use quorate_sim::{Failure, Service, Services, Sim};
@@ -196,6 +197,98 @@ fn key_that_may_be_an_id_cannot_be_deployed_after_a_split() {
         assert_names_all_ambiguous_keys(&refused.why.to_string());
         refused.sim
     });
+}
+
+/// The customer of each ticket.
+const TICKETS: Map<u64, String> =
+    Map::new("tickets").owned_by(|_: &u64, customer: &String| Owner::key(customer));
+/// Its owner is mistaken if the value is the id of a ticket, and right if it is a customer number.
+const CLAIMS: Map<u64, u64> = Map::new("claims").owned_by(|_: &u64, owner: &u64| Owner::key(owner));
+const FEES: Map<u64, u64> = Map::new("fees").owned_by(|id: &u64, _: &u64| Owner::row(&TICKETS, id));
+const INVOICES: Map<u64, u64> =
+    Map::new("invoices").owned_by(|_: &u64, ticket: &u64| Owner::row(&TICKETS, ticket));
+
+struct Desk;
+
+#[module(name = "desk", collections(TICKETS, CLAIMS, FEES, INVOICES, IDS), __strict_keys)]
+impl Desk {
+    #[command(key = customer)]
+    fn import(cx: &mut Context<Self>, customer: String, last: u64) -> Result<()> {
+        (1..=last).try_for_each(|id| TICKETS.insert(cx, &id, &customer))
+    }
+
+    #[command(key = customer)]
+    fn open(cx: &mut Context<Self>, customer: String) -> Result<u64> {
+        let mut id = IDS.next(cx)?;
+        while TICKETS.contains(cx, &id)? {
+            id = IDS.next(cx)?;
+        }
+        TICKETS.insert(cx, &id, &customer).map(|()| id)
+    }
+
+    #[query(key = id, id_of = FEES)]
+    fn fee(cx: &ReadContext, id: u64) -> Result<Option<u64>> {
+        FEES.get(cx, &id)
+    }
+
+    #[query(key = id, id_of = INVOICES)]
+    fn invoice(cx: &ReadContext, id: u64) -> Result<Option<u64>> {
+        INVOICES.get(cx, &id)
+    }
+}
+
+/// Has customer numbers as partition keys.
+struct Numbered;
+
+#[module(name = "desk", collections(TICKETS, CLAIMS), __strict_keys)]
+impl Numbered {
+    #[query(key = customer, id_of = none)]
+    fn claim(cx: &ReadContext, customer: u64) -> Result<Option<u64>> {
+        CLAIMS.get(cx, &customer)
+    }
+}
+
+/// Stores a ticket that a split separates from its id, and in `collection` a row with that id as its key and value.
+fn desk_with<M: ExportedModule>(collection: &str) -> (Services, Service<M>, u64) {
+    let mut services = Services::new(0);
+    let desk = services.add("desk", 1, Sim::native::<M>);
+    let id = id_in(1, 1);
+    let partition = services.partition(&desk, 1);
+    partition.as_operator().set("tickets", &id, &format!("{:?}", customer_in(2))).unwrap();
+    partition.as_operator().set(collection, &id, &id.to_string()).unwrap();
+    (services, desk, id)
+}
+
+#[test]
+fn owner_that_is_an_id_stops_a_split_unless_it_may_be_a_customer_number() {
+    let (mut services, mut desk, id) = desk_with::<Desk>("claims");
+    let error = services.split(&mut desk, Sim::native::<Desk>).unwrap_err().to_string();
+    assert!(error.contains(&format!("its owner {id} is an id of tickets")), "{error}");
+
+    let (mut services, mut desk, id) = desk_with::<Numbered>("claims");
+    services.split(&mut desk, Sim::native::<Numbered>).unwrap();
+    assert_eq!(services.of(&desk).claim(id), Ok(Some(id)));
+}
+
+#[test]
+fn id_of_rows_that_borrow_their_ids_stops_a_split_unless_the_ids_are_equal_by_chance() {
+    let (mut services, mut desk, _) = desk_with::<Desk>("fees");
+    let error = services.split(&mut desk, Sim::native::<Desk>).unwrap_err().to_string();
+    assert!(error.contains("name tickets instead of fees"), "{error}");
+
+    let (mut services, mut desk, id) = desk_with::<Desk>("invoices");
+    services.split(&mut desk, Sim::native::<Desk>).unwrap();
+    assert_eq!(services.of(&desk).invoice(id), Ok(Some(id)));
+}
+
+#[test]
+fn sequence_passes_the_ids_of_a_map_in_the_other_partition() {
+    let mut services = Services::new(0);
+    let mut desk = services.add("desk", 1, Sim::native::<Desk>);
+    services.of(&desk).import(customer_in(2), 2000).unwrap();
+    services.split(&mut desk, Sim::native::<Desk>).unwrap();
+    let ids = [1, 2].map(|partition| services.of(&desk).open(customer_in(partition)).unwrap());
+    assert_eq!(ids, [2910, 2004]);
 }
 
 const OLD_PAYMENTS: Map<u64, u64> = Map::new("payments");
