@@ -64,7 +64,17 @@ impl GlobalArgs {
     /// Returns the cluster of a command that works on exactly one. `--partition` may name a spare.
     pub(crate) async fn cluster(&self) -> Result<Cluster> {
         let Some(service) = self.chosen_service()? else { return self.unlisted_cluster() };
-        self.one_cluster_of(&self.as_it_is_now(service).await)
+        match self.as_it_is_now(&service).await {
+            Ok(service) => self.one_cluster_of(&service),
+            // An operator must be able to examine and repair each cluster while partition 1 is down.
+            Err(error) if self.partition.is_some() => {
+                if self.partition != Some(1) {
+                    tracing::warn!("this cluster may be a spare: {}", error.message());
+                }
+                self.one_cluster_of(&service)
+            }
+            Err(error) => Err(error),
+        }
     }
 
     /// Like [`Self::cluster`], for work that does not depend on the place, and that must start while clusters are down.
@@ -95,7 +105,9 @@ impl GlobalArgs {
     /// of several partitions, so its data does not decide.
     pub(crate) async fn partitions_to_reinstall(&self) -> Result<Partitions> {
         let Some(mut service) = self.chosen_service()? else { return self.to_partitions(None) };
-        if let PartitionCount::Stored(count) = self.ask_count(&service).await {
+        if let PartitionCount::Stored(count) | PartitionCount::Secondhand(count) =
+            self.ask_count(&service).await?
+        {
             service = service.with_count(count);
         }
         self.to_partitions(Some(self.chosen_partitions_of(&service)?))
@@ -112,7 +124,7 @@ impl GlobalArgs {
     /// Like [`Self::partitions`], with the place of each. Returns `None` without a service.
     pub(crate) async fn listed_partitions(&self) -> Result<Option<Vec<ListedCluster>>> {
         let Some(service) = self.chosen_service()? else { return Ok(None) };
-        self.chosen_partitions_of(&self.as_it_is_now(service).await).map(Some)
+        self.chosen_partitions_of(&self.as_it_is_now(&service).await?).map(Some)
     }
 
     /// Refuses a spare, which must stay empty.
@@ -146,21 +158,33 @@ impl GlobalArgs {
         }
     }
 
-    /// Returns the service with the number of partitions that its clusters know. If they know none, the file decides.
-    async fn as_it_is_now(&self, service: Service) -> Service {
-        match self.ask_count(&service).await.known() {
-            Some(count) => service.with_count(count),
-            None => service,
-        }
+    /// Returns the service with the number of partitions that its clusters know. For a new service, the file decides.
+    ///
+    /// # Errors
+    /// If partition 1 is unreachable, so that spares could be taken for partitions.
+    async fn as_it_is_now(&self, service: &Service) -> Result<Service> {
+        let count = self.ask_count(service).await?.known().unwrap_or(service.count());
+        Ok(service.clone().with_count(count))
     }
 
-    async fn ask_count(&self, service: &Service) -> PartitionCount {
+    async fn ask_count(&self, service: &Service) -> Result<PartitionCount> {
         if service.listed_count() == 1 {
-            return PartitionCount::Unknown;
+            return Ok(PartitionCount::Unknown);
         }
         let listed = self.clusters_and_spares(service).into_iter();
-        let clusters: Vec<Cluster> = listed.filter_map(|listed| listed.cluster.ok()).collect();
-        PartitionCount::ask(&clusters, service.listed_count()).await
+        let clusters: Vec<_> = listed.map(|listed| listed.cluster).collect();
+        let name = &service.name;
+        match PartitionCount::ask(&clusters).await {
+            Ok(count) => {
+                count.warn_if_secondhand(name);
+                Ok(count)
+            }
+            // With `count = 1`, the file takes no spare for a partition.
+            Err(_) if service.count() == 1 => Ok(PartitionCount::Unknown),
+            Err(error) => Err(error.about(&format!(
+                "partition 1 of {name} is unreachable, so the number of partitions is unknown"
+            ))),
+        }
     }
 
     /// Returns the partitions of a service, and then its spares.
@@ -180,18 +204,25 @@ impl GlobalArgs {
         Ok(GrowingService::new(clusters?))
     }
 
-    /// Returns every service in the file, whatever `--service` chooses.
-    pub(crate) async fn all_services(&self) -> Result<Vec<Service>> {
+    /// Returns every service in the file, whatever `--service` chooses. If [`Self::as_it_is_now`] fails for one, it is as
+    /// the file has it, and comes with the error.
+    pub(crate) async fn all_services(&self) -> Result<Vec<(Service, Option<CliError>)>> {
         self.refuse_via()?;
-        let listed = Services::read(self)?.services;
-        Ok(join_all(listed.into_iter().map(|service| self.as_it_is_now(service))).await)
+        let ask = async |service: Service| match self.as_it_is_now(&service).await {
+            Ok(present) => (present, None),
+            Err(error) => (service, Some(error)),
+        };
+        Ok(join_all(Services::read(self)?.services.into_iter().map(ask)).await)
     }
 
     /// Returns every partition of [`Self::all_services`].
     pub(crate) async fn all_clusters(&self) -> Result<Vec<ListedCluster>> {
         let mut identities = Identities::default();
         let mut clusters = Vec::new();
-        for service in &self.all_services().await? {
+        for (service, error) in &self.all_services().await? {
+            if let Some(error) = error {
+                tracing::warn!("{}", error.message());
+            }
             for number in 1..=service.count() {
                 clusters.push(self.listed_cluster(service, number, &mut identities));
             }
@@ -302,7 +333,7 @@ mod tests {
     use crate::command_line::Cli;
     use crate::services::FILE_NAME;
 
-    /// No node listens at these addresses, so the file decides how many partitions a service has.
+    /// No node listens at these addresses.
     const FILE: &str = r#"
         [services.billing]
         endpoints = ["tcp://127.0.0.1:1", "tcp://127.0.0.2:1"]
@@ -338,9 +369,9 @@ mod tests {
         let second = options(&directory, "--service shop --partition 2");
         assert_eq!(second.cluster().await.unwrap().endpoints(), ["tcp://127.0.0.1:5"]);
         assert_eq!(second.cluster().await.unwrap().place().unwrap().to_string(), "shop 2 of 2");
-        // `count` counts the chosen partitions, not those of the service.
-        assert_eq!(second.partitions().await.unwrap().count(), 1);
-        assert_eq!(options(&directory, "--service shop").partitions().await.unwrap().count(), 2);
+        // Only partition 1 could say whether the second cluster is a spare.
+        let message = second.partitions().await.unwrap_err().message();
+        assert!(message.starts_with("partition 1 of shop is unreachable"), "{message}");
     }
 
     #[tokio::test]

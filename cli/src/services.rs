@@ -38,6 +38,8 @@ pub(crate) struct Service {
     pub(crate) partitions: Vec<Partition>,
     /// The empty clusters for a later split. If the file lists four with `count = 1`, these are the last three.
     pub(crate) spares: Vec<Partition>,
+    /// The name of the first cluster's archive, if the file gives one.
+    pub(crate) archive: Option<String>,
 }
 
 /// The addresses of one cluster.
@@ -74,6 +76,7 @@ struct ServiceTable {
     partitions: Option<Vec<Partition>>,
     /// The number of `partitions` that are in use, for as long as the clusters do not know it. All of them by default.
     count: Option<u32>,
+    archive: Option<String>,
 }
 
 impl Services {
@@ -111,6 +114,9 @@ impl Services {
         let numbered = format!("{service}-{partition}");
         if partition > 1 {
             return vec![numbered];
+        }
+        if let Some(archive) = self.get(service).ok().and_then(|listed| listed.archive.clone()) {
+            return vec![archive];
         }
         let mut names = vec![service.to_owned()];
         if self.services.iter().all(|other| other.name != numbered) {
@@ -155,13 +161,35 @@ fn parse_services(text: &str, directory: &Path) -> Result<Vec<Service>, String> 
     for (name, table) in file.services {
         check_name(&name)?;
         let count = table.count;
+        let archive = table.archive.clone();
         let with_name = |why: String| format!("{name} {why}");
         let mut partitions = table.into_partitions(directory).map_err(with_name)?;
         let spares = take_spares(&mut partitions, count).map_err(with_name)?;
-        services.push(Service { name, partitions, spares });
+        services.push(Service { name, partitions, spares, archive });
     }
     check_addresses(&services)?;
+    check_archives(&services)?;
     Ok(services)
+}
+
+/// Refuses an `archive` that is empty, or that is the name of another cluster's archive.
+fn check_archives(services: &[Service]) -> Result<(), String> {
+    let mut names = Vec::new();
+    for service in services {
+        names.push(service.archive.as_ref().unwrap_or(&service.name).clone());
+        names.extend(
+            (2..=service.listed_count()).map(|number| format!("{}-{number}", service.name)),
+        );
+    }
+    for Service { name, archive, .. } in services {
+        let Some(archive) = archive else { continue };
+        if archive.is_empty() || names.iter().filter(|other| *other == archive).count() > 1 {
+            return Err(format!(
+                "{name} has `archive = {archive:?}`, but needs a name that no other cluster has"
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Removes the clusters after the first `count`, and returns them. Each split doubles the partitions, so the number of

@@ -15,7 +15,7 @@ use quorate_zmtp::tcp::first_success;
 use tokio::time::{Instant, sleep};
 
 use crate::place::service_info;
-use crate::{CliError, Cluster, Result};
+use crate::{CliError, Cluster, Exit, Result};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -27,28 +27,48 @@ pub fn doubles_to(count: u32, goal: u32) -> bool {
 /// The number of partitions of a service, as its clusters know it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PartitionCount {
+    /// Partition 1 has stored this number.
     Stored(u32),
+    /// Another cluster has stored this number, and partition 1 has named none. It is wrong if a restore has left that
+    /// cluster behind.
+    Secondhand(u32),
     /// The first cluster has data but no place, because its module was deployed without `--service`.
     Undivided,
-    /// No cluster knows the number, because the service is new or does not answer.
+    /// The services file decides: the service is new, does not tell this caller, or has more partitions than are listed.
     Unknown,
 }
 
 impl PartitionCount {
-    /// Asks partition 1. If it is slow or down, the other clusters are asked too, so that they stay usable without it.
+    /// Asks partition 1. Only if that fails, the other clusters are asked, so that they stay usable without it.
     ///
-    /// `clusters` have their listed places. `listed_count` also counts those whose identity cannot be read.
-    pub async fn ask(clusters: &[Cluster], listed_count: u32) -> Self {
-        let Some(first) = clusters.first() else { return Self::Unknown };
-        // The other half of the time is for the command itself.
-        let deadline = Instant::now() + first.timeout() / 2;
-        let attempts = clusters
-            .iter()
-            .map(|cluster| Box::pin(async move { cluster.known_count(deadline).await.ok_or(()) }));
-        match first_success(attempts).await {
-            Some(Ok(Self::Stored(count))) if !doubles_to(count, listed_count) => Self::Unknown,
-            Some(Ok(count)) => count,
-            _ => Self::Unknown,
+    /// `listed` has all clusters with their listed places, or an error for each whose identity cannot be read.
+    ///
+    /// # Errors
+    /// If partition 1 is unreachable, and no other cluster has a place. They may then be spares.
+    pub async fn ask(listed: &[Result<Cluster>]) -> Result<Self> {
+        let answer = match &listed[0] {
+            Ok(first) => first.count_as_first().await,
+            Err(error) => Err(error.clone()),
+        };
+        let count = match answer {
+            Ok(count) => count,
+            Err(error) => match secondhand_count(&listed[1..]).await {
+                Some(count) => Self::Secondhand(count),
+                None if error.exit() == Exit::UNREACHABLE => return Err(error),
+                None => Self::Unknown,
+            },
+        };
+        let is_listed = count.known().is_some_and(|count| count as usize <= listed.len());
+        Ok(if is_listed { count } else { Self::Unknown })
+    }
+
+    /// Tells the user if the number does not come from partition 1.
+    pub fn warn_if_secondhand(self, service: &str) {
+        if let Self::Secondhand(count) = self {
+            tracing::warn!(
+                "partition 1 of {service} names no number of partitions, so this goes by another cluster, which says \
+                 {count}; that is wrong if the service was restored to a time before a split"
+            );
         }
     }
 
@@ -61,11 +81,23 @@ impl PartitionCount {
 
     pub fn known(self) -> Option<u32> {
         match self {
-            Self::Stored(count) => Some(count),
+            Self::Stored(count) | Self::Secondhand(count) => Some(count),
             Self::Undivided => Some(1),
             Self::Unknown => None,
         }
     }
+}
+
+/// Returns the number from the first of these clusters that is sure to be a partition.
+async fn secondhand_count(others: &[Result<Cluster>]) -> Option<u32> {
+    let deadline = Instant::now() + others.iter().flatten().next()?.timeout() / 4;
+    let attempts = others.iter().flatten().map(|cluster| {
+        Box::pin(async move {
+            let standing = cluster.standing(deadline).await.map_err(drop)?;
+            cluster.own_count(&standing).filter(|_| !standing.is_unsettled).ok_or(())
+        })
+    });
+    first_success(attempts).await?.ok()
 }
 
 /// What one cluster says about its position in a service.
@@ -77,21 +109,21 @@ pub(crate) struct Standing {
 }
 
 impl Cluster {
-    /// Returns `None` if this cluster does not answer, or if another one may know better.
-    async fn known_count(&self, deadline: Instant) -> Option<PartitionCount> {
-        let listed = self.place()?;
-        let standing = self.standing(deadline).await.ok()?;
-        let own_place = standing
-            .place
-            .filter(|place| place.service == listed.service && place.partition == listed.partition);
-        match own_place {
-            Some(place) if listed.partition == 1 || !standing.is_unsettled => {
-                Some(PartitionCount::Stored(place.count))
-            }
-            _ if listed.partition > 1 => None,
-            _ if standing.is_undivided => Some(PartitionCount::Undivided),
-            _ => Some(PartitionCount::Unknown),
-        }
+    /// Asks this cluster, which is listed as partition 1.
+    async fn count_as_first(&self) -> Result<PartitionCount> {
+        let standing = self.standing(Instant::now() + self.timeout() / 2).await?;
+        Ok(match self.own_count(&standing) {
+            Some(count) => PartitionCount::Stored(count),
+            None if standing.is_undivided => PartitionCount::Undivided,
+            None => PartitionCount::Unknown,
+        })
+    }
+
+    /// Returns the stored number of partitions, if this cluster is the partition as which it is listed.
+    fn own_count(&self, standing: &Standing) -> Option<u32> {
+        let (listed, stored) = (self.place()?, standing.place.as_ref()?);
+        let is_own = stored.service == listed.service && stored.partition == listed.partition;
+        is_own.then_some(stored.count)
     }
 
     /// Asks the leader, or else another node.
@@ -119,8 +151,9 @@ pub struct GrowingService {
     /// The *place* of partition 1: its position in the service, such as `bank 1 of 4`. Its `count` is the number of
     /// partitions in use.
     first_place: Place,
-    /// False while the count is only that of the services file.
+    /// True once partition 1 has named the count.
     is_confirmed: bool,
+    has_warned: bool,
 }
 
 impl GrowingService {
@@ -130,7 +163,7 @@ impl GrowingService {
     /// If there is no cluster, or if the first one has no place.
     pub fn new(listed: Vec<Cluster>) -> Self {
         let first_place = listed[0].place().expect("a listed cluster has a place").clone();
-        Self { listed, first_place, is_confirmed: false }
+        Self { listed, first_place, is_confirmed: false, has_warned: false }
     }
 
     /// Returns the partitions, with their present places.
@@ -148,14 +181,30 @@ impl GrowingService {
         if self.is_final() {
             return false;
         }
+        // Other clusters cannot overrule what partition 1 has said.
+        let asked = if self.is_confirmed {
+            self.listed[0].count_as_first().await
+        } else {
+            let listed: Vec<_> = self.listed.iter().cloned().map(Ok).collect();
+            PartitionCount::ask(&listed).await
+        };
         // Silence is no error here. The command's own requests fail too, and report it.
-        let asked = PartitionCount::ask(&self.listed, self.listed.len() as u32).await;
+        asked.is_ok_and(|asked| self.adopt(asked))
+    }
+
+    /// Returns true if the answer changes the number of partitions.
+    fn adopt(&mut self, asked: PartitionCount) -> bool {
         let Some(count) = asked.known() else { return false };
         // A node that lags may still name a smaller count.
-        if self.is_confirmed && count < self.first_place.count {
+        let is_outdated = self.is_confirmed && count < self.first_place.count;
+        if is_outdated || count as usize > self.listed.len() {
             return false;
         }
-        self.is_confirmed = true;
+        self.is_confirmed = !matches!(asked, PartitionCount::Secondhand(_));
+        if !self.has_warned {
+            asked.warn_if_secondhand(&self.first_place.service);
+            self.has_warned = !self.is_confirmed;
+        }
         let has_changed = count != self.first_place.count;
         self.first_place.count = count;
         has_changed
@@ -181,6 +230,19 @@ impl GrowingService {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_partition_1_confirms_a_count() {
+        let cluster = |partition| {
+            let place = Place { service: "bank".to_owned(), partition, count: 2 };
+            Cluster::new(Vec::new(), Duration::ZERO).with_place(place)
+        };
+        let mut service = GrowingService::new(vec![cluster(1), cluster(2)]);
+        assert!(!service.adopt(PartitionCount::Secondhand(2)) && !service.is_final());
+        assert!(service.adopt(PartitionCount::Stored(1)));
+        assert_eq!(service.in_use().len(), 1);
+        assert!(service.adopt(PartitionCount::Stored(2)) && service.is_final());
+    }
 
     #[test]
     fn only_doublings_lead_to_a_goal() {

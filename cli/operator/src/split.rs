@@ -39,11 +39,12 @@ use std::time::{Duration, SystemTime};
 use quorate_admin_api::FREEZE_MILLISECONDS_MAX;
 use quorate_core::split::SplitId;
 use serde::Serialize;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 pub use self::addresses::{Announcement, announce};
 use self::clusters::{Clusters, Doubling};
 use self::driver::Driver;
+use self::handover::Handover;
 use crate::deployment::Dialog;
 use crate::keyed::digest;
 use crate::{CliError, Cluster, Exit, Result, Slug};
@@ -52,6 +53,7 @@ use crate::{CliError, Cluster, Exit, Result, Slug};
 pub const PAUSE_MAX: Duration = Duration::from_millis(FREEZE_MILLISECONDS_MAX as u64);
 /// A freeze is given up after this share of `SplitOrder::max_pause`. The rest of that time is left for the thaw.
 const FREEZE_SHARE: f64 = 0.9;
+const REPORT_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An order to double a service, until all of its listed clusters are in use.
 #[derive(Debug)]
@@ -105,6 +107,9 @@ pub struct SplitOutcome {
     /// True if the nodes know of a backup, so that the new clusters needed one too. Only the text output tells this.
     #[serde(skip)]
     pub has_backup: bool,
+    /// True if a doubling of the service has ever switched. Only the text output tells this.
+    #[serde(skip)]
+    pub has_switched: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -142,6 +147,7 @@ pub async fn split(
 struct SplitRun<'a> {
     order: &'a SplitOrder<'a>,
     clusters: Clusters,
+    started_at: Instant,
     /// The doubling that `clean_up_after` must thaw, complete or undo if the run fails now.
     doubling: Option<Doubling>,
     longest_pause: Duration,
@@ -156,6 +162,7 @@ impl<'a> SplitRun<'a> {
         Self {
             order,
             clusters,
+            started_at: Instant::now(),
             doubling: None,
             longest_pause: Duration::ZERO,
             copied_keys: 0,
@@ -280,7 +287,7 @@ impl<'a> SplitRun<'a> {
         let open = self.clusters.open_doubling();
         let doubling = open.unwrap_or_else(|| Doubling { id: self.new_id(), count });
         let mut problems = checks::problems(self.order, &mut self.clusters, doubling).await?;
-        problems.extend(self.handover_problems(doubling, self.clusters.listed_count()).await);
+        problems.extend(self.check_handover(doubling, self.clusters.listed_count()).await.problems);
         if problems.is_empty() {
             return Ok(doubling);
         }
@@ -297,21 +304,36 @@ impl<'a> SplitRun<'a> {
     }
 
     /// Checks the new clusters among the first `cluster_count`.
-    async fn handover_problems(&mut self, doubling: Doubling, cluster_count: usize) -> Vec<String> {
+    async fn check_handover(&mut self, doubling: Doubling, cluster_count: usize) -> Handover {
         let (sources, new) = self.clusters.members[..cluster_count].split_at(doubling.count);
         let handover = handover::check(sources, new, self.has_backup).await;
         self.has_backup = handover.has_backup;
-        handover.problems
+        handover
     }
 
-    /// Fails if a target has lost a setting or its backup during the copy.
-    async fn check_targets_again(&mut self, doubling: Doubling) -> Result<()> {
-        let problems = self.handover_problems(doubling, doubling.cluster_count()).await;
-        if problems.is_empty() {
-            return Ok(());
+    /// Fails if a cluster has lost a setting or its backup during the copy.
+    ///
+    /// A report from before this run may be the last one of a backup that has stopped, so this waits for newer ones. If
+    /// none comes, the old one expires, which ends the wait with a problem.
+    async fn check_handover_again(&mut self, doubling: Doubling) -> Result<()> {
+        let mut has_informed = false;
+        loop {
+            let running_time = self.started_at.elapsed();
+            let handover = self.check_handover(doubling, doubling.cluster_count()).await;
+            if !handover.problems.is_empty() {
+                let service = self.clusters.service();
+                let problems = handover.problems.join("\n  ");
+                return Err(unfinished(format!("{service} cannot switch\n  {problems}")));
+            }
+            if handover.has_reports_within(running_time) {
+                return Ok(());
+            }
+            if !has_informed {
+                self.order.dialog.inform("waiting for the next report of the backup; commands run");
+                has_informed = true;
+            }
+            sleep(REPORT_POLL_INTERVAL).await;
         }
-        let service = self.clusters.service();
-        Err(unfinished(format!("{service} cannot switch\n  {}", problems.join("\n  "))))
     }
 
     fn new_id(&self) -> SplitId {
@@ -334,7 +356,7 @@ impl<'a> SplitRun<'a> {
     async fn announce_pause(&mut self, doubling: Doubling, driver: &mut Driver<'_>) -> Result<()> {
         set_up::copy_clients(&self.clusters, doubling).await?;
         let time_for_messages = messages::time_to_deliver(&self.clusters, doubling).await?;
-        self.check_targets_again(doubling).await?;
+        self.check_handover_again(doubling).await?;
         driver.catch_up(&mut self.clusters).await?;
         let expected = driver.time_to_finish(&mut self.clusters).await? + time_for_messages;
 
@@ -423,6 +445,7 @@ impl<'a> SplitRun<'a> {
             copied_keys: self.copied_keys,
             has_cancelled: self.has_cancelled,
             has_backup: self.has_backup,
+            has_switched: !self.clusters.first().status.past.is_empty(),
         }
     }
 }

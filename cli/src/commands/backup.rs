@@ -61,7 +61,7 @@ pub(crate) enum BackupCommand {
 pub(crate) fn run(command: &BackupCommand, options: &GlobalArgs) -> Result {
     match command {
         BackupCommand::Run(args) => {
-            log_to_stderr_with(options, "quorate_backup=info");
+            log_to_stderr_with(options, "quorate_backup=info,quorate::commands::backup=info");
             block_on(run::run(args, options))
         }
         BackupCommand::List(args) => online(list::run(args, options), options),

@@ -15,8 +15,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use super::nodes::Nodes;
-use crate::Cluster;
 use crate::survey::Survey;
+use crate::{CliError, Cluster, Result};
 
 /// Longest time between two reports of a copier. Nodes expect a report every 30 s, which leaves time to send it.
 const REPORT_INTERVAL: Duration = Duration::from_secs(20);
@@ -57,6 +57,19 @@ impl Cluster {
         if let Some(survey) = self.find_nodes().await {
             self.send_finding(&survey, kind, archive, finding).await;
         }
+    }
+
+    /// Returns the archives for which a copier has told the nodes that it can restore something.
+    pub async fn reported_archives(&self) -> Result<Vec<String>> {
+        let survey = self.survey(self.deadline()).await?;
+        if survey.statuses().next().is_none() {
+            return Err(CliError::unreachable("no node tells its status"));
+        }
+        let reports =
+            survey.statuses().flat_map(|status| &status.backup).map(|received| &received.report);
+        let copies = reports
+            .filter(|report| report.kind == BackupReportKind::Copy && report.restorable.is_some());
+        Ok(copies.map(|report| report.archive.clone()).collect())
     }
 
     async fn find_nodes(&self) -> Option<Survey> {

@@ -257,7 +257,8 @@ fn mark_wrong_addresses(clusters: &mut [ClusterSummary]) {
                 };
                 cluster.add_problem(format!(
                     "it gives clients {named} for partition {partition}, unlike the services file: \
-                     run `quorate --service {} service announce`",
+                     check that its `http` leads to this service, and not to the original of a copy; \
+                     then run `quorate --service {} service announce`",
                     cluster.service
                 ));
             }

@@ -9,6 +9,7 @@ use serde::Serialize;
 use super::SplitCluster;
 use super::clusters::Clusters;
 use super::member::Member;
+use crate::deployment::Dialog;
 use crate::place::wrong_place;
 use crate::{CliError, Result};
 
@@ -31,10 +32,11 @@ pub struct Announcement {
 ///
 /// # Panics
 /// If `listed` is empty, or has a cluster without a place.
-pub async fn announce(listed: &[SplitCluster]) -> Result<Vec<Announcement>> {
+pub async fn announce(listed: &[SplitCluster], dialog: &dyn Dialog) -> Result<Vec<Announcement>> {
     let mut clusters = Clusters::new(listed);
-    let count = clusters.read_count().await?;
+    let count = clusters.read_count_in_use().await?;
     clusters.read_where_possible(count).await;
+    confirm_changes(&clusters.members[..count], listed, dialog)?;
     let mut announcements = Vec::new();
     let mut errors = Vec::new();
     for source in &mut clusters.members[..count] {
@@ -51,6 +53,29 @@ pub async fn announce(listed: &[SplitCluster]) -> Result<Vec<Announcement>> {
         Some(error) => Err(error),
         None => Ok(announcements),
     }
+}
+
+/// Shows the URLs that would change, and lets a person confirm them. The HTTP API does not say which cluster is behind
+/// a URL, so only the operator can notice that the file of a copy still has those of the original.
+fn confirm_changes(sources: &[Member], listed: &[SplitCluster], dialog: &dyn Dialog) -> Result<()> {
+    let mut has_changes = false;
+    for plan in sources.iter().flat_map(plans_as_source) {
+        let partition = plan.new_partition();
+        let Some(SplitCluster { cluster, http }) = listed.get(partition as usize - 1) else {
+            continue;
+        };
+        if !http.is_empty() && *http != plan.http {
+            let (urls, endpoints) = (http.join(", "), cluster.endpoints().join(", "));
+            dialog.warn(&format!("{urls} must lead to partition {partition} at {endpoints}"));
+            has_changes = true;
+        }
+    }
+    if has_changes && dialog.can_ask() {
+        dialog.confirm(
+            "clients will write to these URLs, even if they belong to the original of a copy",
+        )?;
+    }
+    Ok(())
 }
 
 /// Returns the plans of the past splits of this cluster, and that of an open one.

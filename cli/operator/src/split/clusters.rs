@@ -118,6 +118,13 @@ impl Clusters {
 
     /// Like [`Self::read_count`], but the file need not list the targets of an open doubling.
     pub(super) async fn read_count_of_sources(&mut self) -> Result<usize> {
+        let count = self.read_count_in_use().await?;
+        self.check_doubles_to_listed(count as u32)?;
+        Ok(count)
+    }
+
+    /// Like [`Self::read_count`], but the file may list any number of spares.
+    pub(super) async fn read_count_in_use(&mut self) -> Result<usize> {
         let first = &mut self.members[0];
         first.read().await?;
         // A *place* is the position of a cluster in its service, such as `bank 1 of 4`.
@@ -130,7 +137,11 @@ impl Clusters {
                 return Err(wrong_place(format!("the first listed cluster is {}", place.label())));
             }
         };
-        self.check_doubles_to_listed(count)?;
+        let listed = self.listed_count();
+        if count as usize > listed {
+            let present = describe_count(self.service(), count as usize);
+            return Err(wrong_place(format!("{present}, but the file lists only {listed}")));
+        }
         Ok(count as usize)
     }
 

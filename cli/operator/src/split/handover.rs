@@ -3,6 +3,8 @@
 //! Both depend on the configuration of nodes and on other processes, which can change while the data is copied. So the
 //! check runs before the copy, and again before the switch.
 
+use std::time::Duration;
+
 use futures::future::{join, join_all};
 use quorate_admin_api::{BackupReportKind, BackupReportState, Offer, Status};
 
@@ -17,6 +19,16 @@ pub(super) struct Handover {
     pub(super) problems: Vec<String>,
     /// True if a node of a source has heard of a backup.
     pub(super) has_backup: bool,
+    /// The age of the newest report of a working backup, at the cluster where that is oldest.
+    report_seconds: Option<u64>,
+}
+
+impl Handover {
+    /// Returns true if each cluster's backup has reported within this time, or if the service has none.
+    pub(super) fn has_reports_within(&self, time: Duration) -> bool {
+        // Both are rounded down, so equal values prove nothing.
+        self.report_seconds.is_none_or(|age| age < time.as_secs())
+    }
 }
 
 /// The nodes of one cluster.
@@ -41,17 +53,22 @@ fn compare(sources: &[Nodes], new: &[Nodes], had_backup: bool) -> Handover {
     let has_backup = had_backup || sources.iter().any(Nodes::know_a_backup);
     let mut problems = Vec::new();
     for source in sources {
-        problems.extend(source.name_problems(source.unknown.clone()));
+        let mut reasons = source.unknown.clone();
+        if has_backup {
+            reasons.extend(source.backup_age().err());
+        }
+        problems.extend(source.name_problems(reasons));
     }
     for (target, source) in new.iter().zip(sources.iter().cycle()) {
         let mut reasons = target.unknown.clone();
         reasons.extend(target.answering.iter().filter_map(|node| node_problem(node, source)));
         if has_backup {
-            reasons.extend(target.backup_problem());
+            reasons.extend(target.backup_age().err());
         }
         problems.extend(target.name_problems(reasons));
     }
-    Handover { problems, has_backup }
+    let ages = sources.iter().chain(new).filter_map(|nodes| nodes.backup_age().ok());
+    Handover { problems, has_backup, report_seconds: ages.max().filter(|_| has_backup) }
 }
 
 /// Says why a new node would turn away clients that `source` serves.
@@ -112,8 +129,9 @@ impl Nodes {
         reports.any(|received| received.report.kind == BackupReportKind::Copy)
     }
 
-    /// Returns `None` if a running backup can restore this cluster.
-    fn backup_problem(&self) -> Option<String> {
+    /// Returns the seconds since a running backup has reported that it can restore this cluster, or else the problem.
+    fn backup_age(&self) -> Result<u64, String> {
+        let mut ages = Vec::new();
         let mut problem = None;
         for node in &self.answering {
             for received in &node.backup {
@@ -125,17 +143,16 @@ impl Nodes {
                 }
                 let cluster_id = node.cluster_id.as_deref().unwrap_or_default();
                 if received.state(cluster_id) == BackupReportState::Ok {
-                    return None;
+                    ages.push(received.age_seconds);
+                    continue;
                 }
                 let why = report.problem.as_deref().unwrap_or("it cannot restore this cluster");
                 problem = Some(format!("its backup in {} is not usable: {why}", report.archive));
             }
         }
-        problem.or_else(|| {
-            let text = "the service has a backup, but none reports for this cluster; run `quorate backup run` with \
-                        --service and with {name} in --to, or give a running one 30 s";
-            Some(text.to_owned())
-        })
+        let none = "the service has a backup, but none reports for this cluster; run `quorate backup run` with \
+                    --service and with {name} in --to, or give a running one 30 s";
+        ages.into_iter().min().ok_or_else(|| problem.unwrap_or_else(|| none.to_owned()))
     }
 
     fn name_problems(&self, reasons: Vec<String>) -> impl Iterator<Item = String> {
@@ -208,21 +225,29 @@ mod tests {
     #[test]
     fn new_cluster_needs_a_working_backup_if_the_service_has_any() {
         let with = |reports: &[Value]| [cluster(1, vec![Ok(node(&[], reports))])];
-        let stopped_source = with(&[report("ab", 600, None)]);
+        let source = with(&[report("ab", 5, None)]);
         for (reports, expected) in [
             (vec![], "none reports"),
             (vec![report("ab", 60, None)], "none reports"),
             (vec![report("ab", 5, Some("a gap"))], "not usable: a gap"),
             (vec![report("cd", 5, None)], "cannot restore this cluster"),
         ] {
-            let problems = compare(&stopped_source, &with(&reports), false).problems;
+            let problems = compare(&source, &with(&reports), false).problems;
             assert!(problems[0].contains(expected), "{problems:?}");
             assert!(compare(&with(&[]), &with(&reports), false).problems.is_empty());
             // The nodes of the source have restarted since an earlier check.
-            assert_eq!(compare(&with(&[]), &with(&reports), true).problems, problems);
+            assert_eq!(compare(&with(&[]), &with(&reports), true).problems[1..], problems);
         }
-        assert!(
-            compare(&stopped_source, &with(&[report("ab", 5, None)]), false).problems.is_empty()
-        );
+    }
+
+    #[test]
+    fn sources_and_targets_need_a_recent_report() {
+        let aged = |seconds| [cluster(1, vec![Ok(node(&[], &[report("ab", seconds, None)]))])];
+        assert!(compare(&aged(600), &aged(1), false).problems[0].contains("none reports"));
+        for handover in [compare(&aged(5), &aged(1), false), compare(&aged(1), &aged(5), false)] {
+            assert!(handover.problems.is_empty());
+            assert!(!handover.has_reports_within(Duration::from_millis(5900)));
+            assert!(handover.has_reports_within(Duration::from_secs(6)));
+        }
     }
 }

@@ -19,6 +19,7 @@ use quorate_backup::{
 };
 use quorate_operator::Cluster;
 use quorate_operator::backup::Nodes;
+use quorate_operator::escape::one_line;
 use quorate_runtime::drive::Driver;
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -206,7 +207,13 @@ async fn copy_service(args: &BackupRunArgs, policy: Policy, options: &GlobalArgs
         return Err(CliError::input("--cluster names one cluster, so it needs --partition"));
     }
     let service = options.service.as_deref().unwrap_or_default();
-    let first_archives = PossibleArchives::new(&args.to, &Services::read(options)?, service, 1);
+    let first = FirstPartition {
+        archives: PossibleArchives::new(&args.to, &Services::read(options)?, service, 1),
+        cluster: clusters
+            .iter()
+            .find(|chosen| chosen.partition == 1)
+            .map(|chosen| chosen.cluster.clone()),
+    };
     let driver = driver()?;
     let mut watched = Vec::new();
     let mut copies = Vec::new();
@@ -215,7 +222,7 @@ async fn copy_service(args: &BackupRunArgs, policy: Policy, options: &GlobalArgs
         let status = watch::Sender::default();
         watched.push(WatchedCopy { partition: Some(chosen.partition), status: status.subscribe() });
         let span = tracing::warn_span!("backup", partition = chosen.partition);
-        let copy = copy_partition(chosen, &first_archives, &policy, status, &driver);
+        let copy = copy_partition(chosen, &first, &policy, status, &driver);
         copies.push(Box::pin(copy.instrument(span)));
     }
     // The server runs until this value is dropped.
@@ -226,13 +233,13 @@ async fn copy_service(args: &BackupRunArgs, policy: Policy, options: &GlobalArgs
 
 async fn copy_partition(
     chosen: ChosenCluster,
-    first_archives: &PossibleArchives,
+    first: &FirstPartition,
     policy: &Policy,
     status: watch::Sender<CopyStatus>,
     driver: &Driver,
 ) -> Result<Infallible> {
     loop {
-        match Destination::find(&chosen.archives, first_archives, policy.clone()).await {
+        match Destination::find(&chosen.archives, first, policy.clone()).await {
             Ok(destination) => {
                 return Ok(destination.copy_from(chosen.cluster, &status, driver).await);
             }
@@ -258,17 +265,22 @@ impl Destination {
         Ok(Self { store, full_name: location::full_name(location), policy })
     }
 
-    /// Opens the archive of one cluster of a service. `first_archives` are those of partition 1.
+    /// Opens the archive of one cluster of a service.
     async fn find(
         archives: &PossibleArchives,
-        first_archives: &PossibleArchives,
-        policy: Policy,
+        first: &FirstPartition,
+        mut policy: Policy,
     ) -> Result<Self> {
-        let mut destination = Self::open(&archives.current().await?.location, policy)?;
-        let reader = Reader::open(&*destination.store, Keys::default(), "").await?;
-        if !reader.has_had_snapshot() {
-            inherit_settings(&mut destination.policy, first_archives).await?;
+        let location = archives.current().await?.location;
+        let recorded = Recorded::read(&location).await?;
+        if !recorded.has_had_snapshot {
+            first.pass_on_settings(&mut policy).await?;
         }
+        let is_encrypted = !policy.recipients.is_empty() || !recorded.recipients.is_empty();
+        let destination = Self::open(&location, policy)?;
+        let verb = if recorded.has_had_snapshot { "continuing" } else { "beginning" };
+        let protection = if is_encrypted { "encrypted" } else { "not encrypted" };
+        tracing::info!("{verb} the archive {}, which is {protection}", destination.full_name);
         Ok(destination)
     }
 
@@ -288,15 +300,62 @@ impl Destination {
     }
 }
 
-/// Gives a new archive the settings that the archive of partition 1 has recorded, unless flags name others. Otherwise a
-/// split would move rows from an encrypted archive to a plain one.
-async fn inherit_settings(policy: &mut Policy, first_archives: &PossibleArchives) -> Result<()> {
-    let first = first_archives.current().await?;
-    let Some(store) = location::open_if_present(&first.location)? else { return Ok(()) };
-    let reader = Reader::open(&*store, Keys::default(), "").await?;
-    policy.keep = policy.keep.or(reader.retention());
-    if policy.recipients.is_empty() {
-        policy.recipients = parse_recipients(reader.recipients())?;
+/// The settings that an archive has recorded. One that does not exist has none.
+#[derive(Default)]
+struct Recorded {
+    has_had_snapshot: bool,
+    keep: Option<Duration>,
+    recipients: Vec<String>,
+}
+
+impl Recorded {
+    async fn read(location: &str) -> Result<Self> {
+        let Some(store) = location::open_if_present(location)? else { return Ok(Self::default()) };
+        let reader = Reader::open(&*store, Keys::default(), "").await?;
+        Ok(Self {
+            has_had_snapshot: reader.has_had_snapshot(),
+            keep: reader.retention(),
+            recipients: reader.recipients().to_vec(),
+        })
     }
-    Ok(())
+}
+
+/// Partition 1, whose archive is the model for the new archives of its service.
+struct FirstPartition {
+    archives: PossibleArchives,
+    /// `None` if `--partition` names another cluster.
+    cluster: Option<Cluster>,
+}
+
+impl FirstPartition {
+    /// Gives a new archive the recorded settings, unless flags name others. Otherwise a split would move rows from an
+    /// encrypted archive to a plain one.
+    async fn pass_on_settings(&self, policy: &mut Policy) -> Result<()> {
+        let location = self.archives.current().await?.location;
+        let recorded = Recorded::read(&location).await?;
+        if !recorded.has_had_snapshot {
+            self.check_has_no_archive_but(&location).await?;
+        }
+        policy.keep = policy.keep.or(recorded.keep);
+        if policy.recipients.is_empty() {
+            policy.recipients = parse_recipients(&recorded.recipients)?;
+        }
+        Ok(())
+    }
+
+    /// Fails if the nodes know another archive, whose encryption and retention a new one would lack.
+    async fn check_has_no_archive_but(&self, location: &str) -> Result<()> {
+        let Some(cluster) = &self.cluster else { return Ok(()) };
+        let reported = cluster.reported_archives().await;
+        let reported =
+            reported.map_err(|error| error.about("cannot ask partition 1 for its archive"))?;
+        let new = location::full_name(location);
+        let Some(old) = reported.iter().find(|archive| **archive != new) else { return Ok(()) };
+        let text =
+            format!("partition 1 has the archive {}, but --to would begin {new}", one_line(old));
+        Err(CliError::input(text).hint(format!(
+            "to continue it, give the service `archive = \"NAME\"` in the services file, which then replaces {PLACEHOLDER};\n\
+             to begin the new one, copy to it once with --partition 1, its full name, and your --keep and --encrypt-to"
+        )))
+    }
 }

@@ -34,6 +34,7 @@ impl ServicePlan {
             name: self.name().to_owned(),
             partitions: self.partitions.iter().map(ClusterPlan::addresses).collect(),
             spares: Vec::new(),
+            archive: None,
         }
     }
 }

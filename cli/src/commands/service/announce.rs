@@ -6,6 +6,7 @@ use serde::Serialize;
 use super::split::listed_clusters;
 use crate::error::{CliError, Result};
 use crate::options::GlobalArgs;
+use crate::terminal::dialog::TerminalDialog;
 use crate::terminal::output::{format_table, print_result};
 
 pub(crate) const HELP: &str = "\
@@ -27,7 +28,8 @@ pub(super) async fn run(options: &GlobalArgs) -> Result {
         Some(service) if options.partition.is_none() => service,
         _ => return Err(CliError::input("this command needs --service, and no --partition")),
     };
-    let partitions = announce(&listed_clusters(&service, options)?).await?;
+    let partitions =
+        announce(&listed_clusters(&service, options)?, &TerminalDialog::new(options)).await?;
     print_result(&Output { service: service.name, partitions }, Output::text, options)
 }
 

@@ -17,14 +17,21 @@ Examples:
   quorate service list --services production.toml -o json";
 
 pub(super) async fn run(options: &GlobalArgs) -> Result {
-    let deadline = Instant::now() + options.timeout;
     let mut partitions = Vec::new();
     let mut spares = Vec::new();
-    for service in &options.all_services().await? {
-        let mut clusters = options.clusters_and_spares(service).into_iter().map(listed_partition);
+    for (service, error) in &options.all_services().await? {
+        let mut listed = options.clusters_and_spares(service);
+        if let Some(error) = error {
+            // They may be spares, which must not be judged as partitions.
+            for other in &mut listed[1..] {
+                other.cluster = Err(error.clone());
+            }
+        }
+        let mut clusters = listed.into_iter().map(listed_partition);
         partitions.extend(clusters.by_ref().take(service.count() as usize));
         spares.extend(clusters);
     }
+    let deadline = Instant::now() + options.timeout;
     let list = ServiceList::ask(partitions, spares, deadline).await;
     print_result(&list, format_list, options)?;
     // Fails if a cluster is unhealthy, or if its health is unknown.

@@ -16,9 +16,9 @@ use quorate_backup::time::{self, Moment};
 use quorate_backup::{Point, Replay};
 use quorate_core::state::StateView;
 use quorate_layout::place::Place;
+use quorate_operator::PartitionCount;
 use quorate_operator::pairs::{Agreement, ArchivedPartition, ArchivedService};
 use quorate_operator::split::describe_count;
-use quorate_operator::{PartitionCount, doubles_to};
 use serde::Serialize;
 
 use crate::commands::backup::location::ArchiveArgs;
@@ -311,11 +311,11 @@ impl ClusterFinder<'_> {
     }
 }
 
-/// Returns the number of partitions in a state of partition 1. If the file does not fit it, returns the number of the
+/// Returns the number of partitions in a state of partition 1. If the file lists fewer, returns the number of the
 /// file, which [`ArchivedService::partition`] then refuses.
 fn count_in(state: &dyn StateView, service: &Service) -> Result<u32> {
     let count = PartitionCount::in_state(state)?;
-    Ok(if doubles_to(count, service.listed_count()) { count } else { service.count() })
+    Ok(if count <= service.listed_count() { count } else { service.count() })
 }
 
 impl ArchivedCluster {

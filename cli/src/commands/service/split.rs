@@ -128,12 +128,19 @@ fn neighbours_of(service: &Service, options: &GlobalArgs) -> Result<Vec<Cluster>
 fn describe(outcome: &SplitOutcome) -> String {
     let SplitOutcome { service: name, from, to, phase, .. } = outcome;
     let present = describe_count(name, *from);
+    let completed = if outcome.has_switched {
+        format!(
+            "\nit is too late to undo the doubling to {from} partitions, because a completed doubling stays"
+        )
+    } else {
+        String::new()
+    };
     match phase {
         SplitEnding::Undone if outcome.has_cancelled => {
-            format!("the split was undone; {present}, and no split is in progress")
+            format!("the split was undone; {present}, and no split is in progress{completed}")
         }
         SplitEnding::Undone => {
-            format!("there was nothing to undo; {present}, and no split is in progress")
+            format!("there was nothing to undo; {present}, and no split is in progress{completed}")
         }
         SplitEnding::Prepared => format!(
             "{name} is copied for {to} partitions\n\

@@ -116,9 +116,28 @@ fn address_of_a_new_partition_follows_the_services_file() {
 
     list_with_url(&bank, "https://bank.example");
     bank.check("service list", 5, "it gives clients https://mistyped.example for partition 2");
+    bank.check("service list", 5, "and not to the original of a copy");
     bank.check("service announce -o json", 0, r#""changed":true"#);
     bank.check("service announce -o json", 0, r#""changed":false"#);
     bank.check("service list", 0, "");
+
+    // Further clusters are spares, however many they are.
+    let list_spare = || {
+        let listed = fs::read_to_string(bank.directory.path().join("services.toml")).unwrap();
+        let endpoint = format!("tcp://127.0.0.1:{}", free_ports());
+        bank.write(
+            "services.toml",
+            format!("{listed}[[services.bank.partitions]]\nendpoints = ['{endpoint}']\n"),
+        );
+    };
+    list_with_url(&bank, "https://other.example");
+    list_spare();
+    bank.check("query total --all-partitions", 0, "0\n0\n");
+    bank.check("service announce", 0, "https://other.example must lead to partition 2");
+    list_spare();
+    bank.check("service split --undo", 0, "too late to undo the doubling to 2 partitions");
+    list_with_url(&bank, "https://bank.example");
+    bank.check("service announce", 0, "");
 
     // A file without the address does not delete it.
     bank.list_as_partitions(&[0, 1]);

@@ -54,6 +54,42 @@ fn clusters_know_which_of_the_listed_ones_are_spares() {
     bank.check("module deploy v2.wasm --mode reinstall --yes", 0, "bank 2 of 2");
 }
 
+#[test]
+fn spare_is_no_partition_while_partition_1_is_down() {
+    let mut bank = Service::start(&[]);
+    bank.clusters[0].endpoint = format!("tcp://127.0.0.1:{}", free_ports());
+    bank.list_as_partitions(&[0, 1]);
+    let unreachable = "partition 1 of bank is unreachable";
+    bank.check("cluster status", 3, unreachable);
+    bank.check("--partition 2 module deploy v1.wasm --mode reinstall --yes", 3, unreachable);
+    bank.check("service list", 5, unreachable);
+    bank.check("--partition 2 cluster status", 0, "may be a spare");
+}
+
+#[tokio::test]
+async fn archive_with_another_name_is_continued_and_never_replaced_in_silence() {
+    let bank = start_with_spare(&[]);
+    let first_only = "backup run --to archives/orders --keep 90d --interval 100ms";
+    let backup = Process::spawn(&mut bank.command(first_only));
+    wait_for_backup(&bank, 1).await;
+    drop(backup);
+
+    let metrics = format!("127.0.0.1:{}", free_ports());
+    let whole = format!("backup run --to archives/{{name}} --interval 100ms --metrics {metrics}");
+    bank.check(&whole, 2, "archives/orders, but --to would begin");
+    let exists = |name: &str| bank.directory.path().join("archives").join(name).exists();
+    assert!(!exists("bank") && !exists("bank-2"));
+
+    let listed = fs::read_to_string(bank.directory.path().join("services.toml")).unwrap();
+    bank.write("services.toml", listed.replace("count = 1", "count = 1\narchive = 'orders'"));
+    let _backup = Process::spawn(&mut bank.command(&whole));
+    wait_for_backup(&bank, 2).await;
+    let retention = || metric_at(&metrics, "keep_seconds{partition=\"2\"}");
+    wait_until("the retention is 90 days", async || retention() == Some(90.0 * 86_400.0)).await;
+    assert!(!exists("bank") && exists("bank-2"));
+    assert_eq!(archives_to_restore(&bank, "-o json"), ["orders"]);
+}
+
 #[tokio::test]
 async fn one_backup_covers_a_split_and_one_file_restores_both_sides_of_it() {
     let bank = start_with_spare(&[]);
@@ -91,7 +127,9 @@ async fn one_backup_covers_a_split_and_one_file_restores_both_sides_of_it() {
     let mut call = bank.command("call deposit account=carol");
     let [first, _second] = bank.clusters;
     drop(first);
-    succeed(&mut call);
+    let output = call.output().unwrap();
+    let warning = String::from_utf8(output.stderr).unwrap();
+    assert!(output.status.success() && warning.contains("goes by another cluster"), "{warning}");
 }
 
 #[tokio::test]
