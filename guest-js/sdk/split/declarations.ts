@@ -97,7 +97,7 @@ export interface OwnedKeys {
    * split records where the order went (forwards.ts).
    */
   readonly hasIds: boolean;
-  /** True for a table whose keys a sequence could give out. */
+  /** True for rows whose keys a sequence could give out. */
   readonly hasNumberedRows: boolean;
   /** Returns the key that consists of this partition key, if it has the right type. */
   readonly keyOf: (partitionKey: unknown) => unknown;
@@ -150,7 +150,7 @@ export function declareOwnedKeys(
   const partitionKeyType = partitionKeyTypeOf(fields[0] ?? "");
   const isSingleKey = fields.length === 1 && partitionKeyType !== undefined;
   const hasIds = isSingleKey && values !== undefined && typeof rule === "function";
-  const hasNumberedRows = isSingleKey && partitionKeyType === "integer" && owned.updateIndexes !== undefined;
+  const hasNumberedRows = isSingleKey && partitionKeyType === "integer" && owned.kind === "rows";
   const keyOf = (partitionKey: unknown) => {
     // `read` takes parsed JSON, which has a bigint only beyond the safe integers.
     const isSmall = typeof partitionKey === "bigint" && Number.isSafeInteger(Number(partitionKey));

@@ -99,7 +99,7 @@ pub trait Owned: Sealed + Debug {
         None
     }
 
-    /// Returns true for a table whose keys a sequence could give out.
+    /// Returns true for rows whose keys a sequence could give out.
     fn has_numbered_rows(&self) -> bool {
         false
     }
@@ -212,6 +212,10 @@ impl<K: Key, V, C: Codec<V>> Owned for Map<K, V, C> {
         let has_ids = self.declaration.rule == Rule::ByFunction && K::__types().len() == 1;
         if has_ids { partition_key_type::<K>() } else { None }
     }
+
+    fn has_numbered_rows(&self) -> bool {
+        is_number::<K>()
+    }
 }
 
 impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
@@ -268,7 +272,7 @@ impl<K: Key, V, C: Codec<V>> Owned for Table<K, V, C> {
     }
 
     fn has_numbered_rows(&self) -> bool {
-        K::__types().len() == 1 && partition_key_type::<K>() == Some("integer")
+        is_number::<K>()
     }
 }
 
@@ -308,6 +312,10 @@ impl<K: Key, V, C> HasRows<K> for Table<K, V, C> {
 }
 
 impl<K: Key> Owned for Set<K> {
+    fn has_numbered_rows(&self) -> bool {
+        is_number::<K>()
+    }
+
     fn partition_key_type(&self) -> Option<&'static str> {
         partition_key_type::<K>()
     }
@@ -431,6 +439,10 @@ fn without_name(key: &[u8]) -> &[u8] {
 
 fn wrong_key(name: Name) -> Error {
     Error::malformed_state(name.0, &Malformed::new("a key of another type"))
+}
+
+fn is_number<K: Key>() -> bool {
+    K::__types().len() == 1 && partition_key_type::<K>() == Some("integer")
 }
 
 /// Returns the type of the first part of a key, as the schema names it, if that part can be a partition key.

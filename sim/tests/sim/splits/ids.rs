@@ -8,7 +8,7 @@ use quorate_sim::{Failure, Service, Services, Sim};
 /// The customer of each order.
 const ORDERS: Table<u64, String> =
     Table::new("orders", &[]).owned_by(|_: &u64, customer: &String| Owner::key(customer));
-const NOTES: Table<u64, String> = Table::new("notes", &[]).stays();
+const NOTES: Map<u64, String> = Map::new("notes").stays();
 const IDS: Sequence = Sequence::new("ids");
 const WALLETS: Map<String, u64> = Map::new("wallets").owned_by_key();
 const PAYMENTS: Map<u64, u64> =
@@ -41,7 +41,11 @@ impl Orders {
 
     #[command(key = customer)]
     fn note(cx: &mut Context<Self>, customer: String) -> Result<u64> {
-        NOTES.insert_next(cx, &IDS, &customer)
+        let mut id = IDS.next(cx)?;
+        while NOTES.contains(cx, &id)? {
+            id = IDS.next(cx)?;
+        }
+        NOTES.insert(cx, &id, &customer).map(|()| id)
     }
 
     #[query(key = id, id_of = ORDERS)]
@@ -112,7 +116,7 @@ fn insert_passes_the_ids_of_rows_in_the_other_partition() {
 }
 
 #[test]
-fn insert_passes_the_ids_of_rows_that_have_stayed() {
+fn sequence_passes_the_ids_of_rows_that_have_stayed() {
     let mut services = Services::new(0);
     let mut shop = services.add("shop", 1, Sim::native::<Orders>);
     services.of(&shop).import_notes("ann", 2000).unwrap();
