@@ -163,7 +163,7 @@ impl GlobalArgs {
     /// # Errors
     /// If partition 1 is unreachable, so that spares could be taken for partitions.
     async fn as_it_is_now(&self, service: &Service) -> Result<Service> {
-        let count = self.ask_count(service).await?.known().unwrap_or(service.count());
+        let count = self.ask_count(service).await?.known().unwrap_or_else(|| service.count());
         Ok(service.clone().with_count(count))
     }
 
