@@ -231,10 +231,15 @@ fn refusal_in_a_batch_stops_all_later_rows() {
 
     // The module `kv` refuses a long key.
     let shown = run(&"k".repeat(300));
-    assert!(shown.starts_with("error[application-error]: stopped at line 52"), "{shown}");
+    assert!(shown.contains("skipping the title above line 2"), "{shown}");
+    assert!(shown.contains("error[application-error]: stopped at line 52"), "{shown}");
     assert_eq!(value("049"), "1780480268876910593");
     assert_eq!(value("051"), Value::Null);
 
-    assert_eq!(run("050"), "applied 51 commands, and skipped 49 of an earlier run\n");
+    let shown = run("050");
+    assert!(
+        shown.starts_with("applied 51 commands, and skipped 49 of an earlier run\n"),
+        "{shown}"
+    );
     assert_eq!(value("100"), "1780480268876910593");
 }
