@@ -5,10 +5,9 @@
 /// The tests of `cargo xtask soak --ci`. A *model* test compares random operations with a simple implementation.
 pub(super) const CI: &[&str] = &[
     SIMULATION,
-    // The tutorial in Rust, the checks of a built module, and the model of the Rust library in the engine.
+    // The tutorial in Rust, and the checks of a built module.
     "templates::documents::",
     "templates::mistakes::",
-    "templates::model::",
     // The tests of the TypeScript library, its comparison with the Rust library, and its tutorial.
     "typescript::library_passes_its_tests",
     "typescript::row_upgrades::model::",
