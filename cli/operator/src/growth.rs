@@ -100,7 +100,7 @@ async fn secondhand_count(others: &[Result<Cluster>]) -> Option<u32> {
     first_success(attempts).await?.ok()
 }
 
-/// What one cluster says about its position in a service.
+/// The position of a cluster in its service, as that cluster reports it.
 pub(crate) struct Standing {
     pub(crate) place: Option<Place>,
     is_undivided: bool,

@@ -104,7 +104,7 @@ struct Product {
 #[derive(Serialize, Deserialize)]
 struct Stock {
     quantity: u64,
-    /// One text for each district.
+    /// A label for each district.
     labels: Vec<String>,
     sold: u64,
     orders: u64,

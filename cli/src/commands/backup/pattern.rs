@@ -61,8 +61,8 @@ impl PossibleArchives {
         Ok(self.newest_first().await?.remove(0))
     }
 
-    /// Returns the archives that have a backup, beginning with the one that ends last. If there is none, returns a new
-    /// one.
+    /// Returns the archives that have a backup, beginning with the archive that ends last.
+    /// Without any backup, returns a new archive.
     pub(crate) async fn newest_first(&self) -> Result<Vec<NamedArchive>> {
         if self.archives.len() == 1 {
             return Ok(self.archives.clone());

@@ -1,6 +1,6 @@
 //! Splits the secure bank from one cluster into four, and restores it to a moment in each phase, beside the original.
 //!
-//! One client sends a fixed series of transfers during the split. So a copy must have the balances after some first
+//! A single client sends a fixed series of transfers during the split. So a copy must have the balances after some first
 //! transfers: those that were acknowledged before its moment, and at most one more.
 //!
 //! The copies keep the list of clients, so the original would accept each command that a copy sends there.
