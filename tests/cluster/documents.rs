@@ -184,7 +184,7 @@ fn italics_are_found_only_outside_code() {
 fn only_the_pages_about_releases_name_older_ones() {
     // 0.1.0 is missing here, because it is also the version of a module in examples.
     let older_releases = ["0.1.1", "0.1.2", "0.1.3", "0.1.4"];
-    let exempt = ["CHANGELOG.md", "compatibility.md", "releasing.md"];
+    let exempt = ["CHANGELOG.md", "compatibility.md", "older-releases.md", "releasing.md"];
     for (document, text) in manual() {
         if is_one_of(&document, &exempt) || is_one_of(&document, &GENERATED_PAGES) {
             continue;
@@ -224,8 +224,8 @@ fn only_one_page_teaches_the_older_ways() {
         "access import",
         "snapshot restore",
     ];
-    // The changelog and the list of configuration keys may mention them too.
-    let exempt = ["older-clusters.md", "CHANGELOG.md", "configuration.md"];
+    // The pages about releases and the list of configuration keys may mention them too.
+    let exempt = ["older-clusters.md", "older-releases.md", "CHANGELOG.md", "configuration.md"];
     for (document, text) in manual() {
         if is_one_of(&document, &exempt) {
             continue;
