@@ -1,10 +1,11 @@
-# Runs everything that must pass before a merge.
+# Runs everything that must pass before a merge, and before a release.
 name: CI
 
 on:
   push:
     branches: [main]
   pull_request:
+  workflow_call:
 
 permissions:
   contents: read
@@ -22,7 +23,7 @@ jobs:
       image: rust:1.95-trixie
       options: --init
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       # The checkout does not belong to the container's user, so git would refuse it.

@@ -1,5 +1,5 @@
 # Builds all packages of a tag, tries each on its own system, and attaches them to a draft of a release on GitHub.
-# Nothing goes to a registry.
+# The draft waits until the tagged commit has passed CI. Nothing goes to a registry.
 name: Release
 
 on:
@@ -14,6 +14,9 @@ defaults:
     shell: bash
 
 jobs:
+  ci:
+    uses: ./.github/workflows/ci.yml
+
   build:
     strategy:
       matrix:
@@ -28,7 +31,7 @@ jobs:
     env:
       TARGET: ${{ matrix.target }}
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - name: Check that the tag names the version
@@ -40,7 +43,7 @@ jobs:
           apt-get install --yes --no-install-recommends ca-certificates libc6 libgcc-s1 jq python3-pip zip
           rustup target add "$TARGET"
       - run: cargo xtask package --target "$TARGET"
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: target-${{ matrix.target }}
           path: target/quorate[-_]*
@@ -50,10 +53,10 @@ jobs:
     needs: build
     runs-on: ubuntu-24.04
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v8
         with:
           path: packages
           merge-multiple: true
@@ -61,7 +64,7 @@ jobs:
       - run: packaging/image/merge "${GITHUB_REF_NAME#v}" packages packages/*-image-a??64.tar
       - run: sha256sum quorate* > SHA256SUMS
         working-directory: packages
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: packages
           path: packages
@@ -81,10 +84,10 @@ jobs:
       NPM_CPU: ${{ matrix.npm }}
       DEBIAN_CPU: ${{ matrix.debian }}
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v8
         with:
           name: packages
           path: packages
@@ -112,10 +115,10 @@ jobs:
     runs-on: macos-15
     timeout-minutes: 30
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v8
         with:
           name: packages
           path: packages
@@ -125,12 +128,12 @@ jobs:
           done
 
   draft:
-    needs: [try-linux, try-macos]
+    needs: [ci, try-linux, try-macos]
     runs-on: ubuntu-24.04
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v8
         with:
           name: packages
       - run: sha256sum --check SHA256SUMS
