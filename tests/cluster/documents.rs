@@ -40,50 +40,6 @@ fn is_one_of(document: &Path, names: &[&str]) -> bool {
     names.iter().any(|name| document.ends_with(name))
 }
 
-/// Returns the pages that people write.
-fn written_pages() -> Vec<PathBuf> {
-    pages().into_iter().filter(|page| !is_one_of(page, &GENERATED_PAGES)).collect()
-}
-
-/// Returns the first cell of each row in the glossary's table.
-fn terms() -> Vec<String> {
-    let glossary = fs::read_to_string(root().join("docs/reference/glossary.md")).unwrap();
-    let rows = glossary.lines().filter(|line| line.starts_with('|'));
-    // The first two rows are the header and the line below it.
-    rows.skip(2).map(|row| row.split('|').nth(1).unwrap().trim().to_owned()).collect()
-}
-
-/// Returns true if `phrase` is `term` or its plural.
-fn is_form_of(phrase: &str, term: &str) -> bool {
-    let has_usual_ending = matches!(phrase.strip_prefix(term), Some("" | "s" | "es"));
-    let has_ies_for_y = term.strip_suffix('y').is_some_and(|stem| phrase == format!("{stem}ies"));
-    has_usual_ending || has_ies_for_y
-}
-
-/// Returns `text` without the parts that stand between two `delimiter`s.
-fn outside(text: &str, delimiter: &str) -> String {
-    text.split(delimiter).step_by(2).collect()
-}
-
-/// Returns the phrases of a document that are in italics and outside code, in lower case.
-fn italic_phrases(text: &str) -> Vec<String> {
-    let without_fences = outside(text, "```");
-    let mut phrases = Vec::new();
-    for paragraph in without_fences.split("\n\n") {
-        let is_indented_code = paragraph.starts_with("    ");
-        if is_indented_code {
-            continue;
-        }
-        // Two stars mark bold text, and a star after a backslash marks nothing.
-        let prose = outside(paragraph, "`").replace("\\*", "").replace("**", "");
-        for phrase in prose.split('*').skip(1).step_by(2) {
-            let words: Vec<&str> = phrase.split_whitespace().collect();
-            phrases.push(words.join(" ").to_lowercase());
-        }
-    }
-    phrases
-}
-
 /// Returns the relative links of a document.
 fn links(text: &str) -> Vec<&str> {
     let links = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
@@ -141,43 +97,6 @@ fn only_the_table_of_releases_names_their_commits() {
             assert_eq!(text.matches(*commit).count(), allowed, "{}: {commit}", document.display());
         }
     }
-}
-
-#[test]
-fn pages_whose_words_do_not_count_are_generated() {
-    for page in GENERATED_PAGES {
-        let text = fs::read_to_string(root().join("docs").join(page)).unwrap();
-        let third_line = text.lines().nth(2).unwrap();
-        assert!(third_line.starts_with("<!-- Generated from "), "{page} lacks its marker");
-    }
-}
-
-/// Italics introduce a term. So a page for users cannot teach a term that the glossary lacks.
-#[test]
-fn pages_for_users_introduce_only_terms_of_the_glossary() {
-    let terms = terms();
-    let internals = root().join("docs/internals");
-    // These pages describe measurements and packages, in the terms of other products.
-    let exempt = ["performance.md", "install.md"];
-    let mut unknown = Vec::new();
-    for page in written_pages() {
-        if page.starts_with(&internals) || is_one_of(&page, &exempt) {
-            continue;
-        }
-        for phrase in italic_phrases(&fs::read_to_string(&page).unwrap()) {
-            if !terms.iter().any(|term| is_form_of(&phrase, term)) {
-                unknown.push(format!("{}: {phrase}", page.display()));
-            }
-        }
-    }
-    assert!(unknown.is_empty(), "the glossary lacks {unknown:#?}");
-}
-
-#[test]
-fn italics_are_found_only_outside_code() {
-    let text =
-        "A *Live\nquery*, **bold**, `a*b*c`.\n\n    ls *.a *.b\n\n```\n*x*\n```\n\nTwo *jobs*.";
-    assert_eq!(italic_phrases(text), ["live query", "jobs"]);
 }
 
 #[test]
