@@ -109,9 +109,15 @@ add_licenses() {
     "$sources/packaging/notices" "$target" > "$1/third-party-notices"
 }
 
+# Prints the paths of the manual's pages, and of the files that their commands need.
+list_manual() {
+    (cd "$sources" && find ./*.md docs tools/bench/README.md packaging/helm -type f ! -name book.toml &&
+        git ls-files modules/examples/counter-{c,zig,assemblyscript} modules/built-in/counter/behaviour.jsonl)
+}
+
 # add_manual DIRECTORY: hints of the program name its pages by their paths in the repository.
 add_manual() {
-    (cd "$sources" && find ./*.md docs tools/bench/README.md -type f ! -name book.toml &&
+    (list_manual && cd "$sources" &&
         ls packaging/*.service packaging/*.timer packaging/prometheus/alerts.yml packaging/grafana/*.json) | while read -r file; do
         install -D -m 644 "$sources/$file" "$1/$file"
     done

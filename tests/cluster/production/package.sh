@@ -18,7 +18,8 @@ grep -q usr/bin/quorate /var/lib/dpkg/info/quorate.md5sums
 # The package has each page that the CLI, the unit or the configuration names.
 doc=/usr/share/doc/quorate
 pages=$(grep -Eaho 'docs/[a-z0-9/-]+\.md' /usr/bin/quorate /usr/lib/systemd/system/quorate*.service /etc/quorate/quorate.toml)
-(cd $doc && ls -L README.md CHANGELOG.md docs/reference/performance.svg tools/bench/README.md packaging/prometheus/alerts.yml $pages > /dev/null)
+(cd $doc && ls -L README.md CHANGELOG.md docs/reference/performance.svg tools/bench/README.md packaging/prometheus/alerts.yml \
+    packaging/helm/values.yaml modules/examples/counter-c/quorate.h $pages > /dev/null)
 
 # The notices cover linked crates and their C code, such as QuickJS by Bellard and mimalloc by Leijen, but no crate
 # that only tests use.
