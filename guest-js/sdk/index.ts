@@ -10,7 +10,7 @@ export type { Peer } from "./messages/records.ts";
 export { type Capabilities, defineModule, type SessionEnd } from "./module.ts";
 export type { Place } from "./place.ts";
 export { type Requests, requests } from "./requests.ts";
-export { type Owner, ownerOf } from "./split/declarations.ts";
+export { type Owner, ownerOf, plainKey } from "./split/declarations.ts";
 export type { Group, GroupWithSum, TotalsMethods, TotalsOption } from "./store/index-totals.ts";
 export { type Item, item } from "./store/item.ts";
 export type { Job, JobState, JobTotals } from "./store/job.ts";

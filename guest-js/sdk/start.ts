@@ -12,7 +12,6 @@ import { partitioning } from "./place.ts";
 import { phase, registry } from "./registry.ts";
 import { host } from "./runtime.ts";
 import { schemaOf } from "./schema.ts";
-import { calls } from "./split/mistaken-ids.ts";
 import { guardIds } from "./split/placement.ts";
 import { StateVersions } from "./state-versions.ts";
 import { moduleEdits } from "./store/editable.ts";
@@ -51,9 +50,7 @@ export function start(module: Module, { name, version, strict, strictKeys, stric
   // Some parts of a module, such as a unique index, hold only within one partition. Record those that the author has
   // not accepted in the option `perPartition`. With strict keys, they keep the module from being partitioned.
   partitioning.unconfirmed = unconfirmedParts(module, commands, queries, handlers);
-  calls.idOf = new Set([...functions, ...handlers.values()].map(({ idOf }) => idOf));
-  calls.hasUserKeys = functions.some(({ isKeyedByUser }) => isKeyedByUser);
-  for (const idOf of calls.idOf) guardIds(idOf);
+  for (const { idOf } of [...functions, ...handlers.values()]) guardIds(idOf);
   // Add the library's own commands and queries. `relay` names the only authenticated client that may carry messages.
   if (partitioning.isUsed) reserveCalls(commands, queries, handlers, module.relay ?? "relay");
   const versions = new StateVersions(module);

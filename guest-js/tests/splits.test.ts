@@ -11,6 +11,8 @@ import keys from "./modules/keys.ts";
 import oldIds from "./modules/old-ids.ts";
 import renamedIds from "./modules/old-ids-2.ts";
 import careless from "./modules/old-ids-careless.ts";
+import passes from "./modules/passes.ts";
+import namedPasses from "./modules/passes-2.ts";
 import ledger, { mails } from "./modules/splits.ts";
 
 const ACCOUNTS = ["ann", "bob", "carol", "dave", "erin", "fred"];
@@ -201,16 +203,44 @@ async function storeTicket(
   return id;
 }
 
-test("an owner that is an id stops a split, unless it may be a customer number", async () => {
+test("an owner that equals an id stops a split or a correction, unless it is a plain key", async () => {
   const services = new Services();
-  const mistaken = await services.add("mistaken", desk, { module: "desk" });
-  await storeTicket(mistaken.partition(1).operator, "claims");
-  await assert.rejects(services.split(mistaken), /claims.*is an id of tickets.*ownerOf/);
+  const isAlsoAnId = /is also an id of tickets.*ownerOf.*plainKey/;
+  for (const collection of ["claims", "labels"]) {
+    const mistaken = await services.add(collection, numbered, { module: "desk-numbered" });
+    await storeTicket(mistaken.partition(1).operator, collection);
+    await assert.rejects(services.split(mistaken), isAlsoAnId);
+  }
 
   const right = await services.add("right", numbered, { module: "desk-numbered" });
-  const id = await storeTicket(right.partition(1).operator, "claims");
+  const id = await storeTicket(right.partition(1).operator, "credits");
   await services.split(right);
-  assert.equal(await right.query.claim(id), id);
+  assert.equal(await right.query.credit(id), id);
+  await assert.rejects(right.partition(1).operator.set("claims", "1000", `${id}`), isAlsoAnId);
+  await right.partition(1).operator.set("credits", "1000", `${id}`);
+});
+
+test("`idOf` can be added only while each id leads to its row", async () => {
+  const uuidIn = (partition: number) =>
+    firstIn(partition, (number) => `abcdef00-0000-4000-8000-${`${number}`.padStart(12, "0")}`);
+  const moved = uuidIn(1);
+  const repeated = uuidIn(2);
+  const services = new Services();
+  const shop = await services.add("shop", passes, { module: "passes" });
+  await shop.call.issue({ customer: customerIn(2), id: moved });
+  await services.split(shop);
+  for (const partition of [1, 2]) await shop.call.issue({ customer: customerIn(partition), id: repeated });
+
+  const upgrade = (partition: number) =>
+    shop.partition(partition).upgrade(namedPasses, { module: "passes-2" });
+  await assert.rejects(
+    upgrade(1),
+    new RegExp(`passes: calls with the id ${repeated} would go to partition 2`),
+  );
+  await shop.partition(1).operator.delete("passes", repeated);
+  await upgrade(1);
+  const second = await upgrade(2);
+  for (const id of [moved, repeated]) assert.equal(await second.query.customer(id), customerIn(2));
 });
 
 test("`idOf` of rows that borrow their ids stops a split, unless the ids are equal by chance", async () => {

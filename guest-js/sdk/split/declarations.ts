@@ -31,8 +31,17 @@ export class FollowedRow {
   }
 }
 
-/** A partition key, or the result of `ownerOf`. */
-export type Owner = string | number | bigint | FollowedRow;
+/** The result of `plainKey`. */
+export class PlainKey {
+  readonly partitionKey: unknown;
+
+  constructor(partitionKey: unknown) {
+    this.partitionKey = partitionKey;
+  }
+}
+
+/** A partition key, or the result of `ownerOf` or `plainKey`. */
+export type Owner = string | number | bigint | FollowedRow | PlainKey;
 
 /**
  * Lets data follow a row of a map or table in a split. For example, `owner: (id) => ownerOf(orders, id)` keeps a
@@ -43,6 +52,14 @@ export type Owner = string | number | bigint | FollowedRow;
  */
 export function ownerOf<K, V>(rows: StoredMap<K, V>, key: NoInfer<K>): Owner {
   return new FollowedRow(rows.name, key);
+}
+
+/**
+ * Declares that an owner is not the id of a row, even if it equals one. For example, customer 7 has nothing to do with
+ * order 7. Without this or `ownerOf`, a split fails if such a row goes to another partition than the owner does.
+ */
+export function plainKey(partitionKey: string | number | bigint): Owner {
+  return new PlainKey(partitionKey);
 }
 
 export interface RowOwnerOptions<K, V> {
@@ -99,8 +116,8 @@ export interface OwnedKeys {
   readonly hasIds: boolean;
   /** True for rows whose keys a sequence could give out. */
   readonly hasNumberedRows: boolean;
-  /** Returns the key that consists of this partition key, if it has the right type. */
-  readonly keyOf: (partitionKey: unknown) => unknown;
+  /** Returns the key that consists of the partition key with this text, if the text fits its type. */
+  readonly keyOf: (text: string) => unknown;
   /** Sets and timers have none. */
   readonly values?: Values<unknown>;
   readonly addsTo?: Record<string, AnyFunction<number | bigint>>;
@@ -151,10 +168,8 @@ export function declareOwnedKeys(
   const isSingleKey = fields.length === 1 && partitionKeyType !== undefined;
   const hasIds = isSingleKey && values !== undefined && typeof rule === "function";
   const hasNumberedRows = isSingleKey && partitionKeyType === "integer" && owned.kind === "rows";
-  const keyOf = (partitionKey: unknown) => {
-    // `read` takes parsed JSON, which has a bigint only beyond the safe integers.
-    const isSmall = typeof partitionKey === "bigint" && Number.isSafeInteger(Number(partitionKey));
-    const key = keyType.read(isSmall ? Number(partitionKey) : partitionKey);
+  const keyOf = (text: string) => {
+    const key = keyType.read(partitionKeyType === "integer" ? integerIn(text) : text);
     return key === BAD ? undefined : key;
   };
   const declared = { ...owned, name, partitionKeyType, hasIds, hasNumberedRows, keyOf };
@@ -176,6 +191,12 @@ export function declareOwnedJobs(records: JobRecords<unknown>, rule: Rule): void
   checkRule(name, rule, ["a function", '"stays"']);
   const jobs: OwnedJobs = { kind: "jobs", name, rule, records };
   declare(registry.owned, jobs, `the collection ${name}`);
+}
+
+/** Returns an integer as parsed JSON has it, which is a bigint only beyond the safe integers. */
+function integerIn(text: string): number | bigint | undefined {
+  if (!/^(0|-?[1-9]\d*)$/.test(text)) return undefined;
+  return Number.isSafeInteger(Number(text)) ? Number(text) : BigInt(text);
 }
 
 function checkRule(name: string, rule: Rule, allowed: string[]): void {

@@ -12,7 +12,7 @@ import { synchronous } from "../context.ts";
 import { hashOf } from "../place.ts";
 import { registry } from "../registry.ts";
 import { type Bytes, host } from "../runtime.ts";
-import { FollowedRow, noOwner, type OwnedKeys } from "./declarations.ts";
+import { FollowedRow, noOwner, type OwnedKeys, PlainKey } from "./declarations.ts";
 import { type Id, idIn } from "./forwards.ts";
 
 /** Maximum number of rows between an entry and its partition key. */
@@ -78,7 +78,8 @@ export function follow(firstOwner: unknown, ids: Id[] = []): Trail {
   for (let followed = 0; followed <= FOLLOWED_ROWS_MAX; followed++) {
     if (!(owner instanceof FollowedRow)) {
       const origin = followed === 0 ? Origin.key : Origin.row;
-      return { hash: hashOfOwner(owner), origin, ids, rowKeys };
+      const partitionKey = owner instanceof PlainKey ? owner.partitionKey : owner;
+      return { hash: hashOfOwner(partitionKey), origin, ids, rowKeys };
     }
     const rows = followedRows(owner.collection);
     const storedKey = rows.keys.encode(owner.key);
@@ -101,7 +102,7 @@ export function ownerOfEntry(owned: OwnedKeys, key: unknown, value: Bytes): unkn
   const { rule, values } = owned;
   return typeof rule === "function"
     ? callPurely(rule, key, values?.decode(value))
-    : partitionKeyIn(owned, key);
+    : new PlainKey(partitionKeyIn(owned, key));
 }
 
 /**

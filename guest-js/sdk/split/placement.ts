@@ -8,11 +8,9 @@ import { registry } from "../registry.ts";
 import { type Bytes, host } from "../runtime.ts";
 import { findEditable } from "../store/editable.ts";
 import type { OwnedKeys } from "./declarations.ts";
-import { hashOfKey, type IdOf } from "./forwards.ts";
-import { Origin, partitionKeyIn, type Trail, trailOf } from "./owners.ts";
-
-/** The maps and tables whose keys are ids, and which a function names with `idOf`. */
-const calledById = new Set<OwnedKeys>();
+import { calledById, hashOfKey, type IdOf } from "./forwards.ts";
+import { checkOwnerIsNoId } from "./mistaken-ids.ts";
+import { follow, Origin, ownerOfEntry, partitionKeyIn, type Trail } from "./owners.ts";
 
 /**
  * Makes `set` of the collection that a function names with `idOf` refuse a new row whose id leads to another partition.
@@ -62,7 +60,9 @@ export function checkNewRow(name: string, key: Bytes, partitionKey: string | und
     checkOwned(place, partitionKey);
     return;
   }
-  const trail = trailOfStored(rows, key);
+  const owner = ownerOfStored(rows, key);
+  checkOwnerIsNoId(owner, place.count);
+  const trail = follow(owner);
   if (trail.origin === Origin.missingRow) {
     throw wrongPartition("the row follows a row that this partition lacks");
   }
@@ -75,7 +75,7 @@ export function checkChangedRow(name: string, key: Bytes): void {
   const place = storedPlace();
   const rows = rowsWithOwners(name);
   if (!isOneOfSeveral(place) || !rows) return;
-  const trail = trailOfStored(rows, key);
+  const trail = follow(ownerOfStored(rows, key));
   // A row may outlive the row that it follows, and then has no known owner.
   if (trail.origin !== Origin.missingRow) checkOwner(trail, place);
 }
@@ -92,8 +92,8 @@ function checkOwner({ hash }: Trail, place: Place): void {
   throw wrongPartition(`the row's owner belongs to ${partitionText(hash, place)}`);
 }
 
-const trailOfStored = (rows: OwnedKeys, key: Bytes) =>
-  trailOf(rows, rows.keys.decode(key), host.get(key) as Bytes);
+const ownerOfStored = (rows: OwnedKeys, key: Bytes) =>
+  ownerOfEntry(rows, rows.keys.decode(key), host.get(key) as Bytes);
 const isOneOfSeveral = (place: Place | undefined): place is Place => place !== undefined && place.count > 1;
 const partitionText = (hash: number, { count }: Place) => `partition ${(hash % count) + 1} of ${count}`;
 const wrongPartition = (text: string) => new Refusal(Refusal.WRONG_PARTITION, text);

@@ -18,7 +18,7 @@ import { SCHEDULE_PREFIX } from "../store/schedules.ts";
 import { noOwner, type OwnedJobs, type OwnedKeys, type Rule } from "./declarations.ts";
 import { encodeList, encodeNote, type Note, Reader, withLength } from "./encoding.ts";
 import { forwardOf, type Id, idIn } from "./forwards.ts";
-import { MistakenIds } from "./mistaken-ids.ts";
+import { checkIdIsOwn, checkOwnerIsNoId } from "./mistaken-ids.ts";
 import { callPurely, follow, idsOf, Origin, ownerOfEntry, partitionKeyIn, type Trail } from "./owners.ts";
 import { about, nameIn, type Parts, partOf, partsOfModule, unknown } from "./parts.ts";
 
@@ -85,14 +85,12 @@ class Source {
   readonly #count: number;
   readonly #dropped: readonly string[];
   readonly #parts: Parts;
-  readonly #mistakenIds: MistakenIds;
 
   constructor(partition: number, count: number, dropped: readonly string[]) {
     this.#partition = partition;
     this.#count = count;
     this.#dropped = dropped;
     this.#parts = partsOfModule(dropped);
-    this.#mistakenIds = new MistakenIds(2 * count);
   }
 
   answerForEntry(key: Bytes): Answer {
@@ -115,10 +113,8 @@ class Source {
     const value = rows.rule === "key" ? "" : (host.get(key) as Bytes);
     const rowKey = rows.keys.decode(key);
     const owner = ownerOfEntry(rows, rowKey, value);
-    if (rows.rule !== "key") {
-      this.#mistakenIds.checkOwner(owner, rows.name);
-      this.#mistakenIds.checkRow(rows, rowKey, value, owner);
-    }
+    checkOwnerIsNoId(owner, 2 * this.#count);
+    checkIdIsOwn(rows, rowKey, value, owner);
     const trail = follow(owner, idsOf(rows, rowKey));
     const note = this.#noteFor(trail);
     const side = this.#sideOfOwner(note.hash);
@@ -150,7 +146,7 @@ class Source {
     if (typeof rule !== "function") return { side: Side.stays, note };
     const { payload } = records.values.decode(host.get(key) as Bytes);
     const owner = callPurely(rule, payload);
-    this.#mistakenIds.checkOwner(owner);
+    checkOwnerIsNoId(owner, 2 * this.#count);
     return { ...this.#answerForTrail(follow(owner)), note };
   }
 
@@ -169,7 +165,7 @@ class Source {
         const fixed = fixedSide(owned.rule);
         if (fixed) return { side: fixed };
         const owner = ownerOfEntry(owned, owned.keys.decode(key), "");
-        if (owned.rule !== "key") this.#mistakenIds.checkOwner(owner);
+        checkOwnerIsNoId(owner, 2 * this.#count);
         return this.#answerForTrail(follow(owner));
       }
     }

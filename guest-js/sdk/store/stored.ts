@@ -12,6 +12,7 @@ import { FunctionFailed, Refusal, refusalOf } from "../errors.ts";
 import { inspect } from "../inspect.ts";
 import { phase, registry } from "../registry.ts";
 import { type Bytes, host } from "../runtime.ts";
+import { calledById } from "../split/forwards.ts";
 import type { AnyType, KeyType } from "../types/type.ts";
 import { type Keys, keysOf, valuesOf } from "./collection.ts";
 import { allowsEdits } from "./editable.ts";
@@ -80,6 +81,7 @@ export function describeTypes(upgradesFrom: number, dropped: readonly string[] =
     language: "typescript",
     collections,
     dropped,
+    "called-by-id": [...calledById].map(({ name }) => name),
     // Tells the host that `collections` includes all kinds of timers that the module handles.
     "lists-timers": true,
     // Tells the host that the module itself refuses to jump over a state version that has a migration of its own, such

@@ -1,18 +1,24 @@
-// A version of desk.ts in which the owner of a claim is a customer number, which may equal the id of a ticket.
+// A version of desk.ts with customer numbers and users as partition keys. No function finds a row by its id.
 
-import { defineModule, map, query, t } from "quorate";
+import { command, defineModule, map, plainKey, query, t } from "quorate";
 
 map("tickets", t.uint(), t.string(), { owner: (_, customer) => customer });
-const claims = map("claims", t.uint(), t.uint(), { owner: (_, customer) => customer });
+// These two owners lack `ownerOf`.
+map("claims", t.uint(), t.uint(), { owner: (_, ticket) => ticket });
+map("labels", t.uint(), t.uint(), { owner: (_, ticket) => `${ticket}` });
+const credits = map("credits", t.uint(), t.uint(), { owner: (_, customer) => plainKey(customer) });
 
 export default defineModule({
+  commands: {
+    greet: command({ usersOnly: true, key: "cx.user.id", handler() {} }),
+  },
   queries: {
-    claim: query({
+    credit: query({
       args: t.uint(),
       key: "",
       idOf: null,
       returns: t.uint(),
-      handler: (cx, customer) => claims.get(cx, customer) ?? 0,
+      handler: (cx, customer) => credits.get(cx, customer) ?? 0,
     }),
   },
 });

@@ -10,7 +10,6 @@ use serde::Serialize;
 use super::forwards::Id;
 use super::no_owner;
 use super::parts::Part;
-use crate::codec::to_json;
 use crate::context::ReadContext;
 use crate::error::Result;
 use crate::module::Module;
@@ -41,20 +40,34 @@ pub struct Owner(Target);
 
 #[derive(Debug)]
 enum Target {
-    /// A partition key that the author's function has named. `Owner::key` cannot fail, so an error waits here until the
-    /// split uses the owner.
-    Named { text: Result<String>, is_integer: bool },
-    /// The text of the entry's own key.
-    Key(String),
+    /// The text of a partition key. `Owner::key` cannot fail, so an error waits here until the split uses the owner.
+    Key { text: Result<String>, may_be_id: bool },
     /// The stored key of a row.
     Row(Vec<u8>),
 }
 
 impl Owner {
     /// The data belongs to this partition key: a string, an integer or a UUID. Any other type fails the split.
+    ///
+    /// A split also fails if the key equals the id of a row that goes to another partition. Use [`Owner::row`] if it
+    /// is that id, and otherwise [`Owner::plain_key`].
     pub fn key(key: impl Serialize) -> Self {
-        let is_integer = to_json(&key).is_ok_and(|json| !json.starts_with(b"\""));
-        Self(Target::Named { text: place::key_text(&key), is_integer })
+        Self(Target::Key { text: place::key_text(&key), may_be_id: true })
+    }
+
+    /// As [`Owner::key`], and declares that the key is not the id of a row, even if it equals one. For example,
+    /// customer 7 has nothing to do with order 7.
+    ///
+    /// ```
+    /// # use quorate_guest::prelude::*;
+    /// use quorate_guest::Owner;
+    ///
+    /// /// The customer number of each order.
+    /// const ORDERS: Map<u64, u32> =
+    ///     Map::new("orders").owned_by(|_, customer: &u32| Owner::plain_key(customer));
+    /// ```
+    pub fn plain_key(key: impl Serialize) -> Self {
+        Self(Target::Key { text: place::key_text(&key), may_be_id: false })
     }
 
     /// The data goes with this row of a [`Map`](crate::Map) or [`Table`](crate::Table), which may follow another row
@@ -67,17 +80,17 @@ impl Owner {
     }
 
     pub(crate) fn of_text(key: String) -> Self {
-        Self(Target::Key(key))
+        Self(Target::Key { text: Ok(key), may_be_id: false })
     }
 
     pub(super) fn of_stored_key(key: Vec<u8>) -> Self {
         Self(Target::Row(key))
     }
 
-    /// Returns the text of the partition key that was given to [`Owner::key`], and true if it is an integer.
-    pub(super) fn named_key(&self) -> Option<(&str, bool)> {
-        let Target::Named { text: Ok(text), is_integer } = &self.0 else { return None };
-        Some((text, *is_integer))
+    /// Returns the text of the partition key that was given to [`Owner::key`].
+    pub(super) fn possible_id(&self) -> Option<&str> {
+        let Target::Key { text: Ok(text), may_be_id: true } = &self.0 else { return None };
+        Some(text)
     }
 
     /// Returns the collection and the stored key of the row that was given to [`Owner::row`].
@@ -94,10 +107,9 @@ impl Owner {
         let mut row_keys = Vec::new();
         for _ in 0..=FOLLOWED_ROWS_MAX {
             let key = match target {
-                Target::Named { text: Ok(text), .. } | Target::Key(text) => {
-                    return Ok(Trail { hash: Some(key_hash(&text)), origin, ids, row_keys });
+                Target::Key { text, .. } => {
+                    return Ok(Trail { hash: Some(key_hash(&text?)), origin, ids, row_keys });
                 }
-                Target::Named { text: Err(error), .. } => return Err(error),
                 Target::Row(key) => key,
             };
             let rows = followed_rows::<M>(&key)?;

@@ -4,16 +4,20 @@
 //! `id_of`, that id must lead there too: by its own hash, or by a forward (`forwards.rs`). Only a split can write a
 //! forward. So an id that leads elsewhere is refused: calls would miss the row, and the other partition may have the
 //! same id, or draw it later.
+//!
+//! A collection that no function names with `id_of` accepts any id, since the id may be one that another partition has
+//! drawn and sent here. Before a deployment names it, the host checks its rows (host/upgrade/src/stray_ids.rs).
 
 use quorate_layout::place::{Place, partition_of_hash};
 
 use super::forwards::{Id, IdOf};
-use super::owner::{Origin, Trail};
+use super::mistaken_ids;
+use super::owner::{Origin, Owner, Trail};
 use super::parts::Part;
 use crate::context::ReadContext;
 use crate::error::{Error, Result};
 use crate::module::Module;
-use crate::store::division::{Owned, OwnedRows, Rule};
+use crate::store::division::{Division, Owned, OwnedRows, Rule};
 use crate::{ids, place};
 
 /// Fails if calls with the id in this stored key go to another partition.
@@ -22,8 +26,7 @@ pub(crate) fn check_id<M: Module>(
     rows: &dyn Owned,
     key: &[u8],
 ) -> Result<()> {
-    let name = rows.declaration().name();
-    if !has_id_of::<M>(IdOf::Collection(name)) {
+    if !is_called_by_id::<M>(rows) {
         return Ok(());
     }
     let Some(place) = place::stored(cx)?.filter(|place| place.count > 1) else { return Ok(()) };
@@ -32,14 +35,30 @@ pub(crate) fn check_id<M: Module>(
     if place.owns(hash) {
         return Ok(());
     }
+    let name = rows.declaration().name();
     let other = partition_text(hash, &place);
     Err(wrong_partition(format!(
         "calls with this id of {name} go to {other}, and would miss the new row: let the module draw its id, or, if the row has the id of a row that it follows, name the collection of that row with `id_of` instead"
     )))
 }
 
-/// Returns true if a command, query or message has this value in its option `id_of`.
-pub(super) fn has_id_of<M: Module>(wanted: IdOf) -> bool {
+/// Returns the names of the collections in which [`check_id`] can refuse a row.
+pub(crate) fn called_by_id<M: Module>() -> Vec<&'static str> {
+    if const { !ids::follow_keys::<M>() } {
+        return Vec::new();
+    }
+    let names = M::COLLECTIONS.iter().filter_map(|collection| match collection.division() {
+        Division::Rows(rows) if is_called_by_id::<M>(rows) && rows.id_type().is_some() => {
+            Some(rows.declaration().name())
+        }
+        _ => None,
+    });
+    names.collect()
+}
+
+/// Returns true if a command, query or message names `rows` in its option `id_of`.
+pub(super) fn is_called_by_id<M: Module>(rows: &dyn Owned) -> bool {
+    let wanted = IdOf::Collection(rows.declaration().name());
     let Some(definition) = M::__DEFINITION else { return false };
     let Some(messaging) = M::__MESSAGING else { return false };
     let of_functions = definition.commands.iter().chain(definition.queries).map(|call| call.id_of);
@@ -62,7 +81,9 @@ pub(crate) fn check_new_row<M: Module>(
         };
         return place::check_key(Some(&place), partition_key);
     };
-    let trail = trail_of(cx, rows, key)?;
+    let owner = owner_of(cx, rows, key)?;
+    mistaken_ids::check_owner::<M>(cx, &owner, place.count)?;
+    let trail = owner.follow::<M>(cx)?;
     if trail.origin == Origin::MissingRow {
         return Err(wrong_partition("the row follows a row that this partition lacks".to_owned()));
     }
@@ -74,7 +95,7 @@ pub(crate) fn check_new_row<M: Module>(
 pub(crate) fn check_changed_row<M: Module>(cx: &ReadContext<'_>, key: &[u8]) -> Result<()> {
     let Some(place) = place::stored(cx)?.filter(|place| place.count > 1) else { return Ok(()) };
     let Some(rows) = rows_with_owners::<M>(key) else { return Ok(()) };
-    let trail = trail_of(cx, rows, key)?;
+    let trail = owner_of(cx, rows, key)?.follow::<M>(cx)?;
     // A row may outlive the row that it follows, and then has no known owner.
     if trail.origin == Origin::MissingRow { Ok(()) } else { check_owner(&trail, &place) }
 }
@@ -92,9 +113,9 @@ fn rows_with_owners<M: Module>(key: &[u8]) -> Option<&'static dyn OwnedRows<M>> 
     }
 }
 
-fn trail_of<M: Module>(cx: &ReadContext<'_>, rows: &dyn OwnedRows<M>, key: &[u8]) -> Result<Trail> {
+fn owner_of(cx: &ReadContext<'_>, rows: &dyn Owned, key: &[u8]) -> Result<Owner> {
     let value = cx.store().get(key)?.expect("the correction has written the row");
-    rows.owner(key, &value)?.follow::<M>(cx)
+    rows.owner(key, &value)
 }
 
 fn check_owner(trail: &Trail, place: &Place) -> Result<()> {

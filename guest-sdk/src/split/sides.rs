@@ -18,11 +18,10 @@ use quorate_layout::place::partition_of_hash;
 
 use super::check::push_list;
 use super::forwards::Id;
-use super::mistaken_ids::MistakenIds;
 use super::note::Note;
 use super::owner::{Origin, Owner, Trail};
 use super::parts::{self, Part, has_any_name, has_name};
-use super::{AS_IN_ABI, no_owner};
+use super::{AS_IN_ABI, mistaken_ids, no_owner};
 use crate::context::ReadContext;
 use crate::error::Result;
 use crate::module::Module;
@@ -101,7 +100,6 @@ struct Source<'a> {
     cx: &'a ReadContext<'a>,
     partition: u32,
     count: u32,
-    mistaken_ids: MistakenIds,
 }
 
 /// Returns an encoded [`Answer`] for each key in the host's request.
@@ -109,7 +107,7 @@ pub(super) fn find<M: Module>(cx: &ReadContext<'_>, payload: &[u8]) -> Result<Ve
     let mut reader = Reader::new(payload);
     let partition = reader.u32().expect(AS_IN_ABI);
     let count = reader.u32().expect(AS_IN_ABI);
-    let source = Source { cx, partition, count, mistaken_ids: MistakenIds::new::<M>(2 * count) };
+    let source = Source { cx, partition, count };
     let mut response = Vec::new();
     for _ in 0..reader.u32().expect(AS_IN_ABI) {
         let kind = reader.u8().expect(AS_IN_ABI);
@@ -147,8 +145,8 @@ impl Source<'_> {
         }
         let value = self.value_of(key)?;
         let owner = rows.owner(key, &value)?;
-        self.mistaken_ids.check_owner::<M>(self.cx, &owner, Some(rows.declaration().name()))?;
-        self.mistaken_ids.check_row::<M>(rows, key, &value, &owner)?;
+        mistaken_ids::check_owner::<M>(self.cx, &owner, 2 * self.count)?;
+        mistaken_ids::check_row::<M>(rows, key, &value, &owner)?;
         // Follow the rows to the owner. The `trail` has the owner's hash, and the ids and keys of the followed rows.
         let mut trail = owner.follow::<M>(self.cx)?;
         // Clients may also ask for this row by its own key, so that key may need a forward too.
@@ -222,7 +220,7 @@ impl Source<'_> {
 
     /// Returns the answer for a job or timer with this owner.
     fn answer_for_owner<M: Module>(&self, owner: Owner) -> Result<Answer> {
-        self.mistaken_ids.check_owner::<M>(self.cx, &owner, None)?;
+        mistaken_ids::check_owner::<M>(self.cx, &owner, 2 * self.count)?;
         let mut trail = owner.follow::<M>(self.cx)?;
         let row_keys = mem::take(&mut trail.row_keys);
         // Jobs and timers send no `Note`, but choose their half by the same hash as rows.

@@ -18,6 +18,7 @@ use quorate_layout::tables::with_version;
 
 use crate::codec::{Codec, Raw};
 use crate::module::Module;
+use crate::split::placement::called_by_id;
 use crate::state_versions::StateVersions;
 use crate::store::correction::allows_edits;
 use crate::store::row_versions::RowVersions;
@@ -263,6 +264,8 @@ pub(crate) fn describe<M: Module>() -> Vec<u8> {
     // The collections, timers and fields whose data the author allows a deployment to lose.
     let dropped: Vec<_> = M::DROPPED.iter().map(|path| quoted(path)).collect();
     let dropped = dropped.join(",");
+    let called_by_id: Vec<_> = called_by_id::<M>().into_iter().map(quoted).collect();
+    let called_by_id = called_by_id.join(",");
     // Only a module that is written with `#[module]` has a `__DEFINITION`. Such a module lists all its timers. It also
     // refuses to *jump* over a migration, such as from state version 1 to 3 without the migration to 2.
     let lists_timers = M::__DEFINITION.is_some();
@@ -270,7 +273,7 @@ pub(crate) fn describe<M: Module>() -> Vec<u8> {
     // The oldest state version whose data needs no migration, but only upgrades of single rows.
     let upgrades_from = const { StateVersions::of::<M>().upgrades_from().start };
     format!(
-        r#"{{"language":"rust","collections":[{collections}],"dropped":[{dropped}],"lists-timers":{lists_timers},"refuses-jumps":{refuses_jumps},"lists-entries":true,"upgrades-from":{upgrades_from}}}"#
+        r#"{{"language":"rust","collections":[{collections}],"dropped":[{dropped}],"called-by-id":[{called_by_id}],"lists-timers":{lists_timers},"refuses-jumps":{refuses_jumps},"lists-entries":true,"upgrades-from":{upgrades_from}}}"#
     )
     .into_bytes()
 }

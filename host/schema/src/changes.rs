@@ -59,7 +59,7 @@ pub struct Change {
 impl Change {
     /// Returns a warning about a key that the active module has too, and that a split would refuse.
     pub fn of_inherited_key(key: &AmbiguousKey) -> Self {
-        let place = "the split service:".to_owned();
+        let place = "on several partitions:".to_owned();
         Self { impact: Impact::MayBreak, place, text: key.to_string(), opens_access: Some(false) }
     }
 

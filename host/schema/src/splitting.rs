@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn deployment_after_a_split_may_keep_an_ambiguous_key_but_not_add_one() {
+    fn deployment_to_partitions_may_keep_an_ambiguous_key_but_not_add_one() {
         let count_warnings = |active: &Value, new: &Value| {
             let checked = ambiguous_keys::check_deployment(active, new);
             checked.map(|inherited| inherited.len()).map_err(|rejection| rejection.detail)

@@ -12,16 +12,16 @@
 //! collections and timers that are owned by their key in `owned-by-key`. A key with the type of some ids is *ambiguous*
 //! until its author says what it is.
 //!
-//! A split accepts no ambiguous key, and no later deployment may add one.
+//! A split accepts no ambiguous key, and no deployment to several partitions may add one.
 
 use std::fmt;
 
-use quorate_core::keys;
 use quorate_core::module::ModuleRejection;
 use quorate_core::state::{Fault, StateView};
-use quorate_layout::place::HALVED_KEY;
 use quorate_types::references;
 use serde_json::Value;
+
+use crate::stray_ids::place_among_several;
 
 /// The keyword that names the collection whose ids are a function's key. With `null`, the key is not an id.
 pub const ID_OF: &str = "x-id-of";
@@ -46,14 +46,14 @@ impl fmt::Display for AmbiguousKey {
             "name the collection with `id_of` (`idOf` in TypeScript), or write `id_of = none` (`idOf: null`) \
              if the key is no id"
         } else {
-            "give it an owner function that returns `Owner::row` (`ownerOf` in TypeScript), or that returns \
-             the key if it is no id"
+            "give it an owner function that returns `Owner::row` (`ownerOf` in TypeScript), or \
+             `Owner::plain_key` (`plainKey`) if the key is no id"
         };
         let part = &self.part;
         let collections = self.collections.join(" or ");
         write!(
             f,
-            "the key of {part} may be an id of {collections}, and a split can move such a row away from its id: {remedy}"
+            "the key of {part} may be an id of {collections}, and such a row can be in another partition than its id selects: {remedy}"
         )
     }
 }
@@ -91,12 +91,12 @@ pub fn lists_owners(schema: &Value) -> bool {
     schema.get(ID_COLLECTIONS).is_none() || schema.get(OWNED_BY_KEY).is_some()
 }
 
-/// Returns true if this partition comes from a split, so that a deployment needs [`check_deployment`].
-pub fn is_split(state: &dyn StateView) -> Result<bool, Fault> {
-    Ok(state.get(&keys::module_entry(HALVED_KEY))?.is_some())
+/// Returns true if this cluster is one of several partitions, so that a deployment needs [`check_deployment`].
+pub fn is_partitioned(state: &dyn StateView) -> Result<bool, Fault> {
+    Ok(place_among_several(state)?.is_some())
 }
 
-/// Checks the replacement of the module with the schema `active` by that with `new`, after a split.
+/// Checks the replacement of the module with the schema `active` by that with `new`, on several partitions.
 ///
 /// Rejects a new ambiguous key. Returns those that the service has been running with, which are only worth a warning: a
 /// refusal would block each deployment of a service that an earlier release has split.
@@ -111,7 +111,7 @@ pub fn check_deployment(active: &Value, new: &Value) -> Result<Vec<AmbiguousKey>
         return Ok(inherited);
     }
     let causes: Vec<String> = added.iter().map(ToString::to_string).collect();
-    let detail = format!("the service has been split, and {}", causes.join("; "));
+    let detail = format!("the service has several partitions, and {}", causes.join("; "));
     Err(ModuleRejection { code: "module-ambiguous-key", detail })
 }
 

@@ -14,6 +14,7 @@ use crate::description::Collection;
 use crate::indexes::Rebuild;
 use crate::plan::Plan;
 use crate::reading;
+use crate::stray_ids;
 use crate::supervisor::Supervisor;
 use crate::trial::WrittenCollections;
 use crate::upgrade::{RowSource, Upgrade};
@@ -119,10 +120,12 @@ impl Check<'_> {
             && findings.unreadable.is_none()
             && !matches!(self.scope, Scope::LaterIndexEntries(_))
         {
+            let mut strays = stray_ids::find(self, &plan, &old.description, &new.description)?;
             let rows_of = |name: &str| plan.rows_to_compare(name);
             let mut comparison = self.upgrade(&rows_of).compare(old, new)?;
             comparison.warnings.append(&mut findings.comparison.warnings);
-            findings.is_complete &= !comparison.is_unfinished;
+            comparison.changes.append(&mut strays.changes);
+            findings.is_complete &= strays.is_complete && !comparison.is_unfinished;
             findings.comparison = comparison;
         }
         Ok(Some(findings))

@@ -68,6 +68,10 @@ pub(crate) struct Description {
     /// The data that the module drops on purpose.
     #[serde(default)]
     pub(crate) dropped: Vec<DataPath>,
+    /// The collections that a function names with `id_of`, and that accept a new row only where its id leads.
+    /// Libraries before release 0.1.5 leave them out.
+    #[serde(default)]
+    pub(crate) called_by_id: Vec<String>,
     /// True if `collections` lists all kinds of timers that the module handles. The module ignores any other timer.
     #[serde(default)]
     pub(crate) lists_timers: bool,

@@ -29,6 +29,8 @@
 //! - The collection is removed or renamed, or gets a different kind or codec. A map can become a table, and back.
 //! - With the binary codec `Postcard`, anything changes except an alias, or a new variant at the end.
 //!
+//! On several partitions, it also refuses a function that would look for a row in the wrong one (`stray_ids.rs`).
+//!
 //! The check has these limits:
 //!
 //! - A large migration is tried once, on a copy. Rows that commands write after that are migrated without a check.
@@ -67,6 +69,7 @@ pub mod reader;
 mod reading;
 mod remedy;
 mod rows;
+mod stray_ids;
 mod supervisor;
 mod trial;
 mod types;

@@ -148,6 +148,19 @@ impl<'a> Plan<'a> {
         self.select(self.is_migrated(name), self.is_unchanged(name)).view_of(state)
     }
 
+    /// Returns a view with the rows of a collection whose ids must be checked. `were_checked` is true if the active
+    /// module has checked each id that it has stored.
+    pub(crate) fn ids_to_check(
+        &self,
+        name: &str,
+        were_checked: bool,
+    ) -> Option<Arc<dyn StateView>> {
+        if self.awaits_migration(name) {
+            return None;
+        }
+        self.select(self.is_migrated(name), were_checked).view_of(self.check.after)
+    }
+
     /// Returns a view with the keys to read outside of any known collection.
     pub(crate) fn other_keys(&self) -> Option<Arc<dyn StateView>> {
         if matches!(self.check.scope, Scope::LaterIndexEntries(_)) {

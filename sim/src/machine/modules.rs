@@ -233,7 +233,7 @@ impl SimMachine {
         };
         let mut operation = Operation::Activate { expected, hash, argument: argument.to_vec() };
         if expected.is_some() {
-            self.check_keys_after_split(hash)?;
+            self.check_keys_on_partitions(hash)?;
             operation = self.check_activation(hash, operation)?;
         }
         let mut applied = self.apply(operation)?;

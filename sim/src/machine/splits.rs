@@ -52,10 +52,10 @@ impl SimMachine {
         if causes.is_empty() { Ok(()) } else { Err(SplitError::new(causes.join("; "))) }
     }
 
-    /// Fails if the uploaded module `new` adds such a key after a split, as a deployment does.
-    pub(super) fn check_keys_after_split(&self, new: ModuleHash) -> Result<(), StartError> {
+    /// Fails if the uploaded module `new` adds such a key on several partitions, as a deployment does.
+    pub(super) fn check_keys_on_partitions(&self, new: ModuleHash) -> Result<(), StartError> {
         let state = &*self.state;
-        if !ambiguous_keys::is_split(state)? || is_previous_module(state, new)? {
+        if !ambiguous_keys::is_partitioned(state)? || is_previous_module(state, new)? {
             return Ok(());
         }
         let active = self.library.schema_of_keys(state, self.module_hash()?)?;

@@ -2,7 +2,7 @@
 
 use quorate_guest::native::ExportedModule;
 use quorate_guest::prelude::*;
-use quorate_guest::{Owner, partition_of};
+use quorate_guest::{Owner, Sender, partition_of};
 use quorate_sim::{Failure, Service, Services, Sim};
 
 /// The customer of each order.
@@ -193,20 +193,23 @@ fn key_that_may_be_an_id_prevents_a_split() {
 }
 
 #[test]
-fn key_that_may_be_an_id_cannot_be_deployed_after_a_split() {
+fn key_that_may_be_an_id_cannot_be_deployed_to_several_partitions() {
     Sim::native::<Orders>().upgrade_to::<Careless>(b"").unwrap();
-    let (mut services, shop) = split_after_import(1, 20);
-    services.upgrade(shop, |sim| {
-        let refused = sim.upgrade_to::<Careless>(b"").unwrap_err();
-        assert_names_all_ambiguous_keys(&refused.why.to_string());
-        refused.sim
-    });
+    let (mut services, split) = split_after_import(1, 20);
+    let never_split = services.add("store", 2, Sim::native::<Orders>);
+    for service in [split, never_split] {
+        services.upgrade(service, |sim| {
+            let refused = sim.upgrade_to::<Careless>(b"").unwrap_err();
+            assert_names_all_ambiguous_keys(&refused.why.to_string());
+            refused.sim
+        });
+    }
 }
 
 /// The customer of each ticket.
 const TICKETS: Map<u64, String> =
     Map::new("tickets").owned_by(|_: &u64, customer: &String| Owner::key(customer));
-/// Its owner is mistaken if the value is the id of a ticket, and right if it is a customer number.
+/// Its owner lacks `Owner::row`.
 const CLAIMS: Map<u64, u64> = Map::new("claims").owned_by(|_: &u64, owner: &u64| Owner::key(owner));
 const FEES: Map<u64, u64> = Map::new("fees").owned_by(|id: &u64, _: &u64| Owner::row(&TICKETS, id));
 const INVOICES: Map<u64, u64> =
@@ -241,14 +244,28 @@ impl Desk {
     }
 }
 
-/// Has customer numbers as partition keys.
+/// Its owner is the id of another row in the same collection.
+const PARENTS: Map<u64, u64> =
+    Map::new("parents").owned_by(|_: &u64, parent: &u64| Owner::key(parent));
+/// Its owner is the id of a ticket, as a string.
+const LABELS: Map<u64, u64> =
+    Map::new("labels").owned_by(|_: &u64, ticket: &u64| Owner::key(ticket.to_string()));
+const CREDITS: Map<u64, u64> =
+    Map::new("credits").owned_by(|_: &u64, customer: &u64| Owner::plain_key(customer));
+
+/// Has customer numbers and users as partition keys.
 struct Numbered;
 
-#[module(name = "desk", collections(TICKETS, CLAIMS), __strict_keys)]
+#[module(name = "desk", collections(TICKETS, CLAIMS, PARENTS, LABELS, CREDITS), __strict_keys)]
 impl Numbered {
     #[query(key = customer, id_of = none)]
-    fn claim(cx: &ReadContext, customer: u64) -> Result<Option<u64>> {
-        CLAIMS.get(cx, &customer)
+    fn credit(cx: &ReadContext, customer: u64) -> Result<Option<u64>> {
+        CREDITS.get(cx, &customer)
+    }
+
+    #[command(users, key = sender)]
+    fn greet(_cx: &mut Context<Self>, sender: Sender) -> Result<()> {
+        sender.require_user().map(drop)
     }
 }
 
@@ -264,14 +281,38 @@ fn desk_with<M: ExportedModule>(collection: &str) -> (Services, Service<M>, u64)
 }
 
 #[test]
-fn owner_that_is_an_id_stops_a_split_unless_it_may_be_a_customer_number() {
-    let (mut services, mut desk, id) = desk_with::<Desk>("claims");
-    let error = services.split(&mut desk, Sim::native::<Desk>).unwrap_err().to_string();
-    assert!(error.contains(&format!("its owner {id} is an id of tickets")), "{error}");
+fn owner_that_equals_an_id_stops_a_split_unless_it_is_a_plain_key() {
+    for collection in ["claims", "labels"] {
+        let (mut services, mut desk, id) = desk_with::<Numbered>(collection);
+        let error = services.split(&mut desk, Sim::native::<Numbered>).unwrap_err().to_string();
+        assert!(error.contains(&format!("its owner {id} is also an id of tickets")), "{error}");
+    }
 
-    let (mut services, mut desk, id) = desk_with::<Numbered>("claims");
+    let (mut services, mut desk, id) = desk_with::<Numbered>("credits");
     services.split(&mut desk, Sim::native::<Numbered>).unwrap();
-    assert_eq!(services.of(&desk).claim(id), Ok(Some(id)));
+    assert_eq!(services.of(&desk).credit(id), Ok(Some(id)));
+}
+
+#[test]
+fn owner_that_equals_an_id_of_its_own_collection_stops_a_split() {
+    let mut services = Services::new(0);
+    let mut desk = services.add("desk", 1, Sim::native::<Numbered>);
+    let parent = id_in(1, 1);
+    let partition = services.partition(&desk, 1);
+    partition.as_operator().set("parents", &parent, &id_in(2, 1).to_string()).unwrap();
+    partition.as_operator().set("parents", &1000_u64, &parent.to_string()).unwrap();
+    let error = services.split(&mut desk, Sim::native::<Numbered>).unwrap_err().to_string();
+    assert!(error.contains("is also an id of parents"), "{error}");
+}
+
+#[test]
+fn correction_cannot_create_a_row_whose_owner_equals_a_moved_id() {
+    let (mut services, mut desk, id) = desk_with::<Numbered>("credits");
+    services.split(&mut desk, Sim::native::<Numbered>).unwrap();
+    let first = services.partition(&desk, 1);
+    let failure = first.as_operator().set("claims", &1000_u64, &id.to_string()).unwrap_err();
+    assert!(failure.to_string().contains("is also an id of tickets"), "{failure}");
+    first.as_operator().set("credits", &1000_u64, &id.to_string()).unwrap();
 }
 
 #[test]
@@ -333,5 +374,82 @@ fn ids_follow_a_map_that_is_moved_in_pieces() {
     let shop = services.upgrade(shop, |sim| sim.upgrade_to::<Receipts>(b"").unwrap());
     for id in 1..=20 {
         assert_eq!(services.of(&shop).receipt(id), Ok(Some(5)));
+    }
+}
+
+/// The customer of each voucher or debt. Their ids have other types than those of the orders.
+const VOUCHERS: Map<String, String> =
+    Map::new("vouchers").owned_by(|_: &String, customer: &String| Owner::key(customer));
+const DEBTS: Map<i16, String> =
+    Map::new("debts").owned_by(|_: &i16, customer: &String| Owner::key(customer));
+
+/// No function finds a row by its id, so a new row can have any id.
+struct Unnamed;
+
+#[module(name = "orders", collections(ORDERS, VOUCHERS, DEBTS), __strict_keys)]
+impl Unnamed {
+    #[command(key = customer, id_of = none)]
+    fn store(cx: &mut Context<Self>, customer: String, id: i16) -> Result<()> {
+        ORDERS.insert(cx, &id.unsigned_abs().into(), &customer)?;
+        VOUCHERS.insert(cx, &id.to_string(), &customer)?;
+        DEBTS.insert(cx, &id, &customer)
+    }
+}
+
+struct Named;
+
+#[module(name = "orders", collections(ORDERS, VOUCHERS, DEBTS), __strict_keys)]
+impl Named {
+    #[query(key = id, id_of = ORDERS)]
+    fn order(cx: &ReadContext, id: u64) -> Result<Option<String>> {
+        ORDERS.get(cx, &id)
+    }
+
+    #[query(key = id, id_of = VOUCHERS)]
+    fn voucher(cx: &ReadContext, id: String) -> Result<Option<String>> {
+        VOUCHERS.get(cx, &id)
+    }
+
+    #[query(key = id, id_of = DEBTS)]
+    fn debt(cx: &ReadContext, id: i16) -> Result<Option<String>> {
+        DEBTS.get(cx, &id)
+    }
+}
+
+#[test]
+fn id_of_can_be_added_only_while_each_id_leads_to_its_row() {
+    let mut services = Services::new(0);
+    let mut shop = services.add("shop", 1, Sim::native::<Unnamed>);
+    for id in -20..0 {
+        services.of(&shop).store(customer_in(2), id).unwrap();
+    }
+    services.split(&mut shop, Sim::native::<Unnamed>).unwrap();
+    let repeated = id_in(2, 100);
+    for partition in [1, 2] {
+        services.of(&shop).store(customer_in(partition), repeated as i16).unwrap();
+    }
+
+    let mut refusals = Vec::new();
+    let shop = services.upgrade(shop, |sim| match sim.upgrade_to::<Named>(b"") {
+        Ok(sim) => sim.upgrade_to::<Unnamed>(b"").unwrap(),
+        Err(refused) => {
+            refusals.push(refused.why.to_string());
+            refused.sim
+        }
+    });
+    let [refusal] = &refusals[..] else { panic!("{refusals:?}") };
+    for name in ["orders", "vouchers", "debts"] {
+        let cause = format!("{name}: calls with the id {repeated} would go to partition 2 of 2");
+        assert!(refusal.contains(&cause), "{refusal}");
+    }
+
+    let first = services.partition(&shop, 1);
+    first.as_operator().delete("orders", &repeated).unwrap();
+    first.as_operator().delete("vouchers", &repeated.to_string()).unwrap();
+    first.as_operator().delete("debts", &(repeated as i16)).unwrap();
+    let shop = services.upgrade(shop, |sim| sim.upgrade_to::<Named>(b"").unwrap());
+    assert_eq!(services.of(&shop).order(repeated), Ok(Some(customer_in(2))));
+    for id in -20..0 {
+        assert_eq!(services.of(&shop).debt(id), Ok(Some(customer_in(2))));
     }
 }

@@ -12,7 +12,7 @@ use quorate_core::module::{
 use quorate_core::state::Fault;
 use quorate_gateway::reserved::stored_place;
 use quorate_schema::{Change, Converter, Interface, Schema};
-use quorate_upgrade::ambiguous_keys::{check_deployment, is_split};
+use quorate_upgrade::ambiguous_keys::check_deployment;
 use quorate_upgrade::is_previous_module;
 
 use super::DryRun;
@@ -31,7 +31,7 @@ pub(super) struct ModuleVersion<'a> {
 
 impl DryRun<'_> {
     /// Returns the changes from `old` to `new`, the worst first. `new` must be the module that this dry run tries,
-    /// which is loaded already. Rejects a module that adds an ambiguous key to a split service, if it `keeps_data`.
+    /// which is loaded already. Rejects a module that adds an ambiguous key on several partitions, if it `keeps_data`.
     pub(super) fn client_changes(
         &self,
         old: ModuleVersion<'_>,
@@ -56,7 +56,7 @@ impl DryRun<'_> {
             && let Some(new_schema) = &new.schema
         {
             changes.extend(old_schema.changes_for_partitions(new_schema));
-            if keeps_data && !is_rollback && is_split(&*state)? {
+            if keeps_data && !is_rollback {
                 let inherited = check_deployment(old_schema.document(), new_schema.document())?;
                 changes.extend(inherited.iter().map(Change::of_inherited_key));
             }

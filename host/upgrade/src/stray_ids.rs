@@ -1,0 +1,111 @@
+//! Finds the rows that a new function would miss, or confuse with others, because their ids lead to another partition.
+//!
+//! Suppose that a client has chosen the id 17 for an order of Ann, who belongs to partition 1. The hash of 17 selects
+//! partition 2, which may have an order 17 of Bob. Ann's order is then a *stray*. It does no harm while all calls go by
+//! the customer. But a function that names the orders with `id_of` would return Bob's order, or overwrite it.
+//!
+//! A module with such a function refuses new strays itself (guest-sdk/src/split/placement.rs). This check covers the
+//! rows that are there already.
+
+use quorate_core::keys;
+use quorate_core::state::{Fault, StateView};
+use quorate_layout::key::{decode_bytes, flip_sign, stored_key};
+use quorate_layout::names::MOVED;
+use quorate_layout::place::{PLACE_KEY, Place, key_hash, partition_of_hash};
+
+use crate::change::DataChange;
+use crate::check::Check;
+use crate::description::{Collection, Description, Namespace};
+use crate::entries::{self, Batches};
+use crate::plan::Plan;
+
+const REMEDY: &str = "give the function the row's owner as its partition key, or first store each such row under an id \
+     that the module draws; if the row has the id of a row that it follows, name the collection of that row with \
+     `id_of` (`idOf` in TypeScript)";
+
+pub(crate) struct Strays {
+    /// Names the first stray of each collection.
+    pub(crate) changes: Vec<DataChange>,
+    /// False if the supervisor has cut the search short.
+    pub(crate) is_complete: bool,
+}
+
+pub(crate) fn find(
+    check: &Check<'_>,
+    plan: &Plan<'_>,
+    old: &Description,
+    new: &Description,
+) -> Result<Strays, Fault> {
+    let mut changes = Vec::new();
+    let Some(place) = place_among_several(&**check.after)? else {
+        return Ok(Strays { changes, is_complete: true });
+    };
+    'collections: for name in &new.called_by_id {
+        let Some(rows) = new.find(name, Namespace::Data) else { continue };
+        let Some(view) = plan.ids_to_check(name, old.called_by_id.contains(name)) else { continue };
+        let mut remaining = Batches::new(&*view, entries::data_range(name));
+        while let Some(batch) = remaining.take_one()? {
+            for id in batch.iter().filter_map(|(key, _)| id_in(rows, key)) {
+                let hash = forward(&*view, name, &id)?.unwrap_or_else(|| key_hash(&id));
+                if !place.owns(hash) {
+                    changes.push(change(name, &id, hash, &place));
+                    continue 'collections;
+                }
+            }
+            if !check.supervisor.goes_on(0) {
+                return Ok(Strays { changes, is_complete: false });
+            }
+        }
+    }
+    Ok(Strays { changes, is_complete: true })
+}
+
+/// Returns the place of this cluster, unless it is the only partition of its service.
+pub(crate) fn place_among_several(state: &dyn StateView) -> Result<Option<Place>, Fault> {
+    let stored = state.get(&keys::module_entry(PLACE_KEY))?;
+    let place = stored.and_then(|json| serde_json::from_slice::<Place>(&json).ok());
+    Ok(place.filter(|place| place.count > 1))
+}
+
+/// Returns the hash to which a split has redirected an id (guest-sdk/src/split/forwards.rs).
+fn forward(state: &dyn StateView, collection: &str, id: &str) -> Result<Option<u32>, Fault> {
+    let key = stored_key(MOVED, &stored_key(collection, id.as_bytes()));
+    let digits = state.get(&keys::module_entry(&key))?;
+    Ok(digits.and_then(|digits| serde_json::from_slice(&digits).ok()))
+}
+
+/// Returns the id in a key of the state, as the text that is hashed. `None` if the key has a different type.
+fn id_in(rows: &Collection, state_key: &[u8]) -> Option<String> {
+    let [key_type] = rows.key.as_deref()? else { return None };
+    id_text(key_type, rows.row_key(state_key))
+}
+
+fn id_text(key_type: &str, mut encoded: &[u8]) -> Option<String> {
+    if key_type == "string" {
+        return String::from_utf8(decode_bytes(&mut encoded)?).ok();
+    }
+    if !(1..=16).contains(&encoded.len()) {
+        return None;
+    }
+    let mut bytes = [0; 16];
+    bytes[..encoded.len()].copy_from_slice(encoded);
+    let unused_bits = 8 * (16 - encoded.len());
+    if key_type == "uuid" {
+        let digits = format!("{:032x}", u128::from_be_bytes(bytes));
+        Some([0..8, 8..12, 12..16, 16..20, 20..32].map(|group| &digits[group]).join("-"))
+    } else if key_type.starts_with('i') {
+        flip_sign(&mut bytes);
+        Some((i128::from_be_bytes(bytes) >> unused_bits).to_string())
+    } else {
+        Some((u128::from_be_bytes(bytes) >> unused_bits).to_string())
+    }
+}
+
+fn change(collection: &str, id: &str, hash: u32, place: &Place) -> DataChange {
+    let Place { partition, count, .. } = place;
+    let other = partition_of_hash(hash, *count);
+    let text = format!(
+        "calls with the id {id} would go to partition {other} of {count}, and miss its row in partition {partition}"
+    );
+    DataChange { place: collection.to_owned(), text, remedy: REMEDY.to_owned() }
+}
