@@ -3,6 +3,10 @@
 import { foldText, readRuns, words } from "./words.ts";
 
 const APOSTROPHES = /['`\u00b4\u02b9\u02bb-\u02bf\u05f3\u2018\u2019\u201b\u2032\uff07]/g;
+/** Hebrew has this mark before the last letter of an abbreviation. People also type a double quote for it. */
+const GERSHAYIM = /[\u05f4"\u201c\u201d](?=[\u05d0-\u05ea])/g;
+/** Persian has this invisible character between the parts of a word. People also type a space for it, or nothing. */
+const NON_JOINER = "\u200c";
 
 // This runs during the build, and only if the module uses `searchable`.
 const LETTERS = /* @__PURE__ */ readLetters();
@@ -26,15 +30,21 @@ function readLetters() {
   ]);
 }
 
-/** Returns the words of a search text. An apostrophe does not divide a word. */
+/** Returns the words of a search text. An apostrophe, a gershayim or a non-joiner does not divide a word. */
 export function searchedWords(text: string): string[] {
-  return unifiedWords(text.replace(APOSTROPHES, ""));
+  return unifiedWords(join(text));
 }
 
 /** Returns the words by which a row is found: "O'Leary" gives `oleary`, and also `o` and `leary`. */
 export function indexedWords(text: string): string[] {
-  const joined = text.replace(APOSTROPHES, "");
-  return unifiedWords(joined.length === text.length ? text : `${joined} ${text}`);
+  const divided = text.replaceAll(NON_JOINER, " ");
+  const joined = join(text);
+  return unifiedWords(joined === divided ? text : `${joined} ${divided}`);
+}
+
+/** Removes the apostrophes and gershayim. `words` removes the non-joiners. */
+function join(text: string): string {
+  return text.replace(GERSHAYIM, "").replace(APOSTROPHES, "");
 }
 
 function unifiedWords(text: string): string[] {

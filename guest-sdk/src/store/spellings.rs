@@ -8,18 +8,37 @@ use crate::store::words;
 /// The distance from each hiragana to its katakana.
 const KANA_DISTANCE: u32 = 0x60;
 
-/// Returns the words of a search text. An apostrophe does not divide a word.
+/// Persian has this invisible character between the parts of a word. People also type a space for it, or nothing.
+const NON_JOINER: char = '\u{200c}';
+
+/// Returns the words of a search text. An apostrophe, a gershayim or a non-joiner does not divide a word.
 pub(super) fn searched_words(text: &str) -> Vec<String> {
-    unified_words(&text.replace(is_apostrophe, ""))
+    unified_words(&joined(text))
 }
 
 /// Returns the words by which a row is found: "O'Leary" gives `oleary`, and also `o` and `leary`.
 pub(super) fn indexed_words(text: &str) -> Vec<String> {
-    let mut found = unified_words(text);
-    if text.contains(is_apostrophe) {
-        found.extend(searched_words(text));
+    let divided = text.replace(NON_JOINER, " ");
+    let joined = joined(text);
+    let mut found = unified_words(&divided);
+    if joined != divided {
+        found.extend(unified_words(&joined));
     }
     found
+}
+
+/// Removes the apostrophes and gershayim. [`words`] removes the non-joiners.
+fn joined(text: &str) -> String {
+    let stays = |&(at, character): &(usize, char)| {
+        !is_apostrophe(character) && !begins_with_gershayim(&text[at..])
+    };
+    text.char_indices().filter(stays).map(|(_, character)| character).collect()
+}
+
+/// Hebrew has this mark before the last letter of an abbreviation. People also type a double quote for it.
+fn begins_with_gershayim(text: &str) -> bool {
+    let rest = text.strip_prefix(['\u{5f4}', '"', '\u{201c}', '\u{201d}']);
+    rest.is_some_and(|rest| rest.starts_with(|letter| matches!(letter, '\u{5d0}'..='\u{5ea}')))
 }
 
 fn unified_words(text: &str) -> Vec<String> {
