@@ -89,9 +89,22 @@ export function unionShape(variants: Shape[]): Shape {
   // Test each pair of variants in both orders, and skip the pair of a variant with itself (`at === to`).
   const holdsForAll = (test: (one: Shape, other: Shape) => boolean) =>
     variants.every((one, at) => variants.every((other, to) => at === to || test(one, other)));
-  if (holdsForAll(excludes)) return [Kind.union, ...variants];
+  if (holdsForAll((one, other) => excludes(withPlainNames(one), withPlainNames(other)))) {
+    return [Kind.union, ...variants];
+  }
   const areDistinct = holdsForAll((one, other) => differInForm(one, other) || excludes(one, other));
   return areDistinct ? [Kind.mixed, ...variants] : OTHER;
+}
+
+/**
+ * Replaces each object with a name such as `größe` by `OTHER`. A union of such objects must count as one that may
+ * overlap, because released libraries refuse more of its writes that would lose a field (union.ts).
+ */
+function withPlainNames(shape: Shape): Shape {
+  const [kind, names, ...fields] = shape;
+  if (kind !== Kind.object) return shape;
+  const arePlain = Object.values(names as object).every((name) => /^[\w$-]+$/.test(name));
+  return arePlain ? ([kind, names, ...(fields as Shape[]).map(withPlainNames)] as Shape) : OTHER;
 }
 
 function differInForm([kind]: Shape, [otherKind]: Shape): boolean {

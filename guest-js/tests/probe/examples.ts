@@ -75,6 +75,8 @@ export const examples: Record<string, (cx: Context) => void> = {
     project.isStrict = false;
     try {
       expect(throughStore(cx, Tagged, { kind: "a", x: 1 }), { kind: "a" });
+      const Size = t.union(t.object({ größe: t.u8() }), t.object({ länge: t.u8(), höhe: t.u8() }));
+      expectError(() => throughStore(cx, Size, { größe: 1, länge: 2 }), /`höhe`/);
     } finally {
       project.isStrict = true;
     }
