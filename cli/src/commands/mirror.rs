@@ -82,7 +82,6 @@ pub(crate) fn run(args: &MirrorArgs, options: &GlobalArgs) -> Result {
 async fn supervise(args: &MirrorArgs, options: &GlobalArgs) -> Result {
     let mut signals = Signals::new()?;
     let driver = driver()?;
-    let target = target(args, &driver).map_err(cli_error)?;
     let temporary;
     let directory = match &args.data_dir {
         Some(directory) => directory.as_path(),
@@ -92,6 +91,7 @@ async fn supervise(args: &MirrorArgs, options: &GlobalArgs) -> Result {
         }
     };
     let clusters = clusters(directory, options)?;
+    let target = target(args, &clusters[0].cluster, &driver).map_err(cli_error)?;
     let engine = caching_engine(&directory.join("replica-code"))?;
     let status = watch::Sender::<Status>::default();
     // The server runs until this value is dropped.
@@ -116,13 +116,21 @@ async fn supervise(args: &MirrorArgs, options: &GlobalArgs) -> Result {
     }
 }
 
-fn target(args: &MirrorArgs, driver: &Driver) -> Result<Box<dyn Target + Send>, Error> {
+fn target(
+    args: &MirrorArgs,
+    first: &Cluster,
+    driver: &Driver,
+) -> Result<Box<dyn Target + Send>, Error> {
     let Some(url) = &args.to else {
         let print = |lines: &str| io::stdout().write_all(escape_controls(lines).as_bytes());
         return Ok(Box::new(Lines::new(print, args.after.clone().unwrap_or_default())));
     };
     let database = Database::parse(url, |name| env::var(name).ok())?;
-    Ok(Box::new(Postgres::new(database, &args.schema, driver.clone())?))
+    let endpoints = match first.tunnel() {
+        Some(address) => vec![address.to_owned()],
+        None => first.endpoints().to_vec(),
+    };
+    Ok(Box::new(Postgres::new(database, &args.schema, endpoints, driver.clone())?))
 }
 
 fn clusters(directory: &Path, options: &GlobalArgs) -> Result<Vec<FollowedCluster>> {

@@ -323,6 +323,10 @@ impl<'a> Replica<'a> {
         Ok(Bookmark { index: self.index(), tip_first: tip.first, digest })
     }
 
+    pub fn cluster(&self) -> ClusterId {
+        self.cluster
+    }
+
     /// Returns the owner of the cluster whose state the replica has.
     pub fn owner(&self) -> &Owner {
         &self.owner

@@ -5,7 +5,7 @@ use std::io;
 use std::str::FromStr;
 
 use async_trait::async_trait;
-use quorate_backup::{Bookmark, Owner};
+use quorate_backup::{Bookmark, Contact};
 use serde::Serialize;
 use serde_json::value::RawValue;
 
@@ -67,7 +67,7 @@ impl Lines {
 
 #[async_trait(?Send)]
 impl Target for Lines {
-    async fn open(&mut self, _owner: &Owner) -> Result<Vec<Bookmark>> {
+    async fn open(&mut self, _first: &Contact) -> Result<Vec<Bookmark>> {
         Ok(self.cursor.0.clone())
     }
 

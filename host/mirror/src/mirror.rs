@@ -138,8 +138,9 @@ impl<'a> Mirror<'a> {
     }
 
     async fn follow(&mut self, target: &mut dyn Target) -> Result<Infallible> {
-        let owner = self.sites[0].source.connect().await?.owner;
-        let bookmarks = target.open(&owner).await?;
+        let first = self.sites[0].source.connect().await?;
+        let bookmarks = target.open(&first).await?;
+        let owner = first.owner;
         if matches!(self.copy, CopyState::Unknown) {
             self.copy = self.resume(&bookmarks).await?;
         }
@@ -297,7 +298,11 @@ impl<'a> Mirror<'a> {
         let mut positions = Vec::new();
         for replica in &self.replicas {
             let time_us = query::meta(&*replica.state()?)?.time_us;
-            positions.push(Position { bookmark: replica.bookmark()?, time_us });
+            positions.push(Position {
+                cluster: replica.cluster(),
+                bookmark: replica.bookmark()?,
+                time_us,
+            });
         }
         target.commit(&positions).await?;
         let freshness = self.replicas.iter().map(Replica::freshness).collect();

@@ -11,7 +11,7 @@ mod tls;
 use std::collections::BTreeSet;
 
 use async_trait::async_trait;
-use quorate_backup::{Bookmark, Owner};
+use quorate_backup::{Bookmark, ClusterId, Contact};
 use quorate_runtime::drive::Driver;
 use tokio_postgres::Client;
 use tokio_postgres::types::{ToSql, Type};
@@ -27,6 +27,8 @@ use schema::{POSITION, Schema};
 pub struct Postgres {
     database: Database,
     schema_name: String,
+    /// The addresses at which the mirror looks for partition 1.
+    endpoints: Vec<String>,
     driver: Driver,
     session: Option<Session>,
     has_connected: bool,
@@ -41,6 +43,7 @@ struct Session {
     schema: Schema,
     /// Identifies the service, even after a restore: the public key of partition 1, or else its name.
     owner: String,
+    endpoints: Vec<String>,
     /// The bookmarks that the database had after the last commit.
     bookmarks: Vec<Bookmark>,
 }
@@ -48,7 +51,12 @@ struct Session {
 impl Postgres {
     /// # Errors
     /// If PostgreSQL allows no schema with this name.
-    pub fn new(database: Database, schema: &str, driver: Driver) -> Result<Self> {
+    pub fn new(
+        database: Database,
+        schema: &str,
+        endpoints: Vec<String>,
+        driver: Driver,
+    ) -> Result<Self> {
         if !(1..=columns::NAME_BYTES_MAX).contains(&schema.len()) || schema.starts_with("pg_") {
             let text = "the name of a schema has 1 to 63 bytes, and does not begin with pg_";
             return Err(Error::Refused(text.to_owned()));
@@ -56,6 +64,7 @@ impl Postgres {
         Ok(Self {
             database,
             schema_name: schema.to_owned(),
+            endpoints,
             driver,
             session: None,
             has_connected: false,
@@ -67,21 +76,23 @@ impl Postgres {
         self.session.as_mut().expect("the target is open")
     }
 
-    async fn open_session(&self, owner: &Owner) -> Result<Session> {
+    async fn open_session(&self, first: &Contact) -> Result<Session> {
         let client = self.database.connect(&self.driver).await?;
         let schema = Schema::open(&client, &self.schema_name).await?;
-        let owner = owner.key.as_ref().unwrap_or(&owner.name).clone();
-        let mut session = Session { client, schema, owner, bookmarks: Vec::new() };
+        let owner = first.owner.key.as_ref().unwrap_or(&first.owner.name).clone();
+        let endpoints = self.endpoints.clone();
+        let mut session = Session { client, schema, owner, endpoints, bookmarks: Vec::new() };
         session.bookmarks = session.stored_bookmarks().await?;
+        session.check_successor(first.cluster).await?;
         Ok(session)
     }
 }
 
 #[async_trait(?Send)]
 impl Target for Postgres {
-    async fn open(&mut self, owner: &Owner) -> Result<Vec<Bookmark>> {
+    async fn open(&mut self, first: &Contact) -> Result<Vec<Bookmark>> {
         self.session = None;
-        let session = self.open_session(owner).await.map_err(|error| match error {
+        let session = self.open_session(first).await.map_err(|error| match error {
             // At the start, a wrong password or certificate is a mistake in the options. Later, it may pass.
             Error::Database { text, is_refusal: true } if !self.has_connected => {
                 Error::Refused(text)
@@ -166,19 +177,44 @@ impl Session {
         Ok(bookmarks.into_iter().collect::<Option<_>>().unwrap_or_default())
     }
 
+    /// Fails for a cluster with a new id, unless it has taken the place of the old one. A restore at other addresses may
+    /// be a copy whose original still runs.
+    async fn check_successor(&self, cluster: ClusterId) -> Result<()> {
+        let table = self.schema.path(POSITION);
+        let statement = format!(
+            "SELECT array_to_string(endpoints, ',') FROM {table} \
+             WHERE partition = 1 AND cluster <> $1 AND NOT endpoints && $2"
+        );
+        let parameters: [Parameter<'_>; 2] =
+            [(&cluster.to_string(), Type::TEXT), (&self.endpoints, Type::TEXT_ARRAY)];
+        let Some(row) = self.client.query_typed(&statement, &parameters).await?.pop() else {
+            return Ok(());
+        };
+        let original: &str = row.try_get(0)?;
+        Err(Error::Refused(format!(
+            "the schema has the copy of the cluster at {original}, and this is a different one with the same \
+             name: choose a different --schema, or delete the rows of {table} to replace the copy"
+        )))
+    }
+
     async fn store(&self, positions: &[Position]) -> Result<()> {
         let table = self.schema.path(POSITION);
         self.client.batch_execute(&format!("DELETE FROM {table}")).await?;
-        for (partition, Position { bookmark, time_us }) in (1..).zip(positions) {
+        for (partition, Position { cluster, bookmark, time_us }) in (1..).zip(positions) {
             let entry = bookmark.index;
             let statement = format!(
-                "INSERT INTO {table} (partition, entry, time, cursor, owner) \
-                 VALUES ({partition}, {entry}, $1::timestamptz, $2, $3)"
+                "INSERT INTO {table} (partition, entry, time, cursor, owner, cluster, endpoints) \
+                 VALUES ({partition}, {entry}, $1::timestamptz, $2, $3, $4, $5)"
             );
             let time = cells::of_micros(*time_us).text;
             let cursor = bookmark.to_string();
-            let parameters: [Parameter<'_>; 3] =
-                [(&time, Type::TEXT), (&cursor, Type::TEXT), (&self.owner, Type::TEXT)];
+            let parameters: [Parameter<'_>; 5] = [
+                (&time, Type::TEXT),
+                (&cursor, Type::TEXT),
+                (&self.owner, Type::TEXT),
+                (&cluster.to_string(), Type::TEXT),
+                (&self.endpoints, Type::TEXT_ARRAY),
+            ];
             self.client.execute_typed(&statement, &parameters).await?;
         }
         Ok(())

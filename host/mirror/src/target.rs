@@ -1,7 +1,7 @@
 //! The interface to the place where the copy is kept.
 
 use async_trait::async_trait;
-use quorate_backup::{Bookmark, Owner};
+use quorate_backup::{Bookmark, ClusterId, Contact};
 
 use crate::Result;
 use crate::tables::{Page, Table};
@@ -10,7 +10,8 @@ use crate::tables::{Page, Table};
 #[async_trait(?Send)]
 pub trait Target {
     /// Connects, and gives up any open transaction. Returns the bookmark of each partition, or none without a copy.
-    async fn open(&mut self, owner: &Owner) -> Result<Vec<Bookmark>>;
+    /// `first` is partition 1.
+    async fn open(&mut self, first: &Contact) -> Result<Vec<Bookmark>>;
 
     async fn begin(&mut self) -> Result<()>;
 
@@ -26,6 +27,7 @@ pub trait Target {
 /// The entry whose data a partition has in the copy.
 #[derive(Debug, Clone, Copy)]
 pub struct Position {
+    pub cluster: ClusterId,
     pub bookmark: Bookmark,
     /// Replicated time of the entry, in microseconds since the Unix epoch.
     pub time_us: u64,

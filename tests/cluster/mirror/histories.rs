@@ -68,6 +68,19 @@ async fn copy_follows_a_restored_cluster_old_disks_and_a_restored_database() {
     postgres.wait_for(ROOMS, "1,2,4,6").await;
     assert!(mirror.log().contains("the cluster has a new id"));
 
+    // A copy of the cluster has the same name, but its own address.
+    let mut copy = start_node("kv").await;
+    copy.stop_node(NODE).await.unwrap();
+    fs::remove_dir_all(copy.data_dir(NODE)).unwrap();
+    let config_of_copy = copy.folder().join("node-1.toml").display().to_string();
+    quorate(&copy, &["snapshot", "restore", &snapshot, "--config", &config_of_copy]);
+    restart(&mut copy).await;
+    mirror.start(&mut copy.quorate_command(&["mirror", "--to", &postgres.url()]));
+    mirror.wait_for_refusal("a different one with the same name").await;
+    mirror.start(&mut hotel.quorate_command(&["mirror", "--to", &postgres.url()]));
+    book(&hotel, 7);
+    postgres.wait_for(ROOMS, "1,2,4,6,7").await;
+
     // A different cluster takes the address, while the mirror does not look.
     mirror.process.as_mut().unwrap().signal(Signal::STOP);
     hotel.stop_node(NODE).await.unwrap();
@@ -77,7 +90,7 @@ async fn copy_follows_a_restored_cluster_old_disks_and_a_restored_database() {
     restart(&mut hotel).await;
     mirror.process.as_mut().unwrap().signal(Signal::CONT);
     mirror.wait_for_refusal("staging").await;
-    assert_eq!(postgres.sql(ROOMS), "1,2,4,6");
+    assert_eq!(postgres.sql(ROOMS), "1,2,4,6,7");
 }
 
 #[tokio::test]

@@ -43,7 +43,8 @@ impl Schema {
         // A `regclass` tells a table from a later one with the same name, and also survives a dump.
         let create = format!(
             "CREATE TABLE IF NOT EXISTS {position} (partition integer PRIMARY KEY, entry bigint NOT NULL, \
-               time timestamptz NOT NULL, cursor text NOT NULL, owner text NOT NULL);
+               time timestamptz NOT NULL, cursor text NOT NULL, owner text NOT NULL, \
+               cluster text NOT NULL, endpoints text[] NOT NULL);
              CREATE TABLE IF NOT EXISTS {tables} (name text PRIMARY KEY, relation regclass NOT NULL, \
                columns text[] NOT NULL)"
         );
