@@ -236,6 +236,7 @@ impl Builder {
         let mut machine = self.machine_with_one_library(library);
         machine.restore(read_snapshot(path.as_ref())?)?;
         machine.load_active()?;
+        machine.end_restored_split()?;
         Ok(Sim::of(machine, self.checks))
     }
 
@@ -253,6 +254,7 @@ impl Builder {
         let mut machine = self.machine_with_one_library(library);
         machine.restore(read_snapshot(path.as_ref())?)?;
         machine.replace_active_module::<M>()?;
+        machine.end_restored_split()?;
         Ok(Sim::of(machine, self.checks))
     }
 

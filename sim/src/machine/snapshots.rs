@@ -10,13 +10,17 @@ use quorate_core::entry::Operation;
 use quorate_core::keys::{self, TimerEvent};
 use quorate_core::memory::InMemoryState;
 use quorate_core::records::{FeatureLevels, Record as _, Timer};
+use quorate_core::result::OperationResult;
 use quorate_core::snapshot::{
     CHUNK_BYTES_MAX, SnapshotDecodeError, SnapshotDecoder, SnapshotEncoder, SnapshotHeader,
     SnapshotSource,
 };
+use quorate_core::split::restored::Decision;
+use quorate_core::split::{self, Role, SplitAction, SplitOperation};
 use quorate_core::{levels, query};
 
 use super::SimMachine;
+use super::clients::unexpected;
 use crate::failure::{Problem, StartError};
 
 /// The cluster id in the snapshots that a simulation writes.
@@ -106,6 +110,25 @@ impl SimMachine {
         Ok(())
     }
 
+    /// Ends the split in which a snapshot was taken, as a restore does. A target that is ready switches, because it
+    /// cannot ask partition 1, and an undo would leave it empty.
+    pub(crate) fn end_restored_split(&mut self) -> Result<(), Problem> {
+        while let Some(split) = split::current(&*self.state)? {
+            let operation = if split.is_tidying() {
+                SplitOperation { id: split.plan.id, action: SplitAction::Tidy }
+            } else if split.role == Role::Target && split.awaits_decision() {
+                Decision::Switch.operation(&split)
+            } else {
+                Decision::Undo.operation(&split)
+            };
+            match self.apply(Operation::Split(operation))?.result() {
+                OperationResult::Done => {}
+                other => return Err(unexpected("the end of a restored split", &other)),
+            }
+        }
+        Ok(())
+    }
+
     /// Continues with an earlier snapshot of this simulation, at the current time.
     pub(crate) fn go_back(&mut self, snapshot: &[u8]) -> Result<(), StartError> {
         let restored =
@@ -114,7 +137,7 @@ impl SimMachine {
         self.clients.clear();
         self.restore(restored)?;
         self.now_us = now_us;
-        Ok(())
+        Ok(self.end_restored_split()?)
     }
 
     /// Returns a snapshot of the data, in the format of `quorate snapshot save`.

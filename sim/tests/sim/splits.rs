@@ -478,3 +478,22 @@ fn module_without_owners_is_not_split() {
     assert_eq!(services.partition(&shop, 1).state(), before);
     services.of(&shop).pay("account-0", 1, 0).unwrap();
 }
+
+#[test]
+fn snapshot_from_any_moment_of_a_split_starts_without_that_split() {
+    let mut services = Services::new(0);
+    let mut ledger = services.add("ledger", 1, Sim::native::<Ledger>);
+    let mut accounts = (0..).map(|number| format!("account-{number}"));
+    let staying = accounts.find(|account| partition_of(account, 2) == 1).unwrap();
+    services.of(&ledger).deposit(&staying, 1).unwrap();
+    services.begin_split(&ledger, Sim::native::<Ledger>).unwrap();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    while !services.continue_split(&mut ledger, 1).unwrap() {
+        let snapshot = services.partition(&ledger, 1).machine().snapshot().unwrap();
+        std::fs::write(&file, snapshot).unwrap();
+        let mut restored = Sim::builder().native_from_snapshot::<Ledger>(&file).unwrap();
+        // A split refuses commands in its pause, and deployments at any time.
+        restored.deposit(&staying, 1).unwrap();
+        restored.upgrade_to::<Renamed>(b"").unwrap();
+    }
+}
