@@ -66,6 +66,8 @@ pub struct SplitOrder<'a> {
     pub mode: SplitMode,
     /// The longest time for which commands may wait in one doubling.
     pub max_pause: Duration,
+    /// Skips the check that each cluster has a backup if the service has one.
+    pub without_backup: bool,
     pub dialog: &'a dyn Dialog,
 }
 
@@ -104,7 +106,7 @@ pub struct SplitOutcome {
     /// True if this run has cancelled a doubling at any cluster. Only the text output tells this.
     #[serde(skip)]
     pub has_cancelled: bool,
-    /// True if the nodes know of a backup, so that the new clusters needed one too. Only the text output tells this.
+    /// True if the split has checked that each cluster has a backup. Only the text output tells this.
     #[serde(skip)]
     pub has_backup: bool,
     /// True if a doubling of the service has ever switched. Only the text output tells this.
@@ -147,7 +149,6 @@ pub async fn split(
 struct SplitRun<'a> {
     order: &'a SplitOrder<'a>,
     clusters: Clusters,
-    started_at: Instant,
     /// The doubling that `clean_up_after` must thaw, complete or undo if the run fails now.
     doubling: Option<Doubling>,
     longest_pause: Duration,
@@ -162,7 +163,6 @@ impl<'a> SplitRun<'a> {
         Self {
             order,
             clusters,
-            started_at: Instant::now(),
             doubling: None,
             longest_pause: Duration::ZERO,
             copied_keys: 0,
@@ -306,26 +306,27 @@ impl<'a> SplitRun<'a> {
     /// Checks the new clusters among the first `cluster_count`.
     async fn check_handover(&mut self, doubling: Doubling, cluster_count: usize) -> Handover {
         let (sources, new) = self.clusters.members[..cluster_count].split_at(doubling.count);
-        let handover = handover::check(sources, new, self.has_backup).await;
+        let handover = handover::check(sources, new, self.order.without_backup).await;
         self.has_backup = handover.has_backup;
         handover
     }
 
     /// Fails if a cluster has lost a setting or its backup during the copy.
     ///
-    /// A report from before this run may be the last one of a backup that has stopped, so this waits for newer ones. If
-    /// none comes, the old one expires, which ends the wait with a problem.
+    /// A report from before the end of the copy may be the last one of a backup that has stopped, so this waits
+    /// for newer ones. If none comes, the old one expires, which ends the wait with a problem.
     async fn check_handover_again(&mut self, doubling: Doubling) -> Result<()> {
+        let copied_at = Instant::now();
         let mut has_informed = false;
         loop {
-            let running_time = self.started_at.elapsed();
+            let time_since_copy = copied_at.elapsed();
             let handover = self.check_handover(doubling, doubling.cluster_count()).await;
             if !handover.problems.is_empty() {
                 let service = self.clusters.service();
                 let problems = handover.problems.join("\n  ");
                 return Err(unfinished(format!("{service} cannot switch\n  {problems}")));
             }
-            if handover.has_reports_within(running_time) {
+            if handover.has_reports_within(time_since_copy) {
                 return Ok(());
             }
             if !has_informed {

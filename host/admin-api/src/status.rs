@@ -98,6 +98,9 @@ pub struct Status {
     /// The newest reports of the backup since the node started.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub backup: Vec<ReceivedBackupReport>,
+    /// An archive to which a backup has copied this cluster. Unlike the reports, this outlives a restart.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup_archive: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub busy: Option<BusyStatus>,
     /// Names the costliest function and caller, if the module runs for much of the time but the node is not busy.

@@ -69,7 +69,8 @@ impl Cluster {
             survey.statuses().flat_map(|status| &status.backup).map(|received| &received.report);
         let copies = reports
             .filter(|report| report.kind == BackupReportKind::Copy && report.restorable.is_some());
-        Ok(copies.map(|report| report.archive.clone()).collect())
+        let remembered = survey.statuses().filter_map(|status| status.backup_archive.clone());
+        Ok(copies.map(|report| report.archive.clone()).chain(remembered).collect())
     }
 
     async fn find_nodes(&self) -> Option<Survey> {

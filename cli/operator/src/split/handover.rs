@@ -17,7 +17,7 @@ const REPORT_SECONDS_MAX: u64 = 40;
 pub(super) struct Handover {
     /// A sentence for each reason against a switch.
     pub(super) problems: Vec<String>,
-    /// True if a node of a source has heard of a backup.
+    /// True if each cluster needs a backup, because a node of a source has heard of one.
     pub(super) has_backup: bool,
     /// The age of the newest report of a working backup, at the cluster where that is oldest.
     report_seconds: Option<u64>,
@@ -42,15 +42,15 @@ struct Nodes {
 
 /// Compares each of the `new` clusters with the source from which its data comes, directly or in a later doubling.
 ///
-/// Nodes forget the backup when they restart. So the caller says whether an earlier check has found one.
-pub(super) async fn check(sources: &[Member], new: &[Member], had_backup: bool) -> Handover {
+/// With `without_backup`, no cluster needs a backup.
+pub(super) async fn check(sources: &[Member], new: &[Member], without_backup: bool) -> Handover {
     let (sources, new) =
         join(join_all(sources.iter().map(Nodes::ask)), join_all(new.iter().map(Nodes::ask))).await;
-    compare(&sources, &new, had_backup)
+    compare(&sources, &new, without_backup)
 }
 
-fn compare(sources: &[Nodes], new: &[Nodes], had_backup: bool) -> Handover {
-    let has_backup = had_backup || sources.iter().any(Nodes::know_a_backup);
+fn compare(sources: &[Nodes], new: &[Nodes], without_backup: bool) -> Handover {
+    let has_backup = !without_backup && sources.iter().any(Nodes::know_a_backup);
     let mut problems = Vec::new();
     for source in sources {
         let mut reasons = source.unknown.clone();
@@ -127,6 +127,7 @@ impl Nodes {
     fn know_a_backup(&self) -> bool {
         let mut reports = self.answering.iter().flat_map(|node| &node.backup);
         reports.any(|received| received.report.kind == BackupReportKind::Copy)
+            || self.answering.iter().any(|node| node.backup_archive.is_some())
     }
 
     /// Returns the seconds since a running backup has reported that it can restore this cluster, or else the problem.
@@ -151,7 +152,7 @@ impl Nodes {
             }
         }
         let none = "the service has a backup, but none reports for this cluster; run `quorate backup run` with \
-                    --service and with {name} in --to, or give a running one 30 s";
+                    --service and with {name} in --to, give a running one 30 s, or add --without-backup";
         ages.into_iter().min().ok_or_else(|| problem.unwrap_or_else(|| none.to_owned()))
     }
 
@@ -226,6 +227,8 @@ mod tests {
     fn new_cluster_needs_a_working_backup_if_the_service_has_any() {
         let with = |reports: &[Value]| [cluster(1, vec![Ok(node(&[], reports))])];
         let source = with(&[report("ab", 5, None)]);
+        let restarted = Status { backup_archive: Some("/a".to_owned()), ..node(&[], &[]) };
+        let restarted = [cluster(1, vec![Ok(restarted)])];
         for (reports, expected) in [
             (vec![], "none reports"),
             (vec![report("ab", 60, None)], "none reports"),
@@ -235,8 +238,8 @@ mod tests {
             let problems = compare(&source, &with(&reports), false).problems;
             assert!(problems[0].contains(expected), "{problems:?}");
             assert!(compare(&with(&[]), &with(&reports), false).problems.is_empty());
-            // The nodes of the source have restarted since an earlier check.
-            assert_eq!(compare(&with(&[]), &with(&reports), true).problems[1..], problems);
+            assert!(compare(&source, &with(&reports), true).problems.is_empty());
+            assert_eq!(compare(&restarted, &with(&reports), false).problems[1..], problems);
         }
     }
 

@@ -106,6 +106,7 @@ impl DevSplit<'_> {
             neighbours: others.map(|other| self.cluster_of(&other.partitions[0])).collect(),
             mode,
             max_pause: PAUSE_MAX,
+            without_backup: true,
             dialog: &dialog,
         };
         let never_interrupted = pending();

@@ -44,6 +44,9 @@ pub(crate) struct SplitArgs {
     /// Longest time for which commands may wait in each doubling, up to 60s
     #[arg(long, value_name = "TIME", default_value = "20s", value_parser = parse_pause)]
     max_pause: Duration,
+    /// Go on although a backup that the nodes know of does not copy all clusters
+    #[arg(long)]
+    without_backup: bool,
 }
 
 impl SplitArgs {
@@ -83,6 +86,7 @@ pub(super) async fn run(args: &SplitArgs, options: &GlobalArgs) -> Result {
         neighbours: neighbours_of(&service, options)?,
         mode: args.mode(),
         max_pause: args.max_pause,
+        without_backup: args.without_backup,
         dialog: &dialog,
     };
     let mut signals = Signals::new()?;
@@ -163,7 +167,7 @@ fn backup_advice(outcome: &SplitOutcome) -> &'static str {
     if outcome.has_backup {
         return "";
     }
-    "\n  - A backup. The nodes know of none. If you need one, run `quorate backup run` with --service,\n    \
+    "\n  - A backup. If you need one, run `quorate backup run` with --service,\n    \
      and with {name} in --to."
 }
 

@@ -2,15 +2,19 @@
 //!
 //! A report says how a copy to an *archive*, or a verification of that archive, has ended.
 //! The reports are only in memory. So a data directory that is restored cannot bring an outdated report with it.
+//! Only the name of an archive is on disk ([`KnownArchive`]).
 //!
 //! The metrics show one verdict on all reports ([`BackupHealth`]).
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use axum::http::StatusCode;
 use parking_lot::Mutex;
 use quorate_admin_api::{BackupReport, BackupReportKind, BackupReportState, ReceivedBackupReport};
 use quorate_runtime::drive::Instant;
+use quorate_storage::disk::Disk;
+use quorate_storage::marker_file;
 
 use super::error::HttpError;
 use super::request::JsonBody;
@@ -18,6 +22,8 @@ use super::state::{Admin, AdminState};
 use crate::context::NO_CLUSTER;
 
 pub(super) const PATH: &str = "/v1/backup";
+/// The file in the data directory that has the [`KnownArchive`].
+const ARCHIVE_FILE: &str = "backup-archive";
 /// Maximum number of kept reports. It is enough for a copy and a verification of each of eight archives.
 const REPORTS_MAX: usize = 16;
 /// Maximum length of `left_out`, the list of checks that a verification has skipped.
@@ -69,6 +75,45 @@ impl BackupReports {
 fn would_hide_problem(new: &BackupReport, previous: &BackupReport) -> bool {
     let checks_less = new.left_out.iter().any(|part| !previous.left_out.contains(part));
     previous.problem.is_some() && checks_less
+}
+
+/// An archive to which a backup has copied this cluster. A restart must not make a split take the service for one
+/// without a backup.
+#[derive(Debug, Default)]
+pub(super) struct KnownArchive(Mutex<Option<String>>);
+
+impl KnownArchive {
+    pub(super) fn get(&self) -> Option<String> {
+        self.0.lock().clone()
+    }
+
+    pub(super) fn load(&self, disk: &dyn Disk) {
+        let stored = marker_file::read(disk, ARCHIVE_FILE);
+        *self.0.lock() = stored.unwrap_or_else(|error| Some(format!("unknown ({error})")));
+    }
+}
+
+/// Stores the archive of a report if it can restore this cluster, unless a backup still copies to the known one.
+async fn remember_archive(admin: &AdminState, report: &BackupReport) {
+    let Some(group) = admin.started() else { return };
+    let is_own = report.cluster_id == hex::encode(group.log().identity().cluster);
+    if report.kind != BackupReportKind::Copy || report.restorable.is_none() || !is_own {
+        return;
+    }
+    if let Some(known) = admin.known_archive.get() {
+        let reports = admin.backup_reports.list(admin.driver.now());
+        let mut running = reports.iter().filter(|received| received.is_from_running_copy());
+        if running.any(|received| received.report.archive == known) {
+            return;
+        }
+    }
+    let disk = Arc::clone(&group.node.disk);
+    let archive = report.archive.clone();
+    match admin.driver.blocking(move || marker_file::write(&*disk, ARCHIVE_FILE, &archive)).await {
+        Ok(()) => *admin.known_archive.0.lock() = Some(report.archive.clone()),
+        // The next report leads to another attempt.
+        Err(error) => tracing::warn!("cannot write the file {ARCHIVE_FILE}: {error}"),
+    }
 }
 
 /// The verdict on the backup, for the metrics.
@@ -132,7 +177,8 @@ pub(super) async fn receive(
         return Err(HttpError::invalid("`kind` must be `copy` or `verification`"));
     }
     limit_size(&mut report);
-    admin.backup_reports.add(report, admin.driver.now());
+    admin.backup_reports.add(report.clone(), admin.driver.now());
+    remember_archive(&admin, &report).await;
     Ok(StatusCode::NO_CONTENT)
 }
 

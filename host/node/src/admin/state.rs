@@ -14,7 +14,7 @@ use quorate_runtime::drive::{Driver, Instant};
 use quorate_runtime::metrics::{Metrics, Slug, TrapCode};
 use tokio::sync::{Notify, Semaphore};
 
-use super::backup::BackupReports;
+use super::backup::{BackupReports, KnownArchive};
 use super::error::HttpError;
 use super::snapshots::ExportedSnapshots;
 use crate::config::Config;
@@ -50,6 +50,7 @@ pub(crate) struct AdminState {
     pub(super) module_log: ModuleLog,
     pub(super) snapshots: ExportedSnapshots,
     pub(super) backup_reports: BackupReports,
+    pub(super) known_archive: KnownArchive,
     /// Has [`UPLOADS_MAX`] permits.
     pub(super) uploads: Semaphore,
     /// The port for clients. The admin API only reads its counters, for the metrics.
@@ -91,6 +92,7 @@ impl AdminState {
             module_log,
             snapshots: ExportedSnapshots::new(node, driver.clone()),
             backup_reports: BackupReports::default(),
+            known_archive: KnownArchive::default(),
             uploads: Semaphore::new(UPLOADS_MAX),
             client_socket,
             identity: None,
@@ -134,6 +136,7 @@ impl AdminState {
 
     /// Tells the handlers that the node has started.
     pub(crate) fn set_started(&self, group: Arc<RaftGroup>) {
+        self.known_archive.load(&*group.node.disk);
         // A node starts once.
         let _ = self.group.set(group);
     }

@@ -75,6 +75,7 @@ impl AdminState {
             certificate: self.certificate_warning(),
             consistency_check: consistency_check(&self.apply_status),
             backup: self.backup_reports.list(self.driver.now()),
+            backup_archive: self.known_archive.get(),
             busy: None,
             load: None,
             failures: Vec::new(),
