@@ -77,6 +77,14 @@ impl GlobalArgs {
         }
     }
 
+    /// Like [`Self::cluster`], for a change of the data or the module. The cluster must be known to be a partition.
+    pub(crate) async fn partition(&self) -> Result<Cluster> {
+        let Some(service) = self.chosen_service()? else { return self.unlisted_cluster() };
+        let service = self.as_it_is_now(&service).await?;
+        self.refuse_spare(&service)?;
+        self.one_cluster_of(&service)
+    }
+
     /// Like [`Self::cluster`], for work that does not depend on the place, and that must start while clusters are down.
     pub(crate) fn cluster_by_file(&self) -> Result<Cluster> {
         let Some(service) = self.chosen_service()? else { return self.unlisted_cluster() };
@@ -105,9 +113,7 @@ impl GlobalArgs {
     /// of several partitions, so its data does not decide.
     pub(crate) async fn partitions_to_reinstall(&self) -> Result<Partitions> {
         let Some(mut service) = self.chosen_service()? else { return self.to_partitions(None) };
-        if let PartitionCount::Stored(count) | PartitionCount::Secondhand(count) =
-            self.ask_count(&service).await?
-        {
+        if let PartitionCount::Stored(count) = self.ask_count(&service).await? {
             service = service.with_count(count);
         }
         self.to_partitions(Some(self.chosen_partitions_of(&service)?))
@@ -127,15 +133,19 @@ impl GlobalArgs {
         self.chosen_partitions_of(&self.as_it_is_now(&service).await?).map(Some)
     }
 
-    /// Refuses a spare, which must stay empty.
+    /// Fails if `--partition` names a spare, which must stay empty.
+    fn refuse_spare(&self, service: &Service) -> Result<()> {
+        let Some(number) = self.partition.filter(|number| *number > service.count()) else {
+            return Ok(());
+        };
+        let text =
+            format!("cluster {number} of {} is a spare, and not a partition yet", service.name);
+        Err(CliError::input(text).hint("`quorate service split` makes it one"))
+    }
+
     fn chosen_partitions_of(&self, service: &Service) -> Result<Vec<ListedCluster>> {
+        self.refuse_spare(service)?;
         let numbers = match self.partition {
-            Some(number) if number > service.count() => {
-                let name = &service.name;
-                let text =
-                    format!("cluster {number} of {name} is a spare, and not a partition yet");
-                return Err(CliError::input(text).hint("`quorate service split` makes it one"));
-            }
             Some(number) => number..=number,
             None => 1..=service.count(),
         };
@@ -161,7 +171,7 @@ impl GlobalArgs {
     /// Returns the service with the number of partitions that its clusters know. For a new service, the file decides.
     ///
     /// # Errors
-    /// If partition 1 is unreachable, so that spares could be taken for partitions.
+    /// If partition 1 is unreachable, and no other partition confirms the file.
     async fn as_it_is_now(&self, service: &Service) -> Result<Service> {
         let count = self.ask_count(service).await?.known().unwrap_or_else(|| service.count());
         Ok(service.clone().with_count(count))
@@ -173,17 +183,18 @@ impl GlobalArgs {
         }
         let listed = self.clusters_and_spares(service).into_iter();
         let clusters: Vec<_> = listed.map(|listed| listed.cluster).collect();
-        let name = &service.name;
-        match PartitionCount::ask(&clusters).await {
-            Ok(count) => {
-                count.warn_if_secondhand(name);
-                Ok(count)
-            }
-            // With `count = 1`, the file takes no spare for a partition.
-            Err(_) if service.count() == 1 => Ok(PartitionCount::Unknown),
-            Err(error) => Err(error.about(&format!(
-                "partition 1 of {name} is unreachable, so the number of partitions is unknown"
-            ))),
+        let needs_only_first =
+            service.count() == 1 && self.partition.is_none_or(|number| number == 1);
+        match PartitionCount::ask(&clusters, service.count()).await {
+            Ok(count) => Ok(count),
+            // The command's own request to partition 1 succeeds or fails by itself.
+            Err(_) if needs_only_first => Ok(PartitionCount::Unknown),
+            Err(error) => Err(error
+                .about(&format!(
+                    "partition 1 of {} is unreachable, so the number of partitions is unknown",
+                    service.name
+                ))
+                .hint("to use the other partitions without it, set `count` in the services file to their present number")),
         }
     }
 
@@ -417,10 +428,11 @@ mod tests {
         assert_eq!(spare.place().unwrap().to_string(), "bank 2 of 2");
         assert_eq!(spare.tunnel(), Some("127.0.0.3:2"));
 
-        // An operator can name a spare, but can neither call it nor deploy to it.
+        // An operator can name a spare, but can neither call it nor deploy to it unless partition 1 counts it.
         let second = options(&directory, "--service bank --partition 2");
         assert_eq!(second.cluster().await.unwrap().endpoints(), ["tcp://127.0.0.2:1"]);
-        assert!(second.partitions().await.unwrap_err().message().contains("is a spare"));
+        let message = second.partitions().await.unwrap_err().message();
+        assert!(message.starts_with("partition 1 of bank is unreachable"), "{message}");
     }
 
     #[tokio::test]

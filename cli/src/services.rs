@@ -74,7 +74,7 @@ struct ServiceTable {
     identity: Option<PathBuf>,
     via: Option<HostPort>,
     partitions: Option<Vec<Partition>>,
-    /// The number of `partitions` that are in use, for as long as the clusters do not know it. All of them by default.
+    /// The number of `partitions` that are in use, unless partition 1 names another. All of them by default.
     count: Option<u32>,
     archive: Option<String>,
 }

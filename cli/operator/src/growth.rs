@@ -4,6 +4,9 @@
 //! The *services file* lists the clusters of each service, and can list more than a service uses. These *spares* become
 //! partitions when `quorate service split` doubles the service. Partition 1 always knows the present number of
 //! partitions. Nodes check the place of each call, so an outdated number leads to an error, and never to a wrong result.
+//!
+//! No other cluster can change the number that the file gives. A restore to a time before a split leaves clusters
+//! behind that still take themselves for partitions.
 
 use std::future::pending;
 use std::time::Duration;
@@ -29,46 +32,35 @@ pub fn doubles_to(count: u32, goal: u32) -> bool {
 pub enum PartitionCount {
     /// Partition 1 has stored this number.
     Stored(u32),
-    /// Another cluster has stored this number, and partition 1 has named none. It is wrong if a restore has left that
-    /// cluster behind.
-    Secondhand(u32),
     /// The first cluster has data but no place, because its module was deployed without `--service`.
     Undivided,
-    /// The services file decides: the service is new, does not tell this caller, or has more partitions than are listed.
+    /// The services file decides: the service is new, has more partitions than are listed, or partition 1 does not tell.
     Unknown,
 }
 
 impl PartitionCount {
-    /// Asks partition 1. Only if that fails, the other clusters are asked, so that they stay usable without it.
+    /// Asks partition 1. If that fails, the other partitions stay usable, provided that one of them confirms the file.
     ///
     /// `listed` has all clusters with their listed places, or an error for each whose identity cannot be read.
     ///
     /// # Errors
-    /// If partition 1 is unreachable, and no other cluster has a place. They may then be spares.
-    pub async fn ask(listed: &[Result<Cluster>]) -> Result<Self> {
+    /// If partition 1 is unreachable, and no other partition has stored the number that the file gives.
+    pub async fn ask(listed: &[Result<Cluster>], count_in_file: u32) -> Result<Self> {
         let answer = match &listed[0] {
             Ok(first) => first.count_as_first().await,
             Err(error) => Err(error.clone()),
         };
-        let count = match answer {
-            Ok(count) => count,
-            Err(error) => match secondhand_count(&listed[1..]).await {
-                Some(count) => Self::Secondhand(count),
-                None if error.exit() == Exit::UNREACHABLE => return Err(error),
-                None => Self::Unknown,
-            },
-        };
-        let is_listed = count.known().is_some_and(|count| count as usize <= listed.len());
-        Ok(if is_listed { count } else { Self::Unknown })
-    }
-
-    /// Tells the user if the number does not come from partition 1.
-    pub fn warn_if_secondhand(self, service: &str) {
-        if let Self::Secondhand(count) = self {
-            tracing::warn!(
-                "partition 1 of {service} names no number of partitions, so this goes by another cluster, which says \
-                 {count}; that is wrong if the service was restored to a time before a split"
-            );
+        let is_listed = |count: u32| count as usize <= listed.len();
+        match answer {
+            Ok(count) if count.known().is_some_and(is_listed) => Ok(count),
+            Err(error) if error.exit() == Exit::UNREACHABLE => {
+                if confirms_file(&listed[1..count_in_file as usize]).await {
+                    Ok(Self::Unknown)
+                } else {
+                    Err(error)
+                }
+            }
+            _ => Ok(Self::Unknown),
         }
     }
 
@@ -81,23 +73,24 @@ impl PartitionCount {
 
     pub fn known(self) -> Option<u32> {
         match self {
-            Self::Stored(count) | Self::Secondhand(count) => Some(count),
+            Self::Stored(count) => Some(count),
             Self::Undivided => Some(1),
             Self::Unknown => None,
         }
     }
 }
 
-/// Returns the number from the first of these clusters that is sure to be a partition.
-async fn secondhand_count(others: &[Result<Cluster>]) -> Option<u32> {
-    let deadline = Instant::now() + others.iter().flatten().next()?.timeout() / 4;
+/// Returns true if one of these clusters is the partition as which the file lists it.
+async fn confirms_file(others: &[Result<Cluster>]) -> bool {
     let attempts = others.iter().flatten().map(|cluster| {
         Box::pin(async move {
+            let deadline = Instant::now() + cluster.timeout() / 4;
             let standing = cluster.standing(deadline).await.map_err(drop)?;
-            cluster.own_count(&standing).filter(|_| !standing.is_unsettled).ok_or(())
+            let is_as_listed = standing.place.as_ref() == cluster.place();
+            if is_as_listed && !standing.is_unsettled { Ok(()) } else { Err(()) }
         })
     });
-    first_success(attempts).await?.ok()
+    first_success(attempts).await == Some(Ok(()))
 }
 
 /// The position of a cluster in its service, as that cluster reports it.
@@ -153,7 +146,6 @@ pub struct GrowingService {
     first_place: Place,
     /// True once partition 1 has named the count.
     is_confirmed: bool,
-    has_warned: bool,
 }
 
 impl GrowingService {
@@ -163,7 +155,7 @@ impl GrowingService {
     /// If there is no cluster, or if the first one has no place.
     pub fn new(listed: Vec<Cluster>) -> Self {
         let first_place = listed[0].place().expect("a listed cluster has a place").clone();
-        Self { listed, first_place, is_confirmed: false, has_warned: false }
+        Self { listed, first_place, is_confirmed: false }
     }
 
     /// Returns the partitions, with their present places.
@@ -181,13 +173,7 @@ impl GrowingService {
         if self.is_final() {
             return false;
         }
-        // Other clusters cannot overrule what partition 1 has said.
-        let asked = if self.is_confirmed {
-            self.listed[0].count_as_first().await
-        } else {
-            let listed: Vec<_> = self.listed.iter().cloned().map(Ok).collect();
-            PartitionCount::ask(&listed).await
-        };
+        let asked = self.listed[0].count_as_first().await;
         // Silence is no error here. The command's own requests fail too, and report it.
         asked.is_ok_and(|asked| self.adopt(asked))
     }
@@ -200,11 +186,7 @@ impl GrowingService {
         if is_outdated || count as usize > self.listed.len() {
             return false;
         }
-        self.is_confirmed = !matches!(asked, PartitionCount::Secondhand(_));
-        if !self.has_warned {
-            asked.warn_if_secondhand(&self.first_place.service);
-            self.has_warned = !self.is_confirmed;
-        }
+        self.is_confirmed = true;
         let has_changed = count != self.first_place.count;
         self.first_place.count = count;
         has_changed
@@ -238,7 +220,7 @@ mod tests {
             Cluster::new(Vec::new(), Duration::ZERO).with_place(place)
         };
         let mut service = GrowingService::new(vec![cluster(1), cluster(2)]);
-        assert!(!service.adopt(PartitionCount::Secondhand(2)) && !service.is_final());
+        assert!(!service.adopt(PartitionCount::Unknown) && !service.is_final());
         assert!(service.adopt(PartitionCount::Stored(1)));
         assert_eq!(service.in_use().len(), 1);
         assert!(service.adopt(PartitionCount::Stored(2)) && service.is_final());

@@ -12,17 +12,7 @@ struct Correction {
 /// that release wrongly admitted her again. The right answer has her among the revoked clients instead.
 const RESTORE_OF_SEATS: &str = "backup restore --from archive --key archive.key --entry $LAST";
 
-/// The step in `0.1.4/split.jsonl` that lists the service. Partition 1 has stored the address that partition 2 had
-/// during the recording. A replay uses other ports, so that address leads nowhere, and the service is not healthy.
-const LIST_OF_SPLIT: &str =
-    r#"{"answer":{"clusters":[{"cluster-id":"37c857e87ae8cd28a8514e4952c45b01""#;
-
-const CORRECTIONS: [Correction; 3] = [
-    Correction {
-        step: LIST_OF_SPLIT,
-        wrong: r#""healthy":true},"code":0"#,
-        right: r#""healthy":false},"code":5"#,
-    },
+const CORRECTIONS: [Correction; 2] = [
     Correction {
         step: RESTORE_OF_SEATS,
         wrong: r#"{"added-by":"admin","from":"cluster","name":"alice","public-key":"","rights":"viewer"},"#,

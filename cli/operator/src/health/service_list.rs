@@ -58,6 +58,9 @@ pub struct ClusterSummary {
     pub partitions: u32,
     pub health: ClusterHealth,
     problems: Vec<String>,
+    /// Findings that may be intended, and so do not affect the health.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     cluster_id: Option<String>,
     /// The active module of the node that has applied the most entries.
@@ -104,7 +107,7 @@ impl ServiceList {
         mark_shared_clusters(&mut clusters);
         mark_mixed_modules(&mut clusters);
         mark_missed_revocations(&mut clusters);
-        mark_wrong_addresses(&mut clusters);
+        compare_addresses(&mut clusters);
         let healthy = clusters.iter().all(|cluster| cluster.health == ClusterHealth::Healthy);
         let spares = spares.into_iter().map(|spare| SpareSummary {
             service: spare.place.service,
@@ -140,6 +143,7 @@ impl ClusterSummary {
             partitions: listed.place.count,
             health: ClusterHealth::Unknown,
             problems: Vec::new(),
+            warnings: Vec::new(),
             cluster_id: None,
             module: None,
             split: None,
@@ -214,7 +218,15 @@ async fn place_in_use(spare: &ListedPartition, deadline: Instant) -> Option<Plac
 
 /// Adds a problem to the first partition of the service of `spare`, which does not know of the `used` place.
 fn mark_used_spare(clusters: &mut [ClusterSummary], spare: &Place, used: &Place) {
-    if let Some(first) = clusters.iter_mut().find(|cluster| cluster.service == spare.service) {
+    let Some(first) = clusters.iter_mut().find(|cluster| cluster.service == spare.service) else {
+        return;
+    };
+    if first.health == ClusterHealth::Unknown {
+        let number = spare.partition;
+        first
+            .problems
+            .push(format!("only partition 1 can confirm that cluster {number} is {used}"));
+    } else {
         first.add_problem(format!(
             "cluster {} should be an empty spare, but is {used}, so rows may exist twice",
             spare.partition
@@ -240,14 +252,16 @@ fn mark_missed_revocations(clusters: &mut [ClusterSummary]) {
     }
 }
 
-/// Adds a problem to each partition that does not name the listed `http` for a partition that was split off it.
-fn mark_wrong_addresses(clusters: &mut [ClusterSummary]) {
+/// Finds each partition that does not name the listed `http` for a partition that was split off it. The file may have
+/// internal addresses on purpose, so this is a problem only if it gives a named URL to another partition.
+fn compare_addresses(clusters: &mut [ClusterSummary]) {
     for partitions in clusters.chunk_by_mut(|one, next| one.service == next.service) {
         let listed: BTreeMap<u32, Vec<String>> =
             partitions.iter().map(|cluster| (cluster.partition, cluster.http.clone())).collect();
         for cluster in partitions {
             for SplitOffPartition { partition, http } in cluster.split_off.clone() {
-                if listed.get(&partition).is_none_or(|urls| urls.is_empty() || *urls == http) {
+                let Some(own) = listed.get(&partition) else { continue };
+                if own.is_empty() || *own == http {
                     continue;
                 }
                 let named = if http.is_empty() {
@@ -255,12 +269,20 @@ fn mark_wrong_addresses(clusters: &mut [ClusterSummary]) {
                 } else {
                     one_line(&http.join(", "))
                 };
-                cluster.add_problem(format!(
-                    "it gives clients {named} for partition {partition}, unlike the services file: \
-                     check that its `http` leads to this service, and not to the original of a copy; \
-                     then run `quorate --service {} service announce`",
+                let finding = format!(
+                    "it gives clients {named} for partition {partition}, unlike the services file; \
+                     `quorate --service {} service announce` replaces that with the file's `http`, \
+                     which must lead to this service, and not to the original of a copy",
                     cluster.service
-                ));
+                );
+                let leads_elsewhere = |url: &String| {
+                    !own.contains(url) && listed.values().any(|urls| urls.contains(url))
+                };
+                if http.iter().any(leads_elsewhere) {
+                    cluster.add_problem(finding);
+                } else {
+                    cluster.warnings.push(finding);
+                }
             }
         }
     }

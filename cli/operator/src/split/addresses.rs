@@ -55,7 +55,7 @@ pub async fn announce(listed: &[SplitCluster], dialog: &dyn Dialog) -> Result<Ve
     }
 }
 
-/// Shows the URLs that would change, and lets a person confirm them. The HTTP API does not say which cluster is behind
+/// Shows the URLs that would change, and fails unless the user confirms them. The HTTP API does not say which cluster is behind
 /// a URL, so only the operator can notice that the file of a copy still has those of the original.
 fn confirm_changes(sources: &[Member], listed: &[SplitCluster], dialog: &dyn Dialog) -> Result<()> {
     let mut has_changes = false;
@@ -70,7 +70,7 @@ fn confirm_changes(sources: &[Member], listed: &[SplitCluster], dialog: &dyn Dia
             has_changes = true;
         }
     }
-    if has_changes && dialog.can_ask() {
+    if has_changes {
         dialog.confirm(
             "clients will write to these URLs, even if they belong to the original of a copy",
         )?;

@@ -138,7 +138,7 @@ pub(super) async fn delete(args: &DataDeleteArgs, options: &GlobalArgs) -> Resul
 pub(super) async fn retry(args: &DataRetryArgs, options: &GlobalArgs) -> Result {
     let id = args.id;
     let request = new_request(CorrectionAction::Retry, &args.jobs, Some(id.to_string()))?;
-    let corrected = options.cluster().await?.correct(&request).await?;
+    let corrected = options.partition().await?.correct(&request).await?;
     let text = format!("job {id} gets another attempt, as of entry {}", corrected.index);
     print_result(&corrected, |_| text, options)
 }

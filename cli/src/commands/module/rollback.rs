@@ -32,7 +32,7 @@ pub(crate) struct ModuleRollbackArgs {
 }
 
 pub(crate) async fn run(args: &ModuleRollbackArgs, options: &GlobalArgs) -> Result {
-    let cluster = options.cluster().await?;
+    let cluster = options.partition().await?;
     let settings = args.activation.settings()?;
     let dialog = TerminalDialog::new(options);
     let deployed = roll_back(&cluster, args.module.as_deref(), &settings, &dialog).await?;

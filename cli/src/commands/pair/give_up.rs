@@ -44,7 +44,7 @@ pub(crate) struct GiveUpArgs {
 pub(super) async fn run(args: &GiveUpArgs, verdict: Verdict, options: &GlobalArgs) -> Result {
     let up_to = args.up_to;
     let order = GiveUpOrder { verdict, up_to, without_receiver: args.without_receiver };
-    let sender = options.cluster().await?;
+    let sender = options.partition().await?;
     let pair = sender.pair(&args.to.receiver).await?;
     let before = PairOutput::new(&sender, &pair);
 

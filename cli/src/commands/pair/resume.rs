@@ -35,7 +35,7 @@ pub(crate) struct PairResumeArgs {
 pub(super) async fn run(args: &PairResumeArgs, options: &GlobalArgs) -> Result {
     let stopped = match &args.receiver {
         Some(receiver) => {
-            let sender = options.cluster().await?;
+            let sender = options.partition().await?;
             let pair = sender.pair(receiver).await?;
             vec![ListedPair { sender, pair }]
         }

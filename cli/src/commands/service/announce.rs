@@ -14,6 +14,9 @@ After a split, an old partition tells clients over HTTP where the new ones are. 
 `http` of the services file there. Run it after a restore or a repair, which drop these addresses,
 and whenever one changes. Running clients keep an address that they have learned.
 
+You must confirm each change, in a script with --yes. In the file of a copy, the URLs must not be
+those of the original.
+
 Examples:
   quorate --service bank service announce";
 

@@ -34,6 +34,11 @@ pub(super) async fn run(options: &GlobalArgs) -> Result {
     let deadline = Instant::now() + options.timeout;
     let list = ServiceList::ask(partitions, spares, deadline).await;
     print_result(&list, format_list, options)?;
+    for cluster in &list.clusters {
+        for warning in &cluster.warnings {
+            eprintln!("warning: {}: {warning}", cluster.place.label());
+        }
+    }
     // Fails if a cluster is unhealthy, or if its health is unknown.
     list.verdict()?;
     Ok(Exit::OK)

@@ -138,6 +138,7 @@ pub(super) async fn run(args: &ServiceRestoreArgs, options: &GlobalArgs) -> Resu
     let mut records = Vec::new();
     for service in &file.services {
         let partitions = finder.replay_service(service, time_us).await?;
+        check_count_in_file(service, partitions.len())?;
         services.push(ServiceOutput::new(service, &partitions));
         for ReplayedCluster { mut cluster, state } in partitions {
             check_no_file_is_shared(&cluster, &clusters)?;
@@ -207,6 +208,23 @@ fn check_flags(args: &ServiceRestoreArgs, file: &Services) -> Result<()> {
         );
     }
     Ok(())
+}
+
+/// Refuses a file that counts a cluster which the restore leaves behind. That cluster may still take itself for a
+/// partition, and the file decides whenever partition 1 is down.
+fn check_count_in_file(service: &Service, count: usize) -> Result<()> {
+    if service.count() as usize <= count {
+        return Ok(());
+    }
+    let name = &service.name;
+    let text = format!(
+        "at this time, {}, but the services file counts {}, so calls could reach a cluster that is left behind",
+        describe_count(name, count),
+        service.count()
+    );
+    Err(CliError::input(text).hint(format!(
+        "give {name} `count = {count}` in each services file, or remove its further clusters"
+    )))
 }
 
 fn check_no_file_is_shared(cluster: &ArchivedCluster, others: &[ArchivedCluster]) -> Result<()> {

@@ -29,7 +29,7 @@ impl ChosenClusters {
                 service.update().await;
                 Ok(Self::Service(service))
             }
-            _ => Ok(Self::Single(Box::new(options.cluster().await?))),
+            _ => Ok(Self::Single(Box::new(options.partition().await?))),
         }
     }
 

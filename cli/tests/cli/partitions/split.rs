@@ -115,9 +115,17 @@ fn address_of_a_new_partition_follows_the_services_file() {
     bank.check("service list", 0, "");
 
     list_with_url(&bank, "https://bank.example");
+    bank.check("service list", 0, "it gives clients https://mistyped.example for partition 2");
+    bank.check("service announce", 2, "add --yes");
+
+    // The stored address is certainly wrong if it is that of partition 1.
+    let listed = fs::read_to_string(bank.directory.path().join("services.toml")).unwrap();
+    bank.write(
+        "services.toml",
+        listed.replacen("endpoints", "http = ['https://mistyped.example']\nendpoints", 1),
+    );
     bank.check("service list", 5, "it gives clients https://mistyped.example for partition 2");
-    bank.check("service list", 5, "and not to the original of a copy");
-    bank.check("service announce -o json", 0, r#""changed":true"#);
+    bank.check("service announce --yes -o json", 0, r#""changed":true"#);
     bank.check("service announce -o json", 0, r#""changed":false"#);
     bank.check("service list", 0, "");
 
@@ -133,11 +141,11 @@ fn address_of_a_new_partition_follows_the_services_file() {
     list_with_url(&bank, "https://other.example");
     list_spare();
     bank.check("query total --all-partitions", 0, "0\n0\n");
-    bank.check("service announce", 0, "https://other.example must lead to partition 2");
+    bank.check("service announce --yes", 0, "https://other.example must lead to partition 2");
     list_spare();
     bank.check("service split --undo", 0, "too late to undo the doubling to 2 partitions");
     list_with_url(&bank, "https://bank.example");
-    bank.check("service announce", 0, "");
+    bank.check("service announce --yes", 0, "");
 
     // A file without the address does not delete it.
     bank.list_as_partitions(&[0, 1]);
@@ -194,6 +202,15 @@ fn clusters_from_both_sides_of_a_switch_are_not_reported_as_split_or_undone() {
     let listed = fs::read_to_string(bank.directory.path().join("services.toml")).unwrap();
     bank.write("services.toml", format!("[services.bank]\ncount = 1\n{listed}"));
     bank.check("service list", 5, "cluster 2 should be an empty spare, but is bank 2 of 2");
+
+    // The cluster that is left behind gets no write, also while partition 1 is down.
+    bank.check("--partition 2 data retry mails 1", 2, "is a spare");
+    let down = format!("tcp://127.0.0.1:{}", free_ports());
+    let listed = listed.replace(&bank.clusters[0].endpoint, &down);
+    bank.write("services.toml", format!("[services.bank]\ncount = 1\n{listed}"));
+    bank.check("call deposit account=carol --timeout 2s", 3, "");
+    bank.check("--partition 2 call deposit account=carol", 3, "partition 1 of bank is unreachable");
+    bank.check("service list --timeout 4s", 5, "only partition 1 can confirm");
 }
 
 #[tokio::test]

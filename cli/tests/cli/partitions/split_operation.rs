@@ -123,13 +123,43 @@ async fn one_backup_covers_a_split_and_one_file_restores_both_sides_of_it() {
     bank.check("backup verify --from archives/{name}", 0, "bank-2: timeline");
     bank.check("--partition 2 cluster status", 0, "verified");
 
-    // The file still says `count = 1`. Partition 2 knows better, and stays usable while partition 1 is down.
+    // A file without `count` takes both clusters for partitions, so it cannot go back to before the split.
+    bank.list_as_partitions(&[0, 1]);
+    let restore = format!("service restore --from archives/{{name}} --at {before}");
+    bank.check(&restore, 2, "give bank `count = 1`");
+
+    // With that file, partition 2 stays usable while partition 1 is down.
     let mut call = bank.command("call deposit account=carol");
     let [first, _second] = bank.clusters;
     drop(first);
-    let output = call.output().unwrap();
-    let warning = String::from_utf8(output.stderr).unwrap();
-    assert!(output.status.success() && warning.contains("goes by another cluster"), "{warning}");
+    succeed(&mut call);
+}
+
+#[tokio::test]
+async fn backup_counts_after_a_restart_of_the_nodes() {
+    let mut bank = start_with_spare(&[]);
+    let mut first =
+        Cluster::start_with(Settings { nodes: 1, ..Settings::default() }).await.unwrap();
+    bank.clusters[0].endpoint = first.endpoints().remove(0);
+    bank.list_as_partitions(&[0]);
+    bank.write("splittable.wasm", splittable_module());
+    bank.check("module deploy splittable.wasm --mode reinstall --yes", 0, "");
+    let backup =
+        Process::spawn(&mut bank.command("backup run --to archives/orders --interval 100ms"));
+    let status = || json(&bank, "cluster status").to_string();
+    wait_until("the node has stored the archive", async || status().contains("backup-archive"))
+        .await;
+    drop(backup);
+    let id = first.ids()[0];
+    first.kill_node(id).unwrap();
+    first.restart_node(id).unwrap();
+    let mut query = bank.command("query total");
+    wait_until("the node serves", async || query.output().unwrap().status.success()).await;
+
+    bank.list_as_partitions(&[0, 1]);
+    bank.check("service split", 1, "partition 1: the service has a backup, but none reports");
+    bank.check("backup run --to archives/{name}", 2, "archives/orders, but --to would begin");
+    bank.check("service split --without-backup", 0, "bank has 2 partitions");
 }
 
 #[tokio::test]

@@ -22,7 +22,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::time::sleep;
 
-use super::super::{ACCOUNTS, Bank, DEPOSIT, HEALTHY, UNHEALTHY, account, build_module, settings};
+use super::super::{ACCOUNTS, Bank, DEPOSIT, HEALTHY, account, build_module, settings};
 use super::{MODULE, RETRY_PAUSE, SPLIT, Shop, finish_split};
 
 const ROWS: u64 = 2000;
@@ -107,7 +107,8 @@ fn list_clusters(bank: &Bank) {
             cluster.keys().join("admin")
         )
     };
-    let text: String = bank.clusters.iter().map(table).collect();
+    let tables: String = bank.clusters.iter().map(table).collect();
+    let text = format!("[services.bank]\ncount = 1\n{tables}");
     fs::write(bank.directory.path().join("services.toml"), text).unwrap();
 }
 
@@ -288,8 +289,8 @@ async fn check_copy(copy: &Bank, candidates: &[Acknowledged]) {
         let refused = generated_client(copy).output().unwrap();
         let error = String::from_utf8_lossy(&refused.stderr);
         assert!(error.contains("quorate service announce"), "{error}");
-        copy.wait_for_list(UNHEALTHY, "it gives clients no address for partition 2").await;
-        run(copy, "service announce");
+        copy.wait_for_list(HEALTHY, "it gives clients no address for partition 2").await;
+        run(copy, "service announce --yes");
     }
     succeed(&mut generated_client(copy));
     // Each account has sent and received the same amount, and gets a bonus.
