@@ -5,8 +5,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The pages that tests write from the source code.
-const GENERATED_PAGES: [&str; 3] =
-    ["reference/commands.md", "reference/configuration.md", "reference/metrics.md"];
+const GENERATED_PAGES: [&str; 4] = [
+    "internals/admin-json.md",
+    "reference/commands.md",
+    "reference/configuration.md",
+    "reference/metrics.md",
+];
 
 /// Returns the root of the repository.
 fn root() -> PathBuf {
@@ -155,12 +159,13 @@ fn only_one_page_teaches_the_older_ways() {
     }
 }
 
-/// Up to the first verified backup, production.md lets the reader type only three different `quorate` commands, and
-/// edit no file with `sed`. The commands that systemd runs, such as `serve`, do not count.
+/// From empty hosts to a verified backup, production.md lets the reader type only three different `quorate` commands,
+/// and edit no file with `sed`. The commands that systemd runs, such as `serve`, do not count.
 #[test]
 fn three_typed_commands_lead_to_a_verified_backup() {
     let page = fs::read_to_string(root().join("docs/run/production.md")).unwrap();
-    let (steps, _) = page.split_once("systemctl start quorate-backup-verify").unwrap();
+    let (_, steps) = page.split_once("## Start the cluster").unwrap();
+    let (steps, _) = steps.split_once("systemctl start quorate-backup-verify").unwrap();
     let words: Vec<&str> = steps.split([' ', '\n', '`']).collect();
     assert!(!words.contains(&"sed"));
 

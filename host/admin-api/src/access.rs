@@ -16,8 +16,6 @@
 //!
 //! A key with the rights `operator`, `viewer` or `backup` may use the admin API, with a TLS certificate. To tie the two
 //! together, the certificate must have the additional DNS name `key-HEX`, where HEX is the first 16 bytes of the key.
-//!
-//! Fields with `#[serde(with = "text")]` are strings in JSON, because many JSON readers round large numbers.
 
 use serde::{Deserialize, Serialize};
 
@@ -50,9 +48,10 @@ pub struct KeyInfo {
     pub name: String,
     /// In Z85, the text encoding of ZeroMQ keys.
     pub public_key: String,
-    /// Such as `client`, `operator` or `viewer`. `quorate_core::access::Rights` has all names.
+    /// `client`, `query-only`, `operator`, `viewer` or `backup`. A key from the file can also have `command`, `query`,
+    /// `command,query` or `backup-only`.
     pub rights: String,
-    /// The source of the key: [`KeyInfo::FROM_FILE`] or [`KeyInfo::FROM_CLUSTER`].
+    /// The source of the key: `file` or `cluster`.
     pub from: String,
     /// The operator who added the key. Null for a key from the file.
     pub added_by: Option<String>,
@@ -99,5 +98,6 @@ pub struct AccessRequest {
 pub struct NewKey {
     pub name: String,
     pub public_key: String,
+    /// As in [`KeyInfo`].
     pub rights: String,
 }

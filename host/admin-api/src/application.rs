@@ -3,7 +3,7 @@
 //!
 //! Stored JSON is always passed on as text, because a parser could round its numbers.
 //!
-//! All four take `GET`, and need the same rights as `/v1/data` (`entries.rs`). As there, a page names the `next` one,
+//! All four take `GET`, and need the same rights as `/v1/data`. As there, a page names the `next` one,
 //! and `stale=true` accepts data that no majority has confirmed. A node looks at up to 10,000 keys for one page.
 //!
 //! # Catalog
@@ -45,13 +45,13 @@
 //! # Jobs
 //!
 //! `/v1/data/jobs?collection=charges&state=failed` returns a [`JobPage`] with the jobs of one [`JobStage`]. Failed jobs
-//! come with the newest first. A payload is cut after 2000 characters.
+//! come with the newest first. A payload is cut after 2000 characters. [`JobSelection`] has all parameters.
 //!
 //! # Timers
 //!
-//! `/v1/data/timers` returns a [`TimerPage`]. `show=waiting` selects the module's own timers, earliest first.
-//! `show=schedules` selects the next run of each schedule. `show=failing` selects the timers whose last run has failed.
-//! Such a timer runs again at `due`.
+//! `/v1/data/timers` takes a [`TimerSelection`], and returns a [`TimerPage`]. `show=waiting` selects the module's own
+//! timers, earliest first. `show=schedules` selects the next run of each schedule. `show=failing` selects the timers
+//! whose last run has failed. Such a timer runs again at `due`.
 //!
 //! A timer's `error` comes from this node's module log. So after a restart, it can be absent until the next run. It is
 //! always absent for the kind `session-end`.

@@ -7,15 +7,7 @@
 //! A type with a renamed field has `#[serde(remote = "Self")]`. Serde then derives plain functions `serialize` and
 //! `deserialize` instead of the traits. The macros here implement the traits on top of these functions.
 //!
-//! # Deprecated names
-//!
-//! | deprecated | current |
-//! |---|---|
-//! | `POST /v1/view` | `POST /v1/payloads/convert` |
-//! | `POST /v1/modules/plan` | `POST /v1/modules/dry-run`, which also lists the queries whose answers differ |
-//! | `POST /v1/repair/skip`, which always answers `not-poisoned` | `quorate repair skip` on the stopped node |
-//!
-//! The calls of `old_names!` below list the renamed fields.
+//! docs/internals/admin.md lists the deprecated paths and fields.
 
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};

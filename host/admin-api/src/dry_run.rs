@@ -3,10 +3,6 @@
 //! A *dry run* activates the module on a copy of the state, and replays recent commands with it. The *check* precedes
 //! each deployment, and looks for changes that break clients or lose data.
 //!
-//! The attribute `with = "text"` writes a number as a string, because many JSON readers round large numbers. The
-//! attribute `remote = "Self"` lets `compat.rs` implement the serde traits, which then also read and write the names
-//! that some fields had in an older release.
-//!
 //! # Routes
 //!
 //! `POST /v1/modules/HASH/check[?data=false]` (leader) checks an uploaded module. It takes the same body as the
@@ -27,9 +23,7 @@ use crate::text;
 /// The result of the check before an activation.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckReport {
-    /// Changes that clients of the active module notice, the worst first. Each has an `impact`, a `text`, and a `place`
-    /// that says where the change is. Its `opens-access` is true if users or visitors can newly call the function.
-    /// Nodes of 0.1.3 and older omit that field.
+    /// Changes that clients of the active module notice, the worst first.
     pub changes: Vec<Change>,
     /// Null if the activation keeps no data, if the migration fails, or if the module does not export
     /// `quorate_check_data`.
@@ -160,8 +154,7 @@ pub struct DataCheckReport {
     /// The remedy for a value that cannot be decoded, for the module's programming language.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,
-    /// Data that the module would lose, or read with another meaning. Each change has a `text`, a `remedy`, and a
-    /// `place`, which is the path of a field, such as `cards.remark`.
+    /// Data that the module would lose, or read with another meaning.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub changes: Vec<DataChange>,
     /// Says what was not compared with the active module.
@@ -245,7 +238,8 @@ pub struct ReplayReport {
     pub traps_would: u64,
 }
 
-/// The answers of both modules to one command or query. `compat.rs` implements `Serialize`.
+/// The answers of both modules to one command or query.
+// `compat.rs` implements `Serialize`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 pub struct AnswerDifference {
     /// The call that was answered: an operation as `INDEX:POSITION` in the log, a query as the module displays it, or

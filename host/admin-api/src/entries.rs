@@ -1,5 +1,5 @@
-//! The JSON of `/v1/data`: the collections of the module, and their keys and values as text. `quorate-rows` has the
-//! rules for this text.
+//! The JSON of `/v1/data`: the collections of the module, and their keys and values as text. Keys are written as
+//! in `quorate data`.
 //!
 //! `GET /v1/data[?stale=true]` returns the [`Collections`]. `GET /v1/data/entries` takes the parameters of an
 //! [`EntrySelection`], and returns [`Entries`]. Each answer has the fields of [`DataAt`] too:
@@ -19,8 +19,8 @@
 //! `/v1/data` stops counting in a large collection. `GET /v1/data/sizes` counts everything: it takes the parameters of
 //! a [`SizeSelection`], and returns a [`SizePage`].
 //!
-//! Without `stale=true`, an answer includes every command that was acknowledged before the request. `snapshots.rs`
-//! lists the errors of a node that cannot confirm this.
+//! Without `stale=true`, an answer includes every command that was acknowledged before the request. A node that
+//! cannot confirm this fails with `not-leader` or `no-leader`, as it does for a snapshot.
 
 use std::collections::BTreeMap;
 

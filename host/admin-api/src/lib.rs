@@ -1,8 +1,11 @@
 //! The JSON of the admin API. The node and the CLI share these types.
 //!
 //! docs/internals/admin.md lists the routes, and the rights that they need. Each file of this crate specifies its own
-//! routes in its top comment. In JSON, the names of fields are in kebab-case. A route marked "leader" answers with
-//! status 421 on other nodes.
+//! routes in its top comment. A test writes these comments, and those of the types, to docs/internals/admin-json.md. So
+//! doc comments speak only of the JSON, and remarks on the Rust code are plain comments.
+//!
+//! `with = "text"` writes a number as a string, because many JSON readers round large numbers. `remote = "Self"` marks
+//! a type with renamed fields, whose serde traits `compat.rs` implements.
 //!
 //! The CLI and the node may be of different releases. So a new field always has a default. A request leaves out fields
 //! that have their default, because a node refuses fields that it does not know. A reader of a response ignores unknown
@@ -19,6 +22,8 @@ mod dry_run;
 mod entries;
 mod errors;
 mod limits;
+#[cfg(test)]
+mod manual_test;
 mod members;
 mod modules;
 mod offer;

@@ -23,8 +23,7 @@ pub struct LimitsInfo {
     pub limits: Vec<LimitInfo>,
 }
 
-/// One limit. `min` and `max` had other names in release 0.1.0. So `compat.rs` implements the serde traits, on top of
-/// the functions that `remote = "Self"` derives.
+/// One limit.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self", rename_all = "kebab-case")]
 pub struct LimitInfo {

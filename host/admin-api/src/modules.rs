@@ -3,9 +3,6 @@
 //! A module is identified by the hash of its file, which is stored in *chunks*. An *activation* is the log entry from
 //! which a module runs. A module's *state version* is the version of its data format.
 //!
-//! A type with `remote = "Self"` has renamed fields. `compat.rs` implements its serde traits, with both names.
-//! A variant `Unknown` holds a value that only a newer release knows.
-//!
 //! # Deploy a module
 //!
 //! 1. Send the file to `POST /v1/modules` (leader), which returns its hash in an [`UploadedModuleInfo`]. If you repeat
@@ -22,7 +19,7 @@
 //! error is `module-not-ready`.
 //!
 //! An activation first checks the data, and may fail with `module-data-unreadable` or `module-loses-data`. It does not
-//! check whether clients break. If the module has passed a check (`dry_run.rs`) in the last minute, the activation
+//! check whether clients break. If the module has passed a check in the last minute, the activation
 //! checks only the writes since then. If that check had `data=false`, the activation checks no data either.
 //!
 //! # Other routes
@@ -30,8 +27,9 @@
 //! - `GET /v1/modules` returns the [`ModuleOverview`].
 //! - `GET /v1/modules/HASH/code` returns the file of a stored module.
 //! - `GET /v1/modules/HASH/schema` returns its schema. `active` instead of HASH stands for the active module.
-//! - `GET /v1/modules/log[?after=N][&since-us=T][&module=HASH][&wait-ms=M][&limit=N]` returns the [`ModuleLines`] of
-//!   this node. It waits up to `wait-ms` for a line after number `after`.
+//! - `GET /v1/modules/log[?after=N][&since-us=T][&module=HASH][&search=TEXT][&wait-ms=M][&limit=N]` returns the
+//!   [`ModuleLines`] of this node. It waits up to `wait-ms` for a line after number `after`. `search` selects the lines
+//!   with this text, and the other lines of their operations.
 
 use std::fmt;
 
@@ -238,7 +236,7 @@ pub struct UploadedModuleInfo {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Mode {
-    /// Acts as `Upgrade` for a module of the same name. Otherwise, like `Install`, it requires that there is no data.
+    /// Acts as `upgrade` for a module of the same name. Otherwise, like `install`, it requires that there is no data.
     #[default]
     Auto,
     /// Requires that the cluster has no data of a module.

@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct ServiceInfo {
-    /// The position of this cluster in its service, such as `bank 2 of 4`. Null until a deployment to a service has
-    /// stored it.
+    /// The position of this cluster in its service, such as partition 2 of 4 of `bank`. Null until a deployment to a
+    /// service has stored it.
     pub place: Option<Place>,
     /// A sentence for each pair whose messages do not arrive. It can contain text of the module.
     pub stuck_pairs: Vec<String>,

@@ -15,8 +15,8 @@
 //!
 //! # Download the log
 //!
-//! `GET /v1/log?from=N[&cluster=ID]` returns about 4 MiB of applied entries from index N, in the format of
-//! `host/storage/src/segment.rs`. It can also answer with these statuses:
+//! `GET /v1/log?from=N[&cluster=ID]` returns about 4 MiB of applied entries from index N, as a *segment*: the
+//! binary form in which an archive stores them. It can also answer with these statuses:
 //!
 //! - 204 from a healthy leader, if N follows its last entry.
 //! - 504 (`not-applied-yet`) from any other node that has no such entries.

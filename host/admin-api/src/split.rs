@@ -1,8 +1,7 @@
 //! The JSON of `/v1/split`.
 //!
 //! A split doubles the partitions of a service. Each running cluster is the *source* of a new cluster, its *target*,
-//! and sends half of its data there in *parcels*. These types mirror those of [`quorate_core::split`], which explains
-//! the fields. Ids, digests and hashes are hexadecimal.
+//! and sends half of its data there in *parcels*. Ids, digests and hashes are hexadecimal.
 //!
 //! Each *step* copies some keys, while commands run. When little is left, the source *freezes*, so that commands wait.
 //! It is then *sealed*, which ends its sessions, and becomes *ready*. With the *switch*, each cluster serves its half.
@@ -26,6 +25,8 @@
 //! After `split-step-too-large`, try fewer keys. `split-refused` names a cause that will not go away by itself, and
 //! `no-room` means that the disks are nearly full. Until the split has ended, activations, their checks, dry runs and
 //! changes of the limits fail with `splitting`.
+
+// The types of this file mirror those of `quorate_core::split`.
 
 use quorate_core::module::ModuleHash;
 use quorate_core::split::{
@@ -56,8 +57,8 @@ pub struct SplitInfo {
     pub has_waiting_messages: bool,
 }
 
-/// Mirrors [`Split`] without its *cursor*, the key at which the next step begins. Operators who may only view the
-/// status must not see a key of the data.
+/// A running split. It lacks the *cursor*, the key at which the next step begins, because operators who may only view
+/// the status must not see a key of the data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct RunningSplitInfo {
@@ -131,7 +132,7 @@ pub enum SplitPhase {
     Unknown(String),
 }
 
-/// The body of `POST /v1/split`. `id` names the split. [`SplitAction`] has the details of each action.
+/// The body of `POST /v1/split`. `id` names the split.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "action", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum SplitRequest {

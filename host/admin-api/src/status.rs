@@ -15,8 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::{Offer, PausedFunction, ReceivedBackupReport};
 use crate::{compat, text};
 
-/// The node as it sees itself. Fields marked `with = "text"` are strings in the JSON, because many JSON readers round
-/// large numbers.
+/// The node as it sees itself.
 // With `remote = "Self"`, serde derives plain functions instead of its traits. `compat.rs` implements the traits with
 // these functions, because a field had a different name in older releases.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -208,8 +207,8 @@ pub struct Health {
     /// The reason why the node is not healthy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
-    /// The part of `problem` that says why the node belongs to no cluster. Read it with [`Health::obstacle`], because
-    /// nodes of 0.1.3 and older never send it.
+    /// The part of `problem` that says why the node belongs to no cluster. Nodes of 0.1.3 and older never send it.
+    // Read it with the method `obstacle`, which also understands these nodes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub obstacle: Option<String>,
     pub voters: usize,

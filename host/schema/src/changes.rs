@@ -51,7 +51,7 @@ pub struct Change {
     pub place: String,
     /// Continues the sentence that `place` begins, such as `is gone`.
     pub text: String,
-    /// See [`Self::opens_access`]. `None` only in a change that comes from a node of release 0.1.3 or older.
+    /// True if users or visitors can newly call the function. Nodes of release 0.1.3 and older omit this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     opens_access: Option<bool>,
 }
