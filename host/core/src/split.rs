@@ -18,8 +18,8 @@
 //!   sessions. Undoing only deletes.
 //! - When a source is ready and its target has its last parcel, each row, timer and job is in exactly one half,
 //!   unless it is shared. No message waits in the source.
-//! - Partition 1 switches only if all clusters are ready in its *attempt*, the number of its last freeze. Another
-//!   source gives an attempt up only after partition 1, or before it is ready.
+//! - Partition 1 switches only if all clusters are ready in its *attempt*, the number of its last freeze. As in a
+//!   two-phase commit, another source that is ready cannot give the attempt up until partition 1 has done so.
 //! - Each operation names the split, and the attempt or the parcel that it expects. A late or repeated one has no
 //!   effect.
 //! - An answer comes from the place that its request names, or it is an error. A target answers no query before its
