@@ -436,6 +436,24 @@ async fn waiting_request_keeps_its_meaning_through_an_upgrade() {
     }
 }
 
+/// A proxy may have sent the same request before, while the old module still accepted it.
+#[tokio::test]
+async fn refusal_just_after_a_deployment_proves_nothing_behind_a_proxy() {
+    let (cluster, node) = single_node("kv", None).await;
+    let attempt = async |proxy: &str| {
+        let headers = format!("{proxy}Idempotency-Key: k\r\n");
+        let (status, problem) = post(&cluster, node, "/v1/call/other", &headers, "").await;
+        assert_eq!(status, 404, "{problem}");
+        problem["attempt"].clone()
+    };
+    assert_eq!(attempt("Via: 1.1 proxy\r\n").await, "not-applied");
+    let counter = concat!(env!("CARGO_MANIFEST_DIR"), "/../modules/prebuilt/counter.wasm");
+    let deploy = ["module", "deploy", counter, "--mode=reinstall", "--break-clients", "--yes"];
+    quorate_tests::succeed(cluster.quorate_command(&deploy).args(["--wait", "3m"]));
+    assert_eq!(attempt("Via: 1.1 proxy\r\n").await, Value::Null);
+    assert_eq!(attempt("").await, "not-applied");
+}
+
 /// Adds 1 until `stop`, at one node after the other, from the position `first` on. Returns the number of successes, and
 /// the idempotency keys that the nodes have generated for commands whose outcome is unknown.
 async fn add_until(

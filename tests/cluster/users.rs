@@ -166,6 +166,14 @@ async fn only_valid_tokens_of_the_provider_are_accepted() {
         assert_eq!((status, &problem["type"]), (401, &json!("urn:quorate:unauthorized")), "{name}");
     }
 
+    // A browser may have sent the same request before, while the token was valid. The tolerance is 60 seconds.
+    for (age, attempt) in [(62, Value::Null), (120, json!("not-applied"))] {
+        let token = bearer(&with_claim("exp", json!(now() - age)));
+        let headers = format!("{token}Origin: https://shop.example\r\nIdempotency-Key: k\r\n");
+        let (status, problem) = post(&cluster, NODE, "/v1/call/c", &headers).await;
+        assert_eq!((status, &problem["attempt"]), (401, &attempt), "{problem}");
+    }
+
     // A refusal has the header that OAuth prescribes.
     for (headers, challenge) in
         [(String::new(), "Bearer"), (bearer("a.b.c"), r#"Bearer error="invalid_token""#)]

@@ -49,6 +49,9 @@ pub type Clients = Arc<dyn Fn(Option<&str>) -> Result<Option<Caller>, &'static s
 /// The error of [`Clients`] while the node starts or joins. The sender may try again.
 pub const CLIENTS_UNKNOWN: &str = "this node does not have the list of clients yet; try again";
 
+/// The error of [`Clients`] for a key that was once valid.
+pub const KEY_REVOKED: &str = "this key is revoked";
+
 /// Settings of the API.
 pub struct ApiOptions {
     pub address: SocketAddr,

@@ -128,7 +128,10 @@ async fn run_command(
         Ok(answer) => read_leader_answer(api, cluster, sender, place, answer).await,
         // An attempt is *lost* if it was sent, but got no answer. The command may then have been applied.
         Err(RequestError::NotNow(reason)) if attempts.has_lost_one => Err(outcome_unknown(&reason)),
-        Err(error) => Err(error.into_problem(api)),
+        Err(RequestError::NotNow(reason)) => Err(api.gave_up(&reason)),
+        Err(RequestError::Refused(problem)) => {
+            Err(problem.with_new_reason(cluster.has_new_module()))
+        }
     };
     match result {
         Ok(response) => response_as_json(cluster, response).await,

@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use quorate_client::Transport;
 use quorate_client::curve::SecretKey;
-use quorate_core::{levels, query};
+use quorate_core::records::ActivationKind;
+use quorate_core::{levels, query, stored_modules};
 use quorate_gateway::converter::Converter;
 use quorate_gateway::live_queries::LiveQueries;
 use quorate_gateway::local_connections::LocalConnections;
@@ -22,6 +23,7 @@ use quorate_runtime::drive::Driver;
 use quorate_storage::state::{AppliedView, StateStore};
 use tokio::sync::watch;
 
+use crate::problem::NEW_REASON_US;
 use crate::schema::SchemaCache;
 
 /// A follower that has heard nothing from a leader for longer than this may have missed the activation of a module.
@@ -88,6 +90,15 @@ impl Cluster {
         }
         self.wait_until_applied(index).await;
         true
+    }
+
+    /// Returns true if a different module may have been active a moment ago.
+    pub(crate) fn has_new_module(&self) -> bool {
+        let Ok(activations) = stored_modules::activations(&*self.state.view()) else { return true };
+        activations.last().is_some_and(|(_, last)| {
+            last.kind != ActivationKind::Install
+                && self.driver.wall_us() < last.time_us + NEW_REASON_US
+        })
     }
 
     /// Waits until this node knows a leader that is different from `old_leader`. Cancel-safe.

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use axum::http::{HeaderMap, header};
 use quorate_gateway::client_socket::Caller;
 
-use crate::api::{Api, CLIENTS_UNKNOWN};
+use crate::api::{Api, CLIENTS_UNKNOWN, KEY_REVOKED};
 use crate::problem::Problem;
 use crate::sender::{ApiClient, Sender};
 use crate::visitors;
@@ -83,6 +83,10 @@ impl<'a> Credentials<'a> {
         // instead of "unauthorized". A node that belongs to no cluster may have lost the list with its data.
         if self.client == Err(CLIENTS_UNKNOWN) || (is_unknown_token && api.lacks_cluster()) {
             return Err(Problem::unavailable(CLIENTS_UNKNOWN));
+        }
+        if self.client == Err(KEY_REVOKED) {
+            // The list does not say when a key was revoked.
+            return Err(Problem::unauthorized(KEY_REVOKED).with_new_reason(true));
         }
         let may_be_user = self.is_test_user || (is_unknown_token && api.users.has_provider());
         if may_be_user && let Some(token) = self.token.as_deref() {

@@ -49,7 +49,7 @@ mod trace;
 pub mod users;
 mod visitors;
 
-pub use api::{Api, ApiOptions, CLIENTS_UNKNOWN, Clients};
+pub use api::{Api, ApiOptions, CLIENTS_UNKNOWN, Clients, KEY_REVOKED};
 pub use cluster::{Cluster, ClusterKey};
 pub use limits::ApiLimits;
 pub use listener::{SimulatedApi, serve};

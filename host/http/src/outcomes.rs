@@ -83,7 +83,10 @@ pub(crate) async fn payload_of(cluster: &Cluster, outcome: Outcome) -> Result<Ve
         Outcome::NoSession => {
             Problem::session_ended("it has expired or was closed, or the secret is wrong")
         }
-        Outcome::Forbidden => Problem::not_allowed("the client has no right to do this"),
+        // This node has checked the rights before, so they have just changed.
+        Outcome::Forbidden => {
+            Problem::not_allowed("the client has no right to do this").with_new_reason(true)
+        }
         Outcome::NoModule => Problem::unavailable("the cluster has no module yet"),
         // If the leader answers `Migrating`, `attempts.rs` tries again. So this outcome arrives here only from a query
         // that this node has run itself, in a new partition whose split has not ended.

@@ -20,6 +20,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 pub(crate) const MODULE_TRAPPED: &str = "module-trapped";
+/// The reason for a refusal counts as *new* for this long, in microseconds. A browser or proxy may have sent a copy of
+/// the request before the reason arose. Generated clients themselves distrust a refusal that takes over two seconds.
+pub(crate) const NEW_REASON_US: u64 = 10_000_000;
 const TYPE_PREFIX: &str = "urn:quorate:";
 /// The codes of the SDK's errors about the stored data. Their messages may contain keys and values.
 const DATA_ERRORS: RangeInclusive<u32> = codes::MALFORMED_STATE..=codes::INVALID_CAPABILITY;
@@ -80,6 +83,9 @@ pub(crate) struct Problem {
     /// The cluster has looked the idempotency key up, so `applied` covers all attempts with it.
     #[serde(skip)]
     covers_all_attempts: bool,
+    /// The reason lasts, but may be [new](NEW_REASON_US), as a deployment or the expiry of a token.
+    #[serde(skip)]
+    has_new_reason: bool,
     /// Error code of the module.
     #[serde(skip_serializing_if = "Option::is_none")]
     code: Option<u32>,
@@ -140,6 +146,7 @@ impl Problem {
             applied: Applied::No,
             attempt: None,
             covers_all_attempts: false,
+            has_new_reason: false,
             code: None,
             named: None,
             key: None,
@@ -258,6 +265,10 @@ impl Problem {
         Self { covers_all_attempts: true, ..self }
     }
 
+    pub(crate) fn with_new_reason(self, has_new_reason: bool) -> Self {
+        Self { has_new_reason, ..self }
+    }
+
     /// Corrects `applied` for a command that `sender` may have sent before with the same idempotency key. Only the
     /// cluster can tell that no attempt was applied, so `no` becomes `unknown` unless the cluster has said so.
     pub(crate) fn after_earlier_attempts(self, sender: EarlierSender) -> Self {
@@ -288,7 +299,7 @@ impl Problem {
             StatusCode::SERVICE_UNAVAILABLE,
         ];
         // `new_partitions` means that this cluster has been split. Before that, it may have accepted the request.
-        statuses.contains(&self.status) || self.new_partitions.is_some()
+        statuses.contains(&self.status) || self.new_partitions.is_some() || self.has_new_reason
     }
 
     pub(crate) fn is_outcome_unknown(&self) -> bool {

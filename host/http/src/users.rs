@@ -23,6 +23,7 @@
 
 use std::sync::{Arc, Once};
 
+use jsonwebtoken::dangerous::insecure_decode_claims;
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::{Header, TokenData};
 use percent_encoding::percent_decode_str;
@@ -32,7 +33,7 @@ use quorate_runtime::metrics::Metrics;
 use serde_json::{Map, Value};
 
 use crate::limits::ApiLimits;
-use crate::problem::Problem;
+use crate::problem::{NEW_REASON_US, Problem};
 
 mod claims;
 mod keys;
@@ -110,7 +111,7 @@ struct TrustedProvider {
 
 impl TrustedProvider {
     /// Checks the signature and the content of a token, and returns its claims.
-    async fn check(&self, token: &str) -> Result<Value, Problem> {
+    async fn check(&self, token: &str, driver: &Driver) -> Result<Value, Problem> {
         if token.len() > TOKEN_BYTES_MAX {
             return Err(Problem::unauthorized(format!(
                 "the token has more than {TOKEN_BYTES_MAX} bytes"
@@ -124,11 +125,11 @@ impl TrustedProvider {
             let detail = format!("the token must be signed with {}", signatures::names());
             return Err(Problem::unauthorized(detail));
         }
-        let mut decoded = self.decode(token, &header)?;
+        let mut decoded = self.decode(token, &header, driver)?;
         if decoded.is_none() {
             // No known key fits. The provider may have rotated its keys, even if the id of the key is the same.
             self.keys.refresh().await;
-            decoded = self.decode(token, &header)?;
+            decoded = self.decode(token, &header, driver)?;
         }
         let decoded = decoded.ok_or_else(|| self.unknown_signature())?;
         self.rules.check(&decoded).map_err(Problem::unauthorized)?;
@@ -137,13 +138,23 @@ impl TrustedProvider {
 
     /// Tries each key that may have signed the token. Returns `None` if none of them has. Fails if the token is not
     /// valid for a different reason, for example because it has expired.
-    fn decode(&self, token: &str, header: &Header) -> Result<Option<TokenData<Value>>, Problem> {
+    fn decode(
+        &self,
+        token: &str,
+        header: &Header,
+        driver: &Driver,
+    ) -> Result<Option<TokenData<Value>>, Problem> {
         let validation = self.rules.validation(header.alg);
         for key in self.keys.find(header.alg, header.kid.as_deref()) {
             match jsonwebtoken::decode::<Value>(token, &key, &validation) {
                 Ok(decoded) => return Ok(Some(decoded)),
                 Err(error) if *error.kind() == ErrorKind::InvalidSignature => {}
-                Err(error) => return Err(Problem::unauthorized(self.rules.reason(error.kind()))),
+                Err(error) => {
+                    let is_new = *error.kind() == ErrorKind::ExpiredSignature
+                        && has_just_expired(token, driver);
+                    let problem = Problem::unauthorized(self.rules.reason(error.kind()));
+                    return Err(problem.with_new_reason(is_new));
+                }
             }
         }
         Ok(None)
@@ -160,6 +171,13 @@ impl TrustedProvider {
             Problem::unauthorized("no key of the provider has signed the token")
         }
     }
+}
+
+/// Returns true if a node may have accepted this expired token a moment ago. Its signature must have been checked.
+fn has_just_expired(token: &str, driver: &Driver) -> bool {
+    let claims: Value = insecure_decode_claims(token).unwrap_or_default();
+    let refused_from_s = claims["exp"].as_f64().unwrap_or(0.0) + CLOCK_TOLERANCE_S as f64;
+    driver.wall_us().saturating_sub(NEW_REASON_US) < (refused_from_s * 1e6) as u64
 }
 
 /// Identifies the users of this node, and keeps their quotas.
@@ -231,7 +249,7 @@ impl Users {
         let Some(provider) = &self.provider else {
             return Err(Problem::unauthorized("this node accepts no users"));
         };
-        let claims = provider.check(token).await?;
+        let claims = provider.check(token, &self.driver).await?;
         self.user_with(&provider.rules, &claims)
     }
 

@@ -22,6 +22,7 @@ pub struct CurveAccess {
     pub clients: BTreeMap<PublicKey, ClientKey>,
     /// The names that have at least one revoked key.
     pub(crate) revoked_names: BTreeSet<String>,
+    revoked_keys: BTreeSet<PublicKey>,
     /// Version of the replicated list, or `None` until the node has the list. Until then, `clients` has only the keys
     /// of the file. Some of these may be revoked, so callers must wait.
     pub version: Option<u64>,
@@ -40,6 +41,11 @@ impl CurveAccess {
             cluster_keys: files.cluster_keys.clone(),
             clients,
             revoked_names: revoked_names(list),
+            revoked_keys: list
+                .revoked
+                .iter()
+                .map(|revoked| PublicKey::from_bytes(revoked.key))
+                .collect(),
             version,
         }
     }
@@ -75,9 +81,12 @@ impl CurveAccess {
         })
     }
 
-    /// Returns the client that has this token for the HTTP API.
-    pub(super) fn client_with_token(&self, token: &str) -> Option<Caller> {
-        self.client(&parse_token(token)?.public_key())
+    /// Returns the client that has this token for the HTTP API, or the reason for a refusal.
+    pub(super) fn client_with_token(&self, token: &str) -> Result<Caller, &'static str> {
+        const UNKNOWN: &str = "no client has this key";
+        let key = parse_token(token).ok_or(UNKNOWN)?.public_key();
+        let is_revoked = self.revoked_keys.contains(&key);
+        self.client(&key).ok_or(if is_revoked { quorate_http::KEY_REVOKED } else { UNKNOWN })
     }
 }
 

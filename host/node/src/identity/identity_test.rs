@@ -193,7 +193,7 @@ async fn callers_wait_for_the_replicated_list() {
     security.changed().await.unwrap();
     let cluster = CURVE_KEY.parse::<SecretKey>().unwrap().public_key();
     assert_eq!(security.borrow().clients, [cluster].into());
-    assert_eq!(http(Some(&bearer_token(&secret))), Err("no client has this key"));
+    assert_eq!(http(Some(&bearer_token(&secret))), Err(quorate_http::KEY_REVOKED));
     // The hash covers only the file, so the list does not change it.
     assert_eq!(identity.clients_hash(), hash);
 }

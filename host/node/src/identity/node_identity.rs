@@ -137,10 +137,7 @@ impl NodeIdentity {
         Arc::new(move |token| match token {
             // The node does not have the replicated list yet, which may revoke this token.
             Some(_) if curve.borrow().version.is_none() => Err(quorate_http::CLIENTS_UNKNOWN),
-            Some(token) => {
-                let client = curve.borrow().client_with_token(token);
-                client.map(Some).ok_or("no client has this key")
-            }
+            Some(token) => curve.borrow().client_with_token(token).map(Some),
             None if accepts_plain => Ok(None),
             None => Err("send the header `Authorization: Bearer KEY`, with the client's token"),
         })
