@@ -53,8 +53,9 @@ pub enum Scope<'a> {
     },
     /// The rows written since an earlier check. `before` and `after` are both the newest state.
     LaterWrites(&'a DataChanges),
-    /// Like `LaterWrites`, for rows that still await their migration. This only compares indexes.
-    LaterIndexEntries(&'a DataChanges),
+    /// Like `LaterWrites`, but a migration is still to come. For the collections that it writes, this only compares
+    /// indexes.
+    BeforeMigration(&'a DataChanges),
 }
 
 /// An earlier state, and at least those keys of the module that have changed since.
@@ -90,7 +91,7 @@ pub struct Unreadable {
 
 impl Scope<'_> {
     pub(crate) fn follows_a_check(self) -> bool {
-        matches!(self, Self::LaterWrites(_) | Self::LaterIndexEntries(_))
+        matches!(self, Self::LaterWrites(_) | Self::BeforeMigration(_))
     }
 }
 
@@ -118,7 +119,6 @@ impl Check<'_> {
         let Some(mut findings) = reading::read(self, &new, &plan)? else { return Ok(None) };
         if let Some(old) = old
             && findings.unreadable.is_none()
-            && !matches!(self.scope, Scope::LaterIndexEntries(_))
         {
             let mut strays = stray_ids::find(self, &plan, &old.description, &new.description)?;
             let rows_of = |name: &str| plan.rows_to_compare(name);
@@ -150,6 +150,7 @@ impl Check<'_> {
             after: &**self.after,
             is_written: self.is_written,
             rows_of,
+            compares_types: !matches!(self.scope, Scope::BeforeMigration(_)),
             supervisor: self.supervisor,
         }
     }

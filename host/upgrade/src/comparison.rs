@@ -45,6 +45,9 @@ pub(crate) fn compare(pair: &Pair<'_>) -> Result<Comparison, Fault> {
     let mut comparison = Comparison::default();
     let mut found = collections::find_removed(pair)?;
     let mut searches = compare_descriptions(pair, &mut found)?;
+    if !pair.upgrade.compares_types {
+        found.clear();
+    }
 
     // Time may run out, so search the collections with suspects first.
     searches.sort_by_key(|search| search.suspects.is_empty());

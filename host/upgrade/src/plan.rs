@@ -9,6 +9,7 @@ use std::sync::Arc;
 use quorate_core::keys;
 use quorate_core::query;
 use quorate_core::state::{Fault, KeyRange, StateView, key_after};
+use quorate_layout::names::RESERVED_PREFIX;
 
 use crate::check::{Check, DataChanges, Scope};
 use crate::description::{Collection, Namespace};
@@ -75,7 +76,7 @@ impl<'a> Plan<'a> {
         new: &Version<'_>,
     ) -> Result<Self, Fault> {
         let since = match check.scope {
-            Scope::LaterWrites(since) | Scope::LaterIndexEntries(since) => Some(since),
+            Scope::LaterWrites(since) | Scope::BeforeMigration(since) => Some(since),
             // The libraries up to 0.1.4 may have been active with a wrong index.
             Scope::Rollback { since, .. } if new.description.lists_entries => Some(since),
             _ => None,
@@ -131,6 +132,12 @@ impl<'a> Plan<'a> {
         self.changes_state_version && self.check.written.contains(name)
     }
 
+    /// Returns true if the rows that the check sees may still be converted. `written` lacks the libraries' own records.
+    fn awaits_migration(&self, name: &str) -> bool {
+        matches!(self.check.scope, Scope::BeforeMigration(_))
+            && (self.check.written.contains(name) || name.starts_with(RESERVED_PREFIX))
+    }
+
     fn select(&self, is_migrated: bool, is_unchanged: bool) -> Selection<'a> {
         if is_migrated || matches!(self.check.scope, Scope::Everything) {
             Selection::All
@@ -143,6 +150,9 @@ impl<'a> Plan<'a> {
 
     /// Returns a view with the rows of a collection that both modules must read.
     pub(crate) fn rows_to_compare(&self, name: &str) -> Option<Arc<dyn StateView>> {
+        if self.awaits_migration(name) {
+            return None;
+        }
         // Without a migration, a row that the trial has rewritten could hide a loss.
         let state = if self.changes_state_version { self.check.after } else { self.check.before };
         self.select(self.is_migrated(name), self.is_unchanged(name)).view_of(state)
@@ -163,7 +173,7 @@ impl<'a> Plan<'a> {
 
     /// Returns a view with the keys to read outside of any known collection.
     pub(crate) fn other_keys(&self) -> Option<Arc<dyn StateView>> {
-        if matches!(self.check.scope, Scope::LaterIndexEntries(_)) {
+        if matches!(self.check.scope, Scope::BeforeMigration(_)) {
             return None;
         }
         self.select(self.changes_state_version, false).view_of(self.check.after)
@@ -217,7 +227,11 @@ impl<'a> Plan<'a> {
                 return Ok(Vec::new());
             }
         }
-        if matches!(self.check.scope, Scope::LaterIndexEntries(_)) {
+        // An entry of an index, or a key without a declaration, may belong to a row that awaits its migration.
+        let has_rows = declared.is_some_and(|collection| !collection.is_derived());
+        if self.awaits_migration(name)
+            || (!has_rows && matches!(self.check.scope, Scope::BeforeMigration(_)))
+        {
             return Ok(Vec::new());
         }
         let view =
@@ -249,9 +263,8 @@ impl<'a> Plan<'a> {
     }
 
     fn sections_of_table<'m>(&self, table: &'m str, indexes: &[&Collection]) -> Vec<Section<'m>> {
-        let scope = self.check.scope;
         let compared: Vec<_> = indexes.iter().filter(|index| self.compares(index)).collect();
-        if compared.is_empty() && matches!(scope, Scope::LaterIndexEntries(_)) {
+        if compared.is_empty() && self.awaits_migration(table) {
             return Vec::new();
         }
         let is_unchanged =
@@ -272,10 +285,12 @@ impl<'a> Plan<'a> {
                 sections.extend(compared.iter().map(|index| section(&index.name, Task::ReadIndex)));
             }
         };
-        let rows = match scope {
-            Scope::LaterIndexEntries(_) => RowState::Unmigrated,
-            _ if self.is_migrated(table) => RowState::Migrated,
-            _ => RowState::Current,
+        let rows = if self.awaits_migration(table) {
+            RowState::Unmigrated
+        } else if self.is_migrated(table) {
+            RowState::Migrated
+        } else {
+            RowState::Current
         };
         add_sections(self.check.after, rows);
         match selection {

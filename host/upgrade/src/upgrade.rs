@@ -27,6 +27,8 @@ pub(crate) struct Upgrade<'a> {
     pub(crate) after: &'a dyn StateView,
     pub(crate) is_written: &'a (dyn Fn(&[u8]) -> bool + Sync),
     pub(crate) rows_of: &'a RowSource<'a>,
+    /// False if only the rows count, because `after` lacks the migration that justifies the new types.
+    pub(crate) compares_types: bool,
     /// Once it stops the work, only the first rows of each remaining collection are compared.
     pub(crate) supervisor: &'a dyn Supervisor,
 }

@@ -43,8 +43,9 @@ fn stale_entry_of_a_changed_row_is_found_although_nothing_has_written_it() {
     let other = read("tests/releases/0.1.4/modules/counter-c.wasm");
     let manifest = engine.load(hash_of(&other), &other, &ModuleLimits::default()).unwrap().unwrap();
     let active = ActiveModule { hash: hash_of(&other), index: 1, manifest };
-    let changes = DataChanges { earlier: Arc::new(earlier.clone()), keys: Arc::new([row].into()) };
-    let error_in = |mut state: InMemoryState| {
+    let changes =
+        DataChanges { earlier: Arc::new(earlier.clone()), keys: Arc::new([row.clone()].into()) };
+    let error_in = |mut state: InMemoryState, scope| {
         state.0.insert(keys::ACTIVE_MODULE.to_vec(), active.to_bytes().into());
         let state: Arc<dyn StateView> = Arc::new(state);
         let check = Check {
@@ -54,12 +55,18 @@ fn stale_entry_of_a_changed_row_is_found_although_nothing_has_written_it() {
             after: &state,
             is_written: &|_| false,
             written: &WrittenCollections::default(),
-            scope: Scope::LaterWrites(&changes),
+            scope,
             rebuild: &Rebuild::NONE,
             supervisor: &OneThread,
         };
         check.run().unwrap().unwrap().unreadable.map(|unreadable| unreadable.error)
     };
-    assert_eq!(error_in(earlier), None);
-    assert!(error_in(without_row).unwrap().contains("by-day"));
+    assert_eq!(error_in(earlier.clone(), Scope::LaterWrites(&changes)), None);
+    assert!(error_in(without_row, Scope::LaterWrites(&changes)).unwrap().contains("by-day"));
+
+    // A migration that leaves the orders alone does not excuse an unreadable one.
+    let mut unreadable = earlier.clone();
+    unreadable.0.insert(row, b"[]".to_vec().into());
+    assert_eq!(error_in(earlier, Scope::BeforeMigration(&changes)), None);
+    assert!(error_in(unreadable, Scope::BeforeMigration(&changes)).unwrap().contains("orders"));
 }

@@ -50,7 +50,7 @@ impl DryRun<'_> {
         work: impl FnOnce(Check<'_>) -> T,
     ) -> T {
         let CheckedData { copy, written, scope, rebuild } = data;
-        let is_catching_up = matches!(scope, Scope::LaterWrites(_) | Scope::LaterIndexEntries(_));
+        let is_catching_up = matches!(scope, Scope::LaterWrites(_) | Scope::BeforeMigration(_));
         work(Check {
             modules: &*self.modules,
             new: self.candidate.hash,

@@ -67,8 +67,8 @@ enum Recheck {
     ChangedKeys,
     /// The activation has a migration, which may read any key. The data is small enough to try it all again.
     Everything,
-    /// The migration is too long to try again. The rounds only compare the indexes that it leaves alone.
-    Indexes,
+    /// The migration is too long to try again. The rounds check only the collections and indexes that it leaves alone.
+    Unmigrated,
     /// The module exports no function that checks its data, so there are no rounds and no hold.
     Nothing,
 }
@@ -347,10 +347,9 @@ impl<'a> FullCheck<'a> {
         } else if is_small && Duration::from_millis(pause.milliseconds) <= LONGEST_LAST_ROUND {
             Recheck::Everything
         } else {
-            let warning =
-                "the rows that commands write after the start of the check are migrated unchecked";
+            let warning = "in the collections that the migration writes, rows from after the start of the check are migrated unchecked";
             report.warnings.push(warning.to_owned());
-            Recheck::Indexes
+            Recheck::Unmigrated
         };
         let verdict = Verdict { data: Some(report), pause };
         Ok(FullPass { verdict, recheck, checked, written, rebuild: findings.rebuild })
@@ -376,7 +375,7 @@ impl<'a> FullCheck<'a> {
         pass: &mut FullPass,
     ) -> Result<Option<ProposalHold>, Error> {
         // Only a check of single keys gets shorter from round to round. The other kinds have just the last round.
-        if matches!(pass.recheck, Recheck::ChangedKeys | Recheck::Indexes) {
+        if matches!(pass.recheck, Recheck::ChangedKeys | Recheck::Unmigrated) {
             let has_caught_up = self.catch_up(dry_run, pass).await?;
             if !has_caught_up {
                 return Ok(None);
@@ -450,7 +449,7 @@ impl<'a> FullCheck<'a> {
         newest.release_view();
         let Some(changes) = pass.checked.changes() else { return Ok(Round::NeedsFullPass) };
         let scope = match pass.recheck {
-            Recheck::Indexes => Scope::LaterIndexEntries(&changes),
+            Recheck::Unmigrated => Scope::BeforeMigration(&changes),
             _ => Scope::LaterWrites(&changes),
         };
         let copy = ScratchState::new(newest.clone());
