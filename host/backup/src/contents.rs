@@ -46,12 +46,17 @@ pub struct Loss {
     pub timeline: TimelineId,
     pub first: u64,
     pub last: u64,
-    /// A snapshot has the state after the entry `last`, so this one state can be restored. Format 2 lacks the field.
-    #[serde(default)]
+    /// A snapshot has the state after the entry `last`, so this one state can be restored. Format 2 lacks the field,
+    /// so its operator may have counted on that state.
+    #[serde(default = "in_doubt")]
     ends_at_snapshot: bool,
     /// An operator knows of the loss, so it raises no alarm.
     #[serde(skip)]
     pub is_accepted: bool,
+}
+
+fn in_doubt() -> bool {
+    true
 }
 
 impl Loss {
@@ -260,5 +265,19 @@ impl Contents {
             }
         }
         losses
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn loss_that_format_2_has_accepted_does_not_cover_the_snapshot_at_its_end() {
+        let timeline = TimelineId::first(ClusterId([1; 16]));
+        let json = serde_json::json!({"timeline": timeline, "first": 17, "last": 42});
+        let accepted: Loss = serde_json::from_value(json).unwrap();
+        assert!(accepted.contains(&Loss { ends_at_snapshot: true, ..accepted }));
+        assert!(!accepted.contains(&Loss { ends_at_snapshot: false, ..accepted }));
     }
 }
