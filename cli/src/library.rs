@@ -19,7 +19,10 @@ struct Correction {
     typescript: &'static str,
 }
 
-static CORRECTIONS: [Correction; 2] = [
+const BEFORE_0_1_5: &str = "an ended session can keep a lock, a changed index can give wrong rows, and a split can \
+                            repeat an id or separate a row from its owner";
+
+static CORRECTIONS: [Correction; 3] = [
     Correction {
         release: Version::new(0, 1, 3),
         rust: "a float can be read back changed, an index can lose its rows, a cursor can show a \
@@ -33,6 +36,7 @@ static CORRECTIONS: [Correction; 2] = [
            share a name",
         typescript: "an unknown field of a row or of an argument is dropped",
     },
+    Correction { release: Version::new(0, 1, 5), rust: BEFORE_0_1_5, typescript: BEFORE_0_1_5 },
 ];
 
 /// The next two constants warn a project that has a current library, but has not chosen whether it is *strict*, that
@@ -128,6 +132,7 @@ mod tests {
         let warning = |manifest: &str| warning(manifest.as_bytes()).unwrap_or_default();
         assert!(warning(r#"{"sdk":"0.1.0"}"#).contains("before 0.1.3, a float"));
         assert!(warning(r#"{"quickjs":"0.11.0"}"#).contains("before 0.1.3, a union"));
+        assert!(warning(r#"{"sdk":"0.1.4","strict":true}"#).contains("before 0.1.5, an ended"));
         let current = env!("CARGO_PKG_VERSION");
         assert_eq!(warning(&format!(r#"{{"sdk":"{current}"}}"#)), NOT_STRICT_RUST);
         // No warning for a strict module with a current or later library, or for a library that is not one of
