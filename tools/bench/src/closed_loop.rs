@@ -4,24 +4,19 @@
 //! [`start`] opens the connections, a [`Phase`] says when to measure and when to stop, and [`total`] collects the
 //! latencies. In this file, one connection pipelines its requests. `loops.rs` is a second generator, for comparisons
 //! with other systems, in which each loop waits for its response.
-//!
-//! [`creations_per_second`] is a load of its own, which only creates sessions.
 
 use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use tokio::task::JoinSet;
 
 use crate::requests::{Request, key, random_keys};
-use crate::session::Session;
 
 pub(crate) const WARM_UP: Duration = Duration::from_secs(1);
-/// Clients that create sessions at the same time.
-pub(crate) const CREATORS: usize = 100;
 
 /// A client connection.
 pub(crate) trait Connection: Sized + Send + 'static {
@@ -195,31 +190,4 @@ async fn run<C: Connection, R: Record>(
             record.add(sent_at.elapsed());
         }
     }
-}
-
-/// Returns the number of sessions that [`CREATORS`] clients create per second. Each client creates one
-/// session after the other, over one connection.
-pub(crate) async fn creations_per_second(address: &str, measure: Duration) -> Result<f64> {
-    let phase = Arc::new(Phase::default());
-    let created = Arc::new(AtomicU64::new(0));
-    let mut creators = JoinSet::new();
-    for _ in 0..CREATORS {
-        let mut connection = Session::open(address).await?;
-        let phase = Arc::clone(&phase);
-        let created = Arc::clone(&created);
-        creators.spawn(async move {
-            while !phase.has_ended() {
-                connection.create_session().await?;
-                if phase.is_measuring() {
-                    created.fetch_add(1, Ordering::Relaxed);
-                }
-            }
-            anyhow::Ok(())
-        });
-    }
-    let seconds = phase.run(WARM_UP, measure).await;
-    while let Some(ended) = creators.join_next().await {
-        ended??;
-    }
-    Ok(created.load(Ordering::Relaxed) as f64 / seconds)
 }

@@ -25,8 +25,7 @@ use crate::clients::{self, Language};
 use crate::driver::Driver;
 use crate::http::{HttpConnection, KvRoutes};
 use crate::load_program::LoadProgram;
-use crate::machine::name;
-use crate::{at_least, cluster, loops, seconds, transfers};
+use crate::{at_least, cluster, loops, name, seconds, transfers};
 
 mod bank;
 pub(crate) mod chart;

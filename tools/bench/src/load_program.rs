@@ -18,7 +18,7 @@ use tokio::task::JoinHandle;
 
 use crate::driver::WARM_UP;
 use crate::loops::{Job, Tally};
-use crate::machine::name;
+use crate::name;
 
 /// The command line of a load program.
 pub(crate) struct LoadProgram {

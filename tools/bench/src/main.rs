@@ -2,9 +2,7 @@
 //!
 //! README.md has the method, and docs/reference/performance.md the results.
 
-mod apply;
 mod backup;
-mod bad_timers;
 mod clients;
 mod closed_loop;
 mod cluster;
@@ -14,7 +12,6 @@ mod deploy;
 mod disk;
 mod driver;
 mod encryption;
-mod failover;
 mod growth;
 mod http;
 mod jobs;
@@ -24,31 +21,24 @@ mod load;
 mod load_program;
 mod long;
 mod loops;
-mod machine;
-mod migrate;
 mod module_project;
-mod module_versions;
 mod partitions;
-mod queries;
 mod requests;
 mod session;
-mod sessions;
 mod stages;
 mod timeline;
 mod transfers;
 mod upgrade;
 mod wire;
 
-use std::panic::resume_unwind;
 use std::path::PathBuf;
-use std::thread;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use clap::builder::RangedU64ValueParser;
-use clap::{Parser, Subcommand};
+use clap::{Parser, Subcommand, ValueEnum};
 
-/// The allocator of the nodes, because `apply` and `migrate` run the state machine in this process.
+/// The load program in `peers/` has the same allocator, so the clients of all systems are compared on equal terms.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -74,32 +64,20 @@ enum Command {
     Load(load::Arguments),
     /// Measure commands with and without encryption
     Encryption(encryption::Arguments),
-    /// Measure queries and commands, alone and at the same time
-    Queries(queries::Arguments),
     /// Measure the delay and the memory of live queries
     Live(live::Arguments),
     /// Measure the delay of a job, and the jobs per second of one worker
     Jobs(jobs::Arguments),
     /// Measure two partitions against one, and the messages between them
     Partitions(partitions::Arguments),
-    /// Measure new sessions, single requests, queries and idle sessions
-    Sessions(sessions::Arguments),
-    /// Measure the time until a killed leader is replaced
-    Failover(failover::Arguments),
     /// Measure commands, memory, restart, snapshot and catch-up while the data grows
     Growth(growth::Arguments),
     /// Measure the cost of a continuous backup, and the time and memory of `extract`
     Backup(backup::Arguments),
-    /// Measure pauses during the deployment of a module, or the time to deploy a changed line
+    /// Measure the time to deploy a changed line of TypeScript
     Deploy(deploy::Arguments),
     /// Measure pauses, writes and memory while a large table gets a new field and a new index
     Upgrade(upgrade::Arguments),
-    /// Measure the state machine alone
-    Apply(apply::Arguments),
-    /// Measure commands and a rollback beside timers that run out of fuel
-    BadTimers(bad_timers::Arguments),
-    /// Measure migrations alone
-    Migrate(migrate::Arguments),
 }
 
 /// Parses an argument that must name a file.
@@ -119,15 +97,14 @@ fn seconds(text: &str) -> Result<Duration> {
     Ok(Duration::try_from_secs_f64(text.parse()?)?)
 }
 
-fn main() -> Result<()> {
-    let run = || tokio::runtime::Runtime::new()?.block_on(measure());
-    // On a smaller stack, such as that of the main thread, each call of a module would start a thread.
-    let thread =
-        thread::Builder::new().stack_size(quorate_engine::THREAD_STACK_BYTES).spawn(run)?;
-    thread.join().unwrap_or_else(|panic| resume_unwind(panic))
+/// Returns the name of a value on the command line.
+fn name(value: impl ValueEnum) -> String {
+    let value = value.to_possible_value();
+    value.map_or_else(String::new, |value| value.get_name().to_owned())
 }
 
-async fn measure() -> Result<()> {
+#[tokio::main]
+async fn main() -> Result<()> {
     let Arguments { binary, command } = Arguments::parse();
     let binary = binary.as_deref();
     // HTTP has a connection for each request in flight.
@@ -138,22 +115,12 @@ async fn measure() -> Result<()> {
         Command::Long(arguments) => long::run(binary, &arguments).await,
         Command::Load(arguments) => load::run(cluster::start(binary).await?, &arguments).await,
         Command::Encryption(arguments) => encryption::run(binary, &arguments).await,
-        Command::Queries(arguments) => {
-            queries::run(cluster::start(binary).await?, &arguments).await
-        }
         Command::Live(arguments) => live::run(binary, &arguments).await,
         Command::Jobs(arguments) => jobs::run(binary, &arguments).await,
         Command::Partitions(arguments) => partitions::run(binary, &arguments).await,
-        Command::Sessions(arguments) => sessions::run(binary, &arguments).await,
-        Command::Failover(arguments) => {
-            failover::run(cluster::start(binary).await?, &arguments).await
-        }
         Command::Growth(arguments) => growth::run(cluster::start(binary).await?, &arguments).await,
         Command::Backup(arguments) => backup::run(binary, &arguments).await,
         Command::Deploy(arguments) => deploy::run(binary, &arguments).await,
         Command::Upgrade(arguments) => upgrade::run(binary, &arguments).await,
-        Command::Apply(arguments) => apply::run(&arguments).await,
-        Command::BadTimers(arguments) => bad_timers::run(binary, &arguments).await,
-        Command::Migrate(arguments) => migrate::run(&arguments).await,
     }
 }

@@ -1,4 +1,4 @@
-//! Builds the modules in `bank/` and `wholesale/`, which `compare` and `deploy --changed-line` measure.
+//! Builds the modules in `bank/` and `wholesale/`, which `compare` and `deploy` measure.
 
 use std::fs;
 use std::path::{Path, PathBuf};

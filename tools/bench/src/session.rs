@@ -17,7 +17,7 @@ use crate::wire::Wire;
 
 /// A third of the default session timeout, as in the client library. Only keep-alives extend a session, so even a busy
 /// connection sends them.
-pub(crate) const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(30);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(30);
 
 pub(crate) struct Session {
     wire: Wire,
@@ -41,11 +41,6 @@ impl Session {
         }
     }
 
-    /// Connects to a node, and returns its response to a request for a session.
-    pub(crate) async fn ask(address: &str) -> Result<ServerMessage> {
-        Self::connect(address).await?.ask_for_session().await
-    }
-
     async fn ask_for_session(&mut self) -> Result<ServerMessage> {
         /// Each session needs its own creation key. The cluster is new, so a counter is enough.
         static NEXT_KEY: AtomicU64 = AtomicU64::new(1);
@@ -61,7 +56,7 @@ impl Session {
     }
 
     /// Creates a session over this connection.
-    pub(crate) async fn create_session(&mut self) -> Result<()> {
+    async fn create_session(&mut self) -> Result<()> {
         match self.ask_for_session().await? {
             ServerMessage::SessionCreated { .. } => {}
             other => bail!("no session: {other:?}"),
@@ -70,20 +65,6 @@ impl Session {
         match self.message().await? {
             ServerMessage::TopologyChanged { .. } => Ok(()),
             other => bail!("no topology: {other:?}"),
-        }
-    }
-
-    /// Sends only keep-alives: the first one after `first`, and then one in each interval. Returns
-    /// only if one fails.
-    pub(crate) async fn stay_alive(mut self, first: Duration) -> Result<()> {
-        tokio::time::sleep(first).await;
-        loop {
-            self.put(&ClientMessage::KeepAlive { timestamp: 0 })?;
-            match self.message().await? {
-                ServerMessage::KeepAliveResponse { .. } => {}
-                other => bail!("no response to a keep-alive: {other:?}"),
-            }
-            tokio::time::sleep(KEEP_ALIVE_INTERVAL).await;
         }
     }
 

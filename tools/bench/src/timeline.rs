@@ -1,25 +1,25 @@
-//! Records when each command of a load was acknowledged. The benchmarks `deploy` and `upgrade` then look at windows of
-//! time, to find pauses.
+//! Records when each command of a load was acknowledged. The benchmark `upgrade` then looks at windows of time, to find
+//! pauses.
 
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
-use crate::closed_loop::{Latencies, Load, Record};
+use crate::closed_loop::{Load, Record};
 
-/// Time and latency of each acknowledgement of a session.
+/// Time of each acknowledgement of a session.
 #[derive(Debug, Default)]
-pub(crate) struct Acknowledgements(Vec<(Instant, Duration)>);
+pub(crate) struct Acknowledgements(Vec<Instant>);
 
 impl Record for Acknowledgements {
-    fn add(&mut self, latency: Duration) {
-        self.0.push((Instant::now(), latency));
+    fn add(&mut self, _latency: Duration) {
+        self.0.push(Instant::now());
     }
 }
 
 /// The acknowledgements of all sessions in the order of time.
 #[derive(Debug)]
-pub(crate) struct Timeline(Vec<(Instant, Duration)>);
+pub(crate) struct Timeline(Vec<Instant>);
 
 /// Acknowledgements in a window of time.
 #[derive(Debug)]
@@ -27,7 +27,6 @@ pub(crate) struct Window {
     /// The longest time without an acknowledgement.
     pub(crate) longest_gap: Duration,
     pub(crate) per_second: f64,
-    pub(crate) latencies: Latencies,
 }
 
 impl Timeline {
@@ -43,26 +42,21 @@ impl Timeline {
 
     pub(crate) fn window(&self, start: Instant, length: Duration) -> Window {
         let end = start + length;
-        let first = self.0.partition_point(|(at, _)| *at < start);
-        let after = self.0.partition_point(|(at, _)| *at < end);
+        let first = self.0.partition_point(|at| *at < start);
+        let after = self.0.partition_point(|at| *at < end);
         let in_window = &self.0[first..after];
-        let mut latencies = Latencies::default();
-        for (_, latency) in in_window {
-            latencies.add(*latency);
-        }
         Window {
             longest_gap: longest_gap(start, in_window, end),
             per_second: in_window.len() as f64 / length.as_secs_f64(),
-            latencies,
         }
     }
 }
 
 /// The gaps before the first acknowledgement and after the last one count too.
-fn longest_gap(start: Instant, acknowledgements: &[(Instant, Duration)], end: Instant) -> Duration {
+fn longest_gap(start: Instant, acknowledgements: &[Instant], end: Instant) -> Duration {
     let mut longest = Duration::ZERO;
     let mut previous = start;
-    for (at, _) in acknowledgements {
+    for at in acknowledgements {
         longest = longest.max(*at - previous);
         previous = *at;
     }

@@ -22,8 +22,8 @@ use super::{Arguments, SystemName, start};
 use crate::clients::{self, Language};
 use crate::driver::Driver;
 use crate::loops::{CONNECTIONS, Caller, Job, Loops, Progress, Work};
-use crate::machine::name;
 use crate::module_project::{BANK_IN_RUST, BANK_IN_TYPESCRIPT, ModuleProject};
+use crate::name;
 
 /// The accounts that the modules and the load programs open.
 const ACCOUNTS: u64 = 10_000;

@@ -17,12 +17,14 @@ use super::bank::BankLoad;
 use super::results::{Row, Table, Values};
 use super::servers::ServerGroup;
 use super::{Arguments, Part};
-use crate::closed_loop::{CREATORS, Latencies};
+use crate::closed_loop::Latencies;
 use crate::driver::{Driver, succeeded};
 use crate::loops::{Job, Work};
 
 /// Requests in flight while the keys are set, and while a just-in-time compiler warms up.
 const SETUP_IN_FLIGHT: usize = 64;
+/// Clients that create sessions at the same time.
+const CREATORS: usize = 100;
 /// The columns of a [`PooledLoad`]. Memory is not among them, because the processes of PostgreSQL share their memory.
 const POOLED_COLUMNS: [&str; 6] =
     ["ops-per-second", "p50-ms", "p99-ms", "server-cpu-us", "load-cpu-us", "apply-cpu-us"];
@@ -186,7 +188,6 @@ impl<'a, G: ServerGroup> Measurements<'a, G> {
     pub(super) async fn sessions(&mut self) -> Result<()> {
         if self.wants(Part::Sessions) {
             let address = self.servers.leader_address().await?;
-            // `CREATORS` clients create sessions at the same time.
             let job = Job { address, ..self.job(Work::Sessions, CREATORS) };
             // Each closed connection keeps a local port for a minute, so this measurement is short.
             let values = self.measure(job, self.arguments.seconds / 2).await?;

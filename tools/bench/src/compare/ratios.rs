@@ -11,7 +11,7 @@ use super::SystemName::{
 };
 use super::results::{Filter, Medians, Table, round};
 use super::wholesale;
-use crate::machine::name;
+use crate::name;
 
 /// The other systems, each through its client in Rust.
 const PEERS: [SystemName; 4] = [Etcd, ZooKeeper, Nats, Restate];

@@ -7,7 +7,7 @@ use clap::ValueEnum;
 use serde_json::{Value, json};
 
 use super::SystemName;
-use crate::machine::name;
+use crate::name;
 
 // A table of the results. Each has the rows of one kind of measurement. Four names need an explanation:
 //

@@ -21,8 +21,8 @@ use super::servers::ServerGroup;
 use super::{Arguments, systems_in_order};
 use crate::clients::{self, Language};
 use crate::loops::Work;
-use crate::machine::name;
 use crate::module_project::ModuleProject;
+use crate::name;
 
 const TYPESCRIPT: &str = include_str!("../../wholesale/module.ts");
 const RUST: &str = include_str!("../../wholesale/module.rs");
