@@ -54,7 +54,7 @@ use zookeeper::ZooKeeper;
 
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Arguments {
-    /// Systems to measure
+    /// Systems to measure. Those that have none of the parts are left out.
     #[arg(long, value_enum, value_delimiter = ',')]
     #[arg(
         default_value = "quorate,typescript,python,http,postgres-function,postgres-transaction,\
@@ -69,10 +69,10 @@ pub(crate) struct Arguments {
     #[arg(default_value = "writes,reads,transfers,bank,sessions,failover")]
     parts: Vec<Part>,
     /// Writes in flight. Each number is measured.
-    #[arg(long, value_delimiter = ',', value_parser = at_least(1), default_value = "1,64,256,1024")]
+    #[arg(long, value_delimiter = ',', value_parser = at_least(1), default_value = "1,256")]
     writes: Vec<usize>,
     /// Reads in flight. Each number is measured.
-    #[arg(long, value_delimiter = ',', value_parser = at_least(1), default_value = "1,256")]
+    #[arg(long, value_delimiter = ',', value_parser = at_least(1), default_value = "256")]
     reads: Vec<usize>,
     /// Number of keys
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..), default_value_t = 1000)]
@@ -110,8 +110,8 @@ pub(crate) struct Arguments {
     /// Measure only single calls of the parts `writes` and `bank`, with 1 ms each way between the servers, and 2 ms more for each sync
     #[arg(long, conflicts_with_all = ["writes", "bank_transfers", "chart"])]
     delayed: bool,
-    /// Seconds of each measurement
-    #[arg(long, value_parser = seconds, default_value = "2.5")]
+    /// Seconds of each measurement outside the part `wholesale`. A sustained run includes several flushes.
+    #[arg(long, value_parser = seconds, default_value = "20")]
     seconds: Duration,
     /// Rounds over all systems. Every second round has the opposite order.
     #[arg(long, value_parser = at_least(1), default_value_t = 3)]
@@ -195,6 +195,28 @@ impl SystemName {
         matches!(self, Self::PostgresFunction | Self::PostgresTransaction)
     }
 
+    /// Returns true if the system can be measured in this part.
+    fn has(self, part: Part) -> bool {
+        let is_write_or_read = matches!(part, Part::Writes | Part::Reads);
+        match self {
+            Self::Quorate | Self::Baseline => true,
+            Self::TypeScript | Self::BaselineTypeScript => {
+                is_write_or_read || part.is_application()
+            }
+            Self::PostgresFunction => part.is_application(),
+            Self::PostgresTransaction => part == Part::Bank,
+            Self::Etcd | Self::ZooKeeper => !part.is_application(),
+            Self::EtcdNode => is_write_or_read || part == Part::Bank,
+            Self::Nats => !part.is_application() && part != Part::Transfers,
+            Self::Python
+            | Self::BaselinePython
+            | Self::Http
+            | Self::BaselineHttp
+            | Self::EtcdPython
+            | Self::Restate => is_write_or_read,
+        }
+    }
+
     /// Returns true if the program in `peers/` makes the load.
     fn is_in_peers(self) -> bool {
         matches!(self, Self::Etcd | Self::ZooKeeper | Self::Nats)
@@ -226,6 +248,8 @@ pub(crate) async fn run(binary: Option<&Path>, mut arguments: Arguments) -> Resu
         arguments.writes = vec![1];
         arguments.bank_transfers = vec![1];
     }
+    arguments.systems.retain(|system| arguments.parts.iter().any(|part| system.has(*part)));
+    ensure!(!arguments.systems.is_empty(), "none of the systems has one of the parts");
     if !arguments.launched {
         // Restate needs a network namespace, and `--delayed` needs strace. So build the missing files, and then run
         // this program again in that environment, with `--launched`. `exec` returns only an error, so no arm is needed.
@@ -313,7 +337,7 @@ async fn measure(
         settings.relay = Some(delays::relay);
     }
     let mut rows = Vec::new();
-    if arguments.parts.iter().any(|part| !part.is_application()) {
+    if arguments.parts.iter().any(|part| !part.is_application() && system.has(*part)) {
         rows.extend(Box::pin(measure_store(system, settings.clone(), arguments)).await?);
     }
     if arguments.parts.contains(&Part::Bank) {
@@ -331,8 +355,6 @@ async fn measure_store(
     settings: Settings,
     arguments: &Arguments,
 ) -> Result<Vec<Row>> {
-    let wants = |part| arguments.parts.contains(&part);
-    let wants_writes_or_reads = wants(Part::Writes) || wants(Part::Reads);
     // The clients of etcd, ZooKeeper and NATS are in the load program in `peers/`.
     let load_program = || {
         let program = arguments.peers.as_deref().context("--peers is missing")?;
@@ -352,7 +374,6 @@ async fn measure_store(
         // PostgreSQL has only the applications.
         SystemName::PostgresFunction | SystemName::PostgresTransaction => Ok(Vec::new()),
         // The other systems have only writes and reads.
-        _ if !wants_writes_or_reads => Ok(Vec::new()),
         SystemName::Restate => {
             let driver = Driver::Here(loops::start::<HttpConnection<Restate>>);
             measure_writes_and_reads::<Restate>(driver, arguments).await

@@ -18,7 +18,7 @@ use super::measurements::{Measurements, pools_to_try};
 use super::postgres::Postgres;
 use super::results::{Medians, Row, Table};
 use super::servers::ServerGroup as _;
-use super::{Arguments, SystemName, start};
+use super::{Arguments, SystemName, start, systems_in_order};
 use crate::clients::{self, Language};
 use crate::driver::Driver;
 use crate::loops::{CONNECTIONS, Caller, Job, Loops, Progress, Work};
@@ -44,20 +44,22 @@ pub(super) struct BankLoad {
 }
 
 /// Builds the modules that the requested systems need. The *baseline* is another build of `quorate`, which is measured
-/// for comparison. A module in TypeScript contains the runtime of the `quorate` that has built it, so the baseline
-/// builds its own.
+/// for comparison. It builds its own modules, because its nodes may refuse those of a newer library.
 pub(super) fn build_modules(quorate: &Path, arguments: &Arguments) -> Result<()> {
     fs::create_dir_all(TARGET)?;
-    if arguments.systems.contains(&SystemName::Quorate) && arguments.bank.is_none() {
-        let project = ModuleProject::rust(quorate, MODULE_NAME)?;
-        project.build(BANK_IN_RUST, &built_module(SystemName::Quorate))?;
-    }
-    if arguments.systems.contains(&SystemName::TypeScript) {
-        let project = ModuleProject::typescript(quorate, MODULE_NAME)?;
-        project.build(BANK_IN_TYPESCRIPT, &built_module(SystemName::TypeScript))?;
-        if let Some(baseline) = &arguments.baseline {
-            let project = ModuleProject::typescript(baseline, MODULE_NAME)?;
-            project.build(BANK_IN_TYPESCRIPT, &built_module(SystemName::BaselineTypeScript))?;
+    for system in systems_in_order(arguments) {
+        let baseline = arguments.baseline.as_deref().filter(|_| system.is_baseline());
+        let builder = baseline.unwrap_or(quorate);
+        let file = built_module(system);
+        match system {
+            SystemName::Quorate | SystemName::Baseline if arguments.bank.is_none() => {
+                ModuleProject::rust(builder, MODULE_NAME)?.build(BANK_IN_RUST, &file)?;
+            }
+            SystemName::TypeScript | SystemName::BaselineTypeScript => {
+                ModuleProject::typescript(builder, MODULE_NAME)?
+                    .build(BANK_IN_TYPESCRIPT, &file)?;
+            }
+            _ => {}
         }
     }
     Ok(())
@@ -81,7 +83,7 @@ pub(super) async fn measure(
     match system {
         SystemName::Quorate | SystemName::Baseline => {
             // `--bank` names a module that replaces the built one.
-            let built = built_module(SystemName::Quorate);
+            let built = built_module(system);
             let module = arguments.bank.as_ref().unwrap_or(&built).canonicalize()?;
             let module = module.display().to_string();
             let mut cluster = Cluster::start_with(Settings { module, ..settings }).await?;

@@ -25,6 +25,10 @@ use crate::loops::{Job, Work};
 const SETUP_IN_FLIGHT: usize = 64;
 /// Clients that create sessions at the same time.
 const CREATORS: usize = 100;
+/// Longest time in which sessions are created. Each closed connection keeps a local port for a minute.
+const SESSIONS_TIME: Duration = Duration::from_millis(1250);
+/// Longest time for which one size of PostgreSQL's pool is tried.
+const POOL_TRIAL_TIME: Duration = Duration::from_millis(2500);
 /// The columns of a [`PooledLoad`]. Memory is not among them, because the processes of PostgreSQL share their memory.
 const POOLED_COLUMNS: [&str; 6] =
     ["ops-per-second", "p50-ms", "p99-ms", "server-cpu-us", "load-cpu-us", "apply-cpu-us"];
@@ -34,12 +38,6 @@ pub(super) struct PooledLoad {
     pub(super) work: Work,
     pub(super) size: u64,
     pub(super) in_flight: usize,
-}
-
-/// The result of a load with a pool of `pool` connections.
-pub(super) struct PoolTrial {
-    pub(super) pool: usize,
-    values: Values,
 }
 
 /// A system under test, and its results so far. A part is measured only if `--parts` asks for it.
@@ -136,14 +134,13 @@ impl<'a, G: ServerGroup> Measurements<'a, G> {
 
     /// Runs the part `bank`, which compares the same transfer between accounts in Quorate, PostgreSQL and etcd.
     ///
-    /// Creates the accounts first. Each load is then tried with every size of the connection pool that it lists, and
-    /// its row has the fastest result.
+    /// Creates the accounts first.
     pub(super) async fn bank(&self, loads: &[BankLoad]) -> Result<Vec<Row>> {
         self.fill(self.arguments.keys).await?;
         let mut rows = Vec::new();
         for &BankLoad { table, accounts, in_flight, ref pools } in loads {
             let load = PooledLoad { work: Work::Transfers, size: accounts, in_flight };
-            let values = self.try_pools(&load, pools).await?.values;
+            let values = self.measure_with_best_pool(&load, pools, self.arguments.seconds).await?;
             rows.push(Row { table, load: vec![("in-flight", in_flight)], values });
         }
         Ok(rows)
@@ -154,20 +151,29 @@ impl<'a, G: ServerGroup> Measurements<'a, G> {
         self.driver.run(Job { size, ..self.job(Work::Fill, 1) }).await
     }
 
-    /// Measures a load with each of these sizes of the pool, and returns the fastest result.
-    pub(super) async fn try_pools(&self, load: &PooledLoad, pools: &[usize]) -> Result<PoolTrial> {
-        let mut trials = Vec::new();
-        for &pool in pools {
-            let values = self.measure_with_pool(load, pool, self.arguments.seconds).await?;
-            trials.push(PoolTrial { pool, values });
+    /// Measures a load for `length`. Of several sizes of the pool, it takes the one that was fastest in a short trial.
+    pub(super) async fn measure_with_best_pool(
+        &self,
+        load: &PooledLoad,
+        pools: &[usize],
+        length: Duration,
+    ) -> Result<Values> {
+        let mut best_pool = *pools.first().context("there is no size of a pool")?;
+        if pools.len() > 1 {
+            let mut best_rate = 0.0;
+            for &pool in pools {
+                let trial = self.measure_with_pool(load, pool, length.min(POOL_TRIAL_TIME)).await?;
+                if rate_of(&trial) > best_rate {
+                    best_rate = rate_of(&trial);
+                    best_pool = pool;
+                }
+            }
         }
-        let fastest =
-            trials.into_iter().max_by(|a, b| rate_of(&a.values).total_cmp(&rate_of(&b.values)));
-        fastest.context("there is no size of a pool")
+        self.measure_with_pool(load, best_pool, length).await
     }
 
     /// Measures a load with a pool of `pool` connections to PostgreSQL. For the other systems, `pool` is 0.
-    pub(super) async fn measure_with_pool(
+    async fn measure_with_pool(
         &self,
         load: &PooledLoad,
         pool: usize,
@@ -189,8 +195,7 @@ impl<'a, G: ServerGroup> Measurements<'a, G> {
         if self.wants(Part::Sessions) {
             let address = self.servers.leader_address().await?;
             let job = Job { address, ..self.job(Work::Sessions, CREATORS) };
-            // Each closed connection keeps a local port for a minute, so this measurement is short.
-            let values = self.measure(job, self.arguments.seconds / 2).await?;
+            let values = self.measure(job, self.arguments.seconds.min(SESSIONS_TIME)).await?;
             self.rows.push(Row::new(Table::Sessions, values));
         }
         Ok(())

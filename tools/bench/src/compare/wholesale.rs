@@ -108,28 +108,21 @@ impl Run<'_> {
         let mut rows = Vec::new();
         for &in_flight in &self.arguments.wholesale_calls {
             let load = PooledLoad { work: Work::Wholesale, size, in_flight };
-            let pool = self.best_pool(measurements, &load).await?;
+            let pools = self.pools(&load);
             let length = self.arguments.wholesale_seconds;
-            let values = measurements.measure_with_pool(&load, pool, length).await?;
+            let values = measurements.measure_with_best_pool(&load, &pools, length).await?;
             let load = vec![("warehouses", self.warehouses), ("in-flight", in_flight)];
             rows.push(Row { table: Table::Wholesale, load, values });
         }
         Ok(rows)
     }
 
-    /// Returns the fastest size of the pool of connections, which the first round finds in short trials.
-    async fn best_pool(
-        &self,
-        measurements: &Measurements<'_, impl ServerGroup>,
-        load: &PooledLoad,
-    ) -> Result<usize> {
+    /// Returns the sizes of the pool of connections that are tried for a load.
+    fn pools(&self, load: &PooledLoad) -> Vec<usize> {
         let sizes = if self.system.is_postgres() { self.arguments.pools.as_slice() } else { &[0] };
         let filters = [("warehouses", load.size), ("in-flight", load.in_flight as u64)];
         let earlier = self.earlier.matching(Table::Wholesale, &filters, self.system, "pool");
-        match pools_to_try(sizes, load.in_flight, earlier)[..] {
-            [only] => Ok(only),
-            ref pools => Ok(measurements.try_pools(load, pools).await?.pool),
-        }
+        pools_to_try(sizes, load.in_flight, earlier)
     }
 }
 
