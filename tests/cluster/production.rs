@@ -165,7 +165,7 @@ fn debian_package_keeps_configuration_and_data() {
 /// becomes a command that writes this file.
 ///
 /// A reader would type all sections into one shell, but here each gets a new one. `exports` carries the exported
-/// variables and one-line functions over: the script starts with it, and this section's definitions are added to it.
+/// variables and the functions over: the script starts with it, and this section's definitions are added to it.
 fn commands(page: &str, title: &str, exports: &mut String) -> String {
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs").join(page);
     let page = fs::read_to_string(page).unwrap();
@@ -185,9 +185,13 @@ fn commands(page: &str, title: &str, exports: &mut String) -> String {
     assert!(!commands.is_empty(), "{title} has no commands");
 
     let script = format!("{exports}{commands}");
-    let is_definition = |line: &&str| line.starts_with("export ") || line.contains("() {");
-    for line in commands.lines().filter(is_definition) {
-        *exports += &format!("{line}\n");
+    let mut is_in_function = false;
+    for line in commands.lines() {
+        is_in_function |= line.contains("() {");
+        if is_in_function || line.starts_with("export ") {
+            *exports += &format!("{line}\n");
+        }
+        is_in_function &= !line.ends_with('}');
     }
     script
 }
@@ -196,9 +200,10 @@ fn commands(page: &str, title: &str, exports: &mut String) -> String {
 #[ignore = "soak"]
 fn commands_of_the_pages_keep_a_secure_cluster_in_service() {
     let Some(site) = Site::create(4) else { return };
-    // "Upgrade the nodes" installs the package that this variable names.
-    let mut exports = format!("PACKAGE=quorate_{}_amd64.deb\n", VERSIONS[1]);
+    let mut exports = String::new();
     site.start_cluster(&mut exports);
+    // "Upgrade the nodes" installs the package that this variable names.
+    exports += &format!("PACKAGE=quorate_{}_amd64.deb\n", VERSIONS[1]);
     let mut run_section = |page, title| site.operate(&commands(page, title, &mut exports));
 
     // A client writes during all other sections. None of its commands may fail.
@@ -236,7 +241,7 @@ fn commands_of_the_pages_keep_a_secure_cluster_in_service() {
 
 #[test]
 #[ignore = "soak"]
-fn bank_in_typescript_serves_a_user_through_nginx_after_a_backup_and_a_migration() {
+fn bank_in_typescript_serves_a_user_through_nginx_after_a_backup_and_a_row_upgrade() {
     let Some(site) = Site::create(6) else { return };
     let variables = backup::variables() + "QUORATE_ARCHIVE=/var/lib/quorate-backup\n";
     fs::write(site.folder.path().join("backup.env"), variables).unwrap();

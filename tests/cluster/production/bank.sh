@@ -21,8 +21,8 @@ check_bank() {
     # The options of curl for a request that the bank's page sends for ann.
     local page=(--header "Authorization: Bearer $token" --header 'Origin: https://bank.example' --data)
 
-    # The migration has run, the backup works, and the web server serves the page.
-    quorate data list holds | grep '"since":'
+    # The row upgrade works, the backup works, and the web server serves the page.
+    quorate data list holds | grep '"fee":1'
     timeout 90 bash -c 'until quorate cluster status | grep "can be restored from"; do sleep 1; done'
     curl https://bank.example/ | grep '<script'
 

@@ -74,7 +74,7 @@ fn node_joins_with_a_token_and_the_file_admits_clients() {
     site.run(site.servers.bash(3, "ip link set eth0 down"));
     site.operate(&commands(PAGE, "Join with a token", &mut exports));
     let replace_host = commands("run/nodes.md", "Replace a host", &mut exports);
-    let install = &replace_host[replace_host.find("scp quorate_").unwrap()..];
+    let install = &replace_host[replace_host.find("install_node 10.").unwrap()..];
     site.operate(&format!("{exports}{}", install.replace("seat-3", "node-4")));
     // The CLI refuses a token for the address of a running node.
     site.operate(&format!(
