@@ -135,9 +135,8 @@ fn initial_memory(module: &Module) -> wasmtime::Result<Vec<u8>> {
     let mut linker = Linker::new(engine);
     linker.define_unknown_imports_as_traps(module)?;
     let mut store = Store::new(engine, ());
-    // The engine limits fuel and time, and a new store has neither. Instantiating may need both.
+    // A new store has no fuel, and instantiating may need some.
     store.set_fuel(u64::MAX)?;
-    store.set_epoch_deadline(1);
     let memory = linker.instantiate(&mut store, module)?.get_memory(&mut store, "memory");
     Ok(memory.map(|memory| memory.data(&store).to_vec()).unwrap_or_default())
 }

@@ -39,8 +39,8 @@ const INSTANCE_BYTES_MAX: usize = 2 << 20;
 const KEEP_RESIDENT_BYTES: usize = 4 << 20;
 const BACKTRACE_FRAMES_MAX: usize = 64;
 
-/// Returns the settings of wasmtime. Operations of the log are limited by fuel. Queries are limited by a deadline,
-/// which wasmtime measures with a counter that it calls the *epoch*. The same compiled code serves both.
+/// Returns the settings of wasmtime. Fuel limits the operations of the log, and also serves the
+/// [deadlines](crate::deadline) of queries.
 pub(crate) fn wasmtime_config(instances_max: u32) -> Config {
     let mut config = Config::new();
     config
@@ -49,7 +49,6 @@ pub(crate) fn wasmtime_config(instances_max: u32) -> Config {
         .cranelift_nan_canonicalization(true)
         .consume_fuel(true)
         .operator_cost(cost::operators())
-        .epoch_interruption(true)
         .max_wasm_stack(WASM_STACK_BYTES)
         // Not used, but must not be smaller than `max_wasm_stack`.
         .async_stack_size(WASM_STACK_BYTES)

@@ -104,14 +104,13 @@ impl Engine {
 
     /// Converts in an idle instance, with so little fuel that an async task may call this. Returns `None` if that is
     /// not possible, or if the module traps. The caller must then use [`Engine::convert`].
-    pub fn convert_briefly(&self, conversion: &Conversion, ticks: u64) -> Option<ModuleReturn> {
+    pub fn convert_briefly(&self, conversion: &Conversion) -> Option<ModuleReturn> {
         let Conversion { export, input, .. } = conversion;
         let is_backing_off = self.idle_instances.count_down_backoff();
         if is_backing_off || input.len() > BRIEF_BYTES_MAX {
             return None;
         }
         let mut instance = self.idle_instances.take(conversion.instance_key())?;
-        instance.set_deadline(ticks);
         let result = instance.call(*export, input, BRIEF_FUEL, &mut CallContext::default()).ok()?;
         if !result.discard_instance {
             self.idle_instances.put(conversion.instance_key(), instance);

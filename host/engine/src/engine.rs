@@ -22,6 +22,7 @@ use crate::compiled_module::CompiledModule;
 use crate::compiler::{CompilerProcess, compile_with};
 use crate::config::{self, INSTANCES_MAX};
 use crate::conversion::IdleInstances;
+use crate::deadline::Epoch;
 use crate::diagnostics::{DiagnosticSink, TracingDiagnostics};
 use crate::guest::Guest;
 use crate::instance::WasmInstance;
@@ -67,6 +68,7 @@ pub struct Engine {
     linker: Linker<Guest>,
     /// Identifies the compiled code that `engine` can run.
     key: EngineKey,
+    epoch: Epoch,
     queries_max: u32,
     queries_running: AtomicU32,
     modules: Mutex<LoadedModules>,
@@ -124,6 +126,7 @@ impl Engine {
         Ok(Self {
             key: EngineKey::new(&engine),
             engine,
+            epoch: Epoch::default(),
             linker,
             queries_max: config.queries_max,
             queries_running: AtomicU32::new(0),
@@ -182,7 +185,7 @@ impl Engine {
     /// Advances the clock for the deadlines of queries by one tick. The host calls this at a steady
     /// rate.
     pub fn advance_epoch(&self) {
-        self.engine.increment_epoch();
+        self.epoch.advance();
     }
 
     /// Prepares to run queries of a loaded module.
@@ -197,7 +200,7 @@ impl Engine {
         let permit = QueryPermit::acquire(&self.queries_running, self.queries_max)?;
         let diagnostics = Arc::clone(&self.diagnostics);
         let guest = Guest::new(hash, limits.memory_bytes_max, diagnostics);
-        Ok(QueryRunner::new(permit, self.loaded(hash)?, guest))
+        Ok(QueryRunner::new(permit, self.loaded(hash)?, guest, &self.epoch))
     }
 
     /// Converts JSON to a payload with the export `quorate_payload_from_json`. Blocks.

@@ -9,6 +9,7 @@ use quorate_core::state::Fault;
 use wasmtime::{Memory, ResourceLimiter};
 
 use crate::config::{MEMORY_BYTES_CEILING, TABLE_ELEMENTS_MAX};
+use crate::deadline::Deadline;
 use crate::diagnostics::{Diagnostic, DiagnosticOrigin, DiagnosticSink, LOG_LINES_MAX, LogLevel};
 
 /// Data of a wasmtime store, which has exactly one instance.
@@ -16,6 +17,8 @@ use crate::diagnostics::{Diagnostic, DiagnosticOrigin, DiagnosticSink, LOG_LINES
 pub(crate) struct Guest {
     /// Context of the current call. Without a call, it refuses all access.
     pub(crate) context: CallContext,
+    /// `None` if fuel limits the current call.
+    pub(crate) deadline: Option<Deadline>,
     /// `None` until the instance exists. Modules cannot call the host earlier, because admission
     /// refuses start functions.
     pub(crate) memory: Option<Memory>,
@@ -34,6 +37,7 @@ impl Guest {
     ) -> Self {
         Self {
             context: CallContext::default(),
+            deadline: None,
             memory: None,
             module,
             diagnostics,

@@ -171,7 +171,7 @@ fn store_scan(
     }
     let base_cost = cost::STORE_RANGE + fuel_for_bytes(start.len()) + fuel_for_bytes(end.len());
     pay(&mut caller, base_cost)?;
-    let fuel = caller.get_fuel()?;
+    let fuel = fuel_left(&caller)?;
     let (memory, guest) = memory_and_guest(&mut caller)?;
     // Copy the keys, because they may overlap with `out`.
     let start = memory[start].to_vec();
@@ -206,8 +206,8 @@ fn store_scan(
 }
 
 fn is_step_spent(mut caller: Caller<'_, Guest>) -> Result<i64> {
-    let fuel_left = caller.get_fuel()?;
-    let is_spent = caller.data_mut().context.is_step_spent(fuel_left).map_err(HostError::from)?;
+    let fuel = fuel_left(&caller)?;
+    let is_spent = caller.data_mut().context.is_step_spent(fuel).map_err(HostError::from)?;
     // Pay last, so that a refused question uses the same fuel as in the releases that do not know it.
     pay(&mut caller, cost::IS_STEP_SPENT)?;
     Ok(i64::from(is_spent))
@@ -359,8 +359,17 @@ fn fuel_for_bytes(count: usize) -> u64 {
     count as u64 * cost::BYTE
 }
 
+/// Returns the most that the module can pay.
+fn fuel_left(caller: &Caller<'_, Guest>) -> Result<u64> {
+    if caller.data().deadline.is_some() { Ok(u64::MAX) } else { caller.get_fuel() }
+}
+
 /// Takes `fuel` from the module. Traps if it has less.
 fn pay(caller: &mut Caller<'_, Guest>, fuel: u64) -> Result<()> {
+    if let Some(deadline) = &mut caller.data_mut().deadline {
+        deadline.granted_fuel += fuel;
+        return Ok(());
+    }
     match caller.get_fuel()?.checked_sub(fuel) {
         Some(left) => caller.set_fuel(left),
         None => {

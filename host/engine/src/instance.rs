@@ -15,17 +15,14 @@ use serde::de::IgnoredAny;
 use wasmtime::{Memory, ModuleExport, Store, TypedFunc, WasmBacktrace, WasmParams, WasmResults};
 
 use crate::compiled_module::{CompiledModule, EXPORTS};
+use crate::deadline::{self, Deadline, SLICE_FUEL};
 use crate::diagnostics::{Diagnostic, DiagnosticOrigin, FuelUsage, function_name};
 use crate::guest::{Guest, HostError};
 use crate::imports::checked_range;
 use crate::recursion::WRAPPER_NAME;
 use crate::stack;
 
-/// Fuel for queries, which are limited by a deadline instead.
-pub(crate) const UNLIMITED_FUEL: u64 = u64::MAX;
-/// Deadline for operations of the log, which are limited by fuel instead. It is not `u64::MAX`, because wasmtime adds
-/// its current epoch (its clock) without a check for overflow.
-const NO_DEADLINE: u64 = u64::MAX / 2;
+const UNLIMITED_FUEL: u64 = u64::MAX;
 /// Memory growth after which an instance is not used again, in bytes.
 const DISCARD_GROWTH_BYTES: usize = 16 << 20;
 /// Largest result of a conversion between a payload and JSON, in bytes.
@@ -84,10 +81,9 @@ impl WasmInstance {
         let mut store = Store::new(module.engine(), guest);
         // wasmtime asks `Guest`, which has the host's limits, before the module's memory or table grows.
         store.limiter(|guest| guest);
-        // wasmtime may run code to initialise memory and tables, and that needs fuel and time. It must
-        // not fail, so lift both limits. Admission has already limited the amount of data.
+        // wasmtime may run code to initialise memory and tables, and that needs fuel. It must
+        // not fail, so lift the limit. Admission has already limited the amount of data.
         store.set_fuel(UNLIMITED_FUEL).map_err(fuel_fault)?;
-        store.set_epoch_deadline(NO_DEADLINE);
         let instance = module.instantiate(&mut store).map_err(fault)?;
         let memory = instance
             .get_module_export(&mut store, &module.memory)
@@ -110,9 +106,19 @@ impl WasmInstance {
         })
     }
 
-    /// Ends calls once wasmtime's epoch, the clock for deadlines, has advanced by `ticks` from now.
-    pub(crate) fn set_deadline(&mut self, ticks: u64) {
-        self.store.set_epoch_deadline(ticks.min(NO_DEADLINE));
+    /// Works like [`Instance::call`], but a deadline limits the call instead of fuel.
+    pub(crate) fn call_until(
+        &mut self,
+        export: Export,
+        input: &[u8],
+        deadline: Deadline,
+        context: &mut CallContext,
+    ) -> Result<CallResult, Fault> {
+        self.store.call_hook(deadline::check);
+        self.store.data_mut().deadline = Some(deadline);
+        let result = self.call(export, input, SLICE_FUEL, context);
+        self.store.data_mut().deadline = None;
+        result
     }
 
     /// Calls an export, and reports its failure to the diagnostics. The first call also initialises the module.
@@ -133,7 +139,7 @@ impl WasmInstance {
             Ok(used) => (used, self.run(export, input, context)),
             Err(error) => (0, Err(error)),
         };
-        let fuel = initialize_fuel + self.fuel_used(fuel_max).map_err(fuel_fault)?;
+        let fuel = initialize_fuel + self.take_used_fuel(fuel_max).map_err(fuel_fault)?;
         let (outcome, backtrace) = match result {
             Ok(outcome) => (outcome, Vec::new()),
             Err(error) => {
@@ -145,7 +151,8 @@ impl WasmInstance {
         if let Err(trap) = outcome
             && is_worth_reporting(trap, export)
         {
-            let usage = limited_usage(fuel, fuel_max);
+            let is_limited = self.store.data().deadline.is_none() && fuel_max != UNLIMITED_FUEL;
+            let usage = is_limited.then_some(FuelUsage { used: fuel, max: fuel_max });
             self.report(context, Diagnostic::Trapped { trap, export, backtrace, fuel: usage });
         }
         // `Apply` runs commands, and also *hooks*, such as the module's code for a timer. No client learns that a hook
@@ -168,15 +175,17 @@ impl WasmInstance {
     fn initialize_once(&mut self, fuel_max: u64) -> wasmtime::Result<u64> {
         let Some(initialize) = self.initialize.take() else { return Ok(0) };
         initialize.call(&mut self.store, ())?;
-        let used = self.fuel_used(fuel_max)?;
+        let used = self.take_used_fuel(fuel_max)?;
         // Refill the fuel, so that the result does not depend on whether this is the instance's first call.
         self.store.set_fuel(fuel_max)?;
         Ok(used)
     }
 
     /// Returns the fuel that was used since the store was filled with `fuel_max`.
-    fn fuel_used(&self, fuel_max: u64) -> wasmtime::Result<u64> {
-        Ok(fuel_max.saturating_sub(self.store.get_fuel()?))
+    fn take_used_fuel(&mut self, fuel_max: u64) -> wasmtime::Result<u64> {
+        let deadline = self.store.data_mut().deadline.as_mut();
+        let granted = deadline.map_or(0, |deadline| std::mem::take(&mut deadline.granted_fuel));
+        Ok(granted + fuel_max.saturating_sub(self.store.get_fuel()?))
     }
 
     fn report(&self, context: &CallContext, diagnostic: Diagnostic) {
@@ -284,11 +293,6 @@ fn is_worth_reporting(trap: Trap, export: Export) -> bool {
     }
 }
 
-/// Returns `None` for a call without a limit on fuel.
-fn limited_usage(used: u64, max: u64) -> Option<FuelUsage> {
-    if max == UNLIMITED_FUEL { None } else { Some(FuelUsage { used, max }) }
-}
-
 fn is_conversion(export: Export) -> bool {
     matches!(export, Export::PayloadFromJson | Export::PayloadToJson)
 }
@@ -387,8 +391,6 @@ fn convert_trap(trap: wasmtime::Trap) -> Option<Trap> {
     use wasmtime::Trap as Wasm;
     match trap {
         Wasm::OutOfFuel => Some(Trap::OutOfFuel),
-        // Only queries and conversions have a deadline, so this trap is never replicated.
-        Wasm::Interrupt => Some(Trap::Deadline),
         Wasm::MemoryOutOfBounds
         | Wasm::HeapMisaligned
         | Wasm::TableOutOfBounds

@@ -20,6 +20,7 @@ mod compiler;
 mod config;
 mod conversion;
 mod cost;
+mod deadline;
 mod diagnostics;
 mod engine;
 mod guest;

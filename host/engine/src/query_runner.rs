@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use quorate_core::context::CallContext;
-use quorate_core::module::{CallResult, Export, Instance, PayloadKind, Trap};
+use quorate_core::module::{CallResult, Export, PayloadKind, Trap};
 use quorate_core::state::Fault;
 
 use crate::compiled_module::CompiledModule;
+use crate::deadline::Epoch;
 use crate::engine::QueryError;
 use crate::guest::Guest;
-use crate::instance::{UNLIMITED_FUEL, WasmInstance};
+use crate::instance::WasmInstance;
 
 /// Permit for one [`QueryRunner`]. Their number is limited by
 /// [`Config::queries_max`](crate::Config::queries_max).
@@ -43,6 +44,7 @@ pub struct QueryRunner<'a> {
     module: Arc<CompiledModule>,
     /// The host's state for an instance. Each new instance gets a fresh one with the same settings.
     guest: Guest,
+    epoch: &'a Epoch,
     /// Instance for the next query, if the last one left it usable.
     pub(crate) instance: Option<WasmInstance>,
 }
@@ -54,8 +56,13 @@ impl fmt::Debug for QueryRunner<'_> {
 }
 
 impl<'a> QueryRunner<'a> {
-    pub(crate) fn new(permit: QueryPermit<'a>, module: Arc<CompiledModule>, guest: Guest) -> Self {
-        Self { _permit: permit, module, guest, instance: None }
+    pub(crate) fn new(
+        permit: QueryPermit<'a>,
+        module: Arc<CompiledModule>,
+        guest: Guest,
+        epoch: &'a Epoch,
+    ) -> Self {
+        Self { _permit: permit, module, guest, epoch, instance: None }
     }
 
     /// Calls `quorate_query` with `input`, in the format of docs/internals/module-abi.md. Blocks.
@@ -109,8 +116,8 @@ impl<'a> QueryRunner<'a> {
                 Some(instance) => instance,
                 None => WasmInstance::new(Arc::clone(&self.module), self.guest.for_new_instance())?,
             };
-            instance.set_deadline(ticks);
-            let result = instance.call(export, input, UNLIMITED_FUEL, context)?;
+            let deadline = self.epoch.deadline_in(ticks);
+            let result = instance.call_until(export, input, deadline, context)?;
             if !result.discard_instance {
                 self.instance = Some(instance);
             }

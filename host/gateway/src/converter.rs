@@ -147,8 +147,7 @@ impl Converter {
         module: ModuleHash,
         conversion: Conversion,
     ) -> Result<Vec<u8>, ConversionError> {
-        // This is the attempt with little fuel. `DEADLINE_TICKS` also limits the time of a conversion, to 2 s.
-        let outcome = match self.engine.convert_briefly(&conversion, DEADLINE_TICKS) {
+        let outcome = match self.engine.convert_briefly(&conversion) {
             Some(returned) => Ok(returned),
             None => Box::pin(self.convert_on_thread(view, module, conversion)).await?,
         };

@@ -36,7 +36,7 @@ use crate::monitor::{
     RequestName,
 };
 
-/// The node advances wasmtime's *epoch*, the clock for the deadlines of queries, at this interval.
+/// The node advances the engine's *epoch*, the clock for the deadlines of queries, at this interval.
 pub const EPOCH_TICK: Duration = Duration::from_millis(100);
 /// A query or conversion that runs for this many epochs (2 s) is ended.
 pub(crate) const DEADLINE_TICKS: u64 = 20;

@@ -358,7 +358,7 @@ impl Service for RunningService {
     }
 }
 
-/// Advances wasmtime's epoch, the counter by which the engine interrupts a query at its deadline.
+/// Advances the epoch, the counter by which the engine interrupts a query at its deadline.
 async fn tick_epochs(driver: Driver, engine: Arc<Engine>, mut stopping: watch::Receiver<bool>) {
     loop {
         tokio::select! {

@@ -100,6 +100,41 @@ fn query_ends_at_its_deadline() {
     assert_eq!(ran.outcome, Err(Trap::Deadline));
 }
 
+/// Returns a module whose query reads once, and then makes as many turns of a loop as its input has bytes, times 2^20.
+fn spinning() -> String {
+    let body = format!(
+        "{} (func (export \"quorate_query\") (param i32) (param $turns i32) (result i64)
+             (drop (call $get (i32.const 0) (i32.const 0) (i32.const 0) (i32.const 0)))
+             (local.set $turns (i32.shl (local.get $turns) (i32.const 20)))
+             (loop $again (br_if $again (local.tee $turns (i32.sub (local.get $turns) (i32.const 1)))))
+             {})",
+        apply_function("(i64.const 0)"),
+        pair(0, 1)
+    );
+    let import =
+        r#"(import "quorate" "store_get" (func $get (param i32 i32 i32 i32) (result i64)))"#;
+    module_with(import, "(memory (export \"memory\") 1 1)", &body)
+}
+
+#[test]
+fn loop_without_host_calls_ends_at_the_deadline() {
+    let hash = load(&ENGINE, &spinning());
+    let mut context =
+        CallContext::new(Arc::new(TickingState), Access::Reads, ModuleLimits::default());
+    let ran = query(&ENGINE, hash, &[0; 1000], &mut context, 1).unwrap();
+    assert_eq!(ran.outcome, Err(Trap::Deadline));
+}
+
+#[test]
+fn long_query_counts_all_of_its_fuel() {
+    let hash = load(&ENGINE, &spinning());
+    let ran = run(hash, &[0; 20], u64::MAX);
+    assert!(ran.outcome.is_ok(), "{ran:?}");
+    // A turn has five instructions, and the read costs a little over 1,000.
+    let of_turns = 5 * (20 << 20);
+    assert!((of_turns + 900..of_turns + 1_100).contains(&ran.fuel), "{}", ran.fuel);
+}
+
 #[test]
 fn missing_query_export_and_missing_module_are_different_errors() {
     let hash = load(&ENGINE, &module(&apply_function(&pair(0, 1))));
@@ -161,17 +196,17 @@ fn brief_conversion_needs_an_idle_instance_and_little_work() {
     let (short, long) = (conversion(&limits, b""), conversion(&limits, b"5"));
     let converted = ModuleReturn::Success(Vec::new());
 
-    assert_eq!(engine.convert_briefly(&short, 1), None);
+    assert_eq!(engine.convert_briefly(&short), None);
     assert_eq!(engine.convert(&short, 1).unwrap().outcome, Ok(converted.clone()));
-    assert_eq!(engine.convert_briefly(&short, 1), Some(converted.clone()));
+    assert_eq!(engine.convert_briefly(&short), Some(converted.clone()));
     // The idle instance does not serve a conversion with a different memory limit.
     let smaller = ModuleLimits { memory_bytes_max: limits.memory_bytes_max / 2, ..limits };
-    assert_eq!(engine.convert_briefly(&conversion(&smaller, b""), 1), None);
+    assert_eq!(engine.convert_briefly(&conversion(&smaller, b"")), None);
 
-    assert_eq!(engine.convert_briefly(&long, 1), None);
+    assert_eq!(engine.convert_briefly(&long), None);
     assert_eq!(engine.convert(&long, 1).unwrap().outcome, Ok(converted));
     // After running out of fuel, the engine refuses brief conversions for a while, but not forever.
-    let refused = (0..1000).take_while(|_| engine.convert_briefly(&short, 1).is_none()).count();
+    let refused = (0..1000).take_while(|_| engine.convert_briefly(&short).is_none()).count();
     assert!((1..1000).contains(&refused), "{refused}");
 }
 
