@@ -7,6 +7,7 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
+import { runInNewContext } from "node:vm";
 import { snapshot } from "./snapshot.mjs";
 
 const runtime = readFileSync(new URL("runtime.wasm", import.meta.url));
@@ -329,6 +330,42 @@ test("replacing an entry gives up on wide integers and malformed values, and cha
   // The key of the entry, and then that of its total, exceed the store's limit of 1,024 bytes.
   assertGivesUp({}, { written: "i".repeat(1025) });
   assert.equal(run(`host.replaceEntry("T".repeat(1024), 1, undefined, "ia1", 1, 0)`), "false");
+});
+
+test("spread copies an object as Node.js does, and leaves the source alone", () => {
+  const sources = [
+    "{}",
+    "{ a: 1, b: 'x', c: [2] }",
+    "{ b: 1, 2: 2, a: 3, 1: 4 }",
+    "{ a: 1, [Symbol.for('s')]: 2 }",
+    "{ a: 1, get b() { return this.a + 1; } }",
+    "{ __proto__: null, a: 1 }",
+    "{ __proto__: { inherited: 1 }, a: 1 }",
+    "Object.freeze({ a: 1, b: 2 })",
+    "Object.preventExtensions({ a: 1, b: 2 })",
+    "Object.defineProperty({ a: 1 }, 'hidden', { value: 2, writable: true, configurable: true })",
+    "((row) => (delete row.b, row))({ a: 1, b: 2, c: 3 })",
+    "new Marked({ a: 1 })",
+    "new Proxy({ a: 1 }, { get: () => 5 })",
+    "[7, 8]",
+    "'text'",
+    "null",
+  ];
+  const copies = ["{ ...source }", "{ ...source, a: 9, z: 9 }", "{ z: 9, ...source }", "{ ...source, ...{ y: 1 } }"];
+  for (const source of sources) {
+    const code = `{
+      class Marked extends (function (object) { return object; }) { #mark; static has = (object) => #mark in object; }
+      const describe = (object) => [Object.entries(Object.getOwnPropertyDescriptors(Object(object))).map(
+        ([name, { value, writable, enumerable }]) => [name, value ?? 0, !!writable, enumerable]),
+        Object.getOwnPropertySymbols(Object(object)).length, Marked.has(Object(object))];
+      const source = ${source};
+      const copies = [${copies}, (({ a, ...rest }) => rest)(source ?? {})];
+      const before = copies.map(describe);
+      for (const copy of copies) { copy.b = 7; copy.added = 8; delete copy.a; }
+      [before, copies.map(describe), describe(source)];
+    }`;
+    assert.equal(run(code), JSON.stringify(runInNewContext(code)), source);
+  }
 });
 
 test("time and random numbers come from the header", () => {

@@ -7,12 +7,17 @@
  * bytes of a string and the fields of an object only through a copy.
  */
 
+#include "quickjs.h"
+
+/* The interpreter calls this function (spread.c). */
+static int spread(JSContext *ctx, JSValue target, JSValue source, JSValue excluded, bool assigns);
+
 #include "quickjs.c"
 
 #define IMPORT(name) __attribute__((import_module("quorate"), import_name(#name)))
 #define EXPORT(name) __attribute__((export_name(#name)))
 /* For small functions on the path of each command. A call costs a node far more than the compiler assumes: it checks
- * the fuel, the deadline and the depth of the stack.
+ * the fuel and the depth of the stack.
  */
 #define INLINE inline __attribute__((always_inline))
 
@@ -72,6 +77,7 @@ static struct {
 #include "system.c"
 #include "keys.c"
 #include "host.c"
+#include "spread.c"
 
 /* The stack for JavaScript. The linker reserves 256 KiB. The rest is for C functions that do not check the stack. */
 #define STACK_BYTES (232 << 10)

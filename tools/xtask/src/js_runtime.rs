@@ -53,6 +53,9 @@ const OPTIONS: [&str; 17] = [
     "-fhosted",
 ];
 
+/// The one change to QuickJS: its interpreter calls `src/spread.c` for `{ ...object }`.
+const PATCH: (&str, &str) = ("if (JS_CopyDataProperties(ctx, sp[", "if (spread(ctx, sp[");
+
 pub(crate) fn run() -> Result<()> {
     let code = build()?;
     println!("{RUNTIME}: {} bytes", code.len());
@@ -70,6 +73,8 @@ fn build() -> Result<Vec<u8>> {
     let built = scratch.join(RUNTIME);
     let mut compiler = Command::new(install_zig()?);
     compiler.arg("cc").args(OPTIONS);
+    // The first directory with a `quickjs.c` counts.
+    compiler.arg("-isystem").arg(patch_quickjs(&sources, &scratch)?);
     for headers in ["vendor/wasi-libc/include", "wasm-shim/include", "quickjs"] {
         compiler.arg("-isystem").arg(sources.join(headers));
     }
@@ -81,6 +86,17 @@ fn build() -> Result<Vec<u8>> {
         .arg(sources.join("vendor/wasi-libc/lib/libc.a"));
     process::run(compiler.arg("-o").arg(&built))?;
     Ok(fs::read(built)?)
+}
+
+/// Writes a copy of `quickjs.c` with the [`PATCH`]. Returns its directory.
+fn patch_quickjs(sources: &Path, scratch: &Path) -> Result<PathBuf> {
+    let (old, new) = PATCH;
+    let code = fs::read_to_string(sources.join("quickjs/quickjs.c"))?;
+    ensure!(code.matches(old).count() == 1, "quickjs.c does not have `{old}` exactly once");
+    let directory = scratch.join("patched");
+    fs::create_dir_all(&directory)?;
+    fs::write(directory.join("quickjs.c"), code.replace(old, new))?;
+    Ok(directory)
 }
 
 /// Lets cargo download the crate, for an empty package in `scratch`. Returns the crate's directory.
@@ -122,7 +138,7 @@ fn sources_digest() -> Result<String> {
     files.sort();
     files.push(directory().join(RUNTIME));
     let mut hasher = Sha256::new();
-    hasher.update(format!("{CRATE_CHECKSUM} {ZIG_VERSION} {}", OPTIONS.join(" ")));
+    hasher.update(format!("{CRATE_CHECKSUM} {ZIG_VERSION} {PATCH:?} {}", OPTIONS.join(" ")));
     for file in files {
         hasher.update(Sha256::digest(fs::read(file)?));
     }
