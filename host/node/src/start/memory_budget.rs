@@ -8,15 +8,20 @@ use quorate_storage::{log, state};
 use crate::config::Size;
 use crate::settings::Tuning;
 
-/// With this memory or more, the sizes have their defaults.
+/// With this memory, the sizes have their defaults.
 const MEMORY_MAX: u64 = 1 << 30;
+/// The cache of the data goes on growing up to this memory, because each miss delays the apply thread.
+const CACHE_MEMORY_MAX: u64 = 8 << 30;
 /// With less memory, the sizes do not become smaller.
 const MEMORY_MIN: u64 = 256 << 20;
 
 /// Scales the sizes in `tuning` to the configured memory, or else to the available memory.
 pub(crate) fn scale(tuning: Tuning, configured: Option<Size>) -> Tuning {
-    let memory = configured.map_or_else(available, Size::get).clamp(MEMORY_MIN, MEMORY_MAX);
-    let scaled = |bytes: usize| (bytes as u64 * memory / MEMORY_MAX) as usize;
+    let memory = configured.map_or_else(available, Size::get);
+    let scaled_up_to = |memory_max: u64, bytes: usize| {
+        (bytes as u64 * memory.clamp(MEMORY_MIN, memory_max) / MEMORY_MAX) as usize
+    };
+    let scaled = |bytes: usize| scaled_up_to(MEMORY_MAX, bytes);
     let Tuning { log, state, .. } = tuning;
     Tuning {
         log: log::Config {
@@ -27,7 +32,7 @@ pub(crate) fn scale(tuning: Tuning, configured: Option<Size>) -> Tuning {
         state: state::Options {
             flush_bytes: scaled(state.flush_bytes),
             unflushed_bytes_max: scaled(state.unflushed_bytes_max),
-            cache_bytes: scaled(state.cache_bytes),
+            cache_bytes: scaled_up_to(CACHE_MEMORY_MAX, state.cache_bytes),
             ..state
         },
         ..tuning
@@ -40,7 +45,7 @@ pub(crate) fn for_compiler(configured: Option<Size>) -> u64 {
 }
 
 fn available() -> u64 {
-    // Other systems are assumed to have so much memory that more would make no difference.
+    // Other systems are assumed to have enough for the defaults, and for the compiler.
     if cfg!(target_os = "linux") { available_in(Path::new("/")) } else { 2 * MEMORY_MAX }
 }
 
@@ -80,7 +85,8 @@ mod tests {
     #[test]
     fn small_memory_means_small_caches() {
         let cache = |memory| scale(Tuning::default(), Some(memory)).state.cache_bytes;
-        assert_eq!(cache(Size::gib(64)), 32 << 20);
+        assert_eq!(cache(Size::gib(64)), 256 << 20);
+        assert_eq!(cache(Size::gib(1)), 32 << 20);
         assert_eq!(cache(Size::mib(512)), 16 << 20);
         assert_eq!(cache(Size::mib(1)), 8 << 20);
         assert_eq!(total("MemTotal:       24576 kB\nMemFree: 1 kB\n"), Some(24 << 20));
