@@ -351,7 +351,12 @@ test("spread copies an object as Node.js does, and leaves the source alone", () 
     "'text'",
     "null",
   ];
-  const copies = ["{ ...source }", "{ ...source, a: 9, z: 9 }", "{ z: 9, ...source }", "{ ...source, ...{ y: 1 } }"];
+  const copies = [
+    "{ ...source }",
+    "{ ...source, a: 9, z: 9 }",
+    "{ z: 9, ...source }",
+    "{ ...source, ...{ y: 1 } }",
+  ];
   for (const source of sources) {
     const code = `{
       class Marked extends (function (object) { return object; }) { #mark; static has = (object) => #mark in object; }

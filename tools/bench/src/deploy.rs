@@ -67,4 +67,3 @@ async fn deploy(cluster: &Cluster, file: &Path) -> Result<Duration> {
     );
     Ok(took)
 }
-
