@@ -50,8 +50,8 @@
 //! # Timers
 //!
 //! `/v1/data/timers` takes a [`TimerSelection`], and returns a [`TimerPage`]. `show=waiting` selects the module's own
-//! timers, earliest first. `show=schedules` selects the next run of each schedule. `show=failing` selects the timers
-//! whose last run has failed. Such a timer runs again at `due`.
+//! timers, earliest first. `show=schedules` selects the next run of each schedule.
+//! `show=failing` selects the timers whose last run has failed. Such a timer runs again at `due`.
 //!
 //! A timer's `error` comes from this node's module log. So after a restart, it can be absent until the next run. It is
 //! always absent for the kind `session-end`.

@@ -83,7 +83,7 @@ codes! {
         ForeignHost = "foreign-host",
         // The request comes from a web page.
         ForeignPage = "foreign-page",
-        // The hash of the state at this index is no longer known.
+        // The hash of the state at this index has been dropped.
         HashForgotten = "hash-forgotten",
         InvalidRequest = "invalid-request",
         // The value for a limit is not allowed.
@@ -96,7 +96,7 @@ codes! {
         MajorityLost = "majority-lost",
         MethodNotAllowed = "method-not-allowed",
         Migrating = "migrating",
-        // The module that should convert a payload is no longer stored.
+        // The module that should convert a payload has been deleted.
         ModuleForgotten = "module-forgotten",
         ModuleRejected = "module-rejected",
         // The active module does not know corrections.

@@ -23,7 +23,7 @@ pub struct LimitsInfo {
     pub limits: Vec<LimitInfo>,
 }
 
-/// One limit.
+/// A limit of the cluster, with its value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self", rename_all = "kebab-case")]
 pub struct LimitInfo {

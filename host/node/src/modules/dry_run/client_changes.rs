@@ -30,8 +30,8 @@ pub(super) struct ModuleVersion<'a> {
 }
 
 impl DryRun<'_> {
-    /// Returns the changes from `old` to `new`, the worst first. `new` must be the module that this dry run tries,
-    /// which is loaded already. Rejects a module that adds an ambiguous key on several partitions, if it `keeps_data`.
+    /// Returns the changes from `old` to `new`, the worst first. `new` must be the loaded module of this dry run.
+    /// Rejects a module that adds an ambiguous key on several partitions, if it `keeps_data`.
     pub(super) fn client_changes(
         &self,
         old: ModuleVersion<'_>,
