@@ -220,6 +220,26 @@ test("an owner that equals an id stops a split or a correction, unless it is a p
   await right.partition(1).operator.set("credits", "1000", `${id}`);
 });
 
+test("an owner that equals an id stops a split, also if that row comes or goes during the copy", async () => {
+  const id = Number(idIn(1, 1));
+  const ticket = { id, customer: customerIn(2) };
+  for (const isStoredLate of [true, false]) {
+    const errors = [];
+    for (let moves = 1; ; moves++) {
+      const services = new Services();
+      const shop = await services.add("shop", numbered, { module: "desk-numbered" });
+      if (isStoredLate) await shop.partition(1).operator.set("claims", "1000", `${id}`);
+      else await shop.call.storeTicket(ticket);
+      await services.beginSplit(shop);
+      await services.continueSplit(shop, moves);
+      if (!(await takesEffect(isStoredLate ? shop.call.storeTicket(ticket) : shop.call.claimTicket(id)))) break;
+      errors.push(await services.continueSplit(shop, 10_000).catch(String));
+    }
+    // At the last moment for a command, all rows have been copied.
+    assert.match(`${errors.at(-1)}`, isStoredLate ? /had already gone/ : /is also an id of tickets/);
+  }
+});
+
 test("`idOf` can be added only while each id leads to its row", async () => {
   const uuidIn = (partition: number) =>
     firstIn(partition, (number) => `abcdef00-0000-4000-8000-${`${number}`.padStart(12, "0")}`);

@@ -24,6 +24,7 @@ import { put, remove } from "../store/store.ts";
 import { adoption, noOwner, type OwnedJobs, type OwnedKeys } from "./declarations.ts";
 import { decodeNote, type Note, Reader } from "./encoding.ts";
 import { forwardOf, setForward } from "./forwards.ts";
+import { ownerIsId } from "./mistaken-ids.ts";
 import { callPurely, Origin } from "./owners.ts";
 import { about, type Part, partOf, partsOfModule } from "./parts.ts";
 
@@ -135,14 +136,14 @@ function hashOfOwner({ hash, origin, ids }: Note): number {
 }
 
 /** Stores a forward for each id that this split separates from its owner. The other half does the same. */
-function storeForwards(half: Place, { ids }: Note, ownerHash: number): void {
+function storeForwards(half: Place, { ids, origin }: Note, ownerHash: number): void {
   for (const id of ids) {
     const isSeparated = ownsHash(half, id.hash) !== ownsHash(half, ownerHash);
     if (isSeparated) {
       setForward(id, ownerHash);
     } else if (forwardOf(id) !== undefined) {
       // The forward shows that the id had an owner in the other half before.
-      throw changedOwner();
+      throw origin === Origin.key && id.hash === ownerHash ? ownerIsId(id) : changedOwner();
     }
   }
 }

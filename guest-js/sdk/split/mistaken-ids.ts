@@ -1,33 +1,48 @@
 // Finds two mistakes with ids that only the rows show (specified in guest-sdk/src/split/mistaken_ids.rs).
 
 import { registry } from "../registry.ts";
-import type { Bytes } from "../runtime.ts";
+import { type Bytes, host } from "../runtime.ts";
 import { KEY_BYTES_MAX } from "../store/store.ts";
 import { FollowedRow, noOwner, type OwnedKeys } from "./declarations.ts";
-import { calledById, forwardOf, idIn } from "./forwards.ts";
-import { follow, ownerOfEntry, partitionKeyIn } from "./owners.ts";
+import { calledById, forwardOf, type Id, idIn } from "./forwards.ts";
+import { follow, ownerOfEntry, partitionKeyIn, type Trail } from "./owners.ts";
 
 /** Two ids of each type, so that one of them differs from any given id. */
 const SAMPLE_IDS = ["1", "2", "00000000-0000-4000-8000-000000000001", "00000000-0000-4000-8000-000000000002"];
 
 /**
- * Throws if `owner` equals an id that leads to another of `count` partitions than its own hash does. Only the author
- * knows whether the entry belongs to that row.
+ * As `follow`, but the trail also has each row whose id equals `owner`, whether or not that row exists.
+ *
+ * Throws if such an id leads to another of `count` partitions than its own hash does. Only the author knows whether the
+ * entry belongs to that row.
  */
-export function checkOwnerIsNoId(owner: unknown, count: number): void {
+export function followChecked(owner: unknown, count: number, ownIds: Id[] = []): Trail {
+  const trail = follow(owner, ownIds);
   // The results of `ownerOf` and `plainKey` are objects.
-  if (typeof owner === "object") return;
+  if (typeof owner === "object") return trail;
   for (const rows of registry.owned) {
     if (rows.kind !== "rows" || !rows.hasIds) continue;
     const key = rows.keyOf(`${owner}`);
-    if (key === undefined || rows.keys.encode(key).length > KEY_BYTES_MAX) continue;
+    if (key === undefined) continue;
+    const storedKey = rows.keys.encode(key);
+    if (storedKey.length > KEY_BYTES_MAX) continue;
     const id = idIn(rows.name, `${partitionKeyIn(rows, key)}`);
+    // A UUID in upper case is a different partition key than the id.
+    if (id.hash !== trail.hash) continue;
     const hash = forwardOf(id) ?? follow(new FollowedRow(rows.name, key)).hash ?? id.hash;
-    if (hash % count === id.hash % count) continue;
-    throw noOwner(
-      `its owner ${owner} is also an id of ${rows.name}, whose row belongs to another partition: return \`ownerOf\` if the owner is that id, and otherwise \`plainKey\``,
-    );
+    if (hash % count !== id.hash % count) throw ownerIsId(id);
+    trail.ids.push(id);
+    trail.rowKeys.push(storedKey);
   }
+  return trail;
+}
+
+/** Returns the error for an owner that equals an id, whose row belongs to another partition. */
+export function ownerIsId({ forwardKey }: Id): Error {
+  const [, name, ...text] = `${host.fromUtf8(forwardKey)}`.split("\0");
+  return noOwner(
+    `its owner ${text.join("\0")} is also an id of ${name}, whose row belongs to another partition: return \`ownerOf\` if the owner is that id, and otherwise \`plainKey\``,
+  );
 }
 
 /** Throws if a function names `rows` with `idOf`, although they follow other rows with the same ids. */

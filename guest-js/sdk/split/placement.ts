@@ -9,7 +9,7 @@ import { type Bytes, host } from "../runtime.ts";
 import { findEditable } from "../store/editable.ts";
 import type { OwnedKeys } from "./declarations.ts";
 import { calledById, hashOfKey, type IdOf } from "./forwards.ts";
-import { checkOwnerIsNoId } from "./mistaken-ids.ts";
+import { followChecked } from "./mistaken-ids.ts";
 import { follow, Origin, ownerOfEntry, partitionKeyIn, type Trail } from "./owners.ts";
 
 /**
@@ -61,8 +61,7 @@ export function checkNewRow(name: string, key: Bytes, partitionKey: string | und
     return;
   }
   const owner = ownerOfStored(rows, key);
-  checkOwnerIsNoId(owner, place.count);
-  const trail = follow(owner);
+  const trail = followChecked(owner, place.count);
   if (trail.origin === Origin.missingRow) {
     throw wrongPartition("the row follows a row that this partition lacks");
   }

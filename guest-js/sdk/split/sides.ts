@@ -18,8 +18,8 @@ import { SCHEDULE_PREFIX } from "../store/schedules.ts";
 import { noOwner, type OwnedJobs, type OwnedKeys, type Rule } from "./declarations.ts";
 import { encodeList, encodeNote, type Note, Reader, withLength } from "./encoding.ts";
 import { forwardOf, type Id, idIn } from "./forwards.ts";
-import { checkIdIsOwn, checkOwnerIsNoId } from "./mistaken-ids.ts";
-import { callPurely, follow, idsOf, Origin, ownerOfEntry, partitionKeyIn, type Trail } from "./owners.ts";
+import { checkIdIsOwn, followChecked } from "./mistaken-ids.ts";
+import { callPurely, idsOf, Origin, ownerOfEntry, partitionKeyIn, type Trail } from "./owners.ts";
 import { about, nameIn, type Parts, partOf, partsOfModule, unknown } from "./parts.ts";
 
 /** Each key in the host's list has a kind: 1 for a stored entry, and 2 for a timer. */
@@ -113,9 +113,8 @@ class Source {
     const value = rows.rule === "key" ? "" : (host.get(key) as Bytes);
     const rowKey = rows.keys.decode(key);
     const owner = ownerOfEntry(rows, rowKey, value);
-    checkOwnerIsNoId(owner, 2 * this.#count);
     checkIdIsOwn(rows, rowKey, value, owner);
-    const trail = follow(owner, idsOf(rows, rowKey));
+    const trail = followChecked(owner, 2 * this.#count, idsOf(rows, rowKey));
     const note = this.#noteFor(trail);
     const side = this.#sideOfOwner(note.hash);
     const followed = { side, keys: trail.rowKeys };
@@ -146,8 +145,7 @@ class Source {
     if (typeof rule !== "function") return { side: Side.stays, note };
     const { payload } = records.values.decode(host.get(key) as Bytes);
     const owner = callPurely(rule, payload);
-    checkOwnerIsNoId(owner, 2 * this.#count);
-    return { ...this.#answerForTrail(follow(owner)), note };
+    return { ...this.#answerForTrail(followChecked(owner, 2 * this.#count)), note };
   }
 
   answerForTimer(key: Bytes): Answer {
@@ -165,8 +163,7 @@ class Source {
         const fixed = fixedSide(owned.rule);
         if (fixed) return { side: fixed };
         const owner = ownerOfEntry(owned, owned.keys.decode(key), "");
-        checkOwnerIsNoId(owner, 2 * this.#count);
-        return this.#answerForTrail(follow(owner));
+        return this.#answerForTrail(followChecked(owner, 2 * this.#count));
       }
     }
     if (this.#dropped.includes(name)) return { side: Side.stays };

@@ -15,7 +15,7 @@ use quorate_layout::place::Place;
 use super::note::Note;
 use super::owner::Origin;
 use super::parts::{self, Part};
-use super::{AS_IN_ABI, no_owner, sums};
+use super::{AS_IN_ABI, mistaken_ids, no_owner, sums};
 use crate::context::{Context, ReadContext};
 use crate::error::{Error, Result};
 use crate::module::Module;
@@ -157,7 +157,8 @@ fn store_forwards<M: Module>(
         if selects_wrong_half {
             id.set_forward(cx, owner_hash)?;
         } else if id.forward(cx)?.is_some() {
-            return Err(changed_owner());
+            let is_owner = note.origin == Origin::Key && id.hash == owner_hash;
+            return Err(if is_owner { mistaken_ids::owner_is_id(id) } else { changed_owner() });
         }
     }
     Ok(())

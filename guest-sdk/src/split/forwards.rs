@@ -68,6 +68,13 @@ impl Id {
         Some(Self::new(rows.declaration().name(), &rows.partition_key(key)?))
     }
 
+    /// Returns the name of the collection and the text of the id, for an error.
+    pub(super) fn collection_and_text(&self) -> (String, String) {
+        let mut parts = self.forward_key.splitn(3, |byte| *byte == 0).skip(1);
+        let mut next = || String::from_utf8_lossy(parts.next().unwrap_or_default()).into_owned();
+        (next(), next())
+    }
+
     /// Returns the hash in the id's forward, if it has one.
     pub(super) fn forward(&self, cx: &ReadContext<'_>) -> Result<Option<u32>> {
         // A key of this length cannot be stored, so there is no such forward. Reading it would be an error.

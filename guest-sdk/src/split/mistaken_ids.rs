@@ -2,7 +2,8 @@
 //!
 //! - A refund names the number of its order with `Owner::key` instead of `Owner::row`. It would go where the hash of
 //!   that number leads, and the order to its customer. A customer number that equals such an id looks the same, so
-//!   it needs `Owner::plain_key`.
+//!   it needs `Owner::plain_key`. The order may also be stored after the refund was copied, or deleted before that. So
+//!   the split watches each row that such an owner could mean, as it watches the rows that an entry follows.
 //! - A payment follows the order with the same id, and a function names the payments with `id_of`. An order that is
 //!   paid after the split would have no forward among the payments, so that function would miss its payment.
 
@@ -10,10 +11,10 @@ use quorate_layout::place::{key_hash, partition_of_hash};
 
 use super::forwards::Id;
 use super::no_owner;
-use super::owner::Owner;
+use super::owner::{Owner, Trail};
 use super::placement::is_called_by_id;
 use crate::context::ReadContext;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::host::KEY_BYTES_MAX;
 use crate::module::Module;
 use crate::store::division::{Division, Owned};
@@ -22,14 +23,18 @@ use crate::store::division::{Division, Owned};
 const SAMPLE_IDS: [&str; 4] =
     ["1", "2", "00000000-0000-4000-8000-000000000001", "00000000-0000-4000-8000-000000000002"];
 
-/// Fails if `owner` equals an id that leads to another of `count` partitions than its own hash does. Only the author
-/// knows whether the entry belongs to that row.
-pub(super) fn check_owner<M: Module>(
+/// As [`Owner::follow`], but the trail also has each row whose id equals `owner`, whether or not that row exists.
+///
+/// Fails if such an id leads to another of `count` partitions than its own hash does. Only the author knows whether the
+/// entry belongs to that row.
+pub(super) fn follow_checked<M: Module>(
     cx: &ReadContext<'_>,
-    owner: &Owner,
+    owner: Owner,
     count: u32,
-) -> Result<()> {
-    let Some(text) = owner.possible_id() else { return Ok(()) };
+) -> Result<Trail> {
+    let possible_id = owner.possible_id().map(str::to_owned);
+    let mut trail = owner.follow::<M>(cx)?;
+    let Some(text) = &possible_id else { return Ok(trail) };
     let own_hash = key_hash(text);
     for collection in M::COLLECTIONS {
         let Division::Rows(rows) = collection.division() else { continue };
@@ -39,16 +44,23 @@ pub(super) fn check_owner<M: Module>(
         let Some(id) = Id::of_row(rows, &key).filter(|id| id.hash == own_hash) else { continue };
         let hash = match id.forward(cx)? {
             Some(hash) => hash,
-            None => Owner::of_stored_key(key).follow::<M>(cx)?.hash.unwrap_or(own_hash),
+            None => Owner::of_stored_key(key.clone()).follow::<M>(cx)?.hash.unwrap_or(own_hash),
         };
         if partition_of_hash(hash, count) != partition_of_hash(own_hash, count) {
-            let name = rows.declaration().name();
-            return Err(no_owner(format!(
-                "its owner {text} is also an id of {name}, whose row belongs to another partition: return `Owner::row` if the owner is that id, and otherwise `Owner::plain_key`"
-            )));
+            return Err(owner_is_id(&id));
         }
+        trail.ids.push(id);
+        trail.row_keys.push(key);
     }
-    Ok(())
+    Ok(trail)
+}
+
+/// Returns the error for an owner that equals `id`, whose row belongs to another partition.
+pub(super) fn owner_is_id(id: &Id) -> Error {
+    let (name, text) = id.collection_and_text();
+    no_owner(format!(
+        "its owner {text} is also an id of {name}, whose row belongs to another partition: return `Owner::row` if the owner is that id, and otherwise `Owner::plain_key`"
+    ))
 }
 
 /// Fails if a function names `rows` with `id_of`, although they follow other rows with the same ids.

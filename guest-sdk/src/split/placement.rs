@@ -82,8 +82,7 @@ pub(crate) fn check_new_row<M: Module>(
         return place::check_key(Some(&place), partition_key);
     };
     let owner = owner_of(cx, rows, key)?;
-    mistaken_ids::check_owner::<M>(cx, &owner, place.count)?;
-    let trail = owner.follow::<M>(cx)?;
+    let trail = mistaken_ids::follow_checked::<M>(cx, owner, place.count)?;
     if trail.origin == Origin::MissingRow {
         return Err(wrong_partition("the row follows a row that this partition lacks".to_owned()));
     }

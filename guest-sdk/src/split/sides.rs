@@ -145,10 +145,9 @@ impl Source<'_> {
         }
         let value = self.value_of(key)?;
         let owner = rows.owner(key, &value)?;
-        mistaken_ids::check_owner::<M>(self.cx, &owner, 2 * self.count)?;
         mistaken_ids::check_row::<M>(rows, key, &value, &owner)?;
         // Follow the rows to the owner. The `trail` has the owner's hash, and the ids and keys of the followed rows.
-        let mut trail = owner.follow::<M>(self.cx)?;
+        let mut trail = mistaken_ids::follow_checked::<M>(self.cx, owner, 2 * self.count)?;
         // Clients may also ask for this row by its own key, so that key may need a forward too.
         if let Some(own_id) = Id::of_row(rows, key) {
             trail.ids.insert(0, own_id);
@@ -220,8 +219,7 @@ impl Source<'_> {
 
     /// Returns the answer for a job or timer with this owner.
     fn answer_for_owner<M: Module>(&self, owner: Owner) -> Result<Answer> {
-        mistaken_ids::check_owner::<M>(self.cx, &owner, 2 * self.count)?;
-        let mut trail = owner.follow::<M>(self.cx)?;
+        let mut trail = mistaken_ids::follow_checked::<M>(self.cx, owner, 2 * self.count)?;
         let row_keys = mem::take(&mut trail.row_keys);
         // Jobs and timers send no `Note`, but choose their half by the same hash as rows.
         let Note { hash, .. } = self.note_for(trail)?;

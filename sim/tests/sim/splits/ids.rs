@@ -3,7 +3,7 @@
 use quorate_guest::native::ExportedModule;
 use quorate_guest::prelude::*;
 use quorate_guest::{Owner, Sender, partition_of};
-use quorate_sim::{Failure, Service, Services, Sim};
+use quorate_sim::{Failure, Service, Services, Sim, SplitError};
 
 /// The customer of each order.
 const ORDERS: Table<u64, String> =
@@ -263,6 +263,23 @@ impl Numbered {
         CREDITS.get(cx, &customer)
     }
 
+    #[command(key = customer)]
+    fn store_ticket(cx: &mut Context<Self>, id: u64, customer: String) -> Result<()> {
+        TICKETS.insert(cx, &id, &customer)
+    }
+
+    /// Replaces a ticket with a claim.
+    #[command(key = id, id_of = TICKETS)]
+    fn claim_ticket(cx: &mut Context<Self>, id: u64) -> Result<()> {
+        TICKETS.remove(cx, &id)?;
+        CLAIMS.insert(cx, &id, &id)
+    }
+
+    #[query(key = id, id_of = TICKETS)]
+    fn claim(cx: &ReadContext, id: u64) -> Result<Option<u64>> {
+        CLAIMS.get(cx, &id)
+    }
+
     #[command(users, key = sender)]
     fn greet(_cx: &mut Context<Self>, sender: Sender) -> Result<()> {
         sender.require_user().map(drop)
@@ -291,6 +308,56 @@ fn owner_that_equals_an_id_stops_a_split_unless_it_is_a_plain_key() {
     let (mut services, mut desk, id) = desk_with::<Numbered>("credits");
     services.split(&mut desk, Sim::native::<Numbered>).unwrap();
     assert_eq!(services.of(&desk).credit(id), Ok(Some(id)));
+}
+
+/// Begins a split, runs `change` after this many moves, and finishes the split. Returns `None` if commands had to wait.
+fn split_around(
+    (services, desk): (&mut Services, &mut Service<Numbered>),
+    moves: u32,
+    change: impl FnOnce(&mut Sim<Numbered>) -> Result<(), Failure>,
+) -> Option<Result<(), SplitError>> {
+    services.begin_split(desk, Sim::native::<Numbered>).unwrap();
+    match services.continue_split(desk, moves) {
+        Err(error) => return Some(Err(error)),
+        Ok(_) if desk.count() > 1 => return None,
+        Ok(_) => change(services.partition(desk, 1)).ok()?,
+    }
+    Some(services.continue_split(desk, 10_000).map(|is_done| assert!(is_done)))
+}
+
+#[test]
+fn owner_that_equals_an_id_stops_a_split_whenever_that_row_is_stored() {
+    let id = id_in(1, 1);
+    let mut errors = Vec::new();
+    for moves in 0.. {
+        let mut services = Services::new(0);
+        let mut desk = services.add("desk", 1, Sim::native::<Numbered>);
+        let first = services.partition(&desk, 1);
+        first.as_operator().set("claims", &1000_u64, &id.to_string()).unwrap();
+        let store = |sim: &mut Sim<Numbered>| sim.store_ticket(id, customer_in(2));
+        let Some(split) = split_around((&mut services, &mut desk), moves, store) else { break };
+        errors.push(split.unwrap_err().to_string());
+    }
+    assert!(errors.iter().any(|error| error.contains("had already gone")), "{errors:?}");
+}
+
+#[test]
+fn owner_that_equals_an_id_stops_a_split_that_has_copied_that_row_before_its_deletion() {
+    let id = id_in(1, 1);
+    let mut errors = Vec::new();
+    for moves in 0.. {
+        let mut services = Services::new(0);
+        let mut desk = services.add("desk", 1, Sim::native::<Numbered>);
+        services.of(&desk).store_ticket(id, customer_in(2)).unwrap();
+        let replace = |sim: &mut Sim<Numbered>| sim.claim_ticket(id);
+        match split_around((&mut services, &mut desk), moves, replace) {
+            None => break,
+            Some(Ok(())) => assert_eq!(services.of(&desk).claim(id), Ok(Some(id))),
+            Some(Err(error)) => errors.push(error.to_string()),
+        }
+    }
+    assert!(!errors.is_empty());
+    assert!(errors.iter().all(|error| error.contains("is also an id of tickets")), "{errors:?}");
 }
 
 #[test]
