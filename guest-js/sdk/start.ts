@@ -50,7 +50,7 @@ export function start(module: Module, { name, version, strict, strictKeys, stric
   // Some parts of a module, such as a unique index, hold only within one partition. Record those that the author has
   // not accepted in the option `perPartition`. With strict keys, they keep the module from being partitioned.
   partitioning.unconfirmed = unconfirmedParts(module, commands, queries, handlers);
-  for (const { idOf } of [...functions, ...handlers.values()]) guardIds(idOf);
+  guardIds([...functions, ...handlers.values()].map(({ idOf }) => idOf));
   // Add the library's own commands and queries. `relay` names the only authenticated client that may carry messages.
   if (partitioning.isUsed) reserveCalls(commands, queries, handlers, module.relay ?? "relay");
   const versions = new StateVersions(module);

@@ -13,6 +13,7 @@ import renamedIds from "./modules/old-ids-2.ts";
 import careless from "./modules/old-ids-careless.ts";
 import passes from "./modules/passes.ts";
 import namedPasses from "./modules/passes-2.ts";
+import receipts from "./modules/receipts.ts";
 import ledger, { mails } from "./modules/splits.ts";
 
 const ACCOUNTS = ["ann", "bob", "carol", "dave", "erin", "fred"];
@@ -160,6 +161,28 @@ test("a new row cannot take an id that leads to another partition", async () => 
   await adopt(1, idIn(1, 100));
 });
 
+test("a table with a sequence refuses a number that another partition can give out", async () => {
+  const [customer, stranger] = [customerIn(1), customerIn(2)];
+  const services = new Services();
+  const shop = await services.add("shop", receipts, { module: "receipts" });
+  const imported = { customer, id: idIn(2, 1) };
+  await shop.call.store(imported);
+  await services.split(shop);
+
+  const id = idIn(2, 1000);
+  const isTaken = wrongPartition(/partition 2 of 2 can give the id/);
+  await assert.rejects(shop.call.store({ customer, id }), isTaken);
+  await assert.rejects(shop.partition(1).operator.set("receipts", `${id}`, `"${customer}"`), isTaken);
+  await shop.call.store({ customer, id: idIn(1, 1000) });
+  await shop.call.remove(imported);
+  await shop.call.store(imported);
+
+  const copy = { customer, id: await shop.call.share({ from: stranger, to: customer }) };
+  await services.deliver();
+  assert.equal(await shop.query.has(copy), true);
+  await shop.call.store(copy);
+});
+
 test("a correction creates a row only in the partition of its owner", async () => {
   const shop = await splitAfterImport(1n, 20n);
   const local = JSON.stringify(customerIn(1));
@@ -232,7 +255,8 @@ test("an owner that equals an id stops a split, also if that row comes or goes d
       else await shop.call.storeTicket(ticket);
       await services.beginSplit(shop);
       await services.continueSplit(shop, moves);
-      if (!(await takesEffect(isStoredLate ? shop.call.storeTicket(ticket) : shop.call.claimTicket(id)))) break;
+      if (!(await takesEffect(isStoredLate ? shop.call.storeTicket(ticket) : shop.call.claimTicket(id))))
+        break;
       errors.push(await services.continueSplit(shop, 10_000).catch(String));
     }
     // At the last moment for a command, all rows have been copied.

@@ -36,6 +36,7 @@ pub struct ReadContext<'a> {
     /// True if this is the reading part of a [`Context`], and false in a query.
     may_write: bool,
     is_migrating: bool,
+    is_delivering: bool,
     session_hook: Option<SessionHook>,
     /// The indexes that the running migration must not read yet.
     pub(crate) unbuilt_indexes: Vec<Declaration>,
@@ -62,6 +63,7 @@ impl<'a> ReadContext<'a> {
             header,
             may_write: false,
             is_migrating: false,
+            is_delivering: false,
             session_hook: None,
             unbuilt_indexes: Vec::new(),
             bypassed_indexes: None,
@@ -94,6 +96,11 @@ impl<'a> ReadContext<'a> {
 
     pub(crate) fn is_migrating(&self) -> bool {
         self.is_migrating
+    }
+
+    /// Returns true in a migration and in the handler of a message, which may store a row under an id that it has already.
+    pub(crate) fn may_copy_rows(&self) -> bool {
+        self.is_migrating || self.is_delivering
     }
 
     /// Returns true while a split has *frozen* the cluster: all commands wait, except those that carry messages between
@@ -280,6 +287,11 @@ impl<'a, M: Module> Context<'a, M> {
     pub(crate) fn begin_migration(&mut self) {
         self.read.is_migrating = true;
         self.read.assert_listed = None;
+    }
+
+    /// Notes that the rest of this operation runs the handlers of messages.
+    pub(crate) fn begin_delivery(&mut self) {
+        self.read.is_delivering = true;
     }
 
     pub(crate) fn begin_session_hook(&mut self, hook: SessionHook) {

@@ -33,6 +33,7 @@ import {
 } from "../place.ts";
 import { type Bytes, host } from "../runtime.ts";
 import { hashOfKey, type IdOf, type IdOfOption, readIdOf } from "../split/forwards.ts";
+import { delivering } from "../split/placement.ts";
 import { valuesOf } from "../store/collection.ts";
 import { atomically, put } from "../store/store.ts";
 import { BAD, reason } from "../types/mismatch.ts";
@@ -296,7 +297,8 @@ function admit(
   return {
     hash,
     // `withKey` keeps the ids that the handler generates in the same partition as the message's key (../ids.ts).
-    run: (cx) => synchronous(withKey(hash, () => definition.handler(cx, value as never, from))),
+    run: (cx) =>
+      synchronous(delivering(() => withKey(hash, () => definition.handler(cx, value as never, from)))),
   };
 }
 

@@ -116,6 +116,8 @@ export interface OwnedKeys {
   readonly hasIds: boolean;
   /** True for rows whose keys a sequence could give out. */
   readonly hasNumberedRows: boolean;
+  /** True for a table that has a sequence. */
+  readonly isNumbered?: boolean;
   /** Returns the key that consists of the partition key with this text, if the text fits its type. */
   readonly keyOf: (text: string) => unknown;
   /** Sets and timers have none. */

@@ -3,36 +3,76 @@
 
 import type { Context } from "../context.ts";
 import { Refusal } from "../errors.ts";
-import { checkOwned, ownsHash, type Place, partitioning, relyOnPlace, storedPlace } from "../place.ts";
-import { registry } from "../registry.ts";
+import {
+  checkOwned,
+  hashOf,
+  ownsHash,
+  type Place,
+  partitioning,
+  relyOnPlace,
+  storedPlace,
+} from "../place.ts";
+import { phase, registry } from "../registry.ts";
 import { type Bytes, host } from "../runtime.ts";
 import { findEditable } from "../store/editable.ts";
 import type { OwnedKeys } from "./declarations.ts";
-import { calledById, hashOfKey, type IdOf } from "./forwards.ts";
+import { calledById, hasForward, hashOfKey, type IdOf } from "./forwards.ts";
 import { followChecked } from "./mistaken-ids.ts";
 import { follow, Origin, ownerOfEntry, partitionKeyIn, type Trail } from "./owners.ts";
 
+/** True while the handler of a message runs. */
+let isDelivering = false;
+
+/** Runs the handler of a message. */
+export function delivering<T>(handler: () => T): T {
+  isDelivering = true;
+  try {
+    return handler();
+  } finally {
+    isDelivering = false;
+  }
+}
+
 /**
- * Makes `set` of the collection that a function names with `idOf` refuse a new row whose id leads to another partition.
- * The method is replaced, so that all other collections write as fast as before.
+ * Makes `set` refuse a new row whose id belongs to another partition: in the collections that functions name with `idOf`,
+ * and in tables with a sequence. The method is replaced, so that all other collections write as fast as before.
  */
-export function guardIds(name: IdOf): void {
-  const owned = name ? rowsWithOwners(name) : undefined;
-  const editable = owned?.hasIds ? findEditable(owned.name) : undefined;
-  if (!owned || !editable?.rows || calledById.has(owned)) return;
-  calledById.add(owned);
-  const { rows } = editable;
-  const { set } = rows;
-  // A correction makes its own checks, after it has removed the old row.
-  editable.rows = { set, delete: (cx, key) => rows.delete(cx, key) };
-  rows.set = (cx: Context, key: unknown, value: unknown) => {
-    const place = storedPlace();
-    if (isOneOfSeveral(place)) {
-      const stored = owned.keys.encode(key);
-      if (!host.has(stored)) checkId(place, owned, stored);
-    }
-    set(cx, key, value);
-  };
+export function guardIds(names: IdOf[]): void {
+  if (!partitioning.hasStrictKeys) return;
+  for (const name of names) {
+    const owned = name ? rowsWithOwners(name) : undefined;
+    if (owned?.hasIds) calledById.add(owned);
+  }
+  for (const owned of registry.owned) {
+    if (owned.kind !== "rows" || !(calledById.has(owned) || owned.isNumbered)) continue;
+    const editable = findEditable(owned.name);
+    if (!editable?.rows) continue;
+    const { rows } = editable;
+    const { set } = rows;
+    // A correction makes its own checks, after it has removed the old row.
+    editable.rows = { set, delete: (cx, key) => rows.delete(cx, key) };
+    const check = calledById.has(owned) ? checkId : checkNumber;
+    rows.set = (cx: Context, key: unknown, value: unknown) => {
+      const place = storedPlace();
+      if (isOneOfSeveral(place)) {
+        const stored = owned.keys.encode(key);
+        if (!host.has(stored)) check(place, owned, stored);
+      }
+      set(cx, key, value);
+    };
+  }
+}
+
+/** Throws if `rows` has a sequence, which can give out the number in this stored key in another partition. */
+function checkNumber(place: Place, rows: OwnedKeys, key: Bytes): void {
+  const mayCopyRows = isDelivering || phase.current === "migrating";
+  if (!rows.isNumbered || rows.rule === "shared" || mayCopyRows) return;
+  const number = rows.keys.decode(key) as number | bigint;
+  const hash = hashOf(`${number}`);
+  if (number <= 0 || ownsHash(place, hash) || hasForward(number)) return;
+  throw wrongPartition(
+    `${partitionText(hash, place)} can give the id ${number} to another row of ${rows.name}: add the row with \`insert\`, and keep its earlier number in a field`,
+  );
 }
 
 /** Throws if calls with the id in this stored key go to another partition. */
@@ -52,6 +92,8 @@ function checkId(place: Place, rows: OwnedKeys, key: Bytes): void {
 export function checkNewRow(name: string, key: Bytes, partitionKey: string | undefined): void {
   const place = relyOnPlace();
   if (!isOneOfSeveral(place)) return;
+  const declared = declaredRows(name);
+  if (declared && !calledById.has(declared)) checkNumber(place, declared, key);
   const rows = rowsWithOwners(name);
   if (!rows) {
     if (partitionKey === undefined) {
@@ -79,11 +121,16 @@ export function checkChangedRow(name: string, key: Bytes): void {
   if (trail.origin !== Origin.missingRow) checkOwner(trail, place);
 }
 
+/** Returns the collection with this name, in a module with strict keys. */
+function declaredRows(name: string): OwnedKeys | undefined {
+  const rows = registry.owned.find((owned) => owned.kind === "rows" && owned.name === name);
+  return partitioning.hasStrictKeys && rows?.kind === "rows" ? rows : undefined;
+}
+
 /** Returns the collection with this name, if each of its rows has an owner. */
 function rowsWithOwners(name: string): OwnedKeys | undefined {
-  const rows = registry.owned.find((owned) => owned.kind === "rows" && owned.name === name);
-  if (!partitioning.hasStrictKeys || rows?.kind !== "rows") return undefined;
-  return rows.rule === "key" || typeof rows.rule === "function" ? rows : undefined;
+  const rows = declaredRows(name);
+  return rows?.rule === "key" || typeof rows?.rule === "function" ? rows : undefined;
 }
 
 function checkOwner({ hash }: Trail, place: Place): void {

@@ -107,7 +107,8 @@ export class Table<K, V> extends StoredMap<K, V> {
     const updateIndexes = (stored: Bytes, oldRow: V | undefined, row: V | undefined) =>
       this.updateIndexes(0, stored, oldRow, row);
     const { storedKeys: keys, storedValues: values } = this;
-    declareOwnedKeys({ kind: "rows", rule: owner, addsTo, keys, values, updateIndexes }, key);
+    const isNumbered = ids !== undefined;
+    declareOwnedKeys({ kind: "rows", rule: owner, addsTo, keys, values, updateIndexes, isNumbered }, key);
   }
 
   /** This method is static, because an index could not have the name of an ordinary one. */

@@ -196,6 +196,7 @@ impl<M: Module> Admitted<'_, M> {
         atomically(cx, |cx| {
             // Keep the handler's new ids in the partition of the message's key (`ids.rs`).
             ids::set_key(cx, key_hash);
+            cx.begin_delivery();
             (handler.run)(cx, from, body)
         })
     }

@@ -5,12 +5,15 @@
 //! forward. So an id that leads elsewhere is refused: calls would miss the row, and the other partition may have the
 //! same id, or draw it later.
 //!
-//! A collection that no function names with `id_of` accepts any id, since the id may be one that another partition has
-//! drawn and sent here. Before a deployment names it, the host checks its rows (host/upgrade/src/stray_ids.rs).
+//! A [numbered](crate::Table::numbered) table refuses such a number too, unless the row is a copy. A message may bring
+//! a number that its sender has drawn, and a migration moves rows that exist already.
+//!
+//! Any other collection accepts any id. Before a deployment names it with `id_of`, the host checks its rows
+//! (host/upgrade/src/stray_ids.rs).
 
-use quorate_layout::place::{Place, partition_of_hash};
+use quorate_layout::place::{Place, key_hash, partition_of_hash};
 
-use super::forwards::{Id, IdOf};
+use super::forwards::{self, Id, IdOf};
 use super::mistaken_ids;
 use super::owner::{Origin, Owner, Trail};
 use super::parts::Part;
@@ -39,6 +42,29 @@ pub(crate) fn check_id<M: Module>(
     let other = partition_text(hash, &place);
     Err(wrong_partition(format!(
         "calls with this id of {name} go to {other}, and would miss the new row: let the module draw its id, or, if the row has the id of a row that it follows, name the collection of that row with `id_of` instead"
+    )))
+}
+
+/// Fails if `rows` is a numbered table, and the sequence of another partition can give out the number in this stored key.
+pub(crate) fn check_number<M: Module>(
+    cx: &ReadContext<'_>,
+    rows: &dyn Owned,
+    key: &[u8],
+) -> Result<()> {
+    if !rows.is_numbered() || rows.declaration().rule == Rule::Shared || cx.may_copy_rows() {
+        return Ok(());
+    }
+    let Some(place) = place::stored(cx)?.filter(|place| place.count > 1) else { return Ok(()) };
+    let Some(text) = rows.partition_key(key) else { return Ok(()) };
+    let Ok(number @ 1..) = text.parse::<u64>() else { return Ok(()) };
+    let hash = key_hash(&text);
+    if place.owns(hash) || forwards::exists::<M>(cx, number)? {
+        return Ok(());
+    }
+    let name = rows.declaration().name();
+    let other = partition_text(hash, &place);
+    Err(wrong_partition(format!(
+        "{other} can give the id {number} to another row of {name}: add the row with `insert_next`, and keep its earlier number in a field"
     )))
 }
 
@@ -74,6 +100,12 @@ pub(crate) fn check_new_row<M: Module>(
     partition_key: Option<&str>,
 ) -> Result<()> {
     let Some(place) = place::rely_on(cx)?.filter(|place| place.count > 1) else { return Ok(()) };
+    if const { ids::follow_keys::<M>() }
+        && let Ok(Part::Rows(rows)) = Part::<M>::of(key)
+        && !is_called_by_id::<M>(rows)
+    {
+        check_number::<M>(cx, rows, key)?;
+    }
     let Some(rows) = rows_with_owners::<M>(key) else {
         let Some(partition_key) = partition_key else {
             let text = "the collection declares no owner, so a new row needs its partition key";

@@ -104,6 +104,11 @@ pub trait Owned: Sealed + Debug {
         false
     }
 
+    /// Returns true for a table that declares [`Table::numbered`].
+    fn is_numbered(&self) -> bool {
+        false
+    }
+
     /// Returns the owner of a row or timer, under the rule `ByKey` or `ByFunction`.
     fn owner(&self, key: &[u8], value: &[u8]) -> Result<Owner> {
         if self.declaration().rule == Rule::ByKey {
@@ -269,6 +274,10 @@ impl<K: Key, V, C: Codec<V>> Owned for Table<K, V, C> {
 
     fn id_type(&self) -> Option<&'static str> {
         self.entries.id_type()
+    }
+
+    fn is_numbered(&self) -> bool {
+        self.is_numbered
     }
 
     fn has_numbered_rows(&self) -> bool {

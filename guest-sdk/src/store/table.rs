@@ -13,7 +13,9 @@ use crate::context::{Context, ReadContext};
 #[cfg(doc)]
 use crate::error::Error;
 use crate::error::Result;
+use crate::ids;
 use crate::module::Module;
+use crate::split::placement;
 use crate::store::activation::PreviousIndexes;
 use crate::store::atomic::atomically;
 use crate::store::bypass;
@@ -80,6 +82,8 @@ pub struct Table<K: 'static, V: 'static, C = Json> {
     pub(super) indexes: &'static [&'static dyn TableIndex<K, V>],
     /// See [`Table::rows_per_step`].
     pub(super) rows_per_step: u32,
+    /// See [`Table::numbered`].
+    pub(super) is_numbered: bool,
 }
 
 impl<K, V, C> Table<K, V, C> {
@@ -94,7 +98,7 @@ impl<K, V, C> Table<K, V, C> {
         name: &'static str,
         indexes: &'static [&'static dyn TableIndex<K, V>],
     ) -> Self {
-        Self { entries: Map::new(name), indexes, rows_per_step: u32::MAX }
+        Self { entries: Map::new(name), indexes, rows_per_step: u32::MAX, is_numbered: false }
     }
 
     /// Forbids corrections by operators with `quorate data`. Use this if a rule spans several rows or collections.
@@ -167,6 +171,14 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         // Panics if a `#[module]` does not list this table among its collections.
         cx.assert_may_fill(&self.entries.declaration);
         self.entries.check_id(cx, key)?;
+        if const { ids::follow_keys::<M>() }
+            && self.is_numbered
+            && let Err(error) =
+                placement::check_number::<M>(cx, self, &self.entries.name().key(key))
+            && !self.contains(cx, key)?
+        {
+            return Err(error);
+        }
         self.replace(cx, key, Some(value))
     }
 
@@ -409,8 +421,17 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
 }
 
 impl<V, C: Codec<V>> Table<u64, V, C> {
+    /// Declares that a sequence gives the keys. On several partitions, [`Table::insert`] then refuses a new row under a
+    /// number that another partition can give out, with [`Error::WRONG_PARTITION`]. This needs the feature
+    /// `strict-keys`.
+    #[must_use]
+    pub const fn numbered(mut self) -> Self {
+        self.is_numbered = true;
+        self
+    }
+
     /// Adds a value under the next number of `ids`, and returns the number. If the table has that key already, the
-    /// sequence first skips to the table's largest key.
+    /// sequence first skips to the table's largest key. Declare such a table as [`Table::numbered`].
     ///
     /// # Errors
     /// As [`Sequence::next`] and [`Table::insert`]. The table and the sequence are then unchanged.

@@ -444,6 +444,80 @@ fn ids_follow_a_map_that_is_moved_in_pieces() {
     }
 }
 
+/// The customer of each bill.
+const BILLS: Table<u64, String> =
+    Table::new("bills", &[]).numbered().owned_by(|_: &u64, customer: &String| Owner::key(customer));
+const COPIES: Outbox<Bill> = Outbox::new("self/copy").key("customer");
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+struct Bill {
+    customer: String,
+    id: u64,
+}
+
+/// No function finds a row by its id.
+struct Bills;
+
+#[module(name = "bills", collections(BILLS, IDS), __strict_keys)]
+impl Bills {
+    #[command(key = customer)]
+    fn store(cx: &mut Context<Self>, customer: String, id: u64) -> Result<()> {
+        BILLS.insert(cx, &id, &customer)
+    }
+
+    #[command(key = customer)]
+    fn discard(cx: &mut Context<Self>, customer: String, id: u64) -> Result<()> {
+        let _ = customer;
+        BILLS.remove(cx, &id)
+    }
+
+    #[command(key = from)]
+    fn share(cx: &mut Context<Self>, from: String, to: String) -> Result<u64> {
+        let id = BILLS.insert_next(cx, &IDS, &from)?;
+        COPIES.send(cx, &Bill { customer: to, id }).map(|()| id)
+    }
+
+    #[message(from = "self", key = customer)]
+    fn copy(cx: &mut Context<Self>, bill: Bill) -> Result<()> {
+        BILLS.insert(cx, &bill.id, &bill.customer)
+    }
+
+    #[refused(COPIES)]
+    fn give_up(_cx: &mut Context<Self>, _bill: Bill, _error: Error) -> Result<()> {
+        Ok(())
+    }
+
+    #[query(key = customer)]
+    fn has(cx: &ReadContext, customer: String, id: u64) -> Result<bool> {
+        Ok(BILLS.get(cx, &id)? == Some(customer))
+    }
+}
+
+#[test]
+fn numbered_table_refuses_a_number_that_another_partition_can_give_out() {
+    let customer = &customer_in(1);
+    let mut services = Services::new(0);
+    let mut shop = services.add("shop", 1, Sim::native::<Bills>);
+    let imported = id_in(2, 1);
+    services.of(&shop).store(customer, imported).unwrap();
+    services.split(&mut shop, Sim::native::<Bills>).unwrap();
+
+    let id = id_in(2, 1000);
+    let cause = "partition 2 of 2 can give the id";
+    assert_wrong_partition(services.of(&shop).store(customer, id), cause);
+    let first = services.partition(&shop, 1);
+    let corrected = first.as_operator().set("bills", &id, &format!("{customer:?}"));
+    assert_wrong_partition(corrected.map(drop), cause);
+    services.of(&shop).store(customer, id_in(1, 1000)).unwrap();
+    services.of(&shop).discard(customer, imported).unwrap();
+    services.of(&shop).store(customer, imported).unwrap();
+
+    let copied = services.of(&shop).share(customer_in(2), customer).unwrap();
+    services.deliver().unwrap();
+    assert_eq!(services.of(&shop).has(customer, copied), Ok(true));
+    services.of(&shop).store(customer, copied).unwrap();
+}
+
 /// The customer of each voucher or debt. Their ids have other types than those of the orders.
 const VOUCHERS: Map<String, String> =
     Map::new("vouchers").owned_by(|_: &String, customer: &String| Owner::key(customer));
