@@ -58,8 +58,8 @@ const holds = map("holds", t.u64(), t.object({ account: t.string(), amount: t.u6
 const holdEnds = timers("hold-ends", t.u64(), release);
 
 const Payout = t
-  .object({ account: t.string(), amount: t.u64(), iban: t.string() })
-  .describe("A payment. A job may run twice, so give the job's id to the bank as an idempotency key.")
+  .object({ account: t.string(), amount: t.u64(), iban: t.string(), key: t.uuid() })
+  .describe("A payment. A job may run twice, so give its `key` to the bank as an idempotency key.")
   .named("Payout");
 
 // A worker is a client that opens its session with the capability `payouts=v1`. It receives each payout as
@@ -180,7 +180,8 @@ export default defineModule({
       returns: t.u64(),
       handler(cx, payout) {
         reserve(cx, payout.account, payout.amount);
-        return payouts.submit(cx, payout);
+        // The id of the job would not do as the key, because ids can repeat after a restore.
+        return payouts.submit(cx, { ...payout, key: cx.uuid() });
       },
     }),
 

@@ -71,13 +71,14 @@ struct Hold {
     amount: u64,
 }
 
-/// A payment to a bank account. A job may run twice, so the worker must give the job's id to the bank as an
-/// idempotency key.
+/// A payment to a bank account.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Payout {
     pub account: String,
     pub amount: u64,
     pub iban: String,
+    /// A job may run twice, so give this to the bank as an idempotency key. A job's id can repeat after a restore.
+    pub key: Uuid,
 }
 
 #[derive(Debug, PartialEq, Eq, ModuleError)]
@@ -196,7 +197,8 @@ impl Ledger {
     #[command]
     fn pay_out(cx: &mut Context<Self>, account: String, amount: u64, iban: String) -> Result<u64> {
         reserve(cx, &account, amount)?;
-        PAYOUTS.submit(cx, Job::new("payouts=v1", Payout { account, amount, iban }))
+        let key = cx.random().uuid();
+        PAYOUTS.submit(cx, Job::new("payouts=v1", Payout { account, amount, iban, key }))
     }
 
     /// Lets only [`PAYOUT_CLIENT`] be a worker. Every client can claim the capability `payouts`, but only the cluster
