@@ -61,6 +61,7 @@ class StoreOwner {
   /** Runs `begin`, which makes a command. It gets the check for all tokens of that command. */
   withTokenCheck<T>(begin: (check: TokenCheck) => T): T {
     let user = this.knownUser();
+    const isBeforeFirstToken = this.first === undefined;
     const hasVisitorToken = this.first !== undefined && this.seen?.token === "visitor";
     const isVisitor = this.name === null || (this.name === undefined && hasVisitorToken);
     // A visitor may sign in for a command.
@@ -68,7 +69,10 @@ class StoreOwner {
     const result = begin((token) => {
       this.learn();
       if (user !== undefined) return requireUser(token, user);
-      return maySignIn ? token : this.checkWithoutUser(token);
+      if (maySignIn) return token;
+      const checked = this.checkWithoutUser(token);
+      const isDoubtful = this.name === undefined && isBeforeFirstToken && this.first?.wasAwaited;
+      return isDoubtful ? this.unlessClosedNow(checked) : checked;
     });
     // A token function that is not asynchronous has returned by now.
     user ??= this.knownUser();
@@ -86,6 +90,14 @@ class StoreOwner {
     // The program may have closed the store because this very token is the next user's.
     const isDoubtful = this.isClosed && first.wasAwaited && !mentionsUser(first.token, this.name);
     return isDoubtful ? undefined : userOf(first.token);
+  }
+
+  /** A sign-in both ends the wait for a token and closes the store, and a framework may do either first. */
+  private async unlessClosedNow(token: string): Promise<string> {
+    await new Promise((resolve) => setTimeout(resolve));
+    if (!this.isClosed) return token;
+    this.first = undefined;
+    return requireUser(token, undefined);
   }
 
   /** Checks the token of a command that was made before the store knew its user. */

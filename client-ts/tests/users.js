@@ -29,6 +29,16 @@ test("a closed store that never learned its user sends nothing", async (context)
   same(sent, []);
 });
 
+test("a store that is closed by the sign-in that brings its first token sends nothing", async (context) => {
+  const signedIn = Promise.resolve("dev:bob");
+  const { counter, store, sent } = connect(context, () => signedIn);
+  const command = store.run(counter.add, 1);
+  for (let reaction = 0; reaction < 20; reaction++) await signedIn;
+  store.close();
+  await rejects(command, REFUSED);
+  same(sent, []);
+});
+
 for (const first of ["dev:ann", null]) {
   test(`the closed store of ${first ?? "a visitor"} sends only as that user`, async (context) => {
     let token = first;
