@@ -1,6 +1,7 @@
-{{- if .Values.mirror.enabled }}
+{{- /* With --reuse-values, a release of an older chart has no defaults for the mirror. */}}
+{{- $values := merge (dict) (.Values.mirror | default dict) (dict "schema" "quorate" "args" list "resources" dict) }}
+{{- if $values.enabled }}
 {{- $mirror := list . "mirror" }}
-{{- $values := .Values.mirror }}
 {{- $args := list "mirror" "--schema" $values.schema "--data-dir" "/var/lib/quorate-mirror" "--metrics" (print .Values.listenAddress ":7404") }}
 apiVersion: apps/v1
 kind: Deployment

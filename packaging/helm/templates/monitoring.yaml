@@ -2,7 +2,7 @@
 {{- if .Values.monitoring.podMonitor }}
 {{- /* The alert rules tell the components apart by the start of their job. */}}
 {{- range $component, $job := dict "node" "quorate" "backup" "backup-quorate" "mirror" "mirror-quorate" "relay" "relay-quorate" }}
-{{- if or (eq $component "node") (get $.Values $component).enabled }}
+{{- if or (eq $component "node") (get $.Values $component | default dict).enabled }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
