@@ -47,6 +47,8 @@ pub(crate) struct Worker {
     pub(crate) slots: usize,
     /// Number of its leases that have expired since its last report.
     pub(crate) lost: usize,
+    /// False if its session has ended without a call of the module. Such a worker gets no jobs.
+    pub(crate) is_live: bool,
     /// Time at which the worker last got or left a job, or else the time at which it was added.
     since: u64,
 }
@@ -86,7 +88,7 @@ impl Model {
     ) {
         // A session without capabilities is not a worker.
         if !capabilities.is_empty() {
-            let worker = Worker { capabilities, slots, lost: 0, since: self.now };
+            let worker = Worker { capabilities, slots, lost: 0, is_live: true, since: self.now };
             self.workers.insert(session, worker);
         }
         self.assign_waiting_jobs();
@@ -212,7 +214,8 @@ impl Model {
         let capability = self.jobs[at].capability;
         let free = |(session, worker): (&SessionId, &Worker)| {
             let held = self.held_by(*session).len();
-            let is_free = worker.lost < 3 * worker.slots
+            let is_free = worker.is_live
+                && worker.lost < 3 * worker.slots
                 && held < worker.slots
                 && worker.capabilities.contains(&capability)
                 && Some(*session) != except;

@@ -118,6 +118,8 @@ impl World {
                     // With `End::Lost`, the cluster does not call the module, which therefore keeps the worker.
                     if *end != End::Lost {
                         self.model.remove_worker(session, *end);
+                    } else if let Some(worker) = self.model.workers.get_mut(&session) {
+                        worker.is_live = false;
                     }
                 }
             }
@@ -150,8 +152,8 @@ impl World {
             self.synchronize_clock();
             self.model.remove_worker(session, End::Expired);
         }
-        // The queue still gives jobs to workers whose end it has missed (`End::Lost`). An hour is enough for them to
-        // lose so many that they get no more, and for all backoffs to end.
+        // A worker whose end the queue has missed (`End::Lost`) keeps its jobs until their leases end. An hour is enough
+        // for that, and for all backoffs.
         self.pass(Duration::from_secs(3600));
         self.compare();
         assert_eq!(self.model.count(State::Open(JobState::Running)), 0);
