@@ -252,8 +252,8 @@ async fn panic_of_a_migration_is_reported_with_file_and_line() {
     let logs = String::from_utf8(logs.stdout).unwrap();
     assert_eq!(logs.lines().filter(|line| line.contains(panic)).count(), 1, "{logs}");
     assert!(logs.contains("info: moving"), "{logs}");
-    let trapped = "trapped in quorate_migrate: panicked (entry ";
-    assert!(logs.contains(trapped), "{logs}");
+    assert!(logs.contains("trapped in quorate_migrate: panicked ("), "{logs}");
+    assert!(!logs.contains("(entry "), "the check has no log entry: {logs}");
     // The trace has the names of functions.
     assert!(logs.contains("\n    migrate\n"), "{logs}");
     log_follower.wait_for_line(panic).await;
