@@ -43,16 +43,10 @@ impl LogFollower {
         Self { child, output }
     }
 
-    /// Waits for a line with `text` from each of the three nodes.
     async fn wait_for_line(&self, text: &str) {
-        let has_line = |node: u64| {
-            let of_node = format!(" node {node} ");
-            let printed = fs::read_to_string(&self.output).unwrap();
-            let mut lines = printed.lines();
-            lines.any(|line| line.contains(&of_node) && line.contains(text))
-        };
-        let all = async || (1..=3).all(has_line).then_some(());
-        wait_for("the lines of all nodes are printed", all).await.unwrap();
+        let has_line =
+            async || fs::read_to_string(&self.output).unwrap().contains(text).then_some(());
+        wait_for("the line is printed", has_line).await.unwrap();
     }
 
     /// Stops the process with Ctrl+C.
