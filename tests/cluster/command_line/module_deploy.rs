@@ -43,10 +43,16 @@ impl LogFollower {
         Self { child, output }
     }
 
-    async fn wait_for_line(&self, text: &str) {
-        let has_line =
-            async || fs::read_to_string(&self.output).unwrap().contains(text).then_some(());
-        wait_for("the line is printed", has_line).await.unwrap();
+    /// Waits for a line with `text` from each of these nodes.
+    async fn wait_for_line(&self, text: &str, nodes: &[u64]) {
+        let has_line = |node: &u64| {
+            let of_node = format!(" node {node} ");
+            let printed = fs::read_to_string(&self.output).unwrap();
+            let mut lines = printed.lines();
+            lines.any(|line| line.contains(&of_node) && line.contains(text))
+        };
+        let all = async || nodes.iter().all(has_line).then_some(());
+        wait_for("the lines of the nodes are printed", all).await.unwrap();
     }
 
     /// Stops the process with Ctrl+C.
@@ -250,12 +256,16 @@ async fn panic_of_a_migration_is_reported_with_file_and_line() {
     assert!(!logs.contains("(entry "), "the check has no log entry: {logs}");
     // The trace has the names of functions.
     assert!(logs.contains("\n    migrate\n"), "{logs}");
-    log_follower.wait_for_line(panic).await;
-    log_follower.stop();
+    log_follower.wait_for_line(panic, &[cluster.leader().await.unwrap().0]).await;
 
     // Version 1 is still active.
     let applied = client.call_bytes(b"a".to_vec()).await.unwrap();
     assert_eq!(applied.response[0], 1);
+
+    // A migration that passes its check runs on all nodes.
+    json(&cluster, &["module", "deploy", &files.write("second.wasm", &Tally::second().wasm())]);
+    log_follower.wait_for_line("info: moving", &[1, 2, 3]).await;
+    log_follower.stop();
     client.close().await.unwrap();
 }
 
