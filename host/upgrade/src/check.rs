@@ -11,6 +11,7 @@ use crate::change::DataChange;
 use crate::comparison::Comparison;
 use crate::compat;
 use crate::description::Collection;
+use crate::filled_fields::FilledFields;
 use crate::indexes::Rebuild;
 use crate::plan::Plan;
 use crate::reading;
@@ -19,6 +20,7 @@ use crate::supervisor::Supervisor;
 use crate::trial::WrittenCollections;
 use crate::upgrade::{RowSource, Upgrade};
 use crate::version::Version;
+use crate::views::ChangedView;
 
 /// Checks a new module against the data, after an [`Activation`](crate::Activation) on a copy, which is the *trial*.
 #[derive(Clone, Copy)]
@@ -136,6 +138,25 @@ impl Check<'_> {
         let Some(old) = self.replaced_module()? else { return Ok(Vec::new()) };
         let new = Version::load(&**self.after, self.modules, self.new)?;
         Ok(self.upgrade(&|_| None).compare(old, new)?.changes)
+    }
+
+    /// Returns the fields that have values before the migration, in the collections that it writes. With
+    /// [`Scope::BeforeMigration`], only the changed rows count.
+    pub fn filled_fields(&self) -> Result<FilledFields, Fault> {
+        let mut filled = FilledFields::default();
+        let Some(old) = self.replaced_module()? else { return Ok(filled) };
+        let mut rows = Arc::clone(self.before);
+        if let Scope::BeforeMigration(changes) = self.scope {
+            rows = Arc::new(ChangedView { whole: rows, keys: Arc::clone(&changes.keys) });
+        }
+        for collection in &old.description.collections {
+            let has_fields =
+                collection.is_json() && !collection.is_timers() && !collection.is_derived();
+            if has_fields && self.written.contains(&collection.name) {
+                filled.read(collection, &*rows, self.supervisor)?;
+            }
+        }
+        Ok(filled)
     }
 
     fn replaced_module(&self) -> Result<Option<Version<'_>>, Fault> {

@@ -33,7 +33,8 @@
 //!
 //! The check has these limits:
 //!
-//! - A large migration is tried once, on a copy. Rows that commands write after that are migrated without a check.
+//! - A large migration is tried on a copy. It is tried again for a later row only if that fills a field which no row
+//!   had filled (`filled_fields.rs`).
 //! - The check recognises values that a migration moves to another collection (`moved_values.rs`). But if many rows
 //!   have the same number, and the migration stores it only once, the check wrongly reports a loss.
 //! - If rows omit a field that has its default (`skip_serializing_if`), the check can only guess that default, by
@@ -59,6 +60,7 @@ mod compat;
 pub mod declared;
 mod description;
 mod entries;
+mod filled_fields;
 mod indexes;
 mod json;
 mod moved_values;
@@ -83,6 +85,7 @@ mod views;
 pub use change::DataChange;
 pub use check::{Check, DataChanges, Findings, Scope, Unreadable};
 pub use comparison::Comparison;
+pub use filled_fields::FilledFields;
 pub use indexes::{Rebuild, is_previous_module};
 pub use supervisor::{Stage, Supervisor};
 pub use trial::{Activation, TRIAL_INDEX, TrialState, WrittenCollections};

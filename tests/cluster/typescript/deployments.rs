@@ -38,6 +38,12 @@ export default defineModule({
 });
 "#;
 
+const FORGETFUL_MIGRATION: &str = "  stateVersion: 2,
+  migrateFrom: {
+    1: (cx) => invoices.migrate(cx, Invoice, ({ cents }) => ({ cents, isVoid: true })),
+  },
+  commands: {";
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Version {
     First,
@@ -49,6 +55,8 @@ enum Version {
     Stuck,
     /// A second index loops once for each cent.
     Costly,
+    /// Migrates the rows of `WithNote`, and forgets their notes.
+    Forgetful,
 }
 
 impl Version {
@@ -64,6 +72,7 @@ impl Version {
                 "Invoice)\n",
                 "Invoice).index('slow', t.uint(), ({ cents }) => { while (cents > 0) cents--; return 0; })",
             ),
+            Self::Forgetful => SOURCE.replace("  commands: {", FORGETFUL_MIGRATION),
             Self::WithNote => SOURCE
                 .replace("/* field */", "note: t.string().optional()")
                 .replace("/* value */", "note: 'оплачено'"),
@@ -96,6 +105,7 @@ impl Shop {
         let project = Project::counter();
         let mut hashes = BTreeMap::new();
         for version in [
+            Version::Forgetful,
             Version::Costly,
             Version::ChangedLine,
             Version::Voiding,
@@ -250,6 +260,21 @@ async fn sums_stay_right_through_random_deployments(shop: &mut Shop) {
     }
 }
 
+/// The table is too large to try the migration again while commands wait.
+async fn migration_does_not_forget_a_field_that_is_filled_after_its_trial(shop: &mut Shop) {
+    shop.set(0..INVOICES, PAID).await;
+    shop.activate(Version::WithNote, json!({})).await;
+    assert_eq!(shop.check(Version::Forgetful, &[]).await.changes, []);
+    shop.set([5], PAID).await;
+    let refusal = shop.try_post(Version::Forgetful, "activate", json!({})).await.unwrap_err();
+    assert!(refusal.contains("invoices.note"), "{refusal}");
+
+    let accept = ["invoices.note"];
+    shop.check(Version::Forgetful, &accept).await;
+    shop.set([6], PAID).await;
+    shop.activate(Version::Forgetful, json!({ "accept": accept })).await;
+}
+
 /// The parts share one cluster, because building the modules takes most of the time.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "tools"]
@@ -263,4 +288,5 @@ async fn deployment_reads_and_rebuilds_only_what_has_changed() {
     rollback_does_not_wait_for_a_staged_index(&mut shop).await;
     sums_stay_right_through_random_deployments(&mut shop).await;
     new_index_that_is_too_costly_names_its_row(&mut shop).await;
+    migration_does_not_forget_a_field_that_is_filled_after_its_trial(&mut shop).await;
 }

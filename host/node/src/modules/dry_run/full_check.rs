@@ -23,7 +23,7 @@ use quorate_core::result::Response;
 use quorate_core::state::{Order, StateView, Visit};
 use quorate_core::{keys, query};
 use quorate_gateway::{ProposalHold, ProposalRefused};
-use quorate_upgrade::{Activation, Rebuild, Scope, WrittenCollections, background};
+use quorate_upgrade::{Activation, FilledFields, Rebuild, Scope, WrittenCollections, background};
 use tokio::task::yield_now;
 
 use super::check_task::{CheckTask, Clearance, Verdict};
@@ -61,14 +61,15 @@ struct FullPass {
 }
 
 /// Says how a round covers the writes that came after the full pass.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug)]
 enum Recheck {
     /// The activation leaves the rows as they are, so each changed row can be checked alone.
     ChangedKeys,
     /// The activation has a migration, which may read any key. The data is small enough to try it all again.
     Everything,
-    /// The migration is too long to try again. The rounds check only the collections and indexes that it leaves alone.
-    Unmigrated,
+    /// The migration is too long to try again. The rounds check the collections and indexes that it leaves alone.
+    /// In the others, they look for a field that no row of the trial had filled.
+    Unmigrated { tried: FilledFields },
     /// The module exports no function that checks its data, so there are no rounds and no hold.
     Nothing,
 }
@@ -142,7 +143,7 @@ impl<'a> FullCheck<'a> {
                     "the newest writes need a longer pause than it has announced",
                 ));
             }
-            if pass.recheck == Recheck::Nothing {
+            if matches!(pass.recheck, Recheck::Nothing) {
                 return Ok(Permit::UNCHECKED);
             }
             if let Some(hold) = check.check_later_writes(&dry_run, &mut pass).await? {
@@ -347,9 +348,11 @@ impl<'a> FullCheck<'a> {
         } else if is_small && Duration::from_millis(pause.milliseconds) <= LONGEST_LAST_ROUND {
             Recheck::Everything
         } else {
-            let warning = "in the collections that the migration writes, rows from after the start of the check are migrated unchecked";
+            let warning = "for a row from after the start of the check, the migration is tried again only if the row fills a new field";
             report.warnings.push(warning.to_owned());
-            Recheck::Unmigrated
+            let copy = ScratchState::new(checked.clone());
+            let data = CheckedData { copy: &copy, written: &written, scope, rebuild: &rebuild };
+            Recheck::Unmigrated { tried: dry_run.with_check(data, |check| check.filled_fields())? }
         };
         let verdict = Verdict { data: Some(report), pause };
         Ok(FullPass { verdict, recheck, checked, written, rebuild: findings.rebuild })
@@ -375,7 +378,7 @@ impl<'a> FullCheck<'a> {
         pass: &mut FullPass,
     ) -> Result<Option<ProposalHold>, Error> {
         // Only a check of single keys gets shorter from round to round. The other kinds have just the last round.
-        if matches!(pass.recheck, Recheck::ChangedKeys | Recheck::Unmigrated) {
+        if matches!(pass.recheck, Recheck::ChangedKeys | Recheck::Unmigrated { .. }) {
             let has_caught_up = self.catch_up(dry_run, pass).await?;
             if !has_caught_up {
                 return Ok(None);
@@ -421,7 +424,7 @@ impl<'a> FullCheck<'a> {
 
     /// Checks the writes since the previous round, or since the start of the full pass.
     async fn round(&self, dry_run: &DryRun<'_>, pass: &mut FullPass) -> Result<Round, Error> {
-        if pass.recheck != Recheck::Everything {
+        if !matches!(pass.recheck, Recheck::Everything) {
             return self.check_changed_keys(dry_run, pass);
         }
         let has_passed = self.repeat_trial(dry_run, pass).await?;
@@ -449,12 +452,17 @@ impl<'a> FullCheck<'a> {
         newest.release_view();
         let Some(changes) = pass.checked.changes() else { return Ok(Round::NeedsFullPass) };
         let scope = match pass.recheck {
-            Recheck::Unmigrated => Scope::BeforeMigration(&changes),
+            Recheck::Unmigrated { .. } => Scope::BeforeMigration(&changes),
             _ => Scope::LaterWrites(&changes),
         };
         let copy = ScratchState::new(newest.clone());
         let data =
             CheckedData { copy: &copy, written: &pass.written, scope, rebuild: &pass.rebuild };
+        if let Recheck::Unmigrated { tried } = &pass.recheck
+            && !tried.cover(&dry_run.with_check(data, |check| check.filled_fields())?)
+        {
+            return Ok(Round::NeedsFullPass);
+        }
         let Some(findings) = dry_run.check_data(data)? else { return Ok(Round::NeedsFullPass) };
         let verdict = Verdict { data: Some(report_of(&findings)), pause: pass.verdict.pause };
         pass.checked = newest;
