@@ -259,18 +259,23 @@ async fn wait_for_broadcasts(
     trace: &Trace,
 ) {
     let deadline = Instant::now() + STEP_TIME_MAX;
-    while let Some(behind) = workers.iter_mut().find(|worker| !worker.has_received(broadcasts)) {
-        if Instant::now() > deadline {
-            let name = behind.name();
-            trace.violation(format_args!("requests: {name} does not receive all of them"));
-            break;
-        }
-        // A worker whose session has ended gets no broadcasts. This call lets it notice the end, and open a new one.
-        behind.check_session().await;
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
     let missing = "requests: the HTTP stream does not have all of them";
     require(trace, deadline, missing, || subscriber.has_received(broadcasts)).await;
+
+    // Each request that a worker drops delays all later ones by seconds. So each broadcast has its own time limit.
+    for broadcast in 0..=broadcasts {
+        let deadline = Instant::now() + STEP_TIME_MAX;
+        while let Some(behind) = workers.iter_mut().find(|worker| !worker.has_received(broadcast)) {
+            if Instant::now() > deadline {
+                let name = behind.name();
+                return trace
+                    .violation(format_args!("requests: {name} lacks broadcast {broadcast}"));
+            }
+            // A worker whose session has ended gets no broadcasts. This call lets it notice the end, and open a new one.
+            behind.check_session().await;
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    }
 }
 
 /// Waits until all nodes have applied all committed entries and have the same state.
