@@ -1,4 +1,4 @@
-//! Tells whether the trial of a long migration also speaks for the rows that commands have written since.
+//! Tells whether a long migration must be tried again, for the rows that commands have written since its trial.
 //!
 //! For example, a migration forgets the field `note`. No row has a note, so the trial loses nothing. A command then
 //! stores the first note, and the migration must be tried again.
@@ -15,7 +15,8 @@ use crate::json::{is_empty, is_zero, parse};
 use crate::supervisor::Supervisor;
 use crate::values::ValueComparison;
 
-/// With this many fields, a collection has untyped JSON whose names are data. Commands may add such names for ever.
+/// A collection with this many fields probably has untyped JSON whose names are data. Each command may add such a
+/// name, so the trials would never end.
 const FIELDS_MAX: usize = 200;
 
 /// For each collection, the fields that have a value in at least one row.
@@ -51,7 +52,7 @@ impl FilledFields {
         Ok(())
     }
 
-    /// Returns false if `later` has a field that these rows have never filled.
+    /// Returns false if `later` has a field that these rows have never filled, unless they have reached `FIELDS_MAX`.
     pub fn cover(&self, later: &Self) -> bool {
         later.0.iter().all(|(collection, later_fields)| {
             let fields = self.0.get(collection);
