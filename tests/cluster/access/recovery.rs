@@ -100,11 +100,12 @@ async fn node_that_is_down_is_named_until_it_has_the_snapshot() {
     let revoked_at = cluster.status(leader).await.unwrap().applied_index;
     let shop = client(&cluster, "shop").connect().await.unwrap();
     let value = "x".repeat(8 << 10);
+    // A node keeps at least 1024 entries, whatever their size.
+    for _ in 0..1100 {
+        shop.call_bytes(kv::set("a", &value)).await.unwrap();
+    }
     // The admin API answers 410 for an entry that is purged.
     wait_until("the revocation is purged from the log", async || {
-        for _ in 0..200 {
-            shop.call_bytes(kv::set("a", &value)).await.unwrap();
-        }
         let path = format!("/v1/log?from={revoked_at}");
         cluster.get(leader, &path).await.is_ok_and(|(status, _)| status == 410)
     })
