@@ -124,7 +124,7 @@ impl Fault {
 }
 
 /// Random faults. A fault that is listed twice is twice as likely.
-const RANDOM: [Fault; 66] = [
+const RANDOM: [Fault; 71] = [
     Fault::Partition(Shape::LeaderInMinority),
     Fault::Partition(Shape::LeaderInMajority),
     Fault::Partition(Shape::EachAlone),
@@ -139,8 +139,10 @@ const RANDOM: [Fault; 66] = [
     Fault::Members(Change::KillJoining),
     Fault::Members(Change::ReplaceDead),
     Fault::Members(Change::ReplaceDead),
+    Fault::Members(Change::ReplaceDead),
     Fault::Members(Change::KillLeader),
-    Fault::Members(Change::KillLeader),
+    Fault::Members(Change::Interrupt),
+    Fault::Members(Change::Interrupt),
     Fault::Members(Change::Remove),
     Fault::Members(Change::Remove),
     Fault::Members(Change::Drain),
@@ -174,6 +176,7 @@ const RANDOM: [Fault; 66] = [
     Fault::StopNode,
     Fault::RollingRestart,
     Fault::FallBehind,
+    Fault::FallBehind,
     Fault::CrashReceiver,
     Fault::CrashReceiver,
     Fault::CrashSender,
@@ -186,6 +189,8 @@ const RANDOM: [Fault; 66] = [
     Fault::CopyNode,
     Fault::Revoke(Revocation::LosePower),
     Fault::Revoke(Revocation::LosePower),
+    Fault::Revoke(Revocation::WhileBehind),
+    Fault::Revoke(Revocation::WhileBehind),
     Fault::Revoke(Revocation::WhileBehind),
     Fault::Revoke(Revocation::Join),
     Fault::Revoke(Revocation::Race),

@@ -15,6 +15,8 @@ pub(super) enum Change {
     ReplaceDead,
     /// The leader, or a random node, is killed while the voters change.
     KillLeader,
+    /// The leader is killed in the middle of a change of the voters, so that the next leader must finish it.
+    Interrupt,
     /// A node leaves, possibly the leader.
     Remove,
     /// An operator does not want a node to lead.
@@ -42,6 +44,7 @@ impl Faults {
             Change::KillJoining => self.kill_joining_node(cluster).await,
             Change::ReplaceDead => self.replace_dead_node(node, cluster).await,
             Change::KillLeader => self.kill_during_replacement(node, cluster).await,
+            Change::Interrupt => self.interrupt_replacement(node, cluster).await,
             Change::Remove => {
                 // At least three nodes must remain. So if the membership plan has only three, a node joins first.
                 if cluster.planned() > 3 || self.join(None, cluster).await {
@@ -89,6 +92,20 @@ impl Faults {
             self.wait(0, 12).await;
             let victim = self.leader_or_any(cluster);
             cluster.kill(victim).await;
+        }
+    }
+
+    /// Lets a new node replace `node`, and kills the leader as soon as two other nodes have the joint configuration.
+    async fn interrupt_replacement(&mut self, node: u64, cluster: &mut Cluster) {
+        let has_spread = |cluster: &Cluster| {
+            let memberships = cluster.running().map(|(_, group)| group.consensus().membership());
+            memberships.filter(|membership| membership.voters.is_joint()).count() >= 3
+        };
+        if self.join(Some(node), cluster).await
+            && wait_until(cluster, has_spread).await
+            && let Some(leader) = cluster.leader()
+        {
+            cluster.kill(leader).await;
         }
     }
 
