@@ -7,7 +7,7 @@
 //!
 //! An *incarnation* is the random id of a node's data directory.
 //!
-//! A stream begins with an envelope of kind [`Kind::AppendStream`]. Each further frame is the body
+//! A stream begins with an envelope of kind [`Kind::AppendStream`] (`entry_hash.rs`). Each further frame is the body
 //! of an append.
 //!
 //! A released body never changes, because older nodes refuse bytes that they do not know. New information gets a new
@@ -34,6 +34,7 @@ use super::network::acknowledged::DurableLogEnd;
 use super::types::{LogId, NodeId, TypeConfig, Vote};
 
 mod digest;
+mod entry_hash;
 mod join;
 mod leader_loss;
 mod levels;
@@ -44,6 +45,7 @@ mod seat;
 mod snapshot;
 
 pub(super) use digest::{decode_digest, decode_digest_index, encode_digest, encode_digest_index};
+pub(super) use entry_hash::{EntryHash, decode_opening, encode_opening};
 pub use join::{JoinAnswer, JoinRequest};
 pub(super) use join::{decode_announcement, encode_announcement};
 pub(super) use leader_loss::LeaderLoss;

@@ -4,13 +4,13 @@
 //! copy of its disk. openraft assumes that committed entries match those of the leader, and does not compare them. It
 //! would append the leader's entries to a different history, and the data of the nodes would differ.
 //!
-//! The check sees only the terms and indexes that the leader's messages mention. So it misses two cases:
+//! Usually the terms and indexes in the leader's messages show the loss. But the other nodes may have forgotten a whole
+//! term, and have used its number again. So the guard also compares the content of entries that both logs have.
 //!
-//! - This node returns after the leader has purged that part of its log. It then gets a snapshot, like every node that
-//!   is far behind.
-//! - The others have written new entries in the same term as the lost ones, and have since begun a later term. The
-//!   logs then look alike, and this node stops only when a consistency check compares the data.
+//! If the leader has purged that part of its log, nothing is left to compare. This node then gets a snapshot, like every
+//! node that is far behind.
 
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -20,8 +20,11 @@ use quorate_storage::{LogPosition, marker_file};
 
 use super::Refused;
 use super::peer_server::{PeerServiceDeps, refused};
-use crate::encoding::{to_position, to_raft_vote};
+use crate::encoding::{to_log_entry, to_position, to_raft_vote};
+use crate::rpc::EntryHash;
 use crate::types::{LogId, TypeConfig, Vote};
+
+const REFUSAL: &str = "the cluster has lost entries that this node knows to be committed";
 
 /// A file in the data directory that keeps the node from starting again after it has found a loss. Otherwise a snapshot
 /// could replace the only copy of the entries.
@@ -45,18 +48,66 @@ pub(super) struct CommitGuard {
     has_found_loss: Arc<AtomicBool>,
 }
 
+/// A term and an index at which both this node and the leader have an entry. openraft takes the two for the same.
+struct SharedEntry {
+    position: LogPosition,
+    has_same_content: bool,
+}
+
 impl CommitGuard {
     pub(super) fn new(deps: Arc<PeerServiceDeps>) -> Self {
         Self { deps, has_found_loss: Arc::default() }
     }
 
+    /// `previous` is the entry before those of `append`. The leader describes it only at the start of a stream.
     pub(super) async fn check_append(
         &self,
         append: &AppendEntriesRequest<TypeConfig>,
+        previous: Option<EntryHash>,
     ) -> Result<(), Refused> {
         let entries = append.entries.iter().map(|entry| entry.log_id);
         let log_ids = entries.chain(append.prev_log_id).chain(append.leader_commit);
-        self.check(append.vote, log_ids).await
+        self.check(append.vote, log_ids).await?;
+
+        let Some(shared) = self.newest_shared_entry(append, previous).await.map_err(refused)?
+        else {
+            return Ok(());
+        };
+        if shared.has_same_content
+            || !is_current(append.vote, self.deps.consensus.vote().await.map_err(refused)?)
+        {
+            return Ok(());
+        }
+        let leader = append.vote.leader_id;
+        Err(self.stop_node(format!(
+            "node {} leads in term {}, but has a different entry {} of term {}",
+            leader.voted_for, leader.term, shared.position.index, shared.position.term
+        )))
+    }
+
+    /// Looks for the entries of `append` and for `previous` in this node's log. If the newest one that it has is the
+    /// same, so are all before it.
+    async fn newest_shared_entry(
+        &self,
+        append: &AppendEntriesRequest<TypeConfig>,
+        previous: Option<EntryHash>,
+    ) -> io::Result<Option<SharedEntry>> {
+        let own_end = self.deps.log.bounds().end;
+        let repeated = append.entries.partition_point(|entry| entry.log_id.index < own_end);
+        for entry in append.entries[..repeated].iter().rev() {
+            let of_leader = EntryHash::of(&to_log_entry(entry.clone()));
+            if let Some(shared) = self.find(of_leader).await? {
+                return Ok(Some(shared));
+            }
+        }
+        self.find(previous).await
+    }
+
+    async fn find(&self, of_leader: Option<EntryHash>) -> io::Result<Option<SharedEntry>> {
+        let Some(of_leader) = of_leader else { return Ok(None) };
+        let position = of_leader.position;
+        let own = EntryHash::read(&self.deps.log, position).await?;
+        Ok(own.map(|own| SharedEntry { position, has_same_content: own == of_leader }))
     }
 
     /// Refuses a message of a leader, and fails this node, if the leader's log lacks a committed entry.
@@ -84,16 +135,14 @@ impl CommitGuard {
         committed: Option<LogPosition>,
         has_other_log: bool,
     ) -> Result<(), Refused> {
-        const REFUSAL: &str = "the cluster has lost entries that this node knows to be committed";
         if self.has_found_loss.load(Ordering::Relaxed) {
             return Err(refused(REFUSAL));
         }
         // A node that knows of no committed entry cannot find a loss.
         let Some(committed) = committed else { return Ok(()) };
         let shows_loss = |own_vote: Vote| {
-            // A leader of an earlier term may lack entries. openraft refuses it.
-            let is_current = leader.leader_id.term >= own_vote.leader_id.term;
-            (is_current && has_other_log) || is_second_leader(leader, own_vote, committed)
+            (is_current(leader, own_vote) && has_other_log)
+                || is_second_leader(leader, own_vote, committed)
         };
         // Check the vote on disk first, which is quick to read. It may be out of date, so confirm a loss with openraft.
         let saved = self.deps.log.vote().map(to_raft_vote);
@@ -103,18 +152,18 @@ impl CommitGuard {
         if !shows_loss(self.deps.consensus.vote().await.map_err(refused)?) {
             return Ok(());
         }
-        if !self.has_found_loss.swap(true, Ordering::Relaxed) {
-            self.stop_node(leader, committed);
-        }
-        Err(refused(REFUSAL))
-    }
-
-    /// Writes the marker, and then fails the node. This continues if the connection of the leader breaks.
-    fn stop_node(&self, leader: Vote, committed: LogPosition) {
-        let evidence = format!(
+        Err(self.stop_node(format!(
             "node {} leads in term {}, but lacks entry {} of term {}",
             leader.leader_id.voted_for, leader.leader_id.term, committed.index, committed.term
-        );
+        )))
+    }
+
+    /// Writes the marker, and then fails the node, unless an earlier call has. This continues if the connection of the
+    /// leader breaks. Returns the answer for the leader.
+    fn stop_node(&self, evidence: String) -> Refused {
+        if self.has_found_loss.swap(true, Ordering::Relaxed) {
+            return refused(REFUSAL);
+        }
         let deps = Arc::clone(&self.deps);
         let _detached = self.deps.driver.task(async move {
             let fault = fault(&evidence);
@@ -125,7 +174,13 @@ impl CommitGuard {
             }
             deps.consensus.fail(fault);
         });
+        refused(REFUSAL)
     }
+}
+
+/// A leader of an earlier term must not stop this node, whatever its log has. openraft refuses that leader.
+fn is_current(leader: Vote, own: Vote) -> bool {
+    leader.leader_id.term >= own.leader_id.term
 }
 
 /// Returns true if one log can have both entries: it has one entry at each index, and its terms never fall.

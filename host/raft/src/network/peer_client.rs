@@ -33,7 +33,7 @@ use super::super::local_node::LocalNode;
 use super::super::machine::SnapshotData;
 use super::super::machine::consistency_checks::Digest;
 use super::super::rpc::{
-    self, Envelope, JoinAnswer, JoinRequest, Kind, NodeName, SeatAnswer, SeatRequest,
+    self, EntryHash, Envelope, JoinAnswer, JoinRequest, Kind, NodeName, SeatAnswer, SeatRequest,
     SnapshotAnswer, SnapshotBegin, SnapshotChunk,
 };
 use super::super::types::{LogId, Member, NodeId, Snapshot, TypeConfig, Vote};
@@ -44,6 +44,7 @@ use super::pacing::Pacing;
 use super::stalls::Patience;
 use super::votes::Votes;
 use super::{Lane, Link, LinkError, PeerError, Transport};
+use crate::encoding::to_position;
 use crate::timing::Timing;
 
 pub(super) type Rpc<T> = Result<T, RPCError<TypeConfig>>;
@@ -411,6 +412,11 @@ impl PeerNetwork {
         };
         self.network.peers.kept.require_entries_for(node, first.prev_log_id.as_ref())?;
         let first_index = first.prev_log_id.next_index();
+        let previous = match first.prev_log_id {
+            Some(id) => EntryHash::read(&log, to_position(id)).await,
+            None => Ok(None),
+        };
+        let previous = previous.map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
         let reader = AnswerReader {
             term: first.vote.leader_id.term,
             pacing,
@@ -418,15 +424,16 @@ impl PeerNetwork {
             kept: self.network.peers.kept.clone(),
         };
 
-        let frames = self.frames_of(stream::iter([first]).chain(appends).boxed());
+        let frames = self.frames_of(previous, stream::iter([first]).chain(appends).boxed());
         let answers = stream::once(self.link().stream(frames)).try_flatten();
         let answers = answers.map(move |frame| reader.read(frame)).boxed();
         Ok(self.patience.end_at_stall(answers, node, first_index, log, driver).boxed())
     }
 
-    /// Returns the frames of a stream: an envelope, and then each append without one.
+    /// Returns the frames of a stream: an envelope with the hash of the `previous` entry, and then each append.
     fn frames_of(
         &self,
+        previous: Option<EntryHash>,
         appends: BoxStream<'static, AppendEntriesRequest<TypeConfig>>,
     ) -> BoxStream<'static, Bytes> {
         let peer = Peer { peer: self.target.node };
@@ -436,7 +443,8 @@ impl PeerNetwork {
             sent_bytes.inc_by(body.len() as u64);
             body
         });
-        stream::iter([self.frame(Kind::AppendStream, &[])]).chain(bodies).boxed()
+        let opening = self.frame(Kind::AppendStream, &rpc::encode_opening(previous));
+        stream::iter([opening]).chain(bodies).boxed()
     }
 
     async fn ask_vote(

@@ -31,8 +31,8 @@ use super::super::handle::{Consensus, PeerReport};
 use super::super::local_node::LocalNode;
 use super::super::machine::{ApplyStatus, SnapshotData, received_meta};
 use super::super::rpc::{
-    self, Appended, Envelope, Introduction, JoinAnswer, JoinRequest, Kind, Readiness, SeatAnswer,
-    SeatRequest, SnapshotAnswer, SnapshotBegin, SnapshotChunk,
+    self, Appended, EntryHash, Envelope, Introduction, JoinAnswer, JoinRequest, Kind, Readiness,
+    SeatAnswer, SeatRequest, SnapshotAnswer, SnapshotBegin, SnapshotChunk,
 };
 use super::super::timing::Timing;
 use super::super::types::{Member, NodeId, Snapshot, TypeConfig, Vote};
@@ -325,7 +325,7 @@ impl PeerService {
     async fn answer_member(&self, envelope: &Envelope, body: Bytes) -> Result<Bytes, Refused> {
         match envelope.kind {
             Kind::Append => {
-                let request = self.receive_append(envelope.from.node, &body).await?;
+                let request = self.receive_append(envelope.from.node, &body, None).await?;
                 let answer =
                     self.deps.consensus.raft().append_entries(request).await.map_err(refused)?;
                 let report = PeerReport {
@@ -412,9 +412,10 @@ impl PeerService {
         &self,
         leader: NodeId,
         body: &Bytes,
+        previous: Option<EntryHash>,
     ) -> Result<AppendEntriesRequest<TypeConfig>, Refused> {
         let append = rpc::decode_append(body).map_err(refused)?;
-        self.commit_guard.check_append(&append).await?;
+        self.commit_guard.check_append(&append, previous).await?;
         let now = self.deps.driver.now();
         self.deps.consensus.last_appends().arrived(leader, now);
         self.deps.apply_status.note_leader_commit(append.leader_commit.map(|id| id.index), now);
@@ -426,8 +427,9 @@ impl PeerService {
         &self,
         leader: NodeId,
         body: &Bytes,
+        previous: Option<EntryHash>,
     ) -> Result<AppendEntriesRequest<TypeConfig>, Refused> {
-        let append = self.receive_append(leader, body).await?;
+        let append = self.receive_append(leader, body, previous).await?;
         // An empty append is never delayed, because the leader may need its answer to commit entries.
         if !append.entries.is_empty() {
             self.deps.apply_status.note_received(&append.entries);
@@ -591,22 +593,25 @@ impl PeerService {
         received.get_or_create(&peer).clone()
     }
 
-    /// Serves a stream of appends. `frames` are those after the opening `envelope`.
+    /// Serves a stream of appends. `frames` are those after the opening `envelope`, whose body is `opening`.
     async fn serve_appends(
         self: Arc<Self>,
         envelope: &Envelope,
+        opening: &[u8],
         frames: BoxStream<'static, Bytes>,
     ) -> Result<BoxStream<'static, Result<Bytes, Refused>>, Refused> {
         self.admit(envelope).await?;
         let received_bytes = self.received_bytes_counter(envelope);
         let raft = self.deps.consensus.raft().clone();
         let leader = envelope.from.node;
+        let mut previous = rpc::decode_opening(opening).map_err(refused)?;
         // Dropping `stream_guard` tells `succession` that the leader may be gone.
         let stream_guard = self.succession.watch_stream(leader);
         let requests = hold_until_end(frames, stream_guard).then(move |body| {
             let service = Arc::clone(&self);
             received_bytes.inc_by(body.len() as u64);
-            async move { service.receive_streamed_append(leader, &body).await }
+            let previous = previous.take();
+            async move { service.receive_streamed_append(leader, &body, previous).await }
         });
         let answers = raft
             .stream_append(end_at_refusal(requests).boxed())
@@ -645,12 +650,12 @@ impl Service for PeerService {
     ) -> BoxFuture<'static, Result<BoxStream<'static, Result<Bytes, Refused>>, Refused>> {
         Box::pin(async move {
             let opening = frames.next().await.ok_or_else(|| refused("an empty stream"))?;
-            let (envelope, _) = Envelope::decode(&opening).map_err(refused)?;
+            let (envelope, body) = Envelope::decode(&opening).map_err(refused)?;
             caller.check(envelope.from.node)?;
             if envelope.kind != Kind::AppendStream {
                 return Err(refused("this message does not open a stream"));
             }
-            self.serve_appends(&envelope, frames).await
+            self.serve_appends(&envelope, body, frames).await
         })
     }
 }
