@@ -34,7 +34,8 @@
 //! The check has these limits:
 //!
 //! - A large migration is tried on a copy. It is tried again for a later row only if that fills a field which no row
-//!   had filled, in a collection of JSON without very many fields (`filled_fields.rs`).
+//!   had filled (`filled_fields.rs`).
+//! - Only rows in JSON show that a migration has forgotten a field.
 //! - The check recognises values that a migration moves to another collection (`moved_values.rs`). But if many rows
 //!   have the same number, and the migration stores it only once, the check wrongly reports a loss.
 //! - If rows omit a field that has its default (`skip_serializing_if`), the check can only guess that default, by

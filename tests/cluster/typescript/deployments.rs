@@ -18,7 +18,7 @@ const INVOICES: u64 = 1100;
 
 const SOURCE: &str = r#"import { command, defineModule, t, table } from "quorate";
 
-const Invoice = t.object({ cents: t.uint(), isVoid: t.boolean(), /* field */ });
+const Invoice = t.object({ cents: t.uint(), isVoid: t.boolean(), tags: t.json(), /* field */ });
 const invoices = table("invoices", t.uint(), Invoice)
   .index("revenue", t.uint(), (_invoice) => 0, { totals: { sum: (invoice) => invoice.cents } });
 
@@ -29,7 +29,7 @@ export default defineModule({
       handler(cx, { ids, cents, isVoid }) {
         for (const id of ids) {
           if (cents === 0) invoices.delete(cx, id);
-          else invoices.set(cx, id, { cents, isVoid, /* value */ });
+          else invoices.set(cx, id, { cents, isVoid, tags: { [`tag-${id}`]: true }, /* value */ });
         }
       },
     }),
@@ -40,7 +40,7 @@ export default defineModule({
 
 const FORGETFUL_MIGRATION: &str = "  stateVersion: 2,
   migrateFrom: {
-    1: (cx) => invoices.migrate(cx, Invoice, ({ cents }) => ({ cents, isVoid: true })),
+    1: (cx) => invoices.migrate(cx, Invoice, ({ cents, tags }) => ({ cents, isVoid: true, tags })),
   },
   commands: {";
 
@@ -260,7 +260,7 @@ async fn sums_stay_right_through_random_deployments(shop: &mut Shop) {
     }
 }
 
-/// The table is too large to try the migration again while commands wait.
+/// The table is too large to try the migration again while commands wait. Each row has a tag with a name of its own.
 async fn migration_does_not_forget_a_field_that_is_filled_after_its_trial(shop: &mut Shop) {
     shop.set(0..INVOICES, PAID).await;
     shop.activate(Version::WithNote, json!({})).await;
