@@ -35,11 +35,12 @@ async fn follower_installs_the_snapshot_of_a_leader_with_another_cpu() {
         cluster.kill_node(follower).unwrap();
         arithmetic::check_commands(&client).await;
         let missed = cluster.status(leader).await.unwrap().applied_index;
+        // A node keeps at least 1024 entries, whatever their size.
+        for _ in 0..1100 {
+            client.call_bytes(filler.clone()).await.unwrap();
+        }
         // The admin API answers 410 for an entry that is purged.
         wait_until("the log no longer has the entries that the follower lacks", async || {
-            for _ in 0..200 {
-                client.call_bytes(filler.clone()).await.unwrap();
-            }
             let path = format!("/v1/log?from={missed}");
             cluster.get(leader, &path).await.is_ok_and(|(status, _)| status == 410)
         })

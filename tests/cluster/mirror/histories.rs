@@ -108,13 +108,13 @@ async fn copy_is_loaded_again_after_the_nodes_have_purged_their_log() {
     let next_entry = postgres.sql("select entry + 1 from _quorate_position");
 
     let value = "x".repeat(2000);
-    let mut count = 0;
+    // A node keeps at least 1024 entries, whatever their size.
+    let count = 1100;
+    for key in 0..count {
+        let set = format!(r#"{{"key":"{key}","value":"{value}"}}"#);
+        call(&cluster, 0, "/v1/call/set", &format!("set-{key}"), &set).await;
+    }
     let is_purged = async || {
-        for _ in 0..100 {
-            count += 1;
-            let set = format!(r#"{{"key":"{count}","value":"{value}"}}"#);
-            call(&cluster, 0, "/v1/call/set", &format!("set-{count}"), &set).await;
-        }
         let (status, _) = cluster.get(NODE, &format!("/v1/log?from={next_entry}")).await.ok()?;
         (status == 410).then_some(())
     };
