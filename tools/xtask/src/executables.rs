@@ -1,5 +1,6 @@
 //! Builds the test executables of the workspace, which `cargo xtask soak` then runs itself.
 
+use std::env;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
@@ -27,12 +28,14 @@ impl TestExecutable {
         self.configure(nice)
     }
 
-    /// Sets the directory and the variables. `QUORATE_BINARY` tells the tests which program `quorate` to run.
+    /// Sets the directory and the variables. `QUORATE_BINARY` tells the tests which program `quorate` to run: the
+    /// debug build, unless the caller has named another.
     fn configure(&self, mut command: Command) -> Command {
+        let binary = env::var_os("QUORATE_BINARY").unwrap_or_else(|| workspace::quorate().into());
         command
             .current_dir(&self.crate_dir)
             .env("CARGO_MANIFEST_DIR", &self.crate_dir)
-            .env("QUORATE_BINARY", workspace::quorate())
+            .env("QUORATE_BINARY", binary)
             .stdin(Stdio::null());
         command
     }
