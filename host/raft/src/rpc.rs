@@ -7,8 +7,8 @@
 //!
 //! An *incarnation* is the random id of a node's data directory.
 //!
-//! A stream begins with an envelope of kind [`Kind::AppendStream`] (`entry_hash.rs`). Each further frame is the body
-//! of an append.
+//! A stream begins with an envelope of kind [`Kind::AppendStream`]. Older nodes ignore the body of this one envelope,
+//! so it can have the hash of an entry (`entry_hash.rs`). Each further frame is the body of an append.
 //!
 //! A released body never changes, because older nodes refuse bytes that they do not know. New information gets a new
 //! [`Kind`] of call. An older node refuses such a call, so the caller must cope without an answer. Once the cluster has
