@@ -156,6 +156,8 @@ pub struct SimMachine {
     failed_hooks: Vec<FailedHook>,
     /// The field paths whose data an upgrade may lose; see [`SimMachine::accept_change`].
     accepted: Vec<String>,
+    /// See [`SimMachine::upgrade_warnings`].
+    upgrade_warnings: Vec<String>,
 }
 
 impl fmt::Debug for SimMachine {
@@ -236,6 +238,7 @@ impl SimMachine {
             logged: Vec::new(),
             failed_hooks: Vec::new(),
             accepted: Vec::new(),
+            upgrade_warnings: Vec::new(),
         }
     }
 

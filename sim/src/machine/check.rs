@@ -53,6 +53,7 @@ impl SimMachine {
         new: ModuleHash,
         activation: Operation,
     ) -> Result<Operation, StartError> {
+        self.upgrade_warnings.clear();
         let before: Arc<dyn StateView> = self.state.clone();
         let first_try = Rebuild::NONE.describe(activation.clone(), &before, &*self.library)?;
         let copy =
@@ -78,7 +79,10 @@ impl SimMachine {
             supervisor: &*self.library,
         };
         let rebuild = match self.require_pass(&check) {
-            Ok(Some(findings)) => findings.rebuild,
+            Ok(Some(findings)) => {
+                self.upgrade_warnings = findings.comparison.warnings;
+                findings.rebuild
+            }
             // A test can go on with unreadable data, as after `--skip-data-check`. `check_all_data` reports it.
             Ok(None) | Err(StartError::Problem(Problem::UnreadableData(_))) => Rebuild::Unproven,
             Err(error) => return Err(error),
@@ -86,6 +90,12 @@ impl SimMachine {
         let described = rebuild.describe(activation, &before, &*self.library)?;
         self.library.take_notes();
         Ok(described)
+    }
+
+    /// Returns the warnings of the last upgrade's check of the data, as `quorate module deploy` prints them.
+    #[must_use]
+    pub fn upgrade_warnings(&self) -> &[String] {
+        &self.upgrade_warnings
     }
 
     /// Explains a failed trial, and keeps its log lines for the test.
