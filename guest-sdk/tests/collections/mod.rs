@@ -26,4 +26,5 @@ mod totals;
 mod typed_jobs;
 mod typescript;
 mod unfinished_indexes;
+mod unfollowed_rows;
 mod workers;

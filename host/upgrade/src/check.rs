@@ -170,6 +170,7 @@ impl Check<'_> {
             before: &**self.before,
             after: &**self.after,
             is_written: self.is_written,
+            written: self.written,
             rows_of,
             compares_types: !matches!(self.scope, Scope::BeforeMigration(_)),
             supervisor: self.supervisor,

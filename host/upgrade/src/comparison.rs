@@ -16,6 +16,7 @@ use crate::pair::Pair;
 use crate::remedy::remedy;
 use crate::rows::RowComparison;
 use crate::supervisor::Stage;
+use crate::unfollowed_rows::UnfollowedRows;
 
 /// The differences between the old and the new module.
 #[derive(Debug, Default)]
@@ -64,6 +65,14 @@ pub(crate) fn compare(pair: &Pair<'_>) -> Result<Comparison, Fault> {
         if !rows.is_finished {
             found.extend(suspects);
             unfinished.push(new.name.as_str());
+        }
+    }
+    for old in &pair.old.description.collections {
+        let Some(mut rows) = UnfollowedRows::new(pair, old)? else { continue };
+        if rows.search()? {
+            comparison.warnings.extend(rows.warning());
+        } else if !unfinished.contains(&old.name.as_str()) {
+            unfinished.push(&old.name);
         }
     }
 

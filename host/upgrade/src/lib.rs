@@ -35,7 +35,8 @@
 //!
 //! - A large migration is tried on a copy. It is tried again for a later row only if that fills a field which no row
 //!   had filled (`filled_fields.rs`).
-//! - Only rows in JSON show that a migration has forgotten a field.
+//! - Only a row in JSON that keeps its key proves that a migration has forgotten a field. For other rows, the check
+//!   warns (`unfollowed_rows.rs`).
 //! - The check recognises values that a migration moves to another collection (`moved_values.rs`). But if many rows
 //!   have the same number, and the migration stores it only once, the check wrongly reports a loss.
 //! - If rows omit a field that has its default (`skip_serializing_if`), the check can only guess that default, by
@@ -77,6 +78,7 @@ mod supervisor;
 mod trial;
 mod types;
 mod undescribed;
+mod unfollowed_rows;
 mod unused_fields;
 mod upgrade;
 mod values;

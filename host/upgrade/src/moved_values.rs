@@ -43,6 +43,16 @@ impl MovedValues {
         Ok(moved)
     }
 
+    /// Like [`collect`](Self::collect), but also scans `source`, in which a removed row may have a new key.
+    pub(crate) fn collect_for_removed_rows(
+        pair: &Pair<'_>,
+        source: &Collection,
+    ) -> Result<Self, Fault> {
+        let mut moved = Self::collect(pair, source)?;
+        moved.add_collection(pair, source, source)?;
+        Ok(moved)
+    }
+
     /// Adds the scalars that the keys and values of `target` have gained.
     fn add_collection(
         &mut self,

@@ -13,6 +13,7 @@ use quorate_core::{query, stored_modules};
 use crate::comparison::{self, Comparison};
 use crate::pair::Pair;
 use crate::supervisor::Supervisor;
+use crate::trial::WrittenCollections;
 use crate::undescribed::guess_collections;
 use crate::version::Version;
 
@@ -26,6 +27,7 @@ pub(crate) struct Upgrade<'a> {
     pub(crate) before: &'a dyn StateView,
     pub(crate) after: &'a dyn StateView,
     pub(crate) is_written: &'a (dyn Fn(&[u8]) -> bool + Sync),
+    pub(crate) written: &'a WrittenCollections,
     pub(crate) rows_of: &'a RowSource<'a>,
     /// False if only the rows count, because `after` lacks the migration that justifies the new types.
     pub(crate) compares_types: bool,

@@ -1,0 +1,147 @@
+//! Warns of the rows that `rows.rs` cannot follow through a migration, because they are removed or are not JSON.
+//!
+//! For example, a migration gives the patients new keys, and forgets their histories. No row is left to compare with a
+//! removed one, so this file looks for its values in all rows that the migration has written.
+//!
+//! A missing value is no reason to refuse the module: the migration may have converted it, or deleted it on purpose.
+
+use std::collections::BTreeSet;
+
+use quorate_core::state::Fault;
+use serde_json::Value;
+
+use crate::change::{Cause, DataPath};
+use crate::collections;
+use crate::description::Collection;
+use crate::entries::{self, Batches};
+use crate::json::{is_zero, parse};
+use crate::moved_values::MovedValues;
+use crate::pair::Pair;
+use crate::values::ValueComparison;
+
+/// The kinds of collections whose rows have values of the module.
+const KINDS_WITH_VALUES: [&str; 4] = ["map", "item", "jobs", "session-map"];
+
+/// Searches the rows that one collection had before the migration.
+pub(crate) struct UnfollowedRows<'a> {
+    pair: &'a Pair<'a>,
+    old: &'a Collection,
+    /// The collection in which the new module has these rows, perhaps under another name.
+    successor: Option<&'a Collection>,
+    types: ValueComparison<'a>,
+    /// Collected at the first removed row, because that is expensive.
+    moved: Option<MovedValues>,
+    /// The fields with a value that no other row has got.
+    missing: BTreeSet<DataPath>,
+    has_changed_binary_row: bool,
+}
+
+impl<'a> UnfollowedRows<'a> {
+    /// Returns `None` if the migration cannot have lost a value of `old` by mistake.
+    pub(crate) fn new(pair: &'a Pair<'a>, old: &'a Collection) -> Result<Option<Self>, Fault> {
+        let is_migrated = pair.migrates_up
+            && pair.upgrade.written.contains(&old.name)
+            && (pair.upgrade.rows_of)(&old.name).is_some();
+        if !is_migrated
+            || !pair.are_both_described()
+            || !KINDS_WITH_VALUES.contains(&old.kind.as_str())
+            || pair.is_dropped(&Cause::Forgotten.at(&old.name))
+        {
+            return Ok(None);
+        }
+        Ok(Some(Self {
+            pair,
+            old,
+            successor: successor_of(pair, old)?,
+            types: ValueComparison::new(&old.name, &old.value, &old.value),
+            moved: None,
+            missing: BTreeSet::new(),
+            has_changed_binary_row: false,
+        }))
+    }
+
+    /// Returns false if the supervisor has cut the search short.
+    pub(crate) fn search(&mut self) -> Result<bool, Fault> {
+        let upgrade = self.pair.upgrade;
+        let is_json = self.old.is_json() && self.successor.is_none_or(Collection::is_json);
+        let new_prefix = self.successor.unwrap_or(self.old).rows_prefix();
+        let mut batches = Batches::new(upgrade.before, entries::range_of(&self.old.rows_prefix()));
+        let mut goes_on = true;
+        while let Some(rows) = batches.take_one()? {
+            if !goes_on {
+                return Ok(false);
+            }
+            for (key, before) in rows {
+                let after = upgrade.after.get(&[&new_prefix, self.old.row_key(&key)].concat())?;
+                if !is_json && after.as_ref() != Some(&before) {
+                    self.has_changed_binary_row = true;
+                    return Ok(true);
+                }
+                if after.is_none() {
+                    self.add_removed_row(&before)?;
+                }
+            }
+            goes_on = upgrade.supervisor.goes_on(0);
+        }
+        Ok(true)
+    }
+
+    pub(crate) fn warning(&self) -> Option<String> {
+        let name = &self.old.name;
+        if self.has_changed_binary_row {
+            return Some(format!(
+                "the migration changes rows of {name}, and only rows of JSON are searched for lost values"
+            ));
+        }
+        if self.missing.is_empty() {
+            return None;
+        }
+        let paths = Vec::from_iter(self.missing.iter().map(String::as_str)).join(", ");
+        Some(format!(
+            "the migration removes rows of {name}, and no other row gets their values of {paths}"
+        ))
+    }
+
+    fn add_removed_row(&mut self, stored: &[u8]) -> Result<(), Fault> {
+        if self.moved.is_none() {
+            self.moved = Some(MovedValues::collect_for_removed_rows(self.pair, self.old)?);
+        }
+        if let Some(row) = parse(stored) {
+            self.add_missing(&row, &self.old.name);
+        }
+        Ok(())
+    }
+
+    /// A field that the type does not declare counts as part of `path`, so that names which are data add no paths.
+    fn add_missing(&mut self, part: &Value, path: &str) {
+        if self.pair.is_dropped(&Cause::Forgotten.at(path)) {
+            return;
+        }
+        match part {
+            Value::Null => {}
+            Value::Array(items) => items.iter().for_each(|item| self.add_missing(item, path)),
+            Value::Object(fields) => {
+                for (name, field) in fields {
+                    let member = self.types.member_path(path, name);
+                    let is_declared = self.types.is_in_new_type(&member);
+                    self.add_missing(field, if is_declared { &member } else { path });
+                }
+            }
+            scalar => {
+                let has_moved = || self.moved.as_ref().is_some_and(|moved| moved.claim(scalar));
+                if !is_zero(scalar) && !self.missing.contains(path) && !has_moved() {
+                    self.missing.insert(path.to_owned());
+                }
+            }
+        }
+    }
+}
+
+fn successor_of<'a>(pair: &Pair<'a>, old: &Collection) -> Result<Option<&'a Collection>, Fault> {
+    for new in pair.new.description.collections.iter().filter(|new| new.name != old.name) {
+        if collections::source_of(pair, new)?.is_some_and(|source| source.name == old.name) {
+            return Ok(Some(new));
+        }
+    }
+    Ok(pair.new.description.find(&old.name, old.namespace()))
+}
