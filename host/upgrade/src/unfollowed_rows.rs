@@ -37,7 +37,7 @@ pub(crate) struct UnfollowedRows<'a> {
 }
 
 impl<'a> UnfollowedRows<'a> {
-    /// Returns `None` if the migration cannot have lost a value of `old` by mistake.
+    /// Returns `None` if `old` needs no search, or if one of the modules does not describe its types.
     pub(crate) fn new(pair: &'a Pair<'a>, old: &'a Collection) -> Result<Option<Self>, Fault> {
         let is_migrated = pair.migrates_up
             && pair.upgrade.written.contains(&old.name)
