@@ -15,6 +15,7 @@ mod model;
 mod pages;
 mod random_changes;
 mod removed_indexes;
+mod replaced_fields;
 mod row_upgrades;
 mod rows;
 mod schedules;

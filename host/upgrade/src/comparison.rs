@@ -61,6 +61,12 @@ pub(crate) fn compare(pair: &Pair<'_>) -> Result<Comparison, Fault> {
             let warning = format!("rows leave out {path}, and its default could not be compared");
             comparison.warnings.push(warning);
         }
+        if !rows.replaced.is_empty() {
+            let paths = rows.replaced.join(", ");
+            comparison.warnings.push(format!(
+                "the new module lacks {paths}, and the check cannot tell whether new fields keep the values"
+            ));
+        }
         // A finished search has reported each suspect that has a value. After an unfinished one, assume the worst.
         if !rows.is_finished {
             found.extend(suspects);

@@ -36,7 +36,7 @@
 //! - A large migration is tried on a copy. It is tried again for a later row only if that fills a field which no row
 //!   had filled (`filled_fields.rs`).
 //! - Only a row in JSON that keeps its key proves that a migration has forgotten a field. For other rows, the check
-//!   warns (`unfollowed_rows.rs`).
+//!   warns (`unfollowed_rows.rs`). It also only warns if the row has gained a field in place of the missing one.
 //! - The check recognises values that a migration moves to another collection (`moved_values.rs`). But if many rows
 //!   have the same number, and the migration stores it only once, the check wrongly reports a loss.
 //! - If rows omit a field that has its default (`skip_serializing_if`), the check can only guess that default, by

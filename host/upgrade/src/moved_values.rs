@@ -61,6 +61,9 @@ impl MovedValues {
         target: &Collection,
     ) -> Result<(), Fault> {
         let upgrade = pair.upgrade;
+        if !upgrade.written.contains(&target.name) {
+            return Ok(());
+        }
         let prefix = target.rows_prefix();
         // If the old module does not use the collection, its rows are left over from a deployment that was rolled back.
         // Treat them as absent, or a migration that writes the same rows again would seem to gain nothing.

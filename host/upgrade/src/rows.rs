@@ -18,7 +18,7 @@
 //! which it has already run. So a migrated row is first compared with its value before the migration.
 
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::state::{Fault, StateView, Value as StoredValue};
 use serde_json::Value;
@@ -32,11 +32,13 @@ use crate::omitted_fields::OmittedFields;
 use crate::pair::Pair;
 use crate::undescribed::FieldProbe;
 use crate::unused_fields::{UnusedFields, UpgradedRow};
-use crate::values::ValueComparison;
+use crate::values::{ValueComparison, VanishedFields};
 use crate::version::{Rewritten, Side};
 
 /// The search ends once it has findings for this many paths.
 const FINDINGS_MAX: usize = 100;
+/// A warning names at most this many replaced fields. In untyped JSON, each row may have names of its own.
+const REPLACED_MAX: usize = 20;
 
 #[derive(Debug)]
 pub(crate) struct RowFindings {
@@ -45,6 +47,8 @@ pub(crate) struct RowFindings {
     pub(crate) is_finished: bool,
     /// Fields that rows leave out, and whose default could not be found.
     pub(crate) unknown_defaults: Vec<DataPath>,
+    /// See [`VanishedFields::replaced`].
+    pub(crate) replaced: Vec<DataPath>,
 }
 
 /// The key of a row, and its value in three forms.
@@ -124,6 +128,7 @@ pub(crate) struct RowComparison<'a> {
     moved: Option<MovedValues>,
     /// The first finding for each path.
     found: BTreeMap<DataPath, Finding>,
+    replaced: BTreeSet<DataPath>,
 }
 
 impl<'a> RowComparison<'a> {
@@ -157,6 +162,7 @@ impl<'a> RowComparison<'a> {
             unused: UnusedFields::new(new_side, upgrade_input_type),
             moved: None,
             found: BTreeMap::new(),
+            replaced: BTreeSet::new(),
         }
     }
 
@@ -164,10 +170,13 @@ impl<'a> RowComparison<'a> {
     pub(crate) fn run(mut self, rows: &dyn StateView) -> Result<RowFindings, Fault> {
         let has_covered_all_rows = self.search_batches(rows)?;
         let is_finished = has_covered_all_rows && !self.has_enough_findings();
+        // A field that is certainly lost in some row needs no warning.
+        self.replaced.retain(|path| !self.found.contains_key(path));
         Ok(RowFindings {
             found: self.found.into_values().collect(),
             is_finished,
             unknown_defaults: self.omitted.map(|omitted| omitted.unknown).unwrap_or_default(),
+            replaced: self.replaced.into_iter().collect(),
         })
     }
 
@@ -290,23 +299,23 @@ impl<'a> RowComparison<'a> {
             self.add(Cause::LateUpgrade(newest_version).at(&self.new.name), key)?;
         }
         let (Some(before), Some(after)) = (parse(before), parse(after)) else { return Ok(()) };
-        let mut found = self.forgotten_by_migration(&before, &after);
-        if !found.is_empty() && self.moved.is_none() {
+        let mut vanished = self.vanished_in_migration(&before, &after);
+        if !vanished.is_empty() && self.moved.is_none() {
             // The values may have moved to other collections. Collect those, and look again.
             self.moved = Some(MovedValues::collect(self.pair, self.new)?);
-            found = self.forgotten_by_migration(&before, &after);
+            vanished = self.vanished_in_migration(&before, &after);
         }
-        self.add_all(found, key)
+        self.add_vanished(vanished, key)
     }
 
-    fn forgotten_by_migration(&self, before: &Value, after: &Value) -> Vec<Finding> {
+    fn vanished_in_migration(&self, before: &Value, after: &Value) -> VanishedFields {
         // A value may vanish if the module declares that it drops the field, or if another collection has gained it.
         // `claim` looks for the value among those that the other collections have gained.
         let is_excused = |path: &str, value: &Value| {
             self.pair.is_dropped(&Cause::Forgotten.at(path))
                 || self.moved.as_ref().is_some_and(|moved| moved.claim(value))
         };
-        self.values.forgotten(before, after, &self.new.name, &is_excused)
+        self.values.vanished(before, after, &self.new.name, &is_excused)
     }
 
     /// Finds the nulls that may have been `undefined` when they were stored.
@@ -357,9 +366,9 @@ impl<'a> RowComparison<'a> {
             let is_excused = |path: &str, _: &Value| {
                 self.pair.is_dropped(&Cause::Forgotten.at(path)) || self.unused.is_decided(path)
             };
-            let mut found = self.values.forgotten(&old, &new, &self.new.name, &is_excused);
-            found.extend(ignored_paths.iter().map(|path| Cause::Forgotten.at(path)));
-            self.add_all(found, row.key)?;
+            let mut vanished = self.values.vanished(&old, &new, &self.new.name, &is_excused);
+            vanished.forgotten.extend(ignored_paths.iter().map(|path| Cause::Forgotten.at(path)));
+            self.add_vanished(vanished, row.key)?;
         }
         Ok(())
     }
@@ -473,6 +482,15 @@ impl<'a> RowComparison<'a> {
 
     fn has_enough_findings(&self) -> bool {
         self.found.len() >= FINDINGS_MAX
+    }
+
+    fn add_vanished(&mut self, vanished: VanishedFields, key: &[u8]) -> Result<(), Fault> {
+        for path in vanished.replaced {
+            if self.replaced.len() < REPLACED_MAX {
+                self.replaced.insert(path);
+            }
+        }
+        self.add_all(vanished.forgotten, key)
     }
 
     fn add_all(&mut self, findings: Vec<Finding>, key: &[u8]) -> Result<(), Fault> {

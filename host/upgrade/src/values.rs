@@ -5,7 +5,7 @@
 //!
 //! - `compare`: both modules read the row and write it again, and the new one has dropped or changed `remark`.
 //! - `leftovers`: the old module ignores a `remark` that is still stored, and the new one would read it again.
-//! - `forgotten`: a migration or an upgrade has converted the row, and has not carried `remark` over.
+//! - `vanished`: a migration or an upgrade has converted the row, and has not carried `remark` over.
 //! - `undefined`: `remark` is stored as null, but may have meant `undefined`.
 //!
 //! A value is *empty* if it is null, `[]` or `{}`. It is *zero* if it is `false`, `""` or 0, the usual defaults.
@@ -33,6 +33,26 @@ pub(crate) struct ValueComparison<'a> {
     /// The new type has a union, so a path in `new_paths` may belong to a different variant.
     has_union: bool,
     renamed_variants: Vec<RenamedVariant<'a>>,
+}
+
+/// The fields whose values a conversion has not carried into the new row.
+#[derive(Default)]
+pub(crate) struct VanishedFields {
+    pub(crate) forgotten: Vec<Finding>,
+    /// Removed fields whose object has gained at least as many fields. For example, `euros` may have become `cents`.
+    /// It may also be forgotten, beside a new field that has nothing to do with it.
+    pub(crate) replaced: Vec<DataPath>,
+}
+
+impl VanishedFields {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.forgotten.is_empty() && self.replaced.is_empty()
+    }
+
+    fn append(&mut self, other: Self) {
+        self.forgotten.extend(other.forgotten);
+        self.replaced.extend(other.replaced);
+    }
 }
 
 /// A variant of an enum in the new type that has aliases.
@@ -225,47 +245,47 @@ impl<'a> ValueComparison<'a> {
     /// - Another field now contains its value.
     /// - `is_excused` returns true for its path and value.
     /// - The field is missing, and its value was zero.
-    /// - The field is missing, and its object has gained at least as many fields as it has lost. For example, `cents`
-    ///   may have become `euros`.
-    pub(crate) fn forgotten(
+    pub(crate) fn vanished(
         &self,
         old: &Value,
         new: &Value,
         path: &str,
         is_excused: &dyn Fn(&str, &Value) -> bool,
-    ) -> Vec<Finding> {
+    ) -> VanishedFields {
         match (old, new) {
             (Value::Object(old), Value::Object(new)) => {
-                self.forgotten_fields(old, new, path, is_excused)
+                self.vanished_fields(old, new, path, is_excused)
             }
             (Value::Array(old), Value::Array(new)) if old.len() == new.len() => {
-                let items = old.iter().zip(new);
-                items.flat_map(|(old, new)| self.forgotten(old, new, path, is_excused)).collect()
+                let mut vanished = VanishedFields::default();
+                for (old, new) in old.iter().zip(new) {
+                    vanished.append(self.vanished(old, new, path, is_excused));
+                }
+                vanished
             }
-            _ => Vec::new(),
+            _ => VanishedFields::default(),
         }
     }
 
-    fn forgotten_fields(
+    fn vanished_fields(
         &self,
         old: &Map<String, Value>,
         new: &Map<String, Value>,
         path: &str,
         is_excused: &dyn Fn(&str, &Value) -> bool,
-    ) -> Vec<Finding> {
+    ) -> VanishedFields {
         let gained = gained_fields(old, new);
         // The gained fields that contain the value of an old field.
         let mut receivers = BTreeSet::new();
-        // The removed fields. They are reported only if there are fewer new fields that may have replaced them.
         let mut removed = Vec::new();
-        let mut found = Vec::new();
+        let mut vanished = VanishedFields::default();
         for (name, old_value) in old.iter().filter(|(_, value)| !is_empty(value)) {
             let field_path = self.member_path(path, name);
             let new_value = new.get(name).unwrap_or(&Value::Null);
             // Look inside a field that still has a value. A missing key of a map is no loss, because these keys
             // are data, which a conversion may remove.
             if !new_value.is_null() || self.is_map(path) {
-                found.extend(self.forgotten(old_value, new_value, &field_path, is_excused));
+                vanished.append(self.vanished(old_value, new_value, &field_path, is_excused));
                 continue;
             }
             // The value has vanished from this field.
@@ -278,15 +298,17 @@ impl<'a> ValueComparison<'a> {
             }
             let is_set_to_null = new.contains_key(name);
             if is_set_to_null {
-                found.push(Cause::Forgotten.at(&field_path));
+                vanished.forgotten.push(Cause::Forgotten.at(&field_path));
             } else if !is_zero(old_value) {
-                removed.push(Cause::Forgotten.at(&field_path));
+                removed.push(field_path);
             }
         }
         if removed.len() > count_replacements(old, &gained, &receivers) {
-            found.extend(removed);
+            vanished.forgotten.extend(removed.iter().map(|path| Cause::Forgotten.at(path)));
+        } else {
+            vanished.replaced.extend(removed);
         }
-        found
+        vanished
     }
 
     /// Returns the optional fields of the new type in which `stored` has null. The TypeScript library of 0.1.2 stored
