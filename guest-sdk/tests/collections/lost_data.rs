@@ -387,3 +387,22 @@ fn loss_is_found_in_a_module_without_a_description() {
     ];
     assert_eq!(changes(&refusal::<_, Released<Bare>>(filled())), expected);
 }
+
+#[test]
+fn check_says_what_a_missing_description_hides() {
+    let released = || filled().upgrade_to::<Released<First>>(b"").unwrap();
+    assert_eq!(
+        released().upgrade_to::<Released<Bare>>(b"").unwrap().machine().upgrade_warnings(),
+        ["neither module describes its types, so the data was not searched for lost values"]
+    );
+    assert_eq!(
+        released().upgrade_to::<WithRank>(b"").unwrap().machine().upgrade_warnings(),
+        [
+            "the active module does not describe its types, so keys, units and removed rows were not compared"
+        ]
+    );
+    assert_eq!(
+        released().machine().upgrade_warnings(),
+        ["the new module does not describe its types, so keys, units and timers were not compared"]
+    );
+}

@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use quorate_core::state::{Fault, StateView};
-use quorate_core::stored_modules;
 
 use crate::change::{Cause, DataChange, Finding};
 use crate::collections;
@@ -89,10 +88,6 @@ pub(crate) fn compare(pair: &Pair<'_>) -> Result<Comparison, Fault> {
             .warnings
             .push(format!("only some rows were searched for lost values in: {names}"));
         comparison.is_unfinished = true;
-    }
-    if !pair.new.is_described && !stored_modules::is_data_empty(pair.upgrade.after)? {
-        let text = "the new module does not describe its types, so keys, units and timers were not compared";
-        comparison.warnings.push(text.to_owned());
     }
     Ok(comparison)
 }

@@ -18,6 +18,23 @@ use crate::upgrade::Upgrade;
 use crate::values::ValueComparison;
 use crate::version::Version;
 
+/// Says what the check cannot compare. Returns `None` if both modules describe their types.
+pub(crate) fn warning(old: &Version<'_>, new: &Version<'_>) -> Option<String> {
+    let text = match (old.is_described, new.is_described) {
+        (true, true) => return None,
+        (true, false) => {
+            "the new module does not describe its types, so keys, units and timers were not compared"
+        }
+        (false, true) => {
+            "the active module does not describe its types, so keys, units and removed rows were not compared"
+        }
+        (false, false) => {
+            "neither module describes its types, so the data was not searched for lost values"
+        }
+    };
+    Some(text.to_owned())
+}
+
 /// Adds to the description of `module` the stored collections and timers that it seems to know. `other` is the other
 /// module of the upgrade, which does describe its types.
 pub(crate) fn guess_collections(

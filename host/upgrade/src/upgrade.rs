@@ -14,7 +14,7 @@ use crate::comparison::{self, Comparison};
 use crate::pair::Pair;
 use crate::supervisor::Supervisor;
 use crate::trial::WrittenCollections;
-use crate::undescribed::guess_collections;
+use crate::undescribed::{self, guess_collections};
 use crate::version::Version;
 
 /// Returns a view that shows the rows to compare in the named collection, if there are any.
@@ -51,7 +51,9 @@ impl Upgrade<'_> {
         let migrator = if new_manifest.migrates_from.contains(&from) { &new } else { &old };
         // A module that refuses to jump over a state version needs no warning about that.
         let refuses_jumps = migrator.description.refuses_jumps;
-        let warning = if refuses_jumps { None } else { jump_warning(old_manifest, &new_manifest) };
+        let jump = if refuses_jumps { None } else { jump_warning(old_manifest, &new_manifest) };
+        let has_data = !stored_modules::is_data_empty(self.before)?;
+        let uncompared = if has_data { undescribed::warning(&old, &new) } else { None };
 
         let mut comparison = if from == to {
             // No migration has run, but the activation may have written rows after reading them with the new types.
@@ -62,7 +64,8 @@ impl Upgrade<'_> {
             self.compare_data(old, new, &active, to)?
         };
         comparison.migrates = migrates;
-        comparison.warnings.extend(warning);
+        comparison.warnings.extend(uncompared);
+        comparison.warnings.extend(jump);
         Ok(comparison)
     }
 
