@@ -66,7 +66,7 @@ pub enum Error {
     /// An operator aborted the migration, or it failed and this node did not see why.
     #[error("the migration was aborted, and the previous module stays active")]
     MigrationAborted,
-    #[error("not ready in time: {}", ReadinessList(.0))]
+    #[error("not all nodes are ready: {}", ReadinessList(.0))]
     NotReady(Vec<NodeReadiness>),
     /// Another node rejects a module that this node accepts.
     #[error("node {node} rejects the module: {detail} ({code})")]
