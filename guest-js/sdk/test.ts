@@ -63,6 +63,7 @@ interface Cluster {
   /** The fuel of the last step. */
   fuel: number;
   readonly logs: LogLine[];
+  upgradeWarnings?: string[];
 }
 
 /** Who sends a call. Without either field, it is a client without a session. */
@@ -233,6 +234,11 @@ export class Simulation<C extends Commands, Q extends Queries> extends Client<C,
     return this.cluster.logs;
   }
 
+  /** The warnings of the last upgrade's check of the data, as `quorate module deploy` prints them. */
+  get upgradeWarnings(): string[] {
+    return this.cluster.upgradeWarnings ?? [];
+  }
+
   /** Corrects rows and retries failed jobs, as `quorate data` does. */
   get operator(): Operator {
     return new Operator((step) => this.step(step));
@@ -293,7 +299,8 @@ export class Simulation<C extends Commands, Q extends Queries> extends Client<C,
     module: Module<D, R>,
     options: UpgradeOptions = {},
   ): Promise<Simulation<D, R>> {
-    await this.step({ ...options, step: "upgrade", module: pathOf(options) });
+    const warnings = await this.step({ ...options, step: "upgrade", module: pathOf(options) });
+    this.cluster.upgradeWarnings = warnings as string[];
     return new Simulation(module, this.cluster, {});
   }
 

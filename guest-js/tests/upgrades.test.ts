@@ -47,6 +47,15 @@ test("a large table is filled in steps, and an unchanged index causes no further
   assert.deepEqual([await sim.query.find("lot 3500"), await sim.timers()], [3500, []]);
 });
 
+test("an upgrade shows the warnings of its check", async () => {
+  const sim = await (await start(3)).upgrade(shop2, SECOND);
+  assert.deepEqual(sim.upgradeWarnings, []);
+  await sim.upgrade(shop3, THIRD);
+  assert.deepEqual(sim.upgradeWarnings, [
+    "the new module lacks lots.euros, and the check cannot tell whether new fields keep the values",
+  ]);
+});
+
 test("a removed index is cleared in the background, and can come back before the end", async () => {
   const sim = await (await start(1500)).upgrade(shop2, SECOND);
   const countEntries = async () => (await sim.data()).filter(([key]) => key.startsWith("lots-by-")).length;

@@ -319,7 +319,10 @@ impl Runner<'_> {
         let code = std::fs::read(&path)
             .map_err(|error| StepError::new(format!("cannot read {}: {error}", path.display())))?;
         match (self.machine.upgrade(&code, &step.argument.0), step.fails) {
-            (Ok(()), false) => Ok(String::new()),
+            (Ok(()), false) => {
+                let warnings = self.machine.upgrade_warnings().iter();
+                Ok(Vec::from_iter(warnings.map(|text| format!("warning: {text}"))).join("; "))
+            }
             (Ok(()), true) => Err(StepError::unexpected("a failure", "success")),
             (Err(StartError::NotActivated { text, .. } | StartError::LosesData(text)), true) => {
                 Ok(text)

@@ -61,7 +61,8 @@ enum Step {
     Correct { request: CorrectionRequest },
     /// Advances the simulated time, and runs the timers that become due.
     Advance { milliseconds: u64 },
-    /// Activates another module. `accept` lists the paths of the fields whose data may be lost.
+    /// Activates another module. `accept` lists the paths of the fields whose data may be lost. Returns the
+    /// warnings of the check.
     Upgrade { module: PathBuf, argument: Option<String>, accept: Option<Vec<String>> },
     /// Creates a session. `timeout` is in milliseconds.
     Session { capabilities: Option<BTreeMap<String, String>>, timeout: Option<u64> },
@@ -372,7 +373,8 @@ impl Simulation {
                     machine.accept_change(&field_path);
                 }
                 machine.upgrade(&read_module(&module)?, argument.unwrap_or_default().as_bytes())?;
-                Ok(Value::Null)
+                super::run::print_upgrade_warnings(machine);
+                Ok(machine.upgrade_warnings().into())
             }
             Step::Session { capabilities, timeout } => {
                 let timeout = timeout.map(Duration::from_millis);

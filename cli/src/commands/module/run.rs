@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use quorate_operator::escape::one_line;
 use quorate_sim::script::{self, StepReport};
 use quorate_sim::{Builder, Sim, SimMachine, Untyped};
 use serde::Serialize;
@@ -111,7 +112,14 @@ fn upgraded_snapshot(
     let mut machine = builder.from_snapshot::<Untyped>(snapshot)?.into_machine();
     let migration_argument = &[];
     machine.upgrade(code, migration_argument)?;
+    print_upgrade_warnings(&machine);
     Ok(machine)
+}
+
+pub(super) fn print_upgrade_warnings(machine: &SimMachine) {
+    for warning in machine.upgrade_warnings() {
+        eprintln!("warning: {}", one_line(warning));
+    }
 }
 
 fn print_step(step: &StepReport, format: Format) -> Result<()> {
