@@ -286,6 +286,9 @@ pub struct ActivatedModuleInfo {
     #[serde(with = "text")]
     pub index: u64,
     pub outcome: ActivationOutcome,
+    /// The warnings of the check of the data. Rows that were written after an earlier check can add to its warnings.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

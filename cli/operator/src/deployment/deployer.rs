@@ -21,6 +21,7 @@ use super::nodes::NodeWait;
 use super::verdicts::{describe_pause, judge_check};
 use super::watch::ProgressWatch;
 use super::{ActivationSettings, DeployedModule, Deployment, dry_run};
+use crate::escape::one_line;
 use crate::leader::LeaderClient;
 use crate::waiting::Wait;
 use crate::{
@@ -175,6 +176,10 @@ impl<'a> Deployer<'a> {
             node.activate_module(&module.hash, options).await
         };
         let activated = self.request_when_ready(&options, ready_by, unconfirmed, activate).await?;
+        let shown = report.data.map(|data| data.warnings).unwrap_or_default();
+        for warning in activated.warnings.iter().filter(|warning| !shown.contains(warning)) {
+            self.dialog.warn(&one_line(warning));
+        }
 
         let node_wait = NodeWait {
             cluster: self.cluster,

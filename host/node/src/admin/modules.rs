@@ -155,6 +155,7 @@ pub(super) async fn activate(
         hash: activated.hash.to_string(),
         index: activated.index,
         outcome: activated.outcome,
+        warnings: activated.warnings,
     }))
 }
 

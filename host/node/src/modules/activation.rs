@@ -49,6 +49,8 @@ pub struct ActivatedModule {
     /// Index of the entry that activated it.
     pub index: u64,
     pub outcome: ActivationOutcome,
+    /// The warnings of the check that has allowed this request's activation.
+    pub warnings: Vec<String>,
 }
 
 /// The kind of log entry that activates a module.
@@ -66,10 +68,12 @@ pub(super) struct Permit {
     /// While the hold exists, the gateway proposes nothing else. So the checked data cannot change.
     pub(super) hold: Option<ProposalHold>,
     pub(super) rebuild: Rebuild,
+    pub(super) warnings: Vec<String>,
 }
 
 impl Permit {
-    pub(super) const UNCHECKED: Self = Self { hold: None, rebuild: Rebuild::Unproven };
+    pub(super) const UNCHECKED: Self =
+        Self { hold: None, rebuild: Rebuild::Unproven, warnings: Vec::new() };
 }
 
 impl ModuleManager {
@@ -125,20 +129,22 @@ impl ModuleManager {
         let expected = active.map(|active| active.hash);
         let operation = method.operation(expected, request.hash, request.argument.clone());
         let hook_name = hook(&operation);
-        let proposed = self.propose_activation(operation, clearance.await?).await?;
+        let Permit { hold, rebuild, warnings } = clearance.await?;
+        let proposed = self.propose_activation(operation, hold, rebuild).await?;
         // The entry may have begun a migration. Release the lock before waiting for its end, so that another request
         // can abort it.
         drop(activation_guard);
-        self.activation_result(request.hash, hook_name, proposed).await
+        let activated = self.activation_result(request.hash, hook_name, proposed).await?;
+        Ok(ActivatedModule { warnings, ..activated })
     }
 
     /// Proposes `operation` with the description of the indexes, and remembers the data for a rollback.
     async fn propose_activation(
         &self,
         operation: Operation,
-        permit: Permit,
+        hold: Option<ProposalHold>,
+        rebuild: Rebuild,
     ) -> Result<Proposed, Error> {
-        let Permit { hold, rebuild } = permit;
         let deps = Arc::clone(&self.deps);
         let describe = move || {
             let modules =
@@ -165,6 +171,7 @@ impl ModuleManager {
                 hash,
                 index: proposed.index,
                 outcome: ActivationOutcome::Activated,
+                warnings: Vec::new(),
             }),
             // The entry has run the first step of a migration, and more steps follow.
             OperationResult::Stepped { .. } => self.wait_for_migration(hash, proposed.index).await,
@@ -310,7 +317,7 @@ impl ModuleManager {
 
 impl ActivatedModule {
     fn new(active: &ActiveModule, outcome: ActivationOutcome) -> Self {
-        Self { hash: active.hash, index: active.index, outcome }
+        Self { hash: active.hash, index: active.index, outcome, warnings: Vec::new() }
     }
 }
 

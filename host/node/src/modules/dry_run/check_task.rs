@@ -91,6 +91,16 @@ impl Verdict {
         }
     }
 
+    /// Adds those `warnings` that the verdict does not have yet.
+    pub(super) fn add_warnings(&mut self, warnings: Vec<String>) {
+        let Some(data) = &mut self.data else { return };
+        for warning in warnings {
+            if !data.warnings.contains(&warning) {
+                data.warnings.push(warning);
+            }
+        }
+    }
+
     /// Returns the field paths of the findings that are not `accepted`.
     fn refused(&self, accepted: &[String]) -> Vec<String> {
         let paths = self.data.iter().flat_map(|data| &data.changes).map(|change| &change.place);

@@ -147,7 +147,8 @@ impl<'a> FullCheck<'a> {
                 return Ok(Permit::UNCHECKED);
             }
             if let Some(hold) = check.check_later_writes(&dry_run, &mut pass).await? {
-                return Ok(Permit { hold: Some(hold), rebuild: pass.rebuild });
+                let warnings = pass.verdict.data.map(|data| data.warnings).unwrap_or_default();
+                return Ok(Permit { hold: Some(hold), rebuild: pass.rebuild, warnings });
             }
             rebuild = pass.rebuild;
         }
@@ -470,6 +471,7 @@ impl<'a> FullCheck<'a> {
         if findings.needs_new_trial || !verdict.passes(&self.task.accepted()) {
             return Ok(Round::NeedsFullPass);
         }
+        pass.verdict.add_warnings(findings.comparison.warnings);
         Ok(Round::Passed { changed_keys: changes.keys.len() })
     }
 }
