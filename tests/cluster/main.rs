@@ -33,6 +33,7 @@ mod recovery;
 mod releases;
 mod scenarios;
 mod security;
+mod terminal;
 mod typescript;
 mod upgrades;
 mod users;

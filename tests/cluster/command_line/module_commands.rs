@@ -5,20 +5,18 @@
 //! 3.0.0, with state version 2, the number of the format of its data. `Tally::second()` is version 2.0.0, which
 //! migrates the data of version 1.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::Read as _;
 use std::process::Stdio;
 
 use quorate_tests::tally::Tally;
-use rustix::fs::{Mode, OFlags};
-use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
-use rustix::termios::{Winsize, tcsetwinsize};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::clients::client;
 use crate::command_line::module_deploy::{Files, tally_cluster};
 use crate::command_line::{examples, json, run, shell};
+use crate::terminal::terminal;
 
 /// Creates a directory with the files that the examples name. `second` is the module that they deploy.
 fn example_files(second: &[u8]) -> TempDir {
@@ -113,19 +111,6 @@ async fn log_lines_are_selected_by_node_and_age() {
     let unknown = run(&cluster, &["module", "logs", "--node", "9"]);
     assert_eq!(unknown.status.code(), Some(2));
     client.close().await.unwrap();
-}
-
-/// Opens a pseudo-terminal. Returns the end that a program writes to, and the end from which the test reads.
-fn terminal() -> (File, File) {
-    let master = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).unwrap();
-    grantpt(&master).unwrap();
-    unlockpt(&master).unwrap();
-    let name = ptsname(&master, Vec::new()).unwrap();
-    let flags = OFlags::RDWR | OFlags::NOCTTY;
-    let slave = rustix::fs::open(name, flags, Mode::empty()).unwrap();
-    let size = Winsize { ws_row: 24, ws_col: 100, ws_xpixel: 0, ws_ypixel: 0 };
-    tcsetwinsize(&slave, size).unwrap();
-    (slave.into(), master.into())
 }
 
 #[tokio::test(flavor = "multi_thread")]
