@@ -8,6 +8,7 @@ mod clusters;
 mod deployments;
 mod inspection;
 mod packages;
+mod possible_losses;
 pub(crate) mod project;
 mod relay;
 mod row_upgrades;

@@ -83,6 +83,8 @@ pub struct ActivationSettings {
     pub break_clients: bool,
     /// Field paths, such as `cards.remark`, whose data the module may lose or reinterpret.
     pub accepted_paths: Vec<String>,
+    /// Does not ask the user about a loss that the check can neither prove nor rule out.
+    pub accepts_possible_loss: bool,
     /// Neither decodes the stored data nor compares its types.
     pub skip_data_check: bool,
     /// The longest time for which commands may wait for a migration or for indexes. Without a limit, the user is

@@ -160,6 +160,9 @@ pub struct DataCheckReport {
     /// Says what was not compared with the active module.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
+    /// True if the activation converts the data, and the warnings leave open whether it keeps all values.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub may_lose_data: bool,
 }
 
 impl DataCheckReport {

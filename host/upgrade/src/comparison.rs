@@ -24,6 +24,8 @@ pub struct Comparison {
     pub changes: Vec<DataChange>,
     /// Says what was not compared.
     pub warnings: Vec<String>,
+    /// True if the activation converts the data, and the warnings leave open whether it keeps all values.
+    pub may_lose_data: bool,
     /// True if some rows were not compared, so a loss may be undetected.
     pub is_unfinished: bool,
     /// True if a migration that the module's author wrote runs. Otherwise the activation leaves all rows as they are.

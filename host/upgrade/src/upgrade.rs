@@ -66,6 +66,7 @@ impl Upgrade<'_> {
         comparison.migrates = migrates;
         comparison.warnings.extend(uncompared);
         comparison.warnings.extend(jump);
+        comparison.may_lose_data = from != to && !comparison.warnings.is_empty();
         Ok(comparison)
     }
 

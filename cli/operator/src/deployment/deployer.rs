@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep};
 
 use super::dialog::Dialog;
 use super::nodes::NodeWait;
-use super::verdicts::{describe_pause, judge_check};
+use super::verdicts::{confirm_possible_loss, describe_pause, judge_check};
 use super::watch::ProgressWatch;
 use super::{ActivationSettings, DeployedModule, Deployment, dry_run};
 use crate::escape::one_line;
@@ -141,12 +141,11 @@ impl<'a> Deployer<'a> {
         &mut self,
         deployment: &Deployment<'_>,
         expected: Option<String>,
-    ) -> Result<()> {
+    ) -> Result<CheckReport> {
         let module = self.upload(deployment.code).await?;
         let options = self.activation_options(deployment.mode, expected);
         let ready_by = Instant::now() + self.settings.wait;
-        self.check(&module, &options, ready_by).await?;
-        Ok(())
+        self.check(&module, &options, ready_by).await
     }
 
     /// Lets the leader try the module on a copy of the data. This needs no upload, and changes nothing.
@@ -165,9 +164,7 @@ impl<'a> Deployer<'a> {
         let options = self.activation_options(mode, expected);
         let ready_by = Instant::now() + self.settings.wait;
         let report = self.check(&module, &options, ready_by).await?;
-        if let Some(pause) = report.pause {
-            self.announce_pause(pause)?;
-        }
+        self.consult_user(&report)?;
 
         let unconfirmed = UnconfirmedPolicy::RetryThenUnknown(
             "check with `quorate module list`; running the command again does no harm",
@@ -305,10 +302,20 @@ impl<'a> Deployer<'a> {
         }
     }
 
+    /// Asks about a possible loss, and about a long pause. The time that the user takes to answer does not count.
+    fn consult_user(&self, report: &CheckReport) -> Result<()> {
+        let time_left = self.leader.deadline.get().saturating_duration_since(Instant::now());
+        confirm_possible_loss([report], self.settings, self.dialog)?;
+        if let Some(pause) = report.pause {
+            self.announce_pause(pause)?;
+        }
+        self.leader.deadline.allow(time_left);
+        Ok(())
+    }
+
     /// Tells the user how long commands will wait during the activation. A short pause of one step is not mentioned.
     /// The user must confirm a long pause, if there is a user to ask who has not set a limit with `max_pause`.
     fn announce_pause(&self, pause: ExpectedPause) -> Result<()> {
-        let time_left = self.leader.deadline.get().saturating_duration_since(Instant::now());
         let is_long = Duration::from_millis(pause.milliseconds) > PAUSE_WITHOUT_CONFIRMATION_MAX;
         let advice = if is_long { " (a `staged` index is filled without a pause)" } else { "" };
         let text = format!("commands will wait {}{advice}", describe_pause(pause));
@@ -317,8 +324,6 @@ impl<'a> Deployer<'a> {
         } else if is_long || pause.steps > 1 {
             self.dialog.inform(&text);
         }
-        // The time that the user takes to answer does not count: postpone the deadline so that `time_left` remains.
-        self.leader.deadline.allow(time_left);
         Ok(())
     }
 

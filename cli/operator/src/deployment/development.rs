@@ -18,7 +18,7 @@ const DEFAULT_MODULE: &str = "kv";
 
 impl ActivationSettings {
     /// Returns settings that accept a module which breaks existing clients, because a developer changes both together.
-    /// They also let the activation hold up commands for any length of time.
+    /// They also let the activation hold up commands for any length of time, and ask no question.
     pub fn for_development() -> Self {
         Self {
             argument: Vec::new(),
@@ -26,6 +26,7 @@ impl ActivationSettings {
             force: false,
             break_clients: true,
             accepted_paths: Vec::new(),
+            accepts_possible_loss: true,
             skip_data_check: false,
             max_pause: Some(Duration::MAX),
         }

@@ -7,13 +7,14 @@
 //! The *place* of a cluster is its position among the partitions, such as `bank 2 of 4`. It is stored in the data.
 
 use futures::future::try_join_all;
-use quorate_admin_api::{DryRunReport, Mode};
+use quorate_admin_api::{CheckReport, DryRunReport, Mode};
 use quorate_layout::place::Place;
 
 use super::deployer::Deployer;
 use super::dry_run::migration_problem;
 use super::places::{check_clusters_differ, check_place, warn_of_partition_risks};
-use super::{DeployedModule, Deployment};
+use super::verdicts::confirm_possible_loss;
+use super::{ActivationSettings, DeployedModule, Deployment};
 use crate::{CliError, Cluster, Exit, Result, Slug};
 
 /// A partition for [`deploy_in_turn`].
@@ -39,6 +40,8 @@ struct CheckedPartition<'a> {
     active: Option<String>,
     /// False if the partition already runs the module, or if an interrupted run may have begun its migration.
     is_untouched: bool,
+    /// Empty if the partition already runs the module.
+    report: CheckReport,
 }
 
 /// Deploys to one partition after the other, and gives each its place. Stops at the first failure.
@@ -78,6 +81,11 @@ impl Deployment<'_> {
             checked.push(cluster.naming_errors(self.check_partition(cluster)).await?);
         }
         self.check_untouched(&checked).await?;
+        // Ask once, before any partition changes.
+        let reports = checked.iter().map(|partition| &partition.report);
+        confirm_possible_loss(reports, self.settings, self.dialog)?;
+        let settings = ActivationSettings { accepts_possible_loss: true, ..self.settings.clone() };
+        let confirmed = Deployment { settings: &settings, ..*self };
 
         let mut targets = Vec::new();
         for (&cluster, &place) in partitions.iter().zip(&places) {
@@ -85,8 +93,8 @@ impl Deployment<'_> {
         }
         let deploy = async |index: usize| {
             let partition = &checked[index];
-            let mut deployer = self.deployer_for(partition.cluster).await?;
-            deployer.deploy(self, partition.active.clone()).await
+            let mut deployer = confirmed.deployer_for(partition.cluster).await?;
+            deployer.deploy(&confirmed, partition.active.clone()).await
         };
         let report_done =
             |index: usize, deployed: &DeployedModule| on_done(places[index], deployed);
@@ -124,16 +132,17 @@ impl Deployment<'_> {
         let mut deployer = self.deployer_for(cluster).await?;
         let before = deployer.overview_before(self).await?;
         let is_active = self.has_hash(before.active.as_deref());
+        let mut report = CheckReport::default();
         if !is_active {
             let checked = deployer.upload_and_check(self, before.active.clone()).await;
             // A failed migration has the same exit code here as in `try_migration`.
-            checked.map_err(|error| match error.slug() {
+            report = checked.map_err(|error| match error.slug() {
                 Slug::ModuleMigrationFailed => error.with_exit(Exit::MODULE_REJECTED),
                 _ => error,
             })?;
         }
         let is_untouched = !is_active && before.migration.is_none();
-        Ok(CheckedPartition { cluster, active: before.active, is_untouched })
+        Ok(CheckedPartition { cluster, active: before.active, is_untouched, report })
     }
 
     /// Tries the migration in the partitions that no earlier run has touched. For a reinstall, asks the user before

@@ -82,6 +82,21 @@ fn judge_data(module: &str, check: &DataCheckReport, dialog: &dyn Dialog) -> Res
     Ok(())
 }
 
+/// Lets a person decide about a loss that the check can neither prove nor rule out. A script goes on after the
+/// warnings, because a correct migration can cause them too.
+pub(super) fn confirm_possible_loss<'r>(
+    reports: impl IntoIterator<Item = &'r CheckReport>,
+    settings: &ActivationSettings,
+    dialog: &dyn Dialog,
+) -> Result<()> {
+    let may_lose_data =
+        reports.into_iter().flat_map(|report| &report.data).any(|check| check.may_lose_data);
+    if may_lose_data && !settings.accepts_possible_loss && dialog.can_ask() {
+        dialog.confirm("the check cannot rule out that stored data is lost or changed")?;
+    }
+    Ok(())
+}
+
 /// Returns an error if the module cannot read the data, or if it would lose or reinterpret some of it.
 pub(super) fn data_problem(module: &str, check: &DataCheckReport) -> Option<CliError> {
     let reason = check.error.as_ref()?;

@@ -46,6 +46,7 @@ impl ActivationArgs {
             force: self.force,
             break_clients: self.break_clients,
             accepted_paths: self.accept.clone(),
+            accepts_possible_loss: false,
             skip_data_check: self.skip_data_check,
             max_pause: self.max_pause,
         })

@@ -75,6 +75,7 @@ pub(super) fn report_of(findings: &Findings) -> DataCheckReport {
         complete: findings.is_complete,
         unlisted: findings.unknown.iter().cloned().collect(),
         warnings: findings.comparison.warnings.clone(),
+        may_lose_data: findings.comparison.may_lose_data,
         ..DataCheckReport::default()
     };
     report.set_changes(findings.comparison.changes.clone());
