@@ -18,7 +18,7 @@ const DEFAULT_MODULE: &str = "kv";
 
 impl ActivationSettings {
     /// Returns settings that accept a module which breaks existing clients, because a developer changes both together.
-    /// They also let the activation hold up commands for any length of time, and ask no question.
+    /// They also let the activation hold up commands for any length of time, and accept a possible loss of data.
     pub fn for_development() -> Self {
         Self {
             argument: Vec::new(),
