@@ -61,7 +61,7 @@ impl MovedValues {
         target: &Collection,
     ) -> Result<(), Fault> {
         let upgrade = pair.upgrade;
-        if !upgrade.written.contains(&target.name) {
+        if !upgrade.written.may_contain(&target.name) {
             return Ok(());
         }
         let prefix = target.rows_prefix();

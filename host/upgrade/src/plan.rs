@@ -9,7 +9,6 @@ use std::sync::Arc;
 use quorate_core::keys;
 use quorate_core::query;
 use quorate_core::state::{Fault, KeyRange, StateView, key_after};
-use quorate_layout::names::RESERVED_PREFIX;
 
 use crate::check::{Check, DataChanges, Scope};
 use crate::description::{Collection, Namespace};
@@ -132,10 +131,10 @@ impl<'a> Plan<'a> {
         self.changes_state_version && self.check.written.contains(name)
     }
 
-    /// Returns true if the rows that the check sees may still be converted. `written` lacks the libraries' own records.
+    /// Returns true if the rows that the check sees may still be converted.
     fn awaits_migration(&self, name: &str) -> bool {
         matches!(self.check.scope, Scope::BeforeMigration(_))
-            && (self.check.written.contains(name) || name.starts_with(RESERVED_PREFIX))
+            && self.check.written.may_contain(name)
     }
 
     fn select(&self, is_migrated: bool, is_unchanged: bool) -> Selection<'a> {

@@ -85,6 +85,11 @@ impl WrittenCollections {
         self.0.len() == Self::NAMES_MAX || self.0.contains(name.as_bytes())
     }
 
+    /// Like [`Self::contains`], but also true for the libraries' own records, which are not tracked.
+    pub(crate) fn may_contain(&self, name: &str) -> bool {
+        self.contains(name) || name.starts_with(RESERVED_PREFIX)
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
