@@ -253,8 +253,8 @@ async fn new_leader_continues_an_upload() {
     // 900 KiB make four chunks.
     let module = Tally { padding: 900 << 10, ..Tally::second() };
     for host in cluster.hosts.values() {
-        // With slow disks, each chunk gets its own log entry.
-        host.driver.slow_disk(Duration::ZERO..=Duration::from_millis(100));
+        // Each chunk takes longer than the interval of `wait_until`, so the upload cannot end between two looks.
+        host.driver.slow_disk(Duration::from_millis(30)..=Duration::from_millis(100));
     }
     let uploading = manager.upload(module.wasm());
     let interrupting = async {
