@@ -253,7 +253,7 @@ async fn new_leader_continues_an_upload() {
     // 900 KiB make four chunks.
     let module = Tally { padding: 900 << 10, ..Tally::second() };
     for host in cluster.hosts.values() {
-        // Each chunk takes longer than the interval of `wait_until`, so the upload cannot end between two looks.
+        // Each chunk takes longer than the interval of `wait_until`, so the upload cannot end between two polls.
         host.driver.slow_disk(Duration::from_millis(30)..=Duration::from_millis(100));
     }
     let uploading = manager.upload(module.wasm());
