@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # Functions for the tests in packages.rs. `start_dev` runs `quorate dev` in the background: `$dev` is then its process
-# id, and dev.log has its output.
+# id, and dev.log has its stdout.
 
 # wait_until COMMAND...: repeats the command until it succeeds, for about five minutes.
 wait_until() {
@@ -27,7 +27,8 @@ start_dev() {
     # The package must work without Rust.
     if command -v cargo rustc; then exit 1; fi
     : > dev.log
-    "$@" >> dev.log 2>&1 &
+    # Stderr stays out of the log, because Podman can put `ready` into the middle of one of its lines.
+    "$@" >> dev.log &
     dev=$!
     wait_until dev_is_ready || { cat dev.log; return 1; }
 }
