@@ -28,6 +28,7 @@ use std::{env, io};
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures::future::join;
 use quorate_backup::{
     ClusterId, Contact, Copier, CopyStatus, Error, Owner, Point, Policy, Replay, Result, Source,
     SourceSnapshot, Verified,
@@ -748,5 +749,62 @@ async fn time_that_the_backup_has_missed_does_not_select_a_restored_state() {
     // The first timeline ends before `missed_us`. The second starts with an older state, but did not exist yet.
     let found = Box::pin(backup.restore(Point::Time(missed_us..=missed_us))).await;
     assert!(matches!(found, Err(Error::Incomplete(_))), "{found:?}");
+    world.kill_node().await;
+}
+
+/// The copier of the old cluster still runs while that of the restored cluster uploads its first snapshot.
+#[tokio::test(start_paused = true)]
+async fn copier_of_the_old_cluster_deletes_only_an_abandoned_first_upload() {
+    let mut world = World::new(0);
+    let backup = Rc::clone(&world.backup);
+    let copy_seconds = SETTLE_TIME.as_secs();
+    world.start_node(MemoryDisk::new()).await;
+    // The old timeline becomes older than the retention.
+    for _ in 0..4 {
+        Box::pin(world.take(Step::IdleDay)).await;
+        world.send_commands(1).await;
+        world.promised = vec![world.state()];
+        world.send_commands(1).await;
+        backup.copy(&*world.address, copy_seconds).await;
+    }
+    let disk = Box::pin(world.restored_disk()).await.unwrap();
+    let old_cluster = Address(RefCell::new(Some(world.host())));
+    world.start_node(disk).await;
+    let new_cluster = world.address.connect().await.unwrap().cluster.to_string();
+
+    // Kill the new cluster's copier at each moment before its snapshot is complete.
+    let archive_before = backup.store.objects.borrow().clone();
+    let mut interrupted_uploads = 0;
+    for moments in 0..20 {
+        backup.store.objects.replace(archive_before.clone());
+        backup.store.moments_left.set(Some(moments));
+        backup.copy(&*world.address, copy_seconds).await;
+        backup.store.moments_left.set(None);
+        let uploaded = backup.store.paths(&new_cluster);
+        if uploaded.is_empty() || uploaded.iter().any(|path| path.contains("complete")) {
+            continue;
+        }
+        interrupted_uploads += 1;
+
+        backup.copy(&old_cluster, copy_seconds).await;
+        assert_eq!(backup.store.paths(&new_cluster), uploaded, "after {moments} moments");
+    }
+    assert!(interrupted_uploads > 1);
+
+    // An upload is kept for as long as it adds parts, and deleted once it has stood still for twelve reviews.
+    backup.store.objects.replace(archive_before);
+    let review_interval = backup.policy.review_interval;
+    let upload_slowly = async {
+        for part in 0..3 {
+            let path = format!("{new_cluster}/snapshots/{:020}-1-{part:06}", 20);
+            backup.store.objects.borrow_mut().insert(path, Bytes::new());
+            sleep(8 * review_interval).await;
+        }
+        assert_eq!(backup.store.paths(&new_cluster).len(), 3);
+    };
+    join(backup.copy(&old_cluster, 40 * review_interval.as_secs()), upload_slowly).await;
+    assert_eq!(backup.store.paths(&new_cluster).len(), 0);
+
+    old_cluster.host().unwrap().driver.switch_off().await;
     world.kill_node().await;
 }

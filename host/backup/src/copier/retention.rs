@@ -7,18 +7,66 @@
 //! Each timeline (one history of the data) has its own base. An old timeline is deleted as a whole once a later one has
 //! existed for those seven days.
 
+use std::collections::BTreeMap;
+
+use quorate_runtime::drive::Instant;
+
 use super::ledger::{Expiry, Ledger};
 use crate::error::Result;
 use crate::names::{FENCE, Name, TimelineId, Upload};
 
 /// An [`Upload`] identifies a snapshot. This made-up one comes after every object, so as a base it keeps nothing.
 const AFTER_ALL_OBJECTS: Upload = Upload { index: u64::MAX, id: 0 };
+/// A first upload is abandoned if its objects stay the same for this many review intervals. With the usual interval of
+/// 10 minutes, that is twice the hour for which a node offers a snapshot.
+const REVIEWS_BEFORE_ABANDONED: u32 = 12;
+
+/// Watches the timelines that have no snapshot yet.
+///
+/// The archive does not record when such a timeline was copied, so it can look older than all others, and expired. But
+/// another copier may be uploading its first snapshot right now, as after a restore.
+#[derive(Default)]
+pub(super) struct FirstUploads(BTreeMap<TimelineId, FirstUpload>);
+
+struct FirstUpload {
+    objects: Vec<Name>,
+    unchanged_since: Instant,
+}
+
+impl FirstUploads {
+    /// Looks at the timeline, and returns true if its first upload may still be running.
+    fn may_be_running(&mut self, ledger: &Ledger<'_>, timeline: TimelineId) -> bool {
+        let previous = self.0.remove(&timeline);
+        if ledger.contents().has_begun(timeline) {
+            return false;
+        }
+        let copier = ledger.copier;
+        let objects = objects_before(ledger, timeline, AFTER_ALL_OBJECTS);
+        let unchanged_since = match previous {
+            Some(previous) if previous.objects == objects => previous.unchanged_since,
+            _ => copier.driver.now(),
+        };
+        let patience = copier.policy.review_interval * REVIEWS_BEFORE_ABANDONED;
+        if copier.since(unchanged_since) >= patience {
+            return false;
+        }
+        self.0.insert(timeline, FirstUpload { objects, unchanged_since });
+        true
+    }
+}
 
 /// Deletes the obsolete objects of all timelines. `current` is being copied, and never expires as a whole.
 /// `ledger` knows the contents of the archive, and makes all changes to it.
-pub(super) async fn delete_obsolete(ledger: &Ledger<'_>, current: TimelineId) -> Result<()> {
+pub(super) async fn delete_obsolete(
+    ledger: &Ledger<'_>,
+    current: TimelineId,
+    first_uploads: &mut FirstUploads,
+) -> Result<()> {
     let timelines = ledger.contents().timelines();
     for timeline in timelines {
+        if first_uploads.may_be_running(ledger, timeline) {
+            continue;
+        }
         let is_expired = timeline != current && ledger.contents().is_expired(timeline);
         if is_expired {
             delete_timeline(ledger, timeline).await?;

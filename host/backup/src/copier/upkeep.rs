@@ -8,7 +8,7 @@ use quorate_runtime::drive::Instant;
 
 use super::ledger::Ledger;
 use super::merge::SegmentMerger;
-use super::retention;
+use super::retention::{self, FirstUploads};
 use crate::error::Result;
 use crate::names::{Name, TimelineId};
 use crate::store;
@@ -20,11 +20,13 @@ pub(super) struct Upkeep<'a> {
     /// The start of the last review. `None` makes the next review due at once.
     reviewed_at: Option<Instant>,
     merger: SegmentMerger<'a>,
+    first_uploads: FirstUploads,
 }
 
 impl<'a> Upkeep<'a> {
     pub(super) fn new(ledger: &'a Ledger<'a>, timeline: TimelineId) -> Self {
-        Self { ledger, timeline, reviewed_at: None, merger: SegmentMerger::new(ledger, timeline) }
+        let merger = SegmentMerger::new(ledger, timeline);
+        Self { ledger, timeline, reviewed_at: None, merger, first_uploads: FirstUploads::default() }
     }
 
     /// Lists the archive again if the last listing is old, or is evidently wrong.
@@ -71,7 +73,7 @@ impl<'a> Upkeep<'a> {
         if ledger.copier.since(ledger.listed_at()) > ledger.copier.policy.interval {
             ledger.refresh().await?;
         }
-        retention::delete_obsolete(ledger, self.timeline).await?;
+        retention::delete_obsolete(ledger, self.timeline, &mut self.first_uploads).await?;
         // Update the copier's status, which says what can still be restored.
         ledger.publish();
         // A merge only writes the large segment. The small segments that it covers are deleted here, by a later review.
