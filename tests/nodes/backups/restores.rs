@@ -8,13 +8,17 @@
 //! three seconds. `start` returns a cluster in memory, named `prod`, and an archive with its first snapshot.
 //! `call_and_copy` archives one command, and returns its index.
 
+use std::time::Duration;
+
 use async_trait::async_trait;
+use futures::future::join;
 use quorate_backup::{
     AcceptedCluster, ClusterId, Contact, LaterAccess, Result, Source, SourceSnapshot,
 };
 use quorate_core::access::{AccessChange, AccessList, ClientKey, RevokedKey, Rights};
 use quorate_core::entry::Operation;
 use quorate_storage::segment::LogPart;
+use tokio::time::sleep;
 
 use super::fixture::Backup;
 use super::{call_and_copy, flip_bit, propose, start};
@@ -99,6 +103,28 @@ async fn archive_remembers_that_its_cluster_went_back() {
     // The next copier knows it too, although the cluster shows its whole log again.
     backup.copy(&cluster, 3).await;
     assert!(backup.status.borrow().went_back_us.is_some());
+}
+
+/// A copier that starts in an emptied archive chooses the first timeline. Another one may still know a later timeline.
+#[tokio::test(start_paused = true)]
+async fn running_copier_moves_to_a_later_timeline_of_its_cluster() {
+    let (cluster, backup) = start().await;
+    let change = |contact: &mut Contact| contact.last_index = Some(1);
+    backup.copy(&Altered { cluster: &cluster, change }, 3).await;
+    backup.copy(&cluster, 3).await;
+    let copied_timeline = || backup.status.borrow().newest.unwrap().timeline.number;
+    let later_timeline = copied_timeline();
+    assert!(later_timeline > 1);
+
+    let all_timelines = backup.store.objects.take();
+    let bring_them_back = async {
+        sleep(Duration::from_secs(3)).await;
+        assert_eq!(copied_timeline(), 1);
+        backup.store.objects.borrow_mut().extend(all_timelines);
+    };
+    join(backup.copy(&cluster, 20), bring_them_back).await;
+    assert_eq!(copied_timeline(), later_timeline);
+    assert_eq!(backup.reader().await.current().unwrap().timeline.number, later_timeline);
 }
 
 fn operator(name: &str, key: u8) -> ClientKey {

@@ -174,6 +174,10 @@ impl<'a> LogCopy<'a> {
 
     /// Finds the timeline's tip, and continues from there.
     async fn run_round(&self) -> Result<Next> {
+        // If two copiers followed different timelines of one cluster, these would take turns at being the newest.
+        if self.has_later_timeline() {
+            return Ok(Next::End(Ending::Replaced));
+        }
         if let Some(cached) = self.cached.take()
             && self.ledger.copier.since(cached.asked_at) < TIP_AGE_MAX
         {
@@ -265,8 +269,13 @@ impl<'a> LogCopy<'a> {
         }
         self.ledger.note_contact(contact);
         self.ledger.refresh().await?;
-        let newest = self.ledger.contents().newest_of(cluster);
-        Ok(newest.is_some_and(|newest| newest > self.timeline))
+        Ok(self.has_later_timeline())
+    }
+
+    /// Returns true if the last listing shows a later timeline of the same cluster.
+    fn has_later_timeline(&self) -> bool {
+        let newest = self.ledger.contents().newest_of(self.timeline.cluster);
+        newest.is_some_and(|newest| newest > self.timeline)
     }
 
     /// Reads the tip from the record, or else from the last segment. Returns `None` if the timeline is empty, or if no
