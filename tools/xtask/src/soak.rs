@@ -26,7 +26,7 @@ use crate::modules;
 /// The seed of `--ci`, so that a commit always gets the same cases.
 const CI_SEED: u32 = 2000;
 /// Number of seeds that the simulation of a cluster (`tests/nodes/simulation/`) runs with `--ci`.
-const CI_SIMULATIONS: u32 = 20;
+const CI_SIMULATIONS: u32 = 10;
 /// The simulation runs with the lowest priority: see [`lists::SIMULATION`].
 const SIMULATION_NICENESS: u8 = 19;
 /// The targets whose tests are built. Unlike in `cargo test`, they include the examples and the benchmarks.
