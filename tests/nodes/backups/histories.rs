@@ -759,7 +759,7 @@ async fn copier_of_the_old_cluster_deletes_only_an_abandoned_first_upload() {
     let backup = Rc::clone(&world.backup);
     let copy_seconds = SETTLE_TIME.as_secs();
     world.start_node(MemoryDisk::new()).await;
-    // The old timeline becomes older than the retention.
+    // The old timeline becomes older than the retention. `restored_disk` then restores the one promised state.
     for _ in 0..4 {
         Box::pin(world.take(Step::IdleDay)).await;
         world.send_commands(1).await;

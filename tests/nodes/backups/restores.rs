@@ -109,6 +109,7 @@ async fn archive_remembers_that_its_cluster_went_back() {
 #[tokio::test(start_paused = true)]
 async fn running_copier_moves_to_a_later_timeline_of_its_cluster() {
     let (cluster, backup) = start().await;
+    // The cluster seems to go back, so that the archive gets a later timeline.
     let change = |contact: &mut Contact| contact.last_index = Some(1);
     backup.copy(&Altered { cluster: &cluster, change }, 3).await;
     backup.copy(&cluster, 3).await;
