@@ -100,6 +100,29 @@ async fn readable_values_that_arrive_during_the_check_pass() {
     assert_eq!(manager.check_progress(), None);
 }
 
+/// Tally does not describe its types, which causes a warning only if it has data.
+#[tokio::test(start_paused = true)]
+async fn new_warning_stops_an_activation_that_lists_the_known_ones() {
+    let (cluster, mut client, mut activation) = start(COMPATIBLE_BYTES).await;
+    let manager = at_leader(&cluster).await;
+    let warnings_of = async |activation: &ActivationRequest| {
+        manager.check(activation, true, &[]).await.unwrap().data.unwrap().warnings
+    };
+    activation.known_warnings = Some(warnings_of(&activation).await);
+    client.call(1, b"a".to_vec()).await;
+
+    // The second request begins a check of its own, as it would after a long question or at a new leader.
+    for _ in 0..2 {
+        let error = manager.check_and_activate(&activation, &[]).await.unwrap_err();
+        assert!(error.to_string().ends_with("the newest writes cause a new warning"), "{error}");
+    }
+    assert!(matches!(client.call(2, b"a".to_vec()).await, Outcome::Success { .. }));
+
+    activation.known_warnings = Some(warnings_of(&activation).await);
+    client.call(3, b"b".to_vec()).await;
+    assert_eq!(manager.check_and_activate(&activation, &[]).await.unwrap().hash, activation.hash);
+}
+
 #[tokio::test(start_paused = true)]
 async fn next_leader_checks_the_data_again() {
     let (mut cluster, mut client, activation) = start(INCOMPATIBLE_BYTES).await;

@@ -50,6 +50,7 @@ pub(crate) fn request(hash: ModuleHash) -> ActivationRequest {
         quorum: Quorum::All,
         wait: Duration::from_secs(60),
         argument: Vec::new(),
+        known_warnings: None,
     }
 }
 

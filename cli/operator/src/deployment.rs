@@ -83,13 +83,19 @@ pub struct ActivationSettings {
     pub break_clients: bool,
     /// Field paths, such as `cards.remark`, whose data the module may lose or reinterpret.
     pub accepted_paths: Vec<String>,
-    /// Does not ask the user about a loss that the check can neither prove nor rule out.
-    pub accepts_possible_loss: bool,
+    pub accepted_warnings: AcceptedWarnings,
     /// Neither decodes the stored data nor compares its types.
     pub skip_data_check: bool,
     /// The longest time for which commands may wait for a migration or for indexes. Without a limit, the user is
     /// asked before a long pause.
     pub max_pause: Option<Duration>,
+}
+
+/// The warnings of the check about which the user is not asked, although they leave open whether data is lost.
+#[derive(Debug, Clone)]
+pub enum AcceptedWarnings {
+    All,
+    Only(Vec<String>),
 }
 
 /// The result of a deployment or rollback at one cluster. The CLI prints it in this JSON form.

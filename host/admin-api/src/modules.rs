@@ -276,6 +276,10 @@ pub struct ActivationOptions {
     /// Skips the check of the data: the node neither decodes the data nor compares its types.
     #[serde(default, skip_serializing_if = "is_default")]
     pub skip_data_check: bool,
+    /// The warnings that an earlier check has shown. If this is set, and newer rows cause any other warning, the module
+    /// is not activated.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub known_warnings: Option<Vec<String>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -62,10 +62,10 @@ pub(crate) fn compare(pair: &Pair<'_>) -> Result<Comparison, Fault> {
             let warning = format!("rows leave out {path}, and its default could not be compared");
             comparison.warnings.push(warning);
         }
-        if !rows.replaced.is_empty() {
-            let paths = rows.replaced.join(", ");
+        // Each field has its own warning, so that a check of only the newest rows repeats those of the full check.
+        for path in rows.replaced {
             comparison.warnings.push(format!(
-                "the new module lacks {paths}, and the check cannot tell whether new fields keep the values"
+                "the new module lacks {path}, and the check cannot tell whether new fields keep the values"
             ));
         }
         // A finished search has reported each suspect that has a value. After an unfinished one, assume the worst.

@@ -37,7 +37,7 @@ use crate::version::{Rewritten, Side};
 
 /// The search ends once it has findings for this many paths.
 const FINDINGS_MAX: usize = 100;
-/// A warning names at most this many replaced fields. In untyped JSON, each row may have names of its own.
+/// At most this many replaced fields of a collection get a warning. In untyped JSON, each row may have names of its own.
 const REPLACED_MAX: usize = 20;
 
 #[derive(Debug)]

@@ -138,11 +138,20 @@ fn script_goes_on_after_the_warning(clinic: &Clinic<'_>) {
     clinic.assert_version("2");
 }
 
-fn row_that_is_written_during_the_question_has_its_warning(clinic: &Clinic<'_>) {
+/// A single cluster refuses the activation. Partitions are checked again, so the person gets a second question.
+fn consent_does_not_cover_a_field_that_is_filled_during_the_question(
+    clinic: &Clinic<'_>,
+    reaction: &str,
+) {
     let question = OpenQuestion::ask(clinic);
     succeeded(&mut clinic.quorate(&["call", "admit", "name=alice", "note=срочно"]));
-    let shown = question.answer("yes", 0);
-    assert!(shown.contains("lacks patients.history, patients.note, and"), "{shown}");
+    let shown = question.answer("yes", 1);
+    assert!(shown.contains(reaction), "{shown}");
+    clinic.assert_version("1");
+
+    let question = OpenQuestion::ask(clinic);
+    succeeded(&mut clinic.quorate(&["call", "admit", "name=bob", "note=позже"]));
+    question.answer("yes", 0);
     clinic.assert_version("2");
 }
 
@@ -170,9 +179,16 @@ async fn possible_loss_needs_the_consent_of_a_person() {
 
     let single = [start().await];
     script_goes_on_after_the_warning(&Clinic::install(&project, &single));
-    row_that_is_written_during_the_question_has_its_warning(&Clinic::install(&project, &single));
+    consent_does_not_cover_a_field_that_is_filled_during_the_question(
+        &Clinic::install(&project, &single),
+        "the newest writes cause a new warning",
+    );
     person_is_asked_once_before_any_partition_changes(&Clinic::install(&project, &single));
 
     let partitions = [start().await, start().await];
     person_is_asked_once_before_any_partition_changes(&Clinic::install(&project, &partitions));
+    consent_does_not_cover_a_field_that_is_filled_during_the_question(
+        &Clinic::install(&project, &partitions),
+        QUESTION,
+    );
 }

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_admin_api::{
-    ActivationOptions, ActivationOutcome, CheckReport, DryRunReport, ExpectedPause, Mode,
-    ModuleOverview,
+    ActivatedModuleInfo, ActivationOptions, ActivationOutcome, CheckReport, DryRunReport,
+    ExpectedPause, Mode, ModuleOverview,
 };
 use quorate_core::stored_modules::{chunks, hash_of};
 use quorate_layout::place::{Place, placed_argument};
@@ -20,7 +20,7 @@ use super::dialog::Dialog;
 use super::nodes::NodeWait;
 use super::verdicts::{confirm_possible_loss, describe_pause, judge_check};
 use super::watch::ProgressWatch;
-use super::{ActivationSettings, DeployedModule, Deployment, dry_run};
+use super::{AcceptedWarnings, ActivationSettings, DeployedModule, Deployment, dry_run};
 use crate::escape::one_line;
 use crate::leader::LeaderClient;
 use crate::waiting::Wait;
@@ -164,15 +164,8 @@ impl<'a> Deployer<'a> {
         let options = self.activation_options(mode, expected);
         let ready_by = Instant::now() + self.settings.wait;
         let report = self.check(&module, &options, ready_by).await?;
-        self.consult_user(&report)?;
-
-        let unconfirmed = UnconfirmedPolicy::RetryThenUnknown(
-            "check with `quorate module list`; running the command again does no harm",
-        );
-        let activate = async |node: AdminClient, options: &ActivationOptions| {
-            node.activate_module(&module.hash, options).await
-        };
-        let activated = self.request_when_ready(&options, ready_by, unconfirmed, activate).await?;
+        let accepted = self.consult_user(&report)?;
+        let activated = self.request_activation(&module, options, accepted, ready_by).await?;
         let shown = report.data.map(|data| data.warnings).unwrap_or_default();
         for warning in activated.warnings.iter().filter(|warning| !shown.contains(warning)) {
             self.dialog.warn(&one_line(warning));
@@ -197,6 +190,31 @@ impl<'a> Deployer<'a> {
             nodes,
             changes: report.changes,
         })
+    }
+
+    /// Lets the leader activate the module, unless the rows since the check cause a warning that is not `accepted`.
+    async fn request_activation(
+        &mut self,
+        module: &StoredModule,
+        options: ActivationOptions,
+        accepted: AcceptedWarnings,
+        ready_by: Instant,
+    ) -> Result<ActivatedModuleInfo> {
+        let unconfirmed = UnconfirmedPolicy::RetryThenUnknown(
+            "check with `quorate module list`; running the command again does no harm",
+        );
+        let activate = async |node: AdminClient, options: &ActivationOptions| {
+            node.activate_module(&module.hash, options).await
+        };
+        if let AcceptedWarnings::Only(warnings) = accepted {
+            let strict = ActivationOptions { known_warnings: Some(warnings), ..options.clone() };
+            match self.request_when_ready(&strict, ready_by, unconfirmed, activate).await {
+                // A leader of 0.1.4 or earlier refuses the option.
+                Err(error) if error.slug() == Slug::NodeTooOld => {}
+                answer => return answer,
+            }
+        }
+        self.request_when_ready(&options, ready_by, unconfirmed, activate).await
     }
 
     /// Sends the module to the leader, which skips the chunks that are already stored.
@@ -303,14 +321,14 @@ impl<'a> Deployer<'a> {
     }
 
     /// Asks about a possible loss, and about a long pause. The time that the user takes to answer does not count.
-    fn consult_user(&self, report: &CheckReport) -> Result<()> {
+    fn consult_user(&self, report: &CheckReport) -> Result<AcceptedWarnings> {
         let time_left = self.leader.deadline.get().saturating_duration_since(Instant::now());
-        confirm_possible_loss([report], self.settings, self.dialog)?;
+        let accepted = confirm_possible_loss([report], self.settings, self.dialog)?;
         if let Some(pause) = report.pause {
             self.announce_pause(pause)?;
         }
         self.leader.deadline.allow(time_left);
-        Ok(())
+        Ok(accepted)
     }
 
     /// Tells the user how long commands will wait during the activation. A short pause of one step is not mentioned.

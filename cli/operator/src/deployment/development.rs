@@ -8,7 +8,7 @@ use quorate_layout::place::Place;
 use quorate_schema::Schema;
 
 use super::deployer::Deployer;
-use super::{ActivationSettings, DeployedModule, Deployment};
+use super::{AcceptedWarnings, ActivationSettings, DeployedModule, Deployment};
 use crate::{AdminClient, CliError, Cluster, Exit, Result, Slug, UnconfirmedPolicy};
 
 /// Time for the nodes to compile a module, and then to apply the activation.
@@ -26,7 +26,7 @@ impl ActivationSettings {
             force: false,
             break_clients: true,
             accepted_paths: Vec::new(),
-            accepts_possible_loss: true,
+            accepted_warnings: AcceptedWarnings::All,
             skip_data_check: false,
             max_pause: Some(Duration::MAX),
         }

@@ -83,8 +83,8 @@ impl Deployment<'_> {
         self.check_untouched(&checked).await?;
         // Ask once, before any partition changes.
         let reports = checked.iter().map(|partition| &partition.report);
-        confirm_possible_loss(reports, self.settings, self.dialog)?;
-        let settings = ActivationSettings { accepts_possible_loss: true, ..self.settings.clone() };
+        let accepted_warnings = confirm_possible_loss(reports, self.settings, self.dialog)?;
+        let settings = ActivationSettings { accepted_warnings, ..self.settings.clone() };
         let confirmed = Deployment { settings: &settings, ..*self };
 
         let mut targets = Vec::new();

@@ -8,8 +8,8 @@ use std::time::Duration;
 use quorate_admin_api::{CheckReport, DataChange, DataCheckReport, ExpectedPause};
 use quorate_schema::{Change, Impact};
 
-use super::ActivationSettings;
 use super::dialog::Dialog;
+use super::{AcceptedWarnings, ActivationSettings};
 use crate::escape::one_line;
 use crate::{CliError, Exit, Result, Slug};
 
@@ -83,18 +83,28 @@ fn judge_data(module: &str, check: &DataCheckReport, dialog: &dyn Dialog) -> Res
 }
 
 /// Lets a person decide about a loss that the check can neither prove nor rule out. A script goes on after the
-/// warnings, because a correct migration can cause them too.
+/// warnings, because a correct migration can cause them too. Returns the warnings that are accepted afterwards.
 pub(super) fn confirm_possible_loss<'r>(
     reports: impl IntoIterator<Item = &'r CheckReport>,
     settings: &ActivationSettings,
     dialog: &dyn Dialog,
-) -> Result<()> {
-    let may_lose_data =
-        reports.into_iter().flat_map(|report| &report.data).any(|check| check.may_lose_data);
-    if may_lose_data && !settings.accepts_possible_loss && dialog.can_ask() {
+) -> Result<AcceptedWarnings> {
+    let accepted_before = match &settings.accepted_warnings {
+        AcceptedWarnings::Only(warnings) if dialog.can_ask() => warnings,
+        _ => return Ok(AcceptedWarnings::All),
+    };
+    let mut accepted = accepted_before.clone();
+    let mut must_ask = false;
+    for check in reports.into_iter().flat_map(|report| &report.data) {
+        for warning in check.warnings.iter().filter(|warning| !accepted_before.contains(warning)) {
+            accepted.push(warning.clone());
+            must_ask |= check.may_lose_data;
+        }
+    }
+    if must_ask {
         dialog.confirm("the check cannot rule out that stored data is lost or changed")?;
     }
-    Ok(())
+    Ok(AcceptedWarnings::Only(accepted))
 }
 
 /// Returns an error if the module cannot read the data, or if it would lose or reinterpret some of it.

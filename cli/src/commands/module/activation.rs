@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use quorate_admin_api::ActivationOutcome;
-use quorate_operator::deployment::{ActivationSettings, DeployedModule};
+use quorate_operator::deployment::{AcceptedWarnings, ActivationSettings, DeployedModule};
 
 use crate::error::Result;
 use crate::options::parse_timeout;
@@ -46,7 +46,7 @@ impl ActivationArgs {
             force: self.force,
             break_clients: self.break_clients,
             accepted_paths: self.accept.clone(),
-            accepts_possible_loss: false,
+            accepted_warnings: AcceptedWarnings::Only(Vec::new()),
             skip_data_check: self.skip_data_check,
             max_pause: self.max_pause,
         })

@@ -130,6 +130,7 @@ fn activation_request(
         },
         wait: wait_time(options.wait_ms),
         argument,
+        known_warnings: options.known_warnings.clone(),
     })
 }
 

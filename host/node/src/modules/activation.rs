@@ -40,6 +40,8 @@ pub struct ActivationRequest {
     pub wait: Duration,
     /// The argument of the module's `init` or `migrate`.
     pub argument: Vec<u8>,
+    /// The only warnings that the check of the data may have. `None` allows all.
+    pub known_warnings: Option<Vec<String>>,
 }
 
 /// The active module after an [`ActivationRequest`].
@@ -130,6 +132,11 @@ impl ModuleManager {
         let operation = method.operation(expected, request.hash, request.argument.clone());
         let hook_name = hook(&operation);
         let Permit { hold, rebuild, warnings } = clearance.await?;
+        if let Some(known) = &request.known_warnings
+            && warnings.iter().any(|warning| !known.contains(warning))
+        {
+            return Err(Error::CheckUnfinished("the newest writes cause a new warning"));
+        }
         let proposed = self.propose_activation(operation, hold, rebuild).await?;
         // The entry may have begun a migration. Release the lock before waiting for its end, so that another request
         // can abort it.
