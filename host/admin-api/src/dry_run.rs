@@ -22,6 +22,7 @@ use crate::text;
 
 /// The result of the check before an activation.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub struct CheckReport {
     /// Changes that clients of the active module notice, the worst first.
     pub changes: Vec<Change>,
@@ -31,6 +32,9 @@ pub struct CheckReport {
     /// Absent if the data was not checked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pause: Option<ExpectedPause>,
+    /// True if the module would get stored data unchecked, because it does not export `quorate_check_data`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_check: bool,
 }
 
 /// The time for which commands will wait, as measured on a copy of the data.

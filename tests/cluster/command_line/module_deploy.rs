@@ -9,6 +9,7 @@
 //! invalid or fails a dry run.
 
 use std::fs::{self, File};
+use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::Stdio;
 
@@ -22,7 +23,8 @@ use tempfile::TempDir;
 use tokio::sync::watch;
 
 use crate::clients::client;
-use crate::command_line::{assert_fails, json, run};
+use crate::command_line::{assert_fails, command, json, run};
+use crate::terminal::terminal;
 
 /// The number of clients that send commands during the deployments.
 const SESSIONS: usize = 16;
@@ -333,6 +335,34 @@ async fn refused_deployment_tells_the_reason() {
     assert_eq!(reinstalled["name"], json!("other"));
     let applied = client.call_bytes(b"a".to_vec()).await.unwrap();
     assert_eq!(applied.response, counted(9, 1), "the old data was deleted");
+    client.close().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn module_that_cannot_check_stored_data_has_a_warning_and_a_question() {
+    const WARNING: &str = "the new module does not export quorate_check_data";
+    let files = Files::new();
+    let cluster = tally_cluster(&files).await;
+    let module = |version| files.write("next.wasm", &Tally::new(version, 1).wasm());
+    let script_is_warned = |version| {
+        let deployed = run(&cluster, &["module", "deploy", &module(version)]);
+        assert!(deployed.status.success(), "{deployed:?}");
+        String::from_utf8_lossy(&deployed.stderr).contains(WARNING)
+    };
+    assert!(!script_is_warned(2), "there is no data yet");
+    let client = client(cluster.endpoints()).connect().await.unwrap();
+    client.call_bytes(b"a".to_vec()).await.unwrap();
+    assert!(script_is_warned(3));
+
+    for (answer, count, version) in [("no", 2, 3), ("yes", 3, 4)] {
+        let (program_end, mut terminal) = terminal();
+        writeln!(terminal, "{answer}").unwrap();
+        let mut deploy = command(&cluster, &["module", "deploy", &module(4), "--max-pause=10m"]);
+        deploy.env("TERM", "xterm").stdin(program_end.try_clone().unwrap()).stderr(program_end);
+        assert_eq!(deploy.output().unwrap().status.success(), answer == "yes");
+        let applied = client.call_bytes(b"a".to_vec()).await.unwrap();
+        assert_eq!(applied.response, counted(version, count));
+    }
     client.close().await.unwrap();
 }
 

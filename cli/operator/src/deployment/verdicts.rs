@@ -13,6 +13,9 @@ use super::{AcceptedWarnings, ActivationSettings};
 use crate::escape::one_line;
 use crate::{CliError, Exit, Result, Slug};
 
+const LACKS_CHECK: &str =
+    "the stored data was not checked, because the new module does not export quorate_check_data";
+
 /// Fails if the report has a problem that the settings do not allow. Warns of lesser problems.
 pub(super) fn judge_check(
     module: &str,
@@ -20,6 +23,9 @@ pub(super) fn judge_check(
     settings: &ActivationSettings,
     dialog: &dyn Dialog,
 ) -> Result<()> {
+    if report.lacks_check {
+        dialog.warn(LACKS_CHECK);
+    }
     let clients = judge_clients(module, &report.changes, settings.break_clients);
     let data = match &report.data {
         Some(check) => judge_data(module, check, dialog),
@@ -95,10 +101,19 @@ pub(super) fn confirm_possible_loss<'r>(
     };
     let mut accepted = accepted_before.clone();
     let mut must_ask = false;
-    for check in reports.into_iter().flat_map(|report| &report.data) {
-        for warning in check.warnings.iter().filter(|warning| !accepted_before.contains(warning)) {
-            accepted.push(warning.clone());
-            must_ask |= check.may_lose_data;
+    let mut accept = |warning: &str, may_lose_data: bool| {
+        if !accepted_before.iter().any(|known| known == warning) {
+            accepted.push(warning.to_owned());
+            must_ask |= may_lose_data;
+        }
+    };
+    for report in reports {
+        if report.lacks_check {
+            accept(LACKS_CHECK, true);
+        }
+        let Some(check) = &report.data else { continue };
+        for warning in &check.warnings {
+            accept(warning, check.may_lose_data);
         }
     }
     if must_ask {
