@@ -39,6 +39,12 @@ pub(crate) struct Period {
     pub(crate) until_us: u64,
 }
 
+impl Period {
+    pub(crate) fn contains(self, time_us: u64) -> bool {
+        (self.since_us..self.until_us).contains(&time_us)
+    }
+}
+
 /// Entries that the archive should have, but cannot restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]

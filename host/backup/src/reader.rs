@@ -65,6 +65,13 @@ impl<'a> Reader<'a> {
         timelines
     }
 
+    /// Returns the selected timelines that have *begun*, which means that they have had a snapshot.
+    fn begun_timelines(&self) -> Vec<TimelineId> {
+        let mut timelines = self.timelines();
+        timelines.retain(|timeline| self.contents.has_begun(*timeline));
+        timelines
+    }
+
     /// Returns `first`, and the timelines that ended after it, in this order. Leaves out timelines that never had a
     /// snapshot. Ignores the selector.
     pub(crate) fn timelines_from(&self, first: TimelineId) -> Vec<TimelineId> {
@@ -87,18 +94,17 @@ impl<'a> Reader<'a> {
     /// Returns the timeline that the backup has copied last.
     ///
     /// # Errors
-    /// If there is none, or if two clusters were copied at the same time.
+    /// If there is none, or if two timelines were copied at the same time.
     pub fn current(&self) -> Result<Archive<'_>> {
         let all = self.timelines();
-        // A timeline has *begun* once it has had a snapshot. If none has, fall back on the last timeline.
-        let mut begun = all.clone();
-        begun.retain(|timeline| self.contents.has_begun(*timeline));
+        let begun = self.begun_timelines();
+        // If no timeline has begun, fall back on the last one.
         let Some(&current) = begun.last().or_else(|| all.last()) else {
             return Err(Error::Incomplete("the archive has no backup".to_owned()));
         };
         let began_us = self.contents.period(current).since_us;
         let overlaps_current = |other: &TimelineId| {
-            other.cluster != current.cluster && self.contents.period(*other).until_us > began_us
+            *other != current && self.contents.period(*other).until_us > began_us
         };
         if begun.iter().any(overlaps_current) {
             let mut text = format!("the archive has several clusters at once: {}", names(&begun));
@@ -174,6 +180,7 @@ impl<'a> Reader<'a> {
     /// 10:30, the cluster was in timeline A of the example above, and B only has a state that was restored later.
     async fn find_time(&self, moment: &Moment) -> Result<(Archive<'_>, u64)> {
         let current = self.current()?;
+        self.check_one_history_at(*moment.start())?;
         let mut oldest_candidate = None;
         for timeline in self.timelines() {
             let archive = self.archive(timeline);
@@ -201,10 +208,32 @@ impl<'a> Reader<'a> {
         Ok((current, index))
     }
 
+    /// Fails if two timelines went on side by side at this time, as those of a cluster and of a copy of its disks do.
+    fn check_one_history_at(&self, time_us: u64) -> Result<()> {
+        let timelines = self.begun_timelines();
+        let was_copied = |timeline: &TimelineId| self.contents.period(*timeline).contains(time_us);
+        let Some(copied) = timelines.iter().copied().find(was_copied) else { return Ok(()) };
+        let copied_since_us = self.contents.period(copied).since_us;
+        // A period can begin again later. Then only the timeline's own entries show that it went on at this time.
+        let has_entries_meanwhile = |timeline: &TimelineId| {
+            let since_us = copied_since_us.max(self.contents.earliest_time_us(*timeline));
+            let mut segments = self.contents.catalog(*timeline).segments.keys();
+            time_us < self.contents.period(*timeline).since_us
+                && segments.any(|segment| since_us < segment.time_us && segment.time_us <= time_us)
+        };
+        let mut others = timelines.into_iter().filter(|timeline| *timeline != copied);
+        match others.find(|other| was_copied(other) || has_entries_meanwhile(other)) {
+            Some(other) => Err(Error::Ambiguous(format!(
+                "the timelines {copied} and {other} both went on at {}",
+                show(time_us)
+            ))),
+            None => Ok(()),
+        }
+    }
+
     /// Returns true if the timeline of `archive` has states from this time, or if the time is in its period.
     fn is_candidate(&self, archive: &Archive<'_>, moment: &Moment) -> bool {
-        let period = self.contents.period(archive.timeline);
-        let was_copied_then = (period.since_us..period.until_us).contains(moment.start());
+        let was_copied_then = self.contents.period(archive.timeline).contains(*moment.start());
         let has_states_from_then = archive.span_at(moment).is_some();
         has_states_from_then || was_copied_then
     }

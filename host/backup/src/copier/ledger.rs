@@ -339,11 +339,16 @@ impl Ledger<'_> {
     /// timeline was copied. Readers of the archive use it to find the newest timeline.
     ///
     /// Say that the copier has copied timeline A, then B, and now returns to A. A must then count as newer than B, so
-    /// its period begins again, like that of a new timeline.
+    /// its period begins again, like that of a new timeline. It also begins again if it overlaps another period of the
+    /// same cluster, because readers cannot choose between such timelines.
     fn extend_period(&self, current: CurrentTimeline) {
         let mut contents = self.contents.borrow_mut();
         let mut others = contents.begun_timelines();
         others.retain(|other| *other != current.id);
+        let since_us = contents.promise(current.id).since_us;
+        let has_overlap = others.iter().any(|other| {
+            other.cluster == current.id.cluster && contents.period(*other).until_us > since_us
+        });
         let others: Vec<Period> = others.into_iter().map(|other| contents.period(other)).collect();
         let clock_us = contents.record.clock_us;
 
@@ -351,7 +356,7 @@ impl Ledger<'_> {
         let is_new = promise.since_us == 0;
         let has_successor = others.iter().any(|other| other.since_us > promise.until_us);
         // The copier can have returned from another timeline only if this is the first call since `enter`.
-        let is_resumed = has_successor && !current.is_period_extended;
+        let is_resumed = (has_successor || has_overlap) && !current.is_period_extended;
         if is_new || is_resumed {
             // The period begins after all others, so that readers treat this timeline as the newest.
             let after_others_us = others.iter().map(|other| other.until_us + 1).max().unwrap_or(0);

@@ -174,21 +174,24 @@ impl<'a> LogCopy<'a> {
 
     /// Finds the timeline's tip, and continues from there.
     async fn run_round(&self) -> Result<Next> {
-        // If two copiers followed different timelines of one cluster, these would take turns at being the newest.
-        if self.has_later_timeline() {
+        let is_fresh =
+            |cached: &ConfirmedTip| self.ledger.copier.since(cached.asked_at) < TIP_AGE_MAX;
+        let cached = self.cached.take().filter(is_fresh);
+        // In the first round, the copier has only just connected and listed the archive.
+        let is_first_round = self.is_first_round.replace(false);
+        if cached.is_none() && !is_first_round {
+            if self.has_other_cluster().await? {
+                return Ok(Next::End(Ending::Replaced));
+            }
+            self.ledger.refresh().await?;
+        }
+        if self.cluster_confirms_later_timeline().await? {
             return Ok(Next::End(Ending::Replaced));
         }
-        if let Some(cached) = self.cached.take()
-            && self.ledger.copier.since(cached.asked_at) < TIP_AGE_MAX
-        {
+        if let Some(cached) = cached {
             return self.copy_after(cached.tip).await;
         }
-        // The first round skips `is_replaced`, because the copier has only just connected and listed the archive.
-        let is_first_round = self.is_first_round.replace(false);
-        if !is_first_round && self.is_replaced().await? {
-            return Ok(Next::End(Ending::Replaced));
-        }
-        if let Some(tip) = self.read_tip().await? {
+        if let Some(tip) = self.read_tip(self.timeline).await? {
             return self.copy_after(tip).await;
         }
         // Without a tip, only an empty timeline can continue.
@@ -258,9 +261,8 @@ impl<'a> LogCopy<'a> {
         Err(Error::Cluster(format!("no node has applied entry {}", tip.last)))
     }
 
-    /// Returns true if the nodes belong to a different cluster, or if the archive has a later timeline. For the second
-    /// check, this lists the archive again.
-    async fn is_replaced(&self) -> Result<bool> {
+    /// Returns true if the nodes belong to a different cluster.
+    async fn has_other_cluster(&self) -> Result<bool> {
         let contact = self.ledger.copier.source.connect().await?;
         let cluster = contact.cluster;
         if cluster != self.timeline.cluster {
@@ -268,39 +270,49 @@ impl<'a> LogCopy<'a> {
             return Ok(true);
         }
         self.ledger.note_contact(contact);
-        self.ledger.refresh().await?;
-        Ok(self.has_later_timeline())
+        Ok(false)
     }
 
-    /// Returns true if the last listing shows a later timeline of the same cluster.
-    fn has_later_timeline(&self) -> bool {
+    /// Returns the cluster's newest timeline in the last listing, if another copier has begun it after this one.
+    fn later_timeline(&self) -> Option<TimelineId> {
         let newest = self.ledger.contents().newest_of(self.timeline.cluster);
-        newest.is_some_and(|newest| newest > self.timeline)
+        newest.filter(|newest| *newest > self.timeline)
+    }
+
+    /// Returns true if a later timeline has the history of this cluster, so that the copier should move there.
+    ///
+    /// The later timeline may instead come from a running copy of the cluster's disks, which has the same id. If both
+    /// copiers moved then, they would never stop beginning new timelines.
+    async fn cluster_confirms_later_timeline(&self) -> Result<bool> {
+        let Some(later) = self.later_timeline() else { return Ok(false) };
+        let Some(tip) = self.read_tip(later).await? else { return Ok(false) };
+        let answer = self.ask_after(tip).await?;
+        Ok(matches!(answer, Continuation::Entries { .. } | Continuation::Nothing { .. }))
     }
 
     /// Reads the tip from the record, or else from the last segment. Returns `None` if the timeline is empty, or if no
     /// segment has its last entry.
-    async fn read_tip(&self) -> Result<Option<Tip>> {
+    async fn read_tip(&self, timeline: TimelineId) -> Result<Option<Tip>> {
         loop {
-            let Some(end) = self.archive_end() else { return Ok(None) };
+            let Some(end) = self.ledger.contents().end(timeline) else { return Ok(None) };
             // `promise` returns what the record says about this timeline.
-            let recorded = self.ledger.contents().promise(self.timeline).tip;
+            let recorded = self.ledger.contents().promise(timeline).tip;
             if let Some(tip) = recorded
                 && tip.last == end
                 && !tip.is_empty()
             {
                 return Ok(Some(tip));
             }
-            let Some(segment) = self.segment_ending_at(end) else { return Ok(None) };
+            let Some(segment) = self.segment_ending_at(timeline, end) else { return Ok(None) };
             let name = Name::Segment(segment);
-            if let Some(object) = self.ledger.read(self.timeline, name).await? {
+            if let Some(object) = self.ledger.read(timeline, name).await? {
                 return Ok(object.tip);
             }
             // The failed read should have removed the segment from the listing. If it has, try again without it.
             let is_still_listed =
-                self.ledger.contents().catalog(self.timeline).segments.contains_key(&segment);
+                self.ledger.contents().catalog(timeline).segments.contains_key(&segment);
             if is_still_listed {
-                return Err(Error::missing(name.path(self.timeline)));
+                return Err(Error::missing(name.path(timeline)));
             }
         }
     }
@@ -308,6 +320,10 @@ impl<'a> LogCopy<'a> {
     /// Marks the log as broken, and restarts it at the snapshot that is being copied, if there is one. `end` is the
     /// last entry of the timeline so far. A gap remains between that entry and the snapshot.
     async fn restart_at_snapshot(&self, end: Option<u64>) -> Result<Next> {
+        // The cluster has confirmed nothing, so its history may be that of the later timeline.
+        if self.later_timeline().is_some() {
+            return Ok(Next::End(Ending::Replaced));
+        }
         let copier = self.ledger.copier;
         let was_broken = self.is_broken.replace(true);
         if !was_broken && let Some(end) = end {
@@ -446,9 +462,9 @@ impl<'a> LogCopy<'a> {
         self.ledger.contents().end(self.timeline)
     }
 
-    fn segment_ending_at(&self, index: u64) -> Option<SegmentName> {
+    fn segment_ending_at(&self, timeline: TimelineId, index: u64) -> Option<SegmentName> {
         let contents = self.ledger.contents();
-        let mut segments = contents.catalog(self.timeline).segments.keys();
+        let mut segments = contents.catalog(timeline).segments.keys();
         segments.rfind(|segment| segment.last == index).copied()
     }
 }
