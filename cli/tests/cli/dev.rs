@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use quorate_tests::tally::Tally;
 use quorate_tests::{Process, free_ports, request};
 use rustix::process::Signal;
+use tempfile::TempDir;
 
 const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
 /// `quorate dev` serves HTTP this far above its client port.
@@ -27,6 +28,8 @@ pub(crate) struct Dev {
     /// The client port of the first node. The other nodes have the following ports.
     pub(crate) port: u16,
     pub(crate) endpoint: String,
+    /// The `TMPDIR` of the process, which cannot delete its data when it is killed.
+    _temporary: TempDir,
 }
 
 /// Starts a cluster with the module `kv`, and waits until it is ready.
@@ -42,9 +45,14 @@ pub(crate) fn start_with(quorate: Command, nodes: u16, flags: &[&str]) -> Dev {
 /// Like [`start_with`], at a given client port.
 pub(crate) fn start_at(mut quorate: Command, nodes: u16, port: u16, flags: &[&str]) -> Dev {
     quorate.args(["dev", "--nodes", &nodes.to_string(), "--client-port", &port.to_string()]);
+    let temporary = TempDir::new().unwrap();
+    if quorate.get_envs().all(|(name, _)| name != "TMPDIR") {
+        quorate.env("TMPDIR", temporary.path());
+    }
     let (child, mut output) = Process::with_output(quorate.args(flags).stdin(Stdio::piped()));
     let lines = output.by_ref().map(Result::unwrap).take_while(|line| line != "ready").collect();
-    Dev { child, lines, output, port, endpoint: format!("tcp://127.0.0.1:{port}") }
+    let endpoint = format!("tcp://127.0.0.1:{port}");
+    Dev { child, lines, output, port, endpoint, _temporary: temporary }
 }
 
 impl Dev {

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use quorate_tests::{Process, free_ports};
 use rustix::process::Signal;
+use tempfile::TempDir;
 
 use super::{CrateDir, quorate, target_dir};
 
@@ -27,6 +28,8 @@ struct WatchLoop {
     lines: Receiver<String>,
     folder: PathBuf,
     endpoint: String,
+    /// The `TMPDIR` of the process, which cannot delete its data when it is killed.
+    _temporary: TempDir,
 }
 
 impl WatchLoop {
@@ -35,8 +38,11 @@ impl WatchLoop {
         let mut dev = Command::new(env!("CARGO_BIN_EXE_quorate"));
         dev.args(["dev", "--watch", "--offline", "--client-port", &port]).args(flags);
         dev.current_dir(folder).env("CARGO_TARGET_DIR", target_dir());
+        let temporary = TempDir::new().unwrap();
+        dev.env("TMPDIR", temporary.path());
         let (child, lines) = Process::with_log(dev);
-        Self { child, lines, folder: folder.into(), endpoint: format!("tcp://127.0.0.1:{port}") }
+        let endpoint = format!("tcp://127.0.0.1:{port}");
+        Self { child, lines, folder: folder.into(), endpoint, _temporary: temporary }
     }
 
     /// Returns the next lines of output, up to the line with `text`. Fails if [`DEPLOYED`] or [`NOT_DEPLOYED`] comes
