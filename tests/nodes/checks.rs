@@ -124,6 +124,16 @@ async fn new_warning_stops_an_activation_that_lists_the_known_ones() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn activation_without_known_warnings_goes_on_and_reports_a_new_one() {
+    let (cluster, mut client, activation) = start(COMPATIBLE_BYTES).await;
+    let manager = at_leader(&cluster).await;
+    assert!(manager.check(&activation, true, &[]).await.unwrap().data.unwrap().warnings.is_empty());
+    client.call(1, b"a".to_vec()).await;
+    let warnings = manager.check_and_activate(&activation, &[]).await.unwrap().warnings;
+    assert!(warnings[0].starts_with("neither module describes its types"), "{warnings:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn next_leader_checks_the_data_again() {
     let (mut cluster, mut client, activation) = start(INCOMPATIBLE_BYTES).await;
     assert_passes(&at_leader(&cluster).await, &activation).await;

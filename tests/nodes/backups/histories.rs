@@ -788,6 +788,8 @@ async fn copier_of_the_old_cluster_deletes_only_an_abandoned_first_upload() {
 
         backup.copy(&old_cluster, copy_seconds).await;
         assert_eq!(backup.store.paths(&new_cluster), uploaded, "after {moments} moments");
+        // A timeline without a snapshot must not make a time of the old timeline ambiguous.
+        assert!(world.unrestorable(&world.promised).await.is_empty(), "after {moments} moments");
     }
     assert!(interrupted_uploads > 1);
 
