@@ -349,7 +349,7 @@ async fn module_that_cannot_check_stored_data_has_a_warning_and_a_question() {
         assert!(deployed.status.success(), "{deployed:?}");
         String::from_utf8_lossy(&deployed.stderr).contains(WARNING)
     };
-    assert!(!script_is_warned(2), "there is no data yet");
+    assert!(script_is_warned(2), "the first data could arrive before the activation");
     let client = client(cluster.endpoints()).connect().await.unwrap();
     client.call_bytes(b"a".to_vec()).await.unwrap();
     assert!(script_is_warned(3));

@@ -16,9 +16,9 @@ use std::time::Duration;
 
 use quorate_admin_api::{CheckProgress, CheckReport, ExpectedPause};
 use quorate_core::module::{Manifest, ModuleHash};
+use quorate_core::query;
 use quorate_core::records::ActiveModule;
 use quorate_core::state::Fault;
-use quorate_core::{query, stored_modules};
 use quorate_engine::THREAD_STACK_BYTES;
 use quorate_runtime::drive::Instant;
 use quorate_schema::Change;
@@ -97,8 +97,8 @@ impl ModuleManager {
             // `accepting` removes the accepted findings. A check with many findings stops early, so even if all are
             // accepted, unchecked rows may have more. `accepting` fails in that case.
             let verdict = self.wait_for_verdict(&task, accepted).await?.accepting(accepted)?;
-            let has_data = !stored_modules::is_data_empty(&*self.deps.state.view())?;
-            report.lacks_check = has_data && verdict.data.is_none();
+            // This also holds for empty data, because a command can write before the activation.
+            report.lacks_check = verdict.data.is_none();
             report.data = verdict.data;
             report.pause = Some(verdict.pause);
         }
