@@ -14,7 +14,7 @@ use std::time::Duration;
 use memory::{Cluster, NODES, NodeSetup, done, set, value, wait_until};
 use openraft::raft::AppendEntriesRequest;
 use quorate_node::StartError;
-use quorate_protocol::v2::Outcome;
+use quorate_protocol::v2::{ClientMessage, Outcome, ServerMessage};
 use quorate_raft::network::Caller;
 use quorate_raft::rpc::{self, Kind};
 use quorate_raft::types::{NodeId, Vote};
@@ -271,6 +271,27 @@ async fn all_nodes_can_move_at_once() {
     let mut client = cluster.resume(&credentials).await;
     assert_eq!(client.call(2, memory::get("a")).await, value("1"));
     cluster.wait_until_equal().await;
+}
+
+/// Another cluster may have its old address by now, so a client must not be sent there.
+#[tokio::test(start_paused = true)]
+async fn a_moved_node_names_its_new_address_without_a_majority() {
+    let mut cluster = Cluster::start().await;
+    cluster.leader().await;
+    let disk = cluster.stop_node(1).await;
+    for node in 2..=NODES {
+        cluster.stop_node(node).await;
+    }
+    let moved = "tcp://10.0.9.1:7001";
+    let move_away = |setup: &mut NodeSetup| setup.settings.member.client = moved.to_owned();
+    cluster.try_start_node(1, disk, move_away).await.unwrap();
+
+    let mut client = cluster.hosts[&1].connect().await;
+    client.send(ClientMessage::TopologyRequest { nonce: memory::nonce(3) }).await;
+    let ServerMessage::Topology { members, .. } = client.next().await else {
+        panic!("no topology")
+    };
+    assert_eq!(members[0].client, moved);
 }
 
 #[tokio::test(start_paused = true)]

@@ -19,7 +19,7 @@ impl Topology {
             client: member.client,
             admin: member.admin,
         };
-        let members = consensus.members().into_iter().map(member).collect();
+        let members = consensus.members_for_clients().into_iter().map(member).collect();
         Self { leader: leader.map(NodeId), members }
     }
 

@@ -386,6 +386,17 @@ impl Consensus {
         metrics.membership_config.nodes().map(with_addresses).collect()
     }
 
+    /// Like [`Self::members`], but always with the present addresses of this node. After a move, the membership has the
+    /// old ones for a while, and another cluster may answer there.
+    pub fn members_for_clients(&self) -> BTreeMap<NodeId, Member> {
+        let own_id = self.raft.metrics().borrow_watched().id;
+        let mut members = self.members();
+        if let Some(own) = members.get_mut(&own_id) {
+            *own = Member { incarnation: own.incarnation, ..Member::clone(&self.own_addresses) };
+        }
+        members
+    }
+
     /// Returns the address at which a member serves clients.
     pub fn client_address(&self, node: NodeId) -> Option<String> {
         let metrics = self.raft.metrics();
