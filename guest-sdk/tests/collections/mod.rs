@@ -28,4 +28,5 @@ mod typed_jobs;
 mod typescript;
 mod unfinished_indexes;
 mod unfollowed_rows;
+mod ways_back;
 mod workers;

@@ -68,6 +68,9 @@ pub(crate) fn compare(pair: &Pair<'_>) -> Result<Comparison, Fault> {
                 "the new module lacks {path}, and the check cannot tell whether new fields keep the values"
             ));
         }
+        for path in rows.erased {
+            comparison.warnings.push(format!("the way back erases values of {path}"));
+        }
         // A finished search has reported each suspect that has a value. After an unfinished one, assume the worst.
         if !rows.is_finished {
             found.extend(suspects);

@@ -16,9 +16,9 @@ pub(crate) struct Pair<'a> {
     pub(crate) is_rollback: bool,
     /// The old module was itself activated by a rollback. So the data may have rows of the module that was rolled back.
     pub(crate) follows_rollback: bool,
-    /// The new module has a higher *state version*, a number that the author raises for a new layout of the data.
-    pub(crate) migrates_up: bool,
+    /// The *state version* is a number that the author raises for a new layout of the data.
     pub(crate) old_state_version: u32,
+    pub(crate) new_state_version: u32,
 }
 
 impl Pair<'_> {

@@ -37,8 +37,9 @@ use crate::version::{Rewritten, Side};
 
 /// The search ends once it has findings for this many paths.
 const FINDINGS_MAX: usize = 100;
-/// At most this many replaced fields of a collection get a warning. In untyped JSON, each row may have names of its own.
-const REPLACED_MAX: usize = 20;
+/// At most this many fields of a collection get the same kind of warning. In untyped JSON, each row may have names of
+/// its own.
+const WARNED_PATHS_MAX: usize = 20;
 
 #[derive(Debug)]
 pub(crate) struct RowFindings {
@@ -49,6 +50,9 @@ pub(crate) struct RowFindings {
     pub(crate) unknown_defaults: Vec<DataPath>,
     /// See [`VanishedFields::replaced`].
     pub(crate) replaced: Vec<DataPath>,
+    /// Fields whose values a migration to a lower state version has not kept. They cause only a warning: the way back
+    /// must stay open, and usually drops what the later version has added.
+    pub(crate) erased: Vec<DataPath>,
 }
 
 /// The key of a row, and its value in three forms.
@@ -129,6 +133,7 @@ pub(crate) struct RowComparison<'a> {
     /// The first finding for each path.
     found: BTreeMap<DataPath, Finding>,
     replaced: BTreeSet<DataPath>,
+    erased: BTreeSet<DataPath>,
 }
 
 impl<'a> RowComparison<'a> {
@@ -163,6 +168,7 @@ impl<'a> RowComparison<'a> {
             moved: None,
             found: BTreeMap::new(),
             replaced: BTreeSet::new(),
+            erased: BTreeSet::new(),
         }
     }
 
@@ -177,6 +183,7 @@ impl<'a> RowComparison<'a> {
             is_finished,
             unknown_defaults: self.omitted.map(|omitted| omitted.unknown).unwrap_or_default(),
             replaced: self.replaced.into_iter().collect(),
+            erased: self.erased.into_iter().collect(),
         })
     }
 
@@ -236,8 +243,7 @@ impl<'a> RowComparison<'a> {
             // If the old module cannot rewrite the row, its stored bytes stand in for the result.
             let original_by_old = batch.by_old.get(index).unwrap_or(original);
             let is_migrated = original != stored;
-            // A migration down, in a rollback, is expected to drop what the later version has added.
-            if is_migrated && self.pair.migrates_up {
+            if is_migrated {
                 self.check_migration(key, original_by_old, stored)?;
             }
             self.check_undefined(key, stored)?;
@@ -293,9 +299,13 @@ impl<'a> RowComparison<'a> {
 
     /// Finds the values that a migration has carried neither into the row nor into another collection.
     fn check_migration(&mut self, key: &[u8], before: &[u8], after: &[u8]) -> Result<(), Fault> {
+        let is_way_back = self.pair.new_state_version < self.pair.old_state_version;
         // If the migration has lowered the row's version, the upgrade would convert the row a second time.
         let newest_version = self.new.version();
-        if version_of(after) < version_of(before) && version_of(after) < newest_version {
+        if !is_way_back
+            && version_of(after) < version_of(before)
+            && version_of(after) < newest_version
+        {
             self.add(Cause::LateUpgrade(newest_version).at(&self.new.name), key)?;
         }
         let (Some(before), Some(after)) = (parse(before), parse(after)) else { return Ok(()) };
@@ -304,6 +314,12 @@ impl<'a> RowComparison<'a> {
             // The values may have moved to other collections. Collect those, and look again.
             self.moved = Some(MovedValues::collect(self.pair, self.new)?);
             vanished = self.vanished_in_migration(&before, &after);
+        }
+        if is_way_back {
+            add_warned_paths(
+                &mut self.erased,
+                vanished.forgotten.drain(..).map(|finding| finding.path),
+            );
         }
         self.add_vanished(vanished, key)
     }
@@ -485,11 +501,7 @@ impl<'a> RowComparison<'a> {
     }
 
     fn add_vanished(&mut self, vanished: VanishedFields, key: &[u8]) -> Result<(), Fault> {
-        for path in vanished.replaced {
-            if self.replaced.len() < REPLACED_MAX {
-                self.replaced.insert(path);
-            }
-        }
+        add_warned_paths(&mut self.replaced, vanished.replaced);
         self.add_all(vanished.forgotten, key)
     }
 
@@ -508,5 +520,13 @@ impl<'a> RowComparison<'a> {
         let row = shown.map(|shown| shown.text);
         self.found.insert(finding.path.clone(), Finding { row, ..finding });
         Ok(())
+    }
+}
+
+fn add_warned_paths(warned: &mut BTreeSet<DataPath>, paths: impl IntoIterator<Item = DataPath>) {
+    for path in paths {
+        if warned.len() < WARNED_PATHS_MAX {
+            warned.insert(path);
+        }
     }
 }

@@ -39,7 +39,7 @@ pub(crate) struct UnfollowedRows<'a> {
 impl<'a> UnfollowedRows<'a> {
     /// Returns `None` if `old` needs no search, or if one of the modules does not describe its types.
     pub(crate) fn new(pair: &'a Pair<'a>, old: &'a Collection) -> Result<Option<Self>, Fault> {
-        let is_migrated = pair.migrates_up
+        let is_migrated = pair.new_state_version != pair.old_state_version
             && pair.upgrade.written.contains(&old.name)
             && (pair.upgrade.rows_of)(&old.name).is_some();
         if !is_migrated

@@ -95,15 +95,14 @@ impl Upgrade<'_> {
         let history = stored_modules::activations(self.before)?;
         let times_activated =
             |hash| history.iter().filter(|(_, activation)| activation.hash == hash).count();
-        let old_state_version = active.manifest.state_version;
         let pair = Pair {
             upgrade: self,
             old: &old,
             new: &new,
             is_rollback: times_activated(self.new) > 0,
             follows_rollback: times_activated(active.hash) > 1,
-            migrates_up: new_state_version > old_state_version,
-            old_state_version,
+            old_state_version: active.manifest.state_version,
+            new_state_version,
         };
         comparison::compare(&pair)
     }
