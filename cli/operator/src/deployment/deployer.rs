@@ -115,7 +115,7 @@ impl<'a> Deployer<'a> {
         if deployment.has_hash(overview.active.as_deref()) && overview.migration.is_some() {
             let text = "the cluster is migrating its data to another module";
             return Err(CliError::new(Exit::REFUSED, Slug::ModuleMigrating, text).hint(
-                "`quorate module rollback` aborts the migration and keeps the active module",
+                "`quorate module rollback` with the version of the active module aborts the migration",
             ));
         }
         Ok(overview)

@@ -37,23 +37,25 @@ pub async fn roll_back(
 
 /// Returns the hash of the module that a rollback without an argument activates.
 fn choose_previous(overview: &ModuleOverview) -> Result<String> {
-    // During a migration, activating the active module aborts the migration.
-    let is_migrating = overview.migration.is_some();
-    let target = if is_migrating { &overview.active } else { &overview.previous };
-    let Some(target) = target else {
-        return Err(unknown_module("no other module was active before"));
-    };
     // Suppose that v1 and v2 were deployed, and v2 was rolled back. Now the previous module is v2, but a second
     // rollback must not bring it back. So refuse a target that first became active later than the active module.
     // `None`, for a module that is not in the history, compares as the oldest.
-    let target_since = first_activation(overview, Some(target));
-    let active_since = first_activation(overview, overview.active.as_ref());
-    if target_since > active_since {
+    let previous_since = first_activation(overview, overview.previous.as_ref());
+    let is_previous_newer = previous_since > first_activation(overview, overview.active.as_ref());
+    if let (Some(migration), Some(active)) = (&overview.migration, &overview.active) {
+        // The repetition of an interrupted rollback waits for its migration. Activating the active module aborts it.
+        let is_rollback = overview.previous.as_ref() == Some(&migration.hash) && !is_previous_newer;
+        return Ok(if is_rollback { migration.hash.clone() } else { active.clone() });
+    }
+    let Some(previous) = &overview.previous else {
+        return Err(unknown_module("no other module was active before"));
+    };
+    if is_previous_newer {
         let text = "the previous module is newer than the active one, so nothing was changed";
         let any_module = |_: &ModuleActivation| true;
         return Err(ask_for_hash(text, overview, any_module));
     }
-    Ok(target.clone())
+    Ok(previous.clone())
 }
 
 /// Returns the position in the history at which a module became active for the first time.
@@ -102,6 +104,8 @@ fn ask_for_hash(
 /// In `rolled_back()`, the history is 0.1.0, 0.2.0 (hash `abab…`), 0.3.0 (`cdcd…`), and a rollback to 0.2.0.
 #[cfg(test)]
 mod tests {
+    use quorate_admin_api::ModuleMigration;
+
     use super::*;
     use crate::deployment::lookup::tests::rolled_back;
 
@@ -116,6 +120,25 @@ mod tests {
         before_rollback.history.pop();
         std::mem::swap(&mut before_rollback.active, &mut before_rollback.previous);
         assert_eq!(choose_previous(&before_rollback).unwrap(), "ab".repeat(32));
+    }
+
+    #[test]
+    fn repeated_rollback_joins_its_migration_and_aborts_any_other() {
+        let migration_to = |hash: &str| {
+            Some(ModuleMigration { hash: hash.repeat(32), step: 3, undoing: false, steps: None })
+        };
+        let mut overview = rolled_back();
+        // 0.3.0, the previous module, is being deployed again.
+        overview.migration = migration_to("cd");
+        assert_eq!(choose_previous(&overview).unwrap(), "ab".repeat(32));
+
+        // 0.3.0 is active.
+        overview.history.pop();
+        std::mem::swap(&mut overview.active, &mut overview.previous);
+        overview.migration = migration_to("ef");
+        assert_eq!(choose_previous(&overview).unwrap(), "cd".repeat(32));
+        overview.migration = migration_to("ab");
+        assert_eq!(choose_previous(&overview).unwrap(), "ab".repeat(32));
     }
 
     #[test]

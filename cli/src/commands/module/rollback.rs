@@ -11,7 +11,10 @@ use crate::terminal::output::print_result;
 
 pub(crate) const HELP: &str = "\
 If both modules have the same state version, the data stays as it is. Otherwise one of them must be
-able to migrate the data back. During a migration, this command aborts the migration.
+able to migrate the data back.
+
+During a migration, this command aborts it, unless the migration leads back to the previous module.
+Name the active module to abort that one too.
 
 Without an argument, it never goes forward to a module that an earlier rollback has withdrawn.
 

@@ -231,7 +231,7 @@ impl Error {
             }
             Self::Migrating => {
                 "wait for the end of the migration (`quorate module list`), or abort it (`quorate \
-                 module rollback`)"
+                 module rollback` with the version of the active module)"
             }
             Self::Splitting => {
                 "finish the split with `quorate --service NAME service split`, or cancel it with `--undo`"
