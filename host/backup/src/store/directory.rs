@@ -92,7 +92,7 @@ impl Store for Directory {
 fn write_durably(root: &Path, path: &Path, bytes: &[u8]) -> io::Result<()> {
     // This does not create `incoming/`. If the archive's disk is unmounted, the write must fail, and not begin
     // a second archive below the mount point.
-    let mut file = NamedTempFile::new_in(root.join(INCOMING))?;
+    let mut file = NamedTempFile::new_in(root.join(INCOMING)).map_err(explain_missing_directory)?;
     // If the superuser writes the file, the archive's owner must still be able to read it. If any other user writes it,
     // `fchown` may fail, which is ignored.
     let owner = fs::metadata(root)?.uid();
@@ -103,6 +103,14 @@ fn write_durably(root: &Path, path: &Path, bytes: &[u8]) -> io::Result<()> {
     create_durably(directory)?;
     file.persist(path)?;
     sync_directory(directory)
+}
+
+fn explain_missing_directory(error: io::Error) -> io::Error {
+    if error.kind() != ErrorKind::NotFound {
+        return error;
+    }
+    let advice = "Mount the archive's disk, or restart the backup to begin an empty archive";
+    io::Error::new(ErrorKind::NotFound, format!("the directory {INCOMING} is gone. {advice}"))
 }
 
 fn remove_abandoned_files(incoming: &Path) -> io::Result<()> {
