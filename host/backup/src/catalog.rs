@@ -158,6 +158,11 @@ impl Catalog {
         segment_ends.chain(snapshot_ends).max()
     }
 
+    /// Returns the segment that reaches furthest.
+    pub(crate) fn last_segment(&self) -> Option<SegmentName> {
+        self.segments.keys().copied().max_by_key(|segment| segment.last)
+    }
+
     /// Returns the entries in `required` that no span covers.
     ///
     /// For the spans 10 to 20 and 30 to 40, the gap is 21 to 30. The snapshot at 30 has the state after entry 30, but

@@ -18,9 +18,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::catalog::Catalog;
 use crate::error::{Error, Result, StoreAction};
-use crate::names::{ClusterId, FENCE, Name, TimelineId, Upload};
+use crate::names::{ClusterId, FENCE, Name, SegmentName, TimelineId, Upload};
 use crate::record::{self, ACCEPTED, Promise, RECORD, Record};
 use crate::store::Store;
+
+/// A copier saves the record once a minute. A segment that is much later than that has the time of a wrong clock.
+const UNRECORDED_US_MAX: u64 = 90_000_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct Contents {
@@ -42,6 +45,10 @@ pub(crate) struct Period {
 impl Period {
     pub(crate) fn contains(self, time_us: u64) -> bool {
         (self.since_us..self.until_us).contains(&time_us)
+    }
+
+    fn overlaps(self, other: Self) -> bool {
+        other.since_us < self.until_us && self.since_us < other.until_us
     }
 }
 
@@ -175,10 +182,17 @@ impl Contents {
     /// Returns the recorded period of the timeline. If none is recorded yet, estimates it from the objects.
     pub(crate) fn period(&self, timeline: TimelineId) -> Period {
         let promise = self.promise(timeline);
-        if promise.since_us > 0 {
-            return Period { since_us: promise.since_us, until_us: promise.until_us };
-        }
         let catalog = self.catalog(timeline);
+        if promise.since_us > 0 {
+            // A segment after the recorded tip shows that the copier has gone on since it saved the record.
+            let is_unrecorded =
+                |segment: &SegmentName| promise.tip.is_some_and(|tip| tip.last < segment.last);
+            let unrecorded = catalog.last_segment().filter(is_unrecorded);
+            let written_us = unrecorded.map_or(0, |segment| segment.time_us);
+            let until_us = written_us
+                .clamp(promise.until_us, promise.until_us.saturating_add(UNRECORDED_US_MAX));
+            return Period { since_us: promise.since_us, until_us };
+        }
         // `snapshot.time_us` is the time of the data, which lies in the past if the cluster was restored. So use the
         // time of the upload if that is later. From format 2 on, `upload.id` is the time of the upload.
         let snapshot_times =
@@ -188,6 +202,17 @@ impl Contents {
             since_us: snapshot_times.clone().min().unwrap_or(0),
             until_us: snapshot_times.chain(segment_times).max().unwrap_or(0),
         }
+    }
+
+    /// Returns the other timelines that were copied during the recorded period of `timeline`.
+    pub(crate) fn overlapping(&self, timeline: TimelineId) -> Vec<TimelineId> {
+        if self.promise(timeline).since_us == 0 {
+            return Vec::new();
+        }
+        let period = self.period(timeline);
+        let mut others = self.begun_timelines();
+        others.retain(|other| *other != timeline && self.period(*other).overlaps(period));
+        others
     }
 
     /// Returns the earliest time at which the timeline's data is known to have existed.

@@ -104,6 +104,9 @@ impl Copier<'_> {
 
     /// Chooses the timeline to copy, and records it in the archive. This is the cluster's newest timeline, unless that
     /// is the one from which the cluster has just `diverged`. Then the next timeline begins.
+    ///
+    /// It also begins if the copier starts, and finds that the newest timeline was copied beside another one. Readers
+    /// cannot choose between those two, so a restart is how an operator says which cluster goes on.
     async fn enter_timeline(
         &self,
         ledger: &Ledger<'_>,
@@ -116,7 +119,14 @@ impl Copier<'_> {
         ledger.note_contact(contact);
         let first = TimelineId::first(cluster);
         let mut timeline = ledger.contents().newest_of(cluster).unwrap_or(first);
-        if diverged == Some(timeline) {
+        let ends_overlap =
+            ledger.is_at_first_timeline() && !ledger.contents().overlapping(timeline).is_empty();
+        if ends_overlap {
+            tracing::warn!(
+                "timeline {timeline} was copied beside another one, so a new one begins with a snapshot"
+            );
+        }
+        if diverged == Some(timeline) || ends_overlap {
             timeline.number += 1;
             if ledger.contents().catalogs.contains_key(&first) {
                 // The CLI of release 0.1.2 reads only the first timeline, and would restore its end as the newest

@@ -210,25 +210,11 @@ impl<'a> Reader<'a> {
 
     /// Fails if two timelines went on side by side at this time, as those of a cluster and of a copy of its disks do.
     fn check_one_history_at(&self, time_us: u64) -> Result<()> {
-        let timelines = self.begun_timelines();
-        let was_copied = |timeline: &TimelineId| self.contents.period(*timeline).contains(time_us);
-        let Some(copied) = timelines.iter().copied().find(was_copied) else { return Ok(()) };
-        let copied_since_us = self.contents.period(copied).since_us;
-        // A period can begin again later. Then only the timeline's own entries show that it went on at this time.
-        let has_entries_meanwhile = |timeline: &TimelineId| {
-            let since_us = copied_since_us.max(self.contents.earliest_time_us(*timeline));
-            let mut segments = self.contents.catalog(*timeline).segments.keys();
-            time_us < self.contents.period(*timeline).since_us
-                && segments.any(|segment| since_us < segment.time_us && segment.time_us <= time_us)
-        };
-        let mut others = timelines.into_iter().filter(|timeline| *timeline != copied);
-        match others.find(|other| was_copied(other) || has_entries_meanwhile(other)) {
-            Some(other) => Err(Error::Ambiguous(format!(
-                "the timelines {copied} and {other} both went on at {}",
-                show(time_us)
-            ))),
-            None => Ok(()),
-        }
+        let mut copied = self.begun_timelines();
+        copied.retain(|timeline| self.contents.period(*timeline).contains(time_us));
+        let [first, second, ..] = copied.as_slice() else { return Ok(()) };
+        let time = show(time_us);
+        Err(Error::Ambiguous(format!("the timelines {first} and {second} both went on at {time}")))
     }
 
     /// Returns true if the timeline of `archive` has states from this time, or if the time is in its period.

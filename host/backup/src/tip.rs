@@ -16,7 +16,7 @@ use crate::error::{Error, Result};
 use crate::names::ClusterId;
 use crate::source::Source;
 
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) struct Tip {
     /// Index of the first entry in the digest, which is the archive's last entry with operations.

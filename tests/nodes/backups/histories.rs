@@ -18,6 +18,8 @@
 //!
 //! `QUORATE_SEED` sets the first seed, and `QUORATE_SEEDS` the number of seeds.
 
+mod copies;
+
 use std::cell::RefCell;
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -808,55 +810,5 @@ async fn copier_of_the_old_cluster_deletes_only_an_abandoned_first_upload() {
     assert_eq!(backup.store.paths(&new_cluster).len(), 0);
 
     old_cluster.host().unwrap().driver.switch_off().await;
-    world.kill_node().await;
-}
-
-/// Somebody has started a copy of the node's disk, together with a copy of its backup service.
-#[tokio::test(start_paused = true)]
-async fn archive_of_two_running_copies_of_a_cluster_has_no_newest_state() {
-    let mut world = World::new(0);
-    let backup = Rc::clone(&world.backup);
-    let copy_seconds = SETTLE_TIME.as_secs();
-    world.start_node(MemoryDisk::new()).await;
-    Box::pin(world.take(Step::CopyDisk)).await;
-    world.send_commands(3).await;
-    backup.copy(&*world.address, copy_seconds).await;
-    let original = std::mem::take(&mut world.address);
-    let disk = world.disk_copy.take().unwrap();
-    world.start_node(disk).await;
-    world.send_commands(1).await;
-
-    // The operator may keep either of the two.
-    let archive_before = backup.store.objects.borrow().clone();
-    for kept in [&original, &world.address] {
-        backup.store.objects.replace(archive_before.clone());
-        let seconds = 10 * backup.policy.review_interval.as_secs();
-        let copy_both =
-            join(backup.copy(&*original, seconds), backup.copy(&*world.address, seconds));
-        let call_both = async {
-            sleep(SETTLE_TIME).await;
-            call_at(&original.host().unwrap(), b"a").await;
-            call_at(&world.host(), b"b").await;
-            sleep(SETTLE_TIME).await;
-            backup.driver.wall_us()
-        };
-        let (_, both_ran_us) = join(copy_both, call_both).await;
-        let verified = backup.verify(FROM_EACH_SNAPSHOT).await;
-        assert!(matches!(verified, Err(Error::Ambiguous(_))), "{verified:?}");
-        let restored = Box::pin(backup.restore(Point::Newest)).await;
-        assert!(matches!(restored, Err(Error::Ambiguous(_))), "{restored:?}");
-        assert_eq!(backup.reader().await.timelines().len(), 2);
-
-        let host = kept.host().unwrap();
-        let index = call_at(&host, b"kept").await;
-        backup.copy(&**kept, copy_seconds).await;
-        assert!(backup.verify(FROM_EACH_SNAPSHOT).await.unwrap().last >= index);
-        let hash = query::meta(&*host.group.state().view()).unwrap().hash;
-        assert_eq!(Box::pin(backup.restore(Point::Newest)).await.unwrap(), hash);
-        let restored = Box::pin(backup.restore(Point::Time(both_ran_us..=both_ran_us))).await;
-        assert!(matches!(restored, Err(Error::Ambiguous(_))), "{restored:?}");
-    }
-
-    original.host().unwrap().driver.switch_off().await;
     world.kill_node().await;
 }

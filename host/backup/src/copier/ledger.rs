@@ -45,6 +45,8 @@ pub(super) struct Ledger<'a> {
     /// The listing and the record.
     contents: RefCell<Contents>,
     current: Cell<Option<CurrentTimeline>>,
+    /// The timeline that this process has left last.
+    previous: Cell<Option<TimelineId>>,
     /// The name and the public key of the cluster whose timeline is being copied.
     owner: RefCell<Owner>,
     cluster_clock: Cell<Option<ClockReading>>,
@@ -102,6 +104,7 @@ impl<'a> Ledger<'a> {
             copier,
             contents: RefCell::default(),
             current: Cell::default(),
+            previous: Cell::default(),
             owner: RefCell::default(),
             cluster_clock: Cell::default(),
             recent_changes: RefCell::default(),
@@ -127,6 +130,11 @@ impl<'a> Ledger<'a> {
     /// Returns true if the stored record was found missing or damaged. The archive's settings were lost with it.
     pub(super) fn has_lost_record(&self) -> bool {
         self.has_lost_record.get()
+    }
+
+    /// Returns true until this process leaves its first timeline.
+    pub(super) fn is_at_first_timeline(&self) -> bool {
+        self.previous.get().is_none()
     }
 
     fn current_timeline(&self) -> Option<TimelineId> {
@@ -184,14 +192,18 @@ impl<'a> Ledger<'a> {
 
 // The record.
 impl Ledger<'_> {
+    /// Reads the record in the archive. A missing or damaged one counts as empty.
+    pub(super) async fn stored_record(&self) -> Result<Record> {
+        match record::load(self.copier.store, RECORD).await {
+            Err(Error::Damaged { .. }) => Ok(Record::default()),
+            loaded => loaded,
+        }
+    }
+
     /// Reads the stored record, merges this process's view into it, and writes it back.
     pub(super) async fn save_record(&self) -> Result<()> {
         let _guard = self.record_lock.lock().await;
-        let mut record = match record::load(self.copier.store, RECORD).await {
-            // A missing or damaged record is replaced by this process's view.
-            Err(Error::Damaged { .. }) => Record::default(),
-            loaded => loaded?,
-        };
+        let mut record = self.stored_record().await?;
         self.advance_clock();
         self.merge_into(&mut record);
         record::save(self.copier.store, RECORD, &record).await?;
@@ -287,6 +299,7 @@ impl Ledger<'_> {
 
     /// Notes that no timeline is being copied.
     pub(super) fn leave(&self) {
+        self.previous.set(self.current_timeline());
         self.current.set(None);
         self.publish();
     }
@@ -339,16 +352,16 @@ impl Ledger<'_> {
     /// timeline was copied. Readers of the archive use it to find the newest timeline.
     ///
     /// Say that the copier has copied timeline A, then B, and now returns to A. A must then count as newer than B, so
-    /// its period begins again, like that of a new timeline. It also begins again if it overlaps another period of the
-    /// same cluster, because readers cannot choose between such timelines.
+    /// its period begins again, like that of a new timeline. The same holds if the copier moves from A to B, which
+    /// a second copier has begun meanwhile. Any other overlap stays, because it shows readers that two histories ran.
     fn extend_period(&self, current: CurrentTimeline) {
         let mut contents = self.contents.borrow_mut();
         let mut others = contents.begun_timelines();
         others.retain(|other| *other != current.id);
-        let since_us = contents.promise(current.id).since_us;
-        let has_overlap = others.iter().any(|other| {
-            other.cluster == current.id.cluster && contents.period(*other).until_us > since_us
-        });
+        let previous =
+            self.previous.get().filter(|previous| previous.cluster == current.id.cluster);
+        let has_moved =
+            previous.is_some_and(|previous| contents.overlapping(current.id) == [previous]);
         let others: Vec<Period> = others.into_iter().map(|other| contents.period(other)).collect();
         let clock_us = contents.record.clock_us;
 
@@ -356,7 +369,7 @@ impl Ledger<'_> {
         let is_new = promise.since_us == 0;
         let has_successor = others.iter().any(|other| other.since_us > promise.until_us);
         // The copier can have returned from another timeline only if this is the first call since `enter`.
-        let is_resumed = (has_successor || has_overlap) && !current.is_period_extended;
+        let is_resumed = (has_successor || has_moved) && !current.is_period_extended;
         if is_new || is_resumed {
             // The period begins after all others, so that readers treat this timeline as the newest.
             let after_others_us = others.iter().map(|other| other.until_us + 1).max().unwrap_or(0);

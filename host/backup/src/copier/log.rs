@@ -45,6 +45,16 @@ pub(super) enum Ending {
     WentBack(String),
 }
 
+impl Ending {
+    /// The cluster has other entries in place of `tip`, so it lacks entries that the archive has.
+    fn other_entry(tip: Tip) -> Self {
+        Self::WentBack(format!(
+            "the cluster's entry {} differs from the archive's, as if its disks were put back",
+            tip.last
+        ))
+    }
+}
+
 /// The next step after a round.
 enum Next {
     /// More entries are waiting.
@@ -56,10 +66,6 @@ enum Next {
 impl Next {
     fn diverged(reason: String) -> Self {
         Self::End(Ending::Diverged(reason))
-    }
-
-    fn went_back(reason: String) -> Self {
-        Self::End(Ending::WentBack(reason))
     }
 }
 
@@ -92,6 +98,8 @@ pub(super) struct LogCopy<'a> {
     pub(super) end_at_start: u64,
     /// The tip that the cluster confirmed last, however long ago.
     confirmed: Cell<Option<ConfirmedTip>>,
+    /// The last entry of the first tip that the cluster has confirmed.
+    first_confirmed: Cell<Option<u64>>,
     /// A copy of `confirmed` if the previous round has set it, and otherwise `None`. With this copy, the next round
     /// need not read the tip from the archive.
     cached: Cell<Option<ConfirmedTip>>,
@@ -101,6 +109,8 @@ pub(super) struct LogCopy<'a> {
     /// Ends the wait between two rounds.
     wake: Notify,
     record_saved_at: Cell<Option<Instant>>,
+    /// The confirmed tip at the last save of the record.
+    saved_tip: Cell<Option<Tip>>,
     /// The ledger finds lost entries when it lists the archive's objects. This is the time of the last such *listing*
     /// for which the copy has tried to fetch them again.
     gaps_filled_for_listing: Cell<Option<Instant>>,
@@ -115,12 +125,14 @@ impl<'a> LogCopy<'a> {
             timeline,
             end_at_start,
             confirmed: Cell::default(),
+            first_confirmed: Cell::default(),
             cached: Cell::default(),
             is_first_round: Cell::new(true),
             is_broken: Cell::default(),
             pending_snapshot: Cell::default(),
             wake: Notify::new(),
             record_saved_at: Cell::default(),
+            saved_tip: Cell::default(),
             gaps_filled_for_listing: Cell::default(),
             delay: DelayWatch::default(),
         }
@@ -220,19 +232,19 @@ impl<'a> LogCopy<'a> {
                 self.warn_if_behind(tip, Delay::NoLeader);
                 Next::Wait
             }
-            Continuation::Behind => return self.check_for_rollback(tip).await,
-            // The cluster has other entries in place of the tip, so it has lost entries that the archive has.
-            // That is `Ending::WentBack`. `Ending::Diverged` is only for histories that cannot be compared.
-            Continuation::Diverged => {
-                return Ok(Next::went_back(format!(
-                    "the cluster's entry {} differs from the archive's, as if its disks were put back",
-                    tip.last
-                )));
-            }
+            Continuation::Behind => return self.check_for_rollback(tip).await.map(Next::End),
+            Continuation::Diverged => return Ok(Next::End(Ending::other_entry(tip))),
             Continuation::Purged => return self.restart_at_snapshot(end).await,
         };
         self.fill_gaps_once_per_listing().await?;
-        self.save_record_if_due(asked_at).await?;
+        if self.is_record_due() {
+            self.record_saved_at.set(Some(asked_at));
+            if let Some(ending) = self.check_recorded_tip().await? {
+                return Ok(Next::End(ending));
+            }
+            self.ledger.save_record().await?;
+            self.saved_tip.set(self.confirmed_tip());
+        }
         Ok(next)
     }
 
@@ -247,13 +259,13 @@ impl<'a> LogCopy<'a> {
 
     /// Finds out why no node has applied the tip. Either the cluster has lost the entry, which ends the timeline, or
     /// the nodes that answer are behind, which is a temporary error.
-    async fn check_for_rollback(&self, tip: Tip) -> Result<Next> {
+    async fn check_for_rollback(&self, tip: Tip) -> Result<Ending> {
         let contact = self.ledger.copier.source.connect().await?;
         if contact.cluster == self.timeline.cluster
             && let Some(last) = contact.last_index
             && last < tip.last
         {
-            return Ok(Next::went_back(format!(
+            return Ok(Ending::WentBack(format!(
                 "the cluster went back from entry {} to {last}, as if its disks were put back",
                 tip.last
             )));
@@ -286,6 +298,10 @@ impl<'a> LogCopy<'a> {
     async fn cluster_confirms_later_timeline(&self) -> Result<bool> {
         let Some(later) = self.later_timeline() else { return Ok(false) };
         let Some(tip) = self.read_tip(later).await? else { return Ok(false) };
+        // A copy also confirms the timeline of its idle original, which never gets the entries of the copy.
+        if self.first_confirmed.get().is_some_and(|first| tip.last < first) {
+            return Ok(false);
+        }
         let answer = self.ask_after(tip).await?;
         Ok(matches!(answer, Continuation::Entries { .. } | Continuation::Nothing { .. }))
     }
@@ -395,6 +411,7 @@ impl<'a> LogCopy<'a> {
         self.is_broken.set(false);
         self.cached.set(confirmed);
         self.confirmed.set(confirmed);
+        self.first_confirmed.set(self.first_confirmed.get().or(Some(tip.last)));
         self.ledger.confirm(tip, complete_at);
     }
 
@@ -428,15 +445,28 @@ impl<'a> LogCopy<'a> {
         Ok(())
     }
 
-    async fn save_record_if_due(&self, round_began_at: Instant) -> Result<()> {
+    fn is_record_due(&self) -> bool {
         let copier = self.ledger.copier;
         let interval = copier.policy.review_interval / RECORD_SAVES_PER_REVIEW;
-        let saved_at = self.record_saved_at.get();
-        if saved_at.is_some_and(|saved_at| copier.since(saved_at) < interval) {
-            return Ok(());
+        self.record_saved_at.get().is_none_or(|saved_at| copier.since(saved_at) >= interval)
+    }
+
+    /// Ends the timeline if another copier has recorded a tip that the cluster does not have.
+    ///
+    /// A running copy of the cluster's disks confirms the same tip as the original, until one of them writes. So the
+    /// copiers of both can begin in one timeline.
+    async fn check_recorded_tip(&self) -> Result<Option<Ending>> {
+        let record = self.ledger.stored_record().await?;
+        let recorded = record.timelines.get(&self.timeline).and_then(|promise| promise.tip);
+        let is_own = recorded == self.saved_tip.get() || recorded == self.confirmed_tip();
+        let Some(tip) = recorded.filter(|_| !is_own) else { return Ok(None) };
+        match self.ask_after(tip).await? {
+            Continuation::Behind => self.check_for_rollback(tip).await.map(Some),
+            Continuation::Diverged => Ok(Some(Ending::other_entry(tip))),
+            Continuation::Entries { .. } | Continuation::Nothing { .. } | Continuation::Purged => {
+                Ok(None)
+            }
         }
-        self.record_saved_at.set(Some(round_began_at));
-        self.ledger.save_record().await
     }
 
     /// Writes the entries that follow `tip`, and returns the new tip.
