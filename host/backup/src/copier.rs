@@ -136,6 +136,9 @@ impl Copier<'_> {
         }
         // Record how long the timeline is kept, and the public keys for which it is encrypted.
         let record = settings::record_for(ledger, timeline).await?;
+        if ledger.has_lost_record() {
+            ledger.promise_remaining_states().await?;
+        }
         ledger.enter(timeline, record).await?;
         Ok(timeline)
     }

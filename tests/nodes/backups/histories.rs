@@ -724,6 +724,28 @@ async fn green_signals_mean_that_all_promised_states_restore_in_many_histories()
 }
 
 #[tokio::test(start_paused = true)]
+async fn rewritten_record_promises_the_end_of_an_older_timeline() {
+    let mut world = World::new(0);
+    let backup = Rc::clone(&world.backup);
+    world.start_node(MemoryDisk::new()).await;
+    Box::pin(world.take(Step::CopyDisk)).await;
+    for _ in 0..2 {
+        world.send_commands(3).await;
+        backup.copy(&*world.address, 3).await;
+    }
+    let last_segment = backup.store.paths("/log/").pop().unwrap();
+    backup.store.objects.borrow_mut().remove("record");
+    Box::pin(world.take(Step::PutDiskBack)).await;
+    backup.copy(&*world.address, 3).await;
+    backup.verify(FROM_EACH_SNAPSHOT).await.unwrap();
+
+    backup.store.objects.borrow_mut().remove(&last_segment).unwrap();
+    let verified = backup.verify(FROM_EACH_SNAPSHOT).await;
+    assert!(matches!(verified, Err(Error::Lost(_))), "{verified:?}");
+    world.kill_node().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn time_that_the_backup_has_missed_does_not_select_a_restored_state() {
     let mut world = World::new(0);
     let backup = Rc::clone(&world.backup);

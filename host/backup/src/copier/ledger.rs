@@ -332,6 +332,22 @@ impl Ledger<'_> {
         });
     }
 
+    /// Promises the states that the archive still has after the loss of its record, so that a further loss is noticed.
+    pub(super) async fn promise_remaining_states(&self) -> Result<()> {
+        let mut timelines = self.contents().begun_timelines();
+        timelines.retain(|timeline| self.contents().promise(*timeline).tip.is_none());
+        for timeline in timelines {
+            let last = self.contents().catalog(timeline).last_segment();
+            if let Some(segment) = last
+                && let Some(object) = self.read(timeline, Name::Segment(segment)).await?
+                && let Some(tip) = object.tip
+            {
+                self.extend_promise(timeline, tip, None);
+            }
+        }
+        Ok(())
+    }
+
     /// Promises the states from the oldest snapshot up to `tip`. Never moves the promised tip backwards. Also records
     /// `complete_at`, as a wall time.
     fn extend_promise(&self, timeline: TimelineId, tip: Tip, complete_at: Option<Instant>) {
