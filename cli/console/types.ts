@@ -147,6 +147,8 @@ export interface ModuleCheck {
   data: DataCheck | null;
   /** The time for which commands will wait, and the number of steps of the activation. */
   pause?: { milliseconds: number; steps: number };
+  /** The module would get the stored data unchecked. */
+  "lacks-check"?: boolean;
 }
 
 /** A command or query that two modules answer differently. */

@@ -191,7 +191,8 @@ class Deployment {
  * @param {ModuleCheck} check
  * @param {"Deploy" | "Roll back to"} verb
  */
-function askToReplace(overview, module, { changes, data, pause }, verb) {
+function askToReplace(overview, module, check, verb) {
+  const { changes, data, pause } = check;
   /** @param {string} impact */
   const clientChanges = (impact) =>
     changes
@@ -199,6 +200,9 @@ function askToReplace(overview, module, { changes, data, pause }, verb) {
       .map(({ place, text }) => `Clients: ${place} ${text}`);
   const problems = [...clientChanges("breaks"), ...dataProblems(data)];
   const warnings = [...clientChanges("may-break"), ...dataWarnings(data)];
+  if (check["lacks-check"]) {
+    warnings.push("The stored data was not checked, because the module does not export quorate_check_data.");
+  }
   const active = lastActivation(overview, overview.active);
   const earlier = lastActivation(overview, module.hash);
   const from = active?.["state-version"];

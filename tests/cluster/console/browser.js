@@ -200,6 +200,14 @@ async function useModules(page) {
   await see(`kv 0.1.0 (${originalHash}) is active`, UNTIL_COMPILED);
   // The history now lists the original module twice.
   await row(originalHash).nth(1).waitFor();
+
+  // The question says so if a module cannot check the data.
+  const withoutCheck = code.toString("latin1").replaceAll("quorate_check_data", "renamed_check_data");
+  await choose(Buffer.from(withoutCheck, "latin1"));
+  await press("Deploy");
+  await dialog.getByText("The stored data was not checked").waitFor(UNTIL_COMPILED);
+  await press("Cancel", dialog);
+  await see("Nothing was changed.");
 }
 
 /** The page "Sessions" lists, searches and closes sessions. */
