@@ -22,7 +22,8 @@ use crate::names::{ClusterId, FENCE, Name, SegmentName, TimelineId, Upload};
 use crate::record::{self, ACCEPTED, Promise, RECORD, Record};
 use crate::store::Store;
 
-/// A copier saves the record once a minute. A segment that is much later than that has the time of a wrong clock.
+/// A segment extends a recorded period by at most this long. The record is saved once a minute, so a later time comes
+/// from a wrong clock.
 const UNRECORDED_US_MAX: u64 = 90_000_000;
 
 #[derive(Debug, Default)]

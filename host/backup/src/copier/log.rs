@@ -109,7 +109,7 @@ pub(super) struct LogCopy<'a> {
     /// Ends the wait between two rounds.
     wake: Notify,
     record_saved_at: Cell<Option<Instant>>,
-    /// The confirmed tip at the last save of the record.
+    /// The confirmed tip at the last save of the record. It needs no second confirmation when it is read back.
     saved_tip: Cell<Option<Tip>>,
     /// The ledger finds lost entries when it lists the archive's objects. This is the time of the last such *listing*
     /// for which the copy has tried to fetch them again.
@@ -298,7 +298,8 @@ impl<'a> LogCopy<'a> {
     async fn cluster_confirms_later_timeline(&self) -> Result<bool> {
         let Some(later) = self.later_timeline() else { return Ok(false) };
         let Some(tip) = self.read_tip(later).await? else { return Ok(false) };
-        // A copy also confirms the timeline of its idle original, which never gets the entries of the copy.
+        // A running copy of the disks confirms the timeline of its idle original too, but must not move there. Such a
+        // timeline ends before the first entries of the copy.
         if self.first_confirmed.get().is_some_and(|first| tip.last < first) {
             return Ok(false);
         }

@@ -97,7 +97,7 @@ impl ModuleManager {
             // `accepting` removes the accepted findings. A check with many findings stops early, so even if all are
             // accepted, unchecked rows may have more. `accepting` fails in that case.
             let verdict = self.wait_for_verdict(&task, accepted).await?.accepting(accepted)?;
-            // This also holds for empty data, because a command can write before the activation.
+            // Empty data gets the warning too, because a command can write before the activation.
             report.lacks_check = verdict.data.is_none();
             report.data = verdict.data;
             report.pause = Some(verdict.pause);
