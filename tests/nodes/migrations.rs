@@ -401,6 +401,22 @@ async fn activation_returns_after_the_migration() {
     assert_migrated(&cluster);
 }
 
+/// The last steps of a migration only clean up, and come after the activation of its module.
+#[tokio::test(start_paused = true)]
+async fn next_deployment_waits_for_the_last_steps_of_a_migration() {
+    let (cluster, _client) = start(KEEP_WHOLE_LOG).await;
+    let host = &cluster.hosts[&cluster.leader().await];
+    let manager = host.group.modules();
+    let correction = manager.upload(with_steps(1)).await.unwrap().hash;
+    begin_migration(&cluster, &with_steps(STEPS)).await;
+    let mut step = host.group.apply_status().migration_step();
+    step.wait_for(|_| state_version(host) == 2).await.unwrap();
+    assert!(next_step(host).is_some(), "the migration has ended too early for this test");
+
+    let activated = manager.check_and_activate(&request(correction), &[]).await.unwrap();
+    assert_eq!((activated.outcome, activated.hash), (ActivationOutcome::Activated, correction));
+}
+
 #[tokio::test(start_paused = true)]
 async fn operator_aborts_a_migration_by_activating_the_active_module() {
     let (cluster, _client) = start(KEEP_WHOLE_LOG).await;

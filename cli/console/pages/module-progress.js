@@ -14,10 +14,19 @@ const STAGES = {
   "catching-up": "reads the newest writes",
 };
 
+/**
+ * The last steps of a migration come after the activation of its module, and only clean up.
+ * @param {ModuleOverview} overview
+ */
+export function canAbortMigration({ migration, active }) {
+  return Boolean(migration) && migration?.hash !== active;
+}
+
 /** @param {ModuleOverview} overview */
-export function progressNotices({ migration, check, background = [] }) {
+export function progressNotices(overview) {
+  const { migration, check, background = [] } = overview;
   const notices = [];
-  if (migration) notices.push(migrationNotice(migration));
+  if (migration && canAbortMigration(overview)) notices.push(migrationNotice(migration));
   if (check) notices.push(checkNotice(check));
   return [...notices, ...background.flatMap(tableNotices)];
 }

@@ -12,7 +12,7 @@ import { badge, create, facts, heading, list, notice, panel, short, table } from
 import { count, dateAndTime, moduleName } from "../format.js";
 import { update } from "../update.js";
 import { dataWarnings, dryRunView } from "./dry-run.js";
-import { progressNotices } from "./module-progress.js";
+import { canAbortMigration, progressNotices } from "./module-progress.js";
 
 /** Time for the nodes to compile a module. */
 const COMPILE_MS = 5 * 60_000;
@@ -76,8 +76,8 @@ class Deployment {
   async rollBack(target) {
     const overview = await getOverview(this.cluster.leaderId());
     const active = lastActivation(overview, overview.active);
-    if (overview.migration && active) {
-      // Until a migration ends, the old module is still the active one. Activating it again aborts the migration.
+    if (canAbortMigration(overview) && active) {
+      // The old module is still the active one. Activating it again aborts the migration.
       const agrees = await ask(`Abort the migration, and keep ${moduleName(active)}?`, "Abort the migration");
       if (!agrees) return this.#showStatus("Nothing was changed.");
       return this.#activate(active, overview.active);
@@ -100,7 +100,7 @@ class Deployment {
    * @param {"Deploy" | "Roll back to"} verb
    */
   async #replace(overview, module, verb) {
-    if (module.hash === overview.active && !overview.migration) {
+    if (module.hash === overview.active && !canAbortMigration(overview)) {
       return this.#showStatus(`${moduleName(module)} is active already.`);
     }
     this.#showStatus(`The leader checks ${moduleName(module)} against the clients and the data.`);
@@ -305,12 +305,12 @@ export function openModules(main, cluster) {
   return async () => {
     requireLeader(cluster, controls.querySelectorAll("button"));
     const overview = await getOverview(cluster.readerId());
-    const { migration, history, refused } = overview;
+    const { history, refused } = overview;
     /** @type {(activation: Activation) => Content} */
     const actionCell = (activation) => {
       if (activation === history.at(-1)) return badge("good", "active");
       const isCodeStored = activation.kept;
-      const canReturn = isCodeStored && activation.hash !== overview.active && !migration;
+      const canReturn = isCodeStored && activation.hash !== overview.active && !canAbortMigration(overview);
       return (
         canReturn && cluster.leader && button("Return to it", output, () => deployment.rollBack(activation))
       );

@@ -71,6 +71,14 @@ pub struct ModuleOverview {
     pub refused: Vec<FailedActivationInfo>,
 }
 
+impl ModuleOverview {
+    /// Returns the migration, unless its module is active already. The remaining steps then only clean up, and cannot
+    /// be aborted.
+    pub fn abortable_migration(&self) -> Option<&ModuleMigration> {
+        self.migration.as_ref().filter(|migration| Some(&migration.hash) != self.active.as_ref())
+    }
+}
+
 /// A migration that runs in steps.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]

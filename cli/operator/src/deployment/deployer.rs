@@ -112,7 +112,9 @@ impl<'a> Deployer<'a> {
         deployment: &Deployment<'_>,
     ) -> Result<ModuleOverview> {
         let overview = self.overview().await?;
-        if deployment.has_hash(overview.active.as_deref()) && overview.migration.is_some() {
+        if deployment.has_hash(overview.active.as_deref())
+            && overview.abortable_migration().is_some()
+        {
             let text = "the cluster is migrating its data to another module";
             return Err(CliError::new(Exit::REFUSED, Slug::ModuleMigrating, text).hint(
                 "`quorate module rollback` with the version of the active module aborts the migration",

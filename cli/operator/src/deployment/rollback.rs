@@ -42,7 +42,7 @@ fn choose_previous(overview: &ModuleOverview) -> Result<String> {
     // `None`, for a module that is not in the history, compares as the oldest.
     let previous_since = first_activation(overview, overview.previous.as_ref());
     let is_previous_newer = previous_since > first_activation(overview, overview.active.as_ref());
-    if let (Some(migration), Some(active)) = (&overview.migration, &overview.active) {
+    if let (Some(migration), Some(active)) = (overview.abortable_migration(), &overview.active) {
         // The repetition of an interrupted rollback waits for its migration. Activating the active module aborts it.
         let is_rollback = overview.previous.as_ref() == Some(&migration.hash) && !is_previous_newer;
         return Ok(if is_rollback { migration.hash.clone() } else { active.clone() });
@@ -73,7 +73,8 @@ fn choose_named(overview: &ModuleOverview, wanted: &str) -> Result<String> {
         .iter()
         .any(|activation| has_wanted_version(activation) && activation.hash != hash);
     // If the rollback would change nothing, the user probably means a different build with the same version.
-    let changes_nothing = overview.active.as_ref() == Some(&hash) && overview.migration.is_none();
+    let changes_nothing =
+        overview.active.as_ref() == Some(&hash) && overview.abortable_migration().is_none();
     if has_other_builds && changes_nothing {
         let text = format!("the active module has the version {wanted}, and so do other builds");
         return Err(ask_for_hash(&text, overview, has_wanted_version));
@@ -138,6 +139,17 @@ mod tests {
         overview.migration = migration_to("ef");
         assert_eq!(choose_previous(&overview).unwrap(), "cd".repeat(32));
         overview.migration = migration_to("ab");
+        assert_eq!(choose_previous(&overview).unwrap(), "ab".repeat(32));
+    }
+
+    #[test]
+    fn rollback_during_the_last_steps_of_a_migration_leaves_its_module() {
+        // 0.3.0 has just become active.
+        let mut overview = rolled_back();
+        overview.history.pop();
+        std::mem::swap(&mut overview.active, &mut overview.previous);
+        let hash = "cd".repeat(32);
+        overview.migration = Some(ModuleMigration { hash, step: 9, undoing: false, steps: None });
         assert_eq!(choose_previous(&overview).unwrap(), "ab".repeat(32));
     }
 

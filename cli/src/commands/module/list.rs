@@ -24,10 +24,12 @@ pub(crate) async fn run(options: &GlobalArgs) -> Result {
 /// Formats the table of modules, followed by a paragraph for each kind of work in progress, and the last failure.
 fn format_overview(overview: &ModuleOverview) -> String {
     let mut text = format_modules(overview);
-    if let Some(migration) = &overview.migration {
+    if let Some(migration) = overview.abortable_migration() {
         let hash = short_hash(&migration.hash);
         let action = if migration.undoing { "undoing a migration" } else { "migrating the data" };
         text += &format!("\n\n{action} to {hash}, {}; commands wait", describe_step(migration));
+    } else if let Some(migration) = &overview.migration {
+        text += &format!("\n\nfinishing the migration, {}", describe_step(migration));
     }
     if let Some(check) = &overview.check {
         text += &format!("\n\nchecking {}, {check}", short_hash(&check.hash));

@@ -266,7 +266,7 @@ impl ModuleManager {
         Err(Error::MigrationAborted)
     }
 
-    async fn wait_until_not_migrating(&self) -> Result<(), Error> {
+    pub(super) async fn wait_until_not_migrating(&self) -> Result<(), Error> {
         let mut step = self.deps.apply_status.migration_step();
         loop {
             let ended = step.wait_for(Option::is_none).await;

@@ -158,6 +158,7 @@ impl ModuleManager {
         // Keep the module from being removed while it is checked.
         self.mark_in_use(hash);
         self.confirm_leader().await?;
+        self.wait_for_last_steps(hash).await?;
         let view = self.deps.state.view();
         let limits = query::limits(&*view)?;
         let migration = query::migration(&*view)?;
@@ -192,6 +193,17 @@ impl ModuleManager {
             keeps_data: method == ActivationMethod::Change,
             candidate: Arc::new(candidate),
         }))
+    }
+
+    /// Waits if `hash` would replace a module whose own migration is still cleaning up. Nobody can abort that any more,
+    /// so a refusal would only close the way back.
+    async fn wait_for_last_steps(&self, hash: ModuleHash) -> Result<(), Error> {
+        let Some(migration) = query::migration(&*self.deps.state.view())? else { return Ok(()) };
+        let target = migration.next.hash;
+        if target != hash && self.active_module()?.is_some_and(|active| active.hash == target) {
+            self.wait_until_not_migrating().await?;
+        }
+        Ok(())
     }
 
     /// Returns the changes that clients of the active module would notice.
