@@ -107,7 +107,16 @@ class Deployment {
     const check = await this.#check(module, overview.active);
     const agrees = await askToReplace(overview, module, check, verb);
     if (!agrees) return this.#showStatus("Nothing was changed.");
-    return this.#activate(module, overview.active, consentTo(check.data));
+    const consent = consentTo(check.data);
+    try {
+      // The leader refuses the activation if rows that were written during the question cause a further warning.
+      const strict = { ...consent, "known-warnings": check.data?.warnings ?? [] };
+      return await this.#activate(module, overview.active, strict);
+    } catch (error) {
+      // A leader of 0.1.4 or earlier has no code of its own for an unknown option.
+      if (!messageOf(error).includes("unknown field `known-warnings`")) throw error;
+      return this.#activate(module, overview.active, consent);
+    }
   }
 
   /**

@@ -185,7 +185,10 @@ async function useModules(page) {
   await see(/The dry run (has passed|found no problem)/, UNTIL_COMPILED);
   await press("Deploy");
   await dialog.waitFor(UNTIL_COMPILED);
+  const activation = page.waitForRequest(/\/activate$/);
   await press("Deploy", dialog);
+  // The user has seen no warning, so the leader must allow none.
+  assert.deepEqual((await activation).postDataJSON()["known-warnings"], []);
   await see("is active, as of log entry", UNTIL_COMPILED);
 
   // Cancel the first rollback. Start the second from the module's row in the history, and confirm it.
