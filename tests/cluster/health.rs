@@ -9,7 +9,7 @@ use std::process::{Command, Output};
 use quorate_client::{PlainTransport, Transport as _};
 use quorate_core::snapshot::{SeekableSource, SnapshotDecoder};
 use quorate_protocol::NodeId;
-use quorate_tests::{Cluster, DEADLINE, Settings, wait_for, wait_until};
+use quorate_tests::{Cluster, DEADLINE, Settings, free_ports, wait_for, wait_until};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
@@ -36,6 +36,30 @@ fn fails(command: &mut Command, code: i32) -> String {
     let errors = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(code), "{command:?}: {errors}");
     errors
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn status_of_a_moved_node_has_its_new_address_without_a_majority() {
+    let mut cluster = Cluster::start_with(tiny(3)).await.unwrap();
+    cluster.wait_for_leader().await.unwrap();
+    cluster.equal_hash().await.unwrap();
+    for node in cluster.ids() {
+        cluster.kill_node(node).unwrap();
+    }
+    let node = NodeId(1);
+    let moved = format!("127.0.0.1:{}", free_ports());
+    let file = cluster.folder().join("node-1.toml");
+    let config = fs::read_to_string(&file).unwrap();
+    fs::write(file, config.replace(&cluster.client_address(node).to_string(), &moved)).unwrap();
+    cluster.restart_node(node).unwrap();
+
+    let own_endpoint = async || {
+        let (_, status) = cluster.get(node, "/v1/status").await.ok()?;
+        let status: Value = serde_json::from_str(&status).ok()?;
+        Some(status["members"][0]["client"].as_str()?.to_owned())
+    };
+    let endpoint = wait_for("the node lists the members", own_endpoint).await.unwrap();
+    assert_eq!(endpoint, format!("tcp://{moved}"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

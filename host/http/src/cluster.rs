@@ -134,6 +134,6 @@ impl Cluster {
 
     /// Returns the client addresses of all nodes.
     pub(crate) fn endpoints(&self) -> Vec<String> {
-        self.consensus.members().into_values().map(|member| member.client).collect()
+        self.consensus.members_for_clients().into_values().map(|member| member.client).collect()
     }
 }

@@ -133,7 +133,7 @@ fn add_started_node(status: &mut Status, group: &RaftGroup) {
     status.last_log_index = raft.last_log_index.unwrap_or(0);
     status.committed_index = raft.committed_index.unwrap_or(0);
     status.applied_index = raft.applied_index.unwrap_or(0);
-    status.members = members(group.consensus().members(), &raft.voters);
+    status.members = members(group.consensus().members_for_clients(), &raft.voters);
     status.disk = group.reserve().problem().map(str::to_owned);
     status.load =
         group.monitor().high_load().filter(|load| !load.is_busy()).map(|load| load.to_string());
