@@ -32,7 +32,7 @@ use futures::future::join;
 use quorate_backup::compare::{Candidate, Difference, Summary, compare};
 use quorate_backup::history::{Change, history};
 use quorate_backup::recent_changes::{ChangeSelection, recent_changes};
-use quorate_backup::{Cause, Delay, Error, Keys, Point, Replay, Scope, verify};
+use quorate_backup::{Cause, Delay, Error, Keys, Point, Policy, Replay, Scope, verify};
 use quorate_core::apply::{Skip, SkipScope};
 use quorate_core::entry::{KeyedCommandHeader, Operation};
 use quorate_core::{query, stored_modules};
@@ -524,6 +524,25 @@ async fn each_new_key_restores_the_newest_state_at_once() {
         backup.check(&cluster, last).await;
         assert_eq!(backup.newest().await.snapshots, snapshots_before + 1);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn running_copier_encrypts_as_soon_as_another_one_has_recorded_a_key() {
+    let (cluster, mut backup) = start().await;
+    backup.policy.review_interval = Duration::from_secs(600);
+    let secret: [u8; 16] = backup.driver.random();
+    let (recipient, keys) = key_pair();
+    backup.keys = keys;
+    let add_key_and_call = async {
+        sleep(Duration::from_secs(5)).await;
+        let policy = Policy { recipients: vec![recipient], ..backup.policy.clone() };
+        backup.copy_with(policy, &cluster, 5).await;
+        call(&cluster, &secret).await
+    };
+    let ((), index) = join(backup.copy(&cluster, 20), add_key_and_call).await;
+    backup.check(&cluster, index).await;
+    let objects = backup.store.objects.borrow();
+    assert!(!objects.values().any(|object| object.windows(16).any(|bytes| bytes == secret)));
 }
 
 #[tokio::test(start_paused = true)]

@@ -220,9 +220,13 @@ impl Backup {
 
     /// Starts a copier, and kills it after this many seconds.
     pub(super) async fn copy(&self, source: &dyn Source, seconds: u64) {
-        let Self { store, policy, status, driver, .. } = self;
+        self.copy_with(self.policy.clone(), source, seconds).await;
+    }
+
+    pub(super) async fn copy_with(&self, policy: Policy, source: &dyn Source, seconds: u64) {
+        let Self { store, status, driver, .. } = self;
         status.send_replace(CopyStatus::default());
-        let copier = Copier { source, store, policy: policy.clone(), driver, status };
+        let copier = Copier { source, store, policy, driver, status };
         // A copier never ends by itself, so the timeout must expire.
         timeout(Duration::from_secs(seconds), Box::pin(copier.run())).await.unwrap_err();
     }

@@ -418,10 +418,23 @@ impl Ledger<'_> {
         timeline: TimelineId,
         frames: Vec<Frame>,
     ) -> Result<Vec<Frame>> {
+        if self.copier.policy.recipients.is_empty() {
+            self.adopt_recorded_recipients(timeline).await?;
+        }
         let recipients = self.recipients(timeline)?;
         let seal = move || frames.into_iter().map(|frame| frame.seal(&recipients)).collect();
         let sealed: std::io::Result<Vec<Frame>> = self.copier.driver.blocking(seal).await;
         sealed.map_err(Error::fault)
+    }
+
+    /// Another copier may have recorded a key since the last listing, and plain text cannot be taken back.
+    async fn adopt_recorded_recipients(&self, timeline: TimelineId) -> Result<()> {
+        let stored = self.stored_record().await?.timelines.remove(&timeline).unwrap_or_default();
+        if !stored.recipients.is_empty() {
+            let mut contents = self.contents.borrow_mut();
+            contents.record.timelines.entry(timeline).or_default().recipients = stored.recipients;
+        }
+        Ok(())
     }
 
     fn recipients(&self, timeline: TimelineId) -> Result<Vec<Recipient>> {
