@@ -122,6 +122,10 @@ impl Copier<'_> {
         let ends_overlap =
             ledger.is_at_first_timeline() && !ledger.contents().overlapping(timeline).is_empty();
         if ends_overlap {
+            if has_left_all_histories(ledger, timeline).await? {
+                tracing::warn!("the cluster lacks archived entries, as if its disks were put back");
+                ledger.note_went_back(timeline);
+            }
             tracing::warn!(
                 "timeline {timeline} was copied beside another one, so a new one begins with a snapshot"
             );
@@ -259,6 +263,19 @@ impl Copier<'_> {
     fn since(&self, moment: Instant) -> Duration {
         self.driver.now().saturating_duration_since(moment)
     }
+}
+
+/// Returns true if the cluster continues neither its `newest` timeline, nor one of its own that was copied beside it.
+async fn has_left_all_histories(ledger: &Ledger<'_>, newest: TimelineId) -> Result<bool> {
+    let mut timelines = ledger.contents().overlapping(newest);
+    timelines.retain(|timeline| timeline.cluster == newest.cluster);
+    timelines.push(newest);
+    for timeline in timelines {
+        if !LogCopy::new(ledger, timeline).has_lost_tip().await? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// Refuses a cluster unless it is an *owner* of the archive. Each timeline records the name and the key of its cluster

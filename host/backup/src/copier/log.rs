@@ -461,6 +461,17 @@ impl<'a> LogCopy<'a> {
         let recorded = record.timelines.get(&self.timeline).and_then(|promise| promise.tip);
         let is_own = recorded == self.saved_tip.get() || recorded == self.confirmed_tip();
         let Some(tip) = recorded.filter(|_| !is_own) else { return Ok(None) };
+        self.check_tip(tip).await
+    }
+
+    /// Returns true if the cluster is known to lack the last entries of the timeline.
+    pub(super) async fn has_lost_tip(&self) -> Result<bool> {
+        let Some(tip) = self.read_tip(self.timeline).await? else { return Ok(false) };
+        Ok(self.check_tip(tip).await?.is_some())
+    }
+
+    /// Returns [`Ending::WentBack`] if the cluster is known to lack `tip`.
+    async fn check_tip(&self, tip: Tip) -> Result<Option<Ending>> {
         match self.ask_after(tip).await? {
             Continuation::Behind => self.check_for_rollback(tip).await.map(Some),
             Continuation::Diverged => Ok(Some(Ending::other_entry(tip))),

@@ -114,6 +114,36 @@ async fn restart_of_the_backup_ends_the_doubt_after_a_drill_with_a_restored_clus
     world.kill_node().await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn restart_after_a_drill_notices_disks_that_were_put_back() {
+    let mut world = world_with_a_backup().await;
+    let backup = Rc::clone(&world.backup);
+    world.promised.push(world.state());
+    let restored_disk = Box::pin(world.restored_disk()).await.unwrap();
+    let old_disk = world.host().disk.copy();
+    world.send_commands(3).await;
+    let original = std::mem::take(&mut world.address);
+    world.start_node(restored_disk).await;
+    world.send_commands(1).await;
+    let drill = async {
+        sleep(SETTLE_TIME).await;
+        backup.copy(&*world.address, SETTLE_TIME.as_secs()).await;
+    };
+    join(backup.copy(&*original, 3 * SETTLE_TIME.as_secs()), drill).await;
+    world.kill_node().await;
+
+    let archive_after_drill = backup.store.objects.borrow().clone();
+    backup.copy(&*original, SETTLE_TIME.as_secs()).await;
+    assert_eq!(backup.status.borrow().went_back_us, None);
+    original.host().unwrap().driver.switch_off().await;
+
+    backup.store.objects.replace(archive_after_drill);
+    world.start_node(old_disk).await;
+    backup.copy(&*world.address, SETTLE_TIME.as_secs()).await;
+    assert!(backup.status.borrow().went_back_us.is_some());
+    world.kill_node().await;
+}
+
 /// The original's copier saves the record only now and then, so its period seems to end before the drill begins.
 #[tokio::test(start_paused = true)]
 async fn command_of_the_original_during_a_drill_causes_doubt_at_once() {
