@@ -32,7 +32,7 @@ use futures::future::join;
 use quorate_backup::compare::{Candidate, Difference, Summary, compare};
 use quorate_backup::history::{Change, history};
 use quorate_backup::recent_changes::{ChangeSelection, recent_changes};
-use quorate_backup::{Cause, Delay, Error, Keys, Point, Policy, Replay, Scope, verify};
+use quorate_backup::{Cause, Copier, Delay, Error, Keys, Point, Policy, Replay, Scope, verify};
 use quorate_core::apply::{Skip, SkipScope};
 use quorate_core::entry::{KeyedCommandHeader, Operation};
 use quorate_core::{query, stored_modules};
@@ -524,6 +524,25 @@ async fn each_new_key_restores_the_newest_state_at_once() {
         backup.check(&cluster, last).await;
         assert_eq!(backup.newest().await.snapshots, snapshots_before + 1);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn loss_of_the_last_segment_is_noticed_after_the_copier_has_stopped() {
+    let (cluster, mut backup) = start().await;
+    backup.policy.review_interval = Duration::from_secs(600);
+    let Backup { store, policy, status, driver, .. } = &backup;
+    let copier = Copier { source: &cluster, store, policy: policy.clone(), driver, status };
+    let call_and_stop = async {
+        sleep(Duration::from_secs(3)).await;
+        call(&cluster, b"a").await;
+        sleep(Duration::from_secs(3)).await;
+    };
+    Box::pin(copier.run_until(call_and_stop)).await;
+    backup.verify(false).await.unwrap();
+
+    let last_segment = store.paths("/log/").pop().unwrap();
+    store.objects.borrow_mut().remove(&last_segment);
+    assert!(matches!(backup.verify(false).await, Err(Error::Damaged { .. })));
 }
 
 #[tokio::test(start_paused = true)]

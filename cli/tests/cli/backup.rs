@@ -196,6 +196,12 @@ fn run_copies_until_sigterm_and_keeps_clusters_apart() {
     run.child.signal(Signal::TERM);
     assert_eq!(run.child.wait().unwrap().code(), Some(0));
     assert_eq!(fs::metadata(archive).unwrap().permissions().mode() & 0o777, 0o700);
+    // At its end, the process has recorded the entry of the call. The record's second line is JSON.
+    let record = fs::read_to_string(format!("{archive}/record")).unwrap();
+    let record: serde_json::Value = serde_json::from_str(record.lines().nth(1).unwrap()).unwrap();
+    let promise = record["timelines"].as_object().unwrap().values().next().unwrap();
+    let called_index: u64 = called["commit-index"].as_str().unwrap().parse().unwrap();
+    assert!(promise["tip"]["last"].as_u64().unwrap() >= called_index, "{record}");
     // Remember the id of this cluster, while it is the only one in the archive.
     let cluster = backup(archive, &["list"])[0]["spans"][0]["cluster-id"].clone();
 

@@ -69,11 +69,30 @@ impl std::fmt::Debug for Copier<'_> {
 impl Copier<'_> {
     /// Copies until it is cancelled. Logs failures, and tries again.
     pub async fn run(&self) -> Infallible {
+        self.copy(&Ledger::new(self)).await
+    }
+
+    /// Copies until `stop` completes. Then saves the record, so that a loss of the newest objects will be noticed too.
+    pub async fn run_until(&self, stop: impl Future<Output = ()>) {
         let ledger = Ledger::new(self);
+        tokio::select! {
+            biased;
+            () = stop => {}
+            never = self.copy(&ledger) => match never {},
+        }
+        // Without a timeline, the copier may be refusing the cluster, and must leave the archive as it is.
+        if ledger.current_timeline().is_some()
+            && let Err(error) = ledger.save_record().await
+        {
+            self.note_failure(&error);
+        }
+    }
+
+    async fn copy(&self, ledger: &Ledger<'_>) -> Infallible {
         // The timeline that the cluster has just diverged from.
         let mut diverged = None;
         loop {
-            let timeline = match self.enter_timeline(&ledger, diverged).await {
+            let timeline = match self.enter_timeline(ledger, diverged).await {
                 Ok(timeline) => timeline,
                 Err(error) => {
                     self.note_failure(&error);
@@ -81,7 +100,7 @@ impl Copier<'_> {
                     continue;
                 }
             };
-            let reason = match self.copy_timeline(&ledger, timeline).await {
+            let reason = match self.copy_timeline(ledger, timeline).await {
                 // A different cluster answers, or another copier has already begun the next timeline.
                 Ending::Replaced => {
                     diverged = None;

@@ -3,7 +3,6 @@
 //! The *copier* of `quorate_backup` does the work, and publishes its status in a channel.
 //! Two readers pass that on: as reports to the nodes, and as metrics. For a whole service, each cluster has a copier.
 
-use std::convert::Infallible;
 use std::ffi::OsStr;
 use std::mem::discriminant;
 use std::net::SocketAddr;
@@ -21,7 +20,7 @@ use quorate_operator::Cluster;
 use quorate_operator::backup::Nodes;
 use quorate_operator::escape::one_line;
 use quorate_runtime::drive::Driver;
-use tokio::sync::watch;
+use tokio::sync::{SetOnce, watch};
 use tokio::time::sleep;
 use tracing::Instrument as _;
 
@@ -53,6 +52,8 @@ Examples:
 const LOG_BYTES_PER_SNAPSHOT: u64 = 1 << 30;
 /// Time between two reviews, in which the copier lists the archive again, and tidies it.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(600);
+/// Time for which the copiers may go on after a signal, to save their records.
+const STOP_TIME_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Args)]
 pub(crate) struct BackupRunArgs {
@@ -162,21 +163,33 @@ pub(crate) async fn run(args: &BackupRunArgs, options: &GlobalArgs) -> Result {
         recipients: parse_recipients(&args.encrypt_to)?,
         cluster: args.cluster.clone().map_or(AcceptedCluster::Continuing, AcceptedCluster::Named),
     };
+    let stop = SetOnce::new();
     let copying = async {
         if args.to.contains(PLACEHOLDER) {
-            copy_service(args, policy, options).await
+            copy_service(args, policy, options, &stop).await
         } else {
-            copy_one_cluster(args, policy, options).await
+            copy_one_cluster(args, policy, options, &stop).await
         }
     };
+    let stopping = async {
+        signals.next_stop().await;
+        stop.set(()).expect("only the first signal sets it");
+        sleep(STOP_TIME_MAX).await;
+        tracing::warn!("stopping without a saved record, because the archive does not answer");
+    };
     tokio::select! {
-        failure = copying => failure,
-        () = signals.next_stop() => Ok(Exit::OK),
+        result = copying => result,
+        () = stopping => Ok(Exit::OK),
     }
 }
 
-/// Returns only with an error.
-async fn copy_one_cluster(args: &BackupRunArgs, policy: Policy, options: &GlobalArgs) -> Result {
+/// Copies until `stop` is set.
+async fn copy_one_cluster(
+    args: &BackupRunArgs,
+    policy: Policy,
+    options: &GlobalArgs,
+    stop: &SetOnce<()>,
+) -> Result {
     if let Some(service) = options.chosen_service()?
         && options.partition.is_none()
         && service.listed_count() > 1
@@ -197,11 +210,17 @@ async fn copy_one_cluster(args: &BackupRunArgs, policy: Policy, options: &Global
     let watched = vec![WatchedCopy { partition: None, status: status.subscribe() }];
     // The server runs until this value is dropped.
     let _server = serve_metrics(args.metrics, watched, &driver).await?;
-    match destination.copy_from(cluster, &status, &driver).await {}
+    destination.copy_from(cluster, &status, &driver, stop).await;
+    Ok(Exit::OK)
 }
 
-/// Returns only with an error. A cluster or an archive that is down does not hold up the others.
-async fn copy_service(args: &BackupRunArgs, policy: Policy, options: &GlobalArgs) -> Result {
+/// Copies until `stop` is set. A cluster or an archive that is down does not hold up the others.
+async fn copy_service(
+    args: &BackupRunArgs,
+    policy: Policy,
+    options: &GlobalArgs,
+    stop: &SetOnce<()>,
+) -> Result {
     let clusters = chosen_clusters(&args.to, options)?;
     if args.cluster.is_some() && clusters.len() > 1 {
         return Err(CliError::input("--cluster names one cluster, so it needs --partition"));
@@ -222,7 +241,7 @@ async fn copy_service(args: &BackupRunArgs, policy: Policy, options: &GlobalArgs
         let status = watch::Sender::default();
         watched.push(WatchedCopy { partition: Some(chosen.partition), status: status.subscribe() });
         let span = tracing::warn_span!("backup", partition = chosen.partition);
-        let copy = copy_partition(chosen, &first, &policy, status, &driver);
+        let copy = copy_partition(chosen, &first, &policy, status, &driver, stop);
         copies.push(Box::pin(copy.instrument(span)));
     }
     // The server runs until this value is dropped.
@@ -237,12 +256,26 @@ async fn copy_partition(
     policy: &Policy,
     status: watch::Sender<CopyStatus>,
     driver: &Driver,
-) -> Result<Infallible> {
+    stop: &SetOnce<()>,
+) -> Result<()> {
+    let destination = tokio::select! {
+        found = wait_for_destination(&chosen.archives, first, policy, &status) => found?,
+        () = stop.wait() => return Ok(()),
+    };
+    destination.copy_from(chosen.cluster, &status, driver, stop).await;
+    Ok(())
+}
+
+/// Tries to open the archive of a partition until that works. Fails only for a mistake of the user.
+async fn wait_for_destination(
+    archives: &PossibleArchives,
+    first: &FirstPartition,
+    policy: &Policy,
+    status: &watch::Sender<CopyStatus>,
+) -> Result<Destination> {
     loop {
-        match Destination::find(&chosen.archives, first, policy.clone()).await {
-            Ok(destination) => {
-                return Ok(destination.copy_from(chosen.cluster, &status, driver).await);
-            }
+        match Destination::find(archives, first, policy.clone()).await {
+            Ok(destination) => return Ok(destination),
             Err(error) if error.exit() == Exit::USAGE => return Err(error),
             Err(error) => tracing::warn!("{}", error.message()),
         }
@@ -289,13 +322,14 @@ impl Destination {
         cluster: Cluster,
         status: &watch::Sender<CopyStatus>,
         driver: &Driver,
-    ) -> Infallible {
+        stop: &SetOnce<()>,
+    ) {
         let nodes = Nodes::new(cluster);
         let copier =
             Copier { source: &nodes, store: &*self.store, policy: self.policy, driver, status };
         tokio::select! {
-            never = copier.run() => never,
-            never = nodes.keep_reporting(&self.full_name, status.subscribe(), driver) => never,
+            () = copier.run_until(async { *stop.wait().await }) => {}
+            never = nodes.keep_reporting(&self.full_name, status.subscribe(), driver) => match never {},
         }
     }
 }

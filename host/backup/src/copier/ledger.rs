@@ -137,7 +137,7 @@ impl<'a> Ledger<'a> {
         self.previous.get().is_none()
     }
 
-    fn current_timeline(&self) -> Option<TimelineId> {
+    pub(super) fn current_timeline(&self) -> Option<TimelineId> {
         self.current.get().map(|current| current.id)
     }
 
