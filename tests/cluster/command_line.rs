@@ -1,5 +1,6 @@
 //! Tests the commands of the CLI that need a cluster. This file has the helpers that run the CLI.
 
+mod cluster_commands;
 mod data_commands;
 mod data_corrections;
 mod module_commands;

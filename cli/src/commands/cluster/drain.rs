@@ -25,13 +25,15 @@ pub(crate) struct DrainArgs {
 
 pub(crate) async fn run(args: &DrainArgs, options: &GlobalArgs) -> Result {
     let node = args.node;
-    let drained = options.cluster().await?.drain(node, Drain { drained: !args.off }).await?;
+    let outcome = options.cluster().await?.drain(node, Drain { drained: !args.off }).await?;
     let text = |drain: &Drain| {
-        if drain.drained {
+        if outcome.may_still_lead {
+            format!("node {node} is drained, but still leads, until another voter can take over")
+        } else if drain.drained {
             format!("node {node} does not lead, until it restarts or `--off`")
         } else {
             format!("node {node} can lead again")
         }
     };
-    print_result(&drained, text, options)
+    print_result(&outcome.drain, text, options)
 }

@@ -1,7 +1,6 @@
 //! `quorate cluster remove`: removes a node for good.
 
 use clap::Args;
-use quorate_operator::{AdminClient, UnconfirmedPolicy};
 
 use crate::error::Result;
 use crate::options::GlobalArgs;
@@ -9,8 +8,8 @@ use crate::terminal::confirm::confirm;
 use crate::terminal::output::print_result;
 
 pub(crate) const HELP: &str = "\
-Refused if too few of the other nodes answer. The removed node stops by itself. To use its host
-again, empty the data directory and run `quorate cluster seat open`.
+Refused if too few of the other nodes answer. Waits until the node has left, which then stops by
+itself. To use its host again, empty the data directory and run `quorate cluster seat open`.
 
 Examples:
   quorate cluster remove 3";
@@ -25,9 +24,6 @@ pub(crate) async fn run(args: &RemoveArgs, options: &GlobalArgs) -> Result {
     let cluster = options.cluster().await?;
     let node = args.node;
     confirm(&format!("node {node} leaves for good, and its data becomes useless"), options)?;
-    // If the leader's answer is lost, do not retry. Report an unknown outcome, with this hint.
-    let unconfirmed = UnconfirmedPolicy::Unknown("`quorate cluster status` shows the members");
-    let remove = async |leader: AdminClient| leader.remove_member(node).await;
-    let done = cluster.ask_leader(unconfirmed, remove).await?;
-    print_result(&done, |_| format!("node {node} leaves the cluster"), options)
+    let done = cluster.remove_member(node).await?;
+    print_result(&done, |_| format!("node {node} has left the cluster"), options)
 }
