@@ -63,6 +63,13 @@ impl ListedCluster {
 impl GlobalArgs {
     /// Returns the cluster of a command that works on exactly one. `--partition` may name a spare.
     pub(crate) async fn cluster(&self) -> Result<Cluster> {
+        let cluster = self.cluster_of_nodes().await?;
+        self.check_lists_all_partitions().await?;
+        Ok(cluster)
+    }
+
+    /// Like [`Self::cluster`], for a command about the nodes, which does not take their data for that of the service.
+    pub(crate) async fn cluster_of_nodes(&self) -> Result<Cluster> {
         let Some(service) = self.chosen_service()? else { return self.unlisted_cluster() };
         match self.as_it_is_now(&service).await {
             Ok(service) => self.one_cluster_of(&service),
@@ -82,7 +89,21 @@ impl GlobalArgs {
         let Some(service) = self.chosen_service()? else { return self.unlisted_cluster() };
         let service = self.as_it_is_now(&service).await?;
         self.refuse_spare(&service)?;
-        self.one_cluster_of(&service)
+        let cluster = self.one_cluster_of(&service)?;
+        self.check_lists_all_partitions().await?;
+        Ok(cluster)
+    }
+
+    /// Fails if a command is meant for a whole service, which has more partitions than the file lists. Nodes check
+    /// that for calls, but not for the requests of operators. Passes if partition 1 does not answer.
+    pub(crate) async fn check_lists_all_partitions(&self) -> Result<()> {
+        let Some(service) = self.chosen_service()? else { return Ok(()) };
+        if self.partition.is_some() {
+            return Ok(());
+        }
+        let first = self.listed_cluster(&service, 1, &mut Identities::default());
+        let Ok(first) = first.cluster else { return Ok(()) };
+        first.check_count_is_listed(service.listed_count()).await
     }
 
     /// Like [`Self::cluster`], for work that does not depend on the place, and that must start while clusters are down.

@@ -17,7 +17,7 @@ use quorate_layout::place::Place;
 use quorate_zmtp::tcp::first_success;
 use tokio::time::{Instant, sleep};
 
-use crate::place::service_info;
+use crate::place::{service_info, wrong_place};
 use crate::{CliError, Cluster, Exit, Result};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -102,6 +102,23 @@ pub(crate) struct Standing {
 }
 
 impl Cluster {
+    /// Returns the place that the cluster has stored, if it has one, and answers soon.
+    pub async fn stored_place(&self) -> Option<Place> {
+        self.standing(Instant::now() + self.timeout() / 4).await.ok()?.place
+    }
+
+    /// Fails if the cluster says that its service has more than `listed_count` partitions.
+    pub async fn check_count_is_listed(&self, listed_count: u32) -> Result<()> {
+        match self.stored_place().await {
+            Some(Place { service, count, .. }) if count > listed_count => {
+                Err(wrong_place(format!(
+                    "{service} has {count} partitions, but the services file lists only {listed_count}"
+                )))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Asks this cluster, which is listed as partition 1.
     async fn count_as_first(&self) -> Result<PartitionCount> {
         let standing = self.standing(Instant::now() + self.timeout() / 2).await?;

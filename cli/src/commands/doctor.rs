@@ -71,7 +71,7 @@ struct DoctorReport {
 }
 
 pub(crate) async fn run(args: &DoctorArgs, options: &GlobalArgs) -> Result {
-    let cluster = options.cluster().await?;
+    let cluster = options.cluster_of_nodes().await?;
     let mut checks = checks::run_local(&args.data_dir);
     // This contacts no node. It only checks that the identity, if there is one, has a valid certificate of an operator.
     if let Err(error) = cluster.check_operator() {

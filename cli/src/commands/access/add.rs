@@ -79,6 +79,7 @@ impl AddArgs {
 pub(super) async fn run(args: &AddArgs, options: &GlobalArgs) -> Result {
     // Admit the client to the *spares* too: the empty clusters that will become partitions in a split.
     let partitions = options.partitions_and_spares()?;
+    options.check_lists_all_partitions().await?;
     let directory = args.directory();
     let identity = NewIdentity { name: &args.name, directory: &directory, ca: args.ca.as_deref() };
     // A `ClientFolder` is `directory` together with the public key of one cluster, so there is one for each partition.

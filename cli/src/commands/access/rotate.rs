@@ -48,6 +48,7 @@ pub(crate) struct RotateArgs {
 pub(super) async fn run(args: &RotateArgs, options: &GlobalArgs) -> Result {
     // A *spare* is a cluster that waits to become a partition. It must know the clients before the split.
     let partitions = options.partitions_and_spares()?;
+    options.check_lists_all_partitions().await?;
     let name = args.name.as_str();
     let identity = NewIdentity { name, directory: &args.out, ca: args.ca.as_deref() };
     let folders = identity.folders(&partitions, options)?;

@@ -3,7 +3,9 @@
 //! The *copier* of `quorate_backup` does the work, and publishes its status in a channel.
 //! Two readers pass that on: as reports to the nodes, and as metrics. For a whole service, each cluster has a copier.
 
+use std::convert::Infallible;
 use std::ffi::OsStr;
+use std::future::pending;
 use std::mem::discriminant;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -27,7 +29,7 @@ use tracing::Instrument as _;
 use super::location;
 use super::metrics::{WatchedCopy, serve_metrics};
 use super::pattern::{ChosenCluster, PLACEHOLDER, PossibleArchives, chosen_clusters};
-use crate::error::{CliError, Exit, Result};
+use crate::error::{CliError, Exit, Result, Slug};
 use crate::local_node::runtime::driver;
 use crate::options::{GlobalArgs, parse_timeout};
 use crate::services::Services;
@@ -164,6 +166,14 @@ pub(crate) async fn run(args: &BackupRunArgs, options: &GlobalArgs) -> Result {
         cluster: args.cluster.clone().map_or(AcceptedCluster::Continuing, AcceptedCluster::Named),
     };
     let stop = SetOnce::new();
+    let warn_of_unlisted_partitions = async {
+        if let Err(error) = options.check_lists_all_partitions().await
+            && error.slug() == Slug::WrongPlace
+        {
+            tracing::warn!("{}, and the others are not copied", error.message());
+        }
+        pending::<Infallible>().await
+    };
     let copying = async {
         if args.to.contains(PLACEHOLDER) {
             copy_service(args, policy, options, &stop).await
@@ -180,6 +190,7 @@ pub(crate) async fn run(args: &BackupRunArgs, options: &GlobalArgs) -> Result {
     tokio::select! {
         result = copying => result,
         () = stopping => Ok(Exit::OK),
+        never = warn_of_unlisted_partitions => match never {},
     }
 }
 

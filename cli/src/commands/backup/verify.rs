@@ -111,7 +111,7 @@ pub(crate) async fn run(args: &BackupVerifyArgs, options: &GlobalArgs) -> Result
 async fn verify_service(args: &BackupVerifyArgs, pattern: &str, options: &GlobalArgs) -> Result {
     ArchiveArgs::check_key_is_file(args.archive.key_file())?;
     let mut archives = Vec::new();
-    let mut errors = Vec::new();
+    let mut errors = Vec::from_iter(options.check_lists_all_partitions().await.err());
     for chosen in chosen_clusters(pattern, options)? {
         match verify_partition(args, &chosen, options).await {
             Ok(output) => archives.push(output),

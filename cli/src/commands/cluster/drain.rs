@@ -25,7 +25,8 @@ pub(crate) struct DrainArgs {
 
 pub(crate) async fn run(args: &DrainArgs, options: &GlobalArgs) -> Result {
     let node = args.node;
-    let outcome = options.cluster().await?.drain(node, Drain { drained: !args.off }).await?;
+    let outcome =
+        options.cluster_of_nodes().await?.drain(node, Drain { drained: !args.off }).await?;
     let text = |drain: &Drain| {
         if outcome.may_still_lead {
             format!("node {node} is drained, but still leads, until another voter can take over")

@@ -27,7 +27,7 @@ pub(crate) struct FormArgs {
 }
 
 pub(crate) async fn run(args: &FormArgs, options: &GlobalArgs) -> Result {
-    let cluster = options.cluster().await?;
+    let cluster = options.cluster_of_nodes().await?;
     let formed = cluster.form(&admin_addresses(args, &cluster)?).await?;
     let text = |result: &Formed| {
         let text = if result.formed { "formed the cluster" } else { "the cluster exists already" };

@@ -15,7 +15,7 @@ Examples:
   quorate cluster hash --timeout 1m";
 
 pub(crate) async fn run(options: &GlobalArgs) -> Result {
-    let cluster = options.cluster().await?;
+    let cluster = options.cluster_of_nodes().await?;
     // Without this check, an unusable identity would show as a problem of each node.
     cluster.check_operator()?;
     let comparison = cluster.compare_hashes().await?;

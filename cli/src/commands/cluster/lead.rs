@@ -18,7 +18,7 @@ pub(crate) struct LeadArgs {
 }
 
 pub(crate) async fn run(args: &LeadArgs, options: &GlobalArgs) -> Result {
-    let cluster = options.cluster().await?;
+    let cluster = options.cluster_of_nodes().await?;
     let node = args.node;
     let transfer = async |leader: AdminClient| leader.transfer_leadership(node).await;
     // If the leader does not confirm the request, send it again. A transfer changes nothing that users notice.

@@ -21,7 +21,7 @@ pub(crate) struct RemoveArgs {
 }
 
 pub(crate) async fn run(args: &RemoveArgs, options: &GlobalArgs) -> Result {
-    let cluster = options.cluster().await?;
+    let cluster = options.cluster_of_nodes().await?;
     let node = args.node;
     confirm(&format!("node {node} leaves for good, and its data becomes useless"), options)?;
     let done = cluster.remove_member(node).await?;

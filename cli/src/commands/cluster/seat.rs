@@ -28,7 +28,7 @@ Examples:
 }
 
 pub(crate) async fn run(command: &SeatCommand, options: &GlobalArgs) -> Result {
-    let cluster = options.cluster().await?;
+    let cluster = options.cluster_of_nodes().await?;
     let SeatCommand::Open { seat } = *command;
     let open = async |leader: AdminClient| leader.open_seat(seat).await;
     // The policy sends the request again if it is unknown whether an attempt has taken effect.

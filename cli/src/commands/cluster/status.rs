@@ -36,7 +36,7 @@ const HEADER: [&str; 12] = [
 ];
 
 pub(crate) async fn run(options: &GlobalArgs) -> Result {
-    let cluster = options.cluster().await?;
+    let cluster = options.cluster_of_nodes().await?;
     // Without this check, an unusable identity would show as a problem of each node.
     cluster.check_operator()?;
     let report = cluster.health(cluster.deadline()).await?;

@@ -57,7 +57,7 @@ struct InvitedNode {
 }
 
 pub(crate) async fn run(args: &TokenArgs, options: &GlobalArgs) -> Result {
-    let cluster = options.cluster().await?;
+    let cluster = options.cluster_of_nodes().await?;
     // Check the arguments first, because a token reserves an id.
     let new_host = match (&args.ca, &args.address) {
         (Some(ca), Some(address)) => {

@@ -25,6 +25,40 @@ fn accepts_token(bank: &Service, directory: &str) -> [bool; 2] {
     })
 }
 
+/// A services file from before a split lists only partition 1.
+#[test]
+fn outdated_services_file_is_not_taken_for_the_whole_service() {
+    let bank = Service::start(&["--secure"]);
+    bank.check("module deploy v1.wasm", 0, "bank 2 of 2");
+    bank.check("access add shop --out shop", 0, "partition 2: admitted on");
+    bank.list_as_partitions(&[0]);
+
+    let outdated = "bank has 2 partitions, but the services file lists only 1";
+    for line in [
+        "access add other --out other",
+        "access rotate shop --out shop-2",
+        "module pause deposit",
+        "module rollback",
+        "data list",
+        "snapshot save bank.snapshot",
+        "backup verify --from archive/{name}",
+    ] {
+        bank.check(line, 1, outdated);
+    }
+    // A revocation is urgent, so it is still made where that is possible.
+    bank.check("access revoke shop", 1, outdated);
+    bank.check("access revoke shop --partition 1", 0, "on node 1");
+    bank.check("module list --partition 1", 0, "bank");
+    bank.check("cluster lead 1", 0, "node 1 leads");
+
+    let endpoint = &bank.clusters[1].endpoint;
+    let identity = bank.operator_identity(1).unwrap();
+    let revoke = format!("access revoke shop --endpoints {endpoint} --identity {identity}");
+    let output = Command::new(super::QUORATE).args(revoke.split(' ')).output().unwrap();
+    let warning = String::from_utf8(output.stderr).unwrap();
+    assert!(output.status.success() && warning.contains("only bank 2 of 2"), "{warning}");
+}
+
 #[test]
 #[ignore = "soak"]
 fn one_key_is_admitted_rotated_and_revoked_at_all_partitions() {
