@@ -429,9 +429,12 @@ async fn operator_aborts_a_migration_by_activating_the_active_module() {
     let activation = request(hash(&next));
     let meanwhile = async {
         wait_for_step(host, 10).await;
-        let reinstall = ActivationRequest { mode: Mode::Reinstall, ..request(hash(&other)) };
-        for refused in [request(hash(&other)), reinstall] {
+        let reinstall =
+            |module| ActivationRequest { mode: Mode::Reinstall, ..request(hash(module)) };
+        // The migration to `next` keeps the data, so it cannot stand in for a reinstall of that module.
+        for refused in [request(hash(&other)), reinstall(&other), reinstall(&next)] {
             assert_eq!(manager.activate(&refused).await.unwrap_err(), Error::Migrating);
+            assert_eq!(manager.check(&refused, true, &[]).await.unwrap_err(), Error::Migrating);
         }
         for module in [&other, &next] {
             let dry_run = manager.dry_run(module.clone(), Mode::Auto, Vec::new(), CHECK_TIME).await;

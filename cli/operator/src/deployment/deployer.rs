@@ -130,8 +130,11 @@ impl<'a> Deployer<'a> {
         expected: Option<String>,
     ) -> Result<DeployedModule> {
         let module = self.upload(deployment.code).await?;
+        // During the last steps of its migration, an active module still has the outcome `Activated`.
+        let was_active_at_start = deployment.has_hash(expected.as_deref());
         let deployed = self.activate(module, deployment.mode, expected).await?;
-        let was_active = deployed.outcome == ActivationOutcome::AlreadyActive;
+        let was_active =
+            was_active_at_start || deployed.outcome == ActivationOutcome::AlreadyActive;
         if deployment.mode == Mode::Reinstall && was_active {
             self.dialog.warn("no data was deleted, because only a different module is reinstalled");
         }

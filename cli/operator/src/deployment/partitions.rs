@@ -141,12 +141,12 @@ impl Deployment<'_> {
                 _ => error,
             })?;
         }
-        let is_untouched = !is_active && before.migration.is_none();
+        let is_untouched = !is_active && before.abortable_migration().is_none();
         Ok(CheckedPartition { cluster, active: before.active, is_untouched, report })
     }
 
     /// Tries the migration in the partitions that no earlier run has touched. For a reinstall, asks the user before
-    /// their data is deleted.
+    /// any data is deleted.
     async fn check_untouched(&self, checked: &[CheckedPartition<'_>]) -> Result<()> {
         let untouched: Vec<&Cluster> = checked
             .iter()
@@ -156,8 +156,9 @@ impl Deployment<'_> {
         let trials =
             untouched.iter().map(|&cluster| cluster.naming_errors(self.try_migration(cluster)));
         try_join_all(trials).await?;
-        if self.mode == Mode::Reinstall && !untouched.is_empty() {
-            let count = untouched.len();
+        let count =
+            checked.iter().filter(|partition| !self.has_hash(partition.active.as_deref())).count();
+        if self.mode == Mode::Reinstall && count > 0 {
             self.dialog.confirm(&format!("this deletes the data of {count} partitions"))?;
         }
         Ok(())

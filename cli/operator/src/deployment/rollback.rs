@@ -51,6 +51,10 @@ fn choose_previous(overview: &ModuleOverview) -> Result<String> {
         return Err(unknown_module("no other module was active before"));
     };
     if is_previous_newer {
+        // The interrupted rollback has activated its module, and its migration is cleaning up.
+        if let Some(migration) = &overview.migration {
+            return Ok(migration.hash.clone());
+        }
         let text = "the previous module is newer than the active one, so nothing was changed";
         let any_module = |_: &ModuleActivation| true;
         return Err(ask_for_hash(text, overview, any_module));
@@ -131,6 +135,9 @@ mod tests {
         let mut overview = rolled_back();
         // 0.3.0, the previous module, is being deployed again.
         overview.migration = migration_to("cd");
+        assert_eq!(choose_previous(&overview).unwrap(), "ab".repeat(32));
+        // The rollback to 0.2.0 is in its last steps.
+        overview.migration = migration_to("ab");
         assert_eq!(choose_previous(&overview).unwrap(), "ab".repeat(32));
 
         // 0.3.0 is active.

@@ -44,6 +44,21 @@ pub struct ActivationRequest {
     pub known_warnings: Option<Vec<String>>,
 }
 
+impl ActivationRequest {
+    /// A migration keeps the data. So a request for empty data must not take the migration's success for its own.
+    pub(super) fn check_may_join(
+        &self,
+        active: &ActiveModule,
+        migration: &Migration,
+    ) -> Result<(), Error> {
+        let would_join = migration.next.hash == self.hash && active.hash != self.hash;
+        if would_join && matches!(self.mode, Mode::Install | Mode::Reinstall) {
+            return Err(Error::Migrating);
+        }
+        Ok(())
+    }
+}
+
 /// The active module after an [`ActivationRequest`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ActivatedModule {
@@ -108,6 +123,7 @@ impl ModuleManager {
 
         if let (Some(active), Some(migration)) = (&active, migration) {
             drop(activation_guard);
+            request.check_may_join(active, &migration)?;
             return self.activate_during_migration(request.hash, active, &migration).await;
         }
         if let Some(active) = &active {

@@ -167,6 +167,7 @@ impl ModuleManager {
 
         let Some(active) = active.filter(|active| active.hash != hash) else { return Ok(None) };
         if let Some(migration) = migration {
+            request.check_may_join(&active, &migration)?;
             return if migration.next.hash == hash { Ok(None) } else { Err(Error::Migrating) };
         }
         self.refuse_during_split()?;
