@@ -79,6 +79,7 @@ impl WrittenCall {
             Self::ByName(arguments) => {
                 let schema = discovery.active_schema(deadline).await?;
                 payload_by_name(&schema, kind, &arguments)
+                    .inspect_err(|_| discovery.warn_if_leaderless())
             }
         }
     }

@@ -40,13 +40,15 @@ impl From<RequestError> for NodeError {
 }
 
 impl Cluster {
-    /// Sends a request to the leader, or to another node if the leader does not answer.
+    /// Sends a request to the leader, or to another node if the leader does not answer. Warns if there is no leader.
     pub async fn ask_any<T>(
         &self,
         send: impl AsyncFn(AdminClient) -> Result<T, RequestError>,
     ) -> Result<T> {
         let deadline = self.deadline();
-        self.discover(deadline).await?.ask_any(deadline, send).await
+        let discovery = self.discover(deadline).await?;
+        discovery.warn_if_leaderless();
+        discovery.ask_any(deadline, send).await
     }
 
     /// Sends a request to the node that has applied the most entries. This works without a majority.

@@ -51,6 +51,27 @@ impl Cluster {
     pub async fn active_schema(&self, deadline: Instant) -> Result<Schema> {
         self.discover_members(deadline).await?.active_schema(deadline).await
     }
+
+    /// Like [`Self::active_schema`], but waits for a leader, and asks it first.
+    pub(crate) async fn current_schema(&self, deadline: Instant) -> Result<Schema> {
+        let discovery = self.discover_with_leader(deadline).await?;
+        if self.can_use_admin_api() {
+            return discovery.active_schema(deadline).await;
+        }
+        self.schema_described_at(discovery.session_endpoints(), deadline).await
+    }
+
+    async fn schema_described_at(
+        &self,
+        endpoints: Vec<String>,
+        deadline: Instant,
+    ) -> Result<Schema> {
+        let described = self.describe(endpoints, deadline).await?;
+        let schema = described.description.schema.ok_or_else(|| {
+            CliError::new(Exit::REFUSED, Slug::NoSchema, "the active module has no schema")
+        })?;
+        parse_schema(schema.to_string().as_bytes())
+    }
 }
 
 impl Discovery {
@@ -65,11 +86,7 @@ impl Discovery {
 
     /// Like [`Self::active_schema`], but never with the admin API.
     pub(crate) async fn described_schema(&self, deadline: Instant) -> Result<Schema> {
-        let described = self.cluster.describe(self.all_endpoints(), deadline).await?;
-        let schema = described.description.schema.ok_or_else(|| {
-            CliError::new(Exit::REFUSED, Slug::NoSchema, "the active module has no schema")
-        })?;
-        parse_schema(schema.to_string().as_bytes())
+        self.cluster.schema_described_at(self.all_endpoints(), deadline).await
     }
 
     /// Returns the hash of the active module. Fails as unreachable while there is none, so that callers retry.

@@ -233,7 +233,7 @@ fn leader_unreachable(admin: &str, why: &str) -> CliError {
     CliError::unreachable(format!("the leader does not answer at {admin}: {why}"))
 }
 
-fn no_leader(text: &str) -> CliError {
+pub(crate) fn no_leader(text: &str) -> CliError {
     CliError::new(Exit::UNREACHABLE, Slug::NoLeader, text)
         .hint("a majority of the nodes must run and reach each other: see `quorate cluster status`")
 }

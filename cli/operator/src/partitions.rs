@@ -53,6 +53,17 @@ impl Partitions {
         }
     }
 
+    /// Like [`Self::schema`], but never from a cluster without a leader, whose node may have missed a deployment.
+    pub async fn current_schema(&self, deadline: Instant) -> Result<Schema> {
+        let attempts = (0..self.count()).map(|index| {
+            Box::pin(async move {
+                let cluster = self.get(index)?;
+                cluster.naming_errors(cluster.current_schema(deadline)).await
+            })
+        });
+        first_success(attempts).await.expect("a service has a partition")
+    }
+
     /// Asks the partitions to describe their module, and returns the schema from the first one that answers. This
     /// request does not need the admin API.
     pub(crate) async fn described_schema(&self, deadline: Instant) -> Result<Schema> {

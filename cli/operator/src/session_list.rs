@@ -11,6 +11,7 @@ impl Cluster {
     pub async fn sessions(&self, after: Option<SessionId>, limit: usize) -> Result<SessionPage> {
         let deadline = self.deadline();
         let discovery = self.discover(deadline).await?;
+        discovery.warn_if_leaderless();
         // `all.next` is the id after which the next request continues.
         let mut all =
             SessionPage { next: after.map(|id| id.to_string()), ..SessionPage::default() };

@@ -130,7 +130,7 @@ pub(crate) async fn run(args: &GenerateArgs, options: &GlobalArgs) -> Result {
         Some(file) => read_schema(file, &read_module(file)?)?,
         None => {
             let partitions = options.partitions().await?;
-            partitions.schema(Instant::now() + options.timeout).await?
+            partitions.current_schema(Instant::now() + options.timeout).await?
         }
     };
     if client_options.precision == Precision::Loose && !args.check {

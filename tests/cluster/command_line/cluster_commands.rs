@@ -1,4 +1,6 @@
-//! Tests that `quorate cluster drain` and `remove` end only when their change has happened.
+//! Tests that commands say only what is known, while the members change or the majority is gone.
+
+use std::fs;
 
 use quorate_protocol::NodeId;
 use quorate_tests::{Cluster, wait_until};
@@ -31,4 +33,35 @@ async fn removed_nodes_can_be_switched_off_at_once() {
         cluster.kill_node(NodeId(node)).unwrap();
     }
     json(&cluster, &["limits", "set", "sessions-max=4321"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn node_without_a_majority_does_not_pass_its_data_off_as_current() {
+    let mut cluster = Cluster::start(3).await.unwrap();
+    let leader = cluster.wait_for_leader().await.unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    fs::write(directory.path().join("input"), "{\"delete\":{\"key\":\"a\"}}\n").unwrap();
+    let quorate = |cluster: &Cluster, line: &str| {
+        let mut command = cluster.quorate_command(&Vec::from_iter(line.split(' ')));
+        command.current_dir(&directory).env("XDG_STATE_HOME", directory.path()).output().unwrap()
+    };
+    stdout(&quorate(&cluster, "call --lines input --timeout 60s"));
+    stdout(&quorate(&cluster, "generate ts --out kv.ts --timeout 60s"));
+
+    // The former leader runs alone. The others may have gone on without it.
+    for node in cluster.ids() {
+        cluster.kill_node(node).unwrap();
+    }
+    cluster.restart_node(leader).unwrap();
+    let answers = async || quorate(&cluster, "limits show").status.success();
+    wait_until("the node answers", answers).await;
+    for line in ["limits show", "module list", "session list", "query newer key=a"] {
+        let errors = String::from_utf8(quorate(&cluster, line).stderr).unwrap();
+        assert!(errors.contains("may come from old data"), "{line}: {errors}");
+    }
+    for line in ["call --lines input --timeout 2s", "generate ts --out kv.ts --check --timeout 2s"]
+    {
+        let output = quorate(&cluster, line);
+        assert_eq!(output.status.code(), Some(3), "{line}: {output:?}");
+    }
 }

@@ -41,7 +41,8 @@ impl<'a> Past<'a> {
         directory: &Path,
     ) -> Result<Self> {
         let deadline = cluster.deadline();
-        let discovery = cluster.discover(deadline).await?;
+        // A node that has missed a reinstallation would confirm an import whose data is gone.
+        let discovery = cluster.discover_with_leader(deadline).await?;
         discovery.check_place(deadline).await?;
         let history = if cluster.can_use_admin_api() {
             History::from_admin_api(&discovery, deadline).await?
