@@ -20,6 +20,7 @@ async fn drain_says_whether_the_node_still_leads() {
     single.wait_for_leader().await.unwrap();
     let drained = stdout(&run(&single, &["cluster", "drain", "1"]));
     assert!(drained.contains("but still leads"), "{drained}");
+    assert_eq!(json(&single, &["cluster", "drain", "1"])["may-still-lead"], true);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use quorate_admin_api::Drain;
+use serde::Serialize;
 
 use crate::error::Result;
 use crate::options::GlobalArgs;
@@ -23,18 +24,27 @@ pub(crate) struct DrainArgs {
     off: bool,
 }
 
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "kebab-case")]
+struct DrainOutput {
+    drained: bool,
+    may_still_lead: bool,
+}
+
 pub(crate) async fn run(args: &DrainArgs, options: &GlobalArgs) -> Result {
     let node = args.node;
     let outcome =
         options.cluster_of_nodes().await?.drain(node, Drain { drained: !args.off }).await?;
-    let text = |drain: &Drain| {
-        if outcome.may_still_lead {
+    let output =
+        DrainOutput { drained: outcome.drain.drained, may_still_lead: outcome.may_still_lead };
+    let text = |output: &DrainOutput| {
+        if output.may_still_lead {
             format!("node {node} is drained, but still leads, until another voter can take over")
-        } else if drain.drained {
+        } else if output.drained {
             format!("node {node} does not lead, until it restarts or `--off`")
         } else {
             format!("node {node} can lead again")
         }
     };
-    print_result(&outcome.drain, text, options)
+    print_result(&output, text, options)
 }
