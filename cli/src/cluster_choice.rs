@@ -86,7 +86,7 @@ impl GlobalArgs {
 
     /// Like [`Self::cluster`], for a change of the data or the module. The cluster must be known to be a partition.
     pub(crate) async fn partition(&self) -> Result<Cluster> {
-        let Some(service) = self.chosen_service()? else { return self.unlisted_cluster() };
+        let Some(service) = self.chosen_service()? else { return self.cluster().await };
         let service = self.as_it_is_now(&service).await?;
         self.refuse_spare(&service)?;
         let cluster = self.one_cluster_of(&service)?;
@@ -96,8 +96,16 @@ impl GlobalArgs {
 
     /// Fails if a command is meant for a whole service, which has more partitions than the file lists. Nodes check
     /// that for calls, but not for the requests of operators. Passes if partition 1 does not answer.
+    ///
+    /// Endpoints may name one partition on purpose, so they only get a warning.
     pub(crate) async fn check_lists_all_partitions(&self) -> Result<()> {
-        let Some(service) = self.chosen_service()? else { return Ok(()) };
+        let Some(service) = self.chosen_service()? else {
+            let stored = self.unlisted_cluster()?.stored_place().await;
+            if let Some(place) = stored.filter(|place| place.count > 1) {
+                tracing::warn!("this command reaches only {place}; --service knows all partitions");
+            }
+            return Ok(());
+        };
         if self.partition.is_some() {
             return Ok(());
         }

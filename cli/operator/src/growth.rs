@@ -104,7 +104,13 @@ pub(crate) struct Standing {
 impl Cluster {
     /// Returns the place that the cluster has stored, if it has one, and answers soon.
     pub async fn stored_place(&self) -> Option<Place> {
-        self.standing(Instant::now() + self.timeout() / 4).await.ok()?.place
+        let deadline = Instant::now() + self.timeout() / 4;
+        match self.standing(deadline).await {
+            Ok(standing) => standing.place,
+            Err(error) if error.exit() == Exit::UNREACHABLE => None,
+            // The identity of a backup may not ask for a description.
+            Err(_) => service_info(self.leader(deadline)).await.ok()?.place,
+        }
     }
 
     /// Fails if the cluster says that its service has more than `listed_count` partitions.

@@ -35,13 +35,6 @@ pub(super) async fn run(args: &RevokeArgs, options: &GlobalArgs) -> Result {
     // A revocation is urgent, so the listed partitions get it even if others are missing.
     let listed = options.check_lists_all_partitions().await;
     listed.map_err(|error| error.about(&format!("{name} is revoked only at some partitions")))?;
-    if options.chosen_service()?.is_none()
-        && let Some(cluster) = partitions.single()?
-        && let Some(place) = cluster.stored_place().await
-        && place.count > 1
-    {
-        eprintln!("warning: this reaches only {place}; --service revokes at all partitions");
-    }
 
     // `only_key` is set if `--old-key` has found no old key. It is then the one key that the name has.
     let has_revoked_nothing = results.iter().all(|revoked| revoked.only_key.is_some());

@@ -167,7 +167,9 @@ pub(crate) async fn run(args: &BackupRunArgs, options: &GlobalArgs) -> Result {
     };
     let stop = SetOnce::new();
     let warn_of_unlisted_partitions = async {
-        if let Err(error) = options.check_lists_all_partitions().await
+        // A backup with endpoints usually belongs to one partition on purpose.
+        if options.service.is_some()
+            && let Err(error) = options.check_lists_all_partitions().await
             && error.slug() == Slug::WrongPlace
         {
             tracing::warn!("{}, and the others are not copied", error.message());

@@ -169,6 +169,7 @@ async fn correct_row(
     // Report a mistake in the arguments before the question.
     quorate_rows::correction::from_request(&request).map_err(CliError::input)?;
     let partitions = options.partitions().await?;
+    options.check_lists_all_partitions().await?;
     let found = partitions.find_row(&request).await?;
     let row = found.as_ref().map(|found| &found.entry);
     let name = row_name(&request);

@@ -100,6 +100,7 @@ pub(crate) async fn run(args: &ModuleDeployArgs, options: &GlobalArgs) -> Result
     let clusters = partitions.all()?;
     let settings = args.activation.settings()?;
     let code = Bytes::from(read_module(&args.file)?);
+    options.check_lists_all_partitions().await?;
     let dialog = TerminalDialog::new(options);
     let deployment = Deployment { code: &code, mode, settings: &settings, dialog: &dialog };
     let is_dry_run = args.dry_run || args.plan;

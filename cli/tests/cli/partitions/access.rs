@@ -4,6 +4,7 @@
 //! a refusal, 3 an unreachable cluster, and 5 an unhealthy service.
 
 use std::fs;
+use std::path::Path;
 use std::process::Command;
 
 use quorate_tests::succeed;
@@ -40,11 +41,17 @@ fn outdated_services_file_is_not_taken_for_the_whole_service() {
         "module pause deposit",
         "module rollback",
         "data list",
+        "data delete balances carol",
         "snapshot save bank.snapshot",
         "backup verify --from archive/{name}",
     ] {
         bank.check(line, 1, outdated);
     }
+    // The identity of a backup has fewer rights, and must notice it too.
+    let ca = Path::new(bank.operator_identity(0).unwrap()).parent().unwrap().display();
+    let add_backup = format!("access add nightly --backup --ca {ca} --out nightly --partition 1");
+    bank.check(&add_backup, 0, "admitted on");
+    bank.check("backup verify --from archive/{name} --identity nightly", 1, outdated);
     // A revocation is urgent, so it is still made where that is possible.
     bank.check("access revoke shop", 1, outdated);
     bank.check("access revoke shop --partition 1", 0, "on node 1");
