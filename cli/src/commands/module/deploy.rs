@@ -100,7 +100,10 @@ pub(crate) async fn run(args: &ModuleDeployArgs, options: &GlobalArgs) -> Result
     let clusters = partitions.all()?;
     let settings = args.activation.settings()?;
     let code = Bytes::from(read_module(&args.file)?);
-    options.check_lists_all_partitions().await?;
+    // The deployment itself compares a listed cluster with its place.
+    if options.chosen_service()?.is_none() {
+        options.check_lists_all_partitions().await?;
+    }
     let dialog = TerminalDialog::new(options);
     let deployment = Deployment { code: &code, mode, settings: &settings, dialog: &dialog };
     let is_dry_run = args.dry_run || args.plan;
