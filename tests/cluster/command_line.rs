@@ -46,7 +46,12 @@ pub(crate) fn json(cluster: &Cluster, arguments: &[&str]) -> Value {
 pub(crate) fn assert_fails(output: &Output, code: i32, slug: &str) -> String {
     let errors = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(code), "{errors}");
-    assert!(errors.starts_with(&format!("error[{slug}]: ")), "{errors}");
+    // After two seconds, a command says what it is waiting for.
+    let first_line = errors.lines().find(|line| !line.starts_with("waiting for "));
+    assert!(
+        first_line.is_some_and(|line| line.starts_with(&format!("error[{slug}]: "))),
+        "{errors}"
+    );
     errors
 }
 

@@ -138,7 +138,9 @@ async fn progress_of_a_deployment_is_shown_only_on_a_terminal() {
     assert!(!printed.contains("waiting"), "{printed}");
 
     // Without a terminal, no progress bar is shown. On a slow machine, a line may name a wait.
-    let three = files.write("three.wasm", &Tally::new(3, 2).wasm());
+    // This version can check its data, so it causes no warning.
+    let three =
+        files.write("three.wasm", &Tally { value_bytes: Some(8), ..Tally::new(3, 2) }.wasm());
     let silent = run(&cluster, &["module", "deploy", &three]);
     assert!(silent.status.success(), "{silent:?}");
     let remarks = String::from_utf8_lossy(&silent.stderr);
