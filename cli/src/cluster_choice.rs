@@ -68,7 +68,7 @@ impl GlobalArgs {
         Ok(cluster)
     }
 
-    /// Like [`Self::cluster`], for a command about the nodes, which does not take their data for that of the service.
+    /// Like [`Self::cluster`], but accepts a file that lacks partitions. A command about nodes needs no others.
     pub(crate) async fn cluster_of_nodes(&self) -> Result<Cluster> {
         let Some(service) = self.chosen_service()? else { return self.unlisted_cluster() };
         match self.as_it_is_now(&service).await {
@@ -94,8 +94,8 @@ impl GlobalArgs {
         Ok(cluster)
     }
 
-    /// Fails if a command is meant for a whole service, which has more partitions than the file lists. Nodes check
-    /// that for calls, but not for the requests of operators. Passes if partition 1 does not answer.
+    /// Fails if the chosen service has more partitions than the file lists. Passes with `--partition`, or if
+    /// partition 1 does not answer. Nodes compare the count for calls, but not for the requests of operators.
     ///
     /// Endpoints may name one partition on purpose, so they only get a warning.
     pub(crate) async fn check_lists_all_partitions(&self) -> Result<()> {

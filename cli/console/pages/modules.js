@@ -113,7 +113,7 @@ class Deployment {
       const strict = { ...consent, "known-warnings": check.data?.warnings ?? [] };
       return await this.#activate(module, overview.active, strict);
     } catch (error) {
-      // A leader of 0.1.4 or earlier has no code of its own for an unknown option.
+      // A leader of 0.1.4 or earlier refuses the option, and only its message names the cause.
       if (!messageOf(error).includes("unknown field `known-warnings`")) throw error;
       return this.#activate(module, overview.active, consent);
     }

@@ -102,7 +102,7 @@ pub(crate) struct Standing {
 }
 
 impl Cluster {
-    /// Returns the place that the cluster has stored, if it has one, and answers soon.
+    /// Returns `None` if the cluster has no place, or does not answer within a quarter of the timeout.
     pub async fn stored_place(&self) -> Option<Place> {
         let deadline = Instant::now() + self.timeout() / 4;
         match self.standing(deadline).await {

@@ -427,7 +427,7 @@ impl Ledger<'_> {
         sealed.map_err(Error::fault)
     }
 
-    /// Another copier may have recorded a key since the last listing, and plain text cannot be taken back.
+    /// Another copier may have recorded a key since the last listing. Without that key, the next object is plain text.
     async fn adopt_recorded_recipients(&self, timeline: TimelineId) -> Result<()> {
         let stored = self.stored_record().await?.timelines.remove(&timeline).unwrap_or_default();
         if !stored.recipients.is_empty() {

@@ -45,7 +45,7 @@ pub struct ActivationRequest {
 }
 
 impl ActivationRequest {
-    /// A migration keeps the data. So a request for empty data must not take the migration's success for its own.
+    /// Refuses to install or reinstall the target of a running migration, because the migration keeps the data.
     pub(super) fn check_may_join(
         &self,
         active: &ActiveModule,

@@ -196,8 +196,8 @@ impl ModuleManager {
         }))
     }
 
-    /// Waits if `hash` would replace a module whose own migration is still cleaning up. Nobody can abort that any more,
-    /// so a refusal would only close the way back.
+    /// Waits if `hash` would replace a module whose own migration is still cleaning up. These steps cannot be aborted,
+    /// and a refusal would block a rollback.
     async fn wait_for_last_steps(&self, hash: ModuleHash) -> Result<(), Error> {
         let Some(migration) = query::migration(&*self.deps.state.view())? else { return Ok(()) };
         let target = migration.next.hash;
