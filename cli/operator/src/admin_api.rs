@@ -159,6 +159,16 @@ impl AdminClient {
         self.get("/v1/service").await
     }
 
+    /// Waits until the node has applied everything that the cluster has acknowledged. Passes for a node before 0.1.3,
+    /// which cannot tell.
+    pub(crate) async fn catch_up(&self) -> Result<()> {
+        // This route waits for a ReadIndex, is cheap, and is open to each role.
+        match self.service().await {
+            Err(RequestError::Refused(_, error)) if is_too_old(&error) => Ok(()),
+            answer => answer.map(drop),
+        }
+    }
+
     pub(crate) async fn split_status(&self) -> Result<SplitInfo> {
         self.get("/v1/split").await
     }

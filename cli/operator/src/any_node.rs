@@ -2,10 +2,11 @@
 
 use std::cmp::Reverse;
 
+use hyper::StatusCode;
 use quorate_admin_api::{ErrorBody, ErrorCode};
 use tokio::time::Instant;
 
-use crate::{AdminClient, CliError, Cluster, RequestError, Result};
+use crate::{AdminClient, CliError, Cluster, Discovery, RequestError, Result};
 
 /// Advice if no node answers at its admin address.
 pub(crate) const ADMIN_HINT: &str = "this machine must reach the admin addresses of the nodes\n\
@@ -40,15 +41,14 @@ impl From<RequestError> for NodeError {
 }
 
 impl Cluster {
-    /// Sends a request to the leader, or to another node if the leader does not answer. Warns if there is no leader.
+    /// Sends a request to the leader, or to another node if the leader does not answer. Warns unless a majority
+    /// confirms that the node's data is current.
     pub async fn ask_any<T>(
         &self,
         send: impl AsyncFn(AdminClient) -> Result<T, RequestError>,
     ) -> Result<T> {
         let deadline = self.deadline();
-        let discovery = self.discover(deadline).await?;
-        discovery.warn_if_leaderless();
-        discovery.ask_any(deadline, send).await
+        self.discover(deadline).await?.ask_any_and_warn(deadline, send).await
     }
 
     /// Sends a request to the node that has applied the most entries. This works without a majority.
@@ -99,6 +99,31 @@ impl Cluster {
     }
 }
 
+impl Discovery {
+    /// Like [`Cluster::ask_any`], with the members that are known already.
+    pub(crate) async fn ask_any_and_warn<T>(
+        &self,
+        deadline: Instant,
+        send: impl AsyncFn(AdminClient) -> Result<T, RequestError>,
+    ) -> Result<T> {
+        let send_and_warn = async |node: AdminClient| {
+            let impatient = node.until(share_of_time(node.deadline, 2));
+            let is_current = self.leader().is_some() && impatient.catch_up().await.is_ok();
+            let answer = send(node).await;
+            // "No such session" comes from the data too.
+            let is_from_data =
+                matches!(answer, Ok(_) | Err(RequestError::Refused(StatusCode::NOT_FOUND, _)));
+            if is_from_data && !is_current {
+                tracing::warn!(
+                    "no majority has confirmed the answer in time, so it may come from old data"
+                );
+            }
+            answer
+        };
+        self.ask_any(deadline, send_and_warn).await
+    }
+}
+
 /// Returns the deadline for the first of `parts` equal parts of the remaining time. A silent node thus leaves time
 /// for the others.
 pub(crate) fn share_of_time(deadline: Instant, parts: usize) -> Instant {
@@ -110,8 +135,6 @@ pub(crate) fn share_of_time(deadline: Instant, parts: usize) -> Instant {
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
-
-    use hyper::StatusCode;
 
     use super::*;
 

@@ -17,6 +17,25 @@ pub(crate) struct Described {
     pub(crate) applied_index: u64,
 }
 
+impl Described {
+    pub(crate) fn parse(answer: &[u8], applied_index: u64) -> Result<Self> {
+        let description = serde_json::from_slice(answer).map_err(|_| cannot_describe())?;
+        Ok(Self { description, applied_index })
+    }
+
+    fn into_schema(self) -> Result<Schema> {
+        let schema = self.description.schema.ok_or_else(|| {
+            CliError::new(Exit::REFUSED, Slug::NoSchema, "the active module has no schema")
+        })?;
+        parse_schema(schema.to_string().as_bytes())
+    }
+}
+
+/// A node that does not know the query passes it to the module, which rejects it or answers something else.
+pub(crate) fn cannot_describe() -> CliError {
+    CliError::new(Exit::REFUSED, Slug::NodeTooOld, "the node is too old to describe its module")
+}
+
 impl Cluster {
     /// Asks the first of `endpoints` that answers. This needs neither the admin API nor a leader.
     pub(crate) async fn describe(
@@ -31,17 +50,9 @@ impl Cluster {
         let Ok(result) = timeout_at(deadline, query).await else {
             return Err(CliError::unreachable("no node answers in time"));
         };
-        // A node that does not know the query passes it to the module, which rejects it or answers something else.
-        let too_old = || {
-            let text = "the node is too old to describe its module";
-            CliError::new(Exit::REFUSED, Slug::NodeTooOld, text)
-        };
         match result {
-            Ok(answer) => Ok(Described {
-                description: serde_json::from_slice(&answer.answer).map_err(|_| too_old())?,
-                applied_index: answer.applied_index.get(),
-            }),
-            Err(StaleQueryError::Refused(CallError::Rejected { .. })) => Err(too_old()),
+            Ok(answer) => Described::parse(&answer.answer, answer.applied_index.get()),
+            Err(StaleQueryError::Refused(CallError::Rejected { .. })) => Err(cannot_describe()),
             Err(StaleQueryError::Refused(error)) => Err(unanswered_error(error)),
             Err(error) => Err(CliError::unreachable(error.to_string())),
         }
@@ -52,25 +63,13 @@ impl Cluster {
         self.discover_members(deadline).await?.active_schema(deadline).await
     }
 
-    /// Like [`Self::active_schema`], but waits for a leader, and asks it first.
+    /// Like [`Self::active_schema`], but never from a node that has missed a deployment.
     pub(crate) async fn current_schema(&self, deadline: Instant) -> Result<Schema> {
-        let discovery = self.discover_with_leader(deadline).await?;
-        if self.can_use_admin_api() {
-            return discovery.active_schema(deadline).await;
+        if !self.can_use_admin_api() {
+            return self.describe_current(deadline).await?.into_schema();
         }
-        self.schema_described_at(discovery.session_endpoints(), deadline).await
-    }
-
-    async fn schema_described_at(
-        &self,
-        endpoints: Vec<String>,
-        deadline: Instant,
-    ) -> Result<Schema> {
-        let described = self.describe(endpoints, deadline).await?;
-        let schema = described.description.schema.ok_or_else(|| {
-            CliError::new(Exit::REFUSED, Slug::NoSchema, "the active module has no schema")
-        })?;
-        parse_schema(schema.to_string().as_bytes())
+        let json = self.ask_current(deadline, async |node| node.module_schema(None).await).await?;
+        parse_schema(&json)
     }
 }
 
@@ -86,7 +85,7 @@ impl Discovery {
 
     /// Like [`Self::active_schema`], but never with the admin API.
     pub(crate) async fn described_schema(&self, deadline: Instant) -> Result<Schema> {
-        self.cluster.schema_described_at(self.all_endpoints(), deadline).await
+        self.cluster.describe(self.all_endpoints(), deadline).await?.into_schema()
     }
 
     /// Returns the hash of the active module. Fails as unreachable while there is none, so that callers retry.

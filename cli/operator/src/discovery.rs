@@ -13,18 +13,16 @@ use quorate_client::{NodeConnection, Topology, TransportError};
 use quorate_protocol::v2::{ClientMessage, Member, ServerMessage};
 use quorate_protocol::{NodeId, Nonce};
 use quorate_zmtp::ProtocolError;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 use crate::any_node::ADMIN_HINT;
 use crate::cluster::tunnel_not_allowed;
 use crate::http::TIMED_OUT;
 use crate::identity::NEEDS_IDENTITY;
-use crate::leader::no_leader;
 use crate::survey::members_in;
 use crate::waiting::Wait;
 use crate::{AdminClient, CliError, Cluster, Exit, Identity, RequestError, Result, Slug};
 
-const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Time that the other endpoints still get to answer, once one endpoint has named the members.
 const GRACE_TIME: Duration = Duration::from_secs(2);
 
@@ -107,21 +105,6 @@ impl Cluster {
     /// Finds the members and the leader. It is no error if no node knows a leader.
     pub async fn discover(&self, deadline: Instant) -> Result<Discovery> {
         self.discover_leader(self.endpoints(), None, deadline).await
-    }
-
-    /// Like [`Self::discover`], but waits for a leader. Without one, the node that answers may have old data.
-    pub(crate) async fn discover_with_leader(&self, deadline: Instant) -> Result<Discovery> {
-        loop {
-            let discovery = self.discover(deadline).await?;
-            if discovery.leader().is_some() {
-                return Ok(discovery);
-            }
-            // The last attempt needs time for its answers, or it would report the nodes as unreachable.
-            if Instant::now() + 2 * LEADER_POLL_INTERVAL >= deadline {
-                return Err(no_leader("no node leads, so the nodes may have old data"));
-            }
-            sleep(LEADER_POLL_INTERVAL).await;
-        }
     }
 
     /// Like [`Self::discover`], but asks `endpoints`. `failed` is the admin address at which a request has just failed.

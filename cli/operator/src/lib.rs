@@ -23,6 +23,7 @@ mod compat;
 mod converter;
 pub mod corrections;
 mod credentials;
+mod current;
 pub mod deployment;
 mod description;
 mod discovery;

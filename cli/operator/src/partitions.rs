@@ -53,7 +53,7 @@ impl Partitions {
         }
     }
 
-    /// Like [`Self::schema`], but never from a cluster without a leader, whose node may have missed a deployment.
+    /// Like [`Self::schema`], but never from a node that has missed a deployment.
     pub async fn current_schema(&self, deadline: Instant) -> Result<Schema> {
         let attempts = (0..self.count()).map(|index| {
             Box::pin(async move {

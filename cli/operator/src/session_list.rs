@@ -11,7 +11,6 @@ impl Cluster {
     pub async fn sessions(&self, after: Option<SessionId>, limit: usize) -> Result<SessionPage> {
         let deadline = self.deadline();
         let discovery = self.discover(deadline).await?;
-        discovery.warn_if_leaderless();
         // `all.next` is the id after which the next request continues.
         let mut all =
             SessionPage { next: after.map(|id| id.to_string()), ..SessionPage::default() };
@@ -19,9 +18,19 @@ impl Cluster {
             let count = (limit - all.sessions.len()).min(PAGE_SESSIONS_MAX);
             let get_page =
                 async |node: AdminClient| node.sessions(count, all.next.as_deref()).await;
-            let page = discovery.ask_any(deadline, get_page).await?;
-            // 0 means that this is the first page.
-            if all.applied_index == 0 {
+            // Without a majority, a confirmation of each page would use up the time.
+            let is_first_page = all.applied_index == 0;
+            let page = if is_first_page {
+                discovery.ask_any_and_warn(deadline, get_page).await?
+            } else {
+                discovery.ask_any(deadline, get_page).await?
+            };
+            if page.applied_index < all.applied_index {
+                tracing::warn!(
+                    "a node that lags has continued the list, so it may come from old data"
+                );
+            }
+            if is_first_page {
                 all.applied_index = page.applied_index;
             }
             all.sessions.extend(page.sessions);

@@ -1,9 +1,11 @@
 //! Tests that commands say only what is known, while the members change or the majority is gone.
 
 use std::fs;
+use std::process::Stdio;
+use std::time::Duration;
 
 use quorate_protocol::NodeId;
-use quorate_tests::{Cluster, wait_until};
+use quorate_tests::{Cluster, Settings, wait_until};
 
 use super::{json, run, stdout};
 use crate::health::tiny;
@@ -64,5 +66,54 @@ async fn node_without_a_majority_does_not_pass_its_data_off_as_current() {
     {
         let output = quorate(&cluster, line);
         assert_eq!(output.status.code(), Some(3), "{line}: {output:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cut_off_leader_does_not_pass_its_data_off_as_current() {
+    // A leader notices the loss of its majority only after an election timeout.
+    let election_timeout = [Duration::from_secs(4), Duration::from_secs(5)];
+    let settings = Settings { secure: true, election_timeout, ..Settings::default() };
+    let mut cluster = Cluster::start_with(settings).await.unwrap();
+    let start = |cluster: &Cluster, identity: &str, line: &str, timeout: &str| {
+        let mut command = cluster.quorate_command(&Vec::from_iter(line.split(' ')));
+        command.args(["--timeout", timeout]).current_dir(cluster.folder());
+        command.env("QUORATE_IDENTITY", cluster.keys().join(identity));
+        command.env("XDG_STATE_HOME", cluster.folder().join(identity));
+        command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
+    };
+    fs::write(cluster.folder().join("input"), "{\"delete\":{\"key\":\"a\"}}\n").unwrap();
+    let generate = start(&cluster, "admin", "generate ts --out kv.ts", "60s");
+    stdout(&generate.wait_with_output().unwrap());
+
+    const WARNING: &str = "may come from old data";
+    // The client `billing` has no admin API. Each row ends with the exit code without a majority.
+    let cases = [
+        ("viewer", "limits show", 0),
+        ("viewer", "module list", 0),
+        ("viewer", "session list", 0),
+        ("viewer", "generate ts --out kv.ts --check", 3),
+        ("billing", "generate ts --out kv.ts --check", 3),
+        ("admin", "call --lines input", 3),
+        ("billing", "call --lines input", 3),
+    ];
+    for (identity, line, _) in cases {
+        let output = start(&cluster, identity, line, "60s").wait_with_output().unwrap();
+        stdout(&output);
+        assert!(!String::from_utf8_lossy(&output.stderr).contains(WARNING), "{line}: {output:?}");
+    }
+
+    let leader = cluster.wait_for_leader().await.unwrap();
+    for follower in cluster.ids().into_iter().filter(|node| *node != leader) {
+        cluster.pause_node(follower).await.unwrap();
+    }
+    let running = cases.map(|(identity, line, exit_code)| {
+        start(&cluster, identity, line, if exit_code == 0 { "60s" } else { "3s" })
+    });
+    for ((identity, line, exit_code), command) in cases.into_iter().zip(running) {
+        let output = command.wait_with_output().unwrap();
+        assert_eq!(output.status.code(), Some(exit_code), "{identity}, {line}: {output:?}");
+        let errors = String::from_utf8_lossy(&output.stderr);
+        assert!(exit_code != 0 || errors.contains(WARNING), "{line}: {errors}");
     }
 }

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::file::CommandFile;
 use super::journal::JournalFiles;
-use crate::{CliError, Cluster, Discovery, Exit, Result, Slug};
+use crate::{AdminClient, CliError, Cluster, Exit, Result, Slug};
 
 /// The state of a cluster before this run of the import.
 pub(super) struct Past<'a> {
@@ -41,14 +41,14 @@ impl<'a> Past<'a> {
         directory: &Path,
     ) -> Result<Self> {
         let deadline = cluster.deadline();
-        // A node that has missed a reinstallation would confirm an import whose data is gone.
-        let discovery = cluster.discover_with_leader(deadline).await?;
-        discovery.check_place(deadline).await?;
+        // The history must be current. A node that has missed a reinstallation would confirm an import whose data is gone.
         let history = if cluster.can_use_admin_api() {
-            History::from_admin_api(&discovery, deadline).await?
+            History::from_admin_api(cluster, deadline).await?
         } else {
-            History::from_description(&discovery, deadline).await?
+            History::from_description(cluster, deadline).await?
         };
+        let discovery = cluster.discover(deadline).await?;
+        discovery.check_place(deadline).await?;
         // A node of an old release does not describe itself.
         let has_chains = match cluster.describe(discovery.session_endpoints(), deadline).await {
             Ok(described) => described.description.chains,
@@ -99,9 +99,9 @@ impl Activation {
 }
 
 impl History {
-    async fn from_admin_api(discovery: &Discovery, deadline: Instant) -> Result<Self> {
-        let status = discovery.ask_any(deadline, async |node| node.status().await).await?;
-        let modules = discovery.ask_any(deadline, async |node| node.modules().await).await?;
+    async fn from_admin_api(cluster: &Cluster, deadline: Instant) -> Result<Self> {
+        let ask = async |node: AdminClient| tokio::try_join!(node.status(), node.modules());
+        let (status, modules) = cluster.ask_current(deadline, ask).await?;
         let cluster_id = status.cluster_id.ok_or_else(|| {
             CliError::new(Exit::UNREACHABLE, Slug::NoLeader, "the cluster is not formed yet")
         })?;
@@ -118,8 +118,8 @@ impl History {
     }
 
     /// Gets the same facts with the rights of a client.
-    async fn from_description(discovery: &Discovery, deadline: Instant) -> Result<Self> {
-        let described = discovery.cluster.describe(discovery.session_endpoints(), deadline).await?;
+    async fn from_description(cluster: &Cluster, deadline: Instant) -> Result<Self> {
+        let described = cluster.describe_current(deadline).await?;
         let activations = described.description.activations.iter().map(|activation| Activation {
             index: activation.index,
             time: rfc3339(activation.time_us),

@@ -1,0 +1,111 @@
+//! Reads that must include everything that the cluster has acknowledged.
+//!
+//! It is not enough to ask the node that is named as the leader. It may have been replaced, and if it is silent, a
+//! lagging follower answers instead. So a majority confirms each of these reads, as it does for a query.
+
+use std::time::Duration;
+
+use quorate_admin_api::ErrorCode;
+use quorate_client::{CallError, NotAppliedReason};
+use quorate_layout::calls::DESCRIBE_QUERY;
+use quorate_protocol::v2::{ClientMessage, Consistency, Outcome, ServerMessage};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use crate::any_node::{ADMIN_HINT, NodeError, share_of_time};
+use crate::call_errors::unanswered_error;
+use crate::description::{Described, cannot_describe};
+use crate::leader::no_leader;
+use crate::waiting::Wait;
+use crate::{AdminClient, CliError, Cluster, Discovery, Exit, RequestError, Result, Slug};
+
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+impl Cluster {
+    /// Sends a request to a node that has just caught up with a majority.
+    pub(crate) async fn ask_current<T>(
+        &self,
+        deadline: Instant,
+        send: impl AsyncFn(AdminClient) -> Result<T, RequestError>,
+    ) -> Result<T> {
+        let send = async |node: AdminClient| match node.catch_up().await {
+            Ok(()) => Ok(send(node).await?),
+            Err(RequestError::Refused(_, error))
+                if error.known_code() == Some(ErrorCode::NotLeader) =>
+            {
+                Err(NodeError::TryNext(error.message))
+            }
+            Err(error) => Err(error.into()),
+        };
+        let attempt = async |discovery: Discovery| {
+            self.first_answer(&discovery.admins(), deadline, ADMIN_HINT, &send).await
+        };
+        self.retry_with_leader(deadline, attempt).await
+    }
+
+    /// Like [`Self::describe`], but with a linearizable query.
+    pub(crate) async fn describe_current(&self, deadline: Instant) -> Result<Described> {
+        let attempt = async |discovery: Discovery| {
+            // This machine may reach the leader only at an endpoint that the user has given.
+            for endpoint in discovery.session_endpoints() {
+                let query = self.describe_at_leader(&endpoint);
+                if let Ok(Some(result)) = timeout_at(share_of_time(deadline, 2), query).await {
+                    return result;
+                }
+            }
+            Err(no_leader("no majority confirms a leader, so the nodes may have old data"))
+        };
+        self.retry_with_leader(deadline, attempt).await
+    }
+
+    /// Returns `None` if the node does not lead, or cannot answer now. Needs no session, which the module might refuse.
+    async fn describe_at_leader(&self, endpoint: &str) -> Option<Result<Described>> {
+        let mut connection = self.connect(endpoint).await.ok()?;
+        let query = ClientMessage::Query {
+            correlation: 1,
+            consistency: Consistency::Linearizable,
+            payload: DESCRIBE_QUERY.to_vec(),
+        };
+        connection.outgoing.send(query.encode().expect("the query is short")).await.ok()?;
+        let answer = ServerMessage::decode(&connection.incoming.recv().await?).ok()?;
+        let ServerMessage::QueryResponse { applied_index, outcome, .. } = answer else {
+            return None;
+        };
+        let refused = |reason| Err(unanswered_error(CallError::NotApplied { reason }));
+        Some(match outcome {
+            Outcome::Success { payload } => Described::parse(&payload, applied_index.get()),
+            Outcome::ApplicationError { .. } | Outcome::Trapped { .. } => Err(cannot_describe()),
+            Outcome::Forbidden => refused(NotAppliedReason::Forbidden),
+            Outcome::NoModule => refused(NotAppliedReason::NoModule),
+            Outcome::TooLarge { .. } => Err(CliError::new(
+                Exit::REFUSED,
+                Slug::NotApplied,
+                "the description of the module is too large",
+            )),
+            _ => return None,
+        })
+    }
+
+    /// Waits until a node names a leader, and repeats `attempt` while that leader is unreachable or unconfirmed.
+    async fn retry_with_leader<T>(
+        &self,
+        deadline: Instant,
+        attempt: impl AsyncFn(Discovery) -> Result<T>,
+    ) -> Result<T> {
+        let _wait = Wait::for_answer("a majority to confirm the leader");
+        loop {
+            let discovery = self.discover(deadline).await?;
+            let result = match discovery.leader() {
+                Some(_) => attempt(discovery).await,
+                None => Err(no_leader("no node leads, so the nodes may have old data")),
+            };
+            // The last attempt needs time for its answers, or it would report the nodes as unreachable.
+            let has_time = Instant::now() + 2 * RETRY_PAUSE < deadline;
+            match result {
+                Err(error) if has_time && error.exit() == Exit::UNREACHABLE => {
+                    sleep(RETRY_PAUSE).await;
+                }
+                result => return result,
+            }
+        }
+    }
+}
