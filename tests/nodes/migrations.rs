@@ -468,6 +468,26 @@ async fn operator_aborts_a_migration_by_activating_the_active_module() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn request_with_a_different_argument_does_not_join_a_migration() {
+    let (cluster, _client) = start(KEEP_WHOLE_LOG).await;
+    let host = &cluster.hosts[&cluster.leader().await];
+    let manager = host.group.modules();
+    let next = with_steps(STEPS);
+    manager.upload(next.clone()).await.unwrap();
+    let [euros, dollars, none] = ["EUR", "USD", ""]
+        .map(|argument| ActivationRequest { argument: argument.into(), ..request(hash(&next)) });
+    let meanwhile = async {
+        wait_for_step(host, 10).await;
+        let checked = manager.check(&dollars, true, &[]).await.unwrap_err();
+        assert!(checked.to_string().contains("a different argument"), "{checked}");
+        assert_eq!(manager.activate(&dollars).await.unwrap_err(), checked);
+        tokio::try_join!(manager.activate(&euros), manager.activate(&none))
+    };
+    let (first, joined) = tokio::try_join!(manager.activate(&euros), meanwhile).unwrap();
+    assert_eq!(joined, (first.clone(), first));
+}
+
+#[tokio::test(start_paused = true)]
 async fn dry_run_executes_all_steps_and_ends_with_its_caller() {
     let (cluster, _client) = start(KEEP_WHOLE_LOG).await;
     let host = &cluster.hosts[&cluster.leader().await];

@@ -14,8 +14,8 @@ use crate::module::{Manifest, ModuleHash, Modules};
 use crate::module_input::{CallHeader, tag};
 use crate::pre_migration_view::PreMigrationView;
 use crate::records::{
-    self, ActiveModule, FeatureLevels, MembershipPlan, Migration, OutboxEntry, SessionProfile,
-    SessionProgress, StateMeta, read,
+    self, ActiveModule, FeatureLevels, MembershipPlan, Migration, MigrationPhase, OutboxEntry,
+    SessionProfile, SessionProgress, StateMeta, read,
 };
 use crate::split::{self, Split, views};
 use crate::state::{Fault, Order, StateView, Value, Visit, key_after};
@@ -81,6 +81,14 @@ pub fn active_module(state: &dyn StateView) -> Result<Option<ActiveModule>, Faul
 /// Returns the current migration, if there is one.
 pub fn migration(state: &dyn StateView) -> Result<Option<Migration>, Fault> {
     read(state, keys::MIGRATION)
+}
+
+/// Returns the argument of a migration that is still converting the data.
+pub fn migration_argument(state: &dyn StateView) -> Result<Option<Vec<u8>>, Fault> {
+    if migration(state)?.is_none_or(|migration| migration.phase != MigrationPhase::Forward) {
+        return Ok(None);
+    }
+    Ok(Some(state.get(keys::MIGRATION_ARGUMENT)?.unwrap_or_default().to_vec()))
 }
 
 /// Returns the key at which the next consistency check begins: the end of the range that the nodes compared last. An

@@ -288,6 +288,9 @@ async fn refused_deployment_tells_the_reason() {
     let one = files.write("one.wasm", &Tally::new(1, 1).wasm());
     let already = json(&cluster, &["module", "deploy", &one]);
     assert_eq!(already["outcome"], json!("already-active"));
+    let with_argument = run(&cluster, &["module", "deploy", &one, "--argument", "EUR"]);
+    let warning = String::from_utf8_lossy(&with_argument.stderr);
+    assert!(warning.contains("--argument was not used"), "{warning}");
 
     // A module with a different name needs a reinstall, which needs `--yes`.
     let other = Tally { name: "other", ..Tally::new(9, 1) };

@@ -166,6 +166,7 @@ impl<'a> Deployer<'a> {
         mode: Mode,
         expected: Option<String>,
     ) -> Result<DeployedModule> {
+        let was_active_at_start = expected.as_ref() == Some(&module.hash);
         let options = self.activation_options(mode, expected);
         let ready_by = Instant::now() + self.settings.wait;
         let report = self.check(&module, &options, ready_by).await?;
@@ -174,6 +175,16 @@ impl<'a> Deployer<'a> {
         let shown = report.data.map(|data| data.warnings).unwrap_or_default();
         for warning in activated.warnings.iter().filter(|warning| !shown.contains(warning)) {
             self.dialog.warn(&one_line(warning));
+        }
+        // After a repeated request, `AlreadyActive` can also mean that the first attempt has succeeded.
+        if !self.settings.argument.is_empty() {
+            if was_active_at_start {
+                self.dialog.warn("--argument was not used, because the module was already active");
+            } else if activated.outcome == ActivationOutcome::AlreadyActive {
+                self.dialog.warn(
+                    "--argument may not have been used, because the module became active meanwhile",
+                );
+            }
         }
 
         let node_wait = NodeWait {

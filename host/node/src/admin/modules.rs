@@ -206,6 +206,7 @@ impl From<Error> for HttpError {
             | Error::LosesData(_)
             | Error::CheckUnfinished(_)
             | Error::Migrating
+            | Error::OtherArgument
             | Error::Splitting
             | Error::MigrationAborted
             | Error::NotActivated(_) => StatusCode::CONFLICT,

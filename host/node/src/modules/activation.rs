@@ -45,15 +45,22 @@ pub struct ActivationRequest {
 }
 
 impl ActivationRequest {
-    /// Refuses to install or reinstall the target of a running migration, because the migration keeps the data.
-    pub(super) fn check_may_join(
-        &self,
-        active: &ActiveModule,
-        migration: &Migration,
-    ) -> Result<(), Error> {
-        let would_join = migration.next.hash == self.hash && active.hash != self.hash;
-        if would_join && matches!(self.mode, Mode::Install | Mode::Reinstall) {
+    /// Refuses a request for the target of a running migration, if that migration does not do what is requested: it
+    /// keeps the data, and it has its argument already. A request without an argument only waits for it.
+    pub(super) fn check_may_join(&self, state: &dyn StateView) -> Result<(), Error> {
+        let is_target =
+            query::migration(state)?.is_some_and(|running| running.next.hash == self.hash);
+        let is_inactive =
+            query::active_module(state)?.is_some_and(|active| active.hash != self.hash);
+        if !is_target || !is_inactive {
+            return Ok(());
+        }
+        if matches!(self.mode, Mode::Install | Mode::Reinstall) {
             return Err(Error::Migrating);
+        }
+        let differs = query::migration_argument(state)?.is_some_and(|used| used != self.argument);
+        if differs && !self.argument.is_empty() {
+            return Err(Error::OtherArgument);
         }
         Ok(())
     }
@@ -119,11 +126,11 @@ impl ModuleManager {
         let view = self.deps.state.view();
         let active = query::active_module(&*view)?;
         let migration = query::migration(&*view)?;
+        request.check_may_join(&*view)?;
         drop(view);
 
         if let (Some(active), Some(migration)) = (&active, migration) {
             drop(activation_guard);
-            request.check_may_join(active, &migration)?;
             return self.activate_during_migration(request.hash, active, &migration).await;
         }
         if let Some(active) = &active {

@@ -61,6 +61,8 @@ pub enum Error {
     CheckUnfinished(&'static str),
     #[error("the data is being migrated")]
     Migrating,
+    #[error("the data is already being migrated to this module, with a different argument")]
+    OtherArgument,
     #[error("the service is being split, and its module and limits cannot change meanwhile")]
     Splitting,
     /// An operator aborted the migration, or it failed and this node did not see why.
@@ -189,7 +191,7 @@ impl Error {
             Self::DataUnreadable(_) => "module-data-unreadable",
             Self::LosesData(_) => "module-loses-data",
             Self::CheckUnfinished(_) => "module-check-unfinished",
-            Self::Migrating => "module-migrating",
+            Self::Migrating | Self::OtherArgument => "module-migrating",
             Self::Splitting => "splitting",
             Self::MigrationAborted => "module-migration-aborted",
             Self::NotReady(_) => "module-not-ready",
@@ -228,6 +230,10 @@ impl Error {
             }
             Self::CheckUnfinished(_) => {
                 "the cluster is unchanged; remove the cause, and deploy again"
+            }
+            Self::OtherArgument => {
+                "to use your argument, abort the migration (`quorate module rollback` with the \
+                 version of the active module), and try again"
             }
             Self::Migrating => {
                 "wait for the end of the migration (`quorate module list`), or abort it (`quorate \

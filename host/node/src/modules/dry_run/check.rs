@@ -163,11 +163,11 @@ impl ModuleManager {
         let limits = query::limits(&*view)?;
         let migration = query::migration(&*view)?;
         let active = query::active_module(&*view)?;
+        request.check_may_join(&*view)?;
         drop(view);
 
         let Some(active) = active.filter(|active| active.hash != hash) else { return Ok(None) };
         if let Some(migration) = migration {
-            request.check_may_join(&active, &migration)?;
             return if migration.next.hash == hash { Ok(None) } else { Err(Error::Migrating) };
         }
         self.refuse_during_split()?;
