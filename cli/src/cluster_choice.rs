@@ -15,7 +15,9 @@ use clap::ArgMatches;
 use clap::parser::ValueSource;
 use futures::future::join_all;
 use quorate_layout::place::Place;
-use quorate_operator::{Cluster, GrowingService, Identities, PartitionCount, Partitions};
+use quorate_operator::{
+    Cluster, GrowingService, Identities, PartitionCount, Partitions, check_count_is_listed,
+};
 
 use crate::error::{CliError, Result};
 use crate::keys::client_folder::partition_directory;
@@ -94,13 +96,13 @@ impl GlobalArgs {
         Ok(cluster)
     }
 
-    /// Fails if the chosen service has more partitions than the file lists. Passes with `--partition`, or if
+    /// Fails if the chosen service has more partitions than the file lists. Passes with `--partition`, and warns if
     /// partition 1 does not answer. Nodes compare the count for calls, but not for the requests of operators.
     ///
     /// Endpoints may name one partition on purpose, so they only get a warning.
     pub(crate) async fn check_lists_all_partitions(&self) -> Result<()> {
         let Some(service) = self.chosen_service()? else {
-            let stored = self.unlisted_cluster()?.stored_place().await;
+            let stored = self.unlisted_cluster()?.stored_place().await.ok().flatten();
             if let Some(place) = stored.filter(|place| place.count > 1) {
                 tracing::warn!("this command reaches only {place}; --service knows all partitions");
             }
@@ -111,7 +113,16 @@ impl GlobalArgs {
         }
         let first = self.listed_cluster(&service, 1, &mut Identities::default());
         let Ok(first) = first.cluster else { return Ok(()) };
-        first.check_count_is_listed(service.listed_count()).await
+        match first.stored_place().await {
+            Ok(Some(place)) => {
+                check_count_is_listed(&place.service, place.count, service.listed_count())?
+            }
+            Ok(None) => {}
+            Err(_) => tracing::warn!(
+                "the services file may lack partitions: partition 1 has not confirmed it"
+            ),
+        }
+        Ok(())
     }
 
     /// Like [`Self::cluster`], for work that does not depend on the place, and that must start while clusters are down.

@@ -27,6 +27,16 @@ pub fn doubles_to(count: u32, goal: u32) -> bool {
     count > 0 && goal.is_multiple_of(count) && (goal / count).is_power_of_two()
 }
 
+/// Fails if a service has more partitions than the services file lists.
+pub fn check_count_is_listed(service: &str, count: u32, listed_count: u32) -> Result<()> {
+    if count <= listed_count {
+        return Ok(());
+    }
+    Err(wrong_place(format!(
+        "{service} has {count} partitions, but the services file lists only {listed_count}"
+    )))
+}
+
 /// The number of partitions of a service, as its clusters know it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PartitionCount {
@@ -102,26 +112,14 @@ pub(crate) struct Standing {
 }
 
 impl Cluster {
-    /// Returns `None` if the cluster has no place, or does not answer within a quarter of the timeout.
-    pub async fn stored_place(&self) -> Option<Place> {
+    /// Fails if the cluster does not answer within a quarter of the timeout.
+    pub async fn stored_place(&self) -> Result<Option<Place>> {
         let deadline = Instant::now() + self.timeout() / 4;
         match self.standing(deadline).await {
-            Ok(standing) => standing.place,
-            Err(error) if error.exit() == Exit::UNREACHABLE => None,
+            Ok(standing) => Ok(standing.place),
+            Err(error) if error.exit() == Exit::UNREACHABLE => Err(error),
             // The identity of a backup may not ask for a description.
-            Err(_) => service_info(self.leader(deadline)).await.ok()?.place,
-        }
-    }
-
-    /// Fails if the cluster says that its service has more than `listed_count` partitions.
-    pub async fn check_count_is_listed(&self, listed_count: u32) -> Result<()> {
-        match self.stored_place().await {
-            Some(Place { service, count, .. }) if count > listed_count => {
-                Err(wrong_place(format!(
-                    "{service} has {count} partitions, but the services file lists only {listed_count}"
-                )))
-            }
-            _ => Ok(()),
+            Err(_) => Ok(service_info(self.leader(deadline)).await?.place),
         }
     }
 

@@ -65,7 +65,7 @@ pub use credentials::SessionCredentials;
 pub use discovery::Discovery;
 pub use error::{CliError, Result};
 pub use exit_code::Exit;
-pub use growth::{GrowingService, PartitionCount, doubles_to};
+pub use growth::{GrowingService, PartitionCount, check_count_is_listed, doubles_to};
 pub use http::{RequestError, get_plain};
 pub use identity::{Identities, Identity, read_tls};
 pub use leader::UnconfirmedPolicy;

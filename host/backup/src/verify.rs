@@ -10,6 +10,7 @@
 use std::collections::BTreeSet;
 
 use futures::{StreamExt as _, TryStreamExt as _};
+use quorate_gateway::reserved::stored_place;
 
 use crate::archive::Archive;
 use crate::catalog::shortest_chain;
@@ -47,6 +48,15 @@ pub struct Verified {
     pub hash_checked: u64,
     /// Number of snapshots that were checked.
     pub snapshots: u64,
+    /// The number of partitions of the service at `last`. `None` without a replay, or if the data has no place.
+    pub partition_count: Option<u32>,
+}
+
+/// The fields of [`Verified`] that need a replay.
+#[derive(Default)]
+struct ReplayFindings {
+    hash_checked: u64,
+    partition_count: Option<u32>,
 }
 
 /// Installs the newest snapshot, or each one, and replays the log after it. `host` is the machine on which the replay
@@ -97,6 +107,7 @@ async fn verify_timeline(
         complete_us: archive.complete_until(newest),
         hash_checked: 0,
         snapshots: 0,
+        partition_count: None,
     };
     let snapshots_max = if scope.is_all { usize::MAX } else { 1 };
     // Go from the newest snapshot to the oldest. The log of each is checked up to the snapshot after it.
@@ -112,7 +123,11 @@ async fn verify_timeline(
             // is a loss.
             continue;
         }
-        verified.hash_checked = verified.hash_checked.max(result?);
+        let findings = result?;
+        verified.hash_checked = verified.hash_checked.max(findings.hash_checked);
+        if verified.snapshots == 0 {
+            verified.partition_count = findings.partition_count;
+        }
         verified.first = index;
         verified.from_us = snapshot.time_us;
         verified.snapshots += 1;
@@ -149,15 +164,14 @@ fn missing_part(archive: &Archive<'_>, scope: Scope) -> Option<Name> {
     Some(Name::Part(snapshot.upload, *number))
 }
 
-/// Checks a snapshot, and every segment with an entry between the snapshot and `end`. Returns the last entry with a
-/// checked hash, or 0 without a replay.
+/// Checks a snapshot, and every segment with an entry between the snapshot and `end`.
 async fn verify_snapshot(
     archive: &Archive<'_>,
     host: &dyn Host,
     scope: Scope,
     snapshot: SnapshotName,
     end: u64,
-) -> Result<u64> {
+) -> Result<ReplayFindings> {
     let index = snapshot.upload.index;
     let later_segments = archive.catalog.segments_after(index).map(|(segment, _)| segment);
     let mut segments: BTreeSet<SegmentName> =
@@ -165,11 +179,12 @@ async fn verify_snapshot(
     if !scope.replays {
         let parts = (0..snapshot.parts).map(|number| Name::Part(snapshot.upload, number));
         verify_checksums(archive, parts.chain(segments.into_iter().map(Name::Segment))).await?;
-        return Ok(0);
+        return Ok(ReplayFindings::default());
     }
 
     let mut replay = Replay::open(archive, host, snapshot).await?;
     replay.run_to(end).await?;
+    let partition_count = stored_place(&*replay.state())?.map(|place| place.count);
     let hash_checked = replay.finish().await?;
     // A replay skips a damaged object if another one has the same entries. A verification must report it anyway.
     if let Some(damage) = archive.take_passed_over().into_iter().next() {
@@ -183,7 +198,7 @@ async fn verify_snapshot(
         segments.remove(&replayed);
     }
     verify_checksums(archive, segments.into_iter().map(Name::Segment)).await?;
-    Ok(hash_checked)
+    Ok(ReplayFindings { hash_checked, partition_count })
 }
 
 async fn verify_checksums(archive: &Archive<'_>, names: impl Iterator<Item = Name>) -> Result<()> {

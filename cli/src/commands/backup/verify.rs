@@ -12,8 +12,8 @@ use humantime_serde::re::humantime::parse_duration;
 use quorate_admin_api::BackupReportKind;
 use quorate_backup::time::{show, show_duration};
 use quorate_backup::{Scope, Verified};
-use quorate_operator::Cluster;
 use quorate_operator::backup::{Finding, OLDER_SNAPSHOTS, REPLAY, Restorable};
+use quorate_operator::{Cluster, check_count_is_listed};
 use serde::Serialize;
 
 use super::location::{ArchiveArgs, ArchiveSource, full_name};
@@ -81,6 +81,8 @@ struct ArchiveOutput {
     name: String,
     #[serde(flatten)]
     verified: VerifyOutput,
+    #[serde(skip)]
+    partition_count: Option<u32>,
 }
 
 /// A verification that has succeeded.
@@ -111,15 +113,28 @@ pub(crate) async fn run(args: &BackupVerifyArgs, options: &GlobalArgs) -> Result
 async fn verify_service(args: &BackupVerifyArgs, pattern: &str, options: &GlobalArgs) -> Result {
     ArchiveArgs::check_key_is_file(args.archive.key_file())?;
     let mut archives = Vec::new();
-    let mut errors = Vec::from_iter(options.check_lists_all_partitions().await.err());
+    let mut errors = Vec::new();
     for chosen in chosen_clusters(pattern, options)? {
         match verify_partition(args, &chosen, options).await {
             Ok(output) => archives.push(output),
             Err(error) => errors.push(error.about(chosen.archives.name())),
         }
     }
+    errors.extend(check_covers_service(&archives, options).await.err());
     print_result(&ServiceOutput { archives }, ServiceOutput::text, options)?;
     errors.into_iter().reduce(CliError::and).map_or(Ok(Exit::OK), Err)
+}
+
+/// Fails if the services file lacks partitions. The archives show that too while the clusters are down.
+async fn check_covers_service(archives: &[ArchiveOutput], options: &GlobalArgs) -> Result<()> {
+    if options.partition.is_none()
+        && let Some(service) = options.chosen_service()?
+        && let Some(count) = archives.first().and_then(|first| first.partition_count)
+    {
+        check_count_is_listed(&service.name, count, service.listed_count())?;
+    }
+    // The archive may end before the last split.
+    options.check_lists_all_partitions().await
 }
 
 async fn verify_partition(
@@ -132,7 +147,11 @@ async fn verify_partition(
         BackupVerifyArgs { archive: args.archive.with_location(&archive.location), ..args.clone() };
     let verification =
         verify_and_report(&args, &archive.location, &chosen.cluster, options).await?;
-    Ok(ArchiveOutput { name: archive.name, verified: VerifyOutput::new(&verification) })
+    Ok(ArchiveOutput {
+        name: archive.name,
+        verified: VerifyOutput::new(&verification),
+        partition_count: verification.verified.partition_count,
+    })
 }
 
 async fn verify_and_report(

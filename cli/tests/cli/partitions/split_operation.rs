@@ -136,6 +136,26 @@ async fn one_backup_covers_a_split_and_one_file_restores_both_sides_of_it() {
 }
 
 #[tokio::test]
+async fn verification_notices_missing_partitions_while_the_clusters_are_down() {
+    let mut bank = Service::start(&[]);
+    bank.check("module deploy v1.wasm", 0, "bank 2 of 2");
+    let backup =
+        Process::spawn(&mut bank.command("backup run --to archives/{name} --interval 100ms"));
+    wait_for_backup(&bank, 1).await;
+    wait_for_backup(&bank, 2).await;
+    drop(backup);
+    bank.clusters[0].endpoint = format!("tcp://127.0.0.1:{}", free_ports());
+
+    let verify = "backup verify --from archives/{name}";
+    bank.list_as_partitions(&[0, 1]);
+    bank.check(verify, 0, "bank-2: timeline");
+    bank.list_as_partitions(&[0]);
+    bank.check(verify, 1, "bank has 2 partitions, but the services file lists only 1");
+    bank.check(&format!("{verify} --partition 1"), 0, "can be restored");
+    bank.check(&format!("{verify} --no-replay"), 0, "the services file may lack partitions");
+}
+
+#[tokio::test]
 async fn backup_counts_after_a_restart_of_the_nodes() {
     let mut bank = start_with_spare(&[]);
     let mut first =
