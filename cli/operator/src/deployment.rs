@@ -84,6 +84,8 @@ pub struct ActivationSettings {
     /// Field paths, such as `cards.remark`, whose data the module may lose or reinterpret.
     pub accepted_paths: Vec<String>,
     pub accepted_warnings: AcceptedWarnings,
+    /// Refuses a possible loss of data, instead of asking about it or going on.
+    pub strict: bool,
     /// Neither decodes the stored data nor compares its types.
     pub skip_data_check: bool,
     /// The longest time for which commands may wait for a migration or for indexes. Without a limit, the user is

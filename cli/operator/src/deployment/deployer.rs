@@ -223,10 +223,10 @@ impl<'a> Deployer<'a> {
             node.activate_module(&module.hash, options).await
         };
         if let AcceptedWarnings::Only(warnings) = accepted {
-            let strict = ActivationOptions { known_warnings: Some(warnings), ..options.clone() };
-            match self.request_when_ready(&strict, ready_by, unconfirmed, activate).await {
-                // A leader of 0.1.4 or earlier refuses the option.
-                Err(error) if error.slug() == Slug::NodeTooOld => {}
+            let guarded = ActivationOptions { known_warnings: Some(warnings), ..options.clone() };
+            match self.request_when_ready(&guarded, ready_by, unconfirmed, activate).await {
+                // A leader of 0.1.4 or earlier refuses the option. Its check reports no possible loss either.
+                Err(error) if error.slug() == Slug::NodeTooOld && !self.settings.strict => {}
                 answer => return answer,
             }
         }

@@ -27,6 +27,7 @@ impl ActivationSettings {
             break_clients: true,
             accepted_paths: Vec::new(),
             accepted_warnings: AcceptedWarnings::All,
+            strict: false,
             skip_data_check: false,
             max_pause: Some(Duration::MAX),
         }

@@ -89,14 +89,15 @@ fn judge_data(module: &str, check: &DataCheckReport, dialog: &dyn Dialog) -> Res
 }
 
 /// Lets a person decide about a loss that the check can neither prove nor rule out. A script goes on after the
-/// warnings, because a correct migration can cause them too. Returns the warnings that are accepted afterwards.
+/// warnings, because a correct migration can cause them too, unless the settings are strict. Returns the warnings
+/// that are accepted afterwards.
 pub(super) fn confirm_possible_loss<'r>(
     reports: impl IntoIterator<Item = &'r CheckReport>,
     settings: &ActivationSettings,
     dialog: &dyn Dialog,
 ) -> Result<AcceptedWarnings> {
     let accepted_before = match &settings.accepted_warnings {
-        AcceptedWarnings::Only(warnings) if dialog.can_ask() => warnings,
+        AcceptedWarnings::Only(warnings) if settings.strict || dialog.can_ask() => warnings,
         _ => return Ok(AcceptedWarnings::All),
     };
     let mut accepted = accepted_before.clone();
@@ -117,7 +118,13 @@ pub(super) fn confirm_possible_loss<'r>(
         }
     }
     if must_ask {
-        dialog.confirm("the check cannot rule out that stored data is lost or changed")?;
+        let text = "the check cannot rule out that stored data is lost or changed";
+        if settings.strict {
+            return Err(CliError::new(Exit::MODULE_REJECTED, Slug::ModuleLosesData, text).hint(
+                "the warnings say why. List what you give up in `dropped`, or leave out --strict",
+            ));
+        }
+        dialog.confirm(text)?;
     }
     Ok(AcceptedWarnings::Only(accepted))
 }

@@ -29,6 +29,9 @@ pub(super) struct ActivationArgs {
     /// Activate the module even if it loses or reinterprets the data at this path, such as cards.remark
     #[arg(long, value_name = "FIELD_PATH")]
     accept: Vec<String>,
+    /// Refuse the module if the check cannot rule out that its conversion loses data
+    #[arg(long, conflicts_with = "skip_data_check")]
+    strict: bool,
     /// Neither decode the stored data nor compare its types
     #[arg(long)]
     skip_data_check: bool,
@@ -47,6 +50,7 @@ impl ActivationArgs {
             break_clients: self.break_clients,
             accepted_paths: self.accept.clone(),
             accepted_warnings: AcceptedWarnings::Only(Vec::new()),
+            strict: self.strict,
             skip_data_check: self.skip_data_check,
             max_pause: self.max_pause,
         })

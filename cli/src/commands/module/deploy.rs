@@ -49,10 +49,10 @@ pub(crate) struct ModuleDeployArgs {
     /// Compiled module
     file: PathBuf,
     /// Only try the migration and recent commands on a copy of the data; changes nothing
-    #[arg(long)]
+    #[arg(long, conflicts_with = "strict")]
     dry_run: bool,
     /// Deprecated: like --dry-run, but different answers are not an error
-    #[arg(long, hide = true)]
+    #[arg(long, hide = true, conflicts_with = "strict")]
     plan: bool,
     /// Treatment of the active module and its data
     #[arg(long, value_enum, default_value_t = DeployMode::Auto)]
