@@ -125,6 +125,26 @@ fn complete_move_has_no_warning() {
 }
 
 #[test]
+fn row_that_is_overwritten_by_a_moved_one_is_named() {
+    version!(Colliding(), |cx| {
+        let moved = PATIENTS.get(cx, &1)?.unwrap();
+        PATIENTS.remove(cx, &1)?;
+        PATIENTS.insert(cx, &2, &moved)
+    });
+    let expected = [
+        "the migration removes or overwrites rows of patients, and no other row gets their values of \
+        patients.name, patients.visits.*.cents",
+    ];
+    assert_eq!(warnings_of::<Colliding>(), expected);
+
+    // Each row takes the key of one that has moved before.
+    version!(Shifted(), |cx| {
+        move_patients(cx, |cx, id, old| PATIENTS.insert(cx, &(id - 1), &old))
+    });
+    assert!(warnings_of::<Shifted>().is_empty());
+}
+
+#[test]
 fn value_may_move_into_a_key_or_be_dropped() {
     version!(OnlyNames(dropped("patients.history", "patients.visits")), |cx| {
         move_patients(cx, |cx, _, old| NAMES.insert(cx, &old.name).map(drop))

@@ -3,6 +3,9 @@
 //! For example, a migration gives the patients new keys, and forgets their histories. No row is left to compare with a
 //! removed one, so this file looks for its values in all rows that the migration has written.
 //!
+//! A removed row may have moved onto another, as when `Ann` becomes `ann`, who exists already. So if a collection has
+//! removed rows, the replaced values of its other rows are looked for too.
+//!
 //! A missing value is no reason to refuse the module: the migration may have converted it, or deleted it on purpose.
 
 use std::collections::BTreeSet;
@@ -22,6 +25,13 @@ use crate::values::ValueComparison;
 /// The kinds of collections whose rows have values of the module.
 const KINDS_WITH_VALUES: [&str; 4] = ["map", "item", "jobs", "session-map"];
 
+/// The rows whose values one pass over the collection looks for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Pass {
+    Removed,
+    Overwritten,
+}
+
 /// Searches the rows that one collection had before the migration.
 pub(crate) struct UnfollowedRows<'a> {
     pair: &'a Pair<'a>,
@@ -34,6 +44,8 @@ pub(crate) struct UnfollowedRows<'a> {
     /// The fields with a value that no other row has got.
     missing: BTreeSet<DataPath>,
     has_changed_binary_row: bool,
+    has_overwritten_row: bool,
+    lacks_overwritten_value: bool,
 }
 
 impl<'a> UnfollowedRows<'a> {
@@ -57,11 +69,24 @@ impl<'a> UnfollowedRows<'a> {
             moved: None,
             missing: BTreeSet::new(),
             has_changed_binary_row: false,
+            has_overwritten_row: false,
+            lacks_overwritten_value: false,
         }))
     }
 
     /// Returns false if the supervisor has cut the search short.
     pub(crate) fn search(&mut self) -> Result<bool, Fault> {
+        let mut is_finished = self.scan(Pass::Removed)?;
+        let has_removed_row = self.moved.is_some();
+        if is_finished && has_removed_row && self.has_overwritten_row {
+            let missing_before = self.missing.len();
+            is_finished = self.scan(Pass::Overwritten)?;
+            self.lacks_overwritten_value = self.missing.len() > missing_before;
+        }
+        Ok(is_finished)
+    }
+
+    fn scan(&mut self, pass: Pass) -> Result<bool, Fault> {
         let upgrade = self.pair.upgrade;
         let is_json = self.old.is_json() && self.successor.is_none_or(Collection::is_json);
         let new_prefix = self.successor.unwrap_or(self.old).rows_prefix();
@@ -73,12 +98,17 @@ impl<'a> UnfollowedRows<'a> {
             }
             for (key, before) in rows {
                 let after = upgrade.after.get(&[&new_prefix, self.old.row_key(&key)].concat())?;
-                if !is_json && after.as_ref() != Some(&before) {
+                if after.as_ref() == Some(&before) {
+                    continue;
+                }
+                if !is_json {
                     self.has_changed_binary_row = true;
                     return Ok(true);
                 }
-                if after.is_none() {
-                    self.add_removed_row(&before)?;
+                self.has_overwritten_row |= after.is_some();
+                let pass_of_row = if after.is_some() { Pass::Overwritten } else { Pass::Removed };
+                if pass_of_row == pass {
+                    self.add_row(&before, after.as_deref())?;
                 }
             }
             goes_on = upgrade.supervisor.goes_on(0);
@@ -97,34 +127,41 @@ impl<'a> UnfollowedRows<'a> {
             return None;
         }
         let paths = Vec::from_iter(self.missing.iter().map(String::as_str)).join(", ");
+        let action = if self.lacks_overwritten_value { "removes or overwrites" } else { "removes" };
         Some(format!(
-            "the migration removes rows of {name}, and no other row gets their values of {paths}"
+            "the migration {action} rows of {name}, and no other row gets their values of {paths}"
         ))
     }
 
-    fn add_removed_row(&mut self, stored: &[u8]) -> Result<(), Fault> {
+    fn add_row(&mut self, before: &[u8], after: Option<&[u8]>) -> Result<(), Fault> {
         if self.moved.is_none() {
             self.moved = Some(MovedValues::collect_for_removed_rows(self.pair, self.old)?);
         }
-        if let Some(row) = parse(stored) {
-            self.add_missing(&row, &self.old.name);
+        if let Some(row) = parse(before) {
+            self.add_missing(&row, &after.and_then(parse).unwrap_or_default(), &self.old.name);
         }
         Ok(())
     }
 
+    /// `kept` is the value that the migration has left in the place of `part`.
+    ///
     /// A field that the type does not declare counts as part of `path`, so that names which are data add no paths.
-    fn add_missing(&mut self, part: &Value, path: &str) {
-        if self.pair.is_dropped(&Cause::Forgotten.at(path)) {
+    fn add_missing(&mut self, part: &Value, kept: &Value, path: &str) {
+        if part == kept || self.pair.is_dropped(&Cause::Forgotten.at(path)) {
             return;
         }
         match part {
             Value::Null => {}
-            Value::Array(items) => items.iter().for_each(|item| self.add_missing(item, path)),
+            Value::Array(items) => {
+                for (index, item) in items.iter().enumerate() {
+                    self.add_missing(item, &kept[index], path);
+                }
+            }
             Value::Object(fields) => {
                 for (name, field) in fields {
                     let member = self.types.member_path(path, name);
                     let is_declared = self.types.is_in_new_type(&member);
-                    self.add_missing(field, if is_declared { &member } else { path });
+                    self.add_missing(field, &kept[name], if is_declared { &member } else { path });
                 }
             }
             scalar => {
