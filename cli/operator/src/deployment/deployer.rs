@@ -226,7 +226,11 @@ impl<'a> Deployer<'a> {
             let guarded = ActivationOptions { known_warnings: Some(warnings), ..options.clone() };
             match self.request_when_ready(&guarded, ready_by, unconfirmed, activate).await {
                 // A leader of 0.1.4 or earlier refuses the option. Its check reports no possible loss either.
-                Err(error) if error.slug() == Slug::NodeTooOld && !self.settings.strict => {}
+                Err(error) if error.slug() == Slug::NodeTooOld => {
+                    if self.settings.strict {
+                        return Err(error.hint("upgrade the nodes, or leave out --strict"));
+                    }
+                }
                 answer => return answer,
             }
         }

@@ -120,9 +120,8 @@ pub(super) fn confirm_possible_loss<'r>(
     if must_ask {
         let text = "the check cannot rule out that stored data is lost or changed";
         if settings.strict {
-            return Err(CliError::new(Exit::MODULE_REJECTED, Slug::ModuleLosesData, text).hint(
-                "the warnings say why. List what you give up in `dropped`, or leave out --strict",
-            ));
+            return Err(CliError::new(Exit::MODULE_REJECTED, Slug::ModuleLosesData, text)
+                .hint("the warnings say why; to accept them, leave out --strict"));
         }
         dialog.confirm(text)?;
     }

@@ -29,7 +29,7 @@ pub(super) struct ActivationArgs {
     /// Activate the module even if it loses or reinterprets the data at this path, such as cards.remark
     #[arg(long, value_name = "FIELD_PATH")]
     accept: Vec<String>,
-    /// Refuse the module if the check cannot rule out that its conversion loses data
+    /// Refuse the module if the check warns that its conversion may lose data
     #[arg(long, conflicts_with = "skip_data_check")]
     strict: bool,
     /// Neither decode the stored data nor compare its types
