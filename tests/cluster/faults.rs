@@ -1,4 +1,6 @@
-//! Tests real nodes that crash (`crash`), and modules that misbehave on purpose (`modules`).
+//! Tests real nodes that crash (`crash`), modules that misbehave on purpose (`modules`), and proxies between the nodes
+//! (`proxy`).
 
 pub(crate) mod crash;
 mod modules;
+pub(crate) mod proxy;

@@ -86,7 +86,12 @@ impl Pacing {
                     () = pacing.wait_until_due(sent) => {}
                 }
             }
-            let mut append = appends.next().await?;
+            let Some(mut append) = appends.next().await else {
+                // The end of the appends closes one direction of the connection. A proxy such as nginx then closes the
+                // other one too, and the last answers would be lost in each attempt.
+                pacing.wait_for_answers().await;
+                return None;
+            };
             if let Some(sent) = &sent {
                 pacing.hold_back_commit(&mut append, sent);
             }
@@ -127,9 +132,13 @@ impl Pacing {
 
     /// Waits until all appends are answered, and then for [`QUIET_TIME`].
     async fn wait_until_idle(&self) {
+        self.wait_for_answers().await;
+        self.driver.sleep(QUIET_TIME).await;
+    }
+
+    async fn wait_for_answers(&self) {
         // The sender cannot be gone: `self` owns it.
         let _ = self.answers.subscribe().wait_for(|answers| answers.missing == 0).await;
-        self.driver.sleep(QUIET_TIME).await;
     }
 
     /// Replaces the commit index in `append` with the one that was sent last, if that index is less than [`BATCH_TIME`]
@@ -171,7 +180,7 @@ impl Pacing {
                 answers.is_spare = committed_end >= acknowledged_end;
             }
             answers.missing = answers.missing.saturating_sub(1);
-            // Only `wait_until_idle` needs to be woken.
+            // Only `wait_for_answers` needs to be woken.
             answers.missing == 0
         });
     }

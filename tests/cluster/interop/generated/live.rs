@@ -4,8 +4,8 @@
 //! and the programs in TypeScript and Python are in `client-ts/tests/` and `client-py/tests/`.
 
 use std::collections::BTreeMap;
-use std::io::{Read as _, Write as _};
-use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::io::Write as _;
+use std::net::{SocketAddr, TcpListener};
 use std::rc::Rc;
 use std::sync::Mutex;
 use std::time::Duration;
@@ -16,6 +16,7 @@ use quorate_tests::{Cluster, Process, Settings, wait_for};
 
 use super::project::{Project, prebuilt, program};
 use super::{Programs, urls};
+use crate::faults::proxy::proxy;
 
 /// The Raft address of the node that is cut off, if there is one. [`relay`] ends all connections to it.
 static CUT_OFF: Mutex<Option<SocketAddr>> = Mutex::new(None);
@@ -23,30 +24,7 @@ static CUT_OFF: Mutex<Option<SocketAddr>> = Mutex::new(None);
 /// Starts a TCP proxy in front of the Raft address `node`, and returns the address of the proxy. It forwards bytes
 /// unless that node is cut off.
 fn relay(node: SocketAddr) -> anyhow::Result<SocketAddr> {
-    let copy = move |mut from: &TcpStream, mut to: &TcpStream| {
-        let mut bytes = [0; 4096];
-        while let Ok(length @ 1..) = from.read(&mut bytes) {
-            if *CUT_OFF.lock().unwrap() == Some(node) || to.write_all(&bytes[..length]).is_err() {
-                break;
-            }
-        }
-        // Fails if the other direction was first.
-        let _ = to.shutdown(Shutdown::Both);
-    };
-    let listener = TcpListener::bind("127.0.0.1:0")?;
-    let address = listener.local_addr()?;
-    thread::spawn(move || {
-        for caller in listener.incoming().flatten() {
-            let Ok(called) = TcpStream::connect(node) else { continue };
-            thread::spawn(move || {
-                thread::scope(|scope| {
-                    scope.spawn(|| copy(&caller, &called));
-                    copy(&called, &caller);
-                });
-            });
-        }
-    });
-    Ok(address)
+    proxy(node, move || *CUT_OFF.lock().unwrap() != Some(node))
 }
 
 /// Starts a server whose streams stay alive with empty comment lines (`:`), but never have an answer. Returns its URL.
