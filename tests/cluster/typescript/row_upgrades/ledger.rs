@@ -190,7 +190,11 @@ async fn sum_stays_through_upgrades_killed_leaders_and_a_restore() {
     restore
         .args(["--before", &index_during_work.to_string()])
         .env("QUORATE_NODE__DATA_DIR", data.join("node-1"));
-    let (code, output) = run(&mut restore);
+    // The backup copies only every few seconds.
+    let attempt = async || {
+        Some(run(&mut restore)).filter(|(_, output)| !output.contains("[archive-incomplete]"))
+    };
+    let (code, output) = wait_for("the archive has the entry", attempt).await.unwrap();
     assert_eq!(code, Some(0), "{output}");
 
     // The restored cluster remembers the idempotency keys of earlier calls, so the numbers must continue.
