@@ -39,11 +39,18 @@ pub fn json(probe: &mut Probe, input: &[u8]) {
         return;
     }
 
+    // ECMAScript may ignore the digits of a number after the 20th, and QuickJS keeps about 38. Just above the middle
+    // between two floats, it then chooses the lower one.
+    let mut numbers = input.split(|byte| !byte.is_ascii_digit() && *byte != b'.');
+    let ulps_max = u64::from(numbers.any(|number| number.len() > 38));
+
     let actual: Option<Value> =
         rewritten.as_str().map(|json| serde_json::from_str(json).expect("valid JSON"));
     let expected: Option<Value> = serde_json::from_slice(input).ok();
     match (&actual, &expected) {
-        (Some(actual), Some(expected)) => assert!(is_same(actual, expected), "{actual} {expected}"),
+        (Some(actual), Some(expected)) => {
+            assert!(is_same(actual, expected, ulps_max), "{actual} {expected}")
+        }
         _ => assert_eq!(actual, expected),
     }
 }
@@ -71,18 +78,21 @@ fn byte_string(bytes: &[u8]) -> Value {
     bytes.iter().copied().map(char::from).collect::<String>().into()
 }
 
-/// Compares two values, but takes `1.0` and `1` as equal, as JavaScript does.
-fn is_same(one: &Value, other: &Value) -> bool {
+/// Compares two values, but takes `1.0` and `1` as equal, as JavaScript does. Floats may differ by `ulps_max` units in
+/// the last place.
+fn is_same(one: &Value, other: &Value, ulps_max: u64) -> bool {
     match (one, other) {
         (Value::Number(one), Value::Number(other)) if one.is_f64() || other.is_f64() => {
-            one.as_f64() == other.as_f64()
+            let [one, other] = [one, other].map(|number| number.as_f64().expect("a finite number"));
+            one == other || one.to_bits().abs_diff(other.to_bits()) <= ulps_max
         }
         (Value::Array(one), Value::Array(other)) => {
             one.len() == other.len()
-                && one.iter().zip(other).all(|(one, other)| is_same(one, other))
+                && one.iter().zip(other).all(|(one, other)| is_same(one, other, ulps_max))
         }
         (Value::Object(one), Value::Object(other)) => {
-            one.keys().eq(other.keys()) && one.iter().all(|(name, one)| is_same(one, &other[name]))
+            one.keys().eq(other.keys())
+                && one.iter().all(|(name, one)| is_same(one, &other[name], ulps_max))
         }
         _ => one == other,
     }
