@@ -4,8 +4,12 @@
 
 use std::net::TcpListener;
 use std::process::Output;
+use std::thread;
+use std::time::Duration;
 
 use quorate_tests::{Cluster, Settings};
+
+use crate::faults::proxy::proxy;
 
 /// Runs a command line through the admin address `via`. Its endpoint never answers, so only the tunnel can work.
 ///
@@ -83,6 +87,23 @@ async fn commands_follow_a_new_leader_and_name_the_lost_node() {
     // If the node of `--via` itself is down, the error says so.
     let dead = cluster.admin_address(leader).to_string();
     assert_fails(&run(&cluster, &dead, "", "cluster status"), &["unreachable", "--via"]);
+}
+
+#[tokio::test]
+async fn commands_work_through_a_distant_port() {
+    for (secure, identity) in [(false, ""), (true, "admin")] {
+        let settings = Settings { nodes: 1, secure, ..Settings::default() };
+        let cluster = Cluster::start_with(settings).await.unwrap();
+        let port = proxy(cluster.admin_address(cluster.ids()[0]), || {
+            thread::sleep(Duration::from_millis(50));
+            true
+        });
+        let via = port.unwrap().to_string();
+
+        succeeded(run(&cluster, &via, identity, "call set key=a value=distant --timeout 60s"));
+        let value = succeeded(run(&cluster, &via, identity, "query get key=a --timeout 60s"));
+        assert!(value.contains("distant"), "{value}");
+    }
 }
 
 #[tokio::test]

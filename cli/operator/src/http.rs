@@ -10,7 +10,7 @@ use bytes::Bytes;
 use hyper::header::{CONTENT_TYPE, HOST};
 use hyper::{Method, Request, StatusCode};
 use quorate_admin_api::{ApiError, ErrorBody, ErrorCode};
-use quorate_client::{Transport, ZmqTransport, connect_tcp};
+use quorate_client::{PlainTransport, Transport, connect_tcp};
 use quorate_http::outbound::{self, AnyError};
 use quorate_http::server::ByteStream;
 use quorate_raft::network::tls::is_refused_certificate;
@@ -82,10 +82,13 @@ impl Connector {
     }
 
     /// Returns the transport for client endpoints, without a tunnel.
+    ///
+    /// It opens exactly one connection, because the local port of a tunnel accepts no more. `ZmqTransport` would open a
+    /// second one during a slow handshake, and fail if that is refused.
     pub(crate) fn direct_transport(&self) -> Arc<dyn Transport> {
         match &self.identity {
             Some(identity) => Arc::new(identity.transport.clone()),
-            None => Arc::new(ZmqTransport),
+            None => Arc::new(PlainTransport),
         }
     }
 
