@@ -94,6 +94,7 @@ async fn commands_work_through_a_distant_port() {
     for (secure, identity) in [(false, ""), (true, "admin")] {
         let settings = Settings { nodes: 1, secure, ..Settings::default() };
         let cluster = Cluster::start_with(settings).await.unwrap();
+        // The proxy adds the latency of a distant link, which makes each handshake slow.
         let port = proxy(cluster.admin_address(cluster.ids()[0]), || {
             thread::sleep(Duration::from_millis(50));
             true

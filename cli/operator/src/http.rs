@@ -81,10 +81,10 @@ impl Connector {
         }
     }
 
-    /// Returns the transport for client endpoints, without a tunnel.
+    /// Returns the transport that connects to a client endpoint, or to the local port of a tunnel.
     ///
-    /// It opens exactly one connection, because the local port of a tunnel accepts no more. `ZmqTransport` would open a
-    /// second one during a slow handshake, and fail if that is refused.
+    /// That port accepts only one connection. So `ZmqTransport` does not fit: it opens a second connection during a
+    /// slow handshake, and fails if that is refused.
     pub(crate) fn direct_transport(&self) -> Arc<dyn Transport> {
         match &self.identity {
             Some(identity) => Arc::new(identity.transport.clone()),
