@@ -243,6 +243,7 @@ export interface LogLine {
   backtrace?: string[];
   fuel?: number;
   "fuel-max"?: number;
+  limit?: string;
 }
 
 /** The public keys that the cluster admits. */

@@ -178,7 +178,7 @@ pub enum Problem {
     /// Two runs of an operation had different results; see [`Checks::twice`](crate::Checks::twice).
     #[error(
         "the module is not deterministic: {0}\n  hint: do not use HashMap, mutable statics or clocks, and take random \
-         numbers from Context::random"
+         numbers from Context::random. `rand` and `uuid` are replicated only in WebAssembly, so test them with Sim::wasm"
     )]
     Divergence(Box<Divergence>),
     /// A payload has different bytes after it was decoded and encoded again; see

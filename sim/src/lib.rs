@@ -83,7 +83,8 @@ pub use compat::*;
 pub use divergence::Divergence;
 pub use failure::{Failure, ModuleError, Problem, StartError, Trapped};
 pub use machine::{
-    Checks, End, FailedHook, Fuel, OperatorCaller, PayloadKind, Request, SimMachine, SimResult,
+    Checks, ColdCall, End, FailedHook, Fuel, OperatorCaller, PayloadKind, Request, SimMachine,
+    SimResult,
 };
 pub use services::{Backup, Faults, Service, ServiceCaller, Services, StoppedPair};
 #[doc(hidden)]

@@ -100,6 +100,28 @@ impl Fuel {
     }
 }
 
+/// A call that has spent most of its fuel on work that it skips in a used instance, such as building a static.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ColdCall {
+    /// Fuel of the call in a new instance, as each log entry gets one.
+    pub fuel: u64,
+    /// Fuel of the same call, repeated in that instance.
+    pub fuel_when_repeated: u64,
+}
+
+impl ColdCall {
+    /// Each new instance needs some fuel to set up its heap.
+    const DIFFERENCE_MIN: u64 = 50_000;
+
+    fn of(call: &RecordedCall) -> Option<Self> {
+        let fuel = call.fuel_when_fresh?;
+        let difference = fuel.saturating_sub(call.fuel);
+        let is_cold = difference > call.fuel.max(Self::DIFFERENCE_MIN);
+        if is_cold { Some(Self { fuel, fuel_when_repeated: call.fuel }) } else { None }
+    }
+}
+
 /// A failed call of a module function for which no client waits, such as `Module::timer`.
 ///
 /// The writes of the call are dropped. The event itself has happened: for example, the session has
@@ -150,6 +172,7 @@ pub struct SimMachine {
     clients: BTreeMap<SessionId, Client>,
     sessions_created: u128,
     fuel: Fuel,
+    costliest_cold_call: Option<ColdCall>,
     /// Number of module calls, without the second runs.
     calls: u64,
     logged: Vec<(Level, String)>,
@@ -234,6 +257,7 @@ impl SimMachine {
             clients: BTreeMap::new(),
             sessions_created: 0,
             fuel: Fuel::default(),
+            costliest_cold_call: None,
             calls: 0,
             logged: Vec::new(),
             failed_hooks: Vec::new(),
@@ -384,11 +408,13 @@ impl SimMachine {
 
     /// Fails if the module calls of the two runs differ.
     fn check_equal_calls(
-        &self,
+        &mut self,
         operation: &str,
         first: &[RecordedCall],
         second: &[RecordedCall],
     ) -> Result<(), Problem> {
+        let cold_calls = second.iter().filter_map(ColdCall::of).chain(self.costliest_cold_call);
+        self.costliest_cold_call = cold_calls.max_by_key(|call| call.fuel);
         match divergence::find(operation, first, second, self.compare) {
             Some(divergence) => Err(Problem::Divergence(Box::new(divergence))),
             None => Ok(()),
@@ -560,6 +586,11 @@ impl SimMachine {
     /// Returns the fuel that the module used so far.
     pub fn fuel(&self) -> Fuel {
         self.fuel
+    }
+
+    /// Returns the costliest [`ColdCall`] so far. Only [`Checks::twice`] finds such calls, and only in WebAssembly.
+    pub fn costliest_cold_call(&self) -> Option<ColdCall> {
+        self.costliest_cold_call
     }
 
     /// Returns the number of module calls so far, without the second runs of [`Checks::twice`].

@@ -29,6 +29,8 @@ pub(crate) struct RecordedCall {
     pub(crate) tag: Option<u8>,
     pub(crate) outcome: Result<ModuleReturn, Trap>,
     pub(crate) fuel: u64,
+    /// The fuel that the same call has needed just before, in a new instance. `None` with [`InstanceMode::Fresh`].
+    pub(crate) fuel_when_fresh: Option<u64>,
     /// The units of work that a [step](quorate_core::step) has begun.
     pub(crate) step_units: u64,
     /// Written keys. `None` means that the key was deleted.
@@ -128,9 +130,11 @@ impl Instance for RecordingInstance {
             context.end_step_after(units);
         }
         let mut result = self.instance.call(export, input, fuel, context)?;
+        let mut fuel_when_fresh = None;
         // An instance that must be discarded, as after a trap, cannot run a second call.
         if self.recorder.mode == InstanceMode::Reused && !result.discard_instance {
             // The first call has only made the instance a used one. Drop its results, and record a second call.
+            fuel_when_fresh = Some(result.fuel);
             context.roll_back();
             library.take_notes();
             result = self.instance.call(export, input, fuel, context)?;
@@ -142,6 +146,7 @@ impl Instance for RecordingInstance {
             tag,
             outcome: result.outcome.clone(),
             fuel: result.fuel,
+            fuel_when_fresh,
             step_units: context.step_units(),
             writes: context.writes().map(|(key, value)| (key.to_vec(), value.cloned())).collect(),
             effects: context.effects().to_vec(),

@@ -82,8 +82,14 @@ impl DiagnosticSink for NoteCollector {
             Diagnostic::Panicked { message, file, line } => {
                 Note::Trapped(describe_panic(&PanicReport { message, file, line }))
             }
-            Diagnostic::Trapped { backtrace, .. } if !backtrace.is_empty() => {
-                Note::Trapped(format!("in {}", backtrace.join(", called by ")))
+            Diagnostic::Trapped { backtrace, limit, .. } => {
+                let functions = backtrace.join(", called by ");
+                Note::Trapped(match limit {
+                    Some(limit) if backtrace.is_empty() => limit,
+                    Some(limit) => format!("{limit}; in {functions}"),
+                    None if backtrace.is_empty() => return,
+                    None => format!("in {functions}"),
+                })
             }
             _ => return,
         };

@@ -118,7 +118,8 @@ function message(line) {
   if (line.kind !== "trap") return code;
   const fuel =
     line.fuel !== undefined && `, after ${count(line.fuel)} of ${count(line["fuel-max"] ?? 0)} fuel`;
-  return [code, soft(` in ${line.export}`, fuel), backtrace(line.backtrace ?? [])];
+  const limit = line.limit !== undefined && create("div", {}, line.limit);
+  return [code, soft(` in ${line.export}`, fuel), limit, backtrace(line.backtrace ?? [])];
 }
 
 /** @param {string[]} functions Innermost first. The summary shows the innermost one of the module's own code. */
@@ -132,8 +133,8 @@ function backtrace(functions) {
 }
 
 /** @param {Row} row */
-const searchText = ({ time, entry, module, kind, level, text, file, line, backtrace }) =>
-  [exactTime(time), entry, module.slice(0, 8), kind, level, text, file && `${file}:${line}`, backtrace]
+const searchText = ({ time, entry, module, kind, level, text, file, line, limit, backtrace }) =>
+  [exactTime(time), entry, module.slice(0, 8), kind, level, text, file && `${file}:${line}`, limit, backtrace]
     .join(" ")
     .toLowerCase();
 

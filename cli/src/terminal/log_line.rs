@@ -28,7 +28,9 @@ pub(crate) fn format_line(line: &ModuleLine) -> String {
             let export = line.export.as_deref().unwrap_or(UNKNOWN);
             let operation = format_operation(line);
             let backtrace = format_backtrace(&line.backtrace);
-            format!("trapped in {export}: {text}{operation}{backtrace}")
+            let limit = line.limit.as_deref().map(|limit| format!("\n  {}", one_line(limit)));
+            let limit = limit.unwrap_or_default();
+            format!("trapped in {export}: {text}{operation}{limit}{backtrace}")
         }
     }
 }

@@ -371,6 +371,9 @@ pub struct ModuleLine {
     pub fuel: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fuel_max: Option<u64>,
+    /// For a `trap` at a limit: a sentence that names the limit, its size and its setting.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limit: Option<String>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

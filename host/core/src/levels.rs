@@ -28,6 +28,8 @@
 //! | | chains of commands; see [`CHAINS`] |
 //! | | an activation is remembered while a request of its module waits; see [`KEPT_SENDERS`] |
 //! | | the addresses of a new partition can change; see [`ANNOUNCEMENTS`] |
+//! | 10 | modules with larger functions and a larger stack; see [`LARGER_MODULES`] |
+//! | | a module can ask for a new instance; see [`DISCARDED_INSTANCES`] |
 
 /// Level of release 0.1.0. It differs from the next level in these rules:
 ///
@@ -127,5 +129,11 @@ pub const CHAINS: u32 = 9;
 /// Level that adds the action `Announce` of a split.
 pub const ANNOUNCEMENTS: u32 = 9;
 
+/// Level from which all members admit modules with the higher limits of docs/internals/module-abi.md.
+pub const LARGER_MODULES: u32 = 10;
+
+/// Level from which all members admit a module that imports `discard_instance`.
+pub const DISCARDED_INSTANCES: u32 = 10;
+
 /// Newest level that this release supports.
-pub const NEWEST: u32 = 9;
+pub const NEWEST: u32 = 10;

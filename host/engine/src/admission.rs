@@ -1,8 +1,9 @@
 //! Admission: the checks that a WebAssembly module must pass before nodes compile or run it.
 //!
-//! The result depends only on the code of the module and on replicated limits. So it is the same on
-//! all nodes with the same engine level (the version of these rules). docs/internals/module-abi.md has the rules. They
-//! also limit the cost of compiling a module, and ensure that it can always be instantiated.
+//! The result depends only on the code of the module and on replicated limits. So it is the same on all nodes that
+//! support the module's [`core_level`], and a leader stores no module above the cluster's level.
+//! docs/internals/module-abi.md has the rules. They also limit the cost of compiling a module, and ensure that it can
+//! always be instantiated.
 
 mod features;
 mod inspection;
@@ -10,6 +11,7 @@ mod manifest;
 mod parsed_module;
 mod rules;
 
+use quorate_core::levels;
 use quorate_core::module::{Manifest, ModuleLimits, ModuleRejection};
 use wasmparser::{Chunk, Parser, Payload};
 
@@ -39,6 +41,13 @@ pub(crate) fn check(code: &[u8], limits: &ModuleLimits) -> Result<Manifest, Modu
     let manifest = manifest::parse(&module.manifests)?;
     rules::check_manifest(&module, &manifest)?;
     Ok(manifest)
+}
+
+/// Returns the core level that a cluster needs for a module. Nodes of a lower level would reject it.
+///
+/// For code that is not a module, this is the first level, because admission rejects it at each level.
+pub fn core_level(code: &[u8]) -> u32 {
+    ParsedModule::parse(code).map_or(levels::FIRST, |module| rules::core_level(&module))
 }
 
 pub(crate) fn reject(code: &'static str, detail: impl Into<String>) -> ModuleRejection {

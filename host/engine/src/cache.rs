@@ -15,6 +15,7 @@ use std::time::SystemTime;
 use quorate_core::module::ModuleHash;
 
 use crate::config;
+use crate::reached_limit::STACK_POINTER;
 
 /// Largest code that a [`FileCache`] keeps, in bytes. Larger modules are compiled at each start.
 const CODE_BYTES_MAX: u64 = 512 << 20;
@@ -42,6 +43,8 @@ impl EngineKey {
         let mut hasher = KeyHasher(blake3::Hasher::new());
         // wasmtime's own hash does not cover our settings for NaNs and the stack, so add the version of these settings.
         config::LEVEL.hash(&mut hasher);
+        // Code without this export has the same results, but a node cannot tell that its stack is full.
+        STACK_POINTER.hash(&mut hasher);
         engine.precompile_compatibility_hash().hash(&mut hasher);
         Self(*hasher.0.finalize().as_bytes())
     }

@@ -4,6 +4,7 @@ use quorate_core::module::{Export, Manifest};
 use wasmtime::{Instance, InstancePre, Linker, Module, ModuleExport, Store};
 
 use crate::guest::Guest;
+use crate::reached_limit::STACK_POINTER;
 
 /// Exports that the host calls, in the order of [`Export`].
 pub(crate) const EXPORTS: [(Export, &str); 11] = [
@@ -37,6 +38,8 @@ pub(crate) struct CompiledModule {
     /// `quorate_alloc`, which reserves memory in the module for the input of a call.
     pub(crate) alloc: ModuleExport,
     pub(crate) initialize: Option<ModuleExport>,
+    /// `None` if the module has no stack in its memory.
+    pub(crate) stack_pointer: Option<ModuleExport>,
     /// In the order of [`EXPORTS`]. `None` if the module does not have the export.
     pub(crate) exports: [Option<ModuleExport>; EXPORTS.len()],
     /// The payloads are JSON text.
@@ -61,6 +64,7 @@ impl CompiledModule {
             memory,
             alloc,
             initialize,
+            stack_pointer: module.get_export_index(STACK_POINTER),
             exports,
             has_json_payloads,
         }))

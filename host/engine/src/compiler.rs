@@ -17,7 +17,7 @@ use quorate_core::state::Fault;
 use wasmparser::BinaryReader;
 
 use crate::shared_code::SharedCode;
-use crate::{config, recursion};
+use crate::{config, reached_limit, recursion};
 
 /// Compiles an admitted module in this process. A [`CompilerProcess`] calls this.
 ///
@@ -30,13 +30,18 @@ pub fn compile(module: &[u8]) -> Result<Vec<u8>, Fault> {
     compiled.map_err(|error| Fault::new(format!("{error:#}")))
 }
 
-/// Adds checks for the depth of recursion to a module, and compiles it.
 pub(crate) fn compile_with(engine: &wasmtime::Engine, module: &[u8]) -> wasmtime::Result<Vec<u8>> {
-    let limited = recursion::limit(module).map_err(wasmtime::Error::new)?;
+    let watched = watch_stacks(module)?;
     match SharedCode::from_environment() {
-        Some(shared) => shared.compile(engine, &limited),
-        None => engine.precompile_module(&limited),
+        Some(shared) => shared.compile(engine, &watched),
+        None => engine.precompile_module(&watched),
     }
+}
+
+/// Returns the module as a node runs it: with an export of its stack pointer, and checks for the depth of recursion.
+pub(crate) fn watch_stacks(module: &[u8]) -> wasmtime::Result<Vec<u8>> {
+    let exported = reached_limit::export_stack_pointer(module)?;
+    Ok(recursion::limit(&exported)?.into_owned())
 }
 
 /// Maximum memory of the process, in bytes.

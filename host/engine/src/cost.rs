@@ -17,6 +17,8 @@ pub(crate) const STORE_RANGE: u64 = 2_000;
 pub(crate) const EMIT: u64 = 500;
 pub(crate) const LOG: u64 = 500;
 pub(crate) const IS_STEP_SPENT: u64 = 100;
+/// Pays for the next instance.
+pub(crate) const DISCARD_INSTANCE: u64 = 10_000;
 
 /// Each key that a scan or range deletion visits, even if the key was deleted before.
 pub(crate) const KEY_WALKED: u64 = 500;

@@ -68,6 +68,8 @@ pub enum Diagnostic {
         backtrace: Vec<String>,
         /// `None` for a query.
         fuel: Option<FuelUsage>,
+        /// A sentence about the limit that the call has reached, with its size and its setting.
+        limit: Option<String>,
     },
 }
 
@@ -218,11 +220,11 @@ impl DiagnosticSink for TracingDiagnostics {
             Diagnostic::HookFailed { text, .. } => {
                 tracing::error!(target: "guest", %module, index, position, "{text}");
             }
-            Diagnostic::Trapped { trap, export, backtrace, fuel } => {
+            Diagnostic::Trapped { trap, export, backtrace, fuel, limit } => {
                 let trap = trap.slug();
                 let fuel = fuel.map(|fuel| fuel.used);
                 tracing::warn!(
-                    target: "guest", %module, index, position, trap, ?export, ?backtrace, fuel,
+                    target: "guest", %module, index, position, trap, ?export, ?backtrace, fuel, limit,
                     "module trapped"
                 );
             }

@@ -27,6 +27,7 @@ use crate::diagnostics::{DiagnosticSink, TracingDiagnostics};
 use crate::guest::Guest;
 use crate::instance::WasmInstance;
 use crate::loaded_modules::{AdmissionLimits, LoadedModule, LoadedModules};
+use crate::profile::Profile;
 use crate::query_runner::{QueryPermit, QueryRunner};
 use crate::{admission, imports};
 
@@ -84,6 +85,8 @@ pub struct Engine {
     compiler: Option<CompilerProcess>,
     /// Receives the *diagnostics* of modules: their logs, panics and traps.
     diagnostics: Arc<dyn DiagnosticSink>,
+    /// `None` on a node.
+    profile: Option<Profile>,
 }
 
 impl fmt::Debug for Engine {
@@ -137,6 +140,7 @@ impl Engine {
             cache: None,
             compiler: None,
             diagnostics: Arc::new(TracingDiagnostics),
+            profile: None,
         })
     }
 
@@ -155,6 +159,18 @@ impl Engine {
     pub fn with_compiler(mut self, compiler: CompilerProcess) -> Self {
         self.compiler = Some(compiler);
         self
+    }
+
+    /// Records in `profile` where the calls of [`Modules::instantiate`] spend their fuel. They must run one at a time.
+    /// Modules are then compiled in this process, and are not cached.
+    ///
+    /// # Errors
+    /// A [`Fault`] if the engine has a profile already.
+    pub fn with_profile(mut self, profile: Profile) -> Result<Self, Fault> {
+        let defined = profile.define_imports(&mut self.linker);
+        defined.map_err(|error| Fault::new(format!("set up the profile: {error:#}")))?;
+        self.profile = Some(profile);
+        Ok(self)
     }
 
     pub fn diagnostics(&self) -> &dyn DiagnosticSink {
@@ -251,7 +267,11 @@ impl Engine {
         diagnostics: Arc<dyn DiagnosticSink>,
     ) -> Result<Box<dyn Instance>, Fault> {
         let guest = Guest::new(hash, limits.memory_bytes_max, diagnostics);
-        Ok(Box::new(WasmInstance::new(self.loaded(hash)?, guest)?))
+        let instance = WasmInstance::new(self.loaded(hash)?, guest)?;
+        Ok(match &self.profile {
+            Some(profile) => Box::new(profile.watch(instance)),
+            None => Box::new(instance),
+        })
     }
 
     /// Returns true if the module is loaded, and does not have this export.
@@ -325,18 +345,19 @@ impl Engine {
         manifest: &Manifest,
     ) -> Result<Arc<CompiledModule>, Fault> {
         let fault = |error| Fault::new(format!("compile module {hash}: {error:#}"));
-        let module = match self.load_from_cache(hash) {
-            Some(module) => module,
-            None => {
-                let compiled = match &self.compiler {
-                    Some(process) => process
-                        .compile(code, || !self.is_loaded(hash))
-                        .map_err(|fault| Fault::new(format!("compile module {hash}: {fault}")))?,
-                    None => compile_with(&self.engine, code).map_err(fault)?,
-                };
-                self.save_to_cache(hash, &compiled);
-                self.deserialize(&compiled).map_err(fault)?
-            }
+        let module = if let Some(profile) = &self.profile {
+            profile.compile(&self.engine, code).map_err(fault)?
+        } else if let Some(module) = self.load_from_cache(hash) {
+            module
+        } else {
+            let compiled = match &self.compiler {
+                Some(process) => process
+                    .compile(code, || !self.is_loaded(hash))
+                    .map_err(|fault| Fault::new(format!("compile module {hash}: {fault}")))?,
+                None => compile_with(&self.engine, code).map_err(fault)?,
+            };
+            self.save_to_cache(hash, &compiled);
+            self.deserialize(&compiled).map_err(fault)?
         };
         let module = CompiledModule::new(&module, &self.linker, manifest).map_err(fault)?;
         // `None` means that a required export is missing, which admission has already ruled out.

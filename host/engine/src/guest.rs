@@ -11,6 +11,7 @@ use wasmtime::{Memory, ResourceLimiter};
 use crate::config::{MEMORY_BYTES_CEILING, TABLE_ELEMENTS_MAX};
 use crate::deadline::Deadline;
 use crate::diagnostics::{Diagnostic, DiagnosticOrigin, DiagnosticSink, LOG_LINES_MAX, LogLevel};
+use crate::reached_limit::MemoryLimit;
 
 /// Data of a wasmtime store, which has exactly one instance.
 #[derive(Debug)]
@@ -24,6 +25,10 @@ pub(crate) struct Guest {
     pub(crate) memory: Option<Memory>,
     pub(crate) module: ModuleHash,
     pub(crate) diagnostics: Arc<dyn DiagnosticSink>,
+    /// The module has asked that no further call runs in this instance.
+    pub(crate) is_discarded: bool,
+    /// The limit at which the memory could not grow in the current call.
+    pub(crate) full_memory: Option<MemoryLimit>,
     memory_bytes_max: u64,
     /// For each level, so that chatter cannot push out an error.
     log_lines: [u64; LogLevel::COUNT],
@@ -41,6 +46,8 @@ impl Guest {
             memory: None,
             module,
             diagnostics,
+            is_discarded: false,
+            full_memory: None,
             memory_bytes_max: memory_bytes_max.min(MEMORY_BYTES_CEILING),
             log_lines: [0; LogLevel::COUNT],
         }
@@ -84,10 +91,17 @@ impl ResourceLimiter for Guest {
         desired: usize,
         maximum: Option<usize>,
     ) -> wasmtime::Result<bool> {
-        let allowed = maximum.unwrap_or(usize::MAX).min(self.memory_bytes_max as usize);
+        let limit = MemoryLimit {
+            of_module: maximum.map_or(u64::MAX, |bytes| bytes as u64),
+            of_cluster: self.memory_bytes_max,
+        };
         // Always allow the initial memory. It was admitted, although the limit may be lower now.
         let is_initial = self.memory.is_none();
-        Ok(is_initial || desired <= allowed)
+        let is_allowed = is_initial || desired as u64 <= limit.bytes();
+        if !is_allowed {
+            self.full_memory = Some(limit);
+        }
+        Ok(is_allowed)
     }
 
     fn memory_grow_failed(&mut self, error: wasmtime::Error) -> wasmtime::Result<()> {

@@ -25,8 +25,10 @@ use crate::guest::{Guest, HostError};
 /// Module name of all imports.
 pub(crate) const NAMESPACE: &str = "quorate";
 
+pub(crate) const DISCARD_INSTANCE: &str = "discard_instance";
+
 /// Name, number of `i32` parameters and results of each import.
-pub(crate) const SIGNATURES: [(&str, usize, &[ValType]); 9] = [
+pub(crate) const SIGNATURES: [(&str, usize, &[ValType]); 10] = [
     ("store_get", 4, &[ValType::I64]),
     ("store_put", 4, &[]),
     ("store_delete", 2, &[]),
@@ -36,6 +38,7 @@ pub(crate) const SIGNATURES: [(&str, usize, &[ValType]); 9] = [
     ("emit", 2, &[]),
     ("log", 3, &[]),
     ("abort", 5, &[]),
+    (DISCARD_INSTANCE, 0, &[]),
 ];
 
 const FLAG_DESCENDING: i32 = 1;
@@ -56,7 +59,8 @@ pub(crate) fn define(linker: &mut Linker<Guest>) -> Result<()> {
         .func_wrap(NAMESPACE, "session_client", session_client)?
         .func_wrap(NAMESPACE, "emit", emit)?
         .func_wrap(NAMESPACE, "log", log)?
-        .func_wrap(NAMESPACE, "abort", abort)?;
+        .func_wrap(NAMESPACE, "abort", abort)?
+        .func_wrap(NAMESPACE, DISCARD_INSTANCE, discard_instance)?;
     Ok(())
 }
 
@@ -331,6 +335,13 @@ fn abort(
         line: line.cast_unsigned(),
     });
     Err(HostError::trap(Trap::Panicked))
+}
+
+/// Gives the next call a new instance, because this call leaves something in the memory that would change its result.
+fn discard_instance(mut caller: Caller<'_, Guest>) -> Result<()> {
+    pay(&mut caller, cost::DISCARD_INSTANCE)?;
+    caller.data_mut().is_discarded = true;
+    Ok(())
 }
 
 fn memory_and_guest<'a>(

@@ -19,6 +19,7 @@ use crate::deadline::{self, Deadline, SLICE_FUEL};
 use crate::diagnostics::{Diagnostic, DiagnosticOrigin, FuelUsage, function_name};
 use crate::guest::{Guest, HostError};
 use crate::imports::checked_range;
+use crate::reached_limit::{ShadowStack, TrappedCall};
 use crate::recursion::WRAPPER_NAME;
 use crate::stack;
 
@@ -42,6 +43,7 @@ pub(crate) struct WasmInstance {
     module: Arc<CompiledModule>,
     memory: Memory,
     memory_bytes_initial: usize,
+    shadow_stack: Option<ShadowStack>,
     alloc: TypedFunc<i32, i32>,
     /// Initialises the runtime of the module. `None` once this has happened.
     initialize: Option<TypedFunc<(), ()>>,
@@ -92,6 +94,10 @@ impl WasmInstance {
         let alloc = exported(&mut store, instance, &module.alloc).map_err(fault)?;
         let initialize = module.initialize.as_ref();
         let initialize = initialize.map(|export| exported(&mut store, instance, export));
+        let stack_pointer = module.stack_pointer.as_ref();
+        let stack_pointer =
+            stack_pointer.and_then(|export| instance.get_module_export(&mut store, export));
+        let shadow_stack = stack_pointer.and_then(|pointer| ShadowStack::new(&mut store, pointer));
         store.data_mut().memory = Some(memory);
         Ok(Self {
             memory_bytes_initial: memory.data_size(&store),
@@ -99,6 +105,7 @@ impl WasmInstance {
             instance,
             module,
             memory,
+            shadow_stack,
             alloc,
             initialize: initialize.transpose().map_err(fault)?,
             functions: [const { None }; EXPORTS.len()],
@@ -134,6 +141,7 @@ impl WasmInstance {
         }
         // Assume failure until the call succeeds, so that the flag stays set after a fault or a panic.
         self.has_failed = true;
+        self.store.data_mut().full_memory = None;
         self.store.set_fuel(fuel_max).map_err(fuel_fault)?;
         let (initialize_fuel, result) = match self.initialize_once(fuel_max) {
             Ok(used) => (used, self.run(export, input, context)),
@@ -153,7 +161,22 @@ impl WasmInstance {
         {
             let is_limited = self.store.data().deadline.is_none() && fuel_max != UNLIMITED_FUEL;
             let usage = is_limited.then_some(FuelUsage { used: fuel, max: fuel_max });
-            self.report(context, Diagnostic::Trapped { trap, export, backtrace, fuel: usage });
+            let trapped = TrappedCall {
+                trap,
+                fuel_max,
+                full_stack_bytes: self
+                    .shadow_stack
+                    .and_then(|stack| stack.bytes_if_full(&mut self.store)),
+                full_memory: self.store.data().full_memory,
+                response_bytes_max: payload_bytes_max(export, context),
+                backtrace: &backtrace,
+                context,
+            };
+            let limit = trapped.describe_limit();
+            self.report(
+                context,
+                Diagnostic::Trapped { trap, export, backtrace, fuel: usage, limit },
+            );
         }
         // `Apply` runs commands, and also *hooks*, such as the module's code for a timer. No client learns that a hook
         // has failed, so report that here.
@@ -163,11 +186,9 @@ impl WasmInstance {
             self.report(context, hook_failure);
         }
         let growth = self.memory.data_size(&self.store) - self.memory_bytes_initial;
-        Ok(CallResult {
-            discard_instance: self.has_failed || growth >= DISCARD_GROWTH_BYTES,
-            outcome,
-            fuel,
-        })
+        let discard_instance =
+            self.has_failed || self.store.data().is_discarded || growth >= DISCARD_GROWTH_BYTES;
+        Ok(CallResult { discard_instance, outcome, fuel })
     }
 
     /// Initialises the module unless that has happened, and returns the fuel that this took. Only `run` lends the
@@ -211,11 +232,7 @@ impl WasmInstance {
         let Ok(length) = u32::try_from(input.len()) else {
             return Ok(Err(Trap::AllocFailed));
         };
-        let payload_bytes_max = if is_conversion(export) {
-            PAYLOAD_JSON_BYTES_MAX
-        } else {
-            context.limits().response_bytes_max
-        };
+        let payload_bytes_max = payload_bytes_max(export, context);
         let lent = LentContext::new(&mut self.store, context);
         let pointer = self.alloc.call(&mut *lent.store, length.cast_signed())?.cast_unsigned();
         let memory = self.memory.data_mut(&mut *lent.store);
@@ -291,6 +308,10 @@ fn is_worth_reporting(trap: Trap, export: Export) -> bool {
         Trap::OutOfFuel => !is_conversion(export),
         _ => true,
     }
+}
+
+fn payload_bytes_max(export: Export, context: &CallContext) -> u64 {
+    if is_conversion(export) { PAYLOAD_JSON_BYTES_MAX } else { context.limits().response_bytes_max }
 }
 
 fn is_conversion(export: Export) -> bool {
@@ -405,7 +426,7 @@ fn convert_trap(trap: wasmtime::Trap) -> Option<Trap> {
     }
 }
 
-fn function_names(backtrace: &WasmBacktrace) -> Vec<String> {
+pub(crate) fn function_names(backtrace: &WasmBacktrace) -> Vec<String> {
     let name = |frame: &wasmtime::FrameInfo| function_name(frame.func_index(), frame.func_name());
     let frames = backtrace.frames().iter();
     frames.filter(|frame| frame.func_name() != Some(WRAPPER_NAME)).map(name).collect()

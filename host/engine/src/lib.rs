@@ -14,10 +14,13 @@
 
 mod admission;
 mod cache;
+mod call_graph;
+mod callers;
 mod code_reuse;
 mod compiled_module;
 mod compiler;
 mod config;
+mod constants;
 mod conversion;
 mod cost;
 mod deadline;
@@ -27,23 +30,30 @@ mod guest;
 mod imports;
 mod instance;
 mod loaded_modules;
+mod profile;
+mod prune;
 mod query_runner;
+mod reached_limit;
 mod recursion;
 mod shared_code;
 mod stack;
 
-pub use admission::{ModuleInspection, ModuleItem, inspect};
+pub use admission::{ModuleInspection, ModuleItem, core_level, inspect};
 pub use cache::{CodeCache, CodeKey, EngineKey, FileCache};
+pub use callers::Callers;
 pub use code_reuse::{compile_for_node, compile_reusing};
 pub use compiled_module::export_name;
 pub use compiler::{CompilerProcess, compile};
 pub use config::{
     INSTANCES_MAX, LEVEL, MEMORY_BYTES_CEILING, TABLE_ELEMENTS_MAX, THREAD_STACK_BYTES,
 };
+pub use constants::{ConstantsError, prepare_constants};
 pub use conversion::Conversion;
 pub use diagnostics::{
     Diagnostic, DiagnosticOrigin, DiagnosticSink, FuelUsage, LOG_LINES_MAX, LogLevel,
     TracingDiagnostics, printable,
 };
 pub use engine::{Config, Engine, QueryError};
+pub use profile::{Profile, ProfileFrame};
+pub use prune::prune;
 pub use query_runner::QueryRunner;

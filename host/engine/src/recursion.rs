@@ -24,196 +24,46 @@
 //! engine level, the version of the behaviour on which all nodes must agree.
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 
 use wasm_encoder::{BlockType, Encode, Function, NameMap, NameSection, RawSection};
-use wasmparser::{
-    CompositeInnerType, ConstExpr, ElementItems, FuncType, FuncValidatorAllocations, FunctionBody,
-    Name, NameSectionReader, Operator, Parser, Payload, TypeRef, ValidPayload, Validator,
-    WasmFeatures,
-};
+use wasmparser::{Parser, Payload, Result};
+
+use crate::call_graph::{CallGraph, DefinedFunction, reverse_edges};
 
 /// Name of all wrappers in backtraces.
 pub(crate) const WRAPPER_NAME: &str = "quorate:stack";
 
-/// Limit for the stack that nested calls of wrapped functions use, in bytes as estimated by [`read_function`].
-const STACK_BYTES_MAX: i32 = 2 << 20;
+/// Limit for the stack that nested calls of wrapped functions use, in bytes as [`CallGraph`] estimates them.
+pub(crate) const STACK_BYTES_MAX: i32 = 2 << 20;
 /// Limit for the stack that functions without a wrapper use, in bytes. If they could use more, all functions get
 /// a wrapper.
 const UNWRAPPED_BYTES_MAX: u32 = 512 << 10;
-
-type Result<T> = wasmparser::Result<T>;
 
 /// Adds wrappers to the functions of a module that can recurse. Returns other modules unchanged.
 ///
 /// # Errors
 /// Fails if `code` is not a valid module.
 pub(crate) fn limit(code: &[u8]) -> Result<Cow<'_, [u8]>> {
-    let module = CallGraph::read(code)?;
-    let wrapped = module.functions_to_wrap();
-    Ok(if wrapped.is_empty() { Cow::Borrowed(code) } else { Cow::Owned(module.write(&wrapped)?) })
+    let wrapping = Wrapping { module: CallGraph::read(code)? };
+    let wrapped = wrapping.functions_to_wrap();
+    Ok(if wrapped.is_empty() { Cow::Borrowed(code) } else { Cow::Owned(wrapping.write(&wrapped)?) })
 }
 
-/// Functions of a module and the calls between them.
-#[derive(Default)]
-struct CallGraph<'a> {
-    code: &'a [u8],
-    types: Vec<FuncType>,
-    imported_functions: u32,
-    /// Number of globals.
-    globals: u32,
-    functions: Vec<DefinedFunction<'a>>,
-    /// Indices of functions that may be in WebAssembly's function table, so that indirect calls can reach them.
-    in_table: Vec<u32>,
-    /// Names of functions, by index.
-    names: BTreeMap<u32, &'a str>,
+/// Chooses the functions that need a wrapper, and writes the module with them.
+struct Wrapping<'a> {
+    module: CallGraph<'a>,
 }
 
-/// Function that is not imported.
-struct DefinedFunction<'a> {
-    /// Index of the type.
-    ty: u32,
-    body: FunctionBody<'a>,
-    /// Estimated native stack of one call.
-    stack_bytes: u32,
-    /// Indices of the functions that it calls directly.
-    calls: Vec<u32>,
-    /// Indices of the types that it calls through the table.
-    indirect_calls: Vec<u32>,
-}
-
-impl<'a> CallGraph<'a> {
-    fn read(code: &'a [u8]) -> Result<Self> {
-        let mut module = Self { code, ..Self::default() };
-        // Admission has checked the features.
-        let mut validator = Validator::new_with_features(WasmFeatures::all());
-        let mut allocations = FuncValidatorAllocations::default();
-        for payload in Parser::new(0).parse_all(code) {
-            let payload = payload?;
-            if let ValidPayload::Func(function, body) = validator.payload(&payload)? {
-                let ty = function.ty;
-                let mut body_validator = function.into_validator(allocations);
-                let defined = read_function(ty, &mut body_validator, body, &mut module.in_table)?;
-                module.functions.push(defined);
-                allocations = body_validator.into_allocations();
-            }
-            module.read_section(payload)?;
-        }
-        Ok(module)
-    }
-
-    fn read_section(&mut self, payload: Payload<'a>) -> Result<()> {
-        match payload {
-            Payload::TypeSection(section) => {
-                for group in section {
-                    for ty in group?.into_types() {
-                        if let CompositeInnerType::Func(ty) = ty.composite_type.inner {
-                            self.types.push(ty);
-                        }
-                    }
-                }
-            }
-            Payload::ImportSection(section) => {
-                for import in section.into_imports() {
-                    match import?.ty {
-                        TypeRef::Func(_) => self.imported_functions += 1,
-                        TypeRef::Global(_) => self.globals += 1,
-                        _ => {}
-                    }
-                }
-            }
-            Payload::GlobalSection(section) => {
-                self.globals += section.count();
-                for global in section {
-                    self.read_references(global?.init_expr)?;
-                }
-            }
-            Payload::ElementSection(section) => {
-                for element in section {
-                    match element?.items {
-                        ElementItems::Functions(items) => {
-                            for item in items {
-                                self.in_table.push(item?);
-                            }
-                        }
-                        ElementItems::Expressions(_, items) => {
-                            for item in items {
-                                self.read_references(item?)?;
-                            }
-                        }
-                    }
-                }
-            }
-            Payload::CustomSection(section) if section.name() == "name" => {
-                let reader = wasmparser::BinaryReader::new(section.data(), 0);
-                for names in NameSectionReader::new(reader) {
-                    // Names are only for people, so ignore invalid ones.
-                    if let Ok(Name::Function(names)) = names {
-                        let names = names.into_iter().filter_map(Result::ok);
-                        self.names.extend(names.map(|naming| (naming.index, naming.name)));
-                    }
-                }
-            }
-            _ => {}
-        }
-        Ok(())
-    }
-
-    /// A function that is referred to anywhere may get into the table.
-    fn read_references(&mut self, constant: ConstExpr<'a>) -> Result<()> {
-        for operator in constant.get_operators_reader() {
-            if let Operator::RefFunc { function_index } = operator? {
-                self.in_table.push(function_index);
-            }
-        }
-        Ok(())
-    }
-
-    /// Returns the call graph: for each of its nodes, the nodes that it may call. The first nodes are `functions`. Then
-    /// comes a node for each function type, which stands for an indirect call. It has an edge to each function of this
-    /// type in the table.
-    fn calls(&self) -> Vec<Vec<usize>> {
-        let type_numbers = self.number_distinct_types();
-        let first_type_node = self.functions.len();
-        let node_of_type = |ty: u32| first_type_node + type_numbers[&self.types[ty as usize]];
-        // Imported functions have the lowest indices. They get no node, because they never call into the module.
-        let defined = |function: &u32| function.checked_sub(self.imported_functions);
-        let mut calls: Vec<Vec<usize>> = self
-            .functions
-            .iter()
-            .map(|function| {
-                let direct = function.calls.iter().filter_map(defined).map(|index| index as usize);
-                direct.chain(function.indirect_calls.iter().map(|ty| node_of_type(*ty))).collect()
-            })
-            .collect();
-        calls.resize(first_type_node + type_numbers.len(), Vec::new());
-        for index in self.in_table.iter().filter_map(defined) {
-            calls[node_of_type(self.functions[index as usize].ty)].push(index as usize);
-        }
-        for called in &mut calls {
-            called.sort_unstable();
-            called.dedup();
-        }
-        calls
-    }
-
-    /// Equal types get the same number, because an indirect call accepts any of them.
-    fn number_distinct_types(&self) -> HashMap<&FuncType, usize> {
-        let mut numbers = HashMap::new();
-        for ty in &self.types {
-            let next = numbers.len();
-            numbers.entry(ty).or_insert(next);
-        }
-        numbers
-    }
-
+impl Wrapping<'_> {
     /// Returns the functions on a cycle of calls, and those between two cycles. Returns all functions if those without
     /// a wrapper could use more than `UNWRAPPED_BYTES_MAX` of stack.
     fn functions_to_wrap(&self) -> Vec<usize> {
-        let calls = self.calls();
+        let calls = self.module.calls();
         let callers = reverse_edges(&calls);
         // The nodes for types use no stack.
         let stack_bytes: Vec<u32> = self
+            .module
             .functions
             .iter()
             .map(|function| function.stack_bytes)
@@ -227,17 +77,17 @@ impl<'a> CallGraph<'a> {
         let bytes_after_cycles = remove_leaves(&calls, &callers, &stack_bytes, &mut remains);
         let bytes_before_cycles = remove_leaves(&callers, &calls, &stack_bytes, &mut remains);
         let wrap_all = bytes_after_cycles.saturating_add(bytes_before_cycles) > UNWRAPPED_BYTES_MAX;
-        (0..self.functions.len()).filter(|function| wrap_all || remains[*function]).collect()
+        (0..self.module.functions.len()).filter(|function| wrap_all || remains[*function]).collect()
     }
 
     /// Returns the module with wrappers for the functions in `wrapped`.
     fn write(&self, wrapped: &[usize]) -> Result<Vec<u8>> {
         let mut out = wasm_encoder::Module::new();
         let mut has_counter = false;
-        for payload in Parser::new(0).parse_all(self.code) {
+        for payload in Parser::new(0).parse_all(self.module.code) {
             let payload = payload?;
             let Some((id, range)) = payload.as_section() else { continue };
-            let data = &self.code[range];
+            let data = &self.module.code[range];
             // A module without globals needs a new section for the counter, which must come before the exports.
             if !has_counter && id >= SECTION_EXPORT {
                 has_counter = true;
@@ -265,26 +115,26 @@ impl<'a> CallGraph<'a> {
     fn function_section(&self, old: &[u8], wrapped: &[usize]) -> Vec<u8> {
         let mut types = Vec::new();
         for function in wrapped {
-            self.functions[*function].ty.encode(&mut types);
+            self.module.functions[*function].ty.encode(&mut types);
         }
         append(old, wrapped.len(), &types)
     }
 
     /// Returns the new index of the body of `wrapped[position]`.
     fn body_index(&self, position: usize) -> u32 {
-        self.imported_functions + (self.functions.len() + position) as u32
+        self.module.imported_functions() + (self.module.functions.len() + position) as u32
     }
 
     /// Returns the code of all functions. A wrapper takes the place of each wrapped body, and these bodies follow at
     /// the end.
     fn code_section(&self, wrapped: &[usize]) -> Vec<u8> {
-        let mut positions = vec![None; self.functions.len()];
+        let mut positions = vec![None; self.module.functions.len()];
         for (position, function) in wrapped.iter().enumerate() {
             positions[*function] = Some(position);
         }
         let mut section = Vec::new();
-        (self.functions.len() + wrapped.len()).encode(&mut section);
-        for (function, position) in self.functions.iter().zip(positions) {
+        (self.module.functions.len() + wrapped.len()).encode(&mut section);
+        for (function, position) in self.module.functions.iter().zip(positions) {
             match position {
                 Some(position) => {
                     self.wrapper(function, self.body_index(position)).encode(&mut section);
@@ -293,16 +143,16 @@ impl<'a> CallGraph<'a> {
             }
         }
         for function in wrapped {
-            self.functions[*function].body.as_bytes().encode(&mut section);
+            self.module.functions[*function].body.as_bytes().encode(&mut section);
         }
         section
     }
 
     fn wrapper(&self, function: &DefinedFunction<'_>, body: u32) -> Function {
         let bytes = i32::try_from(function.stack_bytes).unwrap_or(i32::MAX);
-        let parameters = self.types[function.ty as usize].params().len() as u32;
+        let parameters = self.module.types[function.ty as usize].params().len() as u32;
         // The counter is appended to the module's globals, so their number is its index.
-        let counter = self.globals;
+        let counter = self.module.globals;
         let mut wrapper = Function::new([]);
         let mut code = wrapper.instructions();
         code.global_get(counter).i32_const(bytes).i32_add().global_set(counter);
@@ -319,9 +169,9 @@ impl<'a> CallGraph<'a> {
     /// Returns the names of all functions. Each moved body keeps its name, and each wrapper gets [`WRAPPER_NAME`].
     fn name_section(&self, wrapped: &[usize]) -> NameSection {
         let mut names: BTreeMap<u32, Cow<'_, str>> =
-            self.names.iter().map(|(index, name)| (*index, Cow::Borrowed(*name))).collect();
+            self.module.names.iter().map(|(index, name)| (*index, Cow::Borrowed(*name))).collect();
         for (position, function) in wrapped.iter().enumerate() {
-            let index = self.imported_functions + *function as u32;
+            let index = self.module.imported_functions() + *function as u32;
             let name = names.insert(index, Cow::Borrowed(WRAPPER_NAME));
             let name = name.unwrap_or_else(|| format!("function {index}").into());
             names.insert(self.body_index(position), name);
@@ -345,7 +195,7 @@ const EMPTY_SECTION: [u8; 1] = [0];
 const COUNTER: [u8; 5] = [0x7f, 1, 0x41, 0, 0x0b];
 
 /// Appends encoded items to a section.
-fn append(section: &[u8], items_count: usize, items: &[u8]) -> Vec<u8> {
+pub(crate) fn append(section: &[u8], items_count: usize, items: &[u8]) -> Vec<u8> {
     let (old_count, old_items) = split_count(section);
     let mut extended = Vec::with_capacity(section.len() + items.len() + 4);
     (old_count + items_count).encode(&mut extended);
@@ -366,46 +216,6 @@ fn split_count(section: &[u8]) -> (usize, &[u8]) {
         }
     }
     (count, &section[length..])
-}
-
-/// Collects the calls of a function, and estimates its stack from its locals and its highest stack of operands.
-/// Functions that the body refers to with `ref.func` are added to `in_table`.
-fn read_function<'a, R: wasmparser::WasmModuleResources>(
-    ty: u32,
-    validator: &mut wasmparser::FuncValidator<R>,
-    body: FunctionBody<'a>,
-    in_table: &mut Vec<u32>,
-) -> Result<DefinedFunction<'a>> {
-    /// Saved registers and return addresses of the function and its wrapper.
-    const CALL_BYTES: u32 = 96;
-    const VALUE_BYTES: u32 = 8;
-    let mut reader = body.get_binary_reader();
-    validator.read_locals(&mut reader)?;
-    let (mut calls, mut indirect_calls, mut operands) = (Vec::new(), Vec::new(), 0);
-    let mut operators = body.get_operators_reader()?;
-    while !operators.eof() {
-        let (operator, offset) = operators.read_with_offset()?;
-        validator.op(offset, &operator)?;
-        operands = operands.max(validator.operand_stack_height());
-        match operator {
-            Operator::Call { function_index } => calls.push(function_index),
-            Operator::RefFunc { function_index } => in_table.push(function_index),
-            Operator::CallIndirect { type_index, .. } => indirect_calls.push(type_index),
-            _ => {}
-        }
-    }
-    let values = validator.len_locals().saturating_add(operands);
-    let stack_bytes = values.saturating_mul(VALUE_BYTES).saturating_add(CALL_BYTES);
-    Ok(DefinedFunction { ty, body, stack_bytes, calls, indirect_calls })
-}
-
-/// Returns for each node the nodes that call it.
-fn reverse_edges(calls: &[Vec<usize>]) -> Vec<Vec<usize>> {
-    let mut callers = vec![Vec::new(); calls.len()];
-    for (caller, called) in calls.iter().enumerate() {
-        called.iter().for_each(|called| callers[*called].push(caller));
-    }
-    callers
 }
 
 /// Removes leaves from a graph until it has none, by clearing their `remains`. A leaf is a node without an edge to a
@@ -443,12 +253,14 @@ fn remove_leaves(
 
 #[cfg(test)]
 mod tests {
+    use wasmparser::Validator;
+
     use super::*;
 
     /// Returns the indices of the functions with a wrapper.
     fn wrapped(wat: &str) -> Vec<usize> {
         let code = wat::parse_str(wat).unwrap();
-        let wrapped = CallGraph::read(&code).unwrap().functions_to_wrap();
+        let wrapped = Wrapping { module: CallGraph::read(&code).unwrap() }.functions_to_wrap();
         let written = limit(&code).unwrap();
         Validator::new().validate_all(&written).unwrap();
         assert_eq!(wrapped.is_empty(), *written == code);

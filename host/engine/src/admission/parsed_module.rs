@@ -85,7 +85,7 @@ pub(super) enum SegmentOffset {
 }
 
 impl<'a> ParsedModule<'a> {
-    /// Parses `code`, which must be valid.
+    /// Parses `code`, without validating it.
     pub(super) fn parse(code: &'a [u8]) -> Result<Self, ModuleRejection> {
         let mut module = Self::default();
         for payload in Parser::new(0).parse_all(code) {

@@ -1,5 +1,6 @@
 //! Admission rules for the parts of a module. docs/internals/module-abi.md describes them.
 
+use quorate_core::levels;
 use quorate_core::module::{Manifest, ModuleLimits, ModuleRejection};
 use wasmparser::{ExternalKind, FuncType, RefType, TypeRef, ValType};
 
@@ -7,7 +8,7 @@ use super::parsed_module::{Maximum, PAGE_BYTES, ParsedModule, Segment, SegmentOf
 use super::reject;
 use crate::compiled_module::{EXPORTS, INITIALIZE};
 use crate::config::{MEMORY_BYTES_CEILING, TABLE_ELEMENTS_MAX};
-use crate::imports::{NAMESPACE, SIGNATURES};
+use crate::imports::{DISCARD_INSTANCE, NAMESPACE, SIGNATURES};
 
 /// Maximum number of functions, including imported ones.
 const FUNCTIONS_MAX: usize = 20_000;
@@ -20,17 +21,36 @@ const BODY_BYTES_MAX: usize = 512 << 10;
 const LOCALS_MAX: u32 = 8_192;
 /// Targets of one `br_table`.
 const BRANCH_TARGETS_MAX: u32 = 8_192;
-/// *Joins* of one function, estimated as its locals times its blocks. At a join, the compiler merges the values that
-/// a local has in several branches. A function at this limit takes seconds and 150 MB to compile.
-const JOINS_MAX: usize = 64 << 10;
-/// Joins of all functions together.
-const JOINS_TOTAL_MAX: usize = 2 << 20;
 const GLOBALS_MAX: usize = 10_000;
 const EXPORTS_MAX: usize = 10_000;
-const DATA_SEGMENTS_MAX: usize = 10_000;
 const ELEMENT_SEGMENTS_MAX: usize = 10_000;
-/// Size of the *shadow stack*, which compiled languages keep in the module's memory.
-const SHADOW_STACK_BYTES_MAX: u32 = 256 << 10;
+
+/// The limits that depend on the core level of the cluster.
+struct LevelLimits {
+    /// *Joins* of one function, estimated as its locals times its blocks. At a join, the compiler merges the values that
+    /// a local has in several branches.
+    function_joins: usize,
+    /// Joins of all functions together.
+    joins: usize,
+    data_segments: usize,
+    /// Size of the *shadow stack*, which compiled languages keep in the module's memory.
+    shadow_stack_bytes: u32,
+}
+
+const FIRST_LIMITS: LevelLimits = LevelLimits {
+    function_joins: 64 << 10,
+    joins: 2 << 20,
+    data_segments: 10_000,
+    shadow_stack_bytes: 256 << 10,
+};
+
+/// The limits from [`levels::LARGER_MODULES`] on.
+const LIMITS: LevelLimits = LevelLimits {
+    function_joins: 256 << 10,
+    joins: 8 << 20,
+    data_segments: 20_000,
+    shadow_stack_bytes: 8 << 20,
+};
 
 /// The export by whose name a module declares its version of the ABI, the interface between modules and the host.
 const ABI_EXPORT: &str = "quorate_abi_v1";
@@ -53,6 +73,21 @@ pub(super) fn check(
     check_memory(module, limits)?;
     check_table(module)?;
     check_shadow_stack(module)
+}
+
+/// Returns the lowest core level at which all nodes admit the module, if this node does.
+pub(super) fn core_level(module: &ParsedModule<'_>) -> u32 {
+    let is_larger = module.function_joins.size > FIRST_LIMITS.function_joins
+        || module.joins > FIRST_LIMITS.joins
+        || module.data.len() > FIRST_LIMITS.data_segments
+        || shadow_stack_bytes(module) > Some(FIRST_LIMITS.shadow_stack_bytes);
+    if is_larger {
+        levels::LARGER_MODULES
+    } else if module.imports.iter().any(|(_, name, _)| *name == DISCARD_INSTANCE) {
+        levels::DISCARDED_INSTANCES
+    } else {
+        levels::FIRST
+    }
 }
 
 /// Checks that the module has the exports for the migrations in its manifest.
@@ -79,7 +114,7 @@ fn check_sizes(module: &ParsedModule<'_>) -> Result<(), ModuleRejection> {
         ("bytes in one function", module.body_bytes, BODY_BYTES_MAX),
         ("locals in one function", module.locals, LOCALS_MAX as usize),
         ("targets of one br_table", module.branch_targets, BRANCH_TARGETS_MAX as usize),
-        ("locals times blocks in one function", module.function_joins, JOINS_MAX),
+        ("locals times blocks in one function", module.function_joins, LIMITS.function_joins),
     ] {
         if size > max {
             let name = module.function_name(function);
@@ -96,9 +131,9 @@ fn check_sizes(module: &ParsedModule<'_>) -> Result<(), ModuleRejection> {
         ("parameters or results of one type", parameters, PARAMETERS_MAX),
         ("globals", module.globals.len(), GLOBALS_MAX),
         ("exports", module.exports.len(), EXPORTS_MAX),
-        ("data segments", module.data.len(), DATA_SEGMENTS_MAX),
+        ("data segments", module.data.len(), LIMITS.data_segments),
         ("element segments", module.elements.len(), ELEMENT_SEGMENTS_MAX),
-        ("locals times blocks in all functions", module.joins, JOINS_TOTAL_MAX),
+        ("locals times blocks in all functions", module.joins, LIMITS.joins),
     ] {
         if size > max {
             return Err(reject(
@@ -328,12 +363,13 @@ pub(super) fn shadow_stack_bytes(module: &ParsedModule<'_>) -> Option<u32> {
 }
 
 fn check_shadow_stack(module: &ParsedModule<'_>) -> Result<(), ModuleRejection> {
+    let max = LIMITS.shadow_stack_bytes;
     match shadow_stack_bytes(module) {
-        Some(bytes) if bytes > SHADOW_STACK_BYTES_MAX => Err(reject(
+        Some(bytes) if bytes > max => Err(reject(
             "module-stack",
             format!(
-                "the module's stack in memory has {bytes} bytes, {SHADOW_STACK_BYTES_MAX} are \
-                 allowed; link it with -zstack-size=65536"
+                "the module's stack in memory has {bytes} bytes, {max} are allowed; link it with \
+                 -zstack-size={max} or less"
             ),
         )),
         _ => Ok(()),

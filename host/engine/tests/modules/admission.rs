@@ -232,7 +232,7 @@ fn sizes_are_limited() {
     rejected(&with(&format!("(func {locals})")), "module-limit", "locals");
     rejected(&with(&"(func)".repeat(20_000)), "module-limit", "functions");
     rejected(&with(&"(global i32 (i32.const 0))".repeat(10_001)), "module-limit", "globals");
-    rejected(&with(&"(data \"\")".repeat(10_001)), "module-limit", "data segments");
+    rejected(&with(&"(data \"\")".repeat(20_001)), "module-limit", "data segments");
     let targets = " 0".repeat(8_194);
     rejected(
         &with(&format!("(func (br_table {targets} (i32.const 0)))")),
@@ -288,11 +288,11 @@ fn shadow_stack_before_data_is_limited() {
             "(global (mut i32) (i32.const {pointer})) (data (i32.const {data}) \"x\") {}",
             apply_function("(i64.const 0)")
         );
-        module_with("", "(memory (export \"memory\") 16 16)", &body)
+        module_with("", "(memory (export \"memory\") 256 256)", &body)
     };
-    rejected(&with(262_145, 262_145), "module-stack", "262145");
-    assert!(check(&assemble(&with(262_144, 262_144))).is_ok());
-    assert!(check(&assemble(&with(500_000, 1_024))).is_ok());
+    rejected(&with(8_388_609, 8_388_609), "module-stack", "8388609");
+    assert!(check(&assemble(&with(8_388_608, 8_388_608))).is_ok());
+    assert!(check(&assemble(&with(9_000_000, 1_024))).is_ok());
 }
 
 #[test]

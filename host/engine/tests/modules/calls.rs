@@ -338,7 +338,9 @@ fn panic_is_reported_and_traps() {
     let ran = instance.call(Export::Apply, &input, FUEL, &mut writes()).unwrap();
     assert_eq!(ran.outcome, Err(Trap::Panicked));
     let found = recorded.0.lock().unwrap();
-    let [panicked, Diagnostic::Trapped { trap, export, backtrace, fuel }] = found.as_slice() else {
+    let [panicked, Diagnostic::Trapped { trap, export, backtrace, fuel, limit: None }] =
+        found.as_slice()
+    else {
         panic!("{found:?}");
     };
     let expected =
@@ -429,4 +431,12 @@ fn new_instance_does_not_see_the_memory_of_an_old_one() {
     let second = shared.call(Export::Apply, b"", FUEL, &mut writes()).unwrap();
     // In contrast, a second call in the same instance sees the changes of the first.
     assert_eq!(response(&second), [9, 9, 9, 2]);
+}
+
+#[test]
+fn module_can_ask_for_a_new_instance() {
+    let import = r#"(import "quorate" "discard_instance" (func $discard))"#;
+    let body = apply_function(&format!("(call $discard) {}", pair(0, 1)));
+    let ran = run(&module_with(import, r#"(memory (export "memory") 1 1)"#, &body));
+    assert!(ran.outcome.is_ok() && ran.discard_instance);
 }

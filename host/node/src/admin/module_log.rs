@@ -103,13 +103,14 @@ pub(super) fn log_line(line: LogLine) -> ModuleLine {
             line: Some(line),
             ..common
         },
-        Diagnostic::Trapped { trap, export, backtrace, fuel } => ModuleLine {
+        Diagnostic::Trapped { trap, export, backtrace, fuel, limit } => ModuleLine {
             kind: LineKind::Trap,
             text: trap.slug().to_owned(),
             export: Some(export_name(export).to_owned()),
             backtrace,
             fuel: fuel.map(|fuel| fuel.used),
             fuel_max: fuel.map(|fuel| fuel.max),
+            limit,
             ..common
         },
     }

@@ -120,12 +120,15 @@ impl ActivationFailure {
                 Diagnostic::Panicked { message: panic, file, line } => {
                     message += &format!("\n  panicked at {file}:{line}: {panic}");
                 }
-                Diagnostic::Trapped { trap, export, backtrace, fuel } => {
+                Diagnostic::Trapped { trap, export, backtrace, fuel, limit } => {
                     message += &format!("\n  in {}", export_name(export));
                     if let Some(fuel) = fuel
                         && trap == Trap::OutOfFuel
                     {
                         message += &format!(": {} of {} fuel used", fuel.used, fuel.max);
+                    }
+                    if let Some(limit) = limit {
+                        message += &format!("\n  {limit}");
                     }
                     for function in backtrace {
                         message += &format!("\n    {function}");

@@ -354,7 +354,9 @@ fn search(lines: &mut Vec<&LogLine>, text: &str) {
         | Diagnostic::Call { text: own, .. }
         | Diagnostic::HookFailed { text: own, .. }
         | Diagnostic::Panicked { message: own, .. } => own.contains(text),
-        Diagnostic::Trapped { trap, .. } => trap.slug().contains(text),
+        Diagnostic::Trapped { trap, limit, .. } => {
+            trap.slug().contains(text) || limit.as_ref().is_some_and(|limit| limit.contains(text))
+        }
         Diagnostic::LogLinesDropped { .. } => false,
     };
     let operation_of = |line: &LogLine| line.operation.map(|id| (id.index, id.position));
@@ -393,7 +395,9 @@ pub(super) fn text_bytes(event: &Diagnostic) -> usize {
         | Diagnostic::HookFailed { text, .. } => text.len(),
         Diagnostic::LogLinesDropped { .. } => 0,
         Diagnostic::Panicked { message, file, .. } => message.len() + file.len(),
-        Diagnostic::Trapped { backtrace, .. } => backtrace.iter().map(String::len).sum(),
+        Diagnostic::Trapped { backtrace, limit, .. } => {
+            backtrace.iter().chain(limit).map(String::len).sum()
+        }
     }
 }
 
@@ -487,7 +491,13 @@ mod tests {
     }
 
     fn trapped(export: Export) -> Diagnostic {
-        Diagnostic::Trapped { trap: Trap::Wasm, export, backtrace: Vec::new(), fuel: None }
+        Diagnostic::Trapped {
+            trap: Trap::Wasm,
+            export,
+            backtrace: Vec::new(),
+            fuel: None,
+            limit: None,
+        }
     }
 
     #[test]
