@@ -36,6 +36,21 @@ fn size_class(layout: Layout) -> usize {
     (usize::BITS - (size - 1).leading_zeros()) as usize
 }
 
+/// Fills the free blocks with zeros, and never uses them again. A saved memory takes no room for zeros.
+pub(crate) fn erase_free_blocks() {
+    for (class, list) in ALLOCATOR.free.iter().enumerate() {
+        let mut block = list.replace(ptr::null_mut());
+        while !block.is_null() {
+            // SAFETY: a free block has the size of its class, and begins with the address of the next one.
+            unsafe {
+                let next = block.cast::<*mut u8>().read();
+                block.write_bytes(0, 1 << class);
+                block = next;
+            }
+        }
+    }
+}
+
 impl Allocator {
     /// Returns a block that was never used, or null if there is no more memory.
     #[cold]

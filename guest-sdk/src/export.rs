@@ -82,6 +82,7 @@ macro_rules! export_module {
         #[unsafe(no_mangle)]
         unsafe extern "C" fn $name(pointer: *mut u8, length: usize) -> u64 {
             use $crate::__private::{Export, wasm};
+            wasm::set_up(::core::module_path!());
             // SAFETY: the host passes what `quorate_alloc` returned for this length, once.
             unsafe { wasm::call($crate::__private::$run::<$module>, Export::$export, pointer, length) }
         }
@@ -135,18 +136,34 @@ pub mod wasm {
         }
     }
 
+    /// Installs the panic hook and the logger, unless that has happened. `_own_path` is a path in the module's crate.
+    pub fn set_up(_own_path: &'static str) {
+        static DONE: Once = Once::new();
+        DONE.call_once(|| {
+            std::panic::set_hook(Box::new(abort));
+            #[cfg(quorate_provides = "log")]
+            crate::logger::install(_own_path);
+        });
+    }
+
+    /// Runs `prepare`, which builds the module's [`constants!`](crate::constants). The build then saves the memory.
+    pub fn prepare_constants(prepare: fn()) {
+        prepare();
+        crate::allocator::erase_free_blocks();
+    }
+
     /// Calls the module. Returns the pointer to the outcome in the upper 32 bits, and its length in the lower ones.
     /// The outcome stays valid until the next call.
     ///
     /// # Safety
     /// `pointer` must be a result of [`alloc`] for `length`, not null, and must not be used again.
     pub unsafe fn call(run: Run, export: Export, pointer: *mut u8, length: usize) -> u64 {
-        static HOOK: Once = Once::new();
         static OUTCOME: Mutex<Vec<u8>> = Mutex::new(Vec::new());
 
-        HOOK.call_once(|| std::panic::set_hook(Box::new(abort)));
         // SAFETY: the caller guarantees that `alloc` allocated `length` bytes at `pointer`.
         let input = unsafe { Box::from_raw(std::ptr::slice_from_raw_parts_mut(pointer, length)) };
+        #[cfg(quorate_provides = "getrandom")]
+        crate::entropy::begin_call(export, &input);
         let outcome = run(&Imports, export, &input);
         let mut kept = OUTCOME.lock().expect("a panic ends the instance");
         *kept = outcome;
@@ -226,7 +243,7 @@ pub mod wasm {
     const SCAN_SESSION: u32 = 8;
 
     /// The host functions of a WebAssembly module.
-    struct Imports;
+    pub(crate) struct Imports;
 
     impl Host for Imports {
         fn get(&self, key: &[u8]) -> Option<Vec<u8>> {

@@ -17,8 +17,8 @@
 //!
 //! Nodes must compute the same results, so a module must be deterministic:
 //!
-//! - Keep data only in the store. The memory of the module is discarded after each log entry, so do
-//!   not store anything in a `static`.
+//! - Keep data only in the store. The memory of the module is discarded after each log entry, so a
+//!   `static` can only be a constant. [`constants!`] builds such statics once, with the module.
 //! - Use [`ReadContext::time`] instead of a clock, and [`Context::random`] for random numbers.
 //! - Use `BTreeMap` and `BTreeSet` instead of `HashMap` and `HashSet`, whose order differs between
 //!   nodes.
@@ -69,13 +69,18 @@ mod allocator;
 mod calendar;
 mod codec;
 mod compat;
+mod constants;
 mod context;
+#[cfg(quorate_provides = "getrandom")]
+mod entropy;
 mod entry;
 mod error;
 mod export;
 mod functions;
 mod host;
 mod ids;
+#[cfg(quorate_provides = "log")]
+mod logger;
 mod manifest;
 mod messages;
 mod migration;

@@ -197,6 +197,13 @@ pub(crate) fn push_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
+/// Returns [`Header::seed`] of an input, without decoding the rest.
+#[cfg(quorate_provides = "getrandom")]
+pub(crate) fn seed_of(input: &[u8]) -> Option<[u8; 16]> {
+    // The time, the index and the position come first.
+    input.get(8 + 8 + 4..)?.first_chunk().copied()
+}
+
 /// Decodes an input. Returns `None` if the host violates the ABI.
 pub(crate) fn decode_input(input: &[u8]) -> Option<(Header, Call<'_>)> {
     let mut reader = Reader(input);

@@ -1,0 +1,83 @@
+//! The backend of `getrandom`, from which crates such as `rand` and `uuid` draw.
+//!
+//! The numbers are a ChaCha20 stream, whose key is the replicated seed of the call. So all nodes draw the same numbers,
+//! and the numbers that a client sees do not reveal the others.
+
+use std::cell::{Cell, RefCell};
+
+use chacha20::ChaCha20Rng;
+use chacha20::rand_core::{Rng as _, SeedableRng as _};
+
+use crate::entry::Export;
+use crate::wire;
+
+const NO_RANDOMNESS: &str = "a crate has asked for random numbers where there are none, as in a query, in \
+                             `constants!`, or while a payload is decoded outside a command";
+
+#[link(wasm_import_module = "quorate")]
+unsafe extern "C" {
+    safe fn discard_instance();
+}
+
+thread_local! {
+    /// The seed of the running call. `None` if the call is not part of a log entry.
+    static SEED: Cell<Option<[u8; 16]>> = const { Cell::new(None) };
+    /// `None` until the first draw. The instance ends with the call that draws.
+    static STREAM: RefCell<Option<ChaCha20Rng>> = const { RefCell::new(None) };
+}
+
+pub(crate) fn begin_call(export: Export, input: &[u8]) {
+    let seed = match export {
+        Export::Apply
+        | Export::Init
+        | Export::Migrate
+        | Export::MigrateDown
+        | Export::Prepare
+        | Export::UserCommand => wire::seed_of(input),
+        Export::Query
+        | Export::UserQuery
+        | Export::CheckData
+        | Export::PayloadFromJson
+        | Export::PayloadToJson => None,
+    };
+    // The host also asks questions through `Apply`, outside the log. Their seed is zero.
+    SEED.set(seed.filter(|seed| *seed != [0; 16]));
+}
+
+fn fill(bytes: &mut [u8]) {
+    STREAM.with_borrow_mut(|stream| stream.get_or_insert_with(begin_stream).fill_bytes(bytes));
+}
+
+fn begin_stream() -> ChaCha20Rng {
+    let Some(seed) = SEED.take() else { panic!("{NO_RANDOMNESS}") };
+    // `rand` keeps a generator in the memory. The next call must not continue it, or its numbers would depend on the
+    // calls that happen to share its log entry.
+    discard_instance();
+    let mut key = [0; 32];
+    key[..seed.len()].copy_from_slice(&seed);
+    ChaCha20Rng::from_seed(key)
+}
+
+/// The backend for `getrandom` 0.3 and 0.4.
+///
+/// # Safety
+/// `bytes` must be valid for writing `length` bytes.
+#[unsafe(no_mangle)]
+unsafe extern "Rust" fn __getrandom_v03_custom(
+    bytes: *mut u8,
+    length: usize,
+) -> Result<(), getrandom::Error> {
+    // SAFETY: the caller guarantees that the bytes can be written. They may be uninitialised, so they are written first.
+    unsafe {
+        bytes.write_bytes(0, length);
+        fill(std::slice::from_raw_parts_mut(bytes, length));
+    }
+    Ok(())
+}
+
+fn fill_for_0_2(bytes: &mut [u8]) -> Result<(), getrandom_0_2::Error> {
+    fill(bytes);
+    Ok(())
+}
+
+getrandom_0_2::register_custom_getrandom!(fill_for_0_2);
