@@ -5,6 +5,7 @@ mod build;
 mod check;
 mod deploy;
 mod dry_run;
+mod flame_graph;
 mod inspect;
 mod interactive;
 mod list;

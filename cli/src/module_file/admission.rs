@@ -1,5 +1,6 @@
 //! Checks a module on this machine, as a node does before it activates the module: admission,
-//! compilation, and `quorate_init` with empty data. The limits are those of a new cluster.
+//! compilation, and `quorate_init` with empty data. The limits are those of a new cluster, but see
+//! [`limits_for`].
 //!
 //! *Admission* is the static check of a module's imports, exports and sizes. Each of its rules has a code, such as
 //! `module-import`. The simulator (`Sim`) does the compilation, and runs `quorate_init`.
@@ -13,7 +14,7 @@ use std::sync::Arc;
 use quorate_core::module::{Manifest, ModuleHash, ModuleLimits, ModuleRejection};
 use quorate_core::records::NotActivated;
 use quorate_core::stored_modules::hash_of;
-use quorate_engine::{Config, Engine};
+use quorate_engine::{Config, Engine, MEMORY_BYTES_CEILING, inspect};
 use quorate_sim::{Builder, Checks, Sim, StartError};
 use serde::Serialize;
 
@@ -26,6 +27,12 @@ use crate::terminal::output::print_result;
 /// The imports and exports of wasm-bindgen have this string in their names. [`rejected`] looks for it in the message,
 /// which is the only part of a rejection that has the offending name.
 const WASM_BINDGEN_SYMBOL: &str = "__wbindgen";
+
+/// The highest value of the limit `module-max`.
+const MODULE_BYTES_CEILING: u64 = 32 << 20;
+
+/// Turns off the extra checks of the simulator, such as running each operation twice.
+pub(crate) const AS_ON_A_NODE: Checks = Checks { twice: false, snapshots: false, codec: false };
 
 /// A module that a node would activate.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -57,25 +64,39 @@ pub(crate) fn engine_for(code: &[u8]) -> Result<Arc<Engine>> {
 
 /// Returns the settings with which a simulation of `code` starts fastest.
 pub(crate) fn simulator_for(code: &[u8]) -> Result<Builder> {
+    let builder = Sim::builder().limits(|limits| limits.module = limits_for(code));
     Ok(match quickjs_version(code) {
-        Some(_) => Sim::builder().engine(reusing_engine()?),
-        None => Sim::builder(),
+        Some(_) => builder.engine(reusing_engine()?),
+        None => builder,
     })
+}
+
+/// Returns the limits of a new cluster, raised to the size and the memory of the module if a cluster can allow these.
+pub(crate) fn limits_for(code: &[u8]) -> ModuleLimits {
+    let mut limits = ModuleLimits::default();
+    limits.module_bytes_max =
+        (code.len() as u64).clamp(limits.module_bytes_max, MODULE_BYTES_CEILING);
+    if let Some(bytes) = inspect(code).ok().and_then(|module| module.memory_bytes_max) {
+        limits.memory_bytes_max = bytes.clamp(limits.memory_bytes_max, MEMORY_BYTES_CEILING);
+    }
+    limits
 }
 
 /// Checks only the rules of admission, which needs no compilation.
 pub(crate) fn check_rules(engine: &Engine, file: &Path, code: &[u8]) -> Result<()> {
     match engine.check(code, &ModuleLimits::default()) {
         Ok(_) => Ok(()),
-        Err(why) => Err(rejected(why.code, format!("{}: {}", file.display(), why.detail))),
+        Err(why) => Err(file_rejected(file, &why)),
     }
+}
+
+pub(crate) fn file_rejected(file: &Path, why: &ModuleRejection) -> CliError {
+    rejected(why.code, format!("{}: {}", file.display(), why.detail))
 }
 
 /// Runs all three checks of the module `code`: the rules, compilation and `quorate_init`. `file` names it in errors.
 pub(crate) fn admit(file: &Path, code: &[u8]) -> Result<AdmittedModule> {
-    // Turn off the extra checks of the simulator, such as running each operation twice. A node has none of them.
-    let checks = Checks { twice: false, snapshots: false, codec: false };
-    let started = simulator_for(code)?.checks(checks).code(code);
+    let started = simulator_for(code)?.checks(AS_ON_A_NODE).code(code);
     let sim = started.map_err(|error| init_error(file, error))?;
     let machine = sim.into_machine();
     Ok(AdmittedModule {
@@ -105,10 +126,10 @@ fn init_error(file: &Path, error: StartError) -> CliError {
 pub(crate) fn start_error(file: &Path, error: StartError) -> CliError {
     match error {
         StartError::NotActivated { slug, text, why } => {
-            let file = file.display();
-            if let NotActivated::Rejected(ModuleRejection { code, detail }) = *why {
-                return rejected(code, format!("{file}: {detail}"));
+            if let NotActivated::Rejected(why) = *why {
+                return file_rejected(file, &why);
             }
+            let file = file.display();
             let slug = Slug::of(slug).unwrap_or(Slug::ModuleRejected);
             CliError::new(Exit::MODULE_REJECTED, slug, format!("{file}: {text}"))
         }
@@ -121,8 +142,8 @@ pub(crate) fn start_error(file: &Path, error: StartError) -> CliError {
 pub(crate) fn rejected(code: &str, text: impl Display) -> CliError {
     let text = format!("{text} ({code})");
     let hint = if text.contains(WASM_BINDGEN_SYMBOL) {
-        "a dependency needs a browser, perhaps for time or random numbers, which the module's\n\
-         context has too. `cargo tree -i wasm-bindgen --target wasm32-unknown-unknown` finds it"
+        "a dependency needs a browser; `quorate module build` names it, or removes that code if it\n\
+         never runs"
     } else {
         hint(code)
     };
@@ -133,12 +154,12 @@ pub(crate) fn rejected(code: &str, text: impl Display) -> CliError {
 pub(crate) fn hint(code: &str) -> &'static str {
     match code {
         "module-import" => {
-            "a module can import only functions of Quorate, which has no clock, random numbers or\n\
+            "a module can import only functions of Quorate, which has no clock and no\n\
              files; build it for wasm32-unknown-unknown, without WASI"
         }
         "module-limit" => {
-            "in Rust, move parts of a large function into functions with #[inline(never)], and build\n\
-             with `opt-level` 3 or \"s\"; \"Module ABI\" in the manual lists the limits"
+            "split up a large function, or turn off features of dependencies that you do not need;\n\
+             \"Module ABI\" in the manual lists the limits"
         }
         "module-feature" => "build it without `-C target-feature`",
         "module-component" | "module-text" | "module-not-wasm" | "module-truncated"

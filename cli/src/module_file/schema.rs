@@ -6,13 +6,13 @@
 use std::path::Path;
 
 use quorate_core::context::CallContext;
-use quorate_core::module::{Export, ModuleLimits, ModuleReturn, Modules as _};
+use quorate_core::module::{Export, ModuleReturn, Modules as _};
 use quorate_core::state::Fault;
 use quorate_core::stored_modules::hash_of;
 use quorate_engine::Engine;
 use quorate_schema::Schema;
 
-use super::admission::rejected;
+use super::admission::{file_rejected, limits_for};
 use crate::error::{CliError, Exit, Result, Slug};
 
 /// The input of the export `quorate_payload_to_json` begins with a byte for the kind of the payload, such as a command
@@ -45,10 +45,10 @@ pub(crate) fn append(file: &Path, code: &[u8], schema: &[u8]) -> Result<Vec<u8>>
 /// Returns the schema from a module that was built with the feature `schema` of quorate-guest.
 pub(crate) fn ask_module(engine: &Engine, file: &Path, code: &[u8]) -> Result<Vec<u8>> {
     let failed = |fault: Fault| CliError::host(format!("cannot read the schema: {fault}"));
-    let limits = ModuleLimits::default();
+    let limits = limits_for(code);
     let hash = hash_of(code);
     if let Err(why) = engine.load(hash, code, &limits).map_err(failed)? {
-        return Err(rejected(why.code, format!("{}: {}", file.display(), why.detail)));
+        return Err(file_rejected(file, &why));
     }
     let mut instance = engine.instantiate(hash, &limits).map_err(failed)?;
     let mut context = CallContext::default();

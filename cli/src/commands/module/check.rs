@@ -1,11 +1,11 @@
 //! `quorate module check`: checks modules as a node does, without a cluster.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 
 use crate::error::{CliError, Exit, Result};
-use crate::module_file::admission::{admit, print_module};
+use crate::module_file::admission::{admit, check_rules, engine, print_module};
 use crate::module_file::read_module;
 use crate::options::GlobalArgs;
 
@@ -22,9 +22,16 @@ pub(crate) struct ModuleCheckArgs {
 }
 
 pub(crate) fn run(args: &ModuleCheckArgs, options: &GlobalArgs) -> Result {
+    let engine = engine()?;
+    let check = |file: &Path| {
+        let code = read_module(file)?;
+        // `admit` would allow more memory than a new cluster does.
+        check_rules(&engine, file, &code)?;
+        admit(file, &code)
+    };
     let mut errors = Vec::new();
     for file in &args.files {
-        match read_module(file).and_then(|code| admit(file, &code)) {
+        match check(file) {
             Ok(module) => {
                 print_module(file, &module, options)?;
             }

@@ -1,16 +1,21 @@
 //! `quorate module run`: tests a module with a script, in the simulator.
 
+use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use clap::Args;
+use quorate_engine::Profile;
 use quorate_operator::escape::one_line;
 use quorate_sim::script::{self, StepReport};
-use quorate_sim::{Builder, Sim, SimMachine, Untyped};
+use quorate_sim::{Builder, ColdCall, Sim, SimMachine, Untyped};
 use serde::Serialize;
 
+use super::flame_graph::{self, FunctionFuel};
 use super::interactive;
 use crate::error::{CliError, Exit, Result, Slug};
-use crate::module_file::admission::{simulator_for, start_error};
+use crate::library::quickjs_version;
+use crate::module_file::admission::{AS_ON_A_NODE, engine, simulator_for, start_error};
 use crate::module_file::read_module;
 use crate::options::{Format, GlobalArgs};
 use crate::terminal::input::read_text;
@@ -23,11 +28,15 @@ unexpected result, 6 if a node would reject the module.
 Each line of a script is one step, such as `command`, `query`, `session` or `advance`. For example:
   {\"command\":{\"payload\":{\"json\":{\"add\":5}},\"expect\":{\"json\":5}}}
 
+The output has the line, the kind, the fuel and the result of each step.
+
 Examples:
   quorate module run counter.wasm --script counter.jsonl
+  quorate module run counter.wasm --script counter.jsonl --profile fuel.svg
   quorate module run counter.wasm --script - -o json";
 
 const SCRIPT_BYTES_MAX: u64 = 256 << 20;
+const COSTLIEST_FUNCTIONS: usize = 15;
 
 #[derive(Debug, Args)]
 pub(crate) struct ModuleRunArgs {
@@ -38,11 +47,14 @@ pub(crate) struct ModuleRunArgs {
     #[arg(long, value_name = "FILE", required_unless_present = "interactive")]
     script: Option<PathBuf>,
     /// Serve the simulator of the TypeScript library, on standard input and output
-    #[arg(long, hide = true, conflicts_with_all = ["script", "snapshot"])]
+    #[arg(long, hide = true, conflicts_with_all = ["script", "snapshot", "profile"])]
     interactive: bool,
     /// Start with the data of this file from `quorate snapshot save`, and upgrade it to the module
     #[arg(long, value_name = "FILE")]
     snapshot: Option<PathBuf>,
+    /// Write a flame graph of the script's fuel to this SVG file, and list the costliest functions
+    #[arg(long, value_name = "FILE")]
+    profile: Option<PathBuf>,
 }
 
 #[derive(Serialize)]
@@ -64,30 +76,55 @@ struct ScriptOutput {
     most_fuel: String,
     /// The hash of the data at the end.
     hash: String,
+    /// Only with `--profile`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    costliest_functions: Vec<FunctionOutput>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "kebab-case")]
+struct FunctionOutput {
+    name: String,
+    own_fuel: String,
+    /// Includes the functions that it has called.
+    fuel: String,
+}
+
+/// A script, and the module that it tests.
+struct ScriptRun<'a> {
+    args: &'a ModuleRunArgs,
+    code: Vec<u8>,
+    script: String,
+    /// Paths in the script are relative to this directory. For standard input (`-`), it is the current one.
+    directory: &'a Path,
 }
 
 pub(crate) fn run(args: &ModuleRunArgs, options: &GlobalArgs) -> Result {
     log_to_stderr(options);
     // clap requires either `--script` or `--interactive`.
     let Some(script_file) = &args.script else { return interactive::run(&args.file) };
-    let script = read_text(script_file, SCRIPT_BYTES_MAX)?;
-    let code = read_module(&args.file)?;
-    let builder = simulator_for(&code)?;
-    let started = match &args.snapshot {
-        None => builder.code(&code).map(Sim::into_machine),
-        Some(snapshot) => upgraded_snapshot(builder, snapshot, &code),
+    let run = ScriptRun {
+        args,
+        script: read_text(script_file, SCRIPT_BYTES_MAX)?,
+        code: read_module(&args.file)?,
+        directory: script_file.parent().unwrap_or_else(|| Path::new("")),
     };
-    let mut machine = started.map_err(|error| start_error(&args.file, error))?;
-    // Paths in the script are relative to this directory. For standard input (`-`), it is the current one.
-    let directory = script_file.parent().unwrap_or_else(|| Path::new(""));
+    if args.profile.is_some() && quickjs_version(&run.code).is_some() {
+        let text = "a profile cannot show the functions of a module in TypeScript, only those of its interpreter";
+        return Err(CliError::input(text).hint("without --profile, each step shows its fuel"));
+    }
+    let mut machine = run.start(simulator_for(&run.code)?)?;
     // The closure cannot return an error, so it stores the first one here.
     let mut printed = Ok(());
-    let report = script::run(&mut machine, &script, directory, &mut |step| {
+    let report = script::run(&mut machine, &run.script, run.directory, &mut |step| {
         if printed.is_ok() {
             printed = print_step(step, options.output);
         }
     });
     printed?;
+    warn_of_cold_call(&machine);
+    // A script that fails has a profile too, which shows where a step has run out of fuel.
+    let costliest = args.profile.as_deref().map(|file| run.profile(file)).transpose()?;
     let report = report
         .map_err(|error| CliError::new(Exit::REFUSED, Slug::ScriptFailed, error.to_string()))?;
     let hash = machine.hash().map_err(|problem| CliError::host(problem.to_string()))?;
@@ -96,11 +133,69 @@ pub(crate) fn run(args: &ModuleRunArgs, options: &GlobalArgs) -> Result {
         calls: report.calls.to_string(),
         most_fuel: machine.fuel().most.to_string(),
         hash: hex::encode(hash),
+        costliest_functions: costliest.unwrap_or_default(),
     };
-    let text = |ScriptOutput { steps, calls, most_fuel, .. }: &ScriptOutput| {
-        format!("ok: {steps} steps, {calls} calls, at most {most_fuel} fuel in an operation")
-    };
-    print_result(&output, text, options)
+    print_result(&output, ScriptOutput::text, options)
+}
+
+impl ScriptRun<'_> {
+    fn start(&self, builder: Builder) -> Result<SimMachine> {
+        let started = match &self.args.snapshot {
+            None => builder.code(&self.code).map(Sim::into_machine),
+            Some(snapshot) => upgraded_snapshot(builder, snapshot, &self.code),
+        };
+        started.map_err(|error| start_error(&self.args.file, error))
+    }
+
+    /// Runs the script again, with each step once. Writes the flame graph, and returns the costliest functions.
+    fn profile(&self, file: &Path) -> Result<Vec<FunctionOutput>> {
+        let profile = Profile::default();
+        let engine = engine()?.with_profile(profile.clone());
+        let engine = engine.map_err(|fault| CliError::host(fault.message))?;
+        let builder = simulator_for(&self.code)?.engine(Arc::new(engine)).checks(AS_ON_A_NODE);
+        let mut machine = self.start(builder)?;
+        // The installation is not a step of the script.
+        profile.take();
+        // The first run has reported any failure.
+        let _ = script::run(&mut machine, &self.script, self.directory, &mut |_| {});
+        let root = profile.take();
+        fs::write(file, flame_graph::draw(&root))
+            .map_err(|error| CliError::host(format!("cannot write {}: {error}", file.display())))?;
+        let functions = flame_graph::costliest_functions(&root, COSTLIEST_FUNCTIONS).into_iter();
+        let output = |FunctionFuel { name, own, total }| FunctionOutput {
+            name,
+            own_fuel: own.to_string(),
+            fuel: total.to_string(),
+        };
+        Ok(functions.map(output).collect())
+    }
+}
+
+impl ScriptOutput {
+    fn text(&self) -> String {
+        let Self { steps, calls, most_fuel, costliest_functions, .. } = self;
+        let mut text = String::new();
+        if !costliest_functions.is_empty() {
+            text += &format!("\n{:>12} {:>12}  function\n", "own fuel", "with calls");
+            for FunctionOutput { name, own_fuel, fuel } in costliest_functions {
+                text += &format!("{own_fuel:>12} {fuel:>12}  {name}\n");
+            }
+            text += "\n";
+        }
+        text + &format!(
+            "ok: {steps} steps, {calls} calls, at most {most_fuel} fuel in an operation"
+        )
+    }
+}
+
+fn warn_of_cold_call(machine: &SimMachine) {
+    if let Some(ColdCall { fuel, fuel_when_repeated, .. }) = machine.costliest_cold_call() {
+        eprintln!(
+            "warning: a call has needed {fuel} fuel, but only {fuel_when_repeated} when it was repeated\n  \
+             It builds a static or fills a cache, and a node does that again for each log entry.\n  \
+             hint: in Rust, `quorate_guest::constants!` does such work at build time; --profile shows it"
+        );
+    }
 }
 
 /// Starts a simulation with the data and the module of a snapshot, and upgrades it to the module `code`.
@@ -124,9 +219,12 @@ pub(super) fn print_upgrade_warnings(machine: &SimMachine) {
 
 fn print_step(step: &StepReport, format: Format) -> Result<()> {
     match format {
-        // A step without a result gets no line of text.
-        Format::Text if step.outcome.is_empty() => Ok(()),
-        Format::Text => print(&format!("{:>4} {:11} {}", step.line, step.step, step.outcome)),
+        // A step that has neither a result nor called the module gets no line of text.
+        Format::Text if step.outcome.is_empty() && step.fuel == 0 => Ok(()),
+        Format::Text => {
+            let StepReport { line, step, outcome, fuel } = step;
+            print(format!("{line:>4} {step:11} {fuel:>10} fuel  {outcome}").trim_end())
+        }
         Format::Json => print_json(&StepOutput {
             line: step.line,
             step: step.step,
