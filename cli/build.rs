@@ -241,6 +241,11 @@ impl Embedder<'_> {
             entries += &format!("    ({path:?}, {included}),\n");
             entries += &self.sdk_sources(&folder);
         }
+        for (path, source) in [("Cargo.toml", "Cargo.toml.in"), ("lib.rs", "lib.rs")] {
+            let path = format!("uuid-rng/{path}");
+            let text = self.read(&format!("cli/templates/uuid-rng/{source}"));
+            entries += &format!("    ({path:?}, {}),\n", self.write(&format!("sdk/{path}"), &text));
+        }
         let included = self.write("sdk/Cargo.toml", &workspace.sdk_workspace(&folders));
         entries + &format!("    (\"Cargo.toml\", {included}),\n")
     }
@@ -325,7 +330,9 @@ impl Embedder<'_> {
         let mut has_name = false;
         let mut entries = String::new();
         for file in self.files(folder, &WEB_CLIENT) {
-            let text = self.read(&format!("{folder}/{file}"));
+            // A built-in module keeps its small stack, so that clusters of older releases admit it.
+            let source = if file == "build.rs" { "modules/templates/empty" } else { folder };
+            let text = self.read(&format!("{source}/{file}"));
             has_name |= text.contains(&name_option);
             let text = for_new_project(&text, name, &name_option, &crate_name);
             let included = self.write(&format!("{folder}/{file}"), &text);

@@ -54,11 +54,19 @@ impl Workspace {
     /// Returns the manifest of a crate of the SDK, without its tests.
     pub(crate) fn sdk_manifest(&self, text: &str) -> GeneratedManifest {
         let mut manifest = parse(text);
-        for table in ["dev-dependencies", "example", "test", "bench", "target"] {
+        for table in ["dev-dependencies", "example", "test", "bench"] {
             manifest.remove(table);
         }
-        let names = manifest.get("dependencies").and_then(Value::as_table);
-        let names: Vec<String> = names.into_iter().flat_map(Table::keys).cloned().collect();
+        if let Some(Value::Table(targets)) = manifest.get_mut("target") {
+            targets.retain(|_, target| target.get("dev-dependencies").is_none());
+        }
+        let targets =
+            manifest.get("target").and_then(Value::as_table).into_iter().flat_map(Table::values);
+        let tables = targets
+            .filter_map(|target| target.get("dependencies"))
+            .chain(manifest.get("dependencies"));
+        let names: Vec<String> =
+            tables.filter_map(Value::as_table).flat_map(Table::keys).cloned().collect();
         let (registry, folders) = self.split_by_source(&names);
         GeneratedManifest { manifest: to_toml(manifest), registry, folders }
     }
@@ -92,6 +100,7 @@ impl Workspace {
         if names.iter().any(|name| name == SIMULATOR) {
             output += FEATURES;
         }
+        output += UUID_RANDOMNESS;
         output += LINTS;
         output += "\n# Optimised for speed, which saves fuel. Keeps function names, which the logs show after a trap.\n[profile.release]\n";
         output += &self.guest_profile.to_string();
@@ -169,6 +178,15 @@ default = ["quorate-guest/strict", "quorate-guest/strict-keys", "quorate-guest/s
 # With this feature, tests of `native_and_wasm!` also run the WebAssembly module. First build it with
 # `quorate module build`, then run `cargo test --features wasm`.
 wasm = ["quorate-sim/wasm"]
+"#;
+
+const UUID_RANDOMNESS: &str = r#"
+# With these two tables, `Uuid::new_v4()` draws from the replicated random numbers.
+[target.'cfg(quorate_provides = "getrandom")'.dependencies]
+uuid = { version = "1", default-features = false, features = ["rng-getrandom"] }
+
+[patch.crates-io]
+uuid-rng-internal = { path = "sdk/uuid-rng" }
 "#;
 
 const LINTS: &str = r#"

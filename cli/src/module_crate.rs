@@ -1,10 +1,14 @@
-//! The crate of a module in Rust, and the cargo command that compiles it.
+//! The crate of a module in Rust, and the cargo command that compiles it. `build.rs` has the steps of a whole build.
 //!
 //! Modules have their own target directory, because their compiler can differ from the one for
 //! other code.
 
+mod build;
 mod cargo_run;
 mod checks;
+mod outside_world;
+mod own_sources;
+mod profile;
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -13,30 +17,16 @@ use cargo_metadata::{CrateType, Metadata, MetadataCommand, Package};
 use clap::Args;
 use quorate_toolchain::GuestToolchain;
 
-pub(crate) use self::cargo_run::{CargoOutcome, CargoRun};
+pub(crate) use self::build::{BuiltCrate, CrateBuild};
+pub(crate) use self::cargo_run::StopSwitch;
+use self::own_sources::OwnSources;
+pub(crate) use self::profile::Profile;
 use crate::error::{CliError, Exit, Result, Slug};
 
 /// Target directory of modules, inside cargo's own.
 const TARGET_DIR: &str = "quorate";
 /// The library on which modules depend.
 const SDK: &str = "quorate-guest";
-/// Printed if the module compiles, but its build with the feature `schema` fails.
-pub(crate) const NO_SCHEMA: &str = "\
-warning: the module is built, but without a schema; the errors above concern only the schema
-  It has no typed clients, and `quorate module deploy` cannot tell whether it breaks clients.
-  hint: derive JsonSchema for its payload types, and use the quorate-guest of this release";
-/// Cargo's name for [`Profile::Quick`], the profile for fast rebuilds.
-const QUICK: &str = "quorate-quick";
-/// The settings of the profile [`QUICK`]. Even this profile must optimise: unoptimised functions have so many locals
-/// that nodes refuse them. It optimises for size, because nodes compile small code fastest.
-const QUICK_SETTINGS: [&str; 6] = [
-    "inherits='release'",
-    "opt-level='s'",
-    "lto='off'",
-    "incremental=true",
-    "codegen-units=256",
-    "strip='debuginfo'",
-];
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct CrateArgs {
@@ -91,14 +81,6 @@ fn is_module_project(dir: &Path) -> bool {
     dir.join("package.json").is_file() && read("tsconfig.json").contains("\"quorate\"")
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Profile {
-    /// The crate's own profile `release`.
-    Release,
-    /// Like `Release`, but quicker to rebuild: incremental, and without link-time optimisation.
-    Quick,
-}
-
 #[derive(Debug)]
 pub(crate) struct ModuleCrate {
     pub(crate) package: Package,
@@ -107,6 +89,7 @@ pub(crate) struct ModuleCrate {
     is_offline: bool,
     /// Arguments of cargo that turn on overflow checks and debug assertions (`checks.rs`).
     check_arguments: Vec<&'static str>,
+    sources: OwnSources,
 }
 
 impl ModuleCrate {
@@ -120,7 +103,15 @@ impl ModuleCrate {
                     .hint(error.hint())
             })?;
         let check_arguments = checks::missing_settings(&metadata);
-        Ok(Self { package, metadata, toolchain, is_offline: args.offline, check_arguments })
+        let sources = OwnSources::read(&package);
+        Ok(Self {
+            package,
+            metadata,
+            toolchain,
+            is_offline: args.offline,
+            check_arguments,
+            sources,
+        })
     }
 
     /// Returns the directory with the crate's `Cargo.toml`.
@@ -139,32 +130,40 @@ impl ModuleCrate {
 
     /// Returns the cargo feature with which the module can return its schema (the JSON Schema of its payloads).
     /// `None` if the crate does not depend on quorate-guest.
-    pub(crate) fn schema_feature(&self) -> Option<String> {
+    fn schema_feature(&self) -> Option<String> {
         let sdk = self.package.dependencies.iter().find(|dependency| dependency.name == SDK)?;
         Some(format!("{}/schema", sdk.rename.as_ref().unwrap_or(&sdk.name)))
     }
 
-    /// Returns the command that compiles the module. The caller reads its output with a [`CargoRun`].
-    pub(crate) fn cargo(&self, profile: Profile, feature: Option<&str>) -> Command {
+    /// Returns the options with which the SDK serves as the logger of `log`, and as the backend of `getrandom`.
+    /// A program can have only one of each, so a project that has its own keeps it.
+    fn cfgs(&self) -> Vec<&'static str> {
+        let mut cfgs = vec![r#"getrandom_backend="custom""#];
+        if !self.sources.mention(&["set_logger(", "set_boxed_logger("]) {
+            cfgs.push(r#"quorate_provides="log""#);
+        }
+        if !self.sources.mention(&["register_custom_getrandom!", "fn __getrandom_"]) {
+            cfgs.push(r#"quorate_provides="getrandom""#);
+        }
+        cfgs
+    }
+
+    /// Returns the command that compiles the module.
+    fn cargo(&self, profile: Profile, feature: Option<&str>) -> Command {
         let root = self.workspace();
         let target = self.target().join(TARGET_DIR);
         // Panic messages contain source paths. The compiler replaces `root` in these paths with the name of the
         // package, so that the module is the same in whichever directory it is built.
         let remapped_paths = [(root, self.package.name.as_str())];
-        let mut cargo = self.toolchain.cargo("rustc", root, &target, &remapped_paths);
+        let mut cargo = self.toolchain.cargo("rustc", root, &target, &remapped_paths, &self.cfgs());
         // Build only the cdylib: with an rlib beside it, the linker cannot optimise the whole module.
         cargo
             .args(["--lib", "--crate-type", "cdylib"])
             .args(["--package", &self.package.id.repr])
             .args(&self.check_arguments)
+            .args(profile.cargo_arguments())
             .stdin(Stdio::null())
             .stdout(Stdio::piped());
-        match profile {
-            Profile::Release => cargo.arg("--release"),
-            Profile::Quick => cargo
-                .args(["--profile", QUICK])
-                .args(QUICK_SETTINGS.map(|setting| format!("--config=profile.{QUICK}.{setting}"))),
-        };
         if let Some(feature) = feature {
             cargo.args(["--features", feature]);
         }
@@ -174,7 +173,7 @@ impl ModuleCrate {
         cargo
     }
 
-    pub(crate) fn build_failed(&self) -> CliError {
+    fn build_failed(&self) -> CliError {
         let text = format!("cargo did not build the module {}", self.package.name);
         CliError::new(Exit::REFUSED, Slug::BuildFailed, text).hint(if self.is_offline {
             "see its messages above; if a crate is missing, build once without --offline"

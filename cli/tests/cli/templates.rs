@@ -10,6 +10,7 @@
 //! A *template* is the start of a project that `quorate new` creates. The submodules use such crates for further tests
 //! that need a compiled module.
 
+mod crates;
 mod documents;
 mod mistakes;
 mod model;
@@ -90,7 +91,10 @@ impl Drop for CrateDir {
 /// Downloads all dependencies of modules to the cache of cargo.
 fn fetch_dependencies() {
     let fetch = ["fetch", "--locked", "--target", "wasm32-unknown-unknown"];
-    succeed(Command::new(env!("CARGO")).args(fetch).current_dir(env!("CARGO_MANIFEST_DIR")));
+    let mut cargo = Command::new(env!("CARGO"));
+    // The SDK has some of its dependencies only with these options, which `quorate module build` sets.
+    cargo.env("RUSTFLAGS", r#"--cfg=quorate_provides="log" --cfg=quorate_provides="getrandom""#);
+    succeed(cargo.args(fetch).current_dir(env!("CARGO_MANIFEST_DIR")));
 }
 
 /// Returns the target directory that all crates share.

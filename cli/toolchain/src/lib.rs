@@ -77,12 +77,15 @@ impl GuestToolchain {
     /// A module contains the paths of its source files, for the messages of panics. Its bytes would
     /// therefore depend on where it was built. To prevent that, each pair in `remapped` has a directory,
     /// and a fixed name that replaces it in these paths.
+    ///
+    /// All crates are compiled with the options `cfgs`, such as `getrandom_backend="custom"`.
     pub fn cargo(
         &self,
         subcommand: &str,
         directory: &Path,
         target_dir: &Path,
         remapped: &[(&Path, &str)],
+        cfgs: &[&str],
     ) -> Command {
         let mut command = process::cargo(directory);
         command.args([subcommand, "--target", TARGET]).env("CARGO_TARGET_DIR", target_dir);
@@ -102,8 +105,9 @@ impl GuestToolchain {
                 .env("LD_LIBRARY_PATH", debian::libraries(root))
                 .env("CARGO_TARGET_WASM32_UNKNOWN_UNKNOWN_LINKER", linker);
         }
+        let mappings = mappings.iter().map(|mapping| format!("--remap-path-prefix={mapping}"));
         let flags: Vec<String> =
-            mappings.iter().map(|mapping| format!("--remap-path-prefix={mapping}")).collect();
+            mappings.chain(cfgs.iter().map(|cfg| format!("--cfg={cfg}"))).collect();
         // Cargo splits this variable at the ASCII unit separator, so a path may contain spaces.
         command.env("CARGO_ENCODED_RUSTFLAGS", flags.join("\u{1f}"));
         command

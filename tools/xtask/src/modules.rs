@@ -135,7 +135,7 @@ fn compile(toolchain: &GuestToolchain, module: &str, features: &[&str]) -> Resul
     process::run(
         toolchain
             // The last argument replaces the root with `workspace` in the source paths that a module contains.
-            .cargo("rustc", &root, &target_dir, &[(&root, "workspace")])
+            .cargo("rustc", &root, &target_dir, &[(&root, "workspace")], &[])
             .args(["--locked", "--profile", "guest", "--lib"])
             .args(["--crate-type", "cdylib", "--package", &package])
             .args(features),

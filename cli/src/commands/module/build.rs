@@ -1,19 +1,13 @@
 //! `quorate module build`: compiles a module, and checks it as a node does.
 //!
 //! That check is called *admission*. Only an admitted module is copied to `target/NAME.wasm`.
-//!
-//! A crate is compiled with the feature `schema` of quorate-guest. The module then runs once to return the schema of its
-//! payloads, which is appended as a custom section. If only that feature keeps the crate from compiling, the module has
-//! no schema.
 
-use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 
-use crate::error::{CliError, Result};
-use crate::library;
-use crate::module_crate::{CargoOutcome, CargoRun, CrateArgs, ModuleCrate, NO_SCHEMA, Profile};
-use crate::module_file::admission::{AdmittedModule, admit, check_rules, engine, print_module};
-use crate::module_file::{read_module, relative, schema, write_atomically};
+use crate::error::Result;
+use crate::module_crate::{CrateArgs, CrateBuild, ModuleCrate, Profile};
+use crate::module_file::admission::{AdmittedModule, admit, engine, print_module};
+use crate::module_file::{relative, write_atomically};
 use crate::options::GlobalArgs;
 use crate::typescript::{self, BuildScope, BuildScript};
 
@@ -48,29 +42,15 @@ fn build_typescript(directory: &Path, options: &GlobalArgs) -> Result {
 
 fn build_rust(args: &CrateArgs, options: &GlobalArgs) -> Result {
     let module = ModuleCrate::open(args)?;
-    let mut feature = module.schema_feature();
-    let mut outcome = compile(&module, feature.as_deref(), options)?;
-    let lacks_schema = feature.is_some() && matches!(outcome, CargoOutcome::MayLackSchema);
-    if lacks_schema {
-        feature = None;
-        outcome = compile(&module, None, options)?;
-    }
-    let CargoOutcome::Compiled(compiled) = outcome else { return Err(module.build_failed()) };
-    if lacks_schema {
-        eprintln!("{NO_SCHEMA}");
-    }
-
-    let mut code = read_module(&compiled)?;
-    let engine = engine()?;
-    check_rules(&engine, &compiled, &code)?;
-    library::warn_if_outdated(&code);
-    if feature.is_some() {
-        let schema = schema::ask_module(&engine, &compiled, &code)?;
-        code = schema::append(&compiled, &code, &schema)?;
-    }
-    let admitted = admit(&compiled, &code)?;
+    let build = CrateBuild {
+        module: &module,
+        engine: &engine()?,
+        is_colored: options.is_colored(),
+        stop: None,
+    };
+    let code = build.run(&Profile::FOR_RELEASE)?.code;
     let file = module.target().join(format!("{}.wasm", module.package.name));
-    write_atomically(&file, &code)?;
+    let admitted = admit_and_write(&file, &code)?;
     print_module(&relative(&file), &admitted, options)
 }
 
@@ -78,21 +58,4 @@ pub(super) fn admit_and_write(file: &Path, code: &[u8]) -> Result<AdmittedModule
     let admitted = admit(file, code)?;
     write_atomically(file, code)?;
     Ok(admitted)
-}
-
-/// Runs cargo, and prints its messages to standard error.
-fn compile(
-    module: &ModuleCrate,
-    feature: Option<&str>,
-    options: &GlobalArgs,
-) -> Result<CargoOutcome> {
-    let failed = |error| CliError::host(format!("cannot run cargo: {error}"));
-    let mut cargo = module.cargo(Profile::Release, feature);
-    let mut child =
-        cargo.arg(CargoRun::message_format(options.is_colored())).spawn().map_err(failed)?;
-    let mut run = CargoRun::default();
-    for line in BufReader::new(child.stdout.take().expect("the output is piped")).lines() {
-        run.read_line(module, &line.map_err(failed)?);
-    }
-    Ok(run.end(child.wait().map_err(failed)?))
 }

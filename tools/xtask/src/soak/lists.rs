@@ -8,6 +8,8 @@ pub(super) const CI: &[&str] = &[
     // The tutorial in Rust, and the checks of a built module.
     "templates::documents::",
     "templates::mistakes::",
+    // Other people's crates in a module.
+    "templates::crates::",
     // The tests of the TypeScript library, its comparison with the Rust library, and its tutorial.
     "typescript::library_passes_its_tests",
     "typescript::row_upgrades::model::",

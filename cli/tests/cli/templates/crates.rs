@@ -1,0 +1,286 @@
+//! Builds modules with other people's crates, and with the habits of ordinary Rust.
+//!
+//! `crates/` has the source of a module, its dependencies, and their versions.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::process::{Command, Output};
+
+use futures::future::join_all;
+use quorate_client::Client;
+use quorate_sim::{Sim, Untyped};
+use quorate_tests::{Cluster, Settings, succeed};
+use serde_json::{Value, json};
+
+use super::{CRATE, CrateDir, quorate, succeeded, target_dir};
+
+/// The name of a crate, an input, and the answer that other implementations give.
+const ANSWERS: [(&str, &str, &str); 22] = [
+    ("base64", "Grüße", "R3LDvMOfZQ=="),
+    ("chrono", "2024-02-29T23:30:00-01:00", "Friday 00:30"),
+    ("csv", "name,age\n\"Lee, Ann\",7\n", r#"[("Lee, Ann", 7)]"#),
+    // The first test of RFC 8032.
+    (
+        "ed25519-dalek",
+        "9d61b19deffd5a60ba844af492ec2cc44449c5697b326919703bac031cae7f60",
+        "e5564300c360ac72",
+    ),
+    ("flate2", "чай чай чай", "чай чай чай"),
+    ("indexmap", "mississippi", "misp"),
+    ("itertools", "mississippi", "i-m-p-s"),
+    ("lazy_static", "9999", "999700029999"),
+    ("num-bigint", "2", "1267650600228229401496703205376"),
+    ("once_cell", "9999", "99980001"),
+    ("pulldown-cmark", "*a* & b", "<p><em>a</em> &amp; b</p>\n"),
+    ("regex", "due 2024-02", "due 02/2024"),
+    ("rust_decimal", "0.10", "0.30"),
+    ("semver", "1.4.0", "true"),
+    ("serde_yaml", "a:\n  - 1\n  - 2\n", r#"{"a":[1,2]}"#),
+    ("sha2", "abc", "ba7816bf8f01cfea"),
+    ("time", "2001-09-09T01:46:40Z", "1000000000"),
+    ("toml", "[a]\nb = 1\n", r#"{"a":{"b":1}}"#),
+    ("unicode-normalization", "ﬁ①", "fi1"),
+    ("unicode-segmentation", "a🇩🇪e\u{301}", "e\u{301}🇩🇪a"),
+    ("url", "https://münchen.example/a b", "https://xn--mnchen-3ya.example/a%20b"),
+    ("thiserror", "", "error: no crate is called thiserror"),
+];
+
+impl CrateDir {
+    /// Creates a crate with the versions of `crates/Cargo.lock`. `dependencies` are lines of its manifest.
+    fn with_dependencies(dependencies: &str) -> Self {
+        let dir = Self::create("empty");
+        let manifest = dir.folder.join("Cargo.toml");
+        let text = fs::read_to_string(&manifest).unwrap();
+        fs::write(
+            manifest,
+            text.replace("\n[dependencies]\n", &format!("\n[dependencies]\n{dependencies}")),
+        )
+        .unwrap();
+        fs::write(dir.folder.join("Cargo.lock"), include_str!("crates/Cargo.lock")).unwrap();
+        dir
+    }
+
+    fn build(&self, source: &str) -> Output {
+        fs::write(self.folder.join("src/lib.rs"), source).unwrap();
+        quorate(&self.folder, &["module", "build"])
+    }
+}
+
+fn built_file() -> String {
+    target_dir().join(format!("{CRATE}.wasm")).display().to_string()
+}
+
+fn built_module() -> Sim<Untyped> {
+    Sim::code(&fs::read(built_file()).unwrap()).unwrap()
+}
+
+fn stderr(output: &Output) -> String {
+    String::from_utf8_lossy(&output.stderr).into_owned()
+}
+
+/// Returns a module with `items`, whose command `run` has this `body`.
+fn module(items: &str, body: &str) -> String {
+    format!(
+        "use quorate_guest::prelude::*;\n{items}\npub struct Mine;\n#[module]\nimpl Mine {{\n#[command]\n\
+         fn run(_cx: &mut Context<Self>, size: u32) -> Result<u64> {{ let _ = size; {body} }}\n}}\n"
+    )
+}
+
+fn run(sim: &mut Sim<Untyped>, size: u32) -> Result<String, String> {
+    let session = sim.session(&[]);
+    let result = sim.call_bytes(session, json!({ "run": { "size": size } }).to_string().as_bytes());
+    result.map(|bytes| String::from_utf8(bytes).unwrap()).map_err(|failure| failure.to_string())
+}
+
+async fn call(client: &Client, command: Value) -> Value {
+    let committed = client.call_bytes(command.to_string().into_bytes()).await.unwrap();
+    serde_json::from_slice(&committed.response).unwrap()
+}
+
+#[tokio::test]
+#[ignore = "soak"]
+async fn common_crates_give_right_answers_on_three_nodes() {
+    let dir = CrateDir::with_dependencies(include_str!("crates/dependencies.toml"));
+    let built = dir.build(include_str!("crates/lib.rs"));
+    succeeded("quorate module build", &built);
+    assert!(
+        !stderr(&built).contains("warning") && !stderr(&built).contains("note"),
+        "{}",
+        stderr(&built)
+    );
+
+    let cluster = Cluster::start_with(Settings::default()).await.unwrap();
+    let deploy = [
+        "module",
+        "deploy",
+        &built_file(),
+        "--mode",
+        "reinstall",
+        "--wait",
+        "10m",
+        "--timeout",
+        "10m",
+    ];
+    succeed(&mut cluster.quorate_command(&deploy));
+    let client = Client::builder(cluster.endpoints()).connect().await.unwrap();
+    for (name, input, answer) in ANSWERS {
+        assert_eq!(
+            call(&client, json!({ "compute": { "name": name, "input": input } })).await,
+            answer
+        );
+    }
+
+    // These commands share log entries. No generator repeats a number.
+    let draws = join_all((0..200).map(|_| call(&client, json!("draw")))).await;
+    let draws: BTreeSet<_> =
+        draws.iter().flat_map(|draw| draw.as_array().unwrap()).map(Value::as_str).collect();
+    assert_eq!(draws.len(), 600);
+    client.query_bytes(br#""draw-in-query""#.to_vec()).await.unwrap_err();
+    call(&client, json!("report")).await;
+    cluster.equal_hash().await.unwrap();
+    let logs = succeeded("quorate module logs", &cluster.quorate(&["module", "logs"]).unwrap());
+    for line in
+        ["error: a line of log: ü", "warn: a line of tracing order=7", "asked for random numbers"]
+    {
+        assert!(logs.contains(line), "{logs}");
+    }
+
+    prepared_regex_costs_only_its_match(&mut built_module());
+}
+
+fn prepared_regex_costs_only_its_match(sim: &mut Sim<Untyped>) {
+    let session = sim.session(&[]);
+    let mut fuel = |times: u32| {
+        let command = json!({ "is-name": { "text": "ann", "times": times } }).to_string();
+        assert_eq!(sim.call_bytes(session, command.as_bytes()).unwrap(), b"true");
+        sim.fuel().latest
+    };
+    let [empty, once, twice] = [0, 1, 2].map(&mut fuel);
+    assert!(once <= 2 * empty + (twice - once), "{empty}, {once}, {twice}");
+}
+
+#[test]
+#[ignore = "soak"]
+fn build_names_the_crate_that_needs_the_outside_world() {
+    let dir = CrateDir::with_dependencies("chrono = \"0.4\"\ntime = \"0.3\"\n");
+    let built = dir.build(&module("", "Ok(chrono::Utc::now().timestamp() as u64)"));
+    assert_eq!(built.status.code(), Some(6));
+    for part in ["the crate chrono", "Mine::run", "from_timestamp_micros(cx.time()"] {
+        assert!(stderr(&built).contains(part), "{}", stderr(&built));
+    }
+
+    let built =
+        dir.build(&module("", "Ok(time::OffsetDateTime::now_utc().unix_timestamp() as u64)"));
+    succeeded("quorate module build", &built);
+    for part in ["can read a clock", "the crate time", "Mine::run", "cx.time()"] {
+        assert!(stderr(&built).contains(part), "{}", stderr(&built));
+    }
+}
+
+#[test]
+#[ignore = "soak"]
+fn author_sees_a_static_that_is_built_again() {
+    let dir = CrateDir::with_dependencies("");
+    let items = "static SQUARES: std::sync::LazyLock<Vec<u64>> = std::sync::LazyLock::new(squares);\n\
+                 #[inline(never)]\nfn squares() -> Vec<u64> { (0..100_000).map(|n| n * n).collect() }";
+    let body = "Ok(SQUARES[size as usize])";
+    fs::write(dir.folder.join("script"), r#"{"command":{"payload":{"json":{"run":{"size":9}}}}}"#)
+        .unwrap();
+    let profile = || {
+        quorate(
+            &dir.folder,
+            &["module", "run", &built_file(), "--script=script", "--profile=fuel.svg"],
+        )
+    };
+
+    let built = dir.build(&module(items, body));
+    assert!(stderr(&built).contains("constants!(SQUARES)"), "{}", stderr(&built));
+    let ran = profile();
+    let output = succeeded("quorate module run", &ran);
+    let costliest = output.lines().skip_while(|line| !line.contains("own fuel")).nth(1).unwrap();
+    assert!(costliest.ends_with("counter::squares") && output.contains("fuel  81"), "{output}");
+    assert!(stderr(&ran).contains("builds a static"), "{}", stderr(&ran));
+    assert!(fs::read_to_string(dir.folder.join("fuel.svg")).unwrap().contains("counter::squares"));
+
+    let built = dir.build(&module(&format!("{items}\nquorate_guest::constants!(SQUARES);"), body));
+    assert!(!stderr(&built).contains("warning"), "{}", stderr(&built));
+    let ran = profile();
+    let output = succeeded("quorate module run", &ran);
+    assert!(!output.contains("counter::squares") && output.contains("fuel  81"), "{output}");
+    assert_eq!(stderr(&ran), "");
+
+    let built =
+        dir.build(&module(&format!("{items}\nquorate_guest::constants!(SQUARES[100_000]);"), body));
+    assert!(
+        !built.status.success() && stderr(&built).contains("index out of bounds"),
+        "{}",
+        stderr(&built)
+    );
+}
+
+#[test]
+#[ignore = "soak"]
+fn full_stack_and_heap_name_settings_that_help() {
+    let dir = CrateDir::with_dependencies("");
+    let items = "fn descend(depth: u32) -> u64 {\n\
+                     let frame = std::hint::black_box([1_u8; 1024]);\n\
+                     if depth == 0 { 0 } else { descend(depth - 1) + u64::from(std::hint::black_box(&frame)[0]) }\n\
+                 }";
+    let body = "Ok(if size < 1 << 20 { descend(size) } else { std::hint::black_box(vec![1_u8; size as usize]).len() as u64 })";
+    succeeded("quorate module build", &dir.build(&module(items, body)));
+    let mut sim = built_module();
+    assert_eq!(run(&mut sim, 400).unwrap(), "400");
+    let failure = run(&mut sim, 2_000).unwrap_err();
+    assert!(failure.contains("the stack is full: it has 1 MiB"), "{failure}");
+    let failure = run(&mut sim, 60 << 20).unwrap_err();
+    assert!(failure.contains("the heap is full: the module's memory may have 64 MiB"), "{failure}");
+
+    let mut raise = Command::new("sed");
+    succeed(
+        raise
+            .args(["-i", "s/=1048576/=8388608/; s/=67108864/=134217728/"])
+            .arg(dir.folder.join("build.rs")),
+    );
+    let built = dir.build(&module(items, body));
+    succeeded("quorate module build", &built);
+    assert!(stderr(&built).contains("quorate limits set memory-max=128MiB"), "{}", stderr(&built));
+    let builder = Sim::builder().limits(|limits| limits.module.memory_bytes_max = 128 << 20);
+    let mut sim = builder.code(&fs::read(built_file()).unwrap()).unwrap();
+    assert_eq!(run(&mut sim, 2_000).unwrap(), "2000");
+    assert_eq!(run(&mut sim, 60 << 20).unwrap(), (60 << 20).to_string());
+}
+
+#[test]
+#[ignore = "soak"]
+fn build_tries_other_settings_if_a_function_is_too_large() {
+    let dir = CrateDir::with_dependencies("");
+    // A build for speed unrolls and inlines this function at each call. The build for the smallest size does not.
+    let mix = "#[inline]\nfn mix(mut n: u64) -> u64 { for _ in 0..40 { n = (n ^ (n >> 7)).wrapping_mul(0x9e37_79b9_7f4a_7c15); } n }";
+    let body = format!("let mut n = u64::from(size); {} Ok(n)", "n = mix(n);".repeat(1_000));
+    let built = dir.build(&module(mix, &body));
+    succeeded("quorate module build", &built);
+    assert!(stderr(&built).contains("building for the smallest size"), "{}", stderr(&built));
+    let expected =
+        (0..40_000).fold(1_u64, |n, _| (n ^ (n >> 7)).wrapping_mul(0x9e37_79b9_7f4a_7c15));
+    assert_eq!(run(&mut built_module(), 1).unwrap(), expected.to_string());
+}
+
+#[test]
+#[ignore = "soak"]
+fn project_keeps_its_own_logger() {
+    let dir = CrateDir::with_dependencies("log = \"0.4\"\n");
+    let items = "struct Silent;\nimpl log::Log for Silent {\n\
+                     fn enabled(&self, _: &log::Metadata) -> bool { false }\n\
+                     fn log(&self, _: &log::Record) {}\n\
+                     fn flush(&self) {}\n\
+                 }";
+    let body = "println!(\"hello\"); let _ = log::set_logger(&Silent); Ok(log::max_level() as u64)";
+    let built = dir.build(&module(items, body));
+    succeeded("quorate module build", &built);
+    assert!(
+        stderr(&built).contains("drops the output of println! and dbg!, at src/lib.rs:"),
+        "{}",
+        stderr(&built)
+    );
+    assert_eq!(run(&mut built_module(), 0).unwrap(), "0");
+}
