@@ -30,7 +30,7 @@ pub enum BankError {
 
 const ACCOUNTS: Map<String, Account> = Map::new("accounts");
 const EVENT_IDS: Sequence = Sequence::new("event-ids");
-const EVENTS: Table<u64, String> = Table::new("events", &[]);
+const EVENTS: Table<u64, String> = Table::new("events", &[]).numbered();
 const CREDITS: Outbox<Credit> = Outbox::new("self/credit").key("to").capacity(100);
 const REPORTS: Outbox<String> = Outbox::new("audit/report");
 const REMINDERS: Timers<String> = Timers::new("reminders").alias("alarms");

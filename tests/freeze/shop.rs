@@ -1,7 +1,7 @@
 //! A module for the tests of compatibility between releases, like `bank.rs`. It replaces `old_shop.rs`.
 //!
-//! The module only exists to use a row upgrade, totals, words, a staged index and each kind of owner. `stored.rs` runs it
-//! in the simulator, and the steps in `split.jsonl` deploy it.
+//! The module only exists to use a row upgrade, totals, searches, a staged index, a removed index and each kind of owner.
+//! `stored.rs` runs it in the simulator, and the steps in `split.jsonl` deploy it.
 
 use std::time::Duration;
 
@@ -24,6 +24,13 @@ pub struct Order {
     cents: u64,
 }
 
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Review {
+    author: String,
+    stars: u8,
+    text: String,
+}
+
 const CENTS: Upgrade<OldOrder, Order> = Upgrade::new(2, |old: OldOrder| Order {
     customer: old.customer,
     day: old.day,
@@ -44,13 +51,25 @@ const BY_WORD: Index<String, u64, Order> =
     Index::each("by-word", |order: &Order| words(&order.note)).with_count();
 const BY_CUSTOMER: Index<String, u64, Order> =
     Index::new("by-customer", |order: &Order| Some(order.customer.clone())).staged();
+const BY_NOTE: Index<String, u64, Order> =
+    Index::searchable("by-note", |order| Some(order.note.clone()));
+const BY_STARS: Index<(u8, bool), (String, Timestamp), Review> =
+    Index::new("by-stars", |review: &Review| Some((review.stars, review.text.is_empty())))
+        .with_count();
+const BY_TEXT: Index<(String, String), (String, Timestamp), Review> =
+    Index::searchable("by-text", |review| Some((review.author.clone(), review.text.clone())));
 
 const ORDER_IDS: Sequence = Sequence::new("order-ids");
-const ORDERS: Table<u64, Order> = Table::new("orders", &[&BY_DAY, &BY_WORD, &BY_CUSTOMER])
+const ORDERS: Table<u64, Order> = Table::new("orders", &[&BY_DAY, &BY_WORD, &BY_CUSTOMER, &BY_NOTE])
+    .numbered()
     .upgrades(&[&CENTS])
     .rows_per_step(1)
     .owned_by(|_: &u64, order: &Order| Owner::key(&order.customer))
     .adds_to("revenue", |_, order| order.cents.into());
+const REVIEWS: Table<(String, Timestamp), Review> = Table::new("reviews", &[&BY_STARS, &BY_TEXT])
+    .owned_by(|_, review: &Review| Owner::key(&review.author));
+/// The numbers of vouchers have the same type as the ids of orders, but do not follow them in a split.
+const VOUCHERS: Map<u64, u64> = Map::new("vouchers").owned_by(|number, _| Owner::plain_key(number));
 const REVENUE: Item<u64> = Item::new("revenue").summed();
 const ADDRESSES: Map<String, String> = Map::new("addresses").owned_by_key();
 const PRICES: Map<String, u64> = Map::new("prices").shared();
@@ -69,7 +88,7 @@ pub struct Shop;
     name = "shop",
     __strict_keys,
     state_version = 2,
-    collections(ORDER_IDS, ORDERS, REVENUE, ADDRESSES, PRICES, NOTICES, MAILS)
+    collections(ORDER_IDS, ORDERS, REVIEWS, VOUCHERS, REVENUE, ADDRESSES, PRICES, NOTICES, MAILS)
 )]
 impl Shop {
     #[command(key = customer)]
@@ -91,6 +110,33 @@ impl Shop {
         Ok(id)
     }
 
+    /// Stores an order under an id that the sequence has not given out.
+    #[command(key = customer)]
+    fn adopt(cx: &mut Context<Self>, customer: String, id: u64) -> Result<()> {
+        ORDERS.insert(cx, &id, &Order { customer, day: 0, note: String::new(), cents: 0 })
+    }
+
+    #[command(key = author)]
+    fn review(
+        cx: &mut Context<Self>,
+        author: String,
+        at: Timestamp,
+        stars: u8,
+        #[serde(alias = "comment")] text: String,
+    ) -> Result<()> {
+        REVIEWS.insert(cx, &(author.clone(), at), &Review { author, stars, text })
+    }
+
+    #[command(key = number, id_of = none)]
+    fn issue(cx: &mut Context<Self>, number: u64, cents: u64) -> Result<()> {
+        VOUCHERS.insert(cx, &number, &cents)
+    }
+
+    /// Never compiled, so the module must not offer it.
+    #[cfg(any())]
+    #[command]
+    fn absent(cx: &mut Context<Self>) -> Result<Absent> {}
+
     #[query(key = id, id_of = ORDERS)]
     fn cents(cx: &ReadContext, id: u64) -> Result<Option<u64>> {
         Ok(ORDERS.get(cx, &id)?.map(|order| order.cents))
@@ -108,6 +154,31 @@ impl Shop {
     fn search(cx: &ReadContext, text: String) -> Result<Page<u64>> {
         let prefix = words(&text).into_iter().next().unwrap_or_default();
         Ok(ORDERS.search(cx, &BY_WORD, &prefix).page(None, 1)?.map(|(id, _)| id))
+    }
+
+    #[query]
+    fn find(cx: &ReadContext, text: String, after: Option<String>) -> Result<Page<u64>> {
+        Ok(ORDERS.search_words(cx, &BY_NOTE, &text).page(after.as_deref(), 1)?.map(|(id, _)| id))
+    }
+
+    #[query(key = author)]
+    fn reviews(cx: &ReadContext, author: String, text: String) -> Result<Page<String>> {
+        let page = REVIEWS.search_words(cx, &BY_TEXT, &(author, text)).page(None, 10)?;
+        Ok(page.map(|(_, review)| review.text))
+    }
+
+    /// Returns each day with the number of its orders, and their sum.
+    #[query]
+    fn days(cx: &ReadContext, after: Option<String>) -> Result<Page<(u64, u64, i128)>> {
+        let page = BY_DAY.groups(cx, ..).page(after.as_deref(), 2)?;
+        Ok(page.map(|(day, totals)| (day, totals.count(), totals.sum())))
+    }
+
+    /// Counts the reviews with five stars, separately for those with and without a text.
+    #[query]
+    fn praise(cx: &ReadContext) -> Result<Page<(bool, u64)>> {
+        let page = BY_STARS.groups_of_prefix(cx, &5_u8).page(None, 2)?;
+        Ok(page.map(|((_, is_empty), totals)| (is_empty, totals.count())))
     }
 
     #[timer(REMINDERS)]

@@ -21,7 +21,7 @@ use quorate_sim::{Services, Sim};
 
 use self::bank::*;
 use self::old_shop::OldShop;
-use self::shop::Shop;
+use self::shop::{Shop, ShopCalls as _};
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Parcel {
@@ -414,11 +414,16 @@ fn shop_transcript() -> String {
     let mut sim = old.upgrade_to::<Shop>(&[]).unwrap();
     record(&mut sim, "the second version is active");
     sim.advance(Duration::from_secs(1));
-    record(&mut sim, "the rows are converted, and the staged index is full");
+    record(&mut sim, "the rows are converted, the staged index is full, and the removed one is gone");
     for command in [
         r#"{"place":{"customer":"ann","cents":250}}"#,
         r#"{"place":{"customer":"bob","cents":50}}"#,
         r#"{"announce":{"text":"tea"}}"#,
+        r#"{"review":{"author":"ann","at":"2026-03-01T09:30:00.123456789Z","stars":5,"text":""}}"#,
+        r#"{"review":{"author":"ann","at":1,"stars":4,"comment":"کریمی ヤマダ צה״ל می\u200cروم Қ"}}"#,
+        r#"{"issue":{"number":1,"cents":10}}"#,
+        r#"{"issue":{"number":2,"cents":20}}"#,
+        r#"{"issue":{"number":3,"cents":30}}"#,
     ] {
         let step = call(&mut sim, command);
         record(&mut sim, &step);
@@ -428,17 +433,40 @@ fn shop_transcript() -> String {
     sim.as_operator().delete("prices", &"tea".to_owned()).unwrap();
     record(&mut sim, "an operator corrects rows");
 
+    // Record the first two pages of a search and of the groups, so that the transcript has their cursors.
+    let found = sim.find("green te", None).unwrap().next.unwrap();
+    let days = sim.days(None).unwrap().next.unwrap();
+    let mut pages = String::new();
+    for query in [
+        r#"{"find":{"text":"green te"}}"#,
+        &format!(r#"{{"find":{{"text":"green te","after":"{found}"}}}}"#),
+        r#"{"find":{"text":"weiss dr"}}"#,
+        r#"{"reviews":{"author":"ann","text":"やまだ كريمي"}}"#,
+        r#"{"reviews":{"author":"ann","text":"leary"}}"#,
+        r#"{"reviews":{"author":"bob","text":"leary"}}"#,
+        r#"{"days":{}}"#,
+        &format!(r#"{{"days":{{"after":"{days}"}}}}"#),
+        r#""praise""#,
+    ] {
+        let answer = shown(&sim.query_bytes(query.as_bytes()).unwrap());
+        // A cursor is not random, so it needs no mask.
+        pages += &format!("{query} -> {answer}\n");
+    }
+
     let mut services = Services::new(1);
     let mut only = Some(sim);
     let mut shop = services.add("shop", 1, || only.take().unwrap());
     services.split(&mut shop, Sim::native::<Shop>).unwrap();
-    for partition in [1, 2] {
+    for (partition, customer) in [(1, "bob"), (2, "ann")] {
         let sim = services.partition(&shop, partition);
         record(sim, &format!("partition {partition} after a split"));
-        for query in [r#""figures""#, r#"{"search":{"text":"MÜ"}}"#] {
+        for query in [r#""figures""#, r#"{"search":{"text":"MÜ"}}"#, r#"{"days":{}}"#] {
             let answer = shown(&sim.query_bytes(query.as_bytes()).unwrap());
             record(sim, &format!("{query} -> {answer}"));
         }
+        // Only one of the partitions may store an order under this id.
+        let adopted = sim.adopt(customer, 1000_u64).map_err(|failure| failure.code());
+        record(sim, &format!("{customer} adopts an order: {adopted:?}"));
     }
-    transcript.text
+    transcript.text + &pages
 }

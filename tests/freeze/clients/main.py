@@ -39,9 +39,15 @@ assert job is not None and job["state"] == "waiting"
 # Without a token, the caller is a visitor, who may use this public query.
 assert Depot(*sys.argv[1:], token=lambda: None).query.stock(owner) == 0
 
+agent = client.session()
+agent.send_parcel()
+assert not agent.session_deadline().has_passed()
+agent.close_session()
+
 
 async def print_label(payload: PrintsPayload, attempt: JobAttempt) -> PrintsJobResult:
     assert len(attempt.key) == 32
+    assert not (await attempt.async_deadline()).has_passed()
     return {"pages": payload["label"]}
 
 

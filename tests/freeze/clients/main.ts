@@ -46,12 +46,24 @@ async function main(): Promise<void> {
   const visitor = new Depot(urls, { token: () => null });
   check((await visitor.query.stock(owner)) === 0, "a visitor");
 
+  const agent = client.session();
+  await agent.sendParcel({});
+  const deadline = await agent.sessionDeadline();
+  check(!deadline.hasPassed() && !deadline.signal.aborted, "the deadline of a session");
+  await agent.closeSession();
+
   // This client sends each call to the partition that owns its partition key. Here there is only one partition.
   const routed = new Depot({ partitions: [urls] });
   // `label` submits a job, and returns its id. Run a worker until that job is done.
   const print = await routed.label({ shelf: owner });
   const stop = new AbortController();
-  const working = routed.work.prints(({ label }) => ({ pages: label }), { signal: stop.signal });
+  const working = routed.work.prints(
+    async ({ label }, attempt) => {
+      check(!(await attempt.deadline()).hasPassed(), "the deadline of a job");
+      return { pages: label };
+    },
+    { signal: stop.signal },
+  );
   for await (const isPrinted of routed.partitionOf(owner).live.isPrinted(print)) if (isPrinted) break;
   stop.abort();
   await working;

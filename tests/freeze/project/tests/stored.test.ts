@@ -186,25 +186,58 @@ async function split(): Promise<string[]> {
   const sim = await old.upgrade(shop, { module: "shop" });
   await record("the second version is active", sim);
   await sim.advance(1000);
-  await record("the rows are converted, and the staged index is full", sim);
+  await record("the rows are converted, the staged index is full, and the removed one is gone", sim);
+  for (const command of [
+    '{"review":{"author":"ann","at":"2026-03-01T09:30:00.123456789Z","stars":5,"text":""}}',
+    '{"review":{"author":"ann","at":"9999-12-31T23:59:59.999999Z","stars":3,"text":"late"}}',
+    '{"review":{"author":"ann","at":1,"stars":4,"text":"کریمی ヤマダ צה״ל می\\u200cروم Қ"}}',
+  ]) {
+    await record(`${command} -> ${await sim.send("call", command)}`, sim);
+  }
   await sim.operator.patch("orders", "1", '{"note":"İstanbul çay"}');
   await sim.operator.set("prices", "coffee", "3");
   await sim.operator.delete("orders", "2");
   await record("an operator corrects rows", sim);
+
+  // Record the first two pages of a search and of the groups, so that the transcript has their cursors.
+  const found = await sim.query.find({ text: "green te", after: null });
+  const days = await sim.query.days({ after: null });
+  for (const query of [
+    { find: { text: "green te", after: null } },
+    { find: { text: "green te", after: found.next } },
+    { find: { text: "weiss dr", after: null } },
+    { reviews: { author: "ann", text: "やまだ كريمي" } },
+    { reviews: { author: "ann", text: "leary" } },
+    { reviews: { author: "bob", text: "leary" } },
+    { days: { after: null } },
+    { days: { after: days.next } },
+    "groups",
+  ]) {
+    // A cursor is not random, so it needs no mask.
+    const payload = JSON.stringify(query);
+    written.lines.push(shown(`${payload} -> ${await sim.send("query", payload)}`));
+  }
 
   const services = new Services(1);
   const shops = await services.add("shop", shop, { module: "shop", time: TIME });
   const first = await shops.call.place({ customer: "ann", cents: 250 });
   await shops.call.place({ customer: "bob", cents: 50 });
   await shops.partition(1).call.announce({ text: "tea" });
+  await shops.call.review({ author: "ann", at: TIME, stars: 5, text: "good tea" });
+  for (const number of [1, 2, 3]) await shops.call.issue({ number, cents: 10 * number });
   await record("a service is filled", shops.partition(1));
   await services.split(shops);
   assert.equal(await shops.query.cents({ id: first }), 250);
   for (const [index, partition] of shops.partitions.entries()) {
     await record(`partition ${index + 1} after a split`, partition);
-    for (const query of ['"figures"', '{"search":{"text":"MÜ"}}']) {
+    for (const query of ['"figures"', '{"search":{"text":"MÜ"}}', '"groups"']) {
       await record(`${query} -> ${await partition.send("query", query)}`, partition);
     }
+  }
+  // Only one of the partitions may store an order under this id.
+  for (const customer of ["bob", "ann"]) {
+    const code = await shops.call.adopt({ customer, id: 1000 }).catch((refusal: Refusal) => refusal.code);
+    written.lines.push(`${customer} adopts an order: ${code ?? "stored"}`);
   }
   return written.lines;
 }

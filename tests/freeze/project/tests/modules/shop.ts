@@ -1,12 +1,31 @@
-// A module that uses a row upgrade, totals, words, a staged index and each kind of owner. Its logic is arbitrary.
+// A module that uses a row upgrade, totals, searches, a staged index, a removed index and each kind of owner.
+// Its logic is arbitrary.
 
-import { command, defineModule, item, jobs, map, ownerOf, query, sequence, t, table, timers, words } from "quorate";
+import {
+  command,
+  defineModule,
+  item,
+  jobs,
+  map,
+  ownerOf,
+  plainKey,
+  query,
+  searchable,
+  sequence,
+  t,
+  table,
+  timers,
+  words,
+} from "quorate";
 
 const common = { customer: t.string(), day: t.uint(), note: t.string() };
 const OldOrder = t.object({ ...common, euros: t.uint() });
 const Order = t.object({ ...common, cents: t.uint() });
+const Review = t.object({ author: t.string(), stars: t.u8(), text: t.string() });
+const OrderId = t.id("order");
+const VoucherId = t.id("voucher", t.uint());
 
-const ids = sequence("order-ids");
+const ids = sequence("order-ids", OrderId);
 const orders = table("orders", ids, Order, {
   owner: (_, order) => order.customer,
   addsTo: { revenue: (_, order) => order.cents },
@@ -17,7 +36,21 @@ const orders = table("orders", ids, Order, {
   .rowsPerStep(1)
   .index("byDay", t.uint(), (order) => order.day, { totals: { sum: (order) => order.cents, ranges: true } })
   .indexEach("byWord", t.string(), (order) => words(order.note), { totals: true })
-  .index("byCustomer", t.string(), (order) => order.customer, { staged: true });
+  .index("byCustomer", t.string(), (order) => order.customer, { staged: true })
+  .indexEach(
+    "byNote",
+    t.string(),
+    searchable((order) => order.note),
+  );
+const reviews = table("reviews", t.tuple(t.string(), t.timestamp()), Review, { owner: (_, review) => review.author })
+  .index("byStars", t.tuple(t.u8(), t.boolean()), (review) => [review.stars, review.text === ""], { totals: true })
+  .indexEach(
+    "byText",
+    t.tuple(t.string(), t.string()),
+    searchable((review) => [review.author, review.text]),
+  );
+// The numbers of vouchers are stored like the ids of orders, but do not follow them in a split.
+const vouchers = map("vouchers", VoucherId, t.uint(), { owner: (number) => plainKey(number) });
 const revenue = item("revenue", t.uint(), { owner: "summed" });
 const addresses = map("addresses", t.string(), t.string(), { owner: "key" });
 const prices = map("prices", t.string(), t.uint(), { owner: "shared" });
@@ -53,10 +86,27 @@ export default defineModule({
         return id;
       },
     }),
+    // Stores an order under an id that the sequence has not given out.
+    adopt: command({
+      args: { customer: t.string(), id: OrderId },
+      key: "customer",
+      handler: (cx, { customer, id }) => orders.set(cx, id, { customer, day: 0, note: "", cents: 0 }),
+    }),
+    review: command({
+      args: { author: t.string(), at: t.timestamp(), stars: t.u8(), text: t.string() },
+      key: "author",
+      handler: (cx, { at, ...review }) => reviews.set(cx, [review.author, at], review),
+    }),
+    issue: command({
+      args: { number: VoucherId, cents: t.uint() },
+      key: "number",
+      idOf: null,
+      handler: (cx, { number, cents }) => vouchers.set(cx, number, cents),
+    }),
   },
   queries: {
     cents: query({
-      args: { id: t.uint() },
+      args: { id: OrderId },
       key: "id",
       idOf: orders,
       returns: t.uint().optional(),
@@ -75,6 +125,35 @@ export default defineModule({
       args: { text: t.string() },
       returns: t.page(t.uint()),
       handler: (cx, { text }) => orders.byWord.keys(cx, { prefix: words(text)[0] ?? "" }).page(undefined, 1),
+    }),
+    find: query({
+      args: { text: t.string(), after: t.string().nullable() },
+      returns: t.page(OrderId),
+      handler(cx, { text, after }) {
+        const matches = orders.byNote.search(cx, text);
+        return matches.map(([id]) => id).page(after, 1);
+      },
+    }),
+    reviews: query({
+      args: { author: t.string(), text: t.string() },
+      key: "author",
+      returns: t.page(Review),
+      handler(cx, { author, text }) {
+        const matches = reviews.byText.search(cx, [author, text]);
+        return matches.map(([, review]) => review).page(undefined, 10);
+      },
+    }),
+    days: query({
+      args: { after: t.string().nullable() },
+      returns: t.page(t.object({ field: t.uint(), count: t.uint(), sum: t.int() })),
+      handler: (cx, { after }) => orders.byDay.groups(cx).page(after, 2),
+    }),
+    groups: query({
+      returns: t.json(),
+      handler: (cx) => [
+        [...orders.byDay.bigGroups(cx, { gte: 1 }).map(({ sum }) => sum)],
+        [...reviews.byStars.groups(cx, { prefix: [5] }).map(({ field, count }) => [...field, count])],
+      ],
     }),
   },
 });
