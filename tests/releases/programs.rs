@@ -65,3 +65,4 @@ macro_rules! release {
 release!(v0_1_2, "0.1.2");
 release!(v0_1_3, "0.1.3");
 release!(v0_1_4, "0.1.4");
+release!(v0_1_5, "0.1.5");

@@ -39,10 +39,12 @@ assert job is not None and job["state"] == "waiting"
 # Without a token, the caller is a visitor, who may use this public query.
 assert Depot(*sys.argv[1:], token=lambda: None).query.stock(owner) == 0
 
-agent = client.session()
-agent.send_parcel()
-assert not agent.session_deadline().has_passed()
-agent.close_session()
+# A session begins only with `requests()`, so this one has no deadline yet.
+try:
+    client.session().session_deadline()
+    sys.exit("a deadline without a session")
+except QuorateError as no_deadline:
+    assert no_deadline.type == "no-session"
 
 
 async def print_label(payload: PrintsPayload, attempt: JobAttempt) -> PrintsJobResult:

@@ -46,11 +46,12 @@ async function main(): Promise<void> {
   const visitor = new Depot(urls, { token: () => null });
   check((await visitor.query.stock(owner)) === 0, "a visitor");
 
-  const agent = client.session();
-  await agent.sendParcel({});
-  const deadline = await agent.sessionDeadline();
-  check(!deadline.hasPassed() && !deadline.signal.aborted, "the deadline of a session");
-  await agent.closeSession();
+  // A session begins only with `requests()`, so this one has no deadline yet.
+  const noDeadline = await client
+    .session()
+    .sessionDeadline()
+    .catch((error: unknown) => error);
+  check(noDeadline instanceof QuorateError && noDeadline.type === "no-session", "a deadline without a session");
 
   // This client sends each call to the partition that owns its partition key. Here there is only one partition.
   const routed = new Depot({ partitions: [urls] });
@@ -59,7 +60,8 @@ async function main(): Promise<void> {
   const stop = new AbortController();
   const working = routed.work.prints(
     async ({ label }, attempt) => {
-      check(!(await attempt.deadline()).hasPassed(), "the deadline of a job");
+      const deadline = await attempt.deadline();
+      check(!deadline.hasPassed() && !deadline.signal.aborted, "the deadline of a job");
       return { pages: label };
     },
     { signal: stop.signal },

@@ -24,8 +24,9 @@ pub(crate) fn freeze(release: &Release) -> Result<()> {
         let help = output(release.quorate(&[]).args(&words).arg("--help"))?;
         facts += &command_facts(&words, &help).context("an option has no name")?;
 
-        // An example with "..." stands for a longer value, and no release accepts it.
-        let complete = items(&help, "Examples:").into_iter().filter(|line| !line.contains("..."));
+        // In an example, "..." and "CURSOR" stand for a longer value, and no release accepts them.
+        let is_complete = |line: &String| !line.contains("...") && !line.contains("CURSOR");
+        let complete = items(&help, "Examples:").into_iter().filter(is_complete);
         for example in complete.filter_map(|line| shell_words(&line)) {
             examples += &(serde_json::to_string(&example)? + "\n");
         }

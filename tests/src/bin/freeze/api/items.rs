@@ -19,7 +19,7 @@ const IGNORED_TRAITS: [&str; 6] =
     ["Freeze", "RefUnwindSafe", "StructuralPartialEq", "UnsafeUnpin", "UnwindSafe", "Drop"];
 
 /// Programs never implement these traits by hand: a macro or the library does. So they may gain members.
-const IMPLEMENTED_FOR_PROGRAMS: [&str; 2] = ["NamedError", "Payload"];
+const IMPLEMENTED_FOR_PROGRAMS: [&str; 3] = ["NamedError", "Payload", "TextField"];
 
 /// Returns the pieces of code for the item that is exported as `path`. Each piece needs a scope of its own.
 pub(super) fn uses(crates: &Crates, path: &str, item: Item<'_>) -> Vec<String> {
