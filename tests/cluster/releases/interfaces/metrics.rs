@@ -1,8 +1,8 @@
 //! Tests that each released metric keeps its name, type and labels, even if a node shows it only after a rare event.
 
 use quorate_runtime::metrics::{
-    Entry, File, HttpOutcome, HttpRoute, InStage, Metrics, ModuleInfo, Peer, Reason, RequestKind,
-    RequestOutcome, Slug, TrapCode, UpgradeOutcome,
+    ClientName, Entry, File, Function, HttpOutcome, HttpRoute, InStage, LineClass, Metrics,
+    ModuleInfo, Peer, Reason, RequestKind, RequestOutcome, Slug, TrapCode, UpgradeOutcome,
 };
 use quorate_tests::release::{WITHOUT_SUBJECT, families, missing};
 use serde_json::{Value, json};
@@ -30,7 +30,10 @@ fn released_metrics_keep_their_names_types_and_labels() {
         raft_replication_lag, peer_round_trip_time, peer_sent_bytes, peer_received_bytes: peer;
         sessions_closed, sessions_rejected, client_messages_refused: reason;
         client_connections_refused, client_connections_closed: reason;
-        db_size: File { file: slug };
+        db_size, db_used: File { file: slug };
+        function_paused: Function { kind: slug, function: "any".to_owned() };
+        client_module_time: ClientName { client: "any".to_owned() };
+        module_log_dropped: LineClass { level: slug };
         client_requests: RequestOutcome { kind: slug, outcome: slug };
         client_request_duration: RequestKind { kind: slug };
         module_apply_duration: Entry { entry: slug };

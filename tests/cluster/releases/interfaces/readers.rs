@@ -41,7 +41,9 @@ fn with_later_fields(mut value: Value) -> Value {
         }
         Value::Object(fields) => {
             fields.values_mut().for_each(|part| *part = with_later_fields(part.take()));
-            fields.insert("later".to_owned(), "text".into());
+            // Some objects are maps, whose values all have one type.
+            let value = fields.values().next().cloned().unwrap_or_else(|| "text".into());
+            fields.insert("later".to_owned(), value);
         }
         _ => {}
     }
