@@ -3,6 +3,8 @@
 //! It rounds each size up to a power of two, and keeps a list of free blocks for each of them. A block is
 //! only used again for the same size. That can waste memory, but the host discards the memory after each
 //! log entry anyway. In return, most allocations take a few instructions.
+//!
+//! Nothing here can panic. Otherwise nodes would guard each function that allocates against recursion, which costs fuel.
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::arch::wasm32::{memory_grow, memory_size};
@@ -32,8 +34,9 @@ unsafe impl Sync for Allocator {}
 
 /// Returns the binary logarithm of the size of a block for `layout`.
 fn size_class(layout: Layout) -> usize {
-    let size = layout.size().max(layout.align()).max(BLOCK_BYTES_MIN);
-    (usize::BITS - (size - 1).leading_zeros()) as usize
+    let last =
+        layout.size().wrapping_sub(1) | layout.align().wrapping_sub(1) | (BLOCK_BYTES_MIN - 1);
+    (usize::BITS - last.leading_zeros()) as usize
 }
 
 /// Fills the free blocks with zeros, and never uses them again. A saved memory takes no room for zeros.
@@ -53,18 +56,19 @@ pub(crate) fn erase_free_blocks() {
 
 impl Allocator {
     /// Returns a block that was never used, or null if there is no more memory.
-    #[cold]
+    #[inline(never)]
     fn add_block(&self, size: usize) -> *mut u8 {
         unsafe extern "C" {
             /// The linker puts this behind the stack and the static data.
             static __heap_base: u8;
         }
         let begin = self.end.get().max((&raw const __heap_base).addr());
-        let begin = begin.next_multiple_of(size.min(ALIGN_MAX));
+        let mask = size.min(ALIGN_MAX).wrapping_sub(1);
+        let begin = begin.wrapping_add(mask) & !mask;
         let Some(end) = begin.checked_add(size) else {
             return ptr::null_mut();
         };
-        let missing = end.saturating_sub(memory_size(0) * PAGE_BYTES);
+        let missing = end.saturating_sub(memory_size(0).saturating_mul(PAGE_BYTES));
         if missing > 0 && memory_grow(0, missing.div_ceil(PAGE_BYTES)) == usize::MAX {
             return ptr::null_mut();
         }
@@ -90,7 +94,7 @@ unsafe impl GlobalAlloc for Allocator {
     }
 
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
-        let list = &self.free[size_class(layout)];
+        let list = &self.free[size_class(layout) % self.free.len()];
         // SAFETY: nothing uses the block any more, and it has room for an address.
         unsafe { block.cast::<*mut u8>().write(list.get()) };
         list.set(block);

@@ -27,31 +27,33 @@ impl SessionId {
     }
 
     fn parse(text: &str) -> Option<Self> {
-        let mut bytes = [0; 16];
-        let mut digits = text.bytes();
-        for (at, byte) in bytes.iter_mut().enumerate() {
-            // A UUID has a hyphen before these bytes.
-            if matches!(at, 4 | 6 | 8 | 10) && digits.next()? != b'-' {
-                return None;
-            }
-            let high = (digits.next()? as char).to_digit(16)?;
-            let low = (digits.next()? as char).to_digit(16)?;
-            *byte = (high << 4 | low) as u8;
+        let text: &[u8; 36] = text.as_bytes().try_into().ok()?;
+        if HYPHENS.iter().any(|at| text[*at] != b'-') {
+            return None;
         }
-        digits.next().is_none().then_some(Self(bytes))
+        let digit = |at: usize| match text[at] {
+            decimal @ b'0'..=b'9' => Some(decimal - b'0'),
+            letter @ (b'a'..=b'f' | b'A'..=b'F') => Some((letter & 7) + 9),
+            _ => None,
+        };
+        let mut bytes = [0; 16];
+        for (byte, at) in bytes.iter_mut().zip(BYTE_POSITIONS) {
+            *byte = digit(at)? << 4 | digit(at + 1)?;
+        }
+        Some(Self(bytes))
     }
 }
+
+// The positions in the text of a UUID. Each byte has two digits.
+const HYPHENS: [usize; 4] = [8, 13, 18, 23];
+const BYTE_POSITIONS: [usize; 16] = [0, 2, 4, 6, 9, 11, 14, 16, 19, 21, 24, 26, 28, 30, 32, 34];
 
 impl fmt::Display for SessionId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut text = [b'-'; 36];
-        let mut at = 0;
-        for (position, byte) in self.0.iter().enumerate() {
-            // Skip the hyphen before these bytes.
-            at += usize::from(matches!(position, 4 | 6 | 8 | 10));
+        for (byte, at) in self.0.into_iter().zip(BYTE_POSITIONS) {
             text[at] = b"0123456789abcdef"[usize::from(byte >> 4)];
             text[at + 1] = b"0123456789abcdef"[usize::from(byte & 15)];
-            at += 2;
         }
         f.write_str(str::from_utf8(&text).expect("the digits are ASCII"))
     }

@@ -42,12 +42,13 @@ pub fn flip_sign(integer: &mut [u8]) {
 /// Appends the encoding of a string, or of bytes of any length.
 #[inline]
 pub fn encode_bytes(bytes: &[u8], out: &mut Vec<u8>) {
-    for &byte in bytes {
-        out.push(byte);
-        if byte == 0 {
-            out.push(0xff);
-        }
+    let mut rest = bytes;
+    while let Some(zero) = first_zero(rest) {
+        out.extend_from_slice(&rest[..=zero]);
+        out.push(0xff);
+        rest = &rest[zero + 1..];
     }
+    out.extend_from_slice(rest);
     out.extend_from_slice(&STRING_END);
 }
 
@@ -56,15 +57,18 @@ pub fn encode_bytes(bytes: &[u8], out: &mut Vec<u8>) {
 /// Returns `None` if the bytes end before [`STRING_END`], or have an invalid escape.
 #[inline]
 pub fn decode_bytes(encoded: &mut &[u8]) -> Option<Vec<u8>> {
-    let mut bytes = Vec::new();
+    let mut bytes = encoded.split_off(..first_zero(encoded)?)?.to_vec();
     loop {
-        match *encoded.split_off_first()? {
-            0 => match *encoded.split_off_first()? {
-                0xff => bytes.push(0),
-                1 => return Some(bytes),
-                _ => return None,
-            },
-            byte => bytes.push(byte),
+        match encoded.split_off(..2)? {
+            [0, 1] => return Some(bytes),
+            [0, 0xff] => bytes.push(0),
+            _ => return None,
         }
+        bytes.extend_from_slice(encoded.split_off(..first_zero(encoded)?)?);
     }
+}
+
+#[inline]
+fn first_zero(bytes: &[u8]) -> Option<usize> {
+    bytes.iter().position(|byte| *byte == 0)
 }

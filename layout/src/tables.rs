@@ -13,7 +13,12 @@ pub struct VersionedRow<'a> {
 
 /// Returns the stored form of a row.
 pub fn with_version(version: u32, json: Vec<u8>) -> Vec<u8> {
-    if version == 1 { json } else { [format!("v{version} ").as_bytes(), &json].concat() }
+    match version {
+        1 => json,
+        // Formatting a number costs a module as much as encoding a small row.
+        2..10 => [&[b'v', b'0' + version as u8, b' '][..], &json].concat(),
+        _ => [format!("v{version} ").as_bytes(), &json].concat(),
+    }
 }
 
 /// The reverse of [`with_version`].

@@ -67,6 +67,7 @@ impl<A: Key + std::borrow::Borrow<Q>, B: Key, Q: ?Sized> HasPrefix<Q> for (A, B)
 impl<A: Key + std::borrow::Borrow<Q>, B: Key, C: Key, Q: ?Sized> HasPrefix<Q> for (A, B, C) {}
 
 /// Removes `N` bytes from the front of `encoded`, and returns them.
+#[inline]
 fn take<const N: usize>(encoded: &mut &[u8]) -> Option<[u8; N]> {
     let (taken, rest) = encoded.split_first_chunk()?;
     *encoded = rest;
@@ -76,12 +77,14 @@ fn take<const N: usize>(encoded: &mut &[u8]) -> Option<[u8; N]> {
 macro_rules! unsigned {
     ($($type:ty),*) => {$(
         impl EncodeKey for $type {
+            #[inline]
             fn encode(&self, out: &mut Vec<u8>) {
                 out.extend_from_slice(&self.to_be_bytes());
             }
         }
 
         impl Key for $type {
+            #[inline(always)]
             fn decode(encoded: &mut &[u8]) -> Option<Self> {
                 key_field(stringify!($type), || take(encoded).map(Self::from_be_bytes))
             }
@@ -98,6 +101,7 @@ unsigned!(u8, u16, u32, u64, u128);
 macro_rules! signed {
     ($($type:ty),*) => {$(
         impl EncodeKey for $type {
+            #[inline]
             fn encode(&self, out: &mut Vec<u8>) {
                 let mut bytes = self.to_be_bytes();
                 flip_sign(&mut bytes);
@@ -106,6 +110,7 @@ macro_rules! signed {
         }
 
         impl Key for $type {
+            #[inline(always)]
             fn decode(encoded: &mut &[u8]) -> Option<Self> {
                 key_field(stringify!($type), || {
                     let mut bytes = take(encoded)?;
@@ -264,6 +269,7 @@ impl<T: EncodeKey + ?Sized> EncodeKey for &T {
 macro_rules! tuple {
     ($($part:ident),*) => {
         impl<$($part: EncodeKey),*> EncodeKey for ($($part,)*) {
+            #[inline]
             fn encode(&self, out: &mut Vec<u8>) {
                 #[allow(non_snake_case, reason = "a field has the name of its type")]
                 let ($($part,)*) = self;
@@ -272,6 +278,7 @@ macro_rules! tuple {
         }
 
         impl<$($part: Key),*> Key for ($($part,)*) {
+            #[inline(always)]
             fn decode(encoded: &mut &[u8]) -> Option<Self> {
                 Some(($($part::decode(encoded)?,)*))
             }

@@ -11,7 +11,7 @@
 //!
 //! To learn the fields of a key, this file decodes the key, while each basic type reports itself through [`key_field`].
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::fmt::Debug;
 
 use quorate_layout::tables::with_version;
@@ -36,9 +36,10 @@ struct KeyField {
 }
 
 thread_local! {
-    /// Collects the fields while [`fields_of`] decodes a key, and is `None` otherwise. [`Key::decode`]
-    /// has no parameter through which it could report them.
-    static KEY_FIELDS: Cell<Option<Vec<KeyField>>> = const { Cell::new(None) };
+    /// True while [`fields_of`] decodes a key.
+    static IS_RECORDING: Cell<bool> = const { Cell::new(false) };
+    /// The fields of that key. [`Key::decode`] has no parameter through which it could report them.
+    static KEY_FIELDS: RefCell<Vec<KeyField>> = const { RefCell::new(Vec::new()) };
 }
 
 /// Describes one collection, index, or named set of timers. Function pointers stand in for its key and value types, so
@@ -87,7 +88,7 @@ impl IndexOptions {
 impl Stored {
     pub(super) fn new<K: Key, V, C: Codec<V>>(name: &'static str, kind: &'static str) -> Self {
         let rewrite = |bytes: &[u8]| {
-            let value = C::__decode_stored(bytes).ok()?;
+            let value = C::__decode_stored(bytes.into()).ok()?;
             C::encode(&value).ok()
         };
         Self {
@@ -188,33 +189,32 @@ impl Stored {
 
 /// Runs `decode` for one field of a key. While [`fields_of`] runs, also records the field as one of
 /// the type `kind`. An author's own key type thus shows the basic types that it is built from.
-#[inline]
+#[inline(always)]
 pub(crate) fn key_field<T: Debug>(
     kind: &'static str,
     decode: impl FnOnce() -> Option<T>,
 ) -> Option<T> {
     #[cold]
-    fn record(mut fields: Vec<KeyField>, kind: &'static str, field: Option<&dyn Debug>) {
-        if let Some(field) = field {
-            fields.push(KeyField { kind, text: format!("{field:?}") });
-        }
-        KEY_FIELDS.set(Some(fields));
+    fn record<T: Debug>(kind: &'static str, decode: impl FnOnce() -> Option<T>) -> Option<T> {
+        // Pause the recording, so that a timestamp is not also recorded as the `u64` in it.
+        IS_RECORDING.set(false);
+        let field = decode();
+        IS_RECORDING.set(true);
+        let text = format!("{:?}", field.as_ref()?);
+        KEY_FIELDS.with_borrow_mut(|fields| fields.push(KeyField { kind, text }));
+        field
     }
-    // Taking the list pauses the recording. So a timestamp is not also recorded as the `u64` in it.
-    let fields = KEY_FIELDS.take();
-    let field = decode();
-    if let Some(fields) = fields {
-        record(fields, kind, field.as_ref().map(|field| field as &dyn Debug));
-    }
-    field
+    if IS_RECORDING.get() { record(kind, decode) } else { decode() }
 }
 
 /// Decodes a key as a `K`, and returns its fields. Returns `None` if it is not a `K`.
 fn fields_of<K: Key>(mut key: &[u8]) -> Option<Vec<KeyField>> {
     let escaped = key.escape_ascii().to_string();
-    KEY_FIELDS.set(Some(Vec::new()));
+    KEY_FIELDS.set(Vec::new());
+    IS_RECORDING.set(true);
     let is_decoded = K::decode(&mut key).is_some() && key.is_empty();
-    let mut fields = KEY_FIELDS.take()?;
+    IS_RECORDING.set(false);
+    let mut fields = KEY_FIELDS.take();
     if !is_decoded {
         return None;
     }
