@@ -4,13 +4,19 @@
 //! serde can silently change a value: JSON writes NaN as `null`, rounds long numbers, and ignores
 //! unknown fields. So the codecs check that a stored value reads back as it was written
 //! ([`inspector`]), and that an argument arrives as it was sent ([`numbers`], [`dropped_fields`]).
+//! A type that is proved to read back needs no such check ([`row`]).
+//!
+//! JSON first goes through [`quick`], and through serde_json only if that gives up.
 
 pub(crate) mod dropped_fields;
 mod inspector;
 mod numbers;
+pub(crate) mod quick;
+pub(crate) mod row;
 pub(crate) mod time;
 mod variants;
 
+use std::borrow::Cow;
 use std::fmt;
 
 use serde::Serialize;
@@ -39,6 +45,14 @@ impl fmt::Display for Malformed {
 }
 
 impl std::error::Error for Malformed {}
+
+/// A value that is ready to be stored.
+#[derive(Debug)]
+pub struct Encoded<T> {
+    pub(crate) bytes: Vec<u8>,
+    /// The value as it will be read. `None` if that is proved to be the written one.
+    pub(crate) read: Option<T>,
+}
 
 /// Encodes and decodes values of type `T`.
 ///
@@ -101,16 +115,17 @@ pub trait Codec<T> {
 
     /// Decodes a stored value. In it, a timestamp is always a number, and never the string that clients may send.
     #[doc(hidden)]
-    fn __decode_stored(bytes: &[u8]) -> Result<T, Malformed> {
-        time::as_stored(|| Self::decode(bytes))
+    fn __decode_stored(bytes: Cow<'_, [u8]>) -> Result<T, Malformed> {
+        time::as_stored(|| Self::decode(&bytes))
     }
 
-    /// Encodes a value that is to be stored. Also returns the value as it will be read.
+    /// Encodes a value that is to be stored.
     #[doc(hidden)]
-    fn __encode_stored(value: &T) -> Result<(Vec<u8>, T)> {
+    fn __encode_stored(value: &T) -> Result<Encoded<T>> {
         let bytes = Self::encode(value)?;
-        let read = Self::__decode_stored(&bytes).map_err(|malformed| unreadable(&malformed))?;
-        Ok((bytes, read))
+        let read =
+            Self::__decode_stored(Cow::from(&bytes)).map_err(|malformed| unreadable(&malformed))?;
+        Ok(Encoded { bytes, read: Some(read) })
     }
 
     /// Encodes a command or query that a client or a test sends to the module.
@@ -165,7 +180,7 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for Json {
     }
 
     fn decode(bytes: &[u8]) -> Result<T, Malformed> {
-        from_json(bytes)
+        quick::read(&mut quick::with_room(bytes)).map_or_else(|| from_json(bytes), Ok)
     }
 
     fn __describe() -> Option<(&'static str, String)> {
@@ -177,11 +192,17 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for Json {
         stored_type::formats::<T>()
     }
 
-    fn __decode_stored(bytes: &[u8]) -> Result<T, Malformed> {
-        time::as_stored(|| from_stored_json(bytes))
+    #[inline(always)]
+    fn __decode_stored(bytes: Cow<'_, [u8]>) -> Result<T, Malformed> {
+        let mut json = match bytes {
+            Cow::Borrowed(json) => quick::with_room(json),
+            Cow::Owned(json) => json,
+        };
+        time::as_stored(|| quick::read(&mut json).map_or_else(|| from_stored_json(&json), Ok))
     }
 
-    fn __encode_stored(value: &T) -> Result<(Vec<u8>, T)> {
+    #[inline]
+    fn __encode_stored(value: &T) -> Result<Encoded<T>> {
         to_stored_json(value)
     }
 
@@ -322,18 +343,25 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for Postcard {
         Some((Self::NAME, stored_type::describe::<T>(is_human_readable)))
     }
 
-    fn __encode_stored(value: &T) -> Result<(Vec<u8>, T)> {
+    fn __encode_stored(value: &T) -> Result<Encoded<T>> {
         let bytes = Self::encode(value)?;
         let read = read_back(value, Format::Postcard, || Self::decode(&bytes))?;
-        Ok((bytes, read))
+        Ok(Encoded { bytes, read: Some(read) })
     }
 }
 
 /// Encodes JSON. Unlike serde_json, fails for NaN and infinity.
 pub(crate) fn to_json<T: Serialize>(value: &T) -> Result<Vec<u8>> {
-    let json = serde_json::to_vec(value).map_err(|error| not_json(&error))?;
-    check_finite(value).map_err(|error| not_json(&error))?;
-    Ok(json)
+    to_json_text(value).map(String::into_bytes).map_err(|error| not_json(&error))
+}
+
+/// As [`to_json`], with the error of serde_json.
+pub(crate) fn to_json_text<T: Serialize>(value: &T) -> serde_json::Result<String> {
+    if let Some(json) = quick::write(value) {
+        return Ok(json);
+    }
+    let json = serde_json::to_string(value)?;
+    check_finite(value).map(|_| json)
 }
 
 /// Fails for NaN and infinity, which serde_json writes as `null`. The same pass counts the `Some`s in the value, and
@@ -342,16 +370,34 @@ pub(crate) fn check_finite<T: Serialize>(value: &T) -> serde_json::Result<u64> {
     count_options(value, Format::Json).map_err(serde::ser::Error::custom)
 }
 
-/// Encodes a value that is to be stored, and also returns it as it will be read. The written type
-/// `W` is `R`, or a borrowed form of it.
-pub(crate) fn to_stored_json<W, R>(value: &W) -> Result<(Vec<u8>, R)>
+/// Encodes a value that is to be stored. The written type `W` is `R`, or a borrowed form of it.
+#[inline]
+pub(crate) fn to_stored_json<W, R>(value: &W) -> Result<Encoded<R>>
 where
     W: Serialize,
     R: Serialize + DeserializeOwned,
 {
-    let json = serde_json::to_vec(value).map_err(|error| not_json(&error))?;
-    let read = read_back(value, Format::Json, || from_stored_json(&json))?;
-    Ok((json, read))
+    match quick::write(value) {
+        Some(json) if row::has_written_row::<W>() => {
+            Ok(Encoded { bytes: json.into_bytes(), read: None })
+        }
+        json => with_read_back(value, json),
+    }
+}
+
+/// `json` is the result of the quick codec.
+#[inline(never)]
+fn with_read_back<W, R>(value: &W, json: Option<String>) -> Result<Encoded<R>>
+where
+    W: Serialize,
+    R: Serialize + DeserializeOwned,
+{
+    let json = json.map_or_else(|| serde_json::to_string(value), Ok);
+    let mut json = json.map_err(|error| not_json(&error))?;
+    let decode =
+        || quick::read_text(&mut json).map_or_else(|| from_stored_json(json.as_bytes()), Ok);
+    let read = read_back(value, Format::Json, decode)?;
+    Ok(Encoded { bytes: json.into_bytes(), read: Some(read) })
 }
 
 /// Returns the result of `decode`, if it is the same value as `written`. The two are compared by their hashes.
@@ -383,6 +429,7 @@ pub(crate) fn from_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Malforme
 }
 
 /// As [`from_json`], but checks the UTF-8 of the whole value at once, which is much faster than for each string.
+#[inline(never)]
 fn from_stored_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Malformed> {
     let json = str::from_utf8(bytes).map_err(|error| Malformed::new(error.to_string()))?;
     serde_json::from_str(json).map_err(|error| Malformed::new(error.to_string()))

@@ -268,7 +268,7 @@ pub mod wasm {
                     return Some(value);
                 }
                 assert!(length <= VALUE_BYTES_MAX, "the host keeps to the ABI");
-                value.reserve_exact(length);
+                value.reserve_exact(length + crate::codec::quick::PADDING);
             }
         }
 
@@ -394,7 +394,15 @@ pub mod wasm {
                 let key_length = length(&mut bytes);
                 let value_length = length(&mut bytes);
                 let key = take(&mut bytes, key_length).to_vec();
-                (key, take(&mut bytes, value_length).to_vec())
+                let value = take(&mut bytes, value_length);
+                (
+                    key,
+                    if value.is_empty() {
+                        Vec::new()
+                    } else {
+                        crate::codec::quick::with_room(value)
+                    },
+                )
             })
             .collect()
     }

@@ -89,6 +89,8 @@ pub use topics::Topics;
 pub use typed_jobs::TypedJobs;
 pub use words::words;
 
+use std::borrow::Cow;
+use std::cmp::Ordering;
 use std::fmt;
 
 use crate::codec::{Codec, Malformed};
@@ -257,24 +259,39 @@ impl fmt::Debug for StoreMut<'_> {
     }
 }
 
+#[inline]
 fn check_key(key: &[u8]) -> Result<()> {
     if key.len() > KEY_BYTES_MAX {
-        return Err(Error::reserved(
-            Error::KEY_TOO_LONG,
-            format!("a key of {} bytes, at most {KEY_BYTES_MAX} are stored", key.len()),
-        ));
+        return Err(too_long(Error::KEY_TOO_LONG, "key", key, KEY_BYTES_MAX));
     }
     Ok(())
 }
 
+#[inline]
 fn check_value(value: &[u8]) -> Result<()> {
     if value.len() > VALUE_BYTES_MAX {
-        return Err(Error::reserved(
-            Error::VALUE_TOO_LARGE,
-            format!("a value of {} bytes, at most {VALUE_BYTES_MAX} are stored", value.len()),
-        ));
+        return Err(too_long(Error::VALUE_TOO_LARGE, "value", value, VALUE_BYTES_MAX));
     }
     Ok(())
+}
+
+#[cold]
+fn too_long(code: u32, what: &str, bytes: &[u8], max: usize) -> Error {
+    Error::reserved(code, format!("a {what} of {} bytes, at most {max} are stored", bytes.len()))
+}
+
+/// Compares two stored keys. In WebAssembly, `cmp` takes twenty instructions for each byte of their common prefix.
+fn compare_keys(mut one: &[u8], mut other: &[u8]) -> Ordering {
+    while let Some((word, rest)) = one.split_first_chunk::<8>()
+        && let Some((other_word, other_rest)) = other.split_first_chunk::<8>()
+    {
+        if word != other_word {
+            return u64::from_be_bytes(*word).cmp(&u64::from_be_bytes(*other_word));
+        }
+        one = rest;
+        other = other_rest;
+    }
+    one.cmp(other)
 }
 
 /// Name of a collection: 1 to 64 bytes, without a zero byte.
@@ -293,9 +310,10 @@ impl Name {
     }
 
     /// Returns the prefix of all stored keys of the collection.
+    #[inline]
     fn prefix(self) -> Vec<u8> {
-        // Leave room for a typical key, which most callers append.
-        let mut prefix = Vec::with_capacity(self.0.len() + 32);
+        // Leave room for a typical key, which most callers append. A constant size is the quickest to allocate.
+        let mut prefix = Vec::with_capacity(128);
         prefix.extend_from_slice(self.0.as_bytes());
         prefix.push(0);
         prefix
@@ -315,19 +333,28 @@ impl Name {
 
     /// Decodes a stored key of this collection.
     fn decode_key<K: Key>(self, stored: &[u8]) -> Result<K> {
+        self.try_decode_key(stored).ok_or_else(|| self.foreign_key())
+    }
+
+    /// Always inlined, so that a caller who drops the key does not pay for building it.
+    #[inline(always)]
+    fn try_decode_key<K: Key>(self, stored: &[u8]) -> Option<K> {
         // Skip the name and its zero byte.
         let mut encoded = &stored[self.0.len() + 1..];
-        match K::decode(&mut encoded) {
-            Some(key) if encoded.is_empty() => Ok(key),
-            _ => Err(Error::malformed_state(self.0, &Malformed::new("a key of another type"))),
-        }
+        K::decode(&mut encoded).filter(|_| encoded.is_empty())
+    }
+
+    #[cold]
+    fn foreign_key(self) -> Error {
+        Error::malformed_state(self.0, &Malformed::new("a key of another type"))
     }
 
     /// Fails if a new key could not be read again.
     fn check_new_key<K: Key>(self, stored: &[u8]) -> Result<()> {
-        self.decode_key::<K>(stored).map(drop).map_err(|_| self.unreadable_key())
+        self.try_decode_key::<K>(stored).map(drop).ok_or_else(|| self.unreadable_key())
     }
 
+    #[cold]
     fn unreadable_key(self) -> Error {
         let text = format!("cannot store a key in {:?}: it could not be read again", self.0);
         Error::reserved(Error::NOT_ENCODABLE, text)
@@ -337,9 +364,11 @@ impl Name {
         Error::reserved(Error::NO_ROW, format!("{} has no row with this key", self.0))
     }
 
-    /// Encodes a value for this collection. Also returns the value as it will be read.
-    fn encode_value<V, C: Codec<V>>(self, value: &V) -> Result<(Vec<u8>, V)> {
-        C::__encode_stored(value).map_err(|error| self.unstorable(error))
+    /// Encodes a value for this collection.
+    fn encode_value<V, C: Codec<V>>(self, value: &V) -> Result<Vec<u8>> {
+        C::__encode_stored(value)
+            .map(|encoded| encoded.bytes)
+            .map_err(|error| self.unstorable(error))
     }
 
     /// Adds the name of the collection to an encoding error.
@@ -353,6 +382,12 @@ impl Name {
 
     /// Decodes a stored value of this collection.
     fn decode_value<V, C: Codec<V>>(self, stored: &[u8]) -> Result<V> {
+        self.decode_cow::<V, C>(stored.into())
+    }
+
+    /// As [`Name::decode_value`]. An owned value saves a copy.
+    #[inline(always)]
+    fn decode_cow<V, C: Codec<V>>(self, stored: Cow<'_, [u8]>) -> Result<V> {
         C::__decode_stored(stored).map_err(|malformed| Error::malformed_state(self.0, &malformed))
     }
 

@@ -32,6 +32,18 @@ fn decoders_of_frames_messages_and_entries_pass_their_checks() {
     }
 }
 
+#[test]
+fn codec_of_modules_in_rust_agrees_with_serde_json() {
+    let check = target("rust_json");
+    let mut random = ChaCha8Rng::seed_from_u64(number("QUORATE_SEED", 0));
+    replay("rust_json", |input| {
+        check(input);
+        for _ in 0..number("QUORATE_CASES", 300) {
+            check(&with_random_edits(input, &mut random));
+        }
+    });
+}
+
 /// A *segment* is a piece of the log in the archive of a backup.
 #[test]
 fn segments_that_decode_have_one_encoding() {

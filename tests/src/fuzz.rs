@@ -6,6 +6,7 @@ pub mod curve;
 pub mod entry;
 pub mod javascript;
 pub mod protocol;
+pub mod rust_json;
 pub mod segment;
 pub mod zmtp;
 
@@ -22,6 +23,7 @@ pub fn target(name: &str) -> fn(&[u8]) {
         "js_shapes" => |input| javascript::with_probe(javascript::shapes, input),
         "protocol_v1" => protocol::version_1,
         "protocol_v2" => protocol::version_2,
+        "rust_json" => rust_json::json,
         "zmtp_connection" => zmtp::connection,
         "zmtp_curve" => curve::connection,
         _ => panic!("there is no fuzz target {name:?}: tools/fuzz/corpus has their names"),

@@ -13,9 +13,11 @@ use std::marker::PhantomData;
 
 use serde::ser::{self, Serialize, Serializer};
 
+use super::quick::short_word;
+
 /// Maximum nesting of stored JSON. It is below the 127 levels that decoders read, because a value may later be wrapped
 /// in a few more levels, for example as an item in a page of a query's results.
-const JSON_DEPTH_MAX: u32 = 100;
+pub(super) const JSON_DEPTH_MAX: u32 = 100;
 /// The levels of JSON that an array or object adds.
 const ONE_LEVEL: u32 = 1;
 /// The levels that a variant with several fields adds: `{"Name":[..]}`.
@@ -125,8 +127,8 @@ impl Mode for Fingerprint {
     /// Hashes eight bytes at a time.
     fn bytes(kind: Kind, bytes: &[u8]) -> u64 {
         let (words, rest) = bytes.as_chunks::<8>();
-        // Pack the remaining bytes into one word, behind a 1. Without the 1, `[0]` and `[0, 0]` would be equal.
-        let last = rest.iter().fold(1, |word, byte| word << 8 | u64::from(*byte));
+        // Pack the remaining bytes into one word, followed by a 1. Without the 1, `[0]` and `[0, 0]` would be equal.
+        let last = short_word(rest) | 1_u64.wrapping_shl(8 * rest.len() as u32);
         let words = words.iter().map(|word| u64::from_le_bytes(*word));
         words.fold(Self::mix(kind as u64, last), Self::mix)
     }

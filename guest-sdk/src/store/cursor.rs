@@ -10,13 +10,15 @@ use std::vec;
 
 use crate::error::Result;
 use crate::host::{Entry, KEY_BYTES_MAX, KeyRange, Order, Parts, SCAN_KEYS_MAX};
-use crate::store::{EncodeKey, Name, Store, StoreMut, check_key};
+use crate::store::{EncodeKey, Name, Store, StoreMut, check_key, compare_keys};
 
 /// Number of entries in the first batch. Each batch is twice as large as the previous one, so both
 /// short and long reads are cheap.
 const FIRST_BATCH_ENTRIES: u32 = 16;
 /// Maximum number of bytes in a batch, unless a single entry is larger.
 const BATCH_BYTES: usize = 16 << 10;
+/// The bytes that an entry takes in a batch, apart from its key and value.
+const ENTRY_HEADER_BYTES: usize = 8;
 
 /// A range `[start, end)` of stored keys. An empty `end` means no upper bound.
 #[derive(Debug, Clone)]
@@ -99,7 +101,7 @@ impl Bounds {
 
     /// Returns true if no key can be in the range.
     fn is_empty(&self) -> bool {
-        !self.end.is_empty() && self.start >= self.end
+        !self.end.is_empty() && compare_keys(&self.start, &self.end).is_ge()
     }
 
     /// Deletes the first `limit` keys of the range, and returns their number.
@@ -207,10 +209,18 @@ impl<'a> Cursor<'a> {
                 Order::Ascending => self.bounds.start = after(last.clone()),
                 Order::Descending => self.bounds.end = last.clone(),
             }
-            self.ended = false;
+            self.ended = self.is_last(&batch);
         }
         self.batch_entries = (self.batch_entries * 2).min(SCAN_KEYS_MAX);
         self.batch = batch.into_iter();
         Ok(self.batch.next())
+    }
+
+    /// A scan ends early only if the next entry does not fit. So a short batch with room for any entry is the last one.
+    fn is_last(&self, batch: &[Entry]) -> bool {
+        let bytes = || batch.iter().map(|(key, _)| ENTRY_HEADER_BYTES + key.len()).sum::<usize>();
+        self.parts == Parts::Keys
+            && batch.len() < self.batch_entries as usize
+            && bytes() + ENTRY_HEADER_BYTES + KEY_BYTES_MAX <= BATCH_BYTES
     }
 }

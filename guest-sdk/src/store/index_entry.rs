@@ -13,7 +13,7 @@ use crate::host::{Host, KEY_BYTES_MAX, Order};
 use crate::module::Module;
 use crate::store::cursor::past;
 use crate::store::totals::{Contribution, StoredTotals, TotalsKind};
-use crate::store::{Name, Store, TableIndex, check_key, duplicates, leftovers};
+use crate::store::{Name, Store, TableIndex, check_key, compare_keys, duplicates, leftovers};
 
 /// Maximum number of distinct fields that a row has in one index.
 const FIELDS_MAX: usize = 256;
@@ -128,7 +128,7 @@ pub(super) fn delete_entry(host: &dyn Host, index: Name, kind: Option<TotalsKind
 
 /// Finds an entry by its stored key, among the sorted entries of a row.
 fn position_of_entry(entries: &[IndexEntry], stored: &[u8]) -> Option<usize> {
-    entries.binary_search_by(|entry| entry.stored.as_slice().cmp(stored)).ok()
+    entries.binary_search_by(|entry| compare_keys(&entry.stored, stored)).ok()
 }
 
 /// Leaves in `old_entries` only those to delete, and in `new_entries` only those to write. An entry that is in both
@@ -182,10 +182,21 @@ impl EntryChanges {
         old_row: Option<&V>,
         new_row: Option<&V>,
     ) -> Result<()> {
+        let old_entries = old_row.map(|row| index.entries(row_key, row)).unwrap_or_default();
+        self.replace(store, index, row_key, old_entries, new_row)
+    }
+
+    /// As [`Self::add`], with the entries of the old row.
+    pub(super) fn replace<K, V>(
+        &mut self,
+        store: Store<'_>,
+        index: &dyn TableIndex<K, V>,
+        row_key: &[u8],
+        mut old_entries: Vec<IndexEntry>,
+        new_row: Option<&V>,
+    ) -> Result<()> {
         let name = Name(index.name());
-        let entries_of = |row: &V| index.entries(row_key, row);
-        let mut old_entries = old_row.map(entries_of).unwrap_or_default();
-        let mut new_entries = new_row.map(entries_of).unwrap_or_default();
+        let mut new_entries = new_row.map(|row| index.entries(row_key, row)).unwrap_or_default();
         if !self.skips_checks {
             for entry in &new_entries {
                 entry.check_limits()?;

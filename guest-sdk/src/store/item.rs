@@ -83,7 +83,7 @@ impl<V, C: Codec<V>> Item<V, C> {
         let Some(bytes) = cx.store_for(&self.declaration).get(&self.name().prefix())? else {
             return Ok(None);
         };
-        self.name().decode_value::<V, C>(&bytes).map(Some)
+        self.name().decode_cow::<V, C>(bytes.into()).map(Some)
     }
 
     /// Sets the value.
@@ -94,7 +94,7 @@ impl<V, C: Codec<V>> Item<V, C> {
     pub fn set<M: Module>(&self, cx: &mut Context<'_, M>, value: &V) -> Result<()> {
         // Panics if a `#[module]` does not list this item among its collections.
         cx.assert_may_fill(&self.declaration);
-        let (bytes, _) = self.name().encode_value::<V, C>(value)?;
+        let bytes = self.name().encode_value::<V, C>(value)?;
         cx.store_mut_for(&self.declaration).put(&self.name().prefix(), &bytes)
     }
 

@@ -294,7 +294,7 @@ impl<J: Serialize + DeserializeOwned> JobRecords<J> {
 
     /// Encodes a job for the first time, and checks that it is small enough and can be read again.
     fn encode_new(&self, job: &Job<J>) -> Result<Vec<u8>> {
-        let (value, _) = self.name.encode_value::<Job<J>, Json>(job)?;
+        let value = self.name.encode_value::<Job<J>, Json>(job)?;
         if value.len() > JOB_BYTES_MAX {
             let text =
                 format!("a job of {} bytes, at most {JOB_BYTES_MAX} are stored", value.len());

@@ -231,7 +231,7 @@ impl<J: Serialize + DeserializeOwned> Jobs<J> {
                 return Ok(());
             }
             let old = name.decode_value::<Job<W>, Json>(value)?;
-            let (new, _) = name.encode_value::<_, Json>(&Job {
+            let new = name.encode_value::<_, Json>(&Job {
                 id: old.id,
                 capability: old.capability,
                 payload: convert(old.payload),

@@ -98,7 +98,7 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
         for (stored, value) in &entries {
             let key = name.decode_key(stored)?;
             let old = name.decode_value::<W, D>(value)?;
-            let (new, _) = name.encode_value::<V, C>(&convert(&key, old)?)?;
+            let new = name.encode_value::<V, C>(&convert(&key, old)?)?;
             writes.put(stored.clone(), new)?;
         }
         writes.apply(cx);

@@ -114,10 +114,14 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
         K: Borrow<Q>,
         Q: EncodeKey + ?Sized,
     {
-        let Some(bytes) = cx.store_for(&self.declaration).get(&self.name().key(key))? else {
-            return Ok(None);
-        };
-        self.decode(&bytes).map(Some)
+        self.get_stored(cx, &self.name().key(key))
+    }
+
+    /// Returns the value of a stored key.
+    #[inline]
+    pub(super) fn get_stored(&self, cx: &ReadContext<'_>, stored: &[u8]) -> Result<Option<V>> {
+        let Some(bytes) = cx.store_for(&self.declaration).get(stored)? else { return Ok(None) };
+        self.versions.decode_owned::<V, C>(self.name(), bytes).map(Some)
     }
 
     /// Decodes a stored value, after the upgrades that it still needs.
@@ -162,7 +166,7 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
         value: &V,
     ) -> Result<()> {
         self.name().check_new_key::<K>(stored)?;
-        let (bytes, _) = self.name().encode_value::<V, C>(value)?;
+        let bytes = self.name().encode_value::<V, C>(value)?;
         cx.store_mut_for(&self.declaration).put(stored, &bytes)
     }
 
@@ -198,9 +202,13 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
         K: Borrow<Q>,
         Q: EncodeKey + ?Sized,
     {
-        let mut value = self.get(cx, key)?.ok_or_else(|| self.name().no_row())?;
+        let stored = self.name().key(key);
+        let mut value = self.get_stored(cx, &stored)?.ok_or_else(|| self.name().no_row())?;
         change(&mut value);
-        self.insert(cx, key, &value)?;
+        cx.assert_may_fill(&self.declaration);
+        // The checks of the key concern only new rows.
+        let bytes = self.name().encode_value::<V, C>(&value)?;
+        cx.store_mut_for(&self.declaration).put(&stored, &bytes)?;
         Ok(value)
     }
 

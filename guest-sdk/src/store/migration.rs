@@ -273,7 +273,7 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
                 let next = visit(cx, name, &from, budget, |cx, stored, value| {
                     let old = decode_any_version::<W, C>(name, value)?;
                     let new = convert(cx, name.decode_key(stored)?, old)?;
-                    let (new, _) = self.versions.encode::<V, C>(name, &new)?;
+                    let new = self.versions.encode::<V, C>(name, &new)?.bytes;
                     cx.store_mut().put(stored, &new)
                 })?;
                 if let Some(next_key) = next {

@@ -131,7 +131,7 @@ impl<T: Payload> Outbox<T> {
         // collections. These include each outbox that a `#[refused(..)]` names.
         cx.store_for(&self.declaration);
 
-        let (body, _) = self.declaration.name.encode_value::<T, Json>(message)?;
+        let body = self.declaration.name.encode_value::<T, Json>(message)?;
         if body.len() > MESSAGE_BYTES_MAX {
             let text =
                 format!("a message of {} bytes, at most {MESSAGE_BYTES_MAX} are sent", body.len());

@@ -141,7 +141,7 @@ impl<K: Key, V, C: Codec<V>> Iterator for Range<'_, K, V, C> {
             Err(error) => return Some(Err(error)),
         };
         let key = self.name.decode_key(&key);
-        Some(key.and_then(|key| Ok((key, self.versions.decode::<V, C>(self.name, &value)?))))
+        Some(key.and_then(|key| Ok((key, self.versions.decode_owned::<V, C>(self.name, value)?))))
     }
 }
 

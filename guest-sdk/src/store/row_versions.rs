@@ -16,7 +16,7 @@ use quorate_layout::tables::{VersionedRow, split_version, with_version};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::codec::{Codec, Json, Malformed};
+use crate::codec::{Codec, Encoded, Json, Malformed};
 use crate::error::{Error, Result};
 use crate::store::{Name, check_value, stored_type};
 
@@ -141,7 +141,7 @@ where
     }
 
     fn rewrite_old(&self, json: &[u8]) -> Option<Vec<u8>> {
-        let old: Old = Json::__decode_stored(json).ok()?;
+        let old: Old = Json::__decode_stored(json.into()).ok()?;
         Json::encode(&old).ok()
     }
 
@@ -156,8 +156,7 @@ where
     Json: Codec<A> + Codec<B>,
 {
     let converted = function(table.decode_value::<A, Json>(json)?);
-    let (converted_json, _) = table.encode_value::<B, Json>(&converted)?;
-    Ok(converted_json)
+    table.encode_value::<B, Json>(&converted)
 }
 
 /// The versions that the rows of a collection can have.
@@ -219,13 +218,23 @@ impl RowVersions {
     }
 
     pub(super) fn decode<V, C: Codec<V>>(self, table: Name, stored: &[u8]) -> Result<V> {
-        table.decode_value::<V, C>(&self.upgraded(table, stored)?)
+        table.decode_cow::<V, C>(self.upgraded(table, stored)?)
     }
 
-    /// Returns the bytes to store, and the value as it will be read from them.
-    pub(super) fn encode<V, C: Codec<V>>(self, table: Name, value: &V) -> Result<(Vec<u8>, V)> {
-        let (json, read) = table.encode_value::<V, C>(value)?;
-        Ok((with_version(self.newest(), json), read))
+    /// As [`Self::decode`], but saves a copy.
+    #[inline(always)]
+    pub(super) fn decode_owned<V, C: Codec<V>>(self, table: Name, stored: Vec<u8>) -> Result<V> {
+        if self.newest() == 1 {
+            table.decode_cow::<V, C>(stored.into())
+        } else {
+            self.decode::<V, C>(table, &stored)
+        }
+    }
+
+    pub(super) fn encode<V, C: Codec<V>>(self, table: Name, value: &V) -> Result<Encoded<V>> {
+        let mut encoded = C::__encode_stored(value).map_err(|error| table.unstorable(error))?;
+        encoded.bytes = with_version(self.newest(), encoded.bytes);
+        Ok(encoded)
     }
 
     /// Returns a stored row as JSON of the newest version.

@@ -5,7 +5,7 @@ use std::marker::PhantomData;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::codec::{Json, to_stored_json};
+use crate::codec::{Encoded, Json, to_stored_json};
 use crate::context::{Context, ReadContext};
 use crate::error::Result;
 use crate::module::Module;
@@ -144,7 +144,7 @@ impl<K: Key + Clone, V: Serialize + DeserializeOwned> SessionMap<K, V> {
         // Refuse a key that could not be decoded again.
         name.check_new_key::<(bool, K)>(&stored)?;
         // This also checks that the entry reads back as it was written.
-        let (entry, _) = to_stored_json::<_, (SessionId, V)>(&(session, value))
+        let Encoded { bytes: entry, .. } = to_stored_json::<_, (SessionId, V)>(&(session, value))
             .map_err(|error| name.unstorable(error))?;
         writes.put(stored, entry)?;
         writes.apply(cx);
@@ -218,7 +218,7 @@ impl<K: Key + Clone, V: Serialize + DeserializeOwned> SessionMap<K, V> {
             }
             let (_, key) = name.decode_key::<(bool, K)>(stored)?;
             let (session, old) = name.decode_value::<(SessionId, W), Json>(value)?;
-            let (new, _) = name.encode_value::<_, Json>(&(session, convert(cx, key, old)?))?;
+            let new = name.encode_value::<_, Json>(&(session, convert(cx, key, old)?))?;
             cx.store_mut().put(stored, &new)
         })
     }

@@ -21,7 +21,7 @@ use crate::store::atomic::atomically;
 use crate::store::bypass;
 use crate::store::cursor::Bounds;
 use crate::store::declaration::is_listed;
-use crate::store::index_entry::EntryChanges;
+use crate::store::index_entry::{EntryChanges, IndexEntry};
 use crate::store::migration::note_indexes_built;
 use crate::store::row_versions::RowVersions;
 use crate::store::sealed::Sealed as _;
@@ -192,9 +192,14 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         key: &K,
         change: impl FnOnce(&mut V),
     ) -> Result<V> {
-        let mut value = self.get(cx, key)?.ok_or_else(|| self.entries.name().no_row())?;
+        let stored_key = self.entries.name().key(key);
+        let value = self.entries.get_stored(cx, &stored_key)?;
+        let mut value = value.ok_or_else(|| self.entries.name().no_row())?;
+        let old_entries = self.index_entries(&stored_key, &value);
         change(&mut value);
-        self.insert(cx, key, &value)?;
+        cx.assert_may_fill(&self.entries.declaration);
+        // The checks of the key concern only new rows.
+        self.write(cx, &stored_key, old_entries, Some(&value))?;
         Ok(value)
     }
 
@@ -216,31 +221,57 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
     ) -> Result<()> {
         let name = self.entries.name();
         let stored_key = name.key(key);
-        // The stored key is the name of the table, a zero byte, and the key of the row.
-        let row_key = &stored_key[name.0.len() + 1..];
         // Called only for its check: it panics if the module must list its collections, and lacks this table.
         cx.store_for(&self.entries.declaration);
         // Only the indexes need the old row.
-        let old_row = if self.indexes.is_empty() { None } else { self.get(cx, key)? };
+        let old_row = if self.indexes.is_empty() {
+            None
+        } else {
+            self.entries.get_stored(cx, &stored_key)?
+        };
         // The key of a new row must be one that can be decoded again.
         if new.is_some() && old_row.is_none() {
             name.check_new_key::<K>(&stored_key)?;
         }
-        // `new_row` is decoded again from `new_bytes`, so it differs from `new` if serde skips a field. Index that
-        // form: the next write has only the stored row to find the index entries that it must delete.
-        let encode = |row| self.entries.versions.encode::<V, C>(name, row);
+        let old_entries = old_row.map(|row| self.index_entries(&stored_key, &row));
+        self.write(cx, &stored_key, old_entries.unwrap_or_default(), new)
+    }
+
+    /// A stored key is the name of the table, a zero byte, and the key of the row.
+    fn row_key<'k>(&self, stored_key: &'k [u8]) -> &'k [u8] {
+        &stored_key[self.entries.name().0.len() + 1..]
+    }
+
+    /// Returns the entries of a row in each index.
+    fn index_entries(&self, stored_key: &[u8], row: &V) -> Vec<Vec<IndexEntry>> {
+        self.indexes.iter().map(|index| index.entries(self.row_key(stored_key), row)).collect()
+    }
+
+    /// Writes or deletes a row, and updates the indexes. `old_entries` is empty if there was no row.
+    fn write<M: Module>(
+        &self,
+        cx: &mut Context<'_, M>,
+        stored_key: &[u8],
+        old_entries: Vec<Vec<IndexEntry>>,
+        new: Option<&V>,
+    ) -> Result<()> {
+        let encode = |row| self.entries.versions.encode::<V, C>(self.entries.name(), row);
         let encoded = new.map(encode).transpose()?;
-        let (new_bytes, new_row) = encoded.unzip();
+        // The row that will be read differs from `new` if serde skips a field. Index that form: the next write has only
+        // the stored row to find the index entries that it must delete.
+        let new_row = encoded.as_ref().and_then(|encoded| encoded.read.as_ref()).or(new);
 
         let mut changes = EntryChanges::default();
+        let mut old_entries = old_entries.into_iter();
         for index in self.indexes {
-            changes.add(cx.store(), *index, row_key, old_row.as_ref(), new_row.as_ref())?;
+            let old_entries = old_entries.next().unwrap_or_default();
+            changes.replace(cx.store(), *index, self.row_key(stored_key), old_entries, new_row)?;
         }
         bypass::note_write(cx, &self.entries.declaration);
         // Write the row before its index entries, because this write makes the last check: that of the row's size.
-        match new_bytes {
-            Some(bytes) => cx.store_mut().put(&stored_key, &bytes)?,
-            None => cx.store_mut().delete(&stored_key)?,
+        match &encoded {
+            Some(encoded) => cx.store_mut().put(stored_key, &encoded.bytes)?,
+            None => cx.store_mut().delete(stored_key)?,
         }
         changes.apply(cx)
     }

@@ -412,11 +412,13 @@ impl<K: Key, V> RowReader<'_, K, V> {
 
     /// As [`Self::read`], for an entry that cannot be a repeat.
     pub(super) fn read_row<C: Codec<V>>(&self, entry: &[u8]) -> Result<Decoded<(K, V)>> {
-        let stored = [&self.table.prefix(), self.row_key(entry)?].concat();
+        let mut stored = self.table.prefix();
+        stored.extend_from_slice(self.row_key(entry)?);
         let bytes = self.store.get(&stored)?.ok_or_else(|| self.stale_entry())?;
         let key = self.table.decode_key::<K>(&stored)?;
-        let value = self.versions.decode::<V, C>(self.table, &bytes)?;
-        Ok(Decoded { item: (key, value), size: bytes.len(), is_repeat: false })
+        let size = bytes.len();
+        let value = self.versions.decode_owned::<V, C>(self.table, bytes)?;
+        Ok(Decoded { item: (key, value), size, is_repeat: false })
     }
 
     /// Returns the encoded key of an entry's row.
