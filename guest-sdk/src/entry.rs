@@ -9,13 +9,15 @@
 //!
 //! The end of the file converts payloads between the module's codec and JSON, for the HTTP API and for tools.
 
+use std::any::Any;
+
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::codec::{self, Codec, CodecName, Json, Malformed};
 use crate::context::{Context, ReadContext, SessionHook};
 use crate::error::{Error, Result};
-use crate::functions::checks;
+use crate::functions::{self, Reply, checks};
 use crate::host::Host;
 use crate::module::{Module, Timer};
 use crate::session::SessionId;
@@ -104,7 +106,7 @@ fn user_operation<M: UserModule>(
             }
             let command = decode::<M, M::Command>("command", payload)?;
             let response = Context::new(host, header).run(|cx| M::user_command(cx, &user, command));
-            encode::<M, M::Response>(&response.map_err(for_client::<M>)?)
+            encode::<M, M::Response>(response.map_err(for_client::<M>)?)
         }
         (Export::UserQuery, Call::Query { payload }) => {
             let (user, payload) = wire::split_user(payload).expect(AS_IN_ABI);
@@ -117,7 +119,7 @@ fn user_operation<M: UserModule>(
                 Some(user) => M::user_query(cx, &user, query),
                 None => M::visitor_query(cx, query),
             };
-            encode::<M, M::Answer>(&answer.map_err(for_client::<M>)?)
+            encode::<M, M::Answer>(answer.map_err(for_client::<M>)?)
         }
         (export, call) => unexpected_call(export, &call),
     }
@@ -289,7 +291,7 @@ fn command<M: Module>(cx: &mut Context<'_, M>, payload: &[u8]) -> Result<Vec<u8>
     }
     let command = decode::<M, M::Command>("command", payload)?;
     let response = M::command(cx, command).map_err(for_client::<M>)?;
-    encode::<M, M::Response>(&response)
+    encode::<M, M::Response>(response)
 }
 
 fn query<M: Module>(cx: &ReadContext<'_>, payload: &[u8]) -> Result<Vec<u8>> {
@@ -300,7 +302,7 @@ fn query<M: Module>(cx: &ReadContext<'_>, payload: &[u8]) -> Result<Vec<u8>> {
     }
     let query = decode::<M, M::Query>("query", payload)?;
     let answer = M::query(cx, query).map_err(for_client::<M>)?;
-    encode::<M, M::Answer>(&answer)
+    encode::<M, M::Answer>(answer)
 }
 
 /// Returns true for a worker's report or a reserved command, which the library handles itself.
@@ -319,21 +321,43 @@ fn for_client<M: Module>(error: Error) -> Error {
     Error::reserved(error.code(), error.into_payload())
 }
 
-fn encode<M: Module, T>(value: &T) -> Result<Vec<u8>>
+fn encode<M: Module, T: 'static>(mut value: T) -> Result<Vec<u8>>
 where
     M::Codec: Codec<T>,
 {
-    <M::Codec as Codec<T>>::encode(value)
+    take_reply(&mut value).map_or_else(|| <M::Codec as Codec<T>>::encode(&value), Ok)
+}
+
+/// Takes the JSON out of `value` if that is the result of a `#[module]`, which is encoded already.
+#[inline]
+fn take_reply(value: &mut dyn Any) -> Option<Vec<u8>> {
+    value.downcast_mut().map(|Reply(json)| std::mem::take(json))
+}
+
+/// Decodes the payload of a `#[module]` in one pass. `None` for any other type, and if the quick codec gives up.
+#[inline]
+fn read_quickly<M: Module, T: 'static>(payload: &[u8]) -> Option<T> {
+    let mut value = None;
+    let any: &mut dyn Any = &mut value;
+    if let Some(command) = any.downcast_mut() {
+        *command = functions::Call::<M, false>::read_quickly(payload);
+    } else if let Some(query) = any.downcast_mut() {
+        *query = functions::Call::<M, true>::read_quickly(payload);
+    } else if let Some(reply) = any.downcast_mut() {
+        *reply = Reply::read_quickly(payload);
+    }
+    value
 }
 
 /// Decodes a payload, and refuses JSON of which a part would be lost. `what` names the payload in an error.
 fn decode<M: Module, T>(what: &str, payload: &[u8]) -> Result<T>
 where
     M::Codec: Codec<T>,
-    T: Serialize + DeserializeOwned,
+    T: Serialize + DeserializeOwned + 'static,
 {
     let malformed = |malformed| Error::malformed_payload(what, &malformed);
-    let value = <M::Codec as Codec<T>>::decode(payload).map_err(malformed)?;
+    let value = read_quickly::<M, T>(payload).map_or_else(|| M::Codec::decode(payload), Ok);
+    let value = value.map_err(malformed)?;
     if M::Codec::NAME == Json::NAME {
         check_exact::<M, T>(payload, &value).map_err(malformed)?;
     }
@@ -410,21 +434,25 @@ fn keep_json(what: &str, bytes: &[u8]) -> Result<Vec<u8>> {
 fn convert_as<M: Module, T>(what: &str, bytes: &[u8], direction: Direction) -> Result<Vec<u8>>
 where
     M::Codec: Codec<T>,
-    T: Serialize + DeserializeOwned,
+    T: Serialize + DeserializeOwned + 'static,
 {
     match direction {
         Direction::FromJson => {
             let malformed = |malformed| Error::malformed_payload(what, &malformed);
-            let value: T = codec::from_json(bytes).map_err(malformed)?;
+            let value = read_quickly::<M, T>(bytes).map_or_else(|| Json::decode(bytes), Ok);
+            let value = value.map_err(malformed)?;
             check_exact::<M, T>(bytes, &value).map_err(malformed)?;
             // A strict module must get the JSON as it was sent. Encoding the value again could turn an absent field
             // into null, or leave out a field that serde only reads.
             if M::__IS_STRICT && M::Codec::NAME == Json::NAME {
                 return Ok(bytes.to_vec());
             }
-            encode::<M, T>(&value)
+            encode::<M, T>(value)
         }
-        Direction::ToJson => codec::to_json(&decode::<M, T>(what, bytes)?),
+        Direction::ToJson => {
+            let mut value = decode::<M, T>(what, bytes)?;
+            take_reply(&mut value).map_or_else(|| codec::to_json(&value), Ok)
+        }
     }
 }
 

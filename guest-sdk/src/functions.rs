@@ -10,6 +10,7 @@ pub(crate) mod checks;
 mod null;
 #[cfg(any(feature = "schema", not(target_arch = "wasm32")))]
 mod null_probes;
+mod quick_call;
 #[cfg(any(feature = "schema", not(target_arch = "wasm32")))]
 pub(crate) mod schema;
 mod value;
@@ -96,12 +97,17 @@ pub struct ErrorVariant {
 }
 
 impl Function {
+    fn has_name(&self, name: &str) -> bool {
+        self.name == name || self.aliases.contains(&name)
+    }
+
     /// Encodes the result of this function.
     ///
     /// # Errors
     /// [`Error::NOT_ENCODABLE`](crate::Error::NOT_ENCODABLE).
     pub fn reply(&self, result: &dyn Any) -> Result<Reply> {
-        self.result.encode(result).map(Reply).map_err(|error| crate::codec::not_json(&error))
+        let json = self.result.encode(result).map_err(|error| crate::codec::not_json(&error))?;
+        Ok(Reply(json.into_bytes()))
     }
 }
 

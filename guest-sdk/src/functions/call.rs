@@ -29,6 +29,7 @@ use serde_json::value::RawValue;
 use super::value::Expected;
 use super::{
     AnyValue, Field, FieldsJson, Form, Function, TypedCall, ValueType, Values, decode_fields,
+    quick_call,
 };
 use crate::context::{Context, ReadContext};
 use crate::module::Module;
@@ -56,6 +57,12 @@ impl<M: Module, const IS_QUERY: bool> Call<M, IS_QUERY> {
         Self { index, arguments, module: PhantomData }
     }
 
+    /// Decodes a call in one pass. `None` leaves it to `Deserialize`, which knows all forms and has the errors.
+    pub(crate) fn read_quickly(json: &[u8]) -> Option<Self> {
+        let call = quick_call::read(json, Self::FUNCTIONS, M::__IS_STRICT)?;
+        Some(Self::new(call.index, call.arguments))
+    }
+
     fn function(&self) -> &'static Function {
         &Self::FUNCTIONS[self.index]
     }
@@ -75,7 +82,7 @@ impl<M: Module, const IS_QUERY: bool> Call<M, IS_QUERY> {
         let Some((index, path)) = self.function().key else { return Ok(None) };
         let ty = &self.function().parameters[index].ty;
         let json = ty.encode(&*self.arguments[index]).map_err(|error| codec::not_json(&error))?;
-        place::key_in(json.get(), path).map(Some)
+        place::key_in(&json, path).map(Some)
     }
 
     /// Returns the index of the function, the function, and its arguments.
@@ -177,7 +184,7 @@ fn serialize<S: Serializer>(
         };
     }
     let content = match (function.form, arguments.fields, arguments.values) {
-        (Form::Transparent | Form::Unnamed, [only], [value]) => only.ty.encode(&**value),
+        (Form::Transparent | Form::Unnamed, [only], [value]) => only.ty.encode_raw(&**value),
         _ => serde_json::value::to_raw_value(arguments),
     };
     let content = content.map_err(S::Error::custom)?;
@@ -254,9 +261,7 @@ struct CallVisitor(&'static [Function]);
 impl CallVisitor {
     /// Returns the index of the function with this name or alias.
     fn find(&self, name: &str) -> Result<usize, String> {
-        let has_name =
-            |function: &Function| function.name == name || function.aliases.contains(&name);
-        self.0.iter().position(has_name).ok_or_else(|| {
+        self.0.iter().position(|function| function.has_name(name)).ok_or_else(|| {
             let names = self.0.iter().map(|function| function.name);
             // Keep the wording of serde's own error. The HTTP API recognises an unknown function by "unknown variant".
             format!("unknown variant `{name}`, {}", Expected(names))
@@ -317,8 +322,7 @@ impl<'de> Visitor<'de> for FieldsVisitor {
 
     fn visit_map<A: MapAccess<'de>>(self, mut object: A) -> Result<Self::Value, A::Error> {
         let find = |name: &str| {
-            let has_name = |field: &Field| field.name == name || field.aliases.contains(&name);
-            self.0.iter().position(has_name).ok_or_else(|| {
+            self.0.iter().position(|field| field.has_name(name)).ok_or_else(|| {
                 let names = self.0.iter().map(|field| field.name);
                 format!("unknown field `{name}`, {}", Expected(names))
             })
@@ -358,9 +362,31 @@ impl Visitor<'_> for NameVisitor<'_> {
 }
 
 /// The result of a function, as JSON.
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct Reply(pub(super) Box<RawValue>);
+#[derive(Debug)]
+pub struct Reply(pub(crate) Vec<u8>);
+
+impl Reply {
+    /// Checks the syntax of `json`. `None` leaves it to `Deserialize`.
+    pub(crate) fn read_quickly(json: &[u8]) -> Option<Self> {
+        let mut json = codec::quick::with_room(json);
+        let IgnoredAny = codec::quick::read(&mut json)?;
+        Some(Self(json))
+    }
+}
+
+impl Serialize for Reply {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serde_json::from_slice::<&RawValue>(&self.0)
+            .map_err(S::Error::custom)?
+            .serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Reply {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Box::<RawValue>::deserialize(deserializer).map(|json| Self(json.get().into()))
+    }
+}
 
 // `Module` requires these two implementations, but the real schema comes from the `Definition`. `true` accepts any
 // JSON.

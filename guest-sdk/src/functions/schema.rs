@@ -205,7 +205,7 @@ fn field(field: &Field, generator: &mut SchemaGenerator) -> Value {
     // The schema of any value is `true`, which cannot have a description.
     schema.ensure_object();
     let default = field.default.and_then(|default| field.ty.encode(&*default()).ok());
-    if let Some(default) = default.and_then(|json| serde_json::from_str(json.get()).ok()) {
+    if let Some(default) = default.and_then(|json| serde_json::from_str(&json).ok()) {
         schema.insert("default".to_owned(), default);
     }
     described(schema.to_value(), field.description)

@@ -17,6 +17,7 @@ use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
 
 use super::null::some_null;
+use crate::codec::quick::Reader;
 use crate::codec::{self, dropped_fields};
 
 /// A type that can be a parameter, a result, or a field of an error.
@@ -64,8 +65,10 @@ impl Values {
 /// Function pointers that encode, decode and describe the values of one [`Payload`] type.
 #[derive(Debug)]
 pub struct ValueType {
-    encode: fn(&dyn Any) -> serde_json::Result<Box<RawValue>>,
+    encode: fn(&dyn Any) -> serde_json::Result<String>,
     decode: fn(&str) -> serde_json::Result<AnyValue>,
+    /// Decodes the next value with the quick codec.
+    pub(super) read: fn(&mut Reader<'_>) -> Option<AnyValue>,
     /// Tells the two nulls of a nested option apart, by counting the `Some`s: 0 for `None`, and 1 for `Some(None)`.
     pub(super) count_options: fn(&dyn Any) -> u64,
     /// Returns a boxed `Some(None)` if the type is a nested option. For any other type, there is no result.
@@ -82,6 +85,7 @@ impl ValueType {
     pub const fn of<T: Payload>() -> Self {
         Self {
             decode: |json| serde_json::from_str::<T>(json).map(erase),
+            read: |reader| T::deserialize(reader).ok().map(erase),
             some_null: || some_null::<T>().map(erase),
             // `true` selects the form that the type has in a human-readable format, such as JSON.
             #[cfg(any(feature = "schema", not(target_arch = "wasm32")))]
@@ -94,12 +98,8 @@ impl ValueType {
     /// when compiling to WebAssembly.
     pub const fn of_result<T: Payload>() -> Self {
         Self {
-            encode: |value| {
-                let value = value.downcast_ref::<T>().expect(SAME_TYPE);
-                let json = serde_json::value::to_raw_value(value)?;
-                // serde_json has written NaN and infinity as null, so refuse them here.
-                codec::check_finite(value).map(|_| json)
-            },
+            encode: |value| codec::to_json_text(value.downcast_ref::<T>().expect(SAME_TYPE)),
+            read: |_| None,
             #[cfg(target_arch = "wasm32")]
             decode: |_| Err(serde_json::Error::custom("not in a module")),
             #[cfg(not(target_arch = "wasm32"))]
@@ -116,8 +116,13 @@ impl ValueType {
         }
     }
 
-    pub(crate) fn encode(&self, value: &dyn Any) -> serde_json::Result<Box<RawValue>> {
+    pub(crate) fn encode(&self, value: &dyn Any) -> serde_json::Result<String> {
         (self.encode)(value)
+    }
+
+    /// As [`Self::encode`], for JSON that becomes a part of other JSON.
+    pub(crate) fn encode_raw(&self, value: &dyn Any) -> serde_json::Result<Box<RawValue>> {
+        RawValue::from_string(self.encode(value)?)
     }
 
     /// Decodes a value. The error says why `json` is not of this type.
@@ -133,18 +138,18 @@ impl ValueType {
     /// Like [`Self::decode`], but also fails if `json` has a field that the type would silently ignore.
     pub(super) fn decode_whole(&self, json: &str) -> Result<AnyValue, String> {
         let value = self.decode(json)?;
-        dropped_fields::refuse(json, &|| self.text(&*value), &|json| self.reread(json))?;
+        self.check_whole(json, &*value)?;
         Ok(value)
+    }
+
+    /// Fails if a field of `json` was ignored when `value` was decoded from it.
+    pub(super) fn check_whole(&self, json: &str, value: &dyn Any) -> Result<(), String> {
+        dropped_fields::refuse(json, &|| self.encode(value).ok(), &|json| self.reread(json))
     }
 
     /// Decodes `json` and encodes the value again, which shows what the type keeps of it.
     pub(crate) fn reread(&self, json: &str) -> Option<String> {
-        self.text(&*(self.decode)(json).ok()?)
-    }
-
-    /// Returns the JSON of a value as a string.
-    fn text(&self, value: &dyn Any) -> Option<String> {
-        self.encode(value).ok().map(|json| Box::<str>::from(json).into())
+        self.encode(&*(self.decode)(json).ok()?).ok()
     }
 }
 
@@ -164,6 +169,10 @@ pub struct Field {
 }
 
 impl Field {
+    pub(super) fn has_name(&self, name: &str) -> bool {
+        self.name == name || self.aliases.contains(&name)
+    }
+
     /// Returns the value for an absent field: its default, or the `None` of an `Option`. Other fields are required.
     pub(super) fn when_absent(&self) -> Option<AnyValue> {
         self.default.map(|default| default()).or_else(|| (self.ty.decode)("null").ok())
@@ -200,7 +209,7 @@ impl Serialize for FieldsJson<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut object = serializer.serialize_map(None)?;
         for (field, value) in self.fields.iter().zip(self.values) {
-            let json = field.ty.encode(&**value).map_err(S::Error::custom)?;
+            let json = field.ty.encode_raw(&**value).map_err(S::Error::custom)?;
             // Omit the `None` of a nested option, because a strict receiver would read its null as `Some(None)`.
             let is_left_out = self.is_strict
                 && json.get() == "null"

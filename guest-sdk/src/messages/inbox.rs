@@ -223,7 +223,7 @@ fn admit<'a, M>(
     let body = ty.decode(sent).map_err(|why| format!("it is unreadable: {why}"))?;
 
     // Encoding the body again shows whether decoding has rounded a number or dropped a field.
-    let kept = ty.encode(&*body).map_err(|why| format!("it is unreadable: {why}"))?;
+    let kept = ty.encode_raw(&*body).map_err(|why| format!("it is unreadable: {why}"))?;
     check_numbers(sent.as_bytes(), &kept).map_err(|why| format!("it is unreadable: {why}"))?;
     let reread = |json: &str| ty.reread(json);
     if let Some(field) = dropped_fields::find(sent, kept.get(), &reread, UnknownNull::Ignored) {
