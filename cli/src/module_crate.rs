@@ -19,6 +19,7 @@ use quorate_toolchain::GuestToolchain;
 
 pub(crate) use self::build::{BuiltCrate, CrateBuild};
 pub(crate) use self::cargo_run::StopSwitch;
+use self::checks::CheckArguments;
 use self::own_sources::OwnSources;
 pub(crate) use self::profile::Profile;
 use crate::error::{CliError, Exit, Result, Slug};
@@ -87,8 +88,7 @@ pub(crate) struct ModuleCrate {
     metadata: Metadata,
     toolchain: GuestToolchain,
     is_offline: bool,
-    /// Arguments of cargo that turn on overflow checks and debug assertions (`checks.rs`).
-    check_arguments: Vec<&'static str>,
+    check_arguments: CheckArguments,
     sources: OwnSources,
 }
 
@@ -102,7 +102,7 @@ impl ModuleCrate {
                 CliError::new(Exit::REFUSED, Slug::ToolchainMissing, error.to_string())
                     .hint(error.hint())
             })?;
-        let check_arguments = checks::missing_settings(&metadata);
+        let check_arguments = CheckArguments::missing_in(&metadata);
         let sources = OwnSources::read(&package);
         Ok(Self {
             package,
@@ -149,7 +149,7 @@ impl ModuleCrate {
     }
 
     /// Returns the command that compiles the module.
-    fn cargo(&self, profile: Profile, feature: Option<&str>) -> Command {
+    fn cargo(&self, profile: Profile, feature: Option<&str>, is_colored: bool) -> Command {
         let root = self.workspace();
         let target = self.target().join(TARGET_DIR);
         // Panic messages contain source paths. The compiler replaces `root` in these paths with the name of the
@@ -160,7 +160,7 @@ impl ModuleCrate {
         cargo
             .args(["--lib", "--crate-type", "cdylib"])
             .args(["--package", &self.package.id.repr])
-            .args(&self.check_arguments)
+            .args(&self.check_arguments.of_cargo)
             .args(profile.cargo_arguments())
             .stdin(Stdio::null())
             .stdout(Stdio::piped());
@@ -170,6 +170,12 @@ impl ModuleCrate {
         if self.is_offline {
             cargo.arg("--offline");
         }
+        cargo.arg(if is_colored {
+            "--message-format=json-diagnostic-rendered-ansi"
+        } else {
+            "--message-format=json"
+        });
+        cargo.arg("--").args(&self.check_arguments.of_rustc);
         cargo
     }
 

@@ -201,8 +201,8 @@ impl CrateBuild<'_> {
         shown: Shown,
     ) -> Result<CargoOutcome> {
         let package = &self.module.package.id;
-        let run = CargoRun { package, is_colored: self.is_colored, shown, stop: self.stop };
-        let outcome = run.run(self.module.cargo(profile, feature));
+        let run = CargoRun { package, shown, stop: self.stop };
+        let outcome = run.run(self.module.cargo(profile, feature, self.is_colored));
         outcome.map_err(|error| CliError::host(format!("cannot run cargo: {error}")))
     }
 }

@@ -30,20 +30,14 @@ pub(super) enum Shown {
 
 pub(super) struct CargoRun<'a> {
     pub(super) package: &'a PackageId,
-    pub(super) is_colored: bool,
     pub(super) shown: Shown,
     /// Without a switch, cargo shares the process group of this program, so that Ctrl-C reaches it.
     pub(super) stop: Option<&'a StopSwitch>,
 }
 
 impl CargoRun<'_> {
-    /// Blocks until cargo has ended.
+    /// Blocks until cargo has ended. `cargo` must print its messages as JSON.
     pub(super) fn run(&self, mut cargo: Command) -> io::Result<CargoOutcome> {
-        cargo.arg(if self.is_colored {
-            "--message-format=json-diagnostic-rendered-ansi"
-        } else {
-            "--message-format=json"
-        });
         let mut child = match self.stop {
             Some(stop) => stop.spawn(&mut cargo)?,
             None => cargo.spawn()?,

@@ -8,29 +8,48 @@ use std::path::Path;
 
 use cargo_metadata::Metadata;
 
-/// Returns the settings that the profile `release` of a workspace lacks, as arguments of cargo. Blocks.
-pub(super) fn missing_settings(metadata: &Metadata) -> Vec<&'static str> {
-    let manifest = fs::read_to_string(metadata.workspace_root.join("Cargo.toml"));
-    settings(&manifest.unwrap_or_default(), || workspace_has_debug_code(metadata))
+/// Keeps `debug_assert!`, but not the checks of preconditions in `std`. Those would be compiled into all generic code.
+const ONLY_OWN_ASSERTIONS: [&str; 3] =
+    ["-Cdebug-assertions=off", "--cfg=debug_assertions", "-Aexplicit_builtin_cfgs_in_flags"];
+
+/// The arguments that turn on the checks which the profile `release` of a workspace lacks.
+#[derive(Debug, Default)]
+pub(super) struct CheckArguments {
+    pub(super) of_cargo: Vec<&'static str>,
+    /// For the module's own crate.
+    pub(super) of_rustc: Vec<&'static str>,
 }
 
-/// `manifest` is the text of the workspace's `Cargo.toml`. `has_debug_code` tells whether any source mentions
-/// `debug_assertions`. It reads all sources, so it is called only if the answer matters.
-fn settings(manifest: &str, has_debug_code: impl FnOnce() -> bool) -> Vec<&'static str> {
-    let manifest = manifest.parse::<toml::Table>().unwrap_or_default();
-    let release = manifest.get("profile").and_then(|profiles| profiles.get("release"));
-    let lacks = |name| release.and_then(|release| release.get(name)).is_none();
-    let mut settings = Vec::new();
-    if lacks("overflow-checks") {
-        settings.push("--config=profile.release.overflow-checks=true");
+impl CheckArguments {
+    /// Blocks.
+    pub(super) fn missing_in(metadata: &Metadata) -> Self {
+        let manifest = fs::read_to_string(metadata.workspace_root.join("Cargo.toml"));
+        Self::new(&manifest.unwrap_or_default(), || workspace_has_debug_code(metadata))
     }
-    // Debug assertions also turn on code under `cfg(debug_assertions)`. Such code may skip a check or fill in sample
-    // data, and must not reach a node. For the same reason, dependencies get no debug assertions.
-    if lacks("debug-assertions") && !has_debug_code() {
-        settings.push("--config=profile.release.debug-assertions=true");
-        settings.push("--config=profile.release.package.'*'.debug-assertions=false");
+
+    /// `manifest` is the text of the workspace's `Cargo.toml`. `has_debug_code` tells whether any source mentions
+    /// `debug_assertions`. It reads all sources, so it is called only if the answer matters.
+    fn new(manifest: &str, has_debug_code: impl FnOnce() -> bool) -> Self {
+        let manifest = manifest.parse::<toml::Table>().unwrap_or_default();
+        let release = manifest.get("profile").and_then(|profiles| profiles.get("release"));
+        let setting = |name| release.and_then(|release| release.get(name));
+        let mut arguments = Self::default();
+        if setting("overflow-checks").is_none() {
+            arguments.of_cargo.push("--config=profile.release.overflow-checks=true");
+        }
+        // Debug assertions also turn on code under `cfg(debug_assertions)`. Such code may skip a check or fill in sample
+        // data, and must not reach a node. For the same reason, dependencies get no debug assertions.
+        if setting("debug-assertions").is_none() && !has_debug_code() {
+            arguments.of_cargo.push("--config=profile.release.debug-assertions=true");
+            arguments.of_cargo.push("--config=profile.release.package.'*'.debug-assertions=false");
+            arguments.of_rustc.extend(ONLY_OWN_ASSERTIONS);
+            // Cargo has not passed this option, because it follows from the debug assertions.
+            if setting("overflow-checks").and_then(toml::Value::as_bool) != Some(false) {
+                arguments.of_rustc.push("-Coverflow-checks=on");
+            }
+        }
+        arguments
     }
-    settings
 }
 
 fn workspace_has_debug_code(metadata: &Metadata) -> bool {
@@ -55,9 +74,13 @@ mod tests {
 
     #[test]
     fn project_keeps_its_own_settings_and_its_code_for_debugging() {
-        assert_eq!(settings("", || false).len(), 3);
-        assert_eq!(settings("", || true), ["--config=profile.release.overflow-checks=true"]);
-        let own = "[profile.release]\noverflow-checks = false\ndebug-assertions = false";
-        assert!(settings(own, || false).is_empty());
+        assert_eq!(CheckArguments::new("", || false).of_cargo.len(), 3);
+        let with_debug_code = CheckArguments::new("", || true);
+        assert_eq!(with_debug_code.of_cargo, ["--config=profile.release.overflow-checks=true"]);
+        assert!(with_debug_code.of_rustc.is_empty());
+        let wrapping = "[profile.release]\noverflow-checks = false";
+        assert_eq!(CheckArguments::new(wrapping, || false).of_rustc, ONLY_OWN_ASSERTIONS);
+        let own = CheckArguments::new(&format!("{wrapping}\ndebug-assertions = false"), || false);
+        assert!(own.of_cargo.is_empty() && own.of_rustc.is_empty());
     }
 }
