@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 
 use quorate_engine::Callers;
 
-/// On `wasm32-unknown-unknown`, the clocks of the standard library have no import. They panic with this message.
-const CLOCK_PANIC: &[u8] = b"time not implemented on this platform";
+/// On `wasm32-unknown-unknown`, the clocks of the standard library have no import. They panic with the first message.
+/// jiff does not call them, but panics with the second.
+const CLOCK_PANICS: [&[u8]; 2] =
+    [b"time not implemented on this platform", b"getting the current time in wasm32"];
 const CLOCKS: [&str; 2] = ["Instant", "SystemTime"];
 const STANDARD_CRATES: [&str; 3] = ["std", "core", "alloc"];
 /// These crates only call a browser on behalf of others.
@@ -13,7 +15,7 @@ const BROWSER_CRATES: [&str; 3] = ["js_sys", "wasm_bindgen", "web_sys"];
 
 /// Returns true if the module contains the code of a clock. That code may never run.
 pub(super) fn may_read_clock(code: &[u8]) -> bool {
-    code.windows(CLOCK_PANIC.len()).any(|window| window == CLOCK_PANIC)
+    CLOCK_PANICS.iter().any(|panic| code.windows(panic.len()).any(|window| window == *panic))
 }
 
 pub(super) fn clock_warning(uses: Option<&OutsideUses>) -> String {
@@ -33,7 +35,8 @@ pub(super) fn clock_warning(uses: Option<&OutsideUses>) -> String {
 
 fn is_clock(function: &str) -> bool {
     let of_clock = |clock| function.contains(&format!("std::time::{clock}"));
-    CLOCKS.iter().any(of_clock) && (function.ends_with("::now") || function.ends_with("::elapsed"))
+    let reads = function.ends_with("::now") || function.ends_with("::elapsed");
+    CLOCKS.iter().any(of_clock) && reads || function.starts_with("jiff::now::")
 }
 
 /// The calls of a module that was built without inlining.
