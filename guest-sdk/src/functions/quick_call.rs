@@ -11,7 +11,13 @@ pub(super) struct QuickCall {
 
 #[inline(never)]
 pub(super) fn read(json: &[u8], functions: &[Function], is_strict: bool) -> Option<QuickCall> {
-    quick::read_with(json, |reader| CallReader { reader, is_strict }.call(functions))
+    let read_call = |reader: &mut Reader<'_>| CallReader { reader, is_strict }.call(functions);
+    quick::read_with(json, read_call).or_else(|| {
+        // An argument that keeps its JSON must keep the blanks too.
+        let read_compact =
+            |reader: &mut Reader<'_>| read_call(reader).filter(|_| !reader.has_read_raw());
+        quick::read_with(&quick::without_blanks(json)?, read_compact)
+    })
 }
 
 struct CallReader<'a, 'de> {

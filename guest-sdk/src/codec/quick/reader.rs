@@ -1,4 +1,4 @@
-//! The `Deserializer` of the quick codec. It makes the same calls of a visitor as serde_json does.
+//! The `Deserializer` of the quick codec. It gives a visitor the same values as serde_json does.
 
 use std::any::type_name;
 use std::borrow::Cow;
@@ -7,9 +7,9 @@ use serde::de::value::BorrowedStrDeserializer;
 use serde::de::{self, DeserializeSeed, Deserializer, IgnoredAny, Visitor};
 use serde_json::de::SliceRead;
 
-use super::GiveUp;
 use super::buffers::Input;
 use super::words::number_of;
+use super::{GiveUp, WAS_ERROR_SHOWN, is_private_to_serde_json};
 use crate::codec::inspector::JSON_DEPTH_MAX;
 
 type Result<T> = std::result::Result<T, GiveUp>;
@@ -31,17 +31,20 @@ pub(crate) struct Reader<'de> {
     has_failed: bool,
     /// True once a value was read without a type. Only then can decoding have dropped a field.
     has_read_untyped: bool,
+    /// True once a value has kept its JSON as text.
+    has_read_raw: bool,
 }
 
 impl<'de> Reader<'de> {
     #[inline]
     pub(super) fn new(input: Input<'de>) -> Self {
-        Self { input, depth: 0, has_failed: false, has_read_untyped: false }
+        Self { input, depth: 0, has_failed: false, has_read_untyped: false, has_read_raw: false }
     }
 
+    /// Returns true if all JSON was read, and the value is that of serde_json.
     #[inline]
-    pub(super) fn is_finished(&self) -> bool {
-        !self.has_failed && self.rest().is_empty()
+    pub(super) fn finish(self) -> bool {
+        !WAS_ERROR_SHOWN.take() && !self.has_failed && self.rest().is_empty()
     }
 
     /// Returns the JSON that is not read yet.
@@ -65,6 +68,10 @@ impl<'de> Reader<'de> {
     /// Returns true if a field may have been dropped since the last call.
     pub(crate) fn may_have_dropped_field(&mut self) -> bool {
         std::mem::take(&mut self.has_read_untyped)
+    }
+
+    pub(crate) fn has_read_raw(&self) -> bool {
+        self.has_read_raw
     }
 
     /// Remembers an error. Each result of a `Deserializer` method passes through here.
@@ -449,9 +456,9 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
         name: &'static str,
         visitor: V,
     ) -> Result<V::Value> {
-        // serde_json recognises its `RawValue` by such a name.
-        if name.starts_with('$') {
+        if is_private_to_serde_json(name) {
             self.has_read_untyped = true;
+            self.has_read_raw = true;
             return self.delegate(|json| json.deserialize_newtype_struct(name, visitor));
         }
         visitor.visit_newtype_struct(self)
@@ -624,7 +631,11 @@ impl<'de> Deserializer<'de> for MapKey<'_, 'de> {
         name: &'static str,
         visitor: V,
     ) -> Result<V::Value> {
-        if name.starts_with('$') { self.0.give_up() } else { visitor.visit_newtype_struct(self) }
+        if is_private_to_serde_json(name) {
+            self.0.give_up()
+        } else {
+            visitor.visit_newtype_struct(self)
+        }
     }
 
     #[inline]

@@ -11,7 +11,7 @@ use serde::ser::{
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::value::RawValue;
 
-use super::{read, read_text, read_with, write};
+use super::{read, read_text, read_with, without_blanks, write};
 
 const NAMES: [&str; 6] =
     ["a", "seven_7", "eight__8", "a_name_of_more_than_32_characters", "größe", "\"\n"];
@@ -456,4 +456,30 @@ fn codec_gives_up_if_a_type_ignores_an_error() {
     assert_eq!(read(&mut b"[7]".to_vec()), Some([Lenient(7)]));
     assert_eq!(read::<[Lenient; 1]>(&mut b"[]".to_vec()), None);
     assert_eq!(read::<[Lenient; 1]>(&mut b"[700]".to_vec()), None);
+}
+
+#[test]
+fn type_that_keeps_an_error_gets_the_text_of_serde_json() {
+    #[derive(Debug, PartialEq, Serialize)]
+    struct Checked(Result<u8, String>);
+
+    impl<'de> Deserialize<'de> for Checked {
+        fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+            let even = u8::deserialize(from).and_then(|number| match number % 2 {
+                0 => Ok(number),
+                _ => Err(de::Error::custom("odd")),
+            });
+            Ok(Self(even.map_err(|error| error.to_string())))
+        }
+    }
+
+    let decoded = <crate::Json as crate::Codec<_>>::decode(b"[2,3]");
+    assert_eq!(decoded, Ok([Checked(Ok(2)), Checked(Err("odd".to_owned()))]));
+}
+
+#[test]
+fn only_blanks_between_tokens_are_removed() {
+    let compact = without_blanks(br#"{"a, b": ["\\", "\": ", 1 2]}"#);
+    assert_eq!(compact.unwrap(), br#"{"a, b":["\\","\": ",1 2]}"#);
+    assert_eq!(without_blanks(br#"{"a":", "}"#), None);
 }

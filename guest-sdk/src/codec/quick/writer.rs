@@ -4,9 +4,9 @@ use std::fmt::Write as _;
 
 use serde::ser::{self, Serialize, Serializer};
 
-use super::GiveUp;
 use super::buffers::{push_digits, push_unescaped};
 use super::words::{bytes_before, digits_of};
+use super::{GiveUp, WAS_ERROR_SHOWN, is_private_to_serde_json};
 use crate::codec::inspector::JSON_DEPTH_MAX;
 
 type Result<T> = std::result::Result<T, GiveUp>;
@@ -32,7 +32,7 @@ impl Writer {
 
     #[inline]
     pub(super) fn finish(self) -> Option<String> {
-        if self.has_failed { None } else { Some(self.json) }
+        if WAS_ERROR_SHOWN.take() || self.has_failed { None } else { Some(self.json) }
     }
 
     #[cold]
@@ -332,8 +332,7 @@ impl<'a> Serializer for &'a mut Writer {
 
     #[inline(always)]
     fn serialize_struct(self, name: &'static str, length: usize) -> Result<Parts<'a>> {
-        // serde_json recognises its `RawValue` and its `Number` by such a name. Both have one field.
-        let is_foreign = name.starts_with('$');
+        let is_foreign = is_private_to_serde_json(name);
         if is_foreign && length != 1 {
             return self.give_up();
         }
