@@ -252,6 +252,36 @@ pub use quorate_guest_macros::ModuleError;
 /// ```
 pub use quorate_guest_macros::Key;
 
+/// Derives `Serialize` and `Deserialize` for a stored type, and proves that each of its values reads back from JSON.
+///
+/// Without this proof, a collection decodes each value that it writes, and compares the two. The stored bytes are the
+/// same either way, so a module can add or remove the derive at any time.
+///
+/// ```
+/// # use quorate_guest::prelude::*;
+/// #[derive(Row)]
+/// struct Order {
+///     #[serde(rename = "by")]
+///     customer: String,
+///     shipped: Option<Timestamp>,
+///     payment: Payment,
+/// }
+///
+/// #[derive(Row)]
+/// #[serde(rename_all = "kebab-case")]
+/// enum Payment {
+///     Cash,
+///     Card { fee: f64 },
+/// }
+///
+/// const ORDERS: Map<u64, Order> = Map::new("orders");
+/// ```
+///
+/// A field is a number, a string, a time, an id, another `Row`, or a list, map, tuple or `Option` of these. The
+/// attributes of serde may rename fields and give them defaults. For a type whose proof fails, the compiler names the
+/// cause. Derive `Serialize` and `Deserialize` for it instead.
+pub use quorate_guest_macros::Row;
+
 /// Everything that most modules need: `use quorate_guest::prelude::*`.
 pub mod prelude {
     // `Owner`, `User`, `Sender` and `Upgrade` are not here: many modules glob-import their own types with these names.
@@ -266,7 +296,7 @@ pub mod prelude {
     pub use crate::Decimal;
     #[cfg(feature = "chrono")]
     pub use chrono::{DateTime, NaiveDate, Utc};
-    pub use quorate_guest_macros::{Key, ModuleError, module};
+    pub use quorate_guest_macros::{Key, ModuleError, Row, module};
 
     #[cfg(feature = "postcard")]
     pub use crate::Postcard;
@@ -291,6 +321,11 @@ struct Manual;
 /// Items that the macros of this crate use.
 #[doc(hidden)]
 pub mod __private {
+    pub use serde;
+
+    pub mod row {
+        pub use crate::codec::row::{NeverNull, ObjectKey, ReadsBack, note_row};
+    }
     pub use crate::entry::{Export, run, run_with_users};
     #[cfg(target_arch = "wasm32")]
     pub use crate::export::wasm;

@@ -13,6 +13,7 @@ mod key;
 mod library_methods;
 mod message;
 mod module;
+mod row;
 
 use proc_macro::TokenStream;
 use syn::parse_macro_input;
@@ -42,4 +43,10 @@ pub fn module_error(item: TokenStream) -> TokenStream {
 pub fn key(item: TokenStream) -> TokenStream {
     let input = parse_macro_input!(item as syn::DeriveInput);
     key::derive(&input).unwrap_or_else(syn::Error::into_compile_error).into()
+}
+
+#[proc_macro_derive(Row, attributes(serde))]
+pub fn row(item: TokenStream) -> TokenStream {
+    let input = parse_macro_input!(item as syn::DeriveInput);
+    row::derive(&input).unwrap_or_else(syn::Error::into_compile_error).into()
 }

@@ -24,7 +24,7 @@ use crate::codec::{self, dropped_fields};
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be sent between a module and its clients",
     label = "needs `Serialize`, `Deserialize` and `JsonSchema`",
-    note = "add `#[derive(Serialize, Deserialize, JsonSchema)]` to your type",
+    note = "add `#[derive(Row, JsonSchema)]` to your type; `Row` stands for `Serialize` and `Deserialize`",
     note = "dates, decimals and bytes need the features `chrono`, `decimal` and `bytes` of quorate-guest",
     note = "a `quorate_guest::Sender` follows the context, in a function with the option `users`"
 )]

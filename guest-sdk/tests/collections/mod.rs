@@ -5,6 +5,7 @@ mod conversions;
 mod corrections;
 mod data_check;
 mod declarations;
+mod derived_rows;
 mod exact_values;
 mod halves;
 mod handled_errors;
