@@ -373,6 +373,44 @@ test("spread copies an object as Node.js does, and leaves the source alone", () 
   }
 });
 
+test("objects that share their layouts behave as in Node.js", () => {
+  // Random steps on a few objects, whose layouts grow along the same paths, and past the limit for shared layouts.
+  const code = `{
+    let state = 1;
+    const below = (end) => (state = (state * 48271) % (2 ** 31 - 1)) % end;
+    const prototypes = [Object.prototype, null, { inherited: 1 }];
+    const objects = Array.from({ length: 8 }, () => ({})), seen = [];
+    for (let step = 0; step < 20000; step++) {
+      const at = below(8), object = objects[at], kind = below(400);
+      const name = "name" + (below(4) ? Object.keys(object).length : below(50));
+      if (kind < 4) objects[at] = Object.create(prototypes[below(3)]);
+      else if (kind < 8) objects[at] = { name0: step, name1: [step], name0: "again" };
+      else if (kind < 16) objects[at] = { ...objects[below(8)], name2: step, [name]: "text" + step };
+      else if (kind < 18) delete object[name];
+      else if (kind < 19) Reflect.defineProperty(object, name, { get: () => step, enumerable: true });
+      else if (kind < 20) Object.freeze(object);
+      else if (kind < 21) objects[at] = Object.create(object);
+      else object[name] = step;
+      if (step % 50 === 0) seen.push(Object.entries(objects[at]), objects[at][name] ?? 0);
+    }
+    seen;
+  }`;
+  assert.equal(run(code), JSON.stringify(runInNewContext(code)));
+});
+
+test("long chains of values are freed without recursion", () => {
+  for (const link of ["[chain]", "{ chain }", "Object.create(chain)", "((last) => [() => last])(chain)"]) {
+    assert.equal(run(`let chain = {}; for (let i = 0; i < 1e5; i++) chain = ${link}; chain = 1`), "1", link);
+  }
+});
+
+test("memory of small values serves large ones later", () => {
+  const small = `let rows = Array.from({ length: 250000 }, (_, id) => ({ id, text: "a row with the id " + id }));`;
+  const large = "rows = []; while (rows.length < 48) rows.push(new Uint8Array(1 << 20)); rows.length";
+  assert.equal(run(small + large), "48");
+  assert.equal(run("for (let i = 0; i < 1e6; i++) { const a = { b: [i] }; a.b.push(a); } 1"), "1");
+});
+
 test("time and random numbers come from the header", () => {
   assert.equal(run("[host.time(), new Date().toISOString()]"), `[${TIME_US},"2025-01-01T00:00:00.123Z"]`);
   // The seed 1 gives xoroshiro128++ the state (1, 0). Its first result is `rotateLeft(1 + 0, 17) + 1`.

@@ -15,42 +15,6 @@ static INLINE int reserve(DynBuf *buffer, size_t capacity) {
     return capacity <= buffer->allocated_size ? 0 : dbuf_claim(buffer, capacity);
 }
 
-/* Copies at least eight bytes. The C library would copy four at a time, and shift them unless they are aligned. */
-static no_inline void copy_words(uint8_t *to, const uint8_t *from, size_t length) {
-    size_t last = length - 8;
-    for (size_t i = 0; i < last; i += 8) put_u64(to + i, get_u64(from + i));
-    put_u64(to + last, get_u64(from + last));
-}
-
-/* As `memcpy`, but faster, above all for the few bytes of a name, a key or a number. */
-static INLINE void copy_bytes(uint8_t *to, const uint8_t *from, size_t length) {
-    if (length > 16) {
-        copy_words(to, from, length);
-    } else if (length >= 8) {
-        /* The two halves may overlap. */
-        memcpy(to, from, 8);
-        memcpy(to + length - 8, from + length - 8, 8);
-    } else if (length >= 4) {
-        memcpy(to, from, 4);
-        memcpy(to + length - 4, from + length - 4, 4);
-    } else if (length) {
-        to[0] = from[0];
-        to[length / 2] = from[length / 2];
-        to[length - 1] = from[length - 1];
-    }
-}
-
-/* Compares as `copy_bytes` copies, in parts that may overlap. */
-static INLINE bool are_same_bytes(const uint8_t *one, const uint8_t *other, size_t length) {
-    if (length < 2) return !length || *one == *other;
-    if (length < 4) return get_u16(one) == get_u16(other) && one[length - 1] == other[length - 1];
-    size_t last = length - 4;
-    for (size_t i = 0; i < last; i += 4) {
-        if (get_u32(one + i) != get_u32(other + i)) return false;
-    }
-    return get_u32(one + last) == get_u32(other + last);
-}
-
 /* Returns the first byte that JSON must escape, or that is not ASCII. Returns `end` if there is none. */
 static INLINE const uint8_t *end_of_plain(const uint8_t *at, const uint8_t *end) {
     const uint64_t each = 0x0101010101010101;

@@ -69,6 +69,9 @@ static struct {
     uint64_t random[2];
 } call;
 
+#include "memory.c"
+#include "pool.c"
+#include "objects.c"
 #include "bytes.c"
 #include "json.c"
 #include "exceptions.c"
@@ -205,19 +208,6 @@ static void create_context(void) {
     JS_SetPropertyStr(ctx, ctx->global_obj, "quorateHost", host);
 }
 
-/* QuickJS takes small allocations from arenas, each of which has blocks of one size. This gives each size an arena that
- * is almost empty, and is never freed. Then the objects of a call share a few pages, and no call sets up an arena.
- */
-static void prepare_arenas(JSRuntime *runtime) {
-    for (int i = 0; i < JS_ARENA_BLOCK_SIZE_COUNT; i++) {
-        struct list_head *arenas = &runtime->arena_state.free_arena_list[i];
-        size_t size = arena_block_sizes[i] - sizeof(JSMallocBlockHeader);
-        /* Fill the arenas that have room. The next block then begins a new arena, and keeps it alive. */
-        while (!list_empty(arenas) && js_arena_malloc(runtime, size)) continue;
-        js_arena_malloc(runtime, size);
-    }
-}
-
 EXPORT(build_allocate) void *build_allocate(size_t length) { return calloc(length, 1); }
 
 /* Sets the bundled JavaScript, which ends with a zero byte, and its source map. */
@@ -293,7 +283,8 @@ EXPORT(build_load) uint64_t build_load(uint8_t *bytecode, size_t length) {
     take_registration(ctx);
 
     JS_RunGC(ctx->rt);
-    prepare_arenas(ctx->rt);
+    open_pool(ctx->rt);
+    open_transitions();
     JS_SetGCThreshold(ctx->rt, ctx->rt->malloc_state.malloc_size + GC_DELAY_BYTES);
     return pack_slice(encoded.buf, encoded.size);
 }

@@ -11,7 +11,7 @@
  *   UNION    the shape of each variant         RECORD   the shape of the values
  *   MIXED    the same as UNION                 SELF     the shape of the recursive type for which it stands
  *
- * QuickJS has an unrelated type JSShape. This file calls it a *layout* (see `layout_of`).
+ * QuickJS has an unrelated type JSShape. This file calls it a *layout* (objects.c).
  *
  * These functions handle only the usual cases. They give up on all others, and on every mistake, and the library
  * then converts the value itself. So here, JS_EXCEPTION or false means "given up", and no exception need be pending.
@@ -51,9 +51,6 @@ typedef struct {
     uint32_t count;
     const JSValue *parts;
 } Shape;
-
-/* Returns the record in which QuickJS keeps the prototype of an object, and the names of its properties. */
-static JSShape *layout_of(JSObject *object) { return object->shape; }
 
 /* Returns NULL unless `value` is an array without holes, whose elements QuickJS stores in a C array. */
 static JSObject *as_dense_array(JSValueConst value) {

@@ -1,7 +1,7 @@
 /* The fast path for `{ ...row, field }`, the usual way to change a row. runtime.c includes this file.
  *
  * QuickJS lists the names of the source, and adds them to the new object one by one. But if that object is still empty,
- * it can share the layout (shapes.c) of the source. tools/xtask/src/js_runtime.rs makes the interpreter call `spread`.
+ * it can share the layout (objects.c) of the source. tools/xtask/src/js_runtime.rs makes the interpreter call `spread`.
  */
 
 /* Returns true if a copy would get each property of `layout`, with the same flags. */

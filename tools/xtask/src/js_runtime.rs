@@ -11,7 +11,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use quorate_toolchain::{cache_dir, process};
 use sha2::{Digest as _, Sha256};
 
@@ -53,8 +53,25 @@ const OPTIONS: [&str; 17] = [
     "-fhosted",
 ];
 
-/// The one change to QuickJS: its interpreter calls `src/spread.c` for `{ ...object }`.
+/// The one change to the code of QuickJS: its interpreter calls `src/spread.c` for `{ ...object }`.
 const PATCH: (&str, &str) = ("if (JS_CopyDataProperties(ctx, sp[", "if (spread(ctx, sp[");
+
+/// The functions of QuickJS that our C files define. Each original stays, with the prefix `quickjs_`, and gets the
+/// cases that our function does not handle.
+const REPLACED: [&str; 10] = [
+    // src/pool.c
+    "js_malloc",
+    "js_malloc_rt",
+    "js_calloc_rt",
+    "js_realloc_rt",
+    "js_free_rt",
+    // src/objects.c
+    "JS_NewObjectFromShape",
+    "JS_NewArrayFrom",
+    "JS_DefinePropertyValue",
+    "add_property",
+    "js_free_value_rt",
+];
 
 pub(crate) fn run() -> Result<()> {
     let code = build()?;
@@ -88,15 +105,37 @@ fn build() -> Result<Vec<u8>> {
     Ok(fs::read(built)?)
 }
 
-/// Writes a copy of `quickjs.c` with the [`PATCH`]. Returns its directory.
+/// Writes a copy of `quickjs.c` with the [`PATCH`], in which the [`REPLACED`] functions are renamed. Returns its directory.
 fn patch_quickjs(sources: &Path, scratch: &Path) -> Result<PathBuf> {
     let (old, new) = PATCH;
     let code = fs::read_to_string(sources.join("quickjs/quickjs.c"))?;
     ensure!(code.matches(old).count() == 1, "quickjs.c does not have `{old}` exactly once");
+    let code =
+        REPLACED.iter().try_fold(code.replace(old, new), |code, name| set_aside(&code, name))?;
     let directory = scratch.join("patched");
     fs::create_dir_all(&directory)?;
-    fs::write(directory.join("quickjs.c"), code.replace(old, new))?;
+    fs::write(directory.join("quickjs.c"), code)?;
     Ok(directory)
+}
+
+/// Renames the definition of a C function, and declares the function in its place. So its callers do not change.
+fn set_aside(code: &str, name: &str) -> Result<String> {
+    let signature_at = |at: usize| {
+        let start = code[..at].rfind('\n')? + 1;
+        let end = at + code[at..].find([';', '{'])?;
+        // A call is indented, and a declaration ends with a semicolon.
+        let is_definition = code[start..].starts_with(char::is_alphabetic)
+            && code[..at].ends_with([' ', '*'])
+            && code[end..].starts_with('{');
+        is_definition.then_some(start..end)
+    };
+    let opening = format!("{name}(");
+    let signatures: Vec<_> =
+        code.match_indices(&opening).filter_map(|(at, _)| signature_at(at)).collect();
+    let [place] = &signatures[..] else { bail!("quickjs.c does not define `{name}` exactly once") };
+    let signature = &code[place.clone()];
+    let renamed = signature.replace(&opening, &format!("quickjs_{opening}"));
+    Ok(format!("{}{signature};{renamed}{}", &code[..place.start], &code[place.end..]))
 }
 
 /// Lets cargo download the crate, for an empty package in `scratch`. Returns the crate's directory.
@@ -138,7 +177,8 @@ fn sources_digest() -> Result<String> {
     files.sort();
     files.push(directory().join(RUNTIME));
     let mut hasher = Sha256::new();
-    hasher.update(format!("{CRATE_CHECKSUM} {ZIG_VERSION} {PATCH:?} {}", OPTIONS.join(" ")));
+    let options = OPTIONS.join(" ");
+    hasher.update(format!("{CRATE_CHECKSUM} {ZIG_VERSION} {PATCH:?} {REPLACED:?} {options}"));
     for file in files {
         hasher.update(Sha256::digest(fs::read(file)?));
     }
