@@ -59,6 +59,43 @@ type QuorateFieldRules = readonly [
  */
 type QuorateOperation = "get" | "set" | "append" | "encodeKey" | "load" | "encode" | "decode";
 
+/**
+ * The progress of a scan in `[start, end)`, which the runtime changes in place. `flags` are those of `scan`, and
+ * `keyEnd` is that of the span. The items after it are the runtime's own, and begin with these values.
+ */
+type QuorateCursor = [
+  start: QuorateBytes,
+  end: QuorateBytes,
+  flags: number,
+  firstBatch: number,
+  keyEnd: number | undefined,
+  ...state: ["", 0, 0, 0],
+];
+
+/** Says how `readRange` turns an entry into an item: the key of a row, its value, or both in an array. */
+type QuorateSource = readonly [
+  /** Stands for an item that is left out. */
+  skipped: symbol,
+  /** Returns the item for a row on which the runtime gives up. */
+  decode: (key: QuorateBytes, value: QuorateBytes) => unknown,
+  rowPrefix: QuorateBytes,
+  /** Only if the items have the key. */
+  key: QuorateShape | undefined,
+  /** Only if the items have the value. Its function should be a shortcut. */
+  values: { readonly decode: (value: QuorateBytes) => unknown } | undefined,
+  // The last three are only for an index.
+  indexPrefix: QuorateBytes | undefined,
+  field: QuorateShape | undefined,
+  /** Returns the row for an entry on which the runtime gives up. */
+  rowOf: ((entry: QuorateBytes, keyEnd: number | undefined) => [QuorateBytes, QuorateBytes]) | undefined,
+];
+
+/**
+ * `readRange` appends the stored key of each item's entry to `keys`, and counts the other three down. It ends after the
+ * entry that uses one of them up. The size of an entry is that of its key and of its row's value.
+ */
+type QuoratePageLimits = [keys: QuorateBytes[], bytes: number, skips: number, skippedBytes: number];
+
 interface QuorateRegistration {
   /** The section `quorate_manifest`. */
   manifest: object;
@@ -205,6 +242,14 @@ interface QuorateHost {
   ): [callee: F, args: unknown] | undefined;
   /** Returns `prefix` and the key, if they have at most 1,024 bytes. */
   toKeyAs(shape: QuorateShape, value: unknown, prefix: QuorateBytes): QuorateBytes | undefined;
+  /** Returns the entry of an index, of any length: `prefix`, the field as a key, and `rowKey` from `offset` on. */
+  toEntryAs(
+    shape: QuorateShape,
+    field: unknown,
+    prefix: QuorateBytes,
+    rowKey: QuorateBytes,
+    offset: number,
+  ): QuorateBytes | undefined;
   /** Decodes a key that reaches from `offset` to the end of `bytes`. */
   fromKeyAs(shape: QuorateShape, bytes: QuorateBytes, offset: number): unknown;
   /** Returns the offset at which a valid key ends. The key begins at `offset`, and other bytes may follow it. */
@@ -212,7 +257,7 @@ interface QuorateHost {
   /**
    * Returns a faster replacement for `general`, the library's own implementation of `operation`. The replacement
    * handles the usual keys and values in C, and calls `general` for all others. A stored key is `prefix`, followed by a
-   * key with the shape `key`. A stored value is JSON with the shape `value`.
+   * key with the shape `key`. A stored value is JSON with the shape `value`, after any `valuePrefix`.
    */
   shortcut<F extends (...parameters: never[]) => unknown>(
     operation: QuorateOperation,
@@ -221,7 +266,38 @@ interface QuorateHost {
     value: QuorateShape,
     general: F,
     rules?: QuorateFieldRules,
+    valuePrefix?: QuorateBytes,
   ): F;
+  /**
+   * Makes later conversions with this shape quicker, and keeps the shape forever. `shortcut` does this by itself. The
+   * results do not change.
+   */
+  plan(shape: QuorateShape): void;
+
+  // Ranges, as in sdk/store/range.ts. The runtime trusts all arguments but `bounds`.
+
+  /**
+   * Returns a copy of `whole`, the span of a collection with keys of this shape, that is narrowed to the bounds. The
+   * properties of `whole` must be exactly these, in this order. Returns `undefined` to give up.
+   */
+  spanOf<
+    S extends { prefix: QuorateBytes; start: QuorateBytes; end: QuorateBytes; keyEnd?: number | undefined },
+  >(whole: S, shape: QuorateShape, bounds: unknown): S | undefined;
+  /** Returns the next entry of a cursor, if there is one. It sees the writes between its calls. */
+  readEntry(cursor: QuorateCursor): [key: QuorateBytes, value: QuorateBytes] | undefined;
+  /**
+   * Returns the next `count` items of a cursor, or fewer if its entries or the `limits` end. `convert` gets each item,
+   * and may replace it by the source's `skipped`. For an index, `seen` collects the stored keys of the rows, and a row
+   * that it has already is skipped.
+   */
+  readRange(
+    cursor: QuorateCursor,
+    count: number,
+    source: QuorateSource,
+    convert: ((item: never) => unknown) | undefined,
+    seen: Set<QuorateBytes> | undefined,
+    limits: QuoratePageLimits | undefined,
+  ): unknown[];
 
   // Indexes with totals, as in sdk/store/totals.ts. Take an index of orders by day that sums their prices. Each order
   // has an *entry*, a stored key that contains its day. The day is the *field*, and the price is the *amount*. The

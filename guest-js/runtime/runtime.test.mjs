@@ -8,6 +8,7 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
 import { runInNewContext } from "node:vm";
+import { comparePlans } from "./compare-plans.mjs";
 import { snapshot } from "./snapshot.mjs";
 
 const runtime = readFileSync(new URL("runtime.wasm", import.meta.url));
@@ -235,6 +236,73 @@ test("integers of each length are written and read with a shape", () => {
   for (const text of ["", "-", "01", "- 1", "1.0", "1e1", "1".repeat(19)]) {
     assert.equal(run(`host.fromJsonAs(${shape}, "${text}", "given up")`), '"given up"', text);
   }
+});
+
+// This is also the fuzz target for the readers of plans. For a long run, set QUORATE_CASES and QUORATE_SEED.
+test("a plan changes no result, for random shapes and damaged input", () => {
+  const first = Number(process.env.QUORATE_SEED ?? 0);
+  for (let seed = first; seed < first + Number(process.env.QUORATE_CASES ?? 20); seed++) {
+    const result = JSON.parse(run(`(${comparePlans})(host, ${seed}, 20)`));
+    assert.deepEqual(result.differences ?? result, [], `QUORATE_SEED=${seed} QUORATE_CASES=1`);
+    assert.ok(result.successes > 500, `only ${result.successes} conversions have succeeded`);
+  }
+});
+
+test("a plan takes exactly the valid UTF-8", () => {
+  const code = String.raw`const shape = [1], mistakes = [];
+    host.plan(shape);
+    for (let first = 0; first < 256; first++) for (const second of "\x7f\x80\x8f\x90\x9f\xa0\xbf\xc0")
+      for (const rest of ["", "\x7f", "\x80", "\xbf", "\xc0", "\x80\x7f", "\x80\x80", "\xbf\xbf", "\xbf\xc0"]) {
+        const json = '"' + String.fromCharCode(first) + second + rest + '"';
+        if (host.fromJsonAs(shape, json) !== host.fromJsonAs([1], json)) mistakes.push(json);
+      }
+    mistakes`;
+  assert.equal(run(code), "[]");
+});
+
+test("a plan reads null after a blank as the absence of an optional value", () => {
+  // The kind 10 is an optional type. Its inner type, any JSON, would read `null` as itself.
+  const code = `const shape = [10, [18], "absent"]; host.plan(shape); host.fromJsonAs(shape, " null")`;
+  assert.equal(run(code), '"absent"');
+});
+
+test("a plan leaves too deep a value to the library", () => {
+  // The kind 21 is a recursive type, here an array of itself. Each array takes two of the 100 levels.
+  const code = `const shape = [21, [0]]; shape[1] = [12, shape];
+    const results = () => [50, 51, 100000].map((levels) => {
+      const json = "[".repeat(levels) + "]".repeat(levels);
+      let value = [];
+      for (let level = 1; level < levels; level++) value = [value];
+      return [host.fromJsonAs(shape, json) !== undefined, host.toJsonAs(shape, value, "") === json];
+    });
+    const unplanned = results();
+    host.plan(shape);
+    [unplanned, results()]`;
+  const expected = "[[true,true],[false,false],[false,false]]";
+  assert.equal(run(code), `[${expected},${expected}]`);
+});
+
+test("a plan reads an object with any number of absent fields", () => {
+  // The kind 14 is an object, and each of its fields here an optional boolean. Only the first 64 have a bit for a gap.
+  const code = `const names = Array.from({ length: 70 }, (_, at) => "field" + at);
+    const shape = [14, Object.fromEntries(names.map((name) => [name, name])), ...names.map(() => [10, [2], undefined])];
+    host.plan(shape);
+    names.filter((_, absent) => [(at) => at !== absent, (at) => at > absent, (at) => at % (absent + 1)].some((has) => {
+      const json = host.toJson(Object.fromEntries(names.filter((_, at) => has(at)).map((name) => [name, true])));
+      const row = host.fromJsonAs(shape, json);
+      const isWrong = JSON.stringify(row) !== json || names.some((name, at) => name in row !== !!has(at));
+      row.added = 1;
+      return isWrong || "added" in host.fromJsonAs(shape, json);
+    }))`;
+  assert.equal(run(code), "[]");
+});
+
+test("shortcut takes only values with its prefix", () => {
+  const code = `const [get, set] = ["get", "set"].map((operation) =>
+      host.shortcut(operation, "m", [4, false, 1, 0, 255], [1], () => "general", undefined, "v2 "));
+    set(0, 65, "a");
+    [host.get("mA"), ...['v2 "b"', '"b"', 'v3 "b"', "v2", ""].map((row) => (host.put("mA", row), get(0, 65)))]`;
+  assert.deepEqual(JSON.parse(run(code)), ['v2 "a"', "b", "general", "general", "general", "general"]);
 });
 
 test("UUID has only hyphens and digits in lower case, each in its place", () => {

@@ -8,26 +8,50 @@
 /* The result of an encoding. No JavaScript runs while it is in use, unless a copy is kept. */
 static DynBuf encoded;
 
+/* Gives an empty buffer more room. `dbuf_claim` would copy all of its old room. */
+static no_inline int replace_room(DynBuf *buffer, size_t capacity) {
+    capacity = max_uint32(capacity, buffer->allocated_size + buffer->allocated_size / 2);
+    uint8_t *room = malloc(capacity);
+    buffer->error = !room;
+    if (!room) return -1;
+    free(buffer->buf);
+    buffer->buf = room;
+    buffer->allocated_size = capacity;
+    return 0;
+}
+
 /* Empties a buffer, and makes room for `capacity` bytes. Throws nothing. */
 static INLINE int reserve(DynBuf *buffer, size_t capacity) {
     buffer->size = 0;
     buffer->error = false;
-    return capacity <= buffer->allocated_size ? 0 : dbuf_claim(buffer, capacity);
+    return capacity <= buffer->allocated_size ? 0 : replace_room(buffer, capacity);
 }
 
-/* Returns the first byte that JSON must escape, or that is not ASCII. Returns `end` if there is none. */
+/* Sets the top bit of the first byte that JSON must escape, or that is not ASCII. Later bytes may get any top bit.
+ *
+ * A subtraction sets the top bit of each byte that is too small. Flipping bit 1 moves the quote next to the control
+ * characters. Each byte above ASCII keeps its top bit in at least one of the two differences.
+ */
+static INLINE uint64_t special_bytes(uint64_t word) {
+    uint64_t controls_and_quotes = (word ^ EACH_BYTE * 2) - EACH_BYTE * '!';
+    uint64_t backslashes = (word ^ EACH_BYTE * '\\') - EACH_BYTE;
+    return (controls_and_quotes | backslashes) & EACH_BYTE * 0x80;
+}
+
+/* Returns the first byte that JSON must escape, or that is not ASCII. Returns `end` if there is none. May load some
+ * bytes behind `end`, which system.c allows.
+ */
 static INLINE const uint8_t *end_of_plain(const uint8_t *at, const uint8_t *end) {
-    const uint64_t each = 0x0101010101010101;
-    for (; end - at >= 8; at += 8) {
-        /* A subtraction sets the top bit of each byte that is too small. Its borrow disturbs only later bytes. */
-        uint64_t bytes = get_u64(at);
-        uint64_t quotes = (bytes ^ each * '"') - each;
-        uint64_t backslashes = (bytes ^ each * '\\') - each;
-        uint64_t found = (bytes | (bytes - each * ' ') | quotes | backslashes) & each * 0x80;
-        if (found) return at + ctz64(found) / 8;
+    for (; at < end; at += 32) {
+#pragma clang loop unroll(full)
+        for (int i = 0; i < 32; i += 8) {
+            uint64_t marks = special_bytes(get_u64(at + i));
+            if (!marks) continue;
+            at += i + ctz64(marks) / 8;
+            return at < end ? at : end;
+        }
     }
-    while (at < end && *at >= ' ' && *at < 0x80 && *at != '"' && *at != '\\') at++;
-    return at;
+    return end;
 }
 
 /* Returns the end of a buffer, with room for `length` more bytes. After a failure, returns NULL and throws nothing. */

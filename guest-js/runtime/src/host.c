@@ -104,12 +104,27 @@ static INLINE JSString *to_key(JSContext *ctx, JSValueConst value) {
 
 #define FETCH_FAILED -2
 
-/* Reads a value into `fetched`. Returns its length, -1 if there is no such key, or FETCH_FAILED. Throws nothing. */
+/* Reads a value into `fetched`, followed by a zero byte. Returns its length, -1 if there is no such key, or
+ * FETCH_FAILED. Throws nothing.
+ */
 static INLINE int64_t fetch_bytes(const uint8_t *key, size_t key_length) {
-    int64_t length = store_get(key, key_length, fetched.buf, fetched.allocated_size);
-    if (length <= (int64_t)fetched.allocated_size) return length;
-    /* The value did not fit, so the node has written nothing. Grow the buffer, and read again. */
-    return reserve(&fetched, length) ? FETCH_FAILED : store_get(key, key_length, fetched.buf, length);
+    int64_t length = store_get(key, key_length, fetched.buf, fetched.allocated_size - 1);
+    if (length < 0) return length;
+    if (length >= fetched.allocated_size) {
+        /* The value did not fit, so the node has written nothing. Grow the buffer, and read again. */
+        if (reserve(&fetched, length + 1)) return FETCH_FAILED;
+        store_get(key, key_length, fetched.buf, length);
+    }
+    fetched.buf[length] = 0;
+    return length;
+}
+
+/* Puts bytes into `fetched` as if they had been read. Returns false if the memory is full, and throws nothing. */
+static bool fetch_copy(const uint8_t *bytes, size_t length) {
+    if (reserve(&fetched, length + 1)) return false;
+    memcpy(fetched.buf, bytes, length);
+    fetched.buf[length] = 0;
+    return true;
 }
 
 /* As `fetch_bytes`, but FETCH_FAILED follows an exception. */
@@ -172,24 +187,34 @@ HOST_FUNCTION(delete) {
     return JS_UNDEFINED;
 }
 
-/* Reads up to `limit` entries of the store, and returns them as `[key, value, key, value, ...]`. */
-static JSValue scan(JSContext *ctx, JSString *start, JSString *end, uint32_t flags, uint32_t limit) {
+/* Reads up to `limit` entries of the store into `fetched`. Returns their bytes in the upper 32 bits, and their number
+ * in the lower ones.
+ */
+static int64_t fetch_entries(JSContext *ctx, JSString *start, JSString *end, uint32_t flags, uint32_t limit) {
     /* The node stops when the capacity is used up. The actual size of `fetched` depends on earlier calls, which differ
      * from node to node. So the capacity is computed from `limit` alone, to keep the result deterministic.
      */
     int64_t capacity = min_int64((int64_t)limit * SCAN_BYTES_PER_ENTRY + KEY_BYTES_MAX, SCAN_BYTES_MAX);
     int64_t found;
     do {
-        if (reserve(&fetched, capacity)) return JS_ThrowOutOfMemory(ctx);
+        if (reserve(&fetched, capacity)) {
+            JS_ThrowOutOfMemory(ctx);
+            return -1;
+        }
         found = store_scan(str8(start), start->len, str8(end), end->len, flags, limit, fetched.buf, capacity);
         /* If not even the first entry fits, the result is the size that it needs, negated. Try again with that. */
         capacity = -found;
     } while (found < 0);
+    return found;
+}
 
-    JSValue list = JS_NewArray(ctx);
+/* As `fetch_entries`, but returns `[key, value, key, value, ...]`. */
+static JSValue scan(JSContext *ctx, JSString *start, JSString *end, uint32_t flags, uint32_t limit) {
+    int64_t found = fetch_entries(ctx, start, end, flags, limit);
+    JSValue list = found < 0 ? JS_EXCEPTION : JS_NewArray(ctx);
     if (JS_IsException(list)) return list;
     const uint8_t *at = fetched.buf;
-    /* The low 32 bits of `found` count the entries. Each is: key length (u32), value length (u32), key, value. */
+    /* Each entry is: key length (u32), value length (u32), key, value. */
     for (uint32_t entries = (uint32_t)found; entries; entries--) {
         uint32_t lengths[] = {get_u32(at), get_u32(at + 4)};
         at += sizeof(lengths);
@@ -389,10 +414,19 @@ HOST_FUNCTION(from_integer_key) {
     return JS_ToBool(ctx, arguments[3]) ? new_signed(ctx, bits - sign_bit(width)) : new_unsigned(ctx, bits);
 }
 
-/* The host functions that end in `_as`, and `input_call`. They use the helpers above. */
+/* The conversions of values with a known type. They use the helpers above. */
 #include "shapes.c"
+/* The host function `plan`, and the quicker conversions that a plan allows. */
+#include "plans.c"
+#include "plan_reader.c"
+#include "plan_writer.c"
+#include "plan_keys.c"
+/* The host functions that end in `_as`, and `input_call`. */
+#include "typed.c"
 /* The host function `shortcut`. */
 #include "shortcuts.c"
+/* The host functions `span_of`, `read_range` and `read_entry`. */
+#include "ranges.c"
 /* The host function `replace_entry`. */
 #include "totals.c"
 /* The host function `fold_text`. */
@@ -441,6 +475,7 @@ static const HostFunction host_functions[] = {
     {"getAs", host_get_as, 3},
     {"inputCall", host_input_call, 2},
     {"toKeyAs", host_to_key_as, 3},
+    {"toEntryAs", host_to_entry_as, 5},
     {"fromKeyAs", host_from_key_as, 3},
     {"endOfKeyAs", host_end_of_key_as, 3},
     {"hashKey", host_hash_key, 1},
@@ -448,5 +483,9 @@ static const HostFunction host_functions[] = {
     {"replaceEntry", host_replace_entry, 7},
     {"foldText", host_fold_text, 4},
     {"withJournal", host_with_journal, 2},
-    {"shortcut", host_shortcut, 6},
+    {"shortcut", host_shortcut, 7},
+    {"plan", host_plan, 1},
+    {"spanOf", host_span_of, 3},
+    {"readRange", host_read_range, 6},
+    {"readEntry", host_read_entry, 1},
 };

@@ -44,11 +44,12 @@ static INLINE void copy_bytes(uint8_t *to, const uint8_t *from, size_t length) {
 static INLINE bool are_same_bytes(const uint8_t *one, const uint8_t *other, size_t length) {
     if (length < 2) return !length || *one == *other;
     if (length < 4) return get_u16(one) == get_u16(other) && one[length - 1] == other[length - 1];
-    size_t last = length - 4;
-    for (size_t i = 0; i < last; i += 4) {
-        if (get_u32(one + i) != get_u32(other + i)) return false;
+    if (length < 8) return get_u32(one) == get_u32(other) && get_u32(one + length - 4) == get_u32(other + length - 4);
+    size_t last = length - 8;
+    for (size_t i = 0; i < last; i += 8) {
+        if (get_u64(one + i) != get_u64(other + i)) return false;
     }
-    return get_u32(one + last) == get_u32(other + last);
+    return get_u64(one + last) == get_u64(other + last);
 }
 
 no_inline void *memcpy(void *restrict to, const void *restrict from, size_t length) {

@@ -83,6 +83,7 @@ no_inline JSValue JS_NewArrayFrom(JSContext *ctx, int count, const JSValue *valu
 typedef struct {
     JSShape *from;
     JSAtom name;
+    int flags;
     JSShape *to;
 } Transition;
 
@@ -94,7 +95,7 @@ static Transition *transitions;
 static void open_transitions(void) { transitions = calloc(TRANSITION_COUNT, sizeof(Transition)); }
 
 /* Returns a new hashed layout with one more property, or NULL. Throws nothing. */
-static INLINE JSShape *extended_layout(JSContext *ctx, JSShape *from, JSAtom name) {
+static INLINE JSShape *extended_layout(JSContext *ctx, JSShape *from, JSAtom name, int flags) {
     uint32_t count = from->prop_count;
     uint32_t capacity = count < from->prop_size ? from->prop_size : (count + 4) & ~3;
     /* A layout ends with a hash table and the descriptors of its properties. The table doubles when it is full. */
@@ -113,7 +114,7 @@ static INLINE JSShape *extended_layout(JSContext *ctx, JSShape *from, JSAtom nam
         memset(to->hash_table, 0, buckets * sizeof(uint32_t));
         memcpy(descriptors, get_shape_prop(from), count * sizeof(JSShapeProperty));
     }
-    descriptors[count] = (JSShapeProperty){.atom = name, .flags = JS_PROP_C_W_E};
+    descriptors[count] = (JSShapeProperty){.atom = name, .flags = flags};
     for (uint32_t i = has_room ? count : 0; i <= count; i++) {
         uint32_t *bucket = prop_hash_end(to) - 1 - hash_atom(descriptors[i].atom, buckets - 1, to->prop_hash_seed);
         descriptors[i].hash_next = *bucket;
@@ -122,19 +123,19 @@ static INLINE JSShape *extended_layout(JSContext *ctx, JSShape *from, JSAtom nam
     for (uint32_t i = 0; i <= count; i++) JS_DupAtom(ctx, descriptors[i].atom);
     if (to->proto) JS_REF_COUNT(to->proto)++;
     add_gc_object(ctx->rt, &to->header, JS_GC_OBJ_TYPE_SHAPE);
-    to->hash = shape_hash(ctx->rt, from->hash, name, JS_PROP_C_W_E);
+    to->hash = shape_hash(ctx->rt, from->hash, name, flags);
     js_shape_hash_link(ctx->rt, to);
     return to;
 }
 
 /* Replaces the content of `transition`. Returns false if the object must get a layout of its own. */
-static no_inline bool learn_transition(JSContext *ctx, Transition *transition, JSShape *from, JSAtom name) {
+static no_inline bool learn_transition(JSContext *ctx, Transition *transition, JSShape *from, JSAtom name, int flags) {
     if (!from->is_hashed || from->prop_count >= TRANSITION_PROPERTIES_MAX) return false;
-    JSShape *to = find_hashed_shape_prop(ctx->rt, from, name, JS_PROP_C_W_E);
-    to = to ? js_dup_shape(to) : extended_layout(ctx, from, name);
+    JSShape *to = find_hashed_shape_prop(ctx->rt, from, name, flags);
+    to = to ? js_dup_shape(to) : extended_layout(ctx, from, name, flags);
     if (!to) return false;
     Transition old = *transition;
-    *transition = (Transition){js_dup_shape(from), name, to};
+    *transition = (Transition){js_dup_shape(from), name, flags, to};
     if (old.from) {
         js_free_shape(ctx->rt, old.from);
         js_free_shape(ctx->rt, old.to);
@@ -143,14 +144,14 @@ static no_inline bool learn_transition(JSContext *ctx, Transition *transition, J
 }
 
 /* Returns the place for the value of a new property, or NULL after an exception. */
-static INLINE JSProperty *add_plain_property(JSContext *ctx, JSObject *object, JSAtom name) {
+static JSProperty *add_property(JSContext *ctx, JSObject *object, JSAtom name, int flags) {
     JSShape *from = layout_of(object);
     /* QuickJS watches the properties of prototypes. */
-    if (!transitions || object->is_prototype) return quickjs_add_property(ctx, object, name, JS_PROP_C_W_E);
+    if (!transitions || object->is_prototype) return quickjs_add_property(ctx, object, name, flags);
     Transition *transition = &transitions[((uintptr_t)from / 8 + name) % TRANSITION_COUNT];
-    bool is_known = transition->from == from && transition->name == name;
-    if (!is_known && !learn_transition(ctx, transition, from, name))
-        return quickjs_add_property(ctx, object, name, JS_PROP_C_W_E);
+    bool is_known = transition->from == from && transition->name == name && transition->flags == flags;
+    if (!is_known && !learn_transition(ctx, transition, from, name, flags))
+        return quickjs_add_property(ctx, object, name, flags);
     JSShape *to = transition->to;
     if (to->prop_size != from->prop_size) {
         JSProperty *properties = js_realloc(ctx, object->prop, to->prop_size * sizeof(JSProperty));
@@ -163,25 +164,22 @@ static INLINE JSProperty *add_plain_property(JSContext *ctx, JSObject *object, J
     return &object->prop[from->prop_count];
 }
 
-static JSProperty *add_property(JSContext *ctx, JSObject *object, JSAtom name, int flags) {
-    if (flags != JS_PROP_C_W_E) return quickjs_add_property(ctx, object, name, flags);
-    return add_plain_property(ctx, object, name);
-}
-
-/* Takes over `value`. The interpreter calls this for each field of `{ a, b }`. */
+/* Takes over `value`. The interpreter calls this for each field of `{ a, b }`, and for the name of a function. */
 no_inline int JS_DefinePropertyValue(JSContext *ctx, JSValueConst target, JSAtom name, JSValue value, int flags) {
     JSObject *object = JS_VALUE_GET_OBJ(target);
-    bool is_usual = JS_IsObject(target) && object->class_id == JS_CLASS_OBJECT && object->extensible &&
-                    (flags & ~JS_PROP_THROW) == JS_PROP_C_W_E;
+    int property_flags = flags & ~JS_PROP_THROW;
+    bool is_usual = JS_IsObject(target) && object->extensible && !(property_flags & ~JS_PROP_C_W_E) &&
+                    (object->class_id == JS_CLASS_OBJECT || object->class_id == JS_CLASS_BYTECODE_FUNCTION);
     if (!is_usual) return quickjs_JS_DefinePropertyValue(ctx, target, name, value, flags);
     JSProperty *property;
     JSShapeProperty *existing = find_own_property(&property, object, name);
     if (existing) {
-        if (existing->flags != JS_PROP_C_W_E) return quickjs_JS_DefinePropertyValue(ctx, target, name, value, flags);
+        bool keeps_flags = existing->flags == JS_PROP_C_W_E && property_flags == JS_PROP_C_W_E;
+        if (!keeps_flags) return quickjs_JS_DefinePropertyValue(ctx, target, name, value, flags);
         set_value(ctx, &property->u.value, value);
         return true;
     }
-    property = add_plain_property(ctx, object, name);
+    [[clang::always_inline]] property = add_property(ctx, object, name, property_flags);
     if (unlikely(!property)) {
         JS_FreeValue(ctx, value);
         return -1;

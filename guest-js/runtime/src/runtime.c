@@ -22,7 +22,7 @@ static int spread(JSContext *ctx, JSValue target, JSValue source, JSValue exclud
 #define INLINE inline __attribute__((always_inline))
 
 /* The initial size of the buffers for inputs, encodings, reads from the store and the journal. */
-#define BUFFER_BYTES 2048
+#define BUFFER_BYTES 8192
 
 IMPORT(store_get) int64_t store_get(const void *key, size_t key_length, void *out, size_t capacity);
 IMPORT(store_put) void store_put(const void *key, size_t key_length, const void *value, size_t length);
@@ -74,6 +74,8 @@ static struct {
 #include "objects.c"
 #include "bytes.c"
 #include "json.c"
+#include "digits.c"
+#include "text.c"
 #include "exceptions.c"
 #include "promises.c"
 #include "bundle.c"
@@ -205,7 +207,28 @@ static void create_context(void) {
     JS_SetPropertyStr(ctx, host, "register", JS_NewCFunction(ctx, host_register, "register", 1));
     JS_SetPropertyStr(ctx, host, "lack", JS_NewCFunction(ctx, lack, "lack", 1));
     create_journal(ctx, host);
+    create_range_names(ctx);
     JS_SetPropertyStr(ctx, ctx->global_obj, "quorateHost", host);
+}
+
+/* Creates the built-ins that QuickJS puts off until their first use, such as `Math` and each method. Otherwise each new
+ * instance would create those that it uses again.
+ */
+static void create_built_ins(JSContext *ctx) {
+    /* New objects join the end of the list, so the loop visits them too. No collection may reorder it meanwhile. */
+    JS_SetGCThreshold(ctx->rt, SIZE_MAX);
+    struct list_head *link;
+    list_for_each(link, &ctx->rt->gc_obj_list) {
+        JSObject *object = list_entry(link, JSObject, header.link);
+        if (JS_GC_TYPE(object) != JS_GC_OBJ_TYPE_JS_OBJECT) continue;
+        for (int i = 0; i < layout_of(object)->prop_count; i++) {
+            JSShapeProperty *descriptor = &get_shape_prop(layout_of(object))[i];
+            JSProperty *property = &object->prop[i];
+            bool is_put_off = (descriptor->flags & JS_PROP_TMASK) == JS_PROP_AUTOINIT;
+            if (!is_put_off || js_autoinit_get_id(property) != JS_AUTOINIT_ID_PROP) continue;
+            if (JS_AutoInitProperty(ctx, object, descriptor->atom, property, descriptor)) fail_with_exception();
+        }
+    }
 }
 
 EXPORT(build_allocate) void *build_allocate(size_t length) { return calloc(length, 1); }
@@ -283,6 +306,7 @@ EXPORT(build_load) uint64_t build_load(uint8_t *bytecode, size_t length) {
     take_registration(ctx);
 
     JS_RunGC(ctx->rt);
+    create_built_ins(ctx);
     open_pool(ctx->rt);
     open_transitions();
     JS_SetGCThreshold(ctx->rt, ctx->rt->malloc_state.malloc_size + GC_DELAY_BYTES);

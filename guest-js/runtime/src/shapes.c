@@ -1,5 +1,5 @@
 /* The fast path for converting typed values to and from JSON and keys. The same checks in JavaScript take ten times
- * as long. host.c includes this file.
+ * as long. The usual values of a shape with a plan (plans.c) take a still faster path. host.c includes this file.
  *
  * The library (guest-js/sdk/) describes each type by a *shape*: an array with a kind and its parts. A `description` is
  * this array as a JSValue. These kinds have parts (sdk/types/shape.ts):
@@ -251,10 +251,6 @@ static INLINE bool put_nested_as(JSContext *ctx, JSValueConst description, JSVal
     return put_other_as(ctx, description, value, depth);
 }
 
-static INLINE bool put_as(JSContext *ctx, JSValueConst description, JSValueConst value) {
-    return put_nested_as(ctx, description, value, 0);
-}
-
 /* The next four functions name the parts of the shape of an OBJECT. */
 
 static uint32_t field_count(Shape shape) { return shape.count - 1; }
@@ -300,6 +296,15 @@ static no_inline bool put_by_rule(JSContext *ctx, const JSValue *rules, uint32_t
     return bytes;
 }
 
+/* Appends the value of the field with this position. `rules` may be NULL. */
+static INLINE bool put_field_as(JSContext *ctx, JSValueConst description, JSValueConst value, int depth,
+                                const JSValue *rules, uint32_t position) {
+    size_t start = encoded.size;
+    if (put_nested_as(ctx, description, value, depth)) return true;
+    encoded.size = start;
+    return rules && put_by_rule(ctx, rules, position, value);
+}
+
 /* Takes only a plain object: one without a class, getters, or fields that the type does not know. */
 static bool put_object_as(JSContext *ctx, Shape shape, JSValueConst value, int depth, const JSValue *rules) {
     JSObject *object = as_plain_object(ctx, value);
@@ -325,10 +330,8 @@ static bool put_object_as(JSContext *ctx, Shape shape, JSValueConst value, int d
         end += json_name->len;
         *end++ = '"';
         *end++ = ':';
-        size_t start = encoded.size = end - encoded.buf;
-        if (put_nested_as(ctx, field_description(shape, i), field, depth + 1)) continue;
-        encoded.size = start;
-        if (!rules || !put_by_rule(ctx, rules, i, field)) return false;
+        encoded.size = end - encoded.buf;
+        if (!put_field_as(ctx, field_description(shape, i), field, depth + 1, rules, i)) return false;
     }
     if (separator == '{') dbuf_putc(&encoded, '{');
     dbuf_putc(&encoded, '}');
@@ -348,38 +351,60 @@ static INLINE int rank_of(int unit) { return is_surrogate(unit) ? unit + 0x10000
 static int compare_entries(const void *one, const void *other, void *unused) {
     JSString *left = JS_VALUE_GET_STRING(((const RecordEntry *)one)->key);
     JSString *right = JS_VALUE_GET_STRING(((const RecordEntry *)other)->key);
-    for (uint32_t i = 0; i < left->len && i < right->len; i++) {
+    uint32_t common = min_uint32(left->len, right->len);
+    if (!left->is_wide_char && !right->is_wide_char)
+        return memcmp(str8(left), str8(right), common) ?: (int)left->len - (int)right->len;
+    for (uint32_t i = 0; i < common; i++) {
         int difference = rank_of(string_get(left, i)) - rank_of(string_get(right, i));
         if (difference) return difference;
     }
     return (int)left->len - (int)right->len;
 }
 
-/* Writes an object with any keys, in the order of a `BTreeMap` in Rust. `item` describes its values. */
-static no_inline bool put_record_as(JSContext *ctx, JSValueConst item, JSValueConst value, int depth) {
+static void free_entries(JSContext *ctx, RecordEntry *entries, uint32_t count) {
+    for (uint32_t i = 0; i < count; i++) JS_FreeValue(ctx, entries[i].key);
+    js_free(ctx, entries);
+}
+
+/* Lists the entries of a record in the order of a `BTreeMap` in Rust, and sets `count`. Returns NULL to give up. */
+static RecordEntry *sorted_entries(JSContext *ctx, JSValueConst value, uint32_t *count) {
     JSObject *object = as_plain_object(ctx, value);
-    if (!object || !can_enter(ctx, depth, 0)) return false;
-    RecordEntry *entries = js_malloc(ctx, (layout_of(object)->prop_count + 1) * sizeof(RecordEntry));
-    if (!entries) return false;
-    uint32_t count = 0;
-    bool is_done = true;
-    for (int i = 0; i < layout_of(object)->prop_count && is_done; i++) {
+    RecordEntry *entries = object ? js_malloc(ctx, (layout_of(object)->prop_count + 1) * sizeof(RecordEntry)) : NULL;
+    if (!entries) return NULL;
+    RecordEntry *next = entries;
+    /* A record that was read from the store is in order already. */
+    bool is_sorted = true;
+    for (int i = 0; i < layout_of(object)->prop_count; i++) {
         JSShapeProperty *descriptor = &get_shape_prop(layout_of(object))[i];
         if (!is_listed(ctx, descriptor)) continue;
         JSValue key = is_plain_value(descriptor) ? JS_AtomToString(ctx, descriptor->atom) : JS_EXCEPTION;
-        is_done = !JS_IsException(key);
-        if (is_done) entries[count++] = (RecordEntry){key, object->prop[i].u.value};
+        if (JS_IsException(key)) {
+            free_entries(ctx, entries, next - entries);
+            return NULL;
+        }
+        *next = (RecordEntry){key, object->prop[i].u.value};
+        is_sorted = is_sorted && (next == entries || compare_entries(next - 1, next, NULL) < 0);
+        next++;
     }
-    if (count > 1) rqsort(entries, count, sizeof(RecordEntry), compare_entries, NULL);
+    *count = next - entries;
+    if (!is_sorted) rqsort(entries, *count, sizeof(RecordEntry), compare_entries, NULL);
+    return entries;
+}
+
+/* Writes an object with any keys. `item` describes its values. */
+static no_inline bool put_record_as(JSContext *ctx, JSValueConst item, JSValueConst value, int depth) {
+    uint32_t count;
+    RecordEntry *entries = can_enter(ctx, depth, 0) ? sorted_entries(ctx, value, &count) : NULL;
+    if (!entries) return false;
+    bool is_done = true;
     dbuf_putc(&encoded, '{');
-    for (uint32_t i = 0; i < count; i++) {
+    for (uint32_t i = 0; i < count && is_done; i++) {
         if (i) dbuf_putc(&encoded, ',');
-        is_done = is_done && !put_quoted(ctx, entries[i].key) && !dbuf_putc(&encoded, ':') &&
+        is_done = !put_quoted(ctx, entries[i].key) && !dbuf_putc(&encoded, ':') &&
                   put_nested_as(ctx, item, entries[i].value, depth + 1);
-        JS_FreeValue(ctx, entries[i].key);
     }
     dbuf_putc(&encoded, '}');
-    js_free(ctx, entries);
+    free_entries(ctx, entries, count);
     return is_done;
 }
 
@@ -475,6 +500,13 @@ static bool put_other_as(JSContext *ctx, JSValueConst description, JSValueConst 
     }
 }
 
+/* Appends a whole value. `rules` may be those of a row. */
+static no_inline bool put_unplanned(JSContext *ctx, JSValueConst description, JSValueConst value,
+                                    const JSValue *rules) {
+    if (rules) return put_object_as(ctx, shape_of(description), value, 0, rules);
+    return put_nested_as(ctx, description, value, 0);
+}
+
 /* Reading JSON. */
 
 static JSValue read_other_as(JsonReader *reader, JSValueConst description, int depth);
@@ -496,10 +528,6 @@ static INLINE JSValue read_integer_as(JsonReader *reader, Shape shape) {
 static INLINE JSValue read_nested_as(JsonReader *reader, JSValueConst description, int depth) {
     Shape shape = shape_of(description);
     return is_stored_as_integer(shape) ? read_integer_as(reader, shape) : read_other_as(reader, description, depth);
-}
-
-static INLINE JSValue read_as(JsonReader *reader, JSValueConst description) {
-    return read_nested_as(reader, description, 0);
 }
 
 /* Takes the bytes of `text` and a closing quote, if they come next. `text` must be spelt as in JSON. */
@@ -550,6 +578,21 @@ static no_inline JSValue read_by_rule(JSContext *ctx, const JSValue *rules, uint
     return JS_EXCEPTION;
 }
 
+/* Reads the value of the field with this position. `rules` may be NULL. */
+static INLINE JSValue read_field_as(JsonReader *reader, JSValueConst description, int depth, const JSValue *rules,
+                                    uint32_t position) {
+    const uint8_t *begin = reader->at;
+    JSValue value = read_nested_as(reader, description, depth);
+    if (!JS_IsException(value) || !rules) return value;
+    reader->at = begin;
+    return read_by_rule(reader->ctx, rules, position, read_json(reader, 1));
+}
+
+/* Returns true if an absent field has a value that needs no copy. That value is the second part of the shape. */
+static INLINE bool has_simple_default(Shape field) {
+    return (field.kind == SHAPE_MAYBE || field.kind == SHAPE_DEFAULT) && !JS_IsObject(field.parts[1]);
+}
+
 /* Fills `values`, which the caller has set to JS_UNINITIALIZED, in the order of the shape. An absent field gets its
  * default, but only the library can copy a default that is an object. Gives up on a repeated field.
  */
@@ -570,11 +613,7 @@ static INLINE bool read_fields_as(JsonReader *reader, Shape shape, JSValue *valu
             }
             if (!JS_IsUninitialized(values[i])) return false;
             next = i + 1;
-            begin = reader->at;
-            values[i] = read_nested_as(reader, field_description(shape, i), depth + 1);
-            if (!JS_IsException(values[i])) continue;
-            reader->at = begin;
-            if (rules) values[i] = read_by_rule(reader->ctx, rules, i, read_json(reader, 1));
+            values[i] = read_field_as(reader, field_description(shape, i), depth + 1, rules, i);
             if (JS_IsException(values[i])) return false;
         } while (take_token(reader, ','));
         if (!take(reader, '}')) return false;
@@ -582,8 +621,7 @@ static INLINE bool read_fields_as(JsonReader *reader, Shape shape, JSValue *valu
     for (uint32_t i = 0; i < count; i++) {
         if (!JS_IsUninitialized(values[i])) continue;
         Shape field = shape_of(field_description(shape, i));
-        bool has_default = field.kind == SHAPE_MAYBE || field.kind == SHAPE_DEFAULT;
-        if (has_default && !JS_IsObject(field.parts[1])) values[i] = js_dup(field.parts[1]);
+        if (has_simple_default(field)) values[i] = js_dup(field.parts[1]);
         else values[i] = rules ? read_by_rule(reader->ctx, rules, i, JS_UNDEFINED) : JS_EXCEPTION;
         if (JS_IsException(values[i])) return false;
     }
@@ -746,44 +784,10 @@ static JSValue read_other_as(JsonReader *reader, JSValueConst description, int d
     }
 }
 
-/* Reads a command or query, `{"name":content}`, and returns `[callee, arguments]`. `entries` maps each name to
- * `[callee, shape of the arguments, has fields]`. For a callee with fields, `"name"` stands for `{"name":{}}`.
- */
-static JSValue read_call(JsonReader *reader, JSValueConst entries) {
-    JSContext *ctx = reader->ctx;
-    bool has_content = take_token(reader, '{');
-    JSAtom name = take_token(reader, '"') ? read_name(reader) : JS_ATOM_NULL;
-    if (name == JS_ATOM_NULL) return JS_EXCEPTION;
-    JSProperty *property;
-    JSShapeProperty *own = find_own_property(&property, JS_VALUE_GET_OBJ(entries), name);
-    JS_FreeAtom(ctx, name);
-    JSObject *entry = own ? as_dense_array(property->u.value) : NULL;
-    if (!entry || (has_content && !take_token(reader, ':'))) return JS_EXCEPTION;
-    const JSValue *parts = entry->u.array.u.values;
-    if (!has_content && !JS_VALUE_GET_BOOL(parts[2])) return JS_EXCEPTION;
-    const uint8_t *empty = (const uint8_t *)"{}";
-    JsonReader empty_reader = {ctx, empty, empty, empty + 2};
-    JSValue arguments = read_nested_as(has_content ? reader : &empty_reader, parts[1], 1);
-    if (JS_IsException(arguments)) return arguments;
-    JSValue pair[] = {parts[0], arguments};
-    JSValue call = !has_content || take_token(reader, '}') ? js_create_array(ctx, 2, pair) : JS_EXCEPTION;
-    JS_FreeValue(ctx, arguments);
-    return call;
-}
-
-/* Returns the value that was read, or gives up if more than blanks are left. */
-static INLINE JSValue if_at_end(JsonReader *reader, JSValue value) {
-    skip_blanks(reader);
-    if (reader->at == reader->end) return value;
-    JS_FreeValue(reader->ctx, value);
-    return JS_EXCEPTION;
-}
-
-/* Runs `read` on all of the bytes. */
-static INLINE JSValue decode_as(JSContext *ctx, const uint8_t *bytes, size_t length, JSValueConst description,
-                                JSValue (*read)(JsonReader *, JSValueConst)) {
-    JsonReader reader = {ctx, bytes, bytes, bytes + length};
-    return if_at_end(&reader, read(&reader, description));
+/* Reads a whole value. `rules` may be those of a row. */
+static no_inline JSValue read_unplanned(JsonReader *reader, JSValueConst description, int depth, const JSValue *rules) {
+    if (rules) return read_object_as(reader, shape_of(description), depth, rules);
+    return read_nested_as(reader, description, depth);
 }
 
 /* Keys of the store, in the encoding of guest-sdk/src/store/key.rs. These borrow `JsonReader` to read plain bytes. */
@@ -877,74 +881,4 @@ static JSValue read_key_as(JsonReader *reader, JSValueConst description) {
     default:
         return JS_EXCEPTION;
     }
-}
-
-/* The functions that JavaScript calls. Each comment has the `arguments`, and host.d.ts has the details. */
-
-/* Returns the result, or `otherwise`. Drops any exception, which the library will meet again. */
-static INLINE JSValue or_else(JSContext *ctx, JSValue result, JSValueConst otherwise) {
-    drop_exception(ctx);
-    return JS_IsException(result) ? js_dup(otherwise) : result;
-}
-
-/* (shape, value, prefix). Returns the prefix and the encoded value, or gives up if they exceed `max` bytes. */
-static INLINE JSValue encode_as(JSContext *ctx, JSValueConst *arguments, size_t max,
-                                bool (*put)(JSContext *, JSValueConst, JSValueConst)) {
-    JSString *prefix = as_narrow_string(arguments[2]);
-    reserve(&encoded, 0);
-    if (prefix) put_bytes(&encoded, str8(prefix), prefix->len);
-    bool is_done = prefix && put(ctx, arguments[0], arguments[1]) && encoded.size <= max;
-    return or_else(ctx, is_done ? take_encoded(ctx) : JS_EXCEPTION, JS_UNDEFINED);
-}
-
-HOST_FUNCTION(to_json_as) { return encode_as(ctx, arguments, VALUE_BYTES_MAX, put_as); }
-HOST_FUNCTION(to_key_as) { return encode_as(ctx, arguments, KEY_BYTES_MAX, put_key_as); }
-
-/* (shape, json, otherwise) */
-HOST_FUNCTION(from_json_as) {
-    JSString *json = as_narrow_string(arguments[1]);
-    JSValue value = json ? decode_as(ctx, str8(json), json->len, arguments[0], read_as) : JS_EXCEPTION;
-    return or_else(ctx, value, arguments[2]);
-}
-
-/* (shape, key, otherwise) */
-HOST_FUNCTION(get_as) {
-    int64_t length = fetch(ctx, arguments[1]);
-    if (length < 0) return length == FETCH_FAILED ? JS_EXCEPTION : JS_UNDEFINED;
-    return or_else(ctx, decode_as(ctx, fetched.buf, length, arguments[0], read_as), arguments[2]);
-}
-
-/* (entries, offset in the input) */
-HOST_FUNCTION(input_call) {
-    if (!call.rest) fail_here(ONLY_IN_HANDLERS("the input exists"));
-    uint32_t offset;
-    if (to_size(ctx, arguments[1], &offset)) return JS_EXCEPTION;
-    if (!JS_IsObject(arguments[0]) || offset > call.rest_length) return JS_UNDEFINED;
-    JSValue value = decode_as(ctx, call.rest + offset, call.rest_length - offset, arguments[0], read_call);
-    return or_else(ctx, value, JS_UNDEFINED);
-}
-
-/* (shape, bytes, offset of the key). Other bytes may follow the key. */
-HOST_FUNCTION(end_of_key_as) {
-    JSString *key = as_narrow_string(arguments[1]);
-    uint32_t offset;
-    if (to_size(ctx, arguments[2], &offset)) return JS_EXCEPTION;
-    if (!key || offset > key->len) return JS_UNDEFINED;
-    JsonReader reader = {ctx, str8(key), str8(key) + offset, str8(key) + key->len};
-    JSValue value = read_key_as(&reader, arguments[0]);
-    JS_FreeValue(ctx, value);
-    return or_else(ctx, JS_IsException(value) ? value : js_int32(reader.at - reader.begin), JS_UNDEFINED);
-}
-
-/* (shape, bytes, offset of the key) */
-HOST_FUNCTION(from_key_as) {
-    JSString *key = as_narrow_string(arguments[1]);
-    uint32_t offset;
-    if (to_size(ctx, arguments[2], &offset)) return JS_EXCEPTION;
-    if (!key || offset > key->len) return JS_UNDEFINED;
-    JsonReader reader = {ctx, str8(key), str8(key) + offset, str8(key) + key->len};
-    JSValue value = read_key_as(&reader, arguments[0]);
-    if (reader.at == reader.end) return or_else(ctx, value, JS_UNDEFINED);
-    JS_FreeValue(ctx, value);
-    return or_else(ctx, JS_EXCEPTION, JS_UNDEFINED);
 }

@@ -10,7 +10,7 @@
  */
 
 /* Indexes into `kept`, the values that a shortcut captures when `shortcut` (at the end of this file) creates it. */
-enum { PREFIX, KEY_SHAPE, VALUE_SHAPE, GENERAL_FUNCTION, FIELD_RULES, KEPT_COUNT };
+enum { PREFIX, KEY_SHAPE, VALUE_SHAPE, GENERAL_FUNCTION, FIELD_RULES, VALUE_PREFIX, KEPT_COUNT };
 
 /* Defines a shortcut. The comment above each one lists its JavaScript `arguments`. */
 #define SHORTCUT(name)                                                                                     \
@@ -28,7 +28,7 @@ static INLINE bool encode_stored_key(JSContext *ctx, JSValueConst *kept, JSValue
     JSString *prefix = JS_VALUE_GET_STRING(kept[PREFIX]);
     reserve(&encoded, 0); /* This empties the buffer. */
     put_bytes(&encoded, str8(prefix), prefix->len);
-    return put_key_as(ctx, kept[KEY_SHAPE], key) && encoded.size <= KEY_BYTES_MAX && !encoded.error;
+    return put_whole_key(ctx, kept[KEY_SHAPE], key) && encoded.size <= KEY_BYTES_MAX && !encoded.error;
 }
 
 /* Returns the `rules` for the fields of a row (shapes.c), or NULL if the library has passed none. */
@@ -36,24 +36,26 @@ static INLINE const JSValue *field_rules(JSValueConst *kept) {
     return JS_IsObject(kept[FIELD_RULES]) ? JS_VALUE_GET_OBJ(kept[FIELD_RULES])->u.array.u.values : NULL;
 }
 
-/* Appends the JSON of a value to `encoded`. Returns false to give up. */
+/* Appends a value to `encoded`. Returns false to give up. */
 static INLINE bool put_stored_value(JSContext *ctx, JSValueConst *kept, JSValueConst value) {
     size_t start = encoded.size;
-    const JSValue *rules = field_rules(kept);
-    JSValueConst description = kept[VALUE_SHAPE];
-    bool is_done = rules ? put_object_as(ctx, shape_of(description), value, 0, rules) : put_as(ctx, description, value);
+    JSString *prefix = as_narrow_string(kept[VALUE_PREFIX]);
+    if (prefix) put_bytes(&encoded, str8(prefix), prefix->len);
+    bool is_done = put_whole(ctx, kept[VALUE_SHAPE], value, field_rules(kept));
     /* An exception can be pending even after a success: one variant of a union may throw before another one fits. */
     return is_done && encoded.size - start <= VALUE_BYTES_MAX && !encoded.error && !JS_HasException(ctx);
 }
 
-/* Parses the JSON of a value. Returns JS_EXCEPTION to give up. */
+/* Reads a value, which a zero byte must follow. Returns JS_EXCEPTION to give up. */
 static INLINE JSValue decode_stored_value(JSContext *ctx, JSValueConst *kept, const uint8_t *bytes, size_t length) {
-    JsonReader reader = {ctx, bytes, bytes, bytes + length};
-    const JSValue *rules = field_rules(kept);
-    JSValueConst description = kept[VALUE_SHAPE];
-    JSValue value = rules ? read_object_as(&reader, shape_of(description), 0, rules) : read_as(&reader, description);
+    JSString *prefix = as_narrow_string(kept[VALUE_PREFIX]);
+    if (prefix) {
+        if (length < prefix->len || !are_same_bytes(bytes, str8(prefix), prefix->len)) return JS_EXCEPTION;
+        bytes += prefix->len;
+        length -= prefix->len;
+    }
     /* `or_else` drops any pending exception. */
-    return or_else(ctx, if_at_end(&reader, value), JS_EXCEPTION);
+    return or_else(ctx, decode_as(ctx, bytes, length, kept[VALUE_SHAPE], field_rules(kept)), JS_EXCEPTION);
 }
 
 /* Returns `undefined` if there is no such key, and JS_EXCEPTION to give up. */
@@ -69,7 +71,7 @@ static INLINE int32_t last_small_number(JSContext *ctx, JSValueConst *kept, JSSt
     require_store();
     int64_t length = fetch_bytes(str8(sequence), sequence->len);
     if (length < 0) return -1;
-    JSValue last = decode_as(ctx, fetched.buf, length, kept[KEY_SHAPE], read_as);
+    JSValue last = decode_as(ctx, fetched.buf, length, kept[KEY_SHAPE], NULL);
     if (JS_VALUE_GET_TAG(last) == JS_TAG_INT && JS_VALUE_GET_INT(last) < INT32_MAX) return JS_VALUE_GET_INT(last);
     JS_FreeValue(ctx, last);
     return -1;
@@ -106,7 +108,7 @@ SHORTCUT(append) {
     /* `encoded` gets three parts: the stored key, the JSON of the number, and the JSON of the row. */
     if (!encode_stored_key(ctx, kept, next)) return give_up(ctx, count, arguments, kept);
     size_t key_end = encoded.size;
-    if (!put_as(ctx, kept[KEY_SHAPE], next)) return give_up(ctx, count, arguments, kept);
+    if (!put_whole(ctx, kept[KEY_SHAPE], next, NULL)) return give_up(ctx, count, arguments, kept);
     size_t number_end = encoded.size;
     if (!put_stored_value(ctx, kept, arguments[1])) return give_up(ctx, count, arguments, kept);
     bool is_taken = store_get(encoded.buf, key_end, fetched.buf, 0) >= 0;
@@ -139,7 +141,8 @@ SHORTCUT(encode) {
 /* (bytes) */
 SHORTCUT(decode) {
     JSString *json = as_narrow_string(arguments[0]);
-    JSValue value = json ? decode_stored_value(ctx, kept, str8(json), json->len) : JS_EXCEPTION;
+    const uint8_t *bytes = json ? terminated_bytes(json) : NULL;
+    JSValue value = bytes ? decode_stored_value(ctx, kept, bytes, json->len) : JS_EXCEPTION;
     return JS_IsException(value) ? give_up(ctx, count, arguments, kept) : value;
 }
 
@@ -157,11 +160,17 @@ static const struct {
     {"decode", shortcut_decode, 1},
 };
 
-/* Creates a shortcut. Its arguments are (operation, prefix, key shape, value shape, general function, rules). */
+/* (operation, prefix, key shape, value shape, general function, rules, prefix of the values)
+ *
+ * Creates a shortcut, and plans for its shapes.
+ */
 HOST_FUNCTION(shortcut) {
     JSValueConst *kept = arguments + 1;
-    /* Shortcuts copy the prefix as bytes. If it is not a narrow string, the general function must do all the work. */
-    if (!as_narrow_string(kept[PREFIX])) return js_dup(kept[GENERAL_FUNCTION]);
+    /* Shortcuts copy the prefixes as bytes. Unless they are narrow strings, the general function does all the work. */
+    bool is_narrow = JS_IsUndefined(kept[VALUE_PREFIX]) || as_narrow_string(kept[VALUE_PREFIX]);
+    if (!is_narrow || !as_narrow_string(kept[PREFIX])) return js_dup(kept[GENERAL_FUNCTION]);
+    make_plan(ctx, kept[KEY_SHAPE], 0);
+    make_plan(ctx, kept[VALUE_SHAPE], 0);
     const char *name = JS_ToCString(ctx, arguments[0]);
     if (!name) return JS_EXCEPTION;
     size_t i = 0;

@@ -4,6 +4,8 @@
  */
 
 #define PAGE_BYTES 65536
+/* The memory reaches this far beyond the heap. So a loop may load whole words at the end of any string or buffer. */
+#define SPARE_BYTES 64
 
 /* Ends the call unless it has a header, which carries the time and the random seed. The header is missing in two cases:
  *
@@ -123,7 +125,7 @@ static size_t allocated_bytes(const void *allocation) { return malloc_usable_siz
 void *sbrk(intptr_t increment) {
     extern uint8_t __heap_end;
     static uint8_t *end = &__heap_end;
-    uint64_t wanted = (uintptr_t)end + (uint64_t)increment;
+    uint64_t wanted = (uintptr_t)end + (uint64_t)increment + SPARE_BYTES;
     uint64_t pages = (wanted + PAGE_BYTES - 1) / PAGE_BYTES, present = __builtin_wasm_memory_size(0);
     if (increment < 0 || (pages > present && __builtin_wasm_memory_grow(0, pages - present) == SIZE_MAX))
         return (void *)-1;
