@@ -14,10 +14,10 @@
 import { type ReadContext, synchronous } from "./context.ts";
 import { malformedPayload, Refusal, refused } from "./errors.ts";
 import { isOpenToUsers, type ModuleFunction } from "./functions.ts";
-import { withKey } from "./ids.ts";
+import { handleWithKey } from "./ids.ts";
 import { inputJson } from "./payloads.ts";
 import { checkOwned, partitioning, relyOnPlace, storedPlace } from "./place.ts";
-import { type Bytes, host, isInModule } from "./runtime.ts";
+import { type Bytes, host, isInModule, plan } from "./runtime.ts";
 import { ownHashOfId } from "./split/forwards.ts";
 import { BAD, inside, reason, wrongType } from "./types/mismatch.ts";
 import { isObject, kebabCase } from "./types/object.ts";
@@ -25,7 +25,7 @@ import type { Shape } from "./types/shape.ts";
 import { encodeJson, Type } from "./types/type.ts";
 import { convertWhole } from "./types/unknown-fields.ts";
 
-const { inputCall, toJsonAs } = host;
+const { fromJsonAs, inputCall, toJsonAs } = host;
 
 /** The first byte of the outcome of a success. */
 const SUCCESS = "\0";
@@ -40,6 +40,8 @@ export interface NamedFunction extends ModuleFunction {
   readonly name: string;
   /** The first bytes that `Calls.normalized` returns for this function: the byte for a success, and `{"name":`. */
   readonly start: Bytes;
+  /** True for a command whose name does not begin with `quorate.`, as those of the library do. */
+  readonly isAuthorsCommand: boolean;
   readonly handler: (cx: ReadContext, args: unknown) => unknown;
 }
 
@@ -70,8 +72,10 @@ export class Calls {
         ...declared,
         name,
         start: isInModule ? `${SUCCESS}{${host.toJson(name)}:` : "",
+        isAuthorsCommand: kind === "command" && !name.startsWith("quorate."),
         handler: handler as NamedFunction["handler"],
       };
+      planTypesOf(named);
       this.functions.set(key, named);
       if (unnamed) this.unnamed = named;
       for (const taken of [name, ...aliases]) {
@@ -89,8 +93,9 @@ export class Calls {
       throw new TypeError(`a module with typed jobs, keys or messages cannot have an unnamed ${this.kind}`);
     if (this.byName[name]) throw new TypeError(`the name ${name} is reserved`);
     const handler = declared.definition.handler as NamedFunction["handler"];
+    planTypesOf(declared);
     this.byName[name] = [
-      { ...declared, name, start: `${SUCCESS}{"${name}":`, handler },
+      { ...declared, name, start: `${SUCCESS}{"${name}":`, isAuthorsCommand: false, handler },
       declared.args.shape,
       false,
     ];
@@ -114,7 +119,7 @@ export class Calls {
    * becomes the function's name, the fields are put in order, and defaults are filled in.
    */
   normalized(): Bytes {
-    const call = (this.unnamed ? undefined : inputCall(this.byName, 0)) ?? this.decode(0);
+    const call = (this.unnamed ? unnamedCall(this.unnamed, 0) : inputCall(this.byName, 0)) ?? this.decode(0);
     const callee = call[0];
     if (callee.form !== "none" && !this.unnamed) {
       // The fast encoder appends the arguments to `callee.start`, so only the closing brace is missing.
@@ -170,12 +175,15 @@ export class Calls {
    */
   run(cx: ReadContext, offset: number): Bytes {
     try {
-      const call = (this.unnamed ? undefined : inputCall(this.byName, offset)) ?? this.decode(offset);
+      const call =
+        (this.unnamed ? unnamedCall(this.unnamed, offset) : inputCall(this.byName, offset)) ??
+        this.decode(offset);
       const callee = call[0];
       const args = call[1];
       const key = partitioning.isUsed ? this.ownedKey(callee, args, cx) : undefined;
       if (cx.user || cx.isVisitor || callee.definition.usersOnly) checkSender(callee, args, cx);
-      const result = key === undefined ? callee.handler(cx, args) : runForKey(key, callee, args, cx);
+      // The ids that the handler generates must belong to the same partition as `key` (ids.ts).
+      const result = key === undefined ? callee.handler(cx, args) : handleWithKey(key, callee, cx, args);
       return toJsonAs(callee.returns.shape, result, SUCCESS) ?? SUCCESS + encodeResult(callee, result);
     } catch (error) {
       // With `true`, the error is for a client, and so keeps its name and fields.
@@ -191,7 +199,7 @@ export class Calls {
     // The *place* says which partition this cluster is. A cluster without a place can still get any, until a command
     // has written data. `relyOnPlace` records that this has happened, so every command of the module's author calls it,
     // even one without a key.
-    const isAuthorsCommand = this.kind === "command" && !callee.name.startsWith("quorate.");
+    const { isAuthorsCommand } = callee;
     if (key === undefined) {
       if (isAuthorsCommand) relyOnPlace();
       return undefined;
@@ -200,7 +208,7 @@ export class Calls {
     // With `idOf`, the key is the id of a row. A split may have moved that row, so the id's own hash may not tell its
     // partition (split/forwards.ts).
     if (callee.idOf) return ownHashOfId(place, callee.idOf, key);
-    checkOwned(place, key);
+    if (place !== undefined) checkOwned(place, key);
     return key;
   }
 
@@ -213,20 +221,24 @@ export class Calls {
   }
 }
 
+/** As `inputCall`, for the only function of its kind. Its JSON is just the argument, or `null` for no fields. */
+function unnamedCall(callee: NamedFunction, offset: number): Call | undefined {
+  const json = host.input(offset);
+  const args = fromJsonAs(callee.args.shape, json === "null" && callee.form !== "value" ? "{}" : json, BAD);
+  return args === BAD ? undefined : [callee, args];
+}
+
+function planTypesOf({ args, returns }: ModuleFunction): void {
+  plan(args.shape);
+  plan(returns.shape);
+}
+
 /** Returns the name in `"name"` or `{"name":...}`, and `undefined` for any other JSON. */
 function calledName(json: unknown): string | undefined {
   if (typeof json === "string") return json;
   if (!isObject(json)) return undefined;
   const names = Object.keys(json);
   return names.length === 1 ? names[0] : undefined;
-}
-
-/**
- * Runs the handler so that the ids which it generates belong to the same partition as `key` (ids.ts). This is a
- * separate function because a closure in `run` would slow down the calls without a key too.
- */
-function runForKey(key: string | number, callee: NamedFunction, args: unknown, cx: ReadContext): unknown {
-  return withKey(key, () => callee.handler(cx, args));
 }
 
 function encodeResult(callee: NamedFunction, result: unknown): Bytes {

@@ -130,7 +130,7 @@ function hook(run: (tag: number, input: Input) => Bytes): QuorateHandler {
  */
 function userCall(calls: Calls, UserContext: typeof ReadContext): QuorateHandler {
   return () => {
-    const userLength = new Input().integer(4);
+    const userLength = Number(host.fromLittleEndian(host.input(0, 4), 0, 4));
     const callOffset = 4 + userLength;
     const user = host.inputJson(4, userLength) as User | null;
     const isVisitor = user === null;

@@ -44,6 +44,22 @@ export function withKey<T>(key: string | number | undefined, work: () => T): T {
   }
 }
 
+/** As `withKey`, for the handler of a call. A closure would cost more than many a handler. */
+export function handleWithKey<C, A>(
+  key: string | number,
+  callee: { handler(cx: C, args: A): unknown },
+  cx: C,
+  args: A,
+): unknown {
+  const outer = current;
+  if (partitioning.hasStrictKeys) current = key;
+  try {
+    return callee.handler(cx, args);
+  } finally {
+    current = outer;
+  }
+}
+
 /** Returns the bucket of the current key, or `undefined` if there is no such key or another partition owns it. */
 export function currentBucket(): Bucket | undefined {
   if (current === undefined) return undefined;

@@ -15,6 +15,7 @@ import { KEYS_ONLY } from "./store/cursor.ts";
 import { put, remove } from "./store/store.ts";
 import { storedType } from "./store/stored-type.ts";
 import { BAD, reason } from "./types/mismatch.ts";
+import { Kind } from "./types/shape.ts";
 import { t } from "./types/t.ts";
 import type { AnyType } from "./types/type.ts";
 
@@ -69,9 +70,15 @@ export function keyField(type: AnyType, field: string | undefined): KeyField | u
   if (!leaf || !canSelectPartition(leaf)) {
     throw new TypeError(`the key "${field}" must name a string or an integer that is always there`);
   }
-  const fieldOf = (value: unknown, name: string) => (value as Record<string, unknown> | undefined)?.[name];
+  type Fields = Record<string, unknown> | undefined;
+  const fieldOf = (value: unknown, name: string) => (value as Fields)?.[name];
+  // Each call needs its key, so the usual one takes no further function: a string that is an argument itself.
+  const onlyName = path.length === 1 ? path[0] : undefined;
+  const isText = leaf.shape[0] === Kind.string;
   const of = (args: unknown) => {
-    const json = leaf.write(path.reduce(fieldOf, args));
+    const value = onlyName === undefined ? path.reduce(fieldOf, args) : (args as Fields)?.[onlyName];
+    if (isText && typeof value === "string") return value;
+    const json = leaf.write(value);
     if (json === BAD) throw new TypeError(`the key "${field}" is invalid: ${reason()}`);
     return `${json}`;
   };
@@ -127,7 +134,7 @@ export const isFrozen = () => (host.flags() & FLAG_FROZEN) !== 0;
  * keys. So the cluster then stops being unused.
  */
 export function relyOnPlace(): Place | undefined {
-  const place = storedPlace();
+  const place = places.load(PLACE_KEY);
   if (place === undefined && host.has(UNUSED_KEY)) remove(UNUSED_KEY);
   return place;
 }

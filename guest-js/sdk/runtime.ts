@@ -11,3 +11,6 @@ export const host = isInModule ? quorateHost : ({} as QuorateHost);
 export const shortcut: QuorateHost["shortcut"] = isInModule
   ? host.shortcut
   : (_operation, _prefix, _key, _value, general) => general;
+
+/** Speeds up the conversions with a shape, in a module. */
+export const plan: QuorateHost["plan"] = isInModule ? host.plan : () => {};

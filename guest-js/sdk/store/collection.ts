@@ -11,14 +11,15 @@ import { type Bytes, host, shortcut } from "../runtime.ts";
 import { writeWhole } from "../types/containers.ts";
 import { fit } from "../types/fit.ts";
 import { BAD, type Bad, reason, wrongType } from "../types/mismatch.ts";
-import { Kind, OTHER } from "../types/shape.ts";
+import { Kind, OTHER, type Shape } from "../types/shape.ts";
 import type { AnyType, KeyCodec, KeyType } from "../types/type.ts";
 import { convertWhole, refusingUnknown } from "../types/unknown-fields.ts";
 import type { Budget } from "./budget.ts";
+import type { Span } from "./range.ts";
 import type { CapabilityList } from "./session-hooks.ts";
 import { checkKey, past, VALUE_BYTES_MAX, valueTooLarge } from "./store.ts";
 
-const { fromKeyAs, toKeyAs } = host;
+const { fromKeyAs } = host;
 
 /** The deepest nesting of a stored value. JSON allows 127 levels, and a result needs some to wrap the value. */
 const LEVELS_MAX = 100;
@@ -112,6 +113,9 @@ export interface Keys<K> {
   readonly prefix: Bytes;
   /** The first key after the collection. */
   readonly end: Bytes;
+  /** The span of all keys. */
+  readonly whole: Span;
+  readonly shape: Shape;
   readonly codec: KeyCodec<K>;
   /** Encodes the start of a string, or the first items of a tuple. */
   readonly encodePrefix: (start: unknown) => Bytes;
@@ -128,28 +132,23 @@ export function keysOf<K>(name: string, type: KeyType<K>): Keys<K> {
   const codec = type?.key;
   if (codec === undefined) throw new TypeError(`the key of ${name} has a type that cannot be a key`);
   const shape = type.shape;
-  // For a tuple, the shapes of its starts: that of no items, that of the first item, and so on.
-  const startShapes =
-    shape[0] === Kind.tuple
-      ? shape.map((_, items) => [Kind.tuple, ...shape.slice(1, items + 1)] as const)
-      : [];
   const decodeSlowly = (stored: Bytes) => {
     const reader = { bytes: stored, at: prefix.length };
     const key = codec.decode(reader);
     if (key === BAD || reader.at !== stored.length) throw malformedState(name, "a key of another type");
     return key;
   };
+  const end = past(prefix);
   return {
     name,
     prefix,
-    end: past(prefix),
+    end,
+    whole: { prefix, start: prefix, end, keyEnd: undefined },
+    shape,
     codec,
     encodePrefix(start) {
       if (!codec.encodePrefix) throw new TypeError("only tuples, strings and bytes have a prefix");
-      const startShape = Array.isArray(start) ? startShapes[start.length] : undefined;
-      return (
-        (startShape && toKeyAs(startShape, start, prefix)) ?? checkKey(prefix + codec.encodePrefix(start))
-      );
+      return checkKey(prefix + codec.encodePrefix(start));
     },
     // `shortcut(operation, prefix, keyShape, valueShape, fallback)` returns a function that tries the C code, and then
     // `fallback`. No value is converted here, so its shape is the placeholder `OTHER`.

@@ -1,47 +1,35 @@
 // Reads stored entries in batches.
 
 import { type Bytes, host } from "../runtime.ts";
-import { after, changes, past } from "./store.ts";
+import { after, past } from "./store.ts";
+
+const { readEntry } = host;
 
 /** Flags of a scan. */
 export const DESCENDING = 1;
 export const KEYS_ONLY = 2;
 
-/** Each batch is twice as large as the previous one, so both short and long reads are cheap. */
+/** The runtime doubles the size of each further batch (runtime/src/ranges.c). */
 const FIRST_BATCH = 16;
-const LARGEST_BATCH = 256;
 const WALKED_BATCH = 64;
 
 export type Entry = [key: Bytes, value: Bytes];
 
-/** Returns a function that reads the next entry in `[start, end)`. It sees the writes between its calls. */
-export function cursor(
+/** Returns the state with which the runtime reads `[start, end)`. `keyEnd` is that of a span (range.ts). */
+export function newCursor(
   start: Bytes,
   end: Bytes,
-  flags = 0,
+  flags: number,
   firstBatch = FIRST_BATCH,
-): () => Entry | undefined {
-  let batch: Bytes[] = [];
-  let at = 0;
-  let size = firstBatch;
-  let writes = changes.writes;
-  return () => {
-    if (at === batch.length || writes !== changes.writes) {
-      if (at > 0) {
-        const last = batch[at - 2] as Bytes;
-        if (flags & DESCENDING) end = last;
-        else start = after(last);
-        // A loop that writes would drop most of a larger batch.
-        size = writes === changes.writes ? Math.min(2 * size, LARGEST_BATCH) : 1;
-      }
-      batch = start < end ? host.scan(start, end, flags, size) : [];
-      at = 0;
-      writes = changes.writes;
-      if (batch.length === 0) return undefined;
-    }
-    at += 2;
-    return [batch[at - 2] as Bytes, batch[at - 1] as Bytes];
-  };
+  keyEnd?: number,
+): QuorateCursor {
+  return [start, end, flags, firstBatch, keyEnd, "", 0, 0, 0];
+}
+
+/** Returns a function that reads the next entry in `[start, end)`. It sees the writes between its calls. */
+export function cursor(start: Bytes, end: Bytes, flags = 0, firstBatch?: number): () => Entry | undefined {
+  const state = newCursor(start, end, flags, firstBatch);
+  return () => readEntry(state);
 }
 
 /**

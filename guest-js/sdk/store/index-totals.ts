@@ -127,10 +127,11 @@ export function totalsMethods<F>(fields: Keys<F>, declared: StoredTotals | undef
     const toNode = (bound: Bytes) =>
       bound.startsWith(prefix) ? checkKey(nodes + bound.slice(prefix.length)) : past(nodes);
     const { start, end } = spanOf(fields, bounds);
-    return new Range({ prefix: nodes, start: toNode(start), end: toNode(end) }, 0, (key, value) => {
+    const decode = (key: Bytes, value: Bytes) => {
       const { count, sum } = decodeTotal(value);
       return { field: fields.decode(prefix + key.slice(nodes.length)), count, sum };
-    });
+    };
+    return new Range({ prefix: nodes, start: toNode(start), end: toNode(end) }, 0, { decode });
   };
   return {
     count: (_cx: ReadContext, bounds?: Bounds<F>) => read(bounds).count,

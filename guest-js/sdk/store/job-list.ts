@@ -68,7 +68,9 @@ export abstract class JobList<J> {
   /** Returns the jobs with larger ids than `id`, in order. They include the failed ones. */
   after(_cx: ReadContext, id = 0n): Range<Job<J>> {
     // The 0 stands for a scan without flags, which returns keys and values in ascending order.
-    return new Range(this.records.idsAfter(id, "all"), 0, (_, value) => this.records.values.decode(value));
+    return new Range(this.records.idsAfter(id, "all"), 0, {
+      decode: (_, value) => this.records.values.decode(value),
+    });
   }
 
   /** Returns the failed jobs with larger ids than `id`. The newest 10,000 are kept. */
@@ -77,7 +79,7 @@ export abstract class JobList<J> {
     const jobOf = (key: Bytes): Entry => [key, records.bytesOf(idOf(key)) ?? ""];
     const decode = (_: Bytes, value: Bytes) => records.values.decode(value);
     // The list of failed jobs has only their ids, like an index. So the range scans keys, and `jobOf` loads each job.
-    return new Range(records.idsAfter(id, "failed"), KEYS_ONLY, decode, jobOf);
+    return new Range(records.idsAfter(id, "failed"), KEYS_ONLY, { decode, rowOf: jobOf });
   }
 
   totals(_cx: ReadContext): JobTotals {

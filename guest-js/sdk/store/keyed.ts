@@ -7,16 +7,18 @@ import { visit } from "./budget.ts";
 import { type Keys, keysOf } from "./collection.ts";
 import { KEYS_ONLY } from "./cursor.ts";
 import { convert, type Pass, rename } from "./migration.ts";
-import { type Bounds, clamped, Range, type Span, spanOf } from "./range.ts";
+import { type Bounds, clamped, Range, type Reading, readingOf, type Span, spanOf } from "./range.ts";
 import { removeRange } from "./store.ts";
 
 export abstract class Keyed<K> {
   readonly name: string;
   protected readonly storedKeys: Keys<K>;
+  readonly #keys: Reading<K>;
 
   constructor(name: string, key: KeyType<K>) {
     this.name = name;
     this.storedKeys = keysOf(name, key);
+    this.#keys = readingOf("keys", this.storedKeys);
   }
 
   has(_cx: ReadContext, key: K): boolean {
@@ -25,7 +27,7 @@ export abstract class Keyed<K> {
 
   /** Returns the keys in order, without reading values. */
   keys(_cx: ReadContext, bounds?: Bounds<K>): Range<K> {
-    return new Range(this.span(bounds), KEYS_ONLY, this.storedKeys.decode);
+    return new Range(this.span(bounds), KEYS_ONLY, this.#keys);
   }
 
   /** Deletes the first `limit` entries within the bounds, at most 10,000, and returns their number. */

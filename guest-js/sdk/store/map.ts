@@ -11,7 +11,7 @@ import { declareEditable, type EditOptions } from "./editable.ts";
 import { Keyed } from "./keyed.ts";
 import { forgetVersions, watchWrites } from "./migration.ts";
 import { changedFields, type Patch } from "./patch.ts";
-import { type Bounds, Range } from "./range.ts";
+import { type Bounds, Range, type Reading, readingOf } from "./range.ts";
 import { withoutVersion } from "./row-versions.ts";
 import { put, remove } from "./store.ts";
 import { declareStored } from "./stored.ts";
@@ -23,12 +23,16 @@ export class StoredMap<K, V> extends Keyed<K> {
   readonly set: (cx: Context, key: K, value: V) => void;
   protected readonly storedValues: Values<V>;
   readonly #valueType: AnyType<V>;
+  readonly #entries: Reading<[K, V]>;
+  readonly #values: Reading<V>;
 
   constructor(name: string, keyType: KeyType<K>, valueType: AnyType<V>) {
     super(name, keyType);
     declareStored({ name, kind: "map", key: keyType, value: valueType });
     this.storedValues = valuesOf(name, valueType);
     this.#valueType = valueType;
+    this.#entries = readingOf("entries", this.storedKeys, this.storedValues);
+    this.#values = readingOf("values", this.storedKeys, this.storedValues);
     const { prefix, encode: encodeKey } = this.storedKeys;
     const { load, encode } = this.storedValues;
     const get = (_cx: ReadContext, key: K) => load(encodeKey(key));
@@ -71,17 +75,13 @@ export class StoredMap<K, V> extends Keyed<K> {
 
   /** Returns keys and values, in the order of the keys. */
   entries(_cx: ReadContext, bounds?: Bounds<K>): Range<[K, V]> {
-    const { storedKeys, storedValues } = this;
     // The flags 0 ask for an ascending scan that reads both keys and values.
-    return new Range<[K, V]>(this.span(bounds), 0, (key, value) => [
-      storedKeys.decode(key),
-      storedValues.decode(value),
-    ]);
+    return new Range(this.span(bounds), 0, this.#entries);
   }
 
   /** Returns the values, in the order of their keys. */
   values(_cx: ReadContext, bounds?: Bounds<K>): Range<V> {
-    return new Range(this.span(bounds), 0, (_, value) => this.storedValues.decode(value));
+    return new Range(this.span(bounds), 0, this.#values);
   }
 
   /**

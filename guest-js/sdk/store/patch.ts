@@ -12,7 +12,10 @@ export function changedFields(name: string, { fields }: AnyType, patch: unknown)
     throw new TypeError(`the values of ${name} are not a t.object, so use update instead of patch`);
   if (!hasFields(patch)) throw new TypeError(`a patch for ${name} must be an object with some of its fields`);
   const changes: Record<string, unknown> = {};
-  for (const field of Object.keys(patch)) {
+  const names = Object.keys(patch);
+  // In QuickJS, `for ... of` would take several times as long.
+  for (let at = 0; at < names.length; at++) {
+    const field = names[at] as string;
     const value = patch[field];
     const type = fields.get(field);
     if (!type) throw new TypeError(`the rows of ${name} have no field ${field}`);

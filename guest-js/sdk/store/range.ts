@@ -16,17 +16,22 @@
 // `seen`: in descending order, ("red", 7) would otherwise make ("blue", 7) look like a revisit.
 //
 // A range over a collection is simpler: each entry is its own row, and there are no repeats or revisits.
+//
+// The runtime's C code reads the ranges of maps, sets, tables and indexes (runtime/src/ranges.c), unless they can have
+// repeats. This file reads all others, and must give the same items and pages.
 
 import { fromHex, toHex } from "../bytes.ts";
 import { synchronous } from "../context.ts";
 import { malformedPayload } from "../errors.ts";
-import type { Bytes } from "../runtime.ts";
+import { type Bytes, host } from "../runtime.ts";
 import { isObject } from "../types/object.ts";
 import type { Page } from "../types/t.ts";
-import type { Keys } from "./collection.ts";
-import { cursor, DESCENDING, type Entry } from "./cursor.ts";
+import type { Keys, Values } from "./collection.ts";
+import { DESCENDING, type Entry, newCursor } from "./cursor.ts";
 import { after, KEY_BYTES_MAX, past, SCAN_KEYS_MAX } from "./store.ts";
 import { TOTALS } from "./totals.ts";
+
+const { readEntry, readRange } = host;
 
 /** A page ends after the entry that reaches this number of bytes, so that it fits into an answer. */
 const PAGE_BYTES = 256 << 10;
@@ -87,11 +92,17 @@ export interface Span {
  * is a field followed by the key of a row, so `[key, past(key))` covers all rows with the field `key`.
  */
 export function spanOf<K>(keys: Keys<K>, bounds: Bounds<K> | undefined): Span {
+  if (bounds === undefined) return keys.whole;
+  return host.spanOf(keys.whole, keys.shape, bounds) ?? spanOfAny(keys, bounds);
+}
+
+/** As `spanOf`, for bounds on which the runtime has given up. */
+export function spanOfAny<K>(keys: Keys<K>, bounds: Bounds<K>): Span {
   const prefix = keys.prefix;
   let start = prefix;
   let end = keys.end;
   let keyEnd: number | undefined;
-  if (bounds !== undefined && !isObject(bounds)) throw new TypeError("expected bounds such as { eq: key }");
+  if (!isObject(bounds)) throw new TypeError("expected bounds such as { eq: key }");
   for (const kind in bounds) {
     const value = bounds[kind];
     const isExact = kind === "eq" || kind === "prefix";
@@ -129,11 +140,53 @@ export function clamped(limit: number, min: number): number {
 }
 
 /** Returns the next entry of a scan, if there is one. */
-type NextEntry = ReturnType<typeof cursor>;
+type NextEntry = () => Entry | undefined;
+
+type Decode<T> = (key: Bytes, value: Bytes) => T | typeof SKIPPED;
+type RowOf = (entry: Bytes, keyEnd: number | undefined) => Entry;
+
+/** Says how a range turns its entries into items. */
+export interface Reading<T> {
+  readonly decode: Decode<T>;
+  /** Finds the row for the entry of an index. `keyEnd` is that of the span. */
+  readonly rowOf?: RowOf | undefined;
+  /**
+   * Like `decode`, but stops after the last `filter`. For `filter(f).map(g)`, it runs `f` and not `g`. `page` uses it
+   * to test a row that it will not return. Undefined if the range has no filter.
+   */
+  readonly lastFilter?: Decode<unknown> | undefined;
+  /** Lets the runtime read the entries. It then calls `convert`, which runs each `filter` and `map`. */
+  readonly source?: QuorateSource | undefined;
+  readonly convert?: ((item: never) => T | typeof SKIPPED) | undefined;
+}
+
+/** The index through which a range finds its rows. */
+interface ThroughIndex {
+  readonly fields: Keys<unknown>;
+  readonly rowOf: RowOf;
+}
+
+/** Returns the reading of a collection's keys, of its values, or of both as a pair. */
+export function readingOf<T>(
+  items: "keys" | "values" | "entries",
+  keys: Keys<unknown>,
+  values?: Values<unknown>,
+  index?: ThroughIndex,
+): Reading<T> {
+  // A table replaces `values.decode` when its rows get versions, so look it up for each row.
+  const decodeValue = (_: Bytes, value: Bytes) => values?.decode(value);
+  const decodeEntry = (key: Bytes, value: Bytes) => [keys.decode(key), values?.decode(value)];
+  const decode = { keys: keys.decode, values: decodeValue, entries: decodeEntry }[items] as Decode<T>;
+  const rowOf = index?.rowOf;
+  const keyShape = items === "values" ? undefined : keys.shape;
+  const { prefix, shape } = index?.fields ?? {};
+  const source = [SKIPPED, decode, keys.prefix, keyShape, values, prefix, shape, rowOf] as const;
+  return { decode, rowOf, lastFilter: undefined, source, convert: undefined };
+}
 
 /** A page while it is being read. */
 interface PageDraft<T> {
-  readonly items: T[];
+  items: T[];
   /** The stored key of the entry for each item. One of them may become `next`. */
   readonly keys: Bytes[];
   /** The key of a repeat after the last item. As `next`, it saves the next page from reading the repeats again. */
@@ -151,42 +204,27 @@ export class Range<T> implements Iterable<T> {
   declare private readonly span: Span;
   /** The flags of the scan: `DESCENDING` and `KEYS_ONLY` of cursor.ts, or 0. */
   declare private readonly flags: number;
-  declare private readonly decode: (key: Bytes, value: Bytes) => T | typeof SKIPPED;
-  /** Finds the row for the entry of an index. */
-  declare private readonly rowOf: ((key: Bytes) => Entry) | undefined;
-  /**
-   * Like `decode`, but stops after the last `filter`. For `filter(f).map(g)`, it runs `f` and not `g`. `page` uses it
-   * to test a row that it will not return. Undefined if the range has no filter.
-   */
-  declare private readonly lastFilter: Range<unknown>["decode"] | undefined;
+  declare private readonly reading: Reading<T>;
 
-  constructor(
-    span: Span,
-    flags: number,
-    decode: Range<T>["decode"],
-    rowOf?: (key: Bytes) => Entry,
-    lastFilter?: Range<unknown>["decode"],
-  ) {
+  constructor(span: Span, flags: number, reading: Reading<T>) {
     this.span = span;
     this.flags = flags;
-    this.decode = decode;
-    this.rowOf = rowOf;
-    this.lastFilter = lastFilter;
+    this.reading = reading;
   }
 
   /** Starts with the largest key. */
   descending(): Range<T> {
-    return new Range(this.span, this.flags | DESCENDING, this.decode, this.rowOf, this.lastFilter);
+    return new Range(this.span, this.flags | DESCENDING, this.reading);
   }
 
   map<U>(convert: (item: T) => U): Range<U> {
-    return new Range<U>(this.span, this.flags, this.followedBy(convert), this.rowOf, this.lastFilter);
+    return new Range(this.span, this.flags, followedBy(this.reading, convert, false));
   }
 
   /** Skipped items are read too. An index is cheaper. */
   filter(keep: (item: T) => boolean): Range<T> {
-    const lastFilter = this.followedBy((item) => (synchronous(keep(item)) ? item : SKIPPED));
-    return new Range<T>(this.span, this.flags, lastFilter, this.rowOf, lastFilter);
+    const convert = (item: T) => (synchronous(keep(item)) ? item : SKIPPED);
+    return new Range<T>(this.span, this.flags, followedBy(this.reading, convert, true));
   }
 
   first(): T | undefined {
@@ -194,17 +232,10 @@ export class Range<T> implements Iterable<T> {
   }
 
   take(count: number): T[] {
-    const items: T[] = [];
+    const { span } = this;
     const firstBatch = Math.min(clamped(count, 1), FIRST_BATCH_MAX);
-    const nextEntry = cursor(this.span.start, this.span.end, this.flags, firstBatch);
-    const seen = this.newSeenSet();
-    while (items.length < count) {
-      const entry = nextEntry();
-      if (!entry) break;
-      const item = this.itemOf(entry, seen);
-      if (item !== SKIPPED) items.push(item);
-    }
-    return items;
+    const cursor = newCursor(span.start, span.end, this.flags, firstBatch, span.keyEnd);
+    return this.read(cursor, count, this.newSeenSet());
   }
 
   toArray(): T[] {
@@ -212,11 +243,11 @@ export class Range<T> implements Iterable<T> {
   }
 
   *[Symbol.iterator](): Iterator<T> {
-    const nextEntry = cursor(this.span.start, this.span.end, this.flags);
+    const { start, end, keyEnd } = this.span;
+    const cursor = newCursor(start, end, this.flags, undefined, keyEnd);
     const seen = this.newSeenSet();
-    for (let entry = nextEntry(); entry; entry = nextEntry()) {
-      const item = this.itemOf(entry, seen);
-      if (item !== SKIPPED) yield item;
+    for (let items = this.read(cursor, 1, seen); items.length > 0; items = this.read(cursor, 1, seen)) {
+      yield items[0] as T;
     }
   }
 
@@ -234,7 +265,8 @@ export class Range<T> implements Iterable<T> {
     const lengthMax = until ? clamped(2 * usualLength, 1) : usualLength;
     const { prefix, start, end } = this.between(previous, until);
     const firstBatch = Math.min(lengthMax + 1, FIRST_BATCH_MAX);
-    const nextEntry = this.span.scan?.(start, end) ?? cursor(start, end, this.flags, firstBatch);
+    const cursor = newCursor(start, end, this.flags, firstBatch, this.span.keyEnd);
+    const nextEntry = this.span.scan?.(start, end) ?? (() => readEntry(cursor));
     const draft: PageDraft<T> = {
       items: [],
       keys: [],
@@ -243,7 +275,9 @@ export class Range<T> implements Iterable<T> {
       skipped: 0,
       skippedBytes: 0,
     };
-    const stop = this.fill(draft, nextEntry, lengthMax);
+    const stop = this.reading.source
+      ? this.fillByRuntime(draft, cursor, lengthMax)
+      : this.fill(draft, nextEntry, lengthMax);
     const needsNextPage = stop === "at-limit" && this.mayHaveMore(draft, nextEntry);
     const { items } = draft;
     if (!needsNextPage) return { items, next: until || null };
@@ -255,6 +289,30 @@ export class Range<T> implements Iterable<T> {
     // There is no key if the page has reached the limit of skipped entries before any row has passed the filter.
     if (lastKey === undefined) throw skipsTooMany(prefix);
     return { items, next: toHex(lastKey.slice(prefix.length)) };
+  }
+
+  /** Returns the next `count` items of a cursor, or as many as it has. */
+  private read(cursor: QuorateCursor, count: number, seen: Set<Bytes> | undefined): T[] {
+    const { source, convert } = this.reading;
+    if (source) return readRange(cursor, count, source, convert, seen, undefined) as T[];
+    const items: T[] = [];
+    while (items.length < count) {
+      const entry = readEntry(cursor);
+      if (!entry) break;
+      const item = this.itemOf(entry, seen);
+      if (item !== SKIPPED) items.push(item);
+    }
+    return items;
+  }
+
+  /** As `fill`, but leaves it to `mayHaveMore` to find that the entries have run out. That costs no further scan. */
+  private fillByRuntime(draft: PageDraft<T>, cursor: QuorateCursor, length: number): "at-limit" {
+    const { source, convert } = this.reading;
+    const limits: QuoratePageLimits = [draft.keys, PAGE_BYTES, SKIPPED_MAX, SKIPPED_BYTES_MAX];
+    draft.items = readRange(cursor, length, source as QuorateSource, convert, draft.seen, limits) as T[];
+    draft.skipped = SKIPPED_MAX - limits[2];
+    draft.skippedBytes = SKIPPED_BYTES_MAX - limits[3];
+    return "at-limit";
   }
 
   /** Adds items to a page, until it is full or has skipped too much, or until the entries run out. */
@@ -269,7 +327,7 @@ export class Range<T> implements Iterable<T> {
         draft.lastRepeat = entry[0];
         break;
       }
-      const row = this.rowOf ? this.rowOf(entry[0]) : entry;
+      const row = this.rowOf(entry);
       const size = entry[0].length + row[1].length;
       if (isRepeat?.(entry[0], row[1])) {
         // A repeat gives no item, but it must pass the filter, or else `next` could reveal a row that the filter drops.
@@ -279,7 +337,7 @@ export class Range<T> implements Iterable<T> {
           continue;
         }
       } else if (!seen || addIfAbsent(seen, row[0])) {
-        const item = this.decode(row[0], row[1]);
+        const item = this.reading.decode(row[0], row[1]);
         if (item !== SKIPPED) {
           items.push(item);
           keys.push(entry[0]);
@@ -302,8 +360,8 @@ export class Range<T> implements Iterable<T> {
     const { isRepeat } = this.span;
     for (let entry = nextEntry(); entry; entry = nextEntry()) {
       // Without a filter, any entry is enough. With one, search for an entry that passes, while the limits allow it.
-      if (!this.lastFilter || hasSkippedTooMuch(draft)) return true;
-      const row = this.rowOf ? this.rowOf(entry[0]) : entry;
+      if (!this.reading.lastFilter || hasSkippedTooMuch(draft)) return true;
+      const row = this.rowOf(entry);
       // As in `fill`, a repeat that passes the filter belongs to a page, and a revisit does not.
       const isRevisit = !isRepeat?.(entry[0], row[1]) && seen && !addIfAbsent(seen, row[0]);
       if (!isRevisit && this.passesFilters(row)) return true;
@@ -314,7 +372,7 @@ export class Range<T> implements Iterable<T> {
   }
 
   private passesFilters(row: Entry): boolean {
-    return this.lastFilter?.(row[0], row[1]) !== SKIPPED;
+    return this.reading.lastFilter?.(row[0], row[1]) !== SKIPPED;
   }
 
   /** Returns the part of the span between the ends of two pages. A client sends these, so the span must not grow. */
@@ -343,24 +401,35 @@ export class Range<T> implements Iterable<T> {
    */
   private newSeenSet(): Set<Bytes> | undefined {
     const hasEq = this.span.keyEnd !== undefined;
-    return this.rowOf && !hasEq ? new Set() : undefined;
+    return this.reading.rowOf && !hasEq ? new Set() : undefined;
   }
 
   /** Returns `SKIPPED` for a repeat, a revisit, or a row that a filter drops. Updates `seen`. */
   private itemOf(entry: Entry, seen: Set<Bytes> | undefined): T | typeof SKIPPED {
-    const row = this.rowOf ? this.rowOf(entry[0]) : entry;
+    const row = this.rowOf(entry);
     if (this.span.isRepeat?.(entry[0], row[1])) return SKIPPED;
     const isRevisit = seen && !addIfAbsent(seen, row[0]);
-    return isRevisit ? SKIPPED : this.decode(row[0], row[1]);
+    return isRevisit ? SKIPPED : this.reading.decode(row[0], row[1]);
   }
 
-  /** Returns a `decode` that also applies `convert` to each item that is not skipped. */
-  private followedBy<U>(convert: (item: T) => U | typeof SKIPPED): Range<U>["decode"] {
-    return (key, value) => {
-      const item = this.decode(key, value);
-      return item === SKIPPED ? SKIPPED : convert(item);
-    };
+  private rowOf(entry: Entry): Entry {
+    const { rowOf } = this.reading;
+    return rowOf ? rowOf(entry[0], this.span.keyEnd) : entry;
   }
+}
+
+/** Returns a reading that also applies `step` to each item that is not skipped. */
+function followedBy<T, U>(
+  { decode: decodeBefore, rowOf, lastFilter, source, convert: convertBefore }: Reading<T>,
+  step: (item: T) => U | typeof SKIPPED,
+  isFilter: boolean,
+): Reading<U> {
+  const next = (item: T | typeof SKIPPED) => (item === SKIPPED ? SKIPPED : step(item));
+  const decode = (key: Bytes, value: Bytes) => next(decodeBefore(key, value));
+  // A step that is not a function must fail in `next`. The runtime would take `undefined` for no step at all.
+  const first = typeof step === "function" ? step : next;
+  const convert = convertBefore ? (item: never) => next(convertBefore(item)) : first;
+  return { decode, rowOf, lastFilter: isFilter ? decode : lastFilter, source, convert };
 }
 
 /** Returns the stored key for the `next` of a page. */

@@ -10,9 +10,10 @@
 
 import { synchronous } from "../context.ts";
 import { FunctionFailed, malformedState, Refusal } from "../errors.ts";
-import { type Bytes, host } from "../runtime.ts";
+import { type Bytes, host, shortcut } from "../runtime.ts";
+import { OTHER } from "../types/shape.ts";
 import type { AnyType } from "../types/type.ts";
-import { type Values, valuesOf } from "./collection.ts";
+import { fieldRulesOf, type Values, valuesOf } from "./collection.ts";
 import { VALUE_BYTES_MAX, valueTooLarge } from "./store.ts";
 
 type Conversion = (row: never) => unknown;
@@ -56,12 +57,14 @@ export class RowVersions<V> implements Values<V> {
   /** Decodes and encodes the JSON of the newest version, without a prefix such as `v2 `. */
   readonly json: Values<V>;
   readonly #table: string;
+  readonly #type: AnyType<V>;
   /** The error message for an upgrade that uses anything besides its row, such as the time or other data. */
   readonly #impurity: string;
 
   constructor(table: string, type: AnyType<V>) {
     this.json = valuesOf(table, type);
     this.#table = table;
+    this.#type = type;
     this.#impurity = `an upgrade of ${table} may use only its row: no time, random numbers or other data`;
   }
 
@@ -93,6 +96,25 @@ export class RowVersions<V> implements Values<V> {
   readonly decode = (stored: Bytes): V => this.json.decode(this.upgraded(stored));
 
   readonly encode = (value: unknown): Bytes => withVersion(this.newest, this.json.encode(value));
+
+  /** Returns a function that does the work of `general` in the runtime's C code, for a row of the newest version. */
+  shortcut<F extends (...parameters: never[]) => unknown>(
+    operation: QuorateOperation,
+    general: F,
+    keys?: { prefix: Bytes; shape: QuorateShape },
+  ): F {
+    const type = this.#type;
+    const { prefix = "", shape = OTHER } = keys ?? {};
+    return shortcut(
+      operation,
+      prefix,
+      shape,
+      type.shape,
+      general,
+      fieldRulesOf(type),
+      withVersion(this.newest, ""),
+    );
+  }
 
   /** Returns a stored row as JSON of the newest version. */
   upgraded(stored: Bytes): Bytes {

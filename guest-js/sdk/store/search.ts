@@ -101,7 +101,7 @@ function searchMethods<K, V>(searched: Searched<K, V>): SearchMethods<TextField,
     search(_cx, text) {
       if (phase.current === "migrating") requireBuilt(index);
       const span = spanOfSearch(searched, text);
-      return matchesOf(new Range(span, KEYS_ONLY, decode, (entry) => rowOf(index, entry)));
+      return matchesOf(new Range(span, KEYS_ONLY, { decode, rowOf: (entry) => rowOf(index, entry) }));
     },
   };
 }

@@ -26,13 +26,13 @@ import { type Entry, firstKey, KEYS_ONLY } from "./cursor.ts";
 import { firstDuplicates, noteKey, updateNote } from "./duplicates.ts";
 import { storedTotalsOf, type TotalsOption } from "./index-totals.ts";
 import { requireBuilt } from "./migration.ts";
-import { type Bounds, Range, type Span, spanOf } from "./range.ts";
+import { type Bounds, Range, type Reading, readingOf, type Span, spanOf } from "./range.ts";
 import { checkKey, KEY_BYTES_MAX, put, remove } from "./store.ts";
 import { keyText } from "./stored.ts";
 import { type Integer, type StoredTotals, valueOfEntry } from "./totals.ts";
 
 // `callPure` calls a function of the author, and traps if that function uses the time, random numbers or the store.
-const { callPure, endOfKeyAs, toKeyAs, toLittleEndian } = host;
+const { callPure, endOfKeyAs, toEntryAs, toLittleEndian } = host;
 const { isSafeInteger } = Number;
 
 /** Maximum number of distinct fields that a row has in one index. */
@@ -83,6 +83,7 @@ export class StoredIndex<F, K, V> {
   /** The message with which `callPure` traps. */
   private readonly impurity: string;
   private readonly rowKeys: Keys<K>;
+  private readonly rowPrefixBytes: number;
   /** The prefix of an entry is longer than that of a row by this number of bytes, which may be negative. */
   private readonly extraPrefixBytes: number;
 
@@ -106,6 +107,7 @@ export class StoredIndex<F, K, V> {
     this.fieldOfRow = fieldOfRow;
     this.impurity = `the function of the index ${name} may use only its row: no time, random numbers or other data`;
     this.rowKeys = rowKeys;
+    this.rowPrefixBytes = rowKeys.prefix.length;
     this.extraPrefixBytes = this.prefix.length - rowKeys.prefix.length;
   }
 
@@ -113,10 +115,15 @@ export class StoredIndex<F, K, V> {
   entryOf(rowKey: Bytes, row: V): Bytes | undefined {
     const field = callPure(this.fieldOfRow, row, this.impurity);
     if (field === undefined || field === null) return undefined;
-    // `toKeyAs` is the runtime's fast encoder. If it gives up, the codec encodes the field, or throws.
-    const start =
-      toKeyAs(this.shape, field, this.prefix) ?? this.prefix + this.fields.codec.encode(synchronous(field));
-    return start + rowKey.slice(this.rowKeys.prefix.length);
+    // `toEntryAs` is the runtime's fast encoder. If it gives up, the codec encodes the field, or throws.
+    return (
+      toEntryAs(this.shape, field, this.prefix, rowKey, this.rowPrefixBytes) ??
+      this.entryByCodec(rowKey, synchronous(field))
+    );
+  }
+
+  private entryByCodec(rowKey: Bytes, field: unknown): Bytes {
+    return this.prefix + this.fields.codec.encode(field) + rowKey.slice(this.rowPrefixBytes);
   }
 
   /** Returns all entries for the row with this stored key. They are sorted and distinct. */
@@ -128,13 +135,14 @@ export class StoredIndex<F, K, V> {
     const fields = synchronous(callPure(this.fieldOfRow, row, this.impurity)) ?? [];
     if (!Array.isArray(fields))
       throw new TypeError(`the function of the index ${this.name} must return an array`);
-    const end = rowKey.slice(this.rowKeys.prefix.length);
-    const entries = new Set<Bytes>();
+    const { shape, prefix, rowPrefixBytes } = this;
+    const entries: Bytes[] = [];
     for (const field of fields) {
-      const start = toKeyAs(this.shape, field, this.prefix) ?? this.prefix + this.fields.codec.encode(field);
-      entries.add(start + end);
+      entries.push(
+        toEntryAs(shape, field, prefix, rowKey, rowPrefixBytes) ?? this.entryByCodec(rowKey, field),
+      );
     }
-    return [...entries].sort();
+    return entries.sort().filter(differsFromPrevious);
   }
 
   /** Returns the amount of a row, or 0 if the index has no sum. The caller must validate it with `checkEntry`. */
@@ -319,6 +327,9 @@ export class StoredIndex<F, K, V> {
   }
 }
 
+const differsFromPrevious = (entry: Bytes, at: number, sorted: Bytes[]) =>
+  at === 0 || entry !== sorted[at - 1];
+
 /**
  * Returns a function that adds a row to those of a table's `indexes` that are `chosen`.
  *
@@ -371,11 +382,23 @@ export class Index<F, K, V> {
   private readonly stored: StoredIndex<F, K, V>;
   private readonly rowKeys: Keys<K>;
   private readonly rowValues: Values<V>;
+  readonly #entries: Reading<[K, V]>;
+  readonly #values: Reading<V>;
+  readonly #keys: Reading<K>;
 
   constructor(stored: StoredIndex<F, K, V>, rowKeys: Keys<K>, rowValues: Values<V>) {
     this.stored = stored;
     this.rowKeys = rowKeys;
     this.rowValues = rowValues;
+    const { fields } = stored;
+    const rowOf = (entry: Bytes, keyEnd: number | undefined): Entry => {
+      const key = this.rowKeyOf(entry, keyEnd);
+      return [key, host.get(key) ?? stored.throwStaleEntry()];
+    };
+    const keyOf = (entry: Bytes, keyEnd: number | undefined): Entry => [this.rowKeyOf(entry, keyEnd), ""];
+    this.#entries = readingOf("entries", rowKeys, rowValues, { fields, rowOf });
+    this.#values = readingOf("values", rowKeys, rowValues, { fields, rowOf });
+    this.#keys = readingOf("keys", rowKeys, undefined, { fields, rowOf: keyOf });
   }
 
   /** Returns the key and the value of the first row with this field. */
@@ -385,39 +408,33 @@ export class Index<F, K, V> {
 
   /** Returns the keys and values of the rows whose fields are within the bounds. */
   entries(_cx: ReadContext, bounds?: Bounds<F>): Range<[K, V]> {
-    return this.rows<[K, V]>(bounds, (key, value) => [
-      this.rowKeys.decode(key),
-      this.rowValues.decode(value),
-    ]);
+    return this.rows(bounds, this.#entries);
   }
 
   values(_cx: ReadContext, bounds?: Bounds<F>): Range<V> {
-    return this.rows(bounds, (_, value) => this.rowValues.decode(value));
+    return this.rows(bounds, this.#values);
   }
 
   /** Returns the keys of the rows. It reads the rows only if it must recognise repeats. */
   keys(_cx: ReadContext, bounds?: Bounds<F>): Range<K> {
-    if (phase.current === "migrating") requireBuilt(this.stored);
-    const span = spanOf(this.stored.fields, bounds);
-    if (this.stored.isEach && hasSeveralFields(span)) return this.rows(bounds, this.rowKeys.decode);
-    return new Range(span, KEYS_ONLY, this.rowKeys.decode, (entry) => [this.rowKeyOf(entry, span), ""]);
+    return this.rows(bounds, this.#keys);
   }
 
-  private rows<T>(bounds: Bounds<F> | undefined, decode: (key: Bytes, value: Bytes) => T): Range<T> {
-    if (phase.current === "migrating") requireBuilt(this.stored);
-    const span = spanOf(this.stored.fields, bounds);
-    const rowOf = (entry: Bytes): Entry => {
-      const key = this.rowKeyOf(entry, span);
-      return [key, host.get(key) ?? this.stored.throwStaleEntry()];
-    };
-    const mayHaveRepeats = this.stored.isEach && hasSeveralFields(span);
-    if (!mayHaveRepeats) return new Range(span, KEYS_ONLY, decode, rowOf);
+  private rows<T>(bounds: Bounds<F> | undefined, reading: Reading<T>): Range<T> {
+    const { stored } = this;
+    if (phase.current === "migrating") requireBuilt(stored);
+    const span = spanOf(stored.fields, bounds);
+    const mayHaveRepeats = stored.isEach && hasSeveralFields(span);
+    return mayHaveRepeats ? this.withoutRepeats(span, reading.decode) : new Range(span, KEYS_ONLY, reading);
+  }
+
+  private withoutRepeats<T>(span: Span, decode: Reading<T>["decode"]): Range<T> {
     const isRepeat = (entry: Bytes, value: Bytes) =>
       this.stored.isRepeat(entry, span.start, this.rowValues.decode(value));
-    return new Range({ ...span, isRepeat }, KEYS_ONLY, decode, rowOf);
+    return new Range({ ...span, isRepeat }, KEYS_ONLY, { decode, rowOf: this.#values.rowOf });
   }
 
-  private rowKeyOf(entry: Bytes, { keyEnd }: Span): Bytes {
+  private rowKeyOf(entry: Bytes, keyEnd: number | undefined): Bytes {
     // With the bound `eq`, all entries have the same field, which ends at the offset `keyEnd`. So it needs no decoding.
     if (keyEnd !== undefined) return this.rowKeys.prefix + entry.slice(keyEnd);
     return this.stored.rowKeyOf(entry) ?? this.stored.throwStaleEntry();

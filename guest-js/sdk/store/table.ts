@@ -240,11 +240,17 @@ export class Table<K, V> extends StoredMap<K, V> {
    * an old row for a new one. `storedValues` is changed in place, because the indexes share that object.
    */
   #useVersions(): this {
-    const { load, encode, decode } = this.#versions;
-    declareVersions(this.name, this.#versions);
+    const versions = this.#versions;
+    const { storedKeys: keys } = this;
+    declareVersions(this.name, versions);
     this.#append = undefined;
-    Object.assign(this.storedValues, { load, encode, decode });
-    return Object.assign(this, { get: (_: ReadContext, key: K) => load(this.storedKeys.encode(key)) });
+    const load = versions.shortcut("load", versions.load);
+    const encode = versions.shortcut("encode", versions.encode);
+    Object.assign(this.storedValues, { load, encode, decode: versions.shortcut("decode", versions.decode) });
+    const get = (_: ReadContext, key: K) => versions.load(keys.encode(key));
+    const set = (_: Context, key: K, value: V) => put(keys.encode(key), versions.encode(value));
+    this.#setRow = versions.shortcut("set", set, keys);
+    return Object.assign(this, { get: versions.shortcut("get", get, keys) });
   }
 
   /**
@@ -257,15 +263,21 @@ export class Table<K, V> extends StoredMap<K, V> {
     return this;
   }
 
-  override readonly set = (_cx: Context, key: K, value: V): void => {
-    const stored = this.storedKeys.encode(key);
-    const bytes = this.storedValues.encode(value);
-    if (this.storedIndexes.length > 0) {
-      // A value may read back differently, for example with its properties in another order. A later write computes the
-      // entries to remove from the row as it reads back, so the entries to add must be computed from that form too.
-      const row = this.storedValues.decode(bytes);
-      this.updateIndexes(0, stored, this.storedValues.load(stored), row);
+  /** Writes a row, and no index. At first, this is the `set` of a map, which the next field replaces. */
+  #setRow = (this as StoredMap<K, V>).set;
+
+  override readonly set = (cx: Context, key: K, value: V): void => {
+    if (this.storedIndexes.length === 0) {
+      this.#setRow(cx, key, value);
+      return;
     }
+    const { storedValues: values } = this;
+    const stored = this.storedKeys.encode(key);
+    const bytes = values.encode(value);
+    // A value may read back differently, for example with its properties in another order. A later write computes the
+    // entries to remove from the row as it reads back, so the entries to add must be computed from that form too.
+    const row = values.decode(bytes);
+    this.updateIndexes(0, stored, values.load(stored), row);
     put(stored, bytes);
   };
 
@@ -393,23 +405,37 @@ export class Table<K, V> extends StoredMap<K, V> {
   /** A level of `updateIndexes`, for any kind of index. It writes only the difference between both rows. */
   #updateAnyIndex(at: number, key: Bytes, oldRow: V | undefined, row: V | undefined): void {
     const index = this.storedIndexes[at] as StoredIndex<unknown, K, V>;
-    const oldEntries = new Set(oldRow === undefined ? [] : index.entriesOf(key, oldRow));
-    const newEntries = new Set(row === undefined ? [] : index.entriesOf(key, row));
-    const oldAmount = oldEntries.size > 0 ? index.amountOf(oldRow as V) : 0;
-    const amount = newEntries.size > 0 ? index.amountOf(row as V) : 0;
-    index.checkCount(newEntries.size);
+    const oldEntries = oldRow === undefined ? [] : index.entriesOf(key, oldRow);
+    const newEntries = row === undefined ? [] : index.entriesOf(key, row);
+    const oldAmount = oldEntries.length > 0 ? index.amountOf(oldRow as V) : 0;
+    const amount = newEntries.length > 0 ? index.amountOf(row as V) : 0;
+    index.checkCount(newEntries.length);
     for (const entry of newEntries) index.checkEntry(entry, key, amount);
     this.updateIndexes(at + 1, key, oldRow, row);
     // The background work is still deleting what an earlier version has left in this index (leftovers.ts). It fills the
     // index afterwards, and will visit this row then.
     if (index.isStaged && index.totals && isClearing(index.name)) return;
-    const deleted = [...oldEntries].filter((entry) => !newEntries.has(entry));
-    const written = [...newEntries].filter((entry) => amount !== oldAmount || !oldEntries.has(entry));
+    const deleted = without(oldEntries, newEntries);
+    const written = amount === oldAmount ? without(newEntries, oldEntries) : newEntries;
     for (const entry of deleted) index.deleteEntry(entry);
     for (const entry of written) index.writeEntry(entry, key, amount);
     // A staged unique index keeps a note for each field that several rows share (duplicates.ts).
-    for (const entry of [...deleted, ...written]) index.updateNoteOf(entry, key);
+    if (index.isStaged) for (const entry of [...deleted, ...written]) index.updateNoteOf(entry, key);
   }
+}
+
+/** Returns the entries that `others` lacks. Both lists are sorted. */
+function without(entries: Bytes[], others: Bytes[]): Bytes[] {
+  if (others.length === 0) return entries;
+  const rest = [];
+  let next = 0;
+  for (let at = 0; at < entries.length; at++) {
+    const entry = entries[at] as Bytes;
+    while (next < others.length && (others[next] as Bytes) < entry) next++;
+    if (others[next] === entry) next++;
+    else rest.push(entry);
+  }
+  return rest;
 }
 
 /**

@@ -77,11 +77,16 @@ export class Timers<K> {
   }
 
   cancel(_cx: Context, key: K): void {
-    for (const keys of [this.keys, ...this.aliases]) cancelTimer(keys.encode(key));
+    cancelTimer(this.keys.encode(key));
+    if (this.aliases.length > 0) this.cancelAliases(key);
   }
 
   private replace(key: K, due: number | bigint, payload: Bytes): void {
     setTimer(this.keys.encode(key), due, payload);
+    if (this.aliases.length > 0) this.cancelAliases(key);
+  }
+
+  private cancelAliases(key: K): void {
     for (const keys of this.aliases) cancelTimer(keys.encode(key));
   }
 

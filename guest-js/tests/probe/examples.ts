@@ -11,6 +11,7 @@ import { BAD } from "quorate/types/mismatch";
 import type { AnyType } from "quorate/types/type";
 import { project } from "quorate/types/unknown-fields";
 import { expect, expectError, record, throughStore } from "./checks.ts";
+import { compareRanges } from "./ranges.ts";
 
 /** Parses JSON as a value of this type. Returns `BAD` if it does not match. */
 const read = (type: AnyType, json: string) => type.read(host.fromJson(json));
@@ -34,6 +35,8 @@ function notes(cx: Context, count: number, text = "") {
 }
 
 export const examples: Record<string, (cx: Context) => void> = {
+  "the runtime reads ranges as the library does": (cx) => compareRanges(cx, 1),
+
   "a value that cannot be kept is refused"(cx) {
     const Optional = t.object({ a: t.u8().optional() });
     const cases: [type: AnyType, values: unknown[], message: RegExp][] = [

@@ -8,11 +8,12 @@ import { host } from "quorate/runtime";
 import * as checks from "./checks.ts";
 import * as codecs from "./codecs.ts";
 import { examples } from "./examples.ts";
+import * as ranges from "./ranges.ts";
 import * as readers from "./readers.ts";
 
 const { command, defineModule, query, t } = library;
 /** The names that a program can use, besides `cx`. */
-const scope = { ...library, ...checks, ...codecs, ...readers, examples, fromHex };
+const scope = { ...library, ...checks, ...codecs, ...ranges, ...readers, examples, fromHex };
 
 export default defineModule({
   commands: {
