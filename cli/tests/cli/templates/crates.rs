@@ -116,6 +116,7 @@ async fn common_crates_give_right_answers_on_three_nodes() {
         &built_file(),
         "--mode",
         "reinstall",
+        "--yes",
         "--wait",
         "10m",
         "--timeout",
@@ -182,7 +183,7 @@ fn build_names_the_crate_that_needs_the_outside_world() {
 fn author_sees_a_static_that_is_built_again() {
     let dir = CrateDir::with_dependencies("");
     let items = "static SQUARES: std::sync::LazyLock<Vec<u64>> = std::sync::LazyLock::new(squares);\n\
-                 #[inline(never)]\nfn squares() -> Vec<u64> { (0..100_000).map(|n| n * n).collect() }";
+                 #[inline(never)]\nfn squares() -> Vec<u64> { (0..100_000_u64).map(|n| n.wrapping_mul(n)).collect() }";
     let body = "Ok(SQUARES[size as usize])";
     fs::write(dir.folder.join("script"), r#"{"command":{"payload":{"json":{"run":{"size":9}}}}}"#)
         .unwrap();
@@ -255,14 +256,16 @@ fn full_stack_and_heap_name_settings_that_help() {
 fn build_tries_other_settings_if_a_function_is_too_large() {
     let dir = CrateDir::with_dependencies("");
     // A build for speed unrolls and inlines this function at each call. The build for the smallest size does not.
-    let mix = "#[inline]\nfn mix(mut n: u64) -> u64 { for _ in 0..40 { n = (n ^ (n >> 7)).wrapping_mul(0x9e37_79b9_7f4a_7c15); } n }";
-    let body = format!("let mut n = u64::from(size); {} Ok(n)", "n = mix(n);".repeat(1_000));
-    let built = dir.build(&module(mix, &body));
+    let items = "#[inline]\nfn is_zero(n: u32) -> bool {\n\
+                     let mut cell = 0;\n\
+                     for k in 0..30 { unsafe { (&raw mut cell).write_volatile(k ^ 0x7e37_79b9_7f4a_7c15_u64) } }\n\
+                     std::hint::black_box(n) == 0\n\
+                 }";
+    let body = format!("{} Ok(7)", "if is_zero(size) { return Ok(0); }".repeat(1_400));
+    let built = dir.build(&module(items, &body));
     succeeded("quorate module build", &built);
     assert!(stderr(&built).contains("building for the smallest size"), "{}", stderr(&built));
-    let expected =
-        (0..40_000).fold(1_u64, |n, _| (n ^ (n >> 7)).wrapping_mul(0x9e37_79b9_7f4a_7c15));
-    assert_eq!(run(&mut built_module(), 1).unwrap(), expected.to_string());
+    assert_eq!(run(&mut built_module(), 1).unwrap(), "7");
 }
 
 #[test]
