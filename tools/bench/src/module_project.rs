@@ -46,6 +46,11 @@ impl ModuleProject {
         Ok(project)
     }
 
+    /// Returns true if the project's library has `#[derive(Row)]`, which is new in 0.1.6.
+    pub(crate) fn has_row_derive(&self) -> bool {
+        self.directory.path().join("sdk/guest-sdk/macros/src/row.rs").exists()
+    }
+
     /// Builds `source`, and copies the module to `file`.
     pub(crate) fn build(&self, source: &str, file: &Path) -> Result<()> {
         let directory = self.directory.path();

@@ -18,7 +18,7 @@ const ITEMS_AT_ONCE: u64 = 1000;
 /// `stock_level` looks at the items of this many orders.
 const RECENT_ORDERS: u64 = 20;
 
-#[derive(Serialize, Deserialize)]
+#[derive(Row)]
 struct Warehouse {
     name: String,
     address: Address,
@@ -26,7 +26,7 @@ struct Warehouse {
     paid: u64,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Row)]
 struct District {
     name: String,
     address: Address,
@@ -35,7 +35,7 @@ struct District {
     next_order: u64,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Row)]
 struct Address {
     street1: String,
     street2: String,
@@ -44,7 +44,7 @@ struct Address {
     zip: String,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Row)]
 struct Customer {
     warehouse: u64,
     district: u64,
@@ -64,7 +64,7 @@ struct Customer {
     notes: String,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Row)]
 struct Payment {
     warehouse: u64,
     district: u64,
@@ -74,7 +74,7 @@ struct Payment {
     notes: String,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Row)]
 struct Order {
     warehouse: u64,
     district: u64,
@@ -84,7 +84,7 @@ struct Order {
     lines: u64,
 }
 
-#[derive(Serialize, Deserialize, JsonSchema)]
+#[derive(Row, JsonSchema)]
 pub struct Line {
     item: u64,
     supplier: u64,
@@ -94,14 +94,14 @@ pub struct Line {
     label: String,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Row)]
 struct Product {
     name: String,
     price: u64,
     notes: String,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Row)]
 struct Stock {
     quantity: u64,
     /// A label for each district.
@@ -111,7 +111,7 @@ struct Stock {
     notes: String,
 }
 
-#[derive(Serialize, Deserialize, JsonSchema)]
+#[derive(Row, JsonSchema)]
 pub struct Wanted {
     item: u64,
     quantity: u64,

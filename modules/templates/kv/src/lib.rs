@@ -7,7 +7,7 @@ const VALUES: Map<String, String> = Map::new("values");
 const WATCHES: Topics<String> = Topics::new("watches");
 
 /// A key and its value. Watching sessions receive one after each change.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Row, JsonSchema)]
 pub struct Entry {
     pub key: String,
     /// `None` if the key does not exist.

@@ -37,7 +37,7 @@ const PAYOUTS: Jobs<Payout> = Jobs::new("payouts");
 /// Numbers the entries and the holds.
 const IDS: Sequence = Sequence::new("ids");
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Row, JsonSchema)]
 pub struct Account {
     /// The money that can be spent.
     pub available: u64,
@@ -46,7 +46,7 @@ pub struct Account {
 }
 
 /// A line of a statement.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Row, JsonSchema)]
 pub struct Entry {
     pub account: String,
     pub time: Timestamp,
@@ -55,7 +55,7 @@ pub struct Entry {
 }
 
 /// The source or the destination of money.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Row, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Movement {
     Deposit,
@@ -65,14 +65,14 @@ pub enum Movement {
     PaidOut(String),
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Row)]
 struct Hold {
     account: String,
     amount: u64,
 }
 
 /// A payment to a bank account.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Row, JsonSchema)]
 pub struct Payout {
     pub account: String,
     pub amount: u64,

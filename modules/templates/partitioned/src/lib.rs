@@ -18,7 +18,7 @@ const TOTAL: Item<u64> = Item::new("total").summed();
 const CREDITS: Outbox<Credit> = Outbox::new("self/credit").key("to");
 
 /// The second half of a transfer.
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Row, JsonSchema)]
 pub struct Credit {
     pub from: String,
     pub to: String,

@@ -30,7 +30,7 @@ const HOLD_ENDS: Timers<String> = Timers::new("hold-ends");
 const WATCHERS: Topics<()> = Topics::new("watchers");
 
 /// State of a seat.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Row, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Seat {
     Free,
@@ -40,7 +40,7 @@ pub enum Seat {
 }
 
 /// Tells a watching client that a seat has changed.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Row, JsonSchema)]
 pub struct Change {
     pub seat: String,
     pub state: Seat,

@@ -42,7 +42,18 @@ pub(super) fn build_modules(quorate: &Path, arguments: &Arguments) -> Result<()>
         let builder = baseline.unwrap_or(quorate);
         let file = built_module(system);
         match system {
-            Quorate | Baseline => ModuleProject::rust(builder, MODULE_NAME)?.build(RUST, &file)?,
+            Quorate => ModuleProject::rust(builder, MODULE_NAME)?.build(RUST, &file)?,
+            Baseline => {
+                let project = ModuleProject::rust(builder, MODULE_NAME)?;
+                if project.has_row_derive() {
+                    project.build(RUST, &file)?;
+                } else {
+                    project.build(
+                        &RUST.replace("derive(Row", "derive(Serialize, Deserialize"),
+                        &file,
+                    )?;
+                }
+            }
             TypeScript | BaselineTypeScript => {
                 ModuleProject::typescript(builder, MODULE_NAME)?.build(TYPESCRIPT, &file)?;
             }
