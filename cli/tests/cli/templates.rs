@@ -12,6 +12,7 @@
 
 mod crates;
 mod documents;
+mod fuel;
 mod mistakes;
 mod model;
 mod partitions;

@@ -10,6 +10,8 @@ pub(super) const CI: &[&str] = &[
     "templates::mistakes::",
     // Other people's crates in a module.
     "templates::crates::",
+    // The fuel of rows in Rust.
+    "templates::fuel::",
     // The tests of the TypeScript library, its comparison with the Rust library, and its tutorial.
     "typescript::library_passes_its_tests",
     "typescript::row_upgrades::model::",
