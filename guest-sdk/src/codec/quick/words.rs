@@ -13,7 +13,7 @@ pub(super) const ZERO_DIGITS: u64 = EACH * b'0' as u64;
 pub(super) fn mark_not_plain(word: u64) -> u64 {
     // Flipping this bit turns the quote into 0x20, and keeps the control characters below that.
     let quote_or_control = (word ^ (EACH * 0x02)).wrapping_sub(EACH * 0x21);
-    let backslash = (word ^ (EACH * b'\\' as u64)).wrapping_sub(EACH);
+    let backslash = (word ^ (EACH * u64::from(b'\\'))).wrapping_sub(EACH);
     (quote_or_control | backslash) & TOP_BITS
 }
 
