@@ -209,9 +209,9 @@ pub(crate) fn node_error(error: &io::Error) -> CliError {
 
 #[cfg(test)]
 mod tests {
-    /// `runtime.wasm` is QuickJS, on which every module in TypeScript is built. A node refuses a function if its number
-    /// of locals times its number of blocks (`function_joins`) exceeds 65,536. The interpreter of QuickJS is one large
-    /// function, so it comes close.
+    /// `runtime.wasm` is QuickJS, on which every module in TypeScript is built. Before level 10, a node refuses a
+    /// function if its number of locals times its number of blocks (`function_joins`) exceeds 65,536. The interpreter of
+    /// QuickJS is one large function, so it comes close.
     #[test]
     fn runtime_keeps_its_distance_from_the_limits_of_admission() {
         let runtime = include_bytes!("../../guest-js/runtime/runtime.wasm");

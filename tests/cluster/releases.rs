@@ -3,6 +3,7 @@
 
 mod data;
 mod interfaces;
+mod larger_modules;
 mod projects;
 mod rolling;
 mod rolling_application;
