@@ -1,8 +1,8 @@
 //! Divides the fuel of calls among the functions of a module, for its author. Nodes never do this.
 //!
 //! The module is compiled with a call of the host at the start of each function, and after each call. The host notes
-//! the fuel that is left, and refunds what these extra calls have cost. So the figures are exact, and add up to the fuel
-//! that the same call needs on a node.
+//! the fuel that is left, and refunds what these extra calls have cost. So the figures are exact.
+//! They add up to the fuel that the same call needs on a node.
 
 use std::collections::{HashMap, HashSet};
 use std::convert::Infallible;
