@@ -153,6 +153,11 @@ impl<'a> ReadContext<'a> {
         self.session().ok_or_else(|| Error::reserved(Error::NO_SESSION, message))
     }
 
+    /// Returns true if the session has begun and not ended. An invariant can thus demand that each lock has a holder.
+    pub fn has_session(&self, session: SessionId) -> bool {
+        self.is_live(session)
+    }
+
     /// Returns the name of the client that sent the command or query. The client has proven this name with its
     /// private key. `quorate identity client` generates such keys.
     ///

@@ -4,7 +4,7 @@
 //! `export_module!` generates the WebAssembly exports, which all call [`run`] or [`run_with_users`].
 //!
 //! The library handles two kinds of calls without the author's code. A *reserved* command or query has a name that
-//! begins with `quorate.`. It exists only if `M::__MESSAGING` is set, which means that the module has partition keys or
+//! begins with `quorate.`. It exists only if the module has invariants, partition keys or
 //! messages. A *report* is the command with which a worker tells the module about a job that it runs.
 //!
 //! The end of the file converts payloads between the module's codec and JSON, for the HTTP API and for tools.
@@ -17,14 +17,14 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use crate::codec::{self, Codec, CodecName, Json, Malformed};
 use crate::context::{Context, ReadContext, SessionHook};
 use crate::error::{Error, Result};
-use crate::functions::{self, Reply, checks};
+use crate::functions::{self, Definition, Reply, checks};
 use crate::host::Host;
 use crate::module::{Module, Timer};
 use crate::session::SessionId;
 use crate::store::{activation, check, correction, migration, session_hooks, stored, typed_jobs};
 use crate::user::UserModule;
 use crate::wire::{self, Call, Header, Returned};
-use crate::{messages, place, split};
+use crate::{invariants, messages, place, split};
 
 /// The message of a panic for an input that cannot be decoded.
 const AS_IN_ABI: &str = "the host encodes calls as the ABI says";
@@ -295,6 +295,11 @@ fn command<M: Module>(cx: &mut Context<'_, M>, payload: &[u8]) -> Result<Vec<u8>
 }
 
 fn query<M: Module>(cx: &ReadContext<'_>, payload: &[u8]) -> Result<Vec<u8>> {
+    if let Some(Definition { invariants: declared @ [_, ..], .. }) = M::__DEFINITION
+        && let Some(argument) = invariants::argument_of(payload)
+    {
+        return invariants::answer(cx, declared, argument);
+    }
     if let Some(messaging) = M::__MESSAGING
         && messages::is_reserved::<M>(payload)
     {

@@ -26,6 +26,7 @@ use std::any::Any;
 use crate::context::ReadContext;
 use crate::error::Result;
 use crate::host::Level;
+use crate::invariants::Invariant;
 use crate::module::Timer;
 use crate::split::forwards::IdOf;
 use crate::store::declaration::Declaration;
@@ -37,6 +38,8 @@ pub struct Definition {
     pub commands: &'static [Function],
     /// In the order of the source.
     pub queries: &'static [Function],
+    /// In the order of the source.
+    pub invariants: &'static [Invariant],
     /// The variants of the module's error type.
     pub errors: &'static [ErrorVariant],
     /// The `Timers` for which the module has a `#[timer]` function.

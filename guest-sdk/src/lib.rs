@@ -79,6 +79,7 @@ mod export;
 mod functions;
 mod host;
 mod ids;
+mod invariants;
 #[cfg(quorate_provides = "log")]
 mod logger;
 mod manifest;
@@ -150,13 +151,14 @@ pub use work::{JobAttempt, JobError};
 /// | `state_version = 2` | see [`Module::STATE_VERSION`]; 1 by default |
 /// | `name = "bank"` | the name of the module; by default that of the crate |
 ///
-/// Each function returns a [`Result`]. A query first takes `cx: &ReadContext`, and all others
+/// Each function returns a [`Result`]. A query or invariant first takes `cx: &ReadContext`, and all others
 /// `cx: &mut Context<Self>`. A *hook*, which is a function that the cluster calls at an event such as a timer, may
 /// leave out its last parameters.
 ///
 /// | attribute | further parameters |
 /// |---|---|
 /// | `#[command]`, `#[query]` | any [`Payload`]. Clients may leave out an `Option`, and a parameter with `#[default]` or `#[default(100)]`. `#[serde(alias = "old")]` keeps an old name of a parameter |
+/// | `#[invariant]` | none. The function states a rule for the data, and fails with `assert!` or an error if the data breaks it. The simulator runs it after each step, and a deployment on the data that it converts |
 /// | `#[timer(TIMERS)]` | the key of the timer |
 /// | `#[schedule("0 8 * * MON")]` | the planned [`Timestamp`]. The expression is that of cron, in UTC unless it begins with `CRON_TZ=Europe/Berlin` or another zone |
 /// | `#[job_done(JOBS)]` | a [`Job`] of [`TypedJobs`], and the result of its worker |
@@ -333,6 +335,7 @@ pub mod __private {
         AnyValue, Call, Definition, ErrorVariant, Field, Form, Function, Reply, ValueType, Values,
         erase, ignore_timer,
     };
+    pub use crate::invariants::Invariant;
     pub use crate::manifest::Manifest;
     #[cfg(not(target_arch = "wasm32"))]
     pub use crate::messages::relay;

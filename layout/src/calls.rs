@@ -10,6 +10,8 @@ pub const JOB_CALL: &[u8] = br#"{"quorate.jobs."#;
 pub const JOB_FUNCTION: &str = "quorate.jobs.";
 /// The query in which a cluster describes itself. A node answers it.
 pub const DESCRIBE_QUERY: &[u8] = br#"{"quorate.describe":null}"#;
+/// Begins the queries that list and run a module's invariants (host/upgrade/src/invariants.rs).
+pub const INVARIANTS_QUERY: &str = r#"{"quorate.invariants":"#;
 
 const RELAY_COMMANDS: [&str; 3] = ["quorate.deliver", "quorate.acknowledge", "quorate.route"];
 const RELAY_QUERY: &str = "quorate.batch";

@@ -18,7 +18,9 @@ use syn::{Ident, Path};
 
 use crate::field::Field;
 use crate::message::{KeyParameter, messaging, optional};
-use crate::module::{Form, Function, Hook, MigrationSpan, Module, is_named, is_unit, last_segment};
+use crate::module::{
+    Form, Function, Hook, Invariant, MigrationSpan, Module, is_named, is_unit, last_segment,
+};
 
 /// Returns all generated code.
 pub(crate) fn module(module: &Module) -> TokenStream {
@@ -47,6 +49,7 @@ pub(crate) fn module(module: &Module) -> TokenStream {
     };
     let commands = module.commands.iter().map(describe);
     let queries = module.queries.iter().map(describe);
+    let invariants = module.invariants.iter().map(invariant);
     let run_command = dispatch(&module.commands, Entrance::Clients);
     let run_query = dispatch(&module.queries, Entrance::Clients);
     let messaging = messaging(module);
@@ -65,6 +68,7 @@ pub(crate) fn module(module: &Module) -> TokenStream {
                 ::core::option::Option::Some(::quorate_guest::__private::Definition {
                     commands: &[#(#commands),*],
                     queries: &[#(#queries),*],
+                    invariants: &[#(#invariants),*],
                     errors: #errors,
                     timers: &[#(#timers.__declaration()),*],
                 });
@@ -212,6 +216,14 @@ fn describe(function: &Function) -> TokenStream {
         description: #description,
         parameters: &[#(#parameters),*],
         result: #result,
+    })
+}
+
+/// Returns the description of an invariant, for the table in `__DEFINITION`.
+fn invariant(Invariant { ident, name }: &Invariant) -> TokenStream {
+    quote!(::quorate_guest::__private::Invariant {
+        name: #name,
+        check: |__cx| ::core::result::Result::Ok(Self::#ident(__cx)?),
     })
 }
 

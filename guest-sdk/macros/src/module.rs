@@ -1,8 +1,8 @@
 //! Parses the `impl` block of `#[module]` into a [`Module`], and reports the author's mistakes.
 //! `expand.rs` generates the code from the result.
 //!
-//! An attribute makes a function one of three things: a [`Function`] that clients call, a [`Handler`]
-//! of messages, or a [`Hook`] that the cluster calls at an event.
+//! An attribute makes a function one of four things: a [`Function`] that clients call, a [`Handler`]
+//! of messages, a [`Hook`] that the cluster calls at an event, or an invariant.
 //!
 //! The *state version* is the version of the module's data format. An *outbox* is a queue of messages to another
 //! service or partition. A `Sender` is a parameter that tells a function which user, if any, has called it.
@@ -68,6 +68,14 @@ pub(crate) struct Module {
     pub(crate) queries: Vec<Function>,
     pub(crate) handlers: Vec<Handler>,
     pub(crate) hooks: Vec<Hook>,
+    pub(crate) invariants: Vec<Invariant>,
+}
+
+/// A function with `#[invariant]`.
+pub(crate) struct Invariant {
+    pub(crate) ident: Ident,
+    /// The name in reports.
+    pub(crate) name: String,
 }
 
 /// A command or query.
@@ -181,6 +189,7 @@ impl Module {
             queries: Vec::new(),
             handlers: Vec::new(),
             hooks: Vec::new(),
+            invariants: Vec::new(),
         };
         let mut mistakes = Vec::new();
         let parsed = syn::meta::parser(|option| module.set(&option)).parse2(options);
@@ -252,6 +261,9 @@ impl Module {
             let hook = Hook::parse(kind, offered, attribute, &function.sig, &parameters)?;
             return self.add_hook(hook, attribute);
         }
+        if kind == "invariant" {
+            return self.add_invariant(&function.sig, &parameters);
+        }
         if kind == "message" {
             return self.add_handler(Handler::parse(attribute, function, &parameters)?);
         }
@@ -276,6 +288,25 @@ impl Module {
             }
         }
         others.push(function);
+        Ok(())
+    }
+
+    fn add_invariant(&mut self, signature: &Signature, parameters: &[&PatType]) -> Result<()> {
+        if let Some(extra) = parameters.first() {
+            return Err(Error::new_spanned(extra, "an invariant gets only `cx: &ReadContext`"));
+        }
+        let result = result(signature)?;
+        if !is_unit(&result) {
+            let text = "an invariant returns `Result<()>`, and fails with `assert!` or an error";
+            return Err(Error::new_spanned(result, text));
+        }
+        let ident = signature.ident.clone();
+        let name = ident.unraw().to_string().to_kebab_case();
+        if let Some(other) = self.invariants.iter().find(|other| other.name == name) {
+            let text = format!("the invariant `{}` already has the name `{name}`", other.ident);
+            return Err(Error::new_spanned(ident, text));
+        }
+        self.invariants.push(Invariant { ident, name });
         Ok(())
     }
 
@@ -510,7 +541,10 @@ fn has_arguments(attribute: &Attribute) -> bool {
 /// Returns true for an attribute that `#[module]` defines.
 pub(crate) fn is_ours(attribute: &Attribute) -> bool {
     let name = text_of(attribute.path());
-    ["command", "query", "message"].contains(&name.as_str())
+    // `#[invariant(condition)]` belongs to the crate `contracts`.
+    let is_invariant = name == "invariant" && !has_arguments(attribute);
+    is_invariant
+        || ["command", "query", "message"].contains(&name.as_str())
         || HOOKS.iter().any(|(hook, _)| *hook == name)
 }
 
@@ -576,17 +610,17 @@ fn parameters_after_context<'a>(signature: &'a Signature, kind: &str) -> Result<
         FnArg::Typed(parameter) => Some(parameter),
         FnArg::Receiver(_) => None,
     });
-    let is_query = kind == "query";
-    let text = if is_query {
-        "a query only reads, so its first parameter is `cx: &ReadContext`"
-    } else {
-        "the first parameter must be `cx: &mut Context<Self>`"
+    let only_reads = matches!(kind, "query" | "invariant");
+    let text = match kind {
+        "query" => "a query only reads, so its first parameter is `cx: &ReadContext`",
+        "invariant" => "an invariant only reads, so its parameter is `cx: &ReadContext`",
+        _ => "the first parameter must be `cx: &mut Context<Self>`",
     };
     let Some(context) = parameters.next() else {
         return Err(Error::new_spanned(&signature.ident, text));
     };
     let ty = ungrouped(&context.ty);
-    let is_right_context = if is_query { is_read_context(ty) } else { is_mutable_context(ty) };
+    let is_right_context = if only_reads { is_read_context(ty) } else { is_mutable_context(ty) };
     if !is_right_context {
         return Err(Error::new_spanned(ty, text));
     }

@@ -22,7 +22,7 @@ const OF_TYPE: &[&str] =
 const OF_VARIANT: &[&str] = &["rename", "rename_all", "alias", "other"];
 const OF_FIELD: &[&str] = &["rename", "alias", "default", "skip_serializing_if"];
 
-/// One option in `#[serde(..)]`, such as `default` or `rename = "id"`.
+/// An option in `#[serde(..)]`, such as `default` or `rename = "id"`.
 struct SerdeOption {
     name: Ident,
     value: Option<String>,
