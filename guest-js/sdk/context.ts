@@ -9,7 +9,7 @@ import { Refusal } from "./errors.ts";
 import { currentBucket, uuidInBucket, withKey } from "./ids.ts";
 import { checkOwned, owns, type Place, partitioning, relyOnPlace, storedPlace } from "./place.ts";
 import { type Bytes, host } from "./runtime.ts";
-import { emit } from "./store/store.ts";
+import { emit, isLive } from "./store/store.ts";
 import type { Json } from "./types/containers.ts";
 import { uuid } from "./types/scalars.ts";
 
@@ -70,6 +70,11 @@ export class ReadContext {
   /** Returns true if this partition owns the partition key. Always true without partitions. */
   owns(key: string | number | bigint): boolean {
     return owns(this.place, keyText(key));
+  }
+
+  /** Returns true if the session has begun and not ended. An invariant can thus demand that each lock has a holder. */
+  hasSession(session: string): boolean {
+    return isLive(uuid.key.encode(session));
   }
 
   /** Returns the session of the sender, or refuses the command. */

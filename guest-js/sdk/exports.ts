@@ -8,6 +8,7 @@ import { toText, toUuid } from "./bytes.ts";
 import type { Calls } from "./calls.ts";
 import { Context, ReadContext, synchronous, type User } from "./context.ts";
 import { malformedPayload, refused } from "./errors.ts";
+import { withInvariants } from "./invariants.ts";
 import type { Module, SessionEnd } from "./module.ts";
 import { convertPayload, PayloadKind } from "./payloads.ts";
 import { installPlace, partitioning } from "./place.ts";
@@ -246,7 +247,7 @@ export function exportsOf(
   };
   const handlers: QuorateRegistration["exports"] = {
     quorate_apply: (tag) => (tag === Tag.command ? commands.run(cx, 0) : otherEvent(tag)),
-    quorate_query: () => queries.run(readContext, 0),
+    quorate_query: withInvariants(module.invariants, readContext, () => queries.run(readContext, 0)),
     quorate_init: hook((_, input) => {
       // The argument may begin with this cluster's partition number, which `installPlace` stores and removes. An
       // argument that nobody reads is not decoded, so it need not be UTF-8.

@@ -3,6 +3,7 @@
 import type { Context, Ignored } from "./context.ts";
 import type { ErrorClass } from "./errors.ts";
 import type { ModuleFunction } from "./functions.ts";
+import type { Invariant } from "./invariants.ts";
 import type { MessageHandler } from "./messages/inbox.ts";
 import { registry } from "./registry.ts";
 import type { Migration } from "./store/migration.ts";
@@ -18,6 +19,11 @@ export type SessionEnd = "expired" | "closed-by-client" | "closed-by-module" | "
 export interface ModuleDefinition<C extends Commands = Commands, Q extends Queries = Queries> {
   commands?: C;
   queries?: Q;
+  /**
+   * Rules for the data. Each function throws if the data breaks its rule. The simulator runs them after each step, and
+   * a deployment on the data that it converts.
+   */
+  invariants?: Record<string, Invariant>;
   /** The messages that the module accepts from other services and partitions. */
   messages?: Record<string, MessageHandler>;
   /** The only client that may carry messages between services, on a cluster with identities. By default `relay`. */
