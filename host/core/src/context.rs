@@ -6,6 +6,7 @@
 //! module.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -108,6 +109,12 @@ pub struct OperationId {
     pub position: u32,
 }
 
+/// Gives new fuel to a call outside the log that may read any amount of data.
+pub trait FuelSource: fmt::Debug + Send + Sync {
+    /// Returns the fuel with which the call goes on after it has read this many keys.
+    fn after_read(&self, keys: u64) -> u64;
+}
+
 /// Gives a module call access to the state, within its limits. Collects the writes and effects of the call.
 #[derive(Debug)]
 pub struct CallContext {
@@ -132,6 +139,7 @@ pub struct CallContext {
     /// Units of work that the step was allowed to begin.
     step_units: u64,
     meter: Option<Arc<dyn Meter>>,
+    fuel_source: Option<Arc<dyn FuelSource>>,
     operation: Option<OperationId>,
     /// Name of the client that makes a call without a session.
     client: Option<String>,
@@ -172,6 +180,7 @@ impl CallContext {
             step_end: None,
             step_units: 0,
             meter: None,
+            fuel_source: None,
             operation: None,
             client: None,
             shows_sessions: true,
@@ -209,6 +218,15 @@ impl CallContext {
     /// Sets the meter that measures the time in host functions.
     pub(crate) fn with_meter(self, meter: Option<Arc<dyn Meter>>) -> Self {
         Self { meter, ..self }
+    }
+
+    #[must_use]
+    pub fn with_fuel_source(self, source: Arc<dyn FuelSource>) -> Self {
+        Self { fuel_source: Some(source), ..self }
+    }
+
+    pub fn fuel_source(&self) -> Option<&dyn FuelSource> {
+        self.fuel_source.as_deref()
     }
 
     /// Counts the time until the guard is dropped as time in host functions.

@@ -76,6 +76,7 @@ fn store_get(
     let key = range(memory, key, key_len)?;
     let out = range(memory, out, out_cap)?;
     pay(&mut caller, cost::STORE_GET + fuel_for_bytes(key.len()))?;
+    refuel_after_read(&mut caller, 1)?;
     let (memory, guest) = memory_and_guest(&mut caller)?;
     let Some(value) = guest.context.get(&memory[key]).map_err(HostError::from)? else {
         return Ok(-1);
@@ -206,6 +207,8 @@ fn store_scan(
     let read_cost = page.read_cost;
     let walked = guest.context.keys_walked() - walked_before;
     pay(&mut caller, walked * cost::KEY_WALKED + read_cost)?;
+    // An empty scan counts too, so that a loop of such scans ends.
+    refuel_after_read(&mut caller, walked.max(1))?;
     Ok(result)
 }
 
@@ -373,6 +376,12 @@ fn fuel_for_bytes(count: usize) -> u64 {
 /// Returns the most that the module can pay.
 fn fuel_left(caller: &Caller<'_, Guest>) -> Result<u64> {
     if caller.data().deadline.is_some() { Ok(u64::MAX) } else { caller.get_fuel() }
+}
+
+fn refuel_after_read(caller: &mut Caller<'_, Guest>, keys: u64) -> Result<()> {
+    let Some(source) = caller.data().context.fuel_source() else { return Ok(()) };
+    let fuel = source.after_read(keys);
+    caller.set_fuel(fuel)
 }
 
 /// Takes `fuel` from the module. Traps if it has less.
