@@ -81,7 +81,7 @@ impl Instance for NativeInstance {
                 decode_outcome(bytes, may_take_steps)
             }
             Err(CallAborted::Panicked(panic)) => {
-                self.notes.add(Note::Trapped(describe_panic(&panic)));
+                self.notes.add(Note::Panicked(describe_panic(&panic)));
                 Err(Trap::Panicked)
             }
             // A host function has failed. `reason` is the error that `value_or_abort` has passed on.

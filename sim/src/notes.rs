@@ -10,7 +10,10 @@ use quorate_guest::Level;
 pub(crate) enum Note {
     /// A log line of the module.
     Logged(Level, String),
-    /// Details of a trap: message and place of a panic, or the functions that were running.
+    /// The message and the source location of a panic.
+    Panicked(String),
+    /// Details of a trap: the limit that it has reached, and the functions that were running.
+    #[cfg_attr(not(feature = "wasm"), expect(dead_code, reason = "only the engine knows them"))]
     Trapped(String),
 }
 

@@ -45,7 +45,7 @@ impl RecordedCall {
     /// Returns details of a trap, as operators see them.
     pub(crate) fn detail(&self) -> Option<&str> {
         self.notes.iter().find_map(|note| match note {
-            Note::Trapped(text) => Some(&**text),
+            Note::Panicked(text) | Note::Trapped(text) => Some(&**text),
             Note::Logged(..) => None,
         })
     }

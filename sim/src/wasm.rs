@@ -80,7 +80,7 @@ impl DiagnosticSink for NoteCollector {
         let note = match diagnostic {
             Diagnostic::Logged { level, text } => Note::Logged(level_of(level), text),
             Diagnostic::Panicked { message, file, line } => {
-                Note::Trapped(describe_panic(&PanicReport { message, file, line }))
+                Note::Panicked(describe_panic(&PanicReport { message, file, line }))
             }
             Diagnostic::Trapped { backtrace, limit, .. } => {
                 let functions = backtrace.join(", called by ");

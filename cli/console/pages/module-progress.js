@@ -11,6 +11,7 @@ const STAGES = {
   trying: "tries the activation on a copy",
   decoding: "reads the data",
   comparing: "compares the rows",
+  invariants: "checks the invariants",
   "catching-up": "reads the newest writes",
 };
 

@@ -158,7 +158,10 @@ pub struct DataCheckReport {
     /// The remedy for a value that cannot be decoded, for the module's programming language.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,
-    /// Data that the module would lose, or read with another meaning.
+    /// The invariants that were checked, and hold.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub invariants: Vec<String>,
+    /// Data that the module would lose, or read with another meaning. A broken invariant has the place `invariant NAME`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub changes: Vec<DataChange>,
     /// Says what was not compared with the active module.

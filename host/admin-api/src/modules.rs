@@ -120,6 +120,8 @@ pub enum CheckStage {
     Decoding,
     /// Both modules read the rows, and the results are compared. Counts rows.
     Comparing,
+    /// The new module runs its invariants on the converted data. Counts invariants.
+    Invariants,
     /// The rows that commands have written during the check are decoded and compared. Counts values.
     CatchingUp,
     #[serde(untagged)]
@@ -133,6 +135,7 @@ impl fmt::Display for CheckProgress {
             CheckStage::Trying => ("trying the activation on a copy", "steps"),
             CheckStage::Decoding => ("reading the data", "values"),
             CheckStage::Comparing => ("comparing the rows", "rows"),
+            CheckStage::Invariants => ("checking the invariants", "invariants"),
             CheckStage::CatchingUp => ("checking the newest writes", "values"),
             CheckStage::Unknown(name) => (name.as_str(), "values"),
         };

@@ -7,6 +7,7 @@ use quorate_core::module::{ModuleHash, Modules};
 use quorate_core::query;
 use quorate_core::state::{Fault, StateView};
 
+use crate::broken_invariants;
 use crate::change::DataChange;
 use crate::comparison::Comparison;
 use crate::compat;
@@ -37,7 +38,7 @@ pub struct Check<'a> {
     pub scope: Scope<'a>,
     /// The indexes that an earlier check has not found valid.
     pub rebuild: &'a Rebuild,
-    pub supervisor: &'a dyn Supervisor,
+    pub supervisor: &'a Arc<dyn Supervisor>,
 }
 
 /// The rows that a check reads. Only `Everything` reads a collection whose fingerprint stays the same, unless a
@@ -77,6 +78,8 @@ pub struct Findings {
     /// If this is set, the modules were not compared.
     pub unreadable: Option<Unreadable>,
     pub comparison: Comparison,
+    /// The invariants that were run, and hold.
+    pub valid_invariants: Vec<String>,
     /// False if the supervisor has cut the check short. `rebuild` may then lack indexes.
     pub is_complete: bool,
     pub rebuild: Rebuild,
@@ -100,6 +103,15 @@ impl Scope<'_> {
 impl Check<'_> {
     /// Returns `None` if the new module does not export `quorate_check_data`. Blocks.
     pub fn run(&self) -> Result<Option<Findings>, Fault> {
+        let Some(mut findings) = self.run_without_invariants()? else { return Ok(None) };
+        if findings.unreadable.is_none() && findings.is_complete {
+            broken_invariants::find(self, &mut findings)?;
+        }
+        Ok(Some(findings))
+    }
+
+    /// Like [`Check::run`], for a caller that runs the invariants itself.
+    pub fn run_without_invariants(&self) -> Result<Option<Findings>, Fault> {
         let old = self.replaced_module()?;
         let new = Version::load(&**self.after, self.modules, self.new)?;
         if let Scope::LaterWrites(changes) = self.scope
@@ -153,10 +165,18 @@ impl Check<'_> {
             let has_fields =
                 collection.is_json() && !collection.is_timers() && !collection.is_derived();
             if has_fields && self.written.contains(&collection.name) {
-                filled.read(collection, &*rows, self.supervisor)?;
+                filled.read(collection, &*rows, &**self.supervisor)?;
             }
         }
         Ok(filled)
+    }
+
+    /// Returns true if the activation converts the data, with a migration or an upgrade of rows.
+    pub(crate) fn changes_state_version(&self) -> Result<bool, Fault> {
+        let state_version = |state: &Arc<dyn StateView>| -> Result<_, Fault> {
+            Ok(query::active_module(&**state)?.map(|active| active.manifest.state_version))
+        };
+        Ok(state_version(self.before)? != state_version(self.after)?)
     }
 
     fn replaced_module(&self) -> Result<Option<Version<'_>>, Fault> {
@@ -173,7 +193,7 @@ impl Check<'_> {
             written: self.written,
             rows_of,
             compares_types: !matches!(self.scope, Scope::BeforeMigration(_)),
-            supervisor: self.supervisor,
+            supervisor: &**self.supervisor,
         }
     }
 }

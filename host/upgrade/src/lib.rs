@@ -15,7 +15,8 @@
 //!
 //! A module can convert its data in two ways. A *migration* runs once, at the activation. An *upgrade of rows* is a
 //! function that converts a row of an older version whenever it is read. A conversion changes the types on purpose, so
-//! the check then only looks for fields that the conversion has forgotten.
+//! the check then only looks for fields that the conversion has forgotten. Only the author knows whether the converted
+//! values are right, so the check then also runs the module's invariants (`broken_invariants.rs`).
 //!
 //! Without a conversion, the check refuses these changes of a collection that has data:
 //!
@@ -54,6 +55,7 @@
 pub mod ambiguous_keys;
 pub mod background;
 mod balances;
+mod broken_invariants;
 mod change;
 mod check;
 mod collections;
@@ -64,6 +66,7 @@ mod description;
 mod entries;
 mod filled_fields;
 mod indexes;
+mod invariants;
 mod json;
 mod moved_values;
 mod omitted_fields;
@@ -85,10 +88,12 @@ mod values;
 mod version;
 mod views;
 
+pub use broken_invariants::invariant_place;
 pub use change::DataChange;
 pub use check::{Check, DataChanges, Findings, Scope, Unreadable};
 pub use comparison::Comparison;
 pub use filled_fields::FilledFields;
 pub use indexes::{Rebuild, is_previous_module};
+pub use invariants::Invariants;
 pub use supervisor::{Stage, Supervisor};
 pub use trial::{Activation, TRIAL_INDEX, TrialState, WrittenCollections};

@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use quorate_core::keys;
-use quorate_core::query;
 use quorate_core::state::{Fault, KeyRange, StateView, key_after};
 
 use crate::check::{Check, DataChanges, Scope};
@@ -80,9 +79,6 @@ impl<'a> Plan<'a> {
             Scope::Rollback { since, .. } if new.description.lists_entries => Some(since),
             _ => None,
         };
-        let state_version = |state: &Arc<dyn StateView>| -> Result<_, Fault> {
-            Ok(query::active_module(&**state)?.map(|active| active.manifest.state_version))
-        };
         let is_added = |name: &String| {
             old.is_some_and(|old| {
                 old.is_described && old.description.find(name, Namespace::Data).is_none()
@@ -107,7 +103,7 @@ impl<'a> Plan<'a> {
             added: names.filter(is_added).collect(),
             unchanged: new.collections_equal_to(old.unwrap_or(new)),
             since,
-            changes_state_version: state_version(check.before)? != state_version(check.after)?,
+            changes_state_version: check.changes_state_version()?,
             replaces_module: old.is_some(),
         })
     }

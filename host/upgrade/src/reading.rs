@@ -47,6 +47,7 @@ pub(crate) fn read(
         is_complete: false,
         rebuild: check.rebuild.clone(),
         needs_new_trial: false,
+        valid_invariants: Vec::new(),
     };
     let mut reader = Reader {
         check,
@@ -104,7 +105,7 @@ impl Reader<'_> {
     /// Lets a module with an unknown layout divide its data itself. Returns true if it has read everything.
     fn read_undescribed(&mut self) -> Result<bool, Fault> {
         let Some(view) = self.plan.other_keys() else { return Ok(true) };
-        let supervisor = self.check.supervisor;
+        let supervisor = &**self.check.supervisor;
         supervisor
             .begin(Stage::Decoding, entries::count(&*view, &keys::module_data(), supervisor)?);
         // The real data lacks the entries that the trial has written.
@@ -129,7 +130,7 @@ impl Reader<'_> {
 
     /// Returns true if the module has read everything.
     fn read_sections(&mut self) -> Result<bool, Fault> {
-        let supervisor = self.check.supervisor;
+        let supervisor = &**self.check.supervisor;
         let sections = self.plan.sections(self.new)?;
         let counts = sections
             .iter()

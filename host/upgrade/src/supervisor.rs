@@ -14,10 +14,12 @@ pub enum Stage {
     Decoding,
     /// Both modules read the rows, and their results are compared.
     Comparing,
+    /// The new module runs its invariants. This stage counts invariants instead of values.
+    Invariants,
 }
 
 /// Follows a check, and lends it threads. By default, the check runs to its end on the calling thread.
-pub trait Supervisor: Sync {
+pub trait Supervisor: Send + Sync {
     /// Announces a stage that reads this many values.
     fn begin(&self, _stage: Stage, _values: u64) {}
 

@@ -40,8 +40,8 @@ impl TrialState for StateCopy {
 impl Supervisor for Library {
     fn last_panic(&self) -> Option<String> {
         self.take_notes().into_iter().rev().find_map(|note| match note {
-            Note::Trapped(detail) => Some(detail),
-            Note::Logged(..) => None,
+            Note::Panicked(text) => Some(text),
+            Note::Logged(..) | Note::Trapped(_) => None,
         })
     }
 }
@@ -76,9 +76,9 @@ impl SimMachine {
             written: &trial.written,
             scope: Scope::Deployment,
             rebuild: &Rebuild::NONE,
-            supervisor: &*self.library,
+            supervisor: &self.supervisor(),
         };
-        let rebuild = match self.require_pass(&check) {
+        let rebuild = match self.require_pass(check.run()?) {
             Ok(Some(findings)) => {
                 self.upgrade_warnings = findings.comparison.warnings;
                 findings.rebuild
@@ -104,7 +104,7 @@ impl SimMachine {
         for note in self.library.take_notes() {
             match note {
                 Note::Logged(level, text) => self.logged.push((level, text)),
-                Note::Trapped(text) => detail = Some(text),
+                Note::Panicked(text) | Note::Trapped(text) => detail = Some(text),
             }
         }
         not_activated(why, "the migration", detail.as_deref())
@@ -123,13 +123,16 @@ impl SimMachine {
             written: &WrittenCollections::default(),
             scope: Scope::Everything,
             rebuild: &Rebuild::NONE,
-            supervisor: &*self.library,
+            supervisor: &self.supervisor(),
         };
-        self.require_pass(&check).map(drop)
+        self.require_pass(check.run_without_invariants()?).map(drop)
     }
 
-    fn require_pass(&self, check: &Check<'_>) -> Result<Option<Findings>, StartError> {
-        let findings = check.run()?;
+    pub(super) fn supervisor(&self) -> Arc<dyn Supervisor> {
+        self.library.clone()
+    }
+
+    fn require_pass(&self, findings: Option<Findings>) -> Result<Option<Findings>, StartError> {
         // A module of an earlier release may trap at the calls of the check. Such lines must not reach the test.
         self.library.take_notes();
         let Some(findings) = findings else { return Ok(None) };

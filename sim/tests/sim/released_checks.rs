@@ -57,7 +57,7 @@ fn stale_entry_of_a_changed_row_is_found_although_nothing_has_written_it() {
             written: &WrittenCollections::default(),
             scope,
             rebuild: &Rebuild::NONE,
-            supervisor: &OneThread,
+            supervisor: &(Arc::new(OneThread) as Arc<dyn Supervisor>),
         };
         check.run().unwrap().unwrap().unreadable.map(|unreadable| unreadable.error)
     };

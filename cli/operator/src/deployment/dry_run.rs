@@ -83,6 +83,10 @@ fn data_check_problem(check: &DataCheckReport, transition: &Transition) -> Optio
     if is_active_module && let Some(reason) = &check.error {
         let text = format!("the data does not fit the active module: {reason}");
         let error = CliError::new(Exit::MODULE_REJECTED, Slug::ModuleDataUnreadable, text);
+        // The active module changes nothing, so `changes` can only have its invariants.
+        if !check.changes.is_empty() {
+            return Some(error.hint("`quorate data` corrects single rows, and a migration many"));
+        }
         return Some(error.hint(
             "to repair an index, run `quorate module update-sdk`, and deploy a new build with a new version.\n\
              If that is refused with the same error, give the index a new name",

@@ -26,7 +26,7 @@ pub(super) struct ActivationArgs {
     /// Activate the module even if clients of the active one do not work with it
     #[arg(long)]
     break_clients: bool,
-    /// Activate the module even if it loses or reinterprets the data at this path, such as cards.remark
+    /// Activate the module even if it loses or reinterprets the data at this path, such as cards.remark, or breaks 'invariant NAME'
     #[arg(long, value_name = "FIELD_PATH")]
     accept: Vec<String>,
     /// Refuse the module if the check warns that its conversion may lose data

@@ -104,6 +104,9 @@ fn add_data_check(check: &DataCheckReport, fields: &mut Fields) {
         _ => format!("{values} can be read by the new module; there was no time for the others"),
     };
     fields.push(("values", result));
+    if !check.invariants.is_empty() {
+        fields.push(("invariants that hold", check.invariants.join(", ")));
+    }
     for change in changes {
         fields.push(("", format!("NOT KEPT: {change}")));
     }

@@ -4,7 +4,7 @@
 //! does the following, and reports the results:
 //!
 //! 1. It activates version 2 on a copy in memory, which runs the migration (`trial_migration`).
-//! 2. It lets version 2 decode the migrated data, and looks for rows that would be lost (`data_check`).
+//! 2. It lets version 2 decode the migrated data, looks for rows that would be lost, and runs the invariants (`data_check`).
 //! 3. It *replays* the entries since the last flush with both versions, on copies of the flushed state (`replay`).
 //! 4. It *repeats* recent commands and queries with both versions, on the newest state, and compares the answers.
 //!
@@ -51,7 +51,7 @@ const MIGRATION_TIME_MAX: Duration = Duration::from_secs(20);
 const KEYS_PER_STOP_CHECK: u64 = 4096;
 
 /// Follows the progress of a dry run or a check, and can stop it.
-trait Watcher: Sync {
+trait Watcher: Send + Sync {
     /// `progress` is the number of values or steps since the last call. Returns false if the work is no longer wanted.
     fn should_continue(&self, progress: u64) -> bool;
 
@@ -119,7 +119,7 @@ impl ModuleManager {
         };
         let deps = Arc::clone(&self.deps);
         self.on_own_thread(guard, move |watcher| async move {
-            let dry_run = DryRun::new(&deps, &candidate, &watcher).await?;
+            let dry_run = DryRun::new(&deps, &candidate, Arc::new(watcher)).await?;
             dry_run.fill_report(&mut report).await?;
             if let Some((code, active)) = &replaced {
                 let old = ModuleVersion { hash: active.hash, manifest: &active.manifest, code };
@@ -226,7 +226,7 @@ struct DryRunCandidate {
 struct DryRun<'a> {
     deps: &'a ManagerDeps,
     candidate: &'a DryRunCandidate,
-    watcher: &'a dyn Watcher,
+    watcher: Arc<dyn Watcher>,
     /// The node's compiled modules. Their instances write to `module_log`.
     modules: Box<dyn Modules>,
     /// A log of its own, which keeps the lines and traps of this run out of the node's module log.
@@ -245,7 +245,7 @@ impl<'a> DryRun<'a> {
     async fn new(
         deps: &'a ManagerDeps,
         candidate: &'a DryRunCandidate,
-        watcher: &'a dyn Watcher,
+        watcher: Arc<dyn Watcher>,
     ) -> Result<Self, Error> {
         let engine = Arc::clone(&deps.engine);
         let hash = candidate.hash;

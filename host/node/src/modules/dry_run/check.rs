@@ -216,7 +216,7 @@ impl ModuleManager {
         let guard = Arc::clone(&self.client_check_turn).lock_owned().await;
         let deps = Arc::clone(&self.deps);
         self.on_own_thread(guard, move |watcher| async move {
-            let dry_run = DryRun::new(&deps, &candidate, &watcher).await?;
+            let dry_run = DryRun::new(&deps, &candidate, Arc::new(watcher)).await?;
             let old =
                 ModuleVersion { hash: active.hash, manifest: &active.manifest, code: &active_code };
             let new =

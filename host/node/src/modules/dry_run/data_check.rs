@@ -2,19 +2,21 @@
 
 use std::num::NonZero;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_admin_api::{CheckStage, DataCheckReport};
 use quorate_core::entry::Operation;
 use quorate_core::state::{Fault, StateView};
 use quorate_engine::THREAD_STACK_BYTES;
-use quorate_runtime::drive::Instant;
+use quorate_runtime::drive::{Driver, Instant};
 use quorate_upgrade::{
     Check, Findings, Rebuild, Scope, Stage, Supervisor, TrialState as _, WrittenCollections,
 };
 
-use super::{DryRun, ScratchState};
+use super::{DryRun, ScratchState, Watcher};
 use crate::modules::error::Error;
+use crate::modules::log::ModuleLog;
 
 /// Each thread needs an instance from the engine's pool.
 const THREADS_MAX: usize = 8;
@@ -51,6 +53,14 @@ impl DryRun<'_> {
     ) -> T {
         let CheckedData { copy, written, scope, rebuild } = data;
         let is_catching_up = matches!(scope, Scope::LaterWrites(_) | Scope::BeforeMigration(_));
+        let supervisor: Arc<dyn Supervisor> = Arc::new(NodeSupervisor {
+            driver: self.deps.driver.clone(),
+            watcher: Arc::clone(&self.watcher),
+            module_log: self.module_log.clone(),
+            stage_time: self.candidate.check_time,
+            is_catching_up,
+            deadline: Mutex::new(None),
+        });
         work(Check {
             modules: &*self.modules,
             new: self.candidate.hash,
@@ -60,11 +70,7 @@ impl DryRun<'_> {
             written,
             scope,
             rebuild,
-            supervisor: &NodeSupervisor {
-                dry_run: self,
-                is_catching_up,
-                deadline: Mutex::new(None),
-            },
+            supervisor: &supervisor,
         })
     }
 }
@@ -74,6 +80,7 @@ pub(super) fn report_of(findings: &Findings) -> DataCheckReport {
         values: findings.values,
         complete: findings.is_complete,
         unlisted: findings.unknown.iter().cloned().collect(),
+        invariants: findings.valid_invariants.clone(),
         warnings: findings.comparison.warnings.clone(),
         may_lose_data: findings.comparison.may_lose_data,
         ..DataCheckReport::default()
@@ -86,33 +93,37 @@ pub(super) fn report_of(findings: &Findings) -> DataCheckReport {
     report
 }
 
-struct NodeSupervisor<'a> {
-    dry_run: &'a DryRun<'a>,
+struct NodeSupervisor {
+    driver: Driver,
+    watcher: Arc<dyn Watcher>,
+    module_log: ModuleLog,
+    /// The time for each stage. Only a dry run has a limit.
+    stage_time: Option<Duration>,
     is_catching_up: bool,
-    /// The end of the current stage. Only a dry run has one.
+    /// The end of the current stage.
     deadline: Mutex<Option<Instant>>,
 }
 
-impl Supervisor for NodeSupervisor<'_> {
+impl Supervisor for NodeSupervisor {
     fn begin(&self, stage: Stage, values: u64) {
-        let DryRun { deps, candidate, watcher, .. } = self.dry_run;
-        *self.deadline.lock() = candidate.check_time.map(|time| deps.driver.now() + time);
+        *self.deadline.lock() = self.stage_time.map(|time| self.driver.now() + time);
         let stage = match stage {
             _ if self.is_catching_up => CheckStage::CatchingUp,
             Stage::Decoding => CheckStage::Decoding,
             Stage::Comparing => CheckStage::Comparing,
+            Stage::Invariants => CheckStage::Invariants,
         };
-        watcher.begin_stage(stage, values);
+        self.watcher.begin_stage(stage, values);
     }
 
     fn goes_on(&self, values: u64) -> bool {
-        let now = self.dry_run.deps.driver.now();
-        self.dry_run.watcher.should_continue(values)
+        let now = self.driver.now();
+        self.watcher.should_continue(values)
             && self.deadline.lock().is_none_or(|deadline| now < deadline)
     }
 
     fn threads(&self) -> usize {
-        if self.dry_run.deps.driver.is_simulation() {
+        if self.driver.is_simulation() {
             return 1;
         }
         // With more than two cores, one is left to the apply thread.
@@ -121,15 +132,10 @@ impl Supervisor for NodeSupervisor<'_> {
     }
 
     fn run_on_threads(&self, work: &(dyn Fn() + Sync)) {
-        self.dry_run.deps.driver.in_parallel(
-            "quorate-check",
-            THREAD_STACK_BYTES,
-            self.threads(),
-            work,
-        );
+        self.driver.in_parallel("quorate-check", THREAD_STACK_BYTES, self.threads(), work);
     }
 
     fn last_panic(&self) -> Option<String> {
-        self.dry_run.module_log.last_panic()
+        self.module_log.last_panic()
     }
 }

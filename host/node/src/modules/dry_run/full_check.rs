@@ -99,11 +99,18 @@ struct TriedCopy {
 pub(super) struct FullCheck<'a> {
     deps: &'a ManagerDeps,
     task: &'a CheckTask,
+    watcher: Arc<TaskWatcher>,
+}
+
+/// Shows the progress of a check in its task, and stops the check once it is no longer wanted.
+struct TaskWatcher {
+    deps: Arc<ManagerDeps>,
+    task: Arc<CheckTask>,
     /// The disk was not low on space when the check started.
     disk_had_room: bool,
 }
 
-impl Watcher for FullCheck<'_> {
+impl Watcher for TaskWatcher {
     fn should_continue(&self, progress: u64) -> bool {
         self.task.add_progress(progress);
         // The check itself can fill the disk: freed pages are not reused while the trial of a migration holds its view.
@@ -121,12 +128,17 @@ impl Watcher for FullCheck<'_> {
 impl<'a> FullCheck<'a> {
     /// Runs steps 1 to 4, and publishes each verdict in `task`.
     pub(super) async fn run(
-        deps: &'a ManagerDeps,
-        task: &'a CheckTask,
+        deps: &'a Arc<ManagerDeps>,
+        task: &'a Arc<CheckTask>,
         candidate: &DryRunCandidate,
     ) -> Clearance {
-        let check = Self { deps, task, disk_had_room: !deps.reserve.is_low() };
-        let dry_run = DryRun::new(deps, candidate, &check).await?;
+        let watcher = Arc::new(TaskWatcher {
+            deps: Arc::clone(deps),
+            task: Arc::clone(task),
+            disk_had_room: !deps.reserve.is_low(),
+        });
+        let dry_run = DryRun::new(deps, candidate, watcher.clone()).await?;
+        let check = Self { deps, task, watcher };
         let mut rebuild = Rebuild::NONE;
         let mut first_steps = None;
         for _ in 0..FULL_PASSES_MAX {
@@ -157,7 +169,7 @@ impl<'a> FullCheck<'a> {
 
     /// Adds values, rows or steps to the progress that operators see. Fails if the check should stop.
     fn report_progress(&self, count: u64) -> Result<(), Error> {
-        if self.should_continue(count) { Ok(()) } else { Err(Error::Busy) }
+        if self.watcher.should_continue(count) { Ok(()) } else { Err(Error::Busy) }
     }
 
     /// Fails if the check should stop.

@@ -1,0 +1,116 @@
+//! Finds the invariants that an activation breaks. The check asks both modules for an invariant of the same name:
+//!
+//! | the old module, before the trial | the new module, after the trial | result |
+//! |---|---|---|
+//! | anything | holds | passes |
+//! | holds | fails | refused |
+//! | fails | fails | a warning, because the activation may be a part of the cure |
+//! | lacks it | fails | refused if the activation converts the data for a module that was never active, and otherwise a warning |
+
+use std::sync::Arc;
+
+use quorate_core::query::{self, QueryTarget};
+use quorate_core::state::{Fault, StateView};
+use quorate_core::stored_modules;
+
+use crate::change::DataChange;
+use crate::check::{Check, Findings, Scope};
+use crate::invariants::Invariants;
+use crate::supervisor::Stage;
+use crate::trial::TRIAL_INDEX;
+
+/// Returns the name under which an operator accepts that an invariant fails.
+pub fn invariant_place(name: &str) -> String {
+    format!("invariant {name}")
+}
+
+/// Adds the results of the new module's invariants to `findings`, if the check needs them.
+pub(crate) fn find(check: &Check<'_>, findings: &mut Findings) -> Result<(), Fault> {
+    let converts = check.changes_state_version()?;
+    let is_needed = match check.scope {
+        Scope::Everything => true,
+        Scope::Deployment | Scope::Rollback { .. } => converts,
+        Scope::LaterWrites(_) | Scope::BeforeMigration(_) => false,
+    };
+    if !is_needed {
+        return Ok(());
+    }
+    let Some(after) = invariants_in(check, check.after)? else { return Ok(()) };
+    let names = after.names()?;
+    if !names.is_empty() {
+        check.supervisor.begin(Stage::Invariants, names.len() as u64);
+    }
+    for name in names {
+        let outcome = match after.failure(&name)? {
+            None => Outcome::Holds,
+            Some(message) => judge_failure(check, &name, &message, converts)?,
+        };
+        // An invariant that was stopped has failed, but that says nothing about the data.
+        if !check.supervisor.goes_on(1) {
+            findings.is_complete = false;
+            break;
+        }
+        match outcome {
+            Outcome::Holds => findings.valid_invariants.push(name),
+            Outcome::Refused(change) => findings.comparison.changes.push(change),
+            Outcome::Tolerated(warning) => findings.comparison.warnings.push(warning),
+        }
+    }
+    Ok(())
+}
+
+enum Outcome {
+    Holds,
+    Refused(DataChange),
+    Tolerated(String),
+}
+
+fn judge_failure(
+    check: &Check<'_>,
+    name: &str,
+    message: &str,
+    converts: bool,
+) -> Result<Outcome, Fault> {
+    let refused = |when: &str, remedy: &str| {
+        let text = format!("it fails{when}: {message}");
+        Outcome::Refused(DataChange {
+            place: invariant_place(name),
+            text,
+            remedy: remedy.to_owned(),
+        })
+    };
+    // The operator accepts a warning by its text. So a warning lacks the message, which may change with each write.
+    let tolerated = |text: &str| Outcome::Tolerated(format!("the invariant {name} {text}"));
+    let is_active = query::active_module(&**check.before)?.is_none_or(|old| old.hash == check.new);
+    let (Some(before), false) = (invariants_in(check, check.before)?, is_active) else {
+        return Ok(refused("", "correct the data, or the invariant"));
+    };
+    if before.names()?.iter().any(|old| old == name) {
+        return Ok(match before.failure(name)? {
+            None => {
+                refused(" only with the new module", "correct the conversion, or the invariant")
+            }
+            Some(_) => tolerated("fails already; a dry run of the active module shows why"),
+        });
+    }
+    let activations = stored_modules::activations(&**check.before)?;
+    let is_rollback = activations.iter().any(|(_, activation)| activation.hash == check.new);
+    if converts && !is_rollback {
+        let remedy = "correct the conversion; the active module lacks this invariant, so the data may have broken it before";
+        return Ok(refused(" on the converted data", remedy));
+    }
+    Ok(tolerated(
+        "fails, and the active module lacks it; after the deployment, a dry run shows why",
+    ))
+}
+
+/// Returns `None` if no module is active in `state`.
+fn invariants_in<'a>(
+    check: &Check<'a>,
+    state: &Arc<dyn StateView>,
+) -> Result<Option<Invariants<'a>>, Fault> {
+    let time_us = query::meta(&**check.before)?.time_us;
+    let Some(target) = QueryTarget::of(&**state, TRIAL_INDEX, time_us)? else { return Ok(None) };
+    Invariants::new(check.modules, Arc::clone(state), target, Arc::clone(check.supervisor))
+        .map(Some)
+}
