@@ -53,6 +53,8 @@ export interface SimulationOptions extends ModuleOptions {
   seed?: number;
   /** The time at the start, in milliseconds since 1970. */
   time?: number;
+  /** `false` keeps the invariants from running after each step, which is slow with many rows. */
+  invariants?: boolean;
 }
 
 /** The state of a simulated cluster. All its clients share this object, also across upgrades. */
@@ -302,6 +304,11 @@ export class Simulation<C extends Commands, Q extends Queries> extends Client<C,
     const warnings = await this.step({ ...options, step: "upgrade", module: pathOf(options) });
     this.cluster.upgradeWarnings = warnings as string[];
     return new Simulation(module, this.cluster, {});
+  }
+
+  /** Runs all invariants of the module now, and returns those that fail. */
+  async brokenInvariants(): Promise<{ name: string; message: string }[]> {
+    return (await this.step({ step: "broken-invariants" })) as { name: string; message: string }[];
   }
 
   /** Returns the stored keys and values, with a character for each byte. */

@@ -60,6 +60,7 @@ pub struct Builder {
     seed: u64,
     start: Timestamp,
     checks: Checks,
+    checks_invariants: bool,
     #[cfg(feature = "wasm")]
     second_run: SecondRun,
     #[cfg(feature = "wasm")]
@@ -101,6 +102,7 @@ impl Default for Builder {
             seed: 0,
             start: Timestamp::from_micros(START_US),
             checks: Checks::default(),
+            checks_invariants: true,
             #[cfg(feature = "wasm")]
             second_run: SecondRun::Same,
             #[cfg(feature = "wasm")]
@@ -145,6 +147,16 @@ impl Builder {
     #[must_use]
     pub fn checks(mut self, checks: Checks) -> Self {
         self.checks = checks;
+        self
+    }
+
+    /// Chooses whether the module's invariants run after each step, as they do by default.
+    ///
+    /// An invariant may read all data, so turn them off in a test with many rows. At its end, call
+    /// [`SimMachine::broken_invariants`].
+    #[must_use]
+    pub fn invariants(mut self, after_each_step: bool) -> Self {
+        self.checks_invariants = after_each_step;
         self
     }
 
@@ -236,6 +248,7 @@ impl Builder {
         let mut machine = self.machine_with_one_library(library);
         machine.restore(read_snapshot(path.as_ref())?)?;
         machine.load_active()?;
+        machine.tolerate_broken_invariants()?;
         machine.end_restored_split()?;
         Ok(Sim::of(machine, self.checks))
     }
@@ -254,6 +267,7 @@ impl Builder {
         let mut machine = self.machine_with_one_library(library);
         machine.restore(read_snapshot(path.as_ref())?)?;
         machine.replace_active_module::<M>()?;
+        machine.tolerate_broken_invariants()?;
         machine.end_restored_split()?;
         Ok(Sim::of(machine, self.checks))
     }
@@ -311,7 +325,7 @@ impl Builder {
         second_library: Arc<Library>,
         compare: Compare,
     ) -> SimMachine {
-        SimMachine::new(MachineConfig {
+        let mut machine = SimMachine::new(MachineConfig {
             library,
             second_library,
             compare,
@@ -319,7 +333,9 @@ impl Builder {
             limits: self.limits.clone(),
             seed: self.seed,
             start_us: self.start.as_micros(),
-        })
+        });
+        machine.set_checks_invariants(self.checks_invariants);
+        machine
     }
 }
 

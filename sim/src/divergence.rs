@@ -179,6 +179,14 @@ fn shown_effect(effect: &Effect) -> String {
     }
 }
 
+/// Shows a short payload of JSON as it is, and any other as [`text`] does.
+pub(crate) fn payload_text(payload: &[u8]) -> String {
+    match serde_json::from_slice::<serde_json::Value>(payload) {
+        Ok(json) if payload.len() <= SHOWN_BYTES => json.to_string(),
+        _ => text(payload),
+    }
+}
+
 /// Formats bytes as quoted ASCII with escapes. Long values are cut.
 pub(crate) fn text(bytes: &[u8]) -> String {
     let cut = &bytes[..bytes.len().min(SHOWN_BYTES)];

@@ -195,6 +195,17 @@ pub enum Problem {
         /// The bytes after, as text.
         again: String,
     },
+    /// An invariant of the module has held before a step, and fails after it.
+    #[error("the invariant {name} fails after {step}: {message}")]
+    #[non_exhaustive]
+    Invariant {
+        /// The name of the function, in kebab-case.
+        name: String,
+        /// The step, in words.
+        step: String,
+        /// The message of the invariant's panic, exception or error.
+        message: String,
+    },
     /// The new module of an upgrade cannot decode a value, although the migration succeeded.
     #[error("the new module cannot read the data: {0}")]
     UnreadableData(String),

@@ -16,7 +16,7 @@
 //! [`native_and_wasm!`] creates a test for both ways. [`Services`] connects several modules and partitions.
 //!
 //! Every simulation also checks that the module is deterministic and that its payloads are encoded
-//! correctly; see [`Checks`].
+//! correctly; see [`Checks`]. After each step, it runs the module's functions with `#[invariant]`.
 //!
 //! ```
 //! use std::time::Duration;
@@ -83,8 +83,8 @@ pub use compat::*;
 pub use divergence::Divergence;
 pub use failure::{Failure, ModuleError, Problem, StartError, Trapped};
 pub use machine::{
-    Checks, ColdCall, End, FailedHook, Fuel, OperatorCaller, PayloadKind, Request, SimMachine,
-    SimResult,
+    BrokenInvariant, Checks, ColdCall, End, FailedHook, Fuel, OperatorCaller, PayloadKind, Request,
+    SimMachine, SimResult,
 };
 pub use services::{Backup, Faults, Service, ServiceCaller, Services, StoppedPair};
 #[doc(hidden)]

@@ -36,6 +36,7 @@ use crate::sim::expect_sound;
 
 mod check;
 mod clients;
+mod invariants;
 mod modules;
 mod operator;
 pub(crate) mod snapshots;
@@ -45,6 +46,8 @@ mod users;
 
 use clients::Client;
 pub use clients::{End, Request};
+pub use invariants::BrokenInvariant;
+use invariants::InvariantWatch;
 pub use operator::OperatorCaller;
 
 /// Replicated time before the first log entry, 2025-01-01, in microseconds since the Unix epoch.
@@ -177,6 +180,7 @@ pub struct SimMachine {
     calls: u64,
     logged: Vec<(Level, String)>,
     failed_hooks: Vec<FailedHook>,
+    invariants: InvariantWatch,
     /// The field paths whose data an upgrade may lose; see [`SimMachine::accept_change`].
     accepted: Vec<String>,
     /// See [`SimMachine::upgrade_warnings`].
@@ -261,6 +265,7 @@ impl SimMachine {
             calls: 0,
             logged: Vec::new(),
             failed_hooks: Vec::new(),
+            invariants: InvariantWatch::default(),
             accepted: Vec::new(),
             upgrade_warnings: Vec::new(),
         }
@@ -475,7 +480,18 @@ impl SimMachine {
                 )));
             }
         }
+        let hooks_before = self.failed_hooks.len();
         self.commit(index, &first);
+        if self.ends_a_step(&entry.operations[0])? {
+            // A failed hook is the likely cause of a broken invariant.
+            let step = match self.failed_hooks.get(hooks_before) {
+                Some(FailedHook { hook, failure }) => {
+                    format!("{description}, in which {hook} failed with {failure}")
+                }
+                None => description,
+            };
+            self.check_invariants(&step)?;
+        }
         Ok(first)
     }
 
@@ -621,11 +637,13 @@ fn describe(operation: &Operation, index: u64) -> String {
             format!("the end of session {session}")
         }
         Operation::Command { header: CommandHeader { session, .. }, payload } => {
-            format!("command {} of session {session}", divergence::text(payload))
+            format!("command {} of session {session}", divergence::payload_text(payload))
         }
-        Operation::KeyedCommand { payload, .. } => format!("command {}", divergence::text(payload)),
+        Operation::KeyedCommand { payload, .. } => {
+            format!("command {}", divergence::payload_text(payload))
+        }
         Operation::UserCommand { user, payload, .. } => {
-            format!("command {} of the user {user}", divergence::text(payload))
+            format!("command {} of the user {user}", divergence::payload_text(payload))
         }
         Operation::OperatorCommand { .. } => "the correction of an operator".to_owned(),
         Operation::Acknowledge { session, up_to, .. } => {

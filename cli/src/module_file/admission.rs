@@ -96,7 +96,7 @@ pub(crate) fn file_rejected(file: &Path, why: &ModuleRejection) -> CliError {
 
 /// Runs all three checks of the module `code`: the rules, compilation and `quorate_init`. `file` names it in errors.
 pub(crate) fn admit(file: &Path, code: &[u8]) -> Result<AdmittedModule> {
-    let started = simulator_for(code)?.checks(AS_ON_A_NODE).code(code);
+    let started = simulator_for(code)?.checks(AS_ON_A_NODE).invariants(false).code(code);
     let sim = started.map_err(|error| init_error(file, error))?;
     let machine = sim.into_machine();
     Ok(AdmittedModule {

@@ -129,14 +129,17 @@ impl SimMachine {
             return Ok(Err(Failure::NoSession));
         };
         let id = client.last_id + 1;
-        let result = self.send(session, id, payload)?;
+        let result = self.send(session, id, payload);
         // A refused command did not use its id, so the next command gets the same id.
-        let is_refused = matches!(result, Err(Failure::Refused(_) | Failure::NoSession));
-        if !is_refused && let Some(client) = self.clients.get_mut(&session) {
+        let has_run = match &result {
+            Ok(response) => !matches!(response, Err(Failure::Refused(_) | Failure::NoSession)),
+            Err(problem) => matches!(problem, Problem::Invariant { .. }),
+        };
+        if has_run && let Some(client) = self.clients.get_mut(&session) {
             client.last_id = id;
             client.last_command = payload.to_vec();
         }
-        Ok(result)
+        result
     }
 
     /// Repeats the last command of a session, as a client does if it received no response. Returns

@@ -46,7 +46,7 @@ impl SimMachine {
         // This entry ends the initialization. Its hash of the initial configuration is arbitrary here.
         let genesis = Operation::GenesisMark { genesis: [1; 32] };
         match self.apply(genesis)?.result() {
-            OperationResult::Done => Ok(()),
+            OperationResult::Done => Ok(self.check_invariants("the installation")?),
             other => Err(clients::unexpected("the genesis mark", &other).into()),
         }
     }
@@ -141,7 +141,8 @@ impl SimMachine {
             self.check_unchanged(&before)?;
             return Err(error);
         }
-        self.check_all_data()
+        self.check_all_data()?;
+        Ok(self.check_invariants("the upgrade")?)
     }
 
     /// Checks that a failed upgrade has left no trace, once its upload is removed.

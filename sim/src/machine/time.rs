@@ -76,7 +76,7 @@ impl SimMachine {
             }
         }
         self.now_us = self.now_us.max(until_us);
-        Ok(())
+        self.check_invariants(&format!("an advance of the time by {duration:?}"))
     }
 
     /// Applies the entry that fires a timer.

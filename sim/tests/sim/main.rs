@@ -5,6 +5,7 @@
 mod checks;
 mod clients;
 mod compiled;
+mod invariants;
 mod keys;
 mod messages;
 mod partitions;

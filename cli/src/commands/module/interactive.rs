@@ -82,6 +82,8 @@ enum Step {
     Data,
     /// Lists the module's timers.
     Timers,
+    /// Runs the module's invariants, and lists those that fail.
+    BrokenInvariants,
     /// Begins, advances or undoes the split of a service. The simulation of this step is its first partition.
     Split(SplitStep),
     /// Carries messages between simulations.
@@ -100,6 +102,8 @@ struct Start {
     seed: Option<u64>,
     /// The start time, in milliseconds since the Unix epoch.
     time: Option<u64>,
+    /// `false` keeps the invariants from running after each step.
+    invariants: Option<bool>,
 }
 
 /// A command or query.
@@ -326,6 +330,7 @@ impl Simulations<'_> {
         let mut builder = Sim::builder()
             .engine(Arc::clone(&self.engine))
             .argument(start.argument.unwrap_or_default())
+            .invariants(start.invariants.unwrap_or(true))
             .seed(start.seed.unwrap_or_default());
         if let Some(milliseconds) = start.time {
             builder = builder.start(Timestamp::from_micros(milliseconds.saturating_mul(1000)));
@@ -392,6 +397,12 @@ impl Simulation {
             Step::Requests { session } => self.requests(session.0),
             Step::Data => Ok(self.data()),
             Step::Timers => self.timers(),
+            Step::BrokenInvariants => {
+                let broken = machine.broken_invariants()?.into_iter();
+                Ok(broken
+                    .map(|broken| json!({ "name": broken.name, "message": broken.message }))
+                    .collect())
+            }
         }
     }
 

@@ -152,8 +152,8 @@ impl ScriptRun<'_> {
         let profile = Profile::default();
         let engine = engine()?.with_profile(profile.clone());
         let engine = engine.map_err(|fault| CliError::host(fault.message))?;
-        let builder = simulator_for(&self.code)?.engine(Arc::new(engine)).checks(AS_ON_A_NODE);
-        let mut machine = self.start(builder)?;
+        let builder = simulator_for(&self.code)?.engine(Arc::new(engine));
+        let mut machine = self.start(builder.checks(AS_ON_A_NODE).invariants(false))?;
         // The installation is not a step of the script.
         profile.take();
         // The first run has reported any failure.

@@ -11,6 +11,11 @@ impl Bank {
         Ok(())
     }
 
+    #[invariant]
+    fn is_balanced(_cx: &ReadContext) -> Result<bool> {
+        Ok(true)
+    }
+
     #[command]
     fn send(_cx: &mut Context<Self>) -> Result<()> {
         Ok(())
