@@ -245,6 +245,38 @@ export default defineModule({
     }),
   },
 
+  // Tests run each invariant after each step, and a deployment runs it on the data that it converts.
+  invariants: {
+    statementsExplainAllMoney(cx) {
+      let onTheWay = 0n;
+      for (const [name, { available, held }] of accounts.entries(cx)) {
+        let sum = 0n;
+        for (const { amount, movement } of entries.byAccount.values(cx, { eq: name })) {
+          const change = movement === "deposit" || "received-from" in movement ? amount : -amount;
+          sum += change;
+          if (movement !== "deposit" && !("paid-out" in movement)) onTheWay -= change;
+        }
+        const money = available + held;
+        if (money !== sum) throw new Error(`${name} has ${money}, but its statement adds up to ${sum}`);
+      }
+      if (onTheWay !== 0n) throw new Error(`${onTheWay} more were sent than received`);
+    },
+
+    heldMoneyHasHoldOrPayout(cx) {
+      const reserved = new Map<string, bigint>();
+      const add = (account: string, amount: bigint) =>
+        reserved.set(account, (reserved.get(account) ?? 0n) + amount);
+      for (const { account, amount } of holds.values(cx)) add(account, amount);
+      for (const { state, payload } of payouts.after(cx)) {
+        if (state !== "failed") add(payload.account, payload.amount);
+      }
+      for (const [name, { held }] of accounts.entries(cx)) {
+        const due = reserved.get(name) ?? 0n;
+        if (held !== due) throw new Error(`${name} has ${held} held, but its holds and payouts need ${due}`);
+      }
+    },
+  },
+
   // Every client can claim a capability, but only the cluster sets `quorate.client`. Without this check, any
   // client could receive payouts and report them as done.
   sessionCreated(_cx, _session, capabilities) {

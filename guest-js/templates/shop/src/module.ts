@@ -223,4 +223,30 @@ export default defineModule({
       },
     }),
   },
+
+  // Tests run each invariant after each step, and a deployment runs it on the data that it converts.
+  invariants: {
+    takenSeatsHaveOneHoldOrOrder(cx) {
+      const claimed = new Set<string>();
+      const claim = (seat: string, state: "held" | "sold") => {
+        if (claimed.has(seat)) throw new Error(`${seat} has two holds or orders`);
+        if (taken.get(cx, seat) !== state) throw new Error(`${seat} should be ${state}`);
+        claimed.add(seat);
+      };
+      for (const seat of holds.keys(cx)) claim(seat, "held");
+      for (const { seats, state } of orders.values(cx)) {
+        if (state !== "declined") for (const seat of seats) claim(seat, state === "paid" ? "sold" : "held");
+      }
+      for (const seat of taken.keys(cx)) {
+        if (!claimed.has(seat) || !PRICES.has(seat)) throw new Error(`${seat} should not be taken`);
+      }
+    },
+
+    holdsEnd(cx) {
+      for (const { seat, until } of holds.values(cx)) {
+        // A timer can fire late.
+        if (cx.time > until + HOLD_TIME) throw new Error(`the hold of ${seat} should have ended`);
+      }
+    },
+  },
 });

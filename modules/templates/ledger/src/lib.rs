@@ -275,6 +275,52 @@ impl Ledger {
         let entries = ENTRIES.rows_by(cx, &BY_ACCOUNT, &account).descending();
         Ok(entries.page(after.as_deref(), limit)?.map(|(_, entry)| entry))
     }
+
+    /// Tests run each invariant after each step, and a deployment runs it on the data that it converts.
+    #[invariant]
+    fn statements_explain_all_money(cx: &ReadContext) -> Result<()> {
+        let mut on_the_way = 0;
+        for account in ACCOUNTS.iter(cx) {
+            let (name, Account { available, held }) = account?;
+            let mut sum = 0;
+            for entry in ENTRIES.rows_by(cx, &BY_ACCOUNT, &name) {
+                let (_, Entry { amount, movement, .. }) = entry?;
+                let change = match movement {
+                    Movement::Deposit | Movement::ReceivedFrom(_) => i128::from(amount),
+                    Movement::SentTo(_) | Movement::PaidOut(_) => -i128::from(amount),
+                };
+                sum += change;
+                if matches!(movement, Movement::SentTo(_) | Movement::ReceivedFrom(_)) {
+                    on_the_way -= change;
+                }
+            }
+            let money = i128::from(available) + i128::from(held);
+            assert!(money == sum, "{name} has {money}, but its statement adds up to {sum}");
+        }
+        assert!(on_the_way == 0, "{on_the_way} more were sent than received");
+        Ok(())
+    }
+
+    #[invariant]
+    fn held_money_has_hold_or_payout(cx: &ReadContext) -> Result<()> {
+        let mut reserved: BTreeMap<String, u64> = BTreeMap::new();
+        for hold in HOLDS.iter(cx) {
+            let (_, Hold { account, amount }) = hold?;
+            *reserved.entry(account).or_default() += amount;
+        }
+        for job in PAYOUTS.after(cx, 0) {
+            let Job { payload: Payout { account, amount, .. }, state, .. } = job?;
+            if state != JobState::Failed {
+                *reserved.entry(account).or_default() += amount;
+            }
+        }
+        for account in ACCOUNTS.iter(cx) {
+            let (name, Account { held, .. }) = account?;
+            let due = reserved.get(&name).copied().unwrap_or(0);
+            assert!(held == due, "{name} has {held} held, but its holds and payouts need {due}");
+        }
+        Ok(())
+    }
 }
 
 /// Tells if the sender may open an account with this name. Only the names of users' accounts begin with `@`, so no user

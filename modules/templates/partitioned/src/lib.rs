@@ -92,6 +92,19 @@ impl Bank {
         Ok(TOTAL.get(cx)?.unwrap_or(0))
     }
 
+    /// Tests run each invariant after each step, and a deployment runs it on the data that it converts.
+    #[invariant]
+    fn total_is_the_sum(cx: &ReadContext) -> Result<()> {
+        let mut sum = 0;
+        for entry in BALANCES.iter(cx) {
+            let (_, balance) = entry?;
+            sum += balance;
+        }
+        let total = Self::total(cx)?;
+        assert!(sum == total, "the balances add up to {sum}, but the total is {total}");
+        Ok(())
+    }
+
     /// Adds the money of a transfer to its account.
     #[message(from = "self", key = to)]
     fn credit(cx: &mut Context<Self>, credit: Credit) -> Result<()> {

@@ -109,6 +109,27 @@ impl Seats {
         BY_NAME.keys(cx, &name).collect()
     }
 
+    /// Tests run each invariant after each step, and a deployment runs it on the data that it converts.
+    #[invariant]
+    fn held_seats_have_a_holder(cx: &ReadContext) -> Result<()> {
+        for entry in TAKEN.iter(cx) {
+            if let (seat, Seat::Held(session)) = entry? {
+                assert!(cx.has_session(session), "{seat} is held by a session that has ended");
+            }
+        }
+        Ok(())
+    }
+
+    #[invariant]
+    fn taken_seats_exist(cx: &ReadContext) -> Result<()> {
+        for entry in TAKEN.iter(cx) {
+            let (seat, _) = entry?;
+            // The query fails for an unknown seat.
+            assert_ne!(Self::seat(cx, seat.clone())?, Seat::Free, "{seat} is taken and free");
+        }
+        Ok(())
+    }
+
     #[timer(HOLD_ENDS)]
     fn hold_expired(cx: &mut Context<Self>, seat: String) -> Result<()> {
         change(cx, seat, Seat::Free)

@@ -88,6 +88,16 @@ impl WorkQueue {
         JOBS.totals(cx)
     }
 
+    /// Tests run each invariant after each step, and a deployment runs it on the data that it converts.
+    #[invariant]
+    fn open_jobs_have_no_result(cx: &ReadContext) -> Result<()> {
+        for job in JOBS.after(cx, 0) {
+            let id = job?.id;
+            assert!(!RESULTS.contains(cx, &id)?, "job {id} is open, and has a result");
+        }
+        Ok(())
+    }
+
     #[timer(RESULT_ENDS)]
     fn forget(cx: &mut Context<Self>, job: u64) -> Result<()> {
         RESULTS.remove(cx, &job)
