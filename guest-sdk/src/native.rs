@@ -13,8 +13,6 @@ use crate::store::current_row::locate_panic;
 pub use crate::compat::native::*;
 pub use crate::entry::Export;
 pub use crate::host::{Entry, Host, KeyRange, Parts};
-#[cfg(not(target_arch = "wasm32"))]
-pub use crate::split::forwards::schema::schema_of_keys;
 
 /// A module with its manifest, which has its name, versions and codec. [`export_module!`](crate::export_module!)
 /// implements this.
@@ -23,6 +21,32 @@ pub trait ExportedModule: Module {
     const MANIFEST: &'static [u8];
     /// Calls an export. For a module with users, `export_module!` replaces this with a function that accepts them.
     const __RUN: entry::Run = entry::run::<Self>;
+}
+
+/// Returns the parts of a module's schema that describe what clients send, or null for a module without `#[module]`.
+/// Unlike the whole schema, they need no Cargo feature.
+#[cfg(not(target_arch = "wasm32"))]
+pub fn sent_schema<M: Module>() -> serde_json::Value {
+    let Some(definition) = M::__DEFINITION else { return serde_json::Value::Null };
+    let sent = &mut schemars::SchemaGenerator::default();
+    let received = &mut schemars::SchemaGenerator::default();
+    let parts = crate::functions::schema::parts(&definition, sent, received);
+    let mut schema = parts.sent;
+    // The results tell a function that takes null from no function.
+    schema["response"] = parts.received["response"].clone();
+    schema["answer"] = parts.received["answer"].clone();
+    if let Some(messaging) = M::__MESSAGING {
+        schema["messages"] = crate::messages::schema::parts(&messaging, sent, received).messages;
+        crate::split::forwards::schema::add_ids::<M>(&mut schema);
+    }
+    for collection in M::COLLECTIONS {
+        if let Some(jobs) = collection.typed_jobs() {
+            let (_, result) = jobs.schemas(received, sent);
+            schema["job-results"][collection.name()] = result;
+        }
+    }
+    schema["$defs"] = sent.take_definitions(true).into();
+    schema
 }
 
 /// Reason why a call ended without an outcome.

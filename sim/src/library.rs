@@ -12,7 +12,7 @@ use quorate_core::module::{
     Instance, Manifest, ModuleHash, ModuleLimits, ModuleRejection, Modules,
 };
 use quorate_core::state::{Fault, StateView};
-use quorate_guest::native::{ExportedModule, call_exported, schema_of_keys};
+use quorate_guest::native::{ExportedModule, call_exported, sent_schema};
 use serde_json::Value;
 
 use crate::native::{Call, NativeInstance, manifest_of};
@@ -47,7 +47,7 @@ struct NativeModule {
     manifest: Manifest,
     /// Calls an export of the module.
     call: Call,
-    schema_of_keys: fn() -> Value,
+    sent_schema: fn() -> Value,
 }
 
 impl fmt::Debug for Library {
@@ -72,11 +72,8 @@ impl Library {
     /// Adds the native module `M` under `hash`.
     pub(crate) fn insert<M: ExportedModule>(&self, hash: ModuleHash) -> Result<(), String> {
         let manifest = manifest_of::<M>()?;
-        let module = NativeModule {
-            manifest,
-            call: call_exported::<M>,
-            schema_of_keys: schema_of_keys::<M>,
-        };
+        let module =
+            NativeModule { manifest, call: call_exported::<M>, sent_schema: sent_schema::<M> };
         lock(&self.native).insert(hash, module);
         Ok(())
     }
@@ -92,14 +89,14 @@ impl Library {
         self.notes.take()
     }
 
-    /// Returns the parts of a stored module's schema that describe its partition keys, or `null` if it has no schema.
-    pub(crate) fn schema_of_keys(
+    /// Returns at least the parts of a stored module's schema that describe what clients send, or `null` if it has no schema.
+    pub(crate) fn sent_schema(
         &self,
         state: &dyn StateView,
         hash: ModuleHash,
     ) -> Result<Value, Fault> {
         match self.find_native(hash) {
-            Some(module) => Ok((module.schema_of_keys)()),
+            Some(module) => Ok((module.sent_schema)()),
             None => wasm_schema(state, hash),
         }
     }

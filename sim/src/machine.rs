@@ -540,6 +540,39 @@ impl SimMachine {
         self.seed = seed;
     }
 
+    /// Sets the seed, and rounds the log index and the time up. Later random numbers and times then do not depend on the
+    /// number of entries that have uploaded the module, which differs between native code and WebAssembly.
+    pub(crate) fn restart_random_numbers(&mut self, seed: u64) {
+        self.reseed(seed);
+        self.index = (self.index + 1).next_multiple_of(1000);
+        self.now_us = (self.now_us + 1).next_multiple_of(1000);
+    }
+
+    /// Returns an independent copy that checks the invariants, and runs each operation only once.
+    pub(crate) fn copy_for_search(&self) -> Self {
+        let mut copy = Self {
+            state: Arc::clone(&self.state),
+            library: Arc::clone(&self.library),
+            second_library: Arc::clone(&self.second_library),
+            checks: Checks { twice: false, snapshots: false, codec: false },
+            limits: self.limits.clone(),
+            clients: self.clients.clone(),
+            logged: Vec::new(),
+            failed_hooks: Vec::new(),
+            invariants: self.invariants.clone(),
+            accepted: self.accepted.clone(),
+            upgrade_warnings: Vec::new(),
+            ..*self
+        };
+        copy.set_checks_invariants(true);
+        copy
+    }
+
+    /// Returns the schema of the payloads that clients send to the active module, or null if it has none.
+    pub(crate) fn sent_schema(&self) -> Result<serde_json::Value, Problem> {
+        Ok(self.library.sent_schema(&*self.state, self.active()?.hash)?)
+    }
+
     /// Derives the random seed of one entry. The multiplication by an odd constant mixes the bits.
     fn entry_seed(&self, index: u64) -> [u8; 16] {
         let seed_and_index = u128::from(self.seed) << 64 | u128::from(index);

@@ -226,6 +226,10 @@ impl Runner<'_> {
             Step::Advance(step) => self.advance(&step)?,
             Step::Migrate(step) => self.dry_run_migration(&step)?,
             Step::Upgrade(step) => self.upgrade(&step)?,
+            Step::Seed(step) => {
+                self.machine.restart_random_numbers(step.value);
+                String::new()
+            }
         };
         self.check_new_requests()?;
         Ok(outcome)

@@ -18,10 +18,6 @@ pub(crate) struct Directions {
     /// The payloads that clients send to the module.
     pub(crate) sent: Value,
     /// The payloads that clients receive from it.
-    #[cfg_attr(
-        not(feature = "schema"),
-        expect(dead_code, reason = "only the whole schema has it")
-    )]
     pub(crate) received: Value,
 }
 

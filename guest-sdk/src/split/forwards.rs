@@ -214,19 +214,4 @@ pub(crate) mod schema {
             sent["owned-by-key"] = owned_by_key;
         }
     }
-
-    /// Returns the parts of a module's schema that describe its partition keys. Unlike the whole schema, they need no
-    /// Cargo feature.
-    #[cfg(not(target_arch = "wasm32"))]
-    pub fn schema_of_keys<M: Module>() -> Value {
-        let Some(definition) = M::__DEFINITION else { return Value::Null };
-        let Some(messaging) = M::__MESSAGING else { return Value::Null };
-        let sent = &mut schemars::SchemaGenerator::default();
-        let received = &mut schemars::SchemaGenerator::default();
-        let mut schema = crate::functions::schema::parts(&definition, sent, received).sent;
-        schema["messages"] = crate::messages::schema::parts(&messaging, sent, received).messages;
-        schema["$defs"] = sent.take_definitions(true).into();
-        add_ids::<M>(&mut schema);
-        schema
-    }
 }

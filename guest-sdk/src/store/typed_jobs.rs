@@ -22,10 +22,10 @@ use quorate_layout::jobs::{JOB, KEY, RESULT};
 use quorate_layout::names::{
     CLIENT_CAPABILITY, CONFIRMS_CAPABILITY, SLOTS_CAPABILITY, WORKER_CAPABILITY,
 };
-#[cfg(feature = "schema")]
+#[cfg(any(feature = "schema", not(target_arch = "wasm32")))]
 use schemars::SchemaGenerator;
 use serde::Deserialize;
-#[cfg(feature = "schema")]
+#[cfg(any(feature = "schema", not(target_arch = "wasm32")))]
 use serde_json::Value;
 
 use crate::codec::{Malformed, Raw, check_fields, check_numbers, from_json, to_json};
@@ -96,7 +96,7 @@ pub trait JobsInterface<M: Module> {
     fn take_report(&self, cx: &mut Context<'_, M>, json: &[u8]) -> Result<()>;
 
     /// Returns the schemas of the payload, which a worker receives, and of the result, which it sends.
-    #[cfg(feature = "schema")]
+    #[cfg(any(feature = "schema", not(target_arch = "wasm32")))]
     fn schemas(&self, received: &mut SchemaGenerator, sent: &mut SchemaGenerator)
     -> (Value, Value);
 }
@@ -406,7 +406,7 @@ impl<J: Payload, R: Payload, M: Module> JobsInterface<M> for TypedJobs<J, R> {
         }
     }
 
-    #[cfg(feature = "schema")]
+    #[cfg(any(feature = "schema", not(target_arch = "wasm32")))]
     fn schemas(
         &self,
         received: &mut SchemaGenerator,

@@ -83,9 +83,8 @@ pub use error_classes::may_be_python_built_in;
 pub use function_names::{FunctionNames, function_name};
 pub use payload_kind::{CALL_KINDS, kind_name, result_kind};
 pub use per_partition::PartitionProblem;
-pub use quorate_types::{Field, Type, Variant};
+pub use quorate_types::{Field, TIMESTAMP_DESCRIPTIONS, Type, Variant};
 pub use section::SECTION;
-pub use timestamps::TIMESTAMP_DESCRIPTIONS;
 pub use types::{Definition, NamedError};
 
 /// Longest chain of type names that is followed. The limit stops a type that is defined as itself.

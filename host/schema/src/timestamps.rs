@@ -3,17 +3,10 @@
 //! A timestamp is the type that the libraries for modules provide for microseconds since 1970.
 //! Generated clients turn it into a date, and the CLI warns of a timestamp that looks like seconds.
 
-use quorate_types::{Meaning, TimestampSearch};
+use quorate_types::{Meaning, TIMESTAMP_DESCRIPTIONS, TimestampSearch};
 use serde_json::Value;
 
 use crate::{Definition, Schema, Type};
-
-/// The descriptions of the timestamp in the Rust library and in the TypeScript library begin with
-/// these sentences. A schema has no other mark for the type, so the sentences never change.
-pub const TIMESTAMP_DESCRIPTIONS: [&str; 2] = [
-    "Replicated time, in microseconds since the Unix epoch.",
-    "A time in microseconds since 1970.",
-];
 
 impl Definition {
     /// Returns true if this is the timestamp of a library. The name `Timestamp` would not tell,

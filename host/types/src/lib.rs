@@ -12,7 +12,7 @@ mod timestamps;
 
 use serde_json::Value;
 
-pub use timestamps::{FoundTimestamp, Meaning, TimestampSearch};
+pub use timestamps::{FoundTimestamp, Meaning, TIMESTAMP_DESCRIPTIONS, TimestampSearch};
 
 /// Type of a value.
 #[derive(Debug, Clone, Default, PartialEq)]

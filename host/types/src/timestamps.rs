@@ -4,6 +4,13 @@ use serde_json::Value;
 
 use crate::{Field, Type};
 
+/// The descriptions of the timestamp in the Rust library and in the TypeScript library begin with
+/// these sentences. A schema has no other mark for the type, so the sentences never change.
+pub const TIMESTAMP_DESCRIPTIONS: [&str; 2] = [
+    "Replicated time, in microseconds since the Unix epoch.",
+    "A time in microseconds since 1970.",
+];
+
 /// Deepest nesting of unions and names that is followed. The limit stops a type that is its own variant.
 const NESTED_UNIONS_MAX: usize = 8;
 

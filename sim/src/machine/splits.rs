@@ -46,8 +46,7 @@ impl SimMachine {
 
     /// Fails if the active module has a key that may be an id, as `quorate service split` does.
     pub(crate) fn check_keys_for_split(&self) -> Result<(), SplitError> {
-        let schema = self.library.schema_of_keys(&*self.state, self.module_hash()?);
-        let keys = ambiguous_keys::find(&schema.map_err(Problem::from)?);
+        let keys = ambiguous_keys::find(&self.sent_schema()?);
         let causes: Vec<String> = keys.iter().map(ToString::to_string).collect();
         if causes.is_empty() { Ok(()) } else { Err(SplitError::new(causes.join("; "))) }
     }
@@ -58,8 +57,8 @@ impl SimMachine {
         if !ambiguous_keys::is_partitioned(state)? || is_previous_module(state, new)? {
             return Ok(());
         }
-        let active = self.library.schema_of_keys(state, self.module_hash()?)?;
-        let new = self.library.schema_of_keys(state, new)?;
+        let active = self.sent_schema()?;
+        let new = self.library.sent_schema(state, new)?;
         match ambiguous_keys::check_deployment(&active, &new) {
             Ok(_inherited) => Ok(()),
             Err(rejection) => Err(not_activated(NotActivated::Rejected(rejection), "", None)),

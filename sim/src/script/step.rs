@@ -46,6 +46,8 @@ pub(super) enum Step {
     Migrate(Migrate),
     /// Upgrades to another module.
     Upgrade(Upgrade),
+    /// Chooses the module's random numbers.
+    Seed(Seed),
 }
 
 impl Step {
@@ -64,6 +66,7 @@ impl Step {
             Self::Advance(_) => "advance",
             Self::Migrate(_) => "migrate",
             Self::Upgrade(_) => "upgrade",
+            Self::Seed(_) => "seed",
         }
     }
 }
@@ -170,6 +173,12 @@ pub(super) struct Upgrade {
     pub(super) argument: HexBytes,
     #[serde(default)]
     pub(super) fails: bool,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub(super) struct Seed {
+    pub(super) value: u64,
 }
 
 #[derive(Debug, Deserialize)]
