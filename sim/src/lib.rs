@@ -14,6 +14,7 @@
 //!   `wasm`.
 //!
 //! [`native_and_wasm!`] creates a test for both ways. [`Services`] connects several modules and partitions.
+//! [`Search`] looks for steps that break the module.
 //!
 //! Every simulation also checks that the module is deterministic and that its payloads are encoded
 //! correctly; see [`Checks`]. After each step, it runs the module's functions with `#[invariant]`.
@@ -69,6 +70,7 @@ mod notes;
 mod random;
 mod recorder;
 pub mod script;
+mod search;
 mod services;
 mod sim;
 mod split_driver;
@@ -86,6 +88,7 @@ pub use machine::{
     BrokenInvariant, Checks, ColdCall, End, FailedHook, Fuel, OperatorCaller, PayloadKind, Request,
     SimMachine, SimResult,
 };
+pub use search::{Bug, Search, SearchError, SearchReport, UnreachedFunction};
 pub use services::{Backup, Faults, Service, ServiceCaller, Services, StoppedPair};
 #[doc(hidden)]
 pub use services::{Network, RelayError, Relays};

@@ -1,4 +1,4 @@
-//! The random numbers with which a simulation of services chooses its faults. The generator is SplitMix64.
+//! The random numbers with which a simulation of services chooses its faults, and a search its steps. The generator is SplitMix64.
 
 #[derive(Debug)]
 pub(crate) struct Random {
@@ -26,6 +26,15 @@ impl Random {
     /// Returns true with this chance.
     pub(crate) fn happens(&mut self, percent: u32) -> bool {
         self.below(100) < percent as usize
+    }
+
+    /// Returns a random element, unless the list is empty.
+    pub(crate) fn pick<'a, T>(&mut self, list: &'a [T]) -> Option<&'a T> {
+        if list.is_empty() { None } else { Some(&list[self.below(list.len())]) }
+    }
+
+    pub(crate) fn one_of<T: Copy, const N: usize>(&mut self, choices: [T; N]) -> T {
+        choices[self.below(N)]
     }
 
     /// Removes a random element of a list, which must not be empty.

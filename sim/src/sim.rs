@@ -34,7 +34,7 @@ pub enum Untyped {}
 /// All methods panic if they detect a [`Problem`], for example if the module is not deterministic.
 /// So every test also finds such errors; see [`Checks`].
 pub struct Sim<M = Untyped> {
-    machine: SimMachine,
+    pub(crate) machine: SimMachine,
     checks: Checks,
     /// For each session, the number of the last request that has waited through an upgrade.
     last_old_requests: BTreeMap<SessionId, u64>,

@@ -17,6 +17,7 @@ mod released_modules;
 mod released_upgrades;
 mod rerouting;
 mod scripts;
+mod search;
 mod shipped;
 mod splits;
 mod upgrades;

@@ -1,0 +1,269 @@
+//! Chooses the steps of a run.
+//!
+//! Each run has its own mix, which leaves out some kinds of steps and favours others. This is *swarm testing* (Groce
+//! et al., 2012): a queue fills up only in a run that seldom empties it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use quorate_layout::names::CLIENT_CAPABILITY;
+use serde_json::Value;
+
+use super::interface::{Function, Interface};
+use super::memory::{Event, events_of};
+use super::openings::Openings;
+use super::run::{Outcome, Run};
+use super::step::{Action, Call, Sender, Step, StepId};
+use super::values::{Drawer, NAMES, Taste};
+use crate::failure::Problem;
+use crate::machine::{End, PayloadKind, SimMachine};
+use crate::random::Random;
+
+/// The name of the author's values for the capabilities of sessions. A stored job has a field of the same name.
+pub(super) const CAPABILITY: &str = "capability";
+/// The name of the author's values for the claims of users.
+pub(super) const CLAIMS: &str = "claims";
+
+const SESSIONS_MAX: usize = 4;
+/// A call usually continues one of this many newest events.
+const RECENT_EVENTS: usize = 4;
+/// An advance covers at most this many times the wait for the next timer. So a timer that repeats fires only a few times.
+const TIMER_PERIODS_MAX: u64 = 20;
+/// Only this many stored values are searched for jobs, because a simulation may begin with a large snapshot.
+const STORED_VALUES_MAX: usize = 1000;
+
+/// The knowledge that all runs share.
+#[derive(Debug)]
+pub(super) struct Sources {
+    first: Interface,
+    upgraded: Option<Interface>,
+    hints: BTreeMap<String, Vec<Value>>,
+    /// Capabilities for sessions, each as `NAME=VALUE`.
+    capabilities: BTreeSet<String>,
+    pub(super) openings: Openings,
+}
+
+impl Sources {
+    pub(super) fn new(
+        first: Interface,
+        upgraded: Option<Interface>,
+        hints: BTreeMap<String, Vec<Value>>,
+    ) -> Self {
+        let given = hints.get(CAPABILITY).into_iter().flatten().filter_map(Value::as_str);
+        let mut capabilities: BTreeSet<String> = given.map(str::to_owned).collect();
+        for interface in std::iter::once(&first).chain(&upgraded) {
+            capabilities.extend(interface.worker_capabilities.clone());
+            let examples = interface.functions.iter().flat_map(|function| &function.examples);
+            capabilities.extend(examples.filter(|example| example.contains('=')).cloned());
+        }
+        Self { first, upgraded, hints, capabilities, openings: Openings::default() }
+    }
+
+    pub(super) fn interfaces(&self) -> impl Iterator<Item = &Interface> {
+        std::iter::once(&self.first).chain(&self.upgraded)
+    }
+
+    /// Removes a function. Returns false if neither module has it.
+    pub(super) fn exclude(&mut self, name: &str) -> bool {
+        let mut is_known = false;
+        for Interface { functions, .. } in
+            std::iter::once(&mut self.first).chain(&mut self.upgraded)
+        {
+            is_known |= functions.iter().any(|function| function.id.name == name);
+            functions.retain(|function| function.id.name != name);
+        }
+        is_known
+    }
+
+    /// Adds the capabilities that stored jobs need, so that the sessions of later runs can be their workers.
+    pub(super) fn learn_capabilities(&mut self, machine: &SimMachine) {
+        for value in machine.data().values().take(STORED_VALUES_MAX) {
+            let Ok(row) = serde_json::from_slice::<Value>(value) else { continue };
+            let needed = row[CAPABILITY].as_str().filter(|needed| needed.contains('='));
+            self.capabilities.extend(needed.map(str::to_owned));
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Kind<'a> {
+    Call(&'a Function),
+    Session,
+    Acknowledge,
+    End,
+    Advance,
+}
+
+pub(super) struct Chooser<'a> {
+    sources: &'a Sources,
+    random: &'a mut Random,
+    /// The module that is active.
+    interface: &'a Interface,
+    /// Each kind of step, as often as its weight says.
+    mix: Vec<Kind<'a>>,
+    taste: Taste,
+    events: Vec<Event>,
+    /// The remaining steps of the opening.
+    opening: &'a [Step],
+    /// The ids of the remaining steps after the opening.
+    ids: Range<StepId>,
+    upgrade_at: Option<StepId>,
+}
+
+impl<'a> Chooser<'a> {
+    pub(super) fn new(sources: &'a Sources, random: &'a mut Random, has_upgrade: bool) -> Self {
+        let opening = sources.openings.choose(random);
+        let first_id = opening.last().map_or(0, |step| step.id + 1);
+        let length = random.one_of([20, 40, 100]);
+        let upgrade_at = first_id + random.below(length);
+        let taste = Taste {
+            new_percent: random.one_of([15, 30, 50]),
+            extreme_percent: random.one_of([0, 0, 2, 15]),
+        };
+        Self {
+            sources,
+            interface: &sources.first,
+            mix: mix_of(&sources.first, random),
+            random,
+            taste,
+            events: Vec::new(),
+            opening,
+            ids: first_id..first_id + length,
+            upgrade_at: if has_upgrade { Some(upgrade_at) } else { None },
+        }
+    }
+
+    /// Returns `None` at the end of the run.
+    pub(super) fn next_step(&mut self, run: &Run<'_>) -> Result<Option<Step>, Problem> {
+        if let Some(step) = self.opening.split_off_first() {
+            return Ok(Some(step.clone()));
+        }
+        let Some(id) = self.ids.next() else { return Ok(None) };
+        if self.upgrade_at == Some(id) {
+            self.interface = self.sources.upgraded.as_ref().unwrap_or(self.interface);
+            self.mix = mix_of(self.interface, self.random);
+            return Ok(Some(Step { id, action: Action::Upgrade }));
+        }
+        let sessions = run.live_sessions();
+        let session = self.random.pick(&sessions).copied();
+        let needs_session = sessions.is_empty() && self.random.happens(15);
+        let kind =
+            if needs_session { Kind::Session } else { self.mix[self.random.below(self.mix.len())] };
+        let action = match (kind, session) {
+            (Kind::Call(function), _) => Action::Call(self.call(function, &sessions, run)),
+            (Kind::Advance, _) => self.advance(run.machine())?,
+            (Kind::Acknowledge, Some(session)) => Action::Acknowledge { session },
+            (kind, Some(session))
+                if matches!(kind, Kind::End) || sessions.len() == SESSIONS_MAX =>
+            {
+                Action::End {
+                    session,
+                    end: self.random.one_of([End::Expired, End::ClosedByClient]),
+                }
+            }
+            _ => Action::Session { capabilities: self.capabilities() },
+        };
+        Ok(Some(Step { id, action }))
+    }
+
+    /// Keeps the values of the step that `run` has just taken.
+    pub(super) fn remember(&mut self, run: &Run<'_>, outcome: &Outcome) {
+        if let (Outcome::Succeeded, Some(taken)) = (outcome, run.steps().last()) {
+            self.events.extend(events_of(taken));
+        }
+    }
+
+    fn call(&mut self, function: &Function, sessions: &[StepId], run: &Run<'_>) -> Call {
+        let oldest = if self.random.happens(60) {
+            self.events.len().saturating_sub(RECENT_EVENTS)
+        } else {
+            0
+        };
+        let focus = self.random.pick(&self.events[oldest..]);
+        let may_call = |sender: &&Sender| match sender {
+            Sender::Client => function.is_open_to_clients(),
+            Sender::Session(session) => function.is_open_to_clients() && sessions.contains(session),
+            Sender::User { .. } => function.is_open_to_users(),
+        };
+        let same_sender = focus.map(|event| &event.sender).filter(may_call);
+        let sender = match same_sender {
+            Some(sender) if self.random.happens(70) => sender.clone(),
+            _ => any_sender(function, sessions, self.sources, self.random),
+        };
+        let mut drawer = Drawer {
+            random: self.random,
+            interface: self.interface,
+            function,
+            hints: &self.sources.hints,
+            taste: self.taste,
+            events: &self.events,
+            focus,
+            now_us: run.machine().time().as_micros(),
+            links: Vec::new(),
+        };
+        let payload = drawer.payload();
+        Call { function: function.id.clone(), sender, payload, links: drawer.links }
+    }
+
+    fn capabilities(&mut self) -> BTreeMap<String, String> {
+        let mut capabilities = BTreeMap::new();
+        let known = Vec::from_iter(&self.sources.capabilities);
+        while self.random.happens(if capabilities.is_empty() { 70 } else { 20 })
+            && let Some(capability) = self.random.pick(&known)
+        {
+            let (name, value) = capability.split_once('=').unwrap_or((capability, ""));
+            capabilities.insert(name.to_owned(), value.to_owned());
+            // A module may admit only one client as a worker, whose name often is that of the capability.
+            if self.random.happens(50) {
+                capabilities.entry(CLIENT_CAPABILITY.to_owned()).or_insert_with(|| name.to_owned());
+            }
+        }
+        capabilities
+    }
+
+    fn advance(&mut self, machine: &SimMachine) -> Result<Action, Problem> {
+        let any = self.random.one_of([1, 1000, 60_000, 3_600_000, 86_400_000]);
+        let Some((due, _)) = machine.timers()?.into_iter().next() else {
+            return Ok(Action::Advance { milliseconds: any });
+        };
+        let wait_us = due.as_micros().saturating_sub(machine.time().as_micros());
+        let wait = wait_us.div_ceil(1_000_000).max(1) * 1000;
+        let milliseconds = if self.random.happens(50) {
+            wait
+        } else {
+            any.min(wait.saturating_mul(TIMER_PERIODS_MAX))
+        };
+        Ok(Action::Advance { milliseconds })
+    }
+}
+
+fn mix_of<'a>(interface: &'a Interface, random: &mut Random) -> Vec<Kind<'a>> {
+    let mut mix = Vec::new();
+    let mut add = |kind, weights: [usize; 6]| mix.extend(vec![kind; random.one_of(weights)]);
+    for function in &interface.functions {
+        let is_query = function.id.kind == PayloadKind::Query;
+        add(Kind::Call(function), if is_query { [0, 1, 1, 1, 2, 2] } else { [0, 2, 4, 4, 8, 12] });
+    }
+    add(Kind::Session, [1, 2, 2, 3, 3, 4]);
+    add(Kind::Acknowledge, [0, 0, 0, 1, 1, 2]);
+    add(Kind::End, [0, 0, 1, 1, 2, 3]);
+    add(Kind::Advance, [0, 1, 1, 2, 3, 8]);
+    mix
+}
+
+fn any_sender(
+    function: &Function,
+    sessions: &[StepId],
+    sources: &Sources,
+    random: &mut Random,
+) -> Sender {
+    if !function.is_open_to_clients() || (function.is_open_to_users() && random.happens(40)) {
+        let claims = sources.hints.get(CLAIMS).and_then(|claims| random.pick(claims));
+        let claims = claims.filter(|_| random.happens(50)).cloned().unwrap_or_default();
+        return Sender::User { id: random.one_of(NAMES).to_owned(), claims };
+    }
+    match random.pick(sessions) {
+        Some(session) if random.happens(80) => Sender::Session(*session),
+        _ => Sender::Client,
+    }
+}

@@ -1,0 +1,46 @@
+//! The beginnings of earlier runs, from which later runs go on.
+//!
+//! A call may need several others before it: a payout needs an account, a deposit and a worker. Chance seldom gets that
+//! far twice. So the search keeps an *opening* for each command: the steps of a run up to a success of that command.
+
+use std::collections::BTreeMap;
+
+use super::step::{Action, Step, TakenStep};
+use crate::random::Random;
+
+/// The share of the runs that begin with an opening.
+const OPENING_PERCENT: u32 = 80;
+/// An opening of up to this length may replace a shorter one, so that the openings keep changing.
+const SHORT: usize = 15;
+
+/// The openings, by the name of their last command.
+#[derive(Debug, Default)]
+pub(super) struct Openings(BTreeMap<String, Vec<Step>>);
+
+impl Openings {
+    /// Returns the first steps for a new run.
+    pub(super) fn choose(&self, random: &mut Random) -> &[Step] {
+        let all = Vec::from_iter(self.0.values());
+        match random.pick(&all) {
+            Some(opening) if random.happens(OPENING_PERCENT) => opening,
+            _ => &[],
+        }
+    }
+
+    /// Takes openings from the steps of a finished run, before its upgrade.
+    pub(super) fn learn(&mut self, run: &[TakenStep], random: &mut Random) {
+        let effective = run.iter().filter(|taken| !taken.has_changed_nothing());
+        let steps = effective.map(|taken| taken.step.clone());
+        let steps = Vec::from_iter(steps.take_while(|step| step.action != Action::Upgrade));
+        for (position, step) in steps.iter().enumerate() {
+            let Action::Call(call) = &step.action else { continue };
+            let opening = &steps[..=position];
+            let is_better = self.0.get(&call.function.name).is_none_or(|known| {
+                opening.len() < known.len() || (opening.len() <= SHORT && random.happens(25))
+            });
+            if is_better {
+                self.0.insert(call.function.name.clone(), opening.to_vec());
+            }
+        }
+    }
+}

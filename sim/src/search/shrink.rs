@@ -1,0 +1,267 @@
+//! Shrinks the steps that have led to a bug, by delta debugging (Zeller and Hildebrandt, 2002).
+//!
+//! Each *candidate* is the list of steps with something removed or simplified. It replaces the list if it still shows
+//! the bug. Libraries for property tests shrink the random choices behind an input instead. That does not suit these
+//! steps, whose choices depend on the responses to earlier ones.
+
+use serde_json::{Value, json};
+
+use super::report::Bug;
+use super::run::{Finding, Run, Setup};
+use super::step::{self, Action, Call, Sender, Step, StepId, parts};
+use super::values::integer_in;
+
+/// Shrinking ends after this many steps of all candidates together.
+const STEPS_MAX: usize = 20_000;
+/// A script sets no seed if its steps show the bug with each of these.
+const OTHER_SEEDS: [Option<u64>; 5] = [None, Some(1), Some(2), Some(3), Some(4)];
+
+pub(super) fn to_bug(setup: Setup<'_>, finding: Finding) -> Bug {
+    let mut shrinker = Shrinker { setup, best: finding, steps_left: STEPS_MAX };
+    shrinker.shrink();
+    let seed = shrinker.best.seed.filter(|_| shrinker.needs_seed());
+    let upgrade = setup.upgrade.map_or(Value::Null, |upgrade| {
+        let mut fields = json!({ "file": upgrade.file });
+        if !upgrade.argument.is_empty() {
+            let digits = upgrade.argument.iter().map(|byte| format!("{byte:02x}"));
+            fields["argument"] = digits.collect::<String>().into();
+        }
+        fields
+    });
+    let Finding { steps, cause, .. } = shrinker.best;
+    Bug { cause: cause.text, script: step::script(&steps, &upgrade, seed) }
+}
+
+struct Shrinker<'a> {
+    setup: Setup<'a>,
+    best: Finding,
+    steps_left: usize,
+}
+
+impl Shrinker<'_> {
+    fn shrink(&mut self) {
+        let last = self.best.steps.len() - 1;
+        let numbered = self.best.steps.iter().enumerate();
+        let effective = numbered.filter(|(at, taken)| *at == last || !taken.has_changed_nothing());
+        self.try_candidate(effective.map(|(_, taken)| taken.step.clone()).collect());
+        self.remove_ranges();
+        while self.try_any(removals) || self.try_any(merges) || self.try_any(simplifications) {}
+    }
+
+    /// Removes halves, then quarters, and so on down to single steps.
+    fn remove_ranges(&mut self) {
+        let mut size = self.best.steps.len() / 2;
+        while size > 0 {
+            // Going backwards removes a step before the steps that it depends on.
+            let mut end = self.best.steps.len() - 1;
+            while end > 0 {
+                let start = end.saturating_sub(size);
+                let mut candidate = self.steps();
+                candidate.drain(start..end);
+                self.try_candidate(candidate);
+                end = start.min(self.best.steps.len() - 1);
+            }
+            size /= 2;
+        }
+    }
+
+    fn steps(&self) -> Vec<Step> {
+        self.best.steps.iter().map(|taken| taken.step.clone()).collect()
+    }
+
+    /// Keeps the first of the candidates that shows the bug. Returns false if none does.
+    fn try_any(&mut self, candidates: fn(&[Step]) -> Vec<Vec<Step>>) -> bool {
+        candidates(&self.steps()).into_iter().any(|candidate| self.try_candidate(candidate))
+    }
+
+    fn try_candidate(&mut self, candidate: Vec<Step>) -> bool {
+        let Some(steps_left) = self.steps_left.checked_sub(candidate.len()) else { return false };
+        self.steps_left = steps_left;
+        match self.replay(candidate, self.best.seed) {
+            // A link may have brought back a value that the candidate has changed.
+            Some(finding) if finding.steps != self.best.steps => {
+                self.best = finding;
+                true
+            }
+            _ => false,
+        }
+    }
+
+    /// Returns the run if it shows the same bug.
+    fn replay(&self, steps: Vec<Step>, seed: Option<u64>) -> Option<Finding> {
+        let mut run = Run::new(self.setup, seed);
+        let cause = steps.into_iter().find_map(|step| run.take(step).err())?;
+        if cause.kind == self.best.cause.kind { Some(run.into_finding(cause)) } else { None }
+    }
+
+    /// Returns true if the bug depends on the module's random numbers. A script has no links, so they are left out.
+    fn needs_seed(&self) -> bool {
+        let mut literal = self.steps();
+        calls_in(&mut literal).for_each(|call| call.links.clear());
+        let expectations = |finding: &Finding| {
+            Vec::from_iter(
+                finding.steps.iter().map(|taken| (taken.expectation.clone(), taken.up_to)),
+            )
+        };
+        !OTHER_SEEDS.into_iter().all(|seed| {
+            let finding = self.replay(literal.clone(), seed);
+            finding.is_some_and(|finding| expectations(&finding) == expectations(&self.best))
+        })
+    }
+}
+
+fn calls_in(steps: &mut [Step]) -> impl Iterator<Item = &mut Call> {
+    steps.iter_mut().filter_map(|step| match &mut step.action {
+        Action::Call(call) => Some(call),
+        _ => None,
+    })
+}
+
+/// Returns the candidates that lack one step or two. Two steps may undo each other, as a hold and its release do.
+fn removals(steps: &[Step]) -> Vec<Vec<Step>> {
+    let without = |first: usize, second: usize| {
+        let kept = steps.iter().enumerate().filter(|(at, _)| *at != first && *at != second);
+        kept.map(|(_, step)| step.clone()).collect()
+    };
+    let last = steps.len() - 1;
+    let singles = (0..last).map(|at| without(at, at));
+    let pairs = (0..last).flat_map(|second| (0..second).map(move |first| (first, second)));
+    singles.chain(pairs.map(|(first, second)| without(first, second))).collect()
+}
+
+/// Returns the candidates in which two advances, sessions or strings have become one.
+fn merges(steps: &[Step]) -> Vec<Vec<Step>> {
+    let mut candidates = Vec::new();
+    let mut strings: Vec<&Value> = Vec::new();
+    for (position, step) in steps.iter().enumerate() {
+        for (earlier_position, earlier) in steps[..position].iter().enumerate() {
+            match (&earlier.action, &step.action) {
+                (Action::Advance { milliseconds: first }, Action::Advance { milliseconds }) => {
+                    let mut merged = steps.to_vec();
+                    let milliseconds = first.saturating_add(*milliseconds);
+                    merged[position].action = Action::Advance { milliseconds };
+                    merged.remove(earlier_position);
+                    candidates.push(merged);
+                }
+                (Action::Session { .. }, Action::Session { capabilities }) => {
+                    let mut merged = with_session_replaced(steps, step.id, earlier.id);
+                    merged.remove(position);
+                    candidates.push(merged.clone());
+                    merged[earlier_position].action =
+                        Action::Session { capabilities: capabilities.clone() };
+                    candidates.push(merged);
+                }
+                _ => {}
+            }
+        }
+        let Action::Call(call) = &step.action else { continue };
+        for part in parts(&call.payload, "", "") {
+            if part.value.is_string() && !strings.contains(&part.value) {
+                candidates
+                    .extend(strings.iter().map(|old| with_string_replaced(steps, part.value, old)));
+                strings.push(part.value);
+            }
+        }
+    }
+    candidates
+}
+
+fn with_session_replaced(steps: &[Step], old: StepId, new: StepId) -> Vec<Step> {
+    let mut steps = steps.to_vec();
+    for step in &mut steps {
+        if let Action::Acknowledge { session }
+        | Action::End { session, .. }
+        | Action::Call(Call { sender: Sender::Session(session), .. }) = &mut step.action
+            && *session == old
+        {
+            *session = new;
+        }
+    }
+    steps
+}
+
+fn with_string_replaced(steps: &[Step], old: &Value, new: &Value) -> Vec<Step> {
+    let mut steps = steps.to_vec();
+    for call in calls_in(&mut steps) {
+        let original = call.payload.clone();
+        for part in parts(&original, "", "").into_iter().filter(|part| part.value == old) {
+            set(call, &part.pointer, new.clone());
+        }
+    }
+    steps
+}
+
+/// Returns the candidates in which one step is simpler.
+fn simplifications(steps: &[Step]) -> Vec<Vec<Step>> {
+    let mut candidates = Vec::new();
+    for (position, step) in steps.iter().enumerate() {
+        for action in simpler_actions(&step.action) {
+            let mut candidate = steps.to_vec();
+            candidate[position].action = action;
+            candidates.push(candidate);
+        }
+    }
+    candidates
+}
+
+fn simpler_actions(action: &Action) -> Vec<Action> {
+    match action {
+        Action::Session { capabilities } => {
+            let without = |name| {
+                let mut capabilities = capabilities.clone();
+                capabilities.remove(name);
+                Action::Session { capabilities }
+            };
+            capabilities.keys().map(without).collect()
+        }
+        Action::Call(call) => simpler_calls(call).into_iter().map(Action::Call).collect(),
+        _ => Vec::new(),
+    }
+}
+
+fn simpler_calls(call: &Call) -> Vec<Call> {
+    let mut calls = Vec::new();
+    if call.sender != Sender::Client {
+        calls.push(Call { sender: Sender::Client, ..call.clone() });
+    }
+    for part in parts(&call.payload, "", "") {
+        for value in simpler_values(part.value) {
+            let mut simpler = call.clone();
+            set(&mut simpler, &part.pointer, value);
+            calls.push(simpler);
+        }
+    }
+    calls
+}
+
+fn simpler_values(value: &Value) -> Vec<Value> {
+    match value {
+        Value::Array(items) => {
+            let without = |at: usize| [&items[..at], &items[at + 1..]].concat().into();
+            (0..items.len()).map(without).collect()
+        }
+        Value::Object(fields) if fields.len() > 1 => {
+            let without = |name| {
+                let mut fields = fields.clone();
+                fields.remove(name);
+                Value::Object(fields)
+            };
+            fields.keys().map(without).collect()
+        }
+        _ => {
+            let size = integer_in(value).map_or(0, i128::abs);
+            let smaller = [1, 2, 10, 100, 1000].into_iter().filter(|small| *small < size);
+            smaller.map(|small| json!(small)).collect()
+        }
+    }
+}
+
+/// Replaces a value of a payload, which then no longer follows an earlier step.
+fn set(call: &mut Call, pointer: &str, value: Value) {
+    let is_replaced =
+        |target: &str| target == pointer || target.starts_with(&format!("{pointer}/"));
+    call.links.retain(|link| !is_replaced(&link.target));
+    if let Some(target) = call.payload.pointer_mut(pointer) {
+        *target = value;
+    }
+}
