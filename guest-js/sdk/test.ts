@@ -57,6 +57,27 @@ export interface SimulationOptions extends ModuleOptions {
   invariants?: boolean;
 }
 
+export interface SearchOptions {
+  /** Searches with the same seed and module take the same steps. 0 by default. */
+  seed?: number;
+  /** The number of steps to try, 10,000 by default. */
+  steps?: number;
+  /** The only values for the arguments and fields with these names, as JSON. */
+  values?: Record<string, Json[]>;
+  /** Commands and queries to leave out, by their names for clients, such as `pay-out`. */
+  except?: string[];
+  /** A module to deploy at some point of each run. */
+  upgrade?: ModuleOptions;
+}
+
+/** The result of a search that has found no bug. */
+export interface SearchReport {
+  /** The last error of each function that no call has got through. */
+  neverSucceeded: Record<string, string | null>;
+  /** The report of `quorate module search`. */
+  text: string;
+}
+
 /** The state of a simulated cluster. All its clients share this object, also across upgrades. */
 interface Cluster {
   readonly id: number;
@@ -304,6 +325,21 @@ export class Simulation<C extends Commands, Q extends Queries> extends Client<C,
     const warnings = await this.step({ ...options, step: "upgrade", module: pathOf(options) });
     this.cluster.upgradeWarnings = warnings as string[];
     return new Simulation(module, this.cluster, {});
+  }
+
+  /**
+   * Takes random steps on copies of this simulation. Fails with a short script if some steps break an invariant, throw
+   * an exception, or make a hook or the upgrade fail.
+   */
+  async search({ upgrade, ...options }: SearchOptions = {}): Promise<SearchReport> {
+    const next = upgrade && { upgrade: pathOf(upgrade), argument: upgrade.argument };
+    const report = (await this.step({ ...options, ...next, step: "search" })) as {
+      bug: string | null;
+      "never-succeeded": SearchReport["neverSucceeded"];
+      text: string;
+    };
+    if (report.bug !== null) throw new SimulationError(`the search has found a bug:\n${report.text}`);
+    return { neverSucceeded: report["never-succeeded"], text: report.text };
   }
 
   /** Runs all invariants of the module now, and returns those that fail. */

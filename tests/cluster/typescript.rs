@@ -7,6 +7,7 @@ mod changes;
 mod clusters;
 mod deployments;
 mod inspection;
+mod invariants;
 mod packages;
 mod possible_losses;
 pub(crate) mod project;

@@ -16,6 +16,7 @@ mod run;
 #[cfg(test)]
 mod sample;
 mod schema;
+mod search;
 pub(crate) mod show;
 mod test;
 mod update_sdk;
@@ -30,6 +31,7 @@ use self::pause::FunctionArgs;
 use self::rollback::ModuleRollbackArgs;
 use self::run::ModuleRunArgs;
 use self::schema::ModuleSchemaArgs;
+use self::search::ModuleSearchArgs;
 use self::show::ModuleShowArgs;
 use self::test::ModuleTestArgs;
 use self::update_sdk::UpdateSdkArgs;
@@ -55,6 +57,9 @@ pub(crate) enum ModuleCommand {
     /// Test a module with a script, without a cluster
     #[command(after_help = run::HELP)]
     Run(ModuleRunArgs),
+    /// Search for steps that break a module, without a cluster
+    #[command(after_help = search::HELP)]
+    Search(ModuleSearchArgs),
     /// Build a module in TypeScript, and run its tests
     #[command(after_help = test::HELP)]
     Test(ModuleTestArgs),
@@ -92,6 +97,7 @@ pub(crate) fn run(command: &ModuleCommand, options: &GlobalArgs) -> Result {
         ModuleCommand::Inspect(args) => inspect::run(args, options),
         ModuleCommand::Schema(args) => schema::run(args, options),
         ModuleCommand::Run(args) => run::run(args, options),
+        ModuleCommand::Search(args) => search::run(args, options),
         ModuleCommand::Test(args) => test::run(args),
         ModuleCommand::UpdateSdk(args) => update_sdk::run(args, options),
         ModuleCommand::Deploy(args) => online(deploy::run(args, options), options),

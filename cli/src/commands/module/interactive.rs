@@ -25,6 +25,7 @@ use serde_json::{Value, json};
 
 use self::relays::RelayStep;
 use self::splits::SplitStep;
+use super::search::{SearchOutput, SearchSettings};
 use crate::error::{CliError, Exit, Result};
 use crate::module_file::admission::reusing_engine;
 use crate::module_file::read_module;
@@ -84,6 +85,8 @@ enum Step {
     Timers,
     /// Runs the module's invariants, and lists those that fail.
     BrokenInvariants,
+    /// Searches for a bug, on copies of the simulation.
+    Search(SearchSettings),
     /// Begins, advances or undoes the split of a service. The simulation of this step is its first partition.
     Split(SplitStep),
     /// Carries messages between simulations.
@@ -397,6 +400,10 @@ impl Simulation {
             Step::Requests { session } => self.requests(session.0),
             Step::Data => Ok(self.data()),
             Step::Timers => self.timers(),
+            Step::Search(settings) => match settings.search(machine) {
+                Ok(report) => Ok(json!(SearchOutput::from(report))),
+                Err(error) => Err(Outcome::Problem(error.to_string())),
+            },
             Step::BrokenInvariants => {
                 let broken = machine.broken_invariants()?.into_iter();
                 Ok(broken

@@ -140,11 +140,7 @@ pub(crate) fn run(args: &ModuleRunArgs, options: &GlobalArgs) -> Result {
 
 impl ScriptRun<'_> {
     fn start(&self, builder: Builder) -> Result<SimMachine> {
-        let started = match &self.args.snapshot {
-            None => builder.code(&self.code).map(Sim::into_machine),
-            Some(snapshot) => upgraded_snapshot(builder, snapshot, &self.code),
-        };
-        started.map_err(|error| start_error(&self.args.file, error))
+        start_simulation(builder, &self.args.file, &self.code, self.args.snapshot.as_deref())
     }
 
     /// Runs the script again, with each step once. Writes the flame graph, and returns the costliest functions.
@@ -196,6 +192,20 @@ fn warn_of_cold_call(machine: &SimMachine) {
              hint: in Rust, `quorate_guest::constants!` does such work at build time; --profile shows it"
         );
     }
+}
+
+/// Starts a simulation of the module `code` from `file`, with empty data or with that of a snapshot.
+pub(super) fn start_simulation(
+    builder: Builder,
+    file: &Path,
+    code: &[u8],
+    snapshot: Option<&Path>,
+) -> Result<SimMachine> {
+    let started = match snapshot {
+        None => builder.code(code).map(Sim::into_machine),
+        Some(snapshot) => upgraded_snapshot(builder, snapshot, code),
+    };
+    started.map_err(|error| start_error(file, error))
 }
 
 /// Starts a simulation with the data and the module of a snapshot, and upgrades it to the module `code`.
