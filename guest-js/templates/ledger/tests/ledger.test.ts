@@ -87,3 +87,9 @@ test("the money returns after the last attempt of a payout", async () => {
   }
   assert.deepEqual(await sim.query.balance({ account: "ann" }), { available: 100n, held: 0n });
 });
+
+test("the search finds no bug", async () => {
+  const sim = await simulate(ledger);
+  // Takes random steps, and fails if one breaks an invariant, throws an exception, or makes a hook fail.
+  await sim.search({ steps: 2000 });
+});

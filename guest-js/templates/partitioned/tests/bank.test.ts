@@ -78,3 +78,9 @@ test("a split keeps the accounts, the total, and money on its way", async () => 
   assert.equal(await bank.partition(partitionOf("alice", 8)).query.total(), 70);
   assert.equal(await bank.partition(partitionOf("alice", 4)).query.total(), 0);
 });
+
+test("the search finds no bug", async () => {
+  const sim = await simulate(module);
+  // Takes random steps, and fails if one breaks an invariant, throws an exception, or makes a hook fail.
+  await sim.search({ steps: 2000 });
+});

@@ -76,3 +76,9 @@ test("the staff finds an order by the beginnings of its words", async () => {
   assert.deepEqual(await buyers("bob"), []);
   await assert.rejects(ann.query.search({ text: "mia" }), { code: Refusal.FORBIDDEN });
 });
+
+test("the search finds no bug", async () => {
+  const sim = await simulate(shop);
+  // Takes random steps, and fails if one breaks an invariant, throws an exception, or makes a hook fail.
+  await sim.search({ steps: 2000 });
+});

@@ -4,7 +4,7 @@
 //! `sim.by(session)` calls in a session. `sim.requests(session)` has what the module sent to it.
 
 use quorate_module_kv_template::{Entry, Kv, KvCalls, KvError};
-use quorate_sim::{Failure, Sim};
+use quorate_sim::{Failure, Search, Sim};
 
 fn entry(key: &str, value: Option<&str>) -> Entry {
     Entry { key: key.to_owned(), value: value.map(str::to_owned) }
@@ -44,4 +44,12 @@ fn range_has_pages() -> Result<(), Failure> {
     assert_eq!(first.items, [entry("b", Some("1"))]);
     assert_eq!(sim.range("b", first.next, 5)?.items, [entry("c", Some("1"))]);
     Ok(())
+}
+
+#[test]
+fn search_finds_no_bug() {
+    // Takes random steps, and fails if one breaks an invariant, panics, or makes a hook fail.
+    let report = Search::new(&Sim::native::<Kv>()).run();
+    // If a function needs special values, offer them with `Search::values`.
+    assert_eq!(report.never_succeeded, []);
 }

@@ -9,7 +9,7 @@ use quorate_guest::Error;
 use quorate_module_ledger::{
     Account, Ledger, LedgerCalls, LedgerError, Movement, PAYOUT_CLIENT, WELCOME_CENTS,
 };
-use quorate_sim::{Failure, Sim};
+use quorate_sim::{Failure, Search, Sim};
 
 /// The capabilities of a session that may do payouts. In a cluster, the nodes set `quorate.client`.
 const WORKER: [(&str, &str); 2] = [("payouts", "v1"), ("quorate.client", PAYOUT_CLIENT)];
@@ -165,4 +165,12 @@ fn user_cannot_take_or_imitate_the_names_of_others() -> Result<(), Failure> {
     let to_long_name = sim.as_user("carol").transfer("@carol", long, 1);
     assert_eq!(to_long_name, Err(LedgerError::InvalidName.into()));
     Ok(())
+}
+
+#[test]
+fn search_finds_no_bug() {
+    // Takes random steps, and fails if one breaks an invariant, panics, or makes a hook fail.
+    let report = Search::new(&Sim::native::<Ledger>()).run();
+    // If a function needs special values, offer them with `Search::values`.
+    assert_eq!(report.never_succeeded, []);
 }

@@ -5,7 +5,7 @@
 
 use quorate_guest::{Error, partition_of};
 use quorate_module_partitioned::{Bank, BankCalls, BankError};
-use quorate_sim::{Service, Services, Sim};
+use quorate_sim::{Search, Service, Services, Sim};
 
 type Outcome = Result<(), Box<dyn std::error::Error>>;
 
@@ -92,4 +92,12 @@ fn split_keeps_the_accounts_the_total_and_money_on_its_way() -> Outcome {
     assert_eq!(services.partition(&bank, partition_of("alice", 8)).total()?, 70);
     assert_eq!(services.partition(&bank, partition_of("alice", 4)).total()?, 0);
     Ok(())
+}
+
+#[test]
+fn search_finds_no_bug() {
+    // Takes random steps, and fails if one breaks an invariant, panics, or makes a hook fail.
+    let report = Search::new(&Sim::native::<Bank>()).run();
+    // If a function needs special values, offer them with `Search::values`.
+    assert_eq!(report.never_succeeded, []);
 }

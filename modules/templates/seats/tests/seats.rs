@@ -4,7 +4,7 @@
 //! `sim.by(session)` calls in a session. `sim.requests(session)` has what the module sent to it.
 
 use quorate_module_seats::{Change, HOLD_TIME, Seat, SeatError, Seats, SeatsCalls};
-use quorate_sim::{Failure, Sim};
+use quorate_sim::{Failure, Search, Sim};
 
 #[test]
 fn held_seat_can_be_booked_by_its_holder_only() -> Result<(), Failure> {
@@ -51,4 +51,12 @@ fn unknown_seat_is_refused() {
         let unknown = SeatError::NoSuchSeat { seat: seat.to_owned() };
         assert_eq!(sim.by(ann).hold(seat), Err(unknown.into()));
     }
+}
+
+#[test]
+fn search_finds_no_bug() {
+    // Takes random steps, and fails if one breaks an invariant, panics, or makes a hook fail.
+    let report = Search::new(&Sim::native::<Seats>()).run();
+    // If a function needs special values, offer them with `Search::values`.
+    assert_eq!(report.never_succeeded, []);
 }

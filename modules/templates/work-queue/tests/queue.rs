@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use quorate_module_work_queue_template::{JobStatus, RESULT_TIME, WorkQueue, WorkQueueCalls};
-use quorate_sim::{Failure, Sim};
+use quorate_sim::{Failure, Search, Sim};
 
 #[test]
 fn failed_job_is_tried_again_and_its_result_is_kept_for_a_while() -> Result<(), Failure> {
@@ -34,4 +34,12 @@ fn job_waits_for_a_worker_until_it_is_cancelled() -> Result<(), Failure> {
     assert!(sim.cancel(job)?);
     assert_eq!(sim.totals()?.waiting, 0);
     Ok(())
+}
+
+#[test]
+fn search_finds_no_bug() {
+    // Takes random steps, and fails if one breaks an invariant, panics, or makes a hook fail.
+    let report = Search::new(&Sim::native::<WorkQueue>()).run();
+    // If a function needs special values, offer them with `Search::values`.
+    assert_eq!(report.never_succeeded, []);
 }
