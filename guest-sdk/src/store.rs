@@ -100,6 +100,7 @@ use crate::host::{Host, KEY_BYTES_MAX, KeyRange, Order, Parts, VALUE_BYTES_MAX};
 /// Runs the examples of the manual.
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/build/data.md")]
+#[doc = include_str!("../../docs/build/invariants.md")]
 #[doc = include_str!("../../docs/build/jobs.md")]
 #[doc = include_str!("../../docs/build/messages.md")]
 #[doc = include_str!("../../docs/build/migrations.md")]
