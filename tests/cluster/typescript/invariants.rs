@@ -75,7 +75,7 @@ fn assert_ends(command: &mut Command, exit: i32, expected: &str) {
 #[ignore = "tools"]
 async fn deployment_and_dry_run_check_the_invariants() {
     let project = project();
-    let settings = Settings { nodes: 1, module: "counter".to_owned(), ..Settings::default() };
+    let settings = Settings { nodes: 1, ..Settings::default() };
     let cluster = Cluster::start_with(settings).await.unwrap();
     let endpoints = cluster.endpoints().join(",");
     let quorate = |line: &str| {
@@ -127,7 +127,7 @@ test("a test can search", async () => {
   assert.deepEqual((await sim.search(sound)).neverSucceeded, {});
   await assert.rejects(sim.search({ except: ["cause"], seed: 3 }), /"json":"forge"/);
   const upgrade = { module: "rounding.wasm" };
-  await assert.rejects(sim.search({ ...sound, upgrade, values: { cents: [7] } }), /the sum is 0/);
+  await assert.rejects(sim.search({ ...sound, steps: 1000, upgrade, values: { cents: [7] } }), /the sum is 0/);
 });
 "#;
 
