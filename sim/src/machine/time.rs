@@ -54,6 +54,20 @@ impl SimMachine {
     /// # Errors
     /// [`Problem::EndlessTimers`] if more than 100 000 timers fire.
     pub fn advance(&mut self, duration: Duration) -> Result<(), Problem> {
+        self.advance_while(duration, |_| true)
+    }
+
+    /// Like [`SimMachine::advance`], but ends after the first event at which the module fails.
+    pub(crate) fn advance_until_failed_hook(&mut self, duration: Duration) -> Result<(), Problem> {
+        let failed_before = self.failed_hooks.len();
+        self.advance_while(duration, |machine| machine.failed_hooks.len() == failed_before)
+    }
+
+    fn advance_while(
+        &mut self,
+        duration: Duration,
+        goes_on: impl Fn(&Self) -> bool,
+    ) -> Result<(), Problem> {
         let start_us = self.now_us;
         let duration_us = u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
         let until_us = start_us.saturating_add(duration_us).min(TIME_MAX_US);
@@ -73,6 +87,9 @@ impl SimMachine {
                 // If the module fails at this event, `failed_hooks` has the failure.
                 Due::Expiry { session, .. } => drop(self.end_session(session, End::Expired)?),
                 Due::Thaw { .. } => self.expire_pause()?,
+            }
+            if !goes_on(self) {
+                return Ok(());
             }
         }
         self.now_us = self.now_us.max(until_us);

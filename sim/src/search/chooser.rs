@@ -150,7 +150,7 @@ impl<'a> Chooser<'a> {
         let kind =
             if needs_session { Kind::Session } else { self.mix[self.random.below(self.mix.len())] };
         let action = match (kind, session) {
-            (Kind::Call(function), _) => Action::Call(self.call(function, &sessions, run)),
+            (Kind::Call(function), _) => Action::Call(self.call(function, &sessions)),
             (Kind::Advance, _) => self.advance(run.machine())?,
             (Kind::Acknowledge, Some(session)) => Action::Acknowledge { session },
             (kind, Some(session))
@@ -173,7 +173,7 @@ impl<'a> Chooser<'a> {
         }
     }
 
-    fn call(&mut self, function: &Function, sessions: &[StepId], run: &Run<'_>) -> Call {
+    fn call(&mut self, function: &Function, sessions: &[StepId]) -> Call {
         let oldest = if self.random.happens(60) {
             self.events.len().saturating_sub(RECENT_EVENTS)
         } else {
@@ -198,7 +198,6 @@ impl<'a> Chooser<'a> {
             taste: self.taste,
             events: &self.events,
             focus,
-            now_us: run.machine().time().as_micros(),
             links: Vec::new(),
         };
         let payload = drawer.payload();

@@ -68,7 +68,7 @@ fn values_at(taken: &TakenStep, pointer: &str, field: &str) -> Vec<KnownValue> {
         .map(|part| KnownValue {
             field: part.field.to_owned(),
             value: part.value.clone(),
-            origin: Origin { step: taken.step.id, pointer: part.pointer },
+            origin: Origin::Step { step: taken.step.id, pointer: part.pointer },
         })
         .collect()
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_guest::{SessionId, User};
 use serde_json::{Value, json};
 
-use super::step::{Action, Call, Sender, Step, StepId, TakenStep};
+use super::step::{Action, Call, Origin, Sender, Step, StepId, TakenStep};
 use crate::failure::{Failure, Problem, StartError, slug_of};
 use crate::machine::{FailedHook, PayloadKind, SimMachine, SimResult};
 
@@ -140,7 +140,7 @@ impl<'a> Run<'a> {
         }
         let has_not_run = match &result {
             Ok(Outcome::Skipped) => true,
-            Ok(Outcome::Refused(_)) => taken.expectation.is_null(),
+            Ok(Outcome::Refused(_)) => !taken.is_refused,
             _ => false,
         };
         if !has_not_run {
@@ -151,10 +151,25 @@ impl<'a> Run<'a> {
 
     fn follow_links(&self, call: &mut Call) {
         for link in &call.links {
-            let origin = self.steps.iter().find(|taken| taken.step.id == link.origin.step);
-            let value = origin.and_then(|taken| taken.observed.pointer(&link.origin.pointer));
-            if let (Some(value), Some(target)) = (value, call.payload.pointer_mut(&link.target)) {
-                *target = value.clone();
+            if let Some(value) = self.value_from(&link.origin)
+                && let Some(target) = call.payload.pointer_mut(&link.target)
+            {
+                *target = value;
+            }
+        }
+    }
+
+    /// Returns `None` if shrinking has removed the origin.
+    fn value_from(&self, origin: &Origin) -> Option<Value> {
+        match origin {
+            Origin::Step { step, pointer } => {
+                let taken = self.steps.iter().find(|taken| taken.step.id == *step)?;
+                taken.observed.pointer(pointer).cloned()
+            }
+            // Whole seconds keep the value the same if a script has a few log entries more.
+            Origin::Clock { seconds } => {
+                let now = self.machine.time().as_micros() / 1_000_000;
+                Some(now.saturating_add_signed(*seconds).saturating_mul(1_000_000).into())
             }
         }
     }
@@ -177,19 +192,29 @@ impl<'a> Run<'a> {
                 let Some(last) = self.machine.requests(id)?.pop() else {
                     return Ok(Outcome::Skipped);
                 };
-                taken.up_to = last.id;
+                taken.late_fields = json!({ "up-to": last.id });
                 let _ = self.machine.acknowledge(id, last.id)?;
             }
             Action::End { session, end } => {
                 let Some(id) = session_of(session) else { return Ok(Outcome::Skipped) };
                 let _ = self.machine.end_session(id, end)?;
             }
-            Action::Advance { milliseconds } => {
-                self.machine.advance(Duration::from_millis(milliseconds))?;
-            }
+            Action::Advance { milliseconds } => self.advance(milliseconds, taken)?,
             Action::Upgrade => self.upgrade()?,
         }
         Ok(Outcome::Succeeded)
+    }
+
+    /// Stops at a bug, so that neither shrinking nor the script repeats a failed timer for the rest of the time.
+    fn advance(&mut self, milliseconds: u64, taken: &mut TakenStep) -> Result<(), Problem> {
+        let start = self.machine.time();
+        let result = self.machine.advance_until_failed_hook(Duration::from_millis(milliseconds));
+        let seconds = (self.machine.time().as_micros() - start.as_micros()).div_ceil(1_000_000);
+        taken.late_fields = match milliseconds.min(seconds.saturating_mul(1000)) {
+            whole if whole % 1000 == 0 => json!({ "seconds": whole / 1000 }),
+            milliseconds => json!({ "milliseconds": milliseconds }),
+        };
+        result
     }
 
     fn upgrade(&mut self) -> Result<(), Cause> {
@@ -279,7 +304,7 @@ impl<'a> Run<'a> {
 
 /// Judges the failure of a function: a trap is a bug, and an error is not.
 fn refusal(function: &str, failure: &Failure, taken: &mut TakenStep) -> Result<Outcome, Cause> {
-    taken.expectation = match failure {
+    taken.late_fields = match failure {
         Failure::Error(_) => json!({ "fails": true }),
         Failure::Refused(refusal) => json!({ "expect": { "refused": slug_of(*refusal) } }),
         Failure::Trap(_) | Failure::NoSession | Failure::Void => {
@@ -289,6 +314,7 @@ fn refusal(function: &str, failure: &Failure, taken: &mut TakenStep) -> Result<O
             });
         }
     };
+    taken.is_refused = true;
     Ok(Outcome::Refused(failure.to_string()))
 }
 

@@ -98,14 +98,12 @@ impl Shrinker<'_> {
     fn needs_seed(&self) -> bool {
         let mut literal = self.steps();
         calls_in(&mut literal).for_each(|call| call.links.clear());
-        let expectations = |finding: &Finding| {
-            Vec::from_iter(
-                finding.steps.iter().map(|taken| (taken.expectation.clone(), taken.up_to)),
-            )
+        let lines = |finding: &Finding| {
+            Vec::from_iter(finding.steps.iter().map(|taken| taken.late_fields.clone()))
         };
         !OTHER_SEEDS.into_iter().all(|seed| {
             let finding = self.replay(literal.clone(), seed);
-            finding.is_some_and(|finding| expectations(&finding) == expectations(&self.best))
+            finding.is_some_and(|finding| lines(&finding) == lines(&self.best))
         })
     }
 }

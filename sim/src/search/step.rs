@@ -56,8 +56,8 @@ pub(super) enum Sender {
     },
 }
 
-/// Says that a value in a payload was taken from an earlier step. If shrinking changes that value, as with the id of a
-/// new row, the payload follows.
+/// Says where a value in a payload comes from. If shrinking changes the value there, as with the id of a new row, the
+/// payload follows.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Link {
     /// A JSON pointer into the payload.
@@ -65,12 +65,12 @@ pub(super) struct Link {
     pub(super) origin: Origin,
 }
 
-/// Locates a value that a step has sent or received.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct Origin {
-    pub(super) step: StepId,
-    /// A JSON pointer into [`TakenStep::observed`].
-    pub(super) pointer: String,
+pub(super) enum Origin {
+    /// A step has sent or received the value. `pointer` is a JSON pointer into [`TakenStep::observed`].
+    Step { step: StepId, pointer: String },
+    /// The value is a timestamp, this many seconds after the time of the call.
+    Clock { seconds: i64 },
 }
 
 /// A step as it has happened.
@@ -79,21 +79,19 @@ pub(super) struct TakenStep {
     pub(super) step: Step,
     /// `{"sent":PAYLOAD,"result":RESULT,"requests":{"SESSION":[REQUEST]}}`.
     pub(super) observed: Value,
-    /// The fields with which a script expects that the step fails. Null if it has succeeded.
-    pub(super) expectation: Value,
-    /// The number of the last request that an acknowledgement has covered.
-    pub(super) up_to: u64,
+    pub(super) is_refused: bool,
+    /// The fields of the step's line that are known only afterwards, such as `{"fails":true}`.
+    pub(super) late_fields: Value,
 }
 
 impl TakenStep {
     pub(super) fn new(step: Step) -> Self {
-        Self { step, observed: json!({}), expectation: Value::Null, up_to: 0 }
+        Self { step, observed: json!({}), is_refused: false, late_fields: json!({}) }
     }
 
     pub(super) fn has_changed_nothing(&self) -> bool {
         let is_query = |call: &Call| call.function.kind == PayloadKind::Query;
-        !self.expectation.is_null()
-            || matches!(&self.step.action, Action::Call(call) if is_query(call))
+        self.is_refused || matches!(&self.step.action, Action::Call(call) if is_query(call))
     }
 }
 
@@ -127,20 +125,15 @@ fn line(taken: &TakenStep, name_of: &dyn Fn(StepId) -> String, upgrade: &Value) 
             ("session", json!({ "name": name_of(taken.step.id), "capabilities": capabilities }))
         }
         Action::Call(call) => (call.function.kind_name(), call_fields(call, name_of)),
-        Action::Acknowledge { session } => {
-            ("acknowledge", json!({ "by": name_of(*session), "up-to": taken.up_to }))
-        }
+        Action::Acknowledge { session } => ("acknowledge", json!({ "by": name_of(*session) })),
         Action::End { session, end } => {
             let reason = if *end == End::Expired { 1 } else { 2 };
             ("end", json!({ "name": name_of(*session), "reason": reason }))
         }
-        Action::Advance { milliseconds } if milliseconds % 1000 == 0 => {
-            ("advance", json!({ "seconds": milliseconds / 1000 }))
-        }
-        Action::Advance { milliseconds } => ("advance", json!({ "milliseconds": milliseconds })),
+        Action::Advance { .. } => ("advance", json!({})),
         Action::Upgrade => ("upgrade", upgrade.clone()),
     };
-    for (name, value) in taken.expectation.as_object().into_iter().flatten() {
+    for (name, value) in taken.late_fields.as_object().into_iter().flatten() {
         fields[name] = value.clone();
     }
     json!({ kind: fields })

@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 
 use super::interface::{Function, Interface};
 use super::memory::{Event, KnownValue};
-use super::step::{Link, pointer_to};
+use super::step::{Link, Origin, pointer_to};
 use crate::random::Random;
 
 pub(super) const NAMES: [&str; 3] = ["ann", "bob", "eve"];
@@ -38,7 +38,6 @@ pub(super) struct Drawer<'a> {
     pub(super) events: &'a [Event],
     /// The event that the call continues.
     pub(super) focus: Option<&'a Event>,
-    pub(super) now_us: u64,
     pub(super) links: Vec<Link>,
 }
 
@@ -230,8 +229,11 @@ impl<'a> Drawer<'a> {
         let integer = if self.is_extreme() {
             self.random.one_of([*range.start(), *range.end(), range.end() - 1, range.end() / 2, -1])
         } else if is_time {
-            let seconds: i128 = self.random.one_of([-60, 0, 1, 60, 3600, 86_400]);
-            i128::from(self.now_us) + seconds * 1_000_000
+            // The run fills in the value.
+            let seconds = self.random.one_of([-60, 0, 1, 60, 3600, 86_400]);
+            self.links
+                .push(Link { target: slot.pointer.clone(), origin: Origin::Clock { seconds } });
+            0
         } else if let Some(known) = self.known(slot, &fits) {
             if self.random.happens(90) {
                 return known;

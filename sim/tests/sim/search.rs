@@ -55,11 +55,11 @@ impl Desk {
 
     /// Reminds of a room, such as `R-17`.
     #[command]
-    fn remind(cx: &mut Context<Self>, room: String) -> Result<()> {
-        if !room.starts_with("R-") {
+    fn remind(cx: &mut Context<Self>, room: String, from: Timestamp) -> Result<()> {
+        if !room.starts_with("R-") || from.since(cx.time()) > Duration::from_secs(86_400) {
             return Err(Error::new(1, "no such room"));
         }
-        REMINDERS.set(cx, &room, cx.time().after(Duration::from_secs(30 * 86_400)));
+        REMINDERS.set(cx, &room, from.after(Duration::from_secs(30 * 86_400)));
         Ok(())
     }
 
@@ -151,9 +151,11 @@ fn extreme_value_finds_a_trap() {
 
 #[test]
 fn example_of_a_description_leads_to_a_timer_that_fails_after_a_month() {
-    let bug = replayed_bug::<Desk>(desk_with("remind"));
-    assert_eq!(bug.cause, "the hook for a timer fails: error 4: no bell");
-    assert_eq!(kinds(&bug), ["command", "advance"]);
+    for seed in 0..5 {
+        let bug = replayed_bug::<Desk>(desk_with("remind").seed(seed));
+        assert_eq!(bug.cause, "the hook for a timer fails: error 4: no bell");
+        assert_eq!(kinds(&bug), ["command", "advance"], "{}", bug.script);
+    }
 }
 
 #[test]
