@@ -25,6 +25,8 @@ pub(super) const CAPABILITY: &str = "capability";
 pub(super) const CLAIMS: &str = "claims";
 
 const SESSIONS_MAX: usize = 4;
+/// The repeats in a streak. A job has ten attempts by default.
+const STREAK_CALLS: usize = 12;
 /// A call usually continues one of this many newest events.
 const RECENT_EVENTS: usize = 4;
 /// An advance covers at most this many times the wait for the next timer. So a timer that repeats fires only a few times.
@@ -92,6 +94,12 @@ enum Kind<'a> {
     Acknowledge,
     End,
     Advance,
+    /// Advances to the next timer.
+    Wait,
+    /// Sends this call again.
+    Repeat(&'a Call),
+    /// Sends this call again, with other arguments.
+    Vary(&'a Call),
 }
 
 pub(super) struct Chooser<'a> {
@@ -105,6 +113,8 @@ pub(super) struct Chooser<'a> {
     events: Vec<Event>,
     /// The remaining steps of the opening.
     opening: &'a [Step],
+    /// The remaining steps of the streak that follows the opening, the last one first.
+    streak: Vec<Kind<'a>>,
     /// The ids of the remaining steps after the opening.
     ids: Range<StepId>,
     upgrade_at: Option<StepId>,
@@ -114,7 +124,8 @@ impl<'a> Chooser<'a> {
     pub(super) fn new(sources: &'a Sources, random: &'a mut Random, has_upgrade: bool) -> Self {
         let opening = sources.openings.choose(random);
         let first_id = opening.last().map_or(0, |step| step.id + 1);
-        let length = random.one_of([20, 40, 100]);
+        let streak = streak_after(opening, random);
+        let length = streak.len() + random.one_of([20, 40, 100]);
         let upgrade_at = first_id + random.below(length);
         let taste = Taste {
             new_percent: random.one_of([15, 30, 50]),
@@ -128,6 +139,7 @@ impl<'a> Chooser<'a> {
             taste,
             events: Vec::new(),
             opening,
+            streak,
             ids: first_id..first_id + length,
             upgrade_at: if has_upgrade { Some(upgrade_at) } else { None },
         }
@@ -146,12 +158,19 @@ impl<'a> Chooser<'a> {
         }
         let sessions = run.live_sessions();
         let session = self.random.pick(&sessions).copied();
-        let needs_session = sessions.is_empty() && self.random.happens(15);
-        let kind =
-            if needs_session { Kind::Session } else { self.mix[self.random.below(self.mix.len())] };
+        let kind = match self.streak.pop() {
+            Some(kind) => kind,
+            None if sessions.is_empty() && self.random.happens(15) => Kind::Session,
+            None => self.mix[self.random.below(self.mix.len())],
+        };
         let action = match (kind, session) {
             (Kind::Call(function), _) => Action::Call(self.call(function, &sessions)),
+            (Kind::Repeat(call), _) => Action::Call(call.clone()),
+            (Kind::Vary(call), _) => Action::Call(self.vary(call)),
             (Kind::Advance, _) => self.advance(run.machine())?,
+            (Kind::Wait, _) => {
+                Action::Advance { milliseconds: wait_for_timer(run.machine())?.unwrap_or(1000) }
+            }
             (Kind::Acknowledge, Some(session)) => Action::Acknowledge { session },
             (kind, Some(session))
                 if matches!(kind, Kind::End) || sessions.len() == SESSIONS_MAX =>
@@ -179,17 +198,31 @@ impl<'a> Chooser<'a> {
         } else {
             0
         };
-        let focus = self.random.pick(&self.events[oldest..]);
+        let positions = Vec::from_iter(oldest..self.events.len());
+        let focus = self.random.pick(&positions).copied();
         let may_call = |sender: &&Sender| match sender {
             Sender::Client => function.is_open_to_clients(),
             Sender::Session(session) => function.is_open_to_clients() && sessions.contains(session),
             Sender::User { .. } => function.is_open_to_users(),
         };
-        let same_sender = focus.map(|event| &event.sender).filter(may_call);
+        let same_sender = focus.map(|position| &self.events[position].sender).filter(may_call);
         let sender = match same_sender {
             Some(sender) if self.random.happens(70) => sender.clone(),
             _ => any_sender(function, sessions, self.sources, self.random),
         };
+        self.draw(function, sender, focus)
+    }
+
+    fn vary(&mut self, call: &Call) -> Call {
+        match self.interface.functions.iter().find(|function| function.id == call.function) {
+            Some(function) => self.draw(function, call.sender.clone(), None),
+            // The upgrade has removed the function.
+            None => call.clone(),
+        }
+    }
+
+    /// `focus` is the position of the event that the call continues.
+    fn draw(&mut self, function: &Function, sender: Sender, focus: Option<usize>) -> Call {
         let mut drawer = Drawer {
             random: self.random,
             interface: self.interface,
@@ -197,7 +230,7 @@ impl<'a> Chooser<'a> {
             hints: &self.sources.hints,
             taste: self.taste,
             events: &self.events,
-            focus,
+            focus: focus.map(|position| &self.events[position]),
             links: Vec::new(),
         };
         let payload = drawer.payload();
@@ -222,17 +255,30 @@ impl<'a> Chooser<'a> {
 
     fn advance(&mut self, machine: &SimMachine) -> Result<Action, Problem> {
         let any = self.random.one_of([1, 1000, 60_000, 3_600_000, 86_400_000]);
-        let Some((due, _)) = machine.timers()?.into_iter().next() else {
-            return Ok(Action::Advance { milliseconds: any });
-        };
-        let wait_us = due.as_micros().saturating_sub(machine.time().as_micros());
-        let wait = wait_us.div_ceil(1_000_000).max(1) * 1000;
-        let milliseconds = if self.random.happens(50) {
-            wait
-        } else {
-            any.min(wait.saturating_mul(TIMER_PERIODS_MAX))
+        let milliseconds = match wait_for_timer(machine)? {
+            Some(wait) if self.random.happens(50) => wait,
+            Some(wait) => any.min(wait.saturating_mul(TIMER_PERIODS_MAX)),
+            None => any,
         };
         Ok(Action::Advance { milliseconds })
+    }
+}
+
+/// Returns the milliseconds until the next timer is due, rounded up to a second.
+fn wait_for_timer(machine: &SimMachine) -> Result<Option<u64>, Problem> {
+    let Some((due, _)) = machine.timers()?.into_iter().next() else { return Ok(None) };
+    let wait_us = due.as_micros().saturating_sub(machine.time().as_micros());
+    Ok(Some(wait_us.div_ceil(1_000_000).max(1) * 1000))
+}
+
+/// Sometimes returns a *streak*: many more calls like the last one of the opening. Random steps would hardly reach a
+/// limit, such as the seats of one user or the last attempt at a job.
+fn streak_after<'a>(opening: &'a [Step], random: &mut Random) -> Vec<Kind<'a>> {
+    let Some(Step { action: Action::Call(call), .. }) = opening.last() else { return Vec::new() };
+    match random.below(6) {
+        0 => [Kind::Repeat(call), Kind::Wait].repeat(STREAK_CALLS),
+        1 => [Kind::Vary(call)].repeat(2 * STREAK_CALLS),
+        _ => Vec::new(),
     }
 }
 

@@ -107,6 +107,33 @@ impl Desk {
     }
 }
 
+const RETRIES: TypedJobs<(), ()> = TypedJobs::new("retries");
+const CART: Set<u32> = Set::new("cart");
+
+/// Has bugs that only many similar calls reach.
+struct Limits;
+
+#[module(name = "limits", collections(RETRIES, CART))]
+impl Limits {
+    #[command]
+    fn submit(cx: &mut Context<Self>) -> Result<()> {
+        RETRIES.submit(cx, ()).map(drop)
+    }
+
+    #[job_failed(RETRIES)]
+    fn give_up(_: &mut Context<Self>, job: Job<()>) -> Result<()> {
+        assert!(job.attempt < 10, "all attempts are used");
+        Ok(())
+    }
+
+    #[command]
+    fn add(cx: &mut Context<Self>, article: u32) -> Result<()> {
+        CART.insert(cx, &article)?;
+        assert!(CART.iter(cx).count() <= 8, "the cart is full");
+        Ok(())
+    }
+}
+
 /// Returns a search that leaves out all buggy commands of the desk but this one.
 fn desk_with(command: &str) -> Search {
     let others =
@@ -170,6 +197,14 @@ fn sessions_work_on_typed_jobs() {
     let bug = replayed_bug::<Desk>(desk_with("mail"));
     assert!(bug.cause.contains("an empty mail"), "{}", bug.cause);
     assert_eq!(kinds(&bug).len(), 3, "{}", bug.script);
+}
+
+#[test]
+fn streaks_reach_a_limit_and_the_last_attempt_of_a_job() {
+    for (other, message) in [("submit", "the cart is full"), ("add", "all attempts are used")] {
+        let bug = replayed_bug::<Limits>(Search::new(&Sim::native::<Limits>()).except([other]));
+        assert!(bug.cause.contains(message), "{}", bug.cause);
+    }
 }
 
 #[test]
