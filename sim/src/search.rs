@@ -192,12 +192,15 @@ impl Search {
     /// Runs the search until it has found a bug, or has taken all its steps.
     ///
     /// # Errors
-    /// If the search cannot call the module, or if its settings name something that the module lacks.
+    /// If the search cannot call the module, if an invariant fails already, or if the settings name something that the
+    /// module lacks.
     pub fn try_run(mut self) -> Result<SearchReport, SearchError> {
         if let Some(mistake) = self.mistake.take() {
             return Err(mistake);
         }
-        let broken_at_start = self.start.tolerate_broken_invariants()?;
+        if let Some(broken) = self.start.tolerate_broken_invariants()?.into_iter().next() {
+            return Err(SearchError::BrokenAtStart(broken));
+        }
         let mut sources = self.sources()?;
         let setup = Setup { start: &self.start, upgrade: self.upgrade.as_ref() };
         let mut random = Random::new(self.seed);
@@ -210,12 +213,17 @@ impl Search {
             return Err(SearchError::NothingSucceeded(tally.unreached()));
         }
         let invariants = sources.interfaces().flat_map(|interface| interface.invariants.clone());
+        let messages = sources.interfaces().flat_map(Interface::messages);
+        let mut not_tried = BTreeSet::from_iter(messages.map(|name| format!("message {name}")));
+        if self.upgrade.is_some() && !tally.has_upgraded {
+            not_tried.insert("upgrade".to_owned());
+        }
         Ok(SearchReport {
             seed: self.seed,
             steps: tally.steps,
             invariants: BTreeSet::from_iter(invariants).into_iter().collect(),
-            broken_at_start,
             never_succeeded: tally.unreached(),
+            not_tried: not_tried.into_iter().collect(),
             bug: finding.map(|finding| shrink::to_bug(setup, finding)),
         })
     }
@@ -268,6 +276,7 @@ impl Search {
                 _ => None,
             };
             tally.steps += 1;
+            tally.has_upgraded |= step.action == Action::Upgrade;
             match run.take(step) {
                 Ok(outcome) => {
                     if let Some(function) = &called {

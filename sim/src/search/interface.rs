@@ -114,6 +114,11 @@ impl Interface {
         self.schema[result]["type"] != "null"
     }
 
+    /// Returns the names of the messages that the module accepts from other clusters.
+    pub(super) fn messages(&self) -> impl Iterator<Item = &String> {
+        self.schema["messages"].as_object().into_iter().flat_map(|messages| messages.keys())
+    }
+
     /// Follows the references of a schema to the definition of its type.
     pub(super) fn resolve<'a>(&'a self, mut schema: &'a Value) -> &'a Value {
         for _ in 0..NAME_CHAIN_MAX {

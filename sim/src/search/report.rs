@@ -17,10 +17,10 @@ pub struct SearchReport {
     pub steps: u64,
     /// The names of the module's invariants.
     pub invariants: Vec<String>,
-    /// The invariants that failed before the first step. The search reports one only if it holds, and then fails again.
-    pub broken_at_start: Vec<BrokenInvariant>,
     /// The functions that no call has got through. The search says nothing about their effects.
     pub never_succeeded: Vec<UnreachedFunction>,
+    /// The parts of the module that the search has not run, such as `message credit`, or `upgrade` in a short search.
+    pub not_tried: Vec<String>,
     /// The first bug that was found.
     pub bug: Option<Bug>,
 }
@@ -60,11 +60,14 @@ pub enum SearchError {
     #[error("no command or query has a parameter or field named `{0}`")]
     UnknownField(String),
     /// [`Search::except`](crate::Search::except) has this name.
-    #[error("no command or query is named `{0}`")]
+    #[error("no command or query is named `{0}`; use the name for clients, such as `pay-out`")]
     UnknownFunction(String),
     /// A value of [`Search::values`](crate::Search::values) cannot be encoded.
     #[error("a value has no JSON: {0}")]
     NotJson(String),
+    /// The search cannot tell whether a step breaks this invariant.
+    #[error("the invariant {} fails before the first step: {}", .0.name, .0.message)]
+    BrokenAtStart(BrokenInvariant),
     /// The module has refused all calls.
     #[error("no call has succeeded, so the search has tested nothing{}", lines(.0))]
     NothingSucceeded(Vec<UnreachedFunction>),
@@ -103,8 +106,8 @@ impl SearchReport {
             [] => "the module has no invariants, so only traps and failed hooks count".to_owned(),
             names => format!("invariants: {}", names.join(", ")),
         };
-        for BrokenInvariant { name, message } in &self.broken_at_start {
-            text += &format!("\nthe invariant {name} fails before the first step: {message}");
+        if !self.not_tried.is_empty() {
+            text += &format!("\nnot tried: {}", self.not_tried.join(", "));
         }
         if !self.never_succeeded.is_empty() {
             text += &format!("\nthese functions never succeeded:{}", lines(&self.never_succeeded));
@@ -126,6 +129,7 @@ impl fmt::Display for SearchReport {
 #[derive(Debug)]
 pub(super) struct Tally {
     pub(super) steps: u64,
+    pub(super) has_upgraded: bool,
     has_success: bool,
     unreached: Vec<(FunctionId, UnreachedFunction)>,
 }
@@ -141,7 +145,7 @@ impl Tally {
                     .push((id.clone(), UnreachedFunction { name, calls: 0, last_error: None }));
             }
         }
-        Self { steps: 0, has_success: false, unreached }
+        Self { steps: 0, has_upgraded: false, has_success: false, unreached }
     }
 
     pub(super) fn count_call(&mut self, function: &FunctionId, outcome: &Outcome) {

@@ -240,11 +240,19 @@ fn upgrade_is_tried_on_the_data_of_each_run() {
 #[test]
 fn search_begins_with_the_data_of_the_simulation_and_leaves_it_alone() {
     let mut sim = Sim::builder().invariants(false).native::<Bank>().unwrap();
-    sim.machine().command_without_session(br#""forge""#).unwrap().unwrap();
     let data = sim.state();
-    let report = Search::new(&sim).except(["lock"]).steps(100).run();
-    assert_eq!(report.broken_at_start[0].message, "7 is not 0");
+    assert!(Search::new(&sim).try_run().unwrap().bug.is_some());
     assert_eq!(sim.state(), data);
+
+    sim.machine().command_without_session(br#""forge""#).unwrap().unwrap();
+    let error = Search::new(&sim).try_run().unwrap_err().to_string();
+    assert_eq!(error, "the invariant total-is-the-sum fails before the first step: 7 is not 0");
+}
+
+#[test]
+fn report_says_that_no_message_was_delivered() {
+    let sim = Sim::native::<quorate_module_partitioned::Bank>();
+    assert_eq!(Search::new(&sim).steps(200).run().not_tried, ["message credit"]);
 }
 
 #[test]

@@ -148,8 +148,8 @@ fn search_writes_a_script_that_replays_and_runs_in_tests() {
     let script = String::from_utf8(found.stdout).unwrap();
     assert_eq!(found.status.code(), Some(1), "{script}");
     assert_eq!(script.lines().filter(|line| !line.starts_with('#')).count(), 2, "{script}");
-    project.write("bug.jsonl", &script);
-    let mut replay = project.quorate(&["module", "run", "first.wasm", "--script", "bug.jsonl"]);
+    project.write("bugs/1.jsonl", &script);
+    let mut replay = project.quorate(&["module", "run", "first.wasm", "--script", "bugs/1.jsonl"]);
     assert_ends(&mut replay, 1, "it fails only with the new module");
 
     project.write("tests/bank.test.ts", TESTS);

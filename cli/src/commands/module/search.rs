@@ -99,10 +99,9 @@ pub(super) struct SearchOutput {
     seed: String,
     steps: u64,
     invariants: Vec<String>,
-    /// The message of each invariant that failed before the first step.
-    broken_at_start: BTreeMap<String, String>,
     /// The last error of each function that never succeeded.
     never_succeeded: BTreeMap<String, Option<String>>,
+    not_tried: Vec<String>,
     /// Null if the search has found no bug, as is `script`.
     bug: Option<String>,
     script: Option<String>,
@@ -113,13 +112,12 @@ pub(super) struct SearchOutput {
 impl From<SearchReport> for SearchOutput {
     fn from(report: SearchReport) -> Self {
         let text = report.to_string();
-        let broken = report.broken_at_start.into_iter();
         let unreached = report.never_succeeded.into_iter();
         Self {
             seed: report.seed.to_string(),
             steps: report.steps,
             invariants: report.invariants,
-            broken_at_start: broken.map(|broken| (broken.name, broken.message)).collect(),
+            not_tried: report.not_tried,
             never_succeeded: unreached
                 .map(|function| (function.name, function.last_error))
                 .collect(),
@@ -135,11 +133,14 @@ pub(crate) fn run(args: &ModuleSearchArgs, options: &GlobalArgs) -> Result {
     let code = read_module(&args.file)?;
     let machine =
         start_simulation(simulator_for(&code)?, &args.file, &code, args.snapshot.as_deref())?;
+    // A script's paths are relative to its own directory, which is not known here.
+    let upgrade = args.upgrade.as_deref().map(std::path::absolute).transpose();
+    let upgrade = upgrade.map_err(|error| CliError::input(format!("--upgrade: {error}")))?;
     let mut settings = SearchSettings {
         seed: args.seed,
         steps: Some(args.steps),
         except: args.except.clone(),
-        upgrade: args.upgrade.clone(),
+        upgrade,
         ..SearchSettings::default()
     };
     for NamedValue { name, value } in args.value.clone() {
@@ -161,6 +162,9 @@ pub(crate) fn run(args: &ModuleSearchArgs, options: &GlobalArgs) -> Result {
 fn failed(file: &Path, error: SearchError) -> CliError {
     match error {
         SearchError::Start(error) => start_error(file, error),
+        SearchError::BrokenAtStart(_) => {
+            CliError::new(Exit::REFUSED, Slug::ScriptFailed, error.to_string())
+        }
         SearchError::NothingSucceeded(_) => {
             CliError::new(Exit::REFUSED, Slug::ScriptFailed, error.to_string())
                 .hint("give the search values that the module accepts, with --value NAME=VALUE")
