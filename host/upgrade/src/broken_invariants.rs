@@ -5,16 +5,15 @@
 //! | anything | holds | passes |
 //! | holds | fails | refused |
 //! | fails | fails | a warning, because the activation may be a part of the cure |
-//! | lacks it | fails | refused if the activation converts the data for a module that was never active, and otherwise a warning |
+//! | lacks it | fails | refused if the data is converted to a later state version, and otherwise a warning |
 
 use std::sync::Arc;
 
 use quorate_core::query::{self, QueryTarget};
 use quorate_core::state::{Fault, StateView};
-use quorate_core::stored_modules;
 
 use crate::change::DataChange;
-use crate::check::{Check, Findings, Scope};
+use crate::check::{Check, Findings, Scope, state_version};
 use crate::invariants::Invariants;
 use crate::supervisor::Stage;
 use crate::trial::TRIAL_INDEX;
@@ -26,10 +25,9 @@ pub fn invariant_place(name: &str) -> String {
 
 /// Adds the results of the new module's invariants to `findings`, if the check needs them.
 pub(crate) fn find(check: &Check<'_>, findings: &mut Findings) -> Result<(), Fault> {
-    let converts = check.changes_state_version()?;
     let is_needed = match check.scope {
         Scope::Everything => true,
-        Scope::Deployment | Scope::Rollback { .. } => converts,
+        Scope::Deployment | Scope::Rollback { .. } => check.changes_state_version()?,
         Scope::LaterWrites(_) | Scope::BeforeMigration(_) => false,
     };
     if !is_needed {
@@ -43,7 +41,7 @@ pub(crate) fn find(check: &Check<'_>, findings: &mut Findings) -> Result<(), Fau
     for name in names {
         let outcome = match after.failure(&name)? {
             None => Outcome::Holds,
-            Some(message) => judge_failure(check, &name, &message, converts)?,
+            Some(message) => judge_failure(check, &name, &message)?,
         };
         // An invariant that was stopped has failed, but that says nothing about the data.
         if !check.supervisor.goes_on(1) {
@@ -65,12 +63,7 @@ enum Outcome {
     Tolerated(String),
 }
 
-fn judge_failure(
-    check: &Check<'_>,
-    name: &str,
-    message: &str,
-    converts: bool,
-) -> Result<Outcome, Fault> {
+fn judge_failure(check: &Check<'_>, name: &str, message: &str) -> Result<Outcome, Fault> {
     let refused = |when: &str, remedy: &str| {
         let text = format!("it fails{when}: {message}");
         Outcome::Refused(DataChange {
@@ -79,8 +72,12 @@ fn judge_failure(
             remedy: remedy.to_owned(),
         })
     };
-    // The operator accepts a warning by its text. So a warning lacks the message, which may change with each write.
-    let tolerated = |text: &str| Outcome::Tolerated(format!("the invariant {name} {text}"));
+    // In a deployment, the operator accepts a warning by its text, and the message may change with each write.
+    let reason = match check.scope {
+        Scope::Everything => format!(": {message}"),
+        _ => "; a dry run shows why".to_owned(),
+    };
+    let tolerated = |text: &str| Outcome::Tolerated(format!("the invariant {name} {text}{reason}"));
     let is_active = query::active_module(&**check.before)?.is_none_or(|old| old.hash == check.new);
     let (Some(before), false) = (invariants_in(check, check.before)?, is_active) else {
         return Ok(refused("", "correct the data, or the invariant"));
@@ -90,18 +87,14 @@ fn judge_failure(
             None => {
                 refused(" only with the new module", "correct the conversion, or the invariant")
             }
-            Some(_) => tolerated("fails already; a dry run of the active module shows why"),
+            Some(_) => tolerated("fails already"),
         });
     }
-    let activations = stored_modules::activations(&**check.before)?;
-    let is_rollback = activations.iter().any(|(_, activation)| activation.hash == check.new);
-    if converts && !is_rollback {
+    if state_version(check.after)? > state_version(check.before)? {
         let remedy = "correct the conversion; the active module lacks this invariant, so the data may have broken it before";
         return Ok(refused(" on the converted data", remedy));
     }
-    Ok(tolerated(
-        "fails, and the active module lacks it; after the deployment, a dry run shows why",
-    ))
+    Ok(tolerated("fails, and the active module lacks it"))
 }
 
 /// Returns `None` if no module is active in `state`.

@@ -173,9 +173,6 @@ impl Check<'_> {
 
     /// Returns true if the activation converts the data, with a migration or an upgrade of rows.
     pub(crate) fn changes_state_version(&self) -> Result<bool, Fault> {
-        let state_version = |state: &Arc<dyn StateView>| -> Result<_, Fault> {
-            Ok(query::active_module(&**state)?.map(|active| active.manifest.state_version))
-        };
         Ok(state_version(self.before)? != state_version(self.after)?)
     }
 
@@ -196,4 +193,9 @@ impl Check<'_> {
             supervisor: &**self.supervisor,
         }
     }
+}
+
+/// Returns the state version of the active module.
+pub(crate) fn state_version(state: &Arc<dyn StateView>) -> Result<Option<u32>, Fault> {
+    Ok(query::active_module(&**state)?.map(|active| active.manifest.state_version))
 }

@@ -93,6 +93,7 @@ impl<'a> Invariants<'a> {
             Trap::OutOfFuel => {
                 format!("it does not end, or reads the data more than {READS_PER_KEY} times")
             }
+            Trap::NotAllowed => "it tries to change something, but may only read".to_owned(),
             Trap::Wasm => "it traps, for example because the module's memory is full".to_owned(),
             other => format!("it traps with {}", other.slug()),
         }

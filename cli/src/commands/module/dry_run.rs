@@ -105,7 +105,7 @@ fn add_data_check(check: &DataCheckReport, fields: &mut Fields) {
     };
     fields.push(("values", result));
     if !check.invariants.is_empty() {
-        fields.push(("invariants that hold", check.invariants.join(", ")));
+        fields.push(("invariants", format!("these hold: {}", check.invariants.join(", "))));
     }
     for change in changes {
         fields.push(("", format!("NOT KEPT: {change}")));
