@@ -242,8 +242,10 @@ export default defineModule({
       }
     },
 
-    holdsEnd(cx) {
-      for (const { seat, until } of holds.values(cx)) {
+    holdsAreLimited(cx) {
+      for (const { seat, buyer, until } of holds.values(cx)) {
+        const count = holds.byBuyer.keys(cx, { eq: buyer }).toArray().length;
+        if (count > HOLDS_MAX) throw new Error(`${buyer} holds ${count} seats`);
         // A timer can fire late.
         if (cx.time > until + HOLD_TIME) throw new Error(`the hold of ${seat} should have ended`);
       }

@@ -152,6 +152,11 @@ fn end_hold(cx: &mut Context<Seats>, session: SessionId, seat: String, state: Se
 }
 
 fn change(cx: &mut Context<Seats>, seat: String, state: Seat) -> Result<()> {
+    // An invariant sees one state, so a rule about a change belongs here. A panic undoes the whole command.
+    match (Seats::seat(cx, seat.clone())?, &state) {
+        (Seat::Free, Seat::Held(_)) | (Seat::Held(_), Seat::Free | Seat::Booked(_)) => {}
+        (old, new) => panic!("{seat} cannot change from {old:?} to {new:?}"),
+    }
     match state {
         Seat::Free => TAKEN.remove(cx, &seat)?,
         _ => TAKEN.insert(cx, &seat, &state)?,
