@@ -7,6 +7,7 @@
 //!   value. The capability `quorate.client` has the name of an authenticated client.
 //! - `POST /v1/sessions/ID/close` (leader) returns a [`ClosedSession`]. If the client reconnects meanwhile, the session
 //!   stays open, and the error is `session-continued`.
+//! - `POST /v1/sessions/ID/expire` (leader) does the same, but the module and the client see an expiry. Tests use this.
 
 use std::collections::BTreeMap;
 
@@ -85,6 +86,6 @@ pub struct LiveSessionInfo {
 #[serde(rename_all = "kebab-case")]
 pub struct ClosedSession {
     pub id: String,
-    /// Always `closed`.
+    /// `closed` or `expired`.
     pub outcome: String,
 }

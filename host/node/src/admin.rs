@@ -76,6 +76,7 @@ pub(crate) fn router(state: Arc<AdminState>) -> Router {
         .route("/v1/sessions", get(sessions::list))
         .route("/v1/sessions/{id}", get(sessions::show))
         .route("/v1/sessions/{id}/close", post(sessions::close))
+        .route("/v1/sessions/{id}/expire", post(sessions::expire))
         .route("/v1/data", get(data::collections))
         .route("/v1/data/sizes", get(data::sizes))
         .route("/v1/data/entries", get(data::entries))

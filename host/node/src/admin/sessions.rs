@@ -1,4 +1,4 @@
-//! `/v1/sessions`: lists, shows and closes sessions. Neither a session's secret nor its hash leaves the node.
+//! `/v1/sessions`: lists, shows, closes and expires sessions. Neither a session's secret nor its hash leaves the node.
 
 use std::collections::BTreeMap;
 
@@ -8,15 +8,17 @@ use axum::http::StatusCode;
 use quorate_admin_api::{
     ClosedSession, ErrorCode, LiveSessionInfo, PAGE_SESSIONS_MAX, SessionInfo, SessionPage, rfc3339,
 };
-use quorate_core::entry::RequestNumbering;
+use quorate_core::entry::{Operation, RequestNumbering};
 use quorate_core::query;
 use quorate_core::records::{SessionProfile, SessionProgress};
+use quorate_core::result::{OperationResult, Refusal};
 use quorate_gateway::{CloseRefused, SessionStatus};
 use quorate_protocol::SessionId;
 use serde::Deserialize;
 
 use super::error::{HttpError, Reply};
 use super::request::{Params, page_limit};
+use super::split::confirm_leader;
 use super::state::Admin;
 use crate::raft_group::RaftGroup;
 
@@ -47,6 +49,12 @@ pub(super) async fn close(admin: Admin, Path(id): Path<String>) -> Reply<ClosedS
     let id = session_id(&id)?;
     admin.group()?.close_session(id).await?;
     Ok(Json(ClosedSession { id: id.to_string(), outcome: "closed".to_owned() }))
+}
+
+pub(super) async fn expire(admin: Admin, Path(id): Path<String>) -> Reply<ClosedSession> {
+    let id = session_id(&id)?;
+    admin.group()?.expire_session(id).await?;
+    Ok(Json(ClosedSession { id: id.to_string(), outcome: "expired".to_owned() }))
 }
 
 fn session_id(text: &str) -> Result<SessionId, HttpError> {
@@ -106,6 +114,27 @@ impl RaftGroup {
                     .hint("check whether it still exists; closing it again does no harm")
             }
         })
+    }
+
+    /// Ends a session as if its timeout had passed. Not cancel-safe: the session may still end.
+    pub async fn expire_session(&self, id: SessionId) -> Result<(), HttpError> {
+        // Only a confirmed leader may say that there is no such session.
+        confirm_leader(self).await?;
+        let view = self.state().view();
+        let read = self.node.driver.blocking(move || query::session(&*view, id)).await?;
+        let (_, progress) = read.ok_or_else(|| no_session(id))?;
+        let operation = Operation::ExpireSession { session: id, generation: progress.generation };
+        match self.modules().propose(operation).await?.result {
+            OperationResult::Ended(_) => Ok(()),
+            OperationResult::Refused(Refusal::Superseded) => {
+                let message = "the session has not expired, because it was just resumed or closed";
+                Err(HttpError::conflict(ErrorCode::SessionContinued, message).hint("try again"))
+            }
+            _ => {
+                Err(HttpError::unavailable(ErrorCode::Busy, "the node is too busy")
+                    .hint("try again"))
+            }
+        }
     }
 }
 

@@ -161,7 +161,7 @@ impl RaftGroup {
 }
 
 /// Waits until a majority has confirmed that this node leads. Its state then has every applied operation.
-async fn confirm_leader(group: &RaftGroup) -> Result<(), HttpError> {
+pub(super) async fn confirm_leader(group: &RaftGroup) -> Result<(), HttpError> {
     if !group.gateway().is_serving() || group.consensus().read_index().await.is_err() {
         return Err(group.consensus().not_leader().into());
     }
