@@ -357,6 +357,9 @@ pub struct ModuleLine {
     pub level: Option<LineLevel>,
     /// By kind: the logged text, the message of a panic, the stable name of a trap, or the number of dropped lines.
     pub text: String,
+    /// The line of the kind `log` says that a timer or another hook has failed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub failed_hook: bool,
     /// Source file of a `panic`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub file: Option<String>,

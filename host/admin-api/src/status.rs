@@ -50,6 +50,9 @@ pub struct Status {
     pub module: Option<ModuleStatus>,
     /// Number of sessions in the state.
     pub sessions: u64,
+    /// Number of failed calls of timers and other hooks, since the cluster began. Absent in older releases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failed_hooks: Option<u64>,
     /// Members of the cluster, by id.
     pub members: Vec<MemberInfo>,
     /// Hash of the state at `applied_index`, in hexadecimal.

@@ -90,9 +90,13 @@ pub(super) fn log_line(line: LogLine) -> ModuleLine {
         Diagnostic::Logged { level, text } | Diagnostic::Call { level, text } => {
             ModuleLine { kind: LineKind::Log, level: Some(line_level(level)), text, ..common }
         }
-        Diagnostic::HookFailed { text, .. } => {
-            ModuleLine { kind: LineKind::Log, level: Some(LineLevel::Error), text, ..common }
-        }
+        Diagnostic::HookFailed { text, .. } => ModuleLine {
+            kind: LineKind::Log,
+            level: Some(LineLevel::Error),
+            text,
+            failed_hook: true,
+            ..common
+        },
         Diagnostic::LogLinesDropped { lines } => {
             ModuleLine { kind: LineKind::Dropped, text: lines.to_string(), ..common }
         }

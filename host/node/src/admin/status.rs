@@ -57,6 +57,7 @@ impl AdminState {
             applied_index: 0,
             module: None,
             sessions: 0,
+            failed_hooks: None,
             members: Vec::new(),
             hash: hex::encode([0; 32]),
             uptime_seconds: self.driver.now().duration_since(self.started_at).as_secs_f64(),
@@ -153,6 +154,7 @@ fn add_started_node(status: &mut Status, group: &RaftGroup) {
     }
     if let Ok(meta) = query::meta(&*view) {
         status.sessions = meta.sessions;
+        status.failed_hooks = Some(meta.hook_failures);
         status.hash = hex::encode(meta.hash);
     }
     if let Ok(Some(active)) = query::active_module(&*view) {
