@@ -10,6 +10,7 @@ mod outside_world;
 mod own_sources;
 mod profile;
 
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -85,6 +86,8 @@ fn is_module_project(dir: &Path) -> bool {
 #[derive(Debug)]
 pub(crate) struct ModuleCrate {
     pub(crate) package: Package,
+    /// Cargo features to turn on.
+    pub(crate) features: Vec<String>,
     metadata: Metadata,
     toolchain: GuestToolchain,
     is_offline: bool,
@@ -106,6 +109,7 @@ impl ModuleCrate {
         let sources = OwnSources::read(&package);
         Ok(Self {
             package,
+            features: Vec::new(),
             metadata,
             toolchain,
             is_offline: args.offline,
@@ -126,6 +130,28 @@ impl ModuleCrate {
     /// Returns cargo's own target directory.
     pub(crate) fn target(&self) -> &Path {
         self.metadata.target_directory.as_std_path()
+    }
+
+    /// Each set of features has its own directory. Cargo keeps only one build of a cdylib, so a test that needs two
+    /// versions of a module would otherwise compile both in each run.
+    fn build_directory(&self) -> PathBuf {
+        let directory = self.target().join(TARGET_DIR);
+        if self.features.is_empty() {
+            return directory;
+        }
+        directory.join(format!("features-{}", self.features.join("+").replace('/', "-")))
+    }
+
+    /// Waits for other builds of this crate, and keeps them out until the result is dropped. Tests build in
+    /// parallel, and cargo's own lock ends before the compiled file is read.
+    pub(crate) fn lock(&self) -> Result<File> {
+        let directory = self.build_directory();
+        let path = directory.join(format!("{}.lock", self.package.name));
+        let failed = |error| CliError::host(format!("cannot lock {}: {error}", path.display()));
+        fs::create_dir_all(&directory).map_err(failed)?;
+        let file = File::create(&path).map_err(failed)?;
+        file.lock().map_err(failed)?;
+        Ok(file)
     }
 
     /// Returns the cargo feature with which the module can return its schema (the JSON Schema of its payloads).
@@ -151,7 +177,7 @@ impl ModuleCrate {
     /// Returns the command that compiles the module.
     fn cargo(&self, profile: Profile, feature: Option<&str>, is_colored: bool) -> Command {
         let root = self.workspace();
-        let target = self.target().join(TARGET_DIR);
+        let target = self.build_directory();
         // Panic messages contain source paths. The compiler replaces `root` in these paths with the name of the
         // package, so that the module is the same in whichever directory it is built.
         let remapped_paths = [(root, self.package.name.as_str())];
@@ -164,7 +190,7 @@ impl ModuleCrate {
             .args(profile.cargo_arguments())
             .stdin(Stdio::null())
             .stdout(Stdio::piped());
-        if let Some(feature) = feature {
+        for feature in self.features.iter().map(String::as_str).chain(feature) {
             cargo.args(["--features", feature]);
         }
         if self.is_offline {

@@ -23,6 +23,7 @@ mod update_sdk;
 
 use clap::Subcommand;
 
+use self::build::ModuleBuildArgs;
 use self::check::ModuleCheckArgs;
 use self::deploy::ModuleDeployArgs;
 use self::inspect::ModuleInspectArgs;
@@ -36,7 +37,6 @@ use self::show::ModuleShowArgs;
 use self::test::ModuleTestArgs;
 use self::update_sdk::UpdateSdkArgs;
 use crate::error::Result;
-use crate::module_crate::CrateArgs;
 use crate::online::online;
 use crate::options::GlobalArgs;
 
@@ -44,7 +44,7 @@ use crate::options::GlobalArgs;
 pub(crate) enum ModuleCommand {
     /// Build a module, and check it as a node does
     #[command(after_help = build::HELP)]
-    Build(CrateArgs),
+    Build(ModuleBuildArgs),
     /// Check modules as a node does, and run their init function
     #[command(after_help = check::HELP)]
     Check(ModuleCheckArgs),

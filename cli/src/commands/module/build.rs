@@ -2,9 +2,11 @@
 //!
 //! That check is called *admission*. Only an admitted module is copied to `target/NAME.wasm`.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use crate::error::Result;
+use clap::Args;
+
+use crate::error::{CliError, Result};
 use crate::module_crate::{CrateArgs, CrateBuild, ModuleCrate, Profile};
 use crate::module_file::admission::{AdmittedModule, admit, engine, print_module};
 use crate::module_file::{relative, write_atomically};
@@ -22,34 +24,55 @@ A module in TypeScript needs Node.js 20 or later, and the packages of `npm insta
 Examples:
   quorate module build
   quorate module build ./mine --offline
+  quorate module build --features v2 --out v2.wasm
   quorate module build -o json";
 
-pub(crate) fn run(args: &CrateArgs, options: &GlobalArgs) -> Result {
-    if typescript::is_project(args) {
-        build_typescript(&args.dir, options)
+#[derive(Debug, Args)]
+pub(crate) struct ModuleBuildArgs {
+    #[command(flatten)]
+    project: CrateArgs,
+    /// Cargo features to turn on, separated by commas
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    features: Vec<String>,
+    /// File to write instead of target/NAME.wasm
+    #[arg(long, value_name = "FILE")]
+    out: Option<PathBuf>,
+}
+
+pub(crate) fn run(args: &ModuleBuildArgs, options: &GlobalArgs) -> Result {
+    if typescript::is_project(&args.project) {
+        build_typescript(args, options)
     } else {
         build_rust(args, options)
     }
 }
 
-fn build_typescript(directory: &Path, options: &GlobalArgs) -> Result {
+fn build_typescript(args: &ModuleBuildArgs, options: &GlobalArgs) -> Result {
+    if !args.features.is_empty() {
+        return Err(CliError::input("--features needs a module in Rust"));
+    }
+    let directory = &args.project.dir;
     let project = BuildScript::run(directory, BuildScope::Module)?;
     let module = project.main.ok_or_else(typescript::no_module)?;
-    let file = directory.join(&module.target);
+    let file = args.out.clone().unwrap_or_else(|| directory.join(&module.target));
     let admitted = admit_and_write(&file, &module.code)?;
     print_module(&relative(&file), &admitted, options)
 }
 
-fn build_rust(args: &CrateArgs, options: &GlobalArgs) -> Result {
-    let module = ModuleCrate::open(args)?;
+fn build_rust(args: &ModuleBuildArgs, options: &GlobalArgs) -> Result {
+    let mut module = ModuleCrate::open(&args.project)?;
+    module.features.clone_from(&args.features);
     let build = CrateBuild {
         module: &module,
         engine: &engine()?,
         is_colored: options.is_colored(),
         stop: None,
     };
+    let lock = module.lock()?;
     let code = build.run(&Profile::FOR_RELEASE)?.code;
-    let file = module.target().join(format!("{}.wasm", module.package.name));
+    drop(lock);
+    let default_file = || module.target().join(format!("{}.wasm", module.package.name));
+    let file = args.out.clone().unwrap_or_else(default_file);
     let admitted = admit_and_write(&file, &code)?;
     print_module(&relative(&file), &admitted, options)
 }
