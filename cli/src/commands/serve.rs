@@ -1,6 +1,7 @@
 //! `quorate serve`: runs a node until it is told to stop or fails.
 
 use clap::Args;
+use quorate_engine::CompilerProcess;
 use quorate_node::Node;
 use quorate_node::config::{self, Config, JoinToken, LogFormat};
 use sd_notify::NotifyState;
@@ -8,7 +9,7 @@ use sd_notify::NotifyState;
 use crate::error::{Exit, Result};
 use crate::local_node::config::{ConfigSourceArgs, parse_log_filter, read_config};
 use crate::local_node::errors::{node_error, start_error};
-use crate::local_node::runtime::{compiler, driver, run_nodes};
+use crate::local_node::runtime::{compiler, driver, reusing_compiler, run_nodes};
 use crate::options::GlobalArgs;
 use crate::terminal::journal::LogStream;
 use crate::terminal::signals::Signals;
@@ -25,6 +26,9 @@ pub(crate) struct ServeArgs {
     /// Join a running cluster, if the node has no data yet; see `quorate cluster token`
     #[arg(long, value_name = "TOKEN", hide = true)]
     join: Option<JoinToken>,
+    /// Keep the compiled code of QuickJS in the user's cache directory, for the clusters of tests
+    #[arg(long, hide = true)]
+    reuse_code: bool,
 }
 
 pub(crate) fn run(args: &ServeArgs, options: &GlobalArgs) -> Result {
@@ -39,7 +43,8 @@ pub(crate) fn run(args: &ServeArgs, options: &GlobalArgs) -> Result {
     run_nodes(async {
         let mut signals = Signals::new()?;
         loop {
-            match serve(config.clone(), &mut signals).await? {
+            let compiler = if args.reuse_code { reusing_compiler() } else { compiler() };
+            match serve(config.clone(), compiler, &mut signals).await? {
                 End::Stopped => return Ok(Exit::OK),
                 End::Admitted => {} // The loop starts the node again.
             }
@@ -57,12 +62,12 @@ enum End {
 }
 
 /// Starts the node, and shuts it down after a signal, a failure or its admission.
-async fn serve(config: Config, signals: &mut Signals) -> Result<End> {
+async fn serve(config: Config, compiler: CompilerProcess, signals: &mut Signals) -> Result<End> {
     let data_dir = config.node.data_dir.clone();
     let driver = driver()?;
     notify(&[NotifyState::Status("opening the data, replaying the log or joining the cluster")]);
     let started = tokio::select! {
-        started = Node::start(config, driver, Some(compiler())) => started,
+        started = Node::start(config, driver, Some(compiler)) => started,
         // Replaying the log can take long. The next start replays the rest.
         () = signals.next_stop() => {
             tracing::info!("stopping before the node has started");
