@@ -1,0 +1,7 @@
+//! Runs a module on a real cluster, inside a test.
+
+mod error;
+#[doc(hidden)]
+pub mod processes;
+
+pub use error::{Error, Result};
