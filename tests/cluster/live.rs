@@ -117,9 +117,11 @@ async fn query_that_never_ends_loses_its_streams_and_the_others_go_on() {
 async fn follower_and_leader_end_their_streams_without_a_majority() {
     let (mut cluster, _module) = start(Settings::default()).await;
     for is_leader in [false, true] {
-        let node =
-            if is_leader { cluster.wait_for_leader().await } else { cluster.follower().await };
-        let node = node.unwrap();
+        let node = if is_leader {
+            cluster.wait_for_leader().await.unwrap()
+        } else {
+            cluster.follower().await.unwrap()
+        };
         let mut events = open(&cluster, node, "/v1/live/c", "", "").await;
         assert_eq!(events.next().await.unwrap().data, 0);
         let others: Vec<_> = cluster.ids().into_iter().filter(|other| *other != node).collect();

@@ -17,7 +17,7 @@ async fn concurrent_session_handling() {
     // Counts the connections of clients, at all nodes.
     let connections = |cluster: &Cluster| -> usize {
         let ids = cluster.ids().into_iter();
-        ids.map(|id| cluster.connections(id).unwrap().len()).sum()
+        ids.map(|id| quorate_tests::connections(&cluster.endpoint(id)).unwrap().len()).sum()
     };
     assert_eq!(connections(&cluster), 0);
 

@@ -25,6 +25,7 @@ use std::process::Stdio;
 use std::rc::Rc;
 use std::sync::mpsc;
 
+use quorate_protocol::NodeId;
 use quorate_tests::{Cluster, DEADLINE, Process, Settings};
 
 use self::nginx::Nginx;
@@ -213,7 +214,7 @@ main();
         }
         match value {
             // The first node serves the streams.
-            19 => cluster.kill_node(cluster.ids()[0]).unwrap(),
+            19 => cluster.kill_node(NodeId(1)).unwrap(),
             39 => {
                 let leader = cluster.wait_for_leader().await.unwrap();
                 cluster.kill_node(leader).unwrap();

@@ -2,6 +2,7 @@
 //!
 //! The node must still create its *reserve*: a file of 64 MiB, which it deletes when the disk is almost full.
 
+use quorate_protocol::NodeId;
 use quorate_tests::{Cluster, DEADLINE, Settings, kv, skipped};
 
 use super::load::client;
@@ -23,5 +24,5 @@ async fn node_serves_on_a_file_system_without_fallocate() {
     let reserve = mount_point.join("node-1/reserve").metadata().unwrap();
     assert_eq!(reserve.len(), 64 << 20);
     client.close().await.unwrap();
-    cluster.kill_node(cluster.ids()[0]).unwrap();
+    cluster.kill_node(NodeId(1)).unwrap();
 }

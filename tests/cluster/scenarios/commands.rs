@@ -46,7 +46,7 @@ async fn command_redirection_from_follower() {
 
     // The client knew only the follower, which named the leader.
     assert!(transport.count(|traffic| &traffic.rejected_by_followers) >= 1);
-    assert_eq!(cluster.connections(leader).unwrap().len(), 1);
+    assert_eq!(quorate_tests::connections(&cluster.endpoint(leader)).unwrap().len(), 1);
 
     let applied = client.call_bytes(br#"{"add":99}"#.to_vec()).await.unwrap();
     assert_eq!(applied.response, b"99");

@@ -14,7 +14,7 @@ async fn session_survives_leader_election() {
     let session = client.session_id().unwrap();
     let old = cluster.wait_for_leader().await.unwrap();
     let old_term = cluster.status(old).await.unwrap().term;
-    let old_connections = cluster.connections(old).unwrap();
+    let old_connections = quorate_tests::connections(&cluster.endpoint(old)).unwrap();
     assert_eq!(old_connections.len(), 1);
 
     let set = client.call_bytes(kv::set("test", "initial")).await.unwrap();
@@ -32,7 +32,7 @@ async fn session_survives_leader_election() {
     assert_eq!(get.request_id, RequestId(2));
     assert!(get.commit_index > set.commit_index);
     assert_eq!(client.session_id(), Some(session));
-    let new_connections = cluster.connections(new).unwrap();
+    let new_connections = quorate_tests::connections(&cluster.endpoint(new)).unwrap();
     assert_eq!(new_connections.len(), 1);
     assert_ne!(new_connections, old_connections);
     assert_eq!(transport.count(|traffic| &traffic.sessions_created), 1);

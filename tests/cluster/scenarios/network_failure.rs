@@ -15,7 +15,7 @@ async fn client_recovers_from_network_partition() {
     let session = client.session_id().unwrap();
     let leader = cluster.wait_for_leader().await.unwrap();
     // `connections` returns the remote ports of the leader's client connections, so a new connection is recognisable.
-    let before = cluster.connections(leader).unwrap();
+    let before = quorate_tests::connections(&cluster.endpoint(leader)).unwrap();
     assert_eq!(before.len(), 1);
     assert_eq!(client.query_bytes(b"null".to_vec()).await.unwrap().answer, b"0");
 
@@ -41,7 +41,7 @@ async fn client_recovers_from_network_partition() {
     assert_eq!(cluster.sessions().await.unwrap(), 1);
 
     wait_until("a new connection replaces the old one", async || {
-        let now = cluster.connections(leader).unwrap();
+        let now = quorate_tests::connections(&cluster.endpoint(leader)).unwrap();
         now.len() == 1 && now.is_disjoint(&before)
     })
     .await;

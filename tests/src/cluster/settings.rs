@@ -1,17 +1,17 @@
 //! The settings with which a test starts a cluster of processes, and the configuration file that each node gets.
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Result;
-
-use crate::node::Node;
+use quorate_cluster::processes::{NodeConfig, Processes};
+use quorate_protocol::NodeId;
 
 /// Settings of a cluster.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// Number of nodes, from 1 to 5. Their ids are 1, 2, 3, ...
+    /// Number of nodes, from 1 to 9. Their ids are 1, 2, 3, ...
     pub nodes: u16,
     /// First module: `kv`, `counter`, `work-queue`, or the path of a file.
     pub module: String,
@@ -70,19 +70,9 @@ impl Default for Settings {
     }
 }
 
-/// Returns the configuration file of a node, with its data in `folder`.
-pub(super) fn configuration(
-    settings: &Settings,
-    node: &Node,
-    nodes: &[Node],
-    folder: &Path,
-) -> String {
-    let line =
-        |peer: &Node| format!("{} = \"tcp://{}\"\n", peer.id, peer.relay.unwrap_or(peer.raft));
-    let peers: String = nodes.iter().map(line).collect();
-    let relay = node.relay.map(|relay| format!("advertise-raft = \"tcp://{relay}\""));
-    let relay = relay.unwrap_or_default();
-    let data = folder.join(format!("node-{}", node.id));
+/// Writes the configuration file of a node.
+pub(super) fn configure(settings: &Settings, processes: &Processes, id: NodeId) -> Result<()> {
+    let node = processes.node(id);
     // Write this key only if it is needed, because older releases do not know it.
     let leader_proxy = if settings.accept_version_1 {
         format!("leader-proxy = \"tcp://{}\"", node.leader_proxy)
@@ -99,27 +89,11 @@ pub(super) fn configuration(
     };
     let milliseconds = |duration: Duration| format!("{}ms", duration.as_millis());
     let [shortest, longest] = settings.election_timeout.map(milliseconds);
-    format!(
-        r#"[node]
-id = {id}
-data-dir = '{data}'
-
-[listen]
-client = "tcp://{client}"
-raft = "tcp://{raft}"
-admin = "{admin}"
-{relay}
-{leader_proxy}
-{http}
-{security}
+    let tables = format!(
+        r#"{security}
 {streams_max}
 {tables}
 
-[cluster]
-name = "test"
-
-[cluster.peers]
-{peers}
 [raft]
 heartbeat-interval = "{heartbeat}"
 election-timeout = "{shortest}..{longest}"
@@ -133,11 +107,6 @@ accept-version-1 = {version_1}
 module = '{module}'
 {genesis}
 "#,
-        id = node.id,
-        data = data.display(),
-        client = node.client,
-        raft = node.raft,
-        admin = node.admin,
         heartbeat = milliseconds(settings.heartbeat_interval),
         version_1 = settings.accept_version_1,
         module = settings.module,
@@ -145,5 +114,8 @@ module = '{module}'
         genesis = settings.genesis,
         raft_lines = settings.raft,
         tables = settings.tables,
-    )
+    );
+    let data = settings.data.as_deref().unwrap_or_else(|| processes.scope.directory());
+    let listen = &format!("{leader_proxy}\n{http}");
+    Ok(processes.configure(id, &NodeConfig { data, listen, tables: &tables })?)
 }

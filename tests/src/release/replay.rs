@@ -46,6 +46,7 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
+use quorate_cluster::processes::http::Request;
 use quorate_protocol::NodeId;
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -53,7 +54,7 @@ use tempfile::TempDir;
 use super::comparison::{WITHOUT_SUBJECT, families, has_values_of, missing};
 use super::corrections::correct;
 use super::unpack;
-use crate::http::AdminClient;
+use crate::tls::operator_client;
 use crate::{Cluster, DEADLINE, Settings, free_ports, quorate, wait_for};
 
 /// The file in the working directory that collects the standard error of background programs.
@@ -267,11 +268,14 @@ impl Replay {
             None => self.address_of_node(step).await,
         };
         if let Some(identity) = step["identity"].as_str() {
-            let client = AdminClient::with_identity(&self.directory().join(identity)).unwrap();
+            let client = operator_client(&self.directory().join(identity)).unwrap();
             let (method, path) = line.split_once(' ').unwrap();
             let body = step["body"].as_str().unwrap_or_default();
             // A node may not listen yet. The default is then the code 0, and an empty answer.
-            let (status, body) = client.send(address, method, path, body).await.unwrap_or_default();
+            let (status, body) = client
+                .send(address, Request { method, ..Request::post(path, body) })
+                .await
+                .unwrap_or_default();
             return Reply { code: status.into(), answer: parse(&body) };
         }
         self.request_without_tls(step, line, address)

@@ -148,7 +148,7 @@ async fn live_queries_go_on_at_another_node_but_never_go_back() {
     let programs = Programs::run(project, &[urls(&cluster).remove(0), urls(&older).remove(0)]);
     // The key still has the name of the last fault as its value.
     expect_from_all(&programs, "cut off");
-    cluster.kill_node(cluster.ids()[0]).unwrap();
+    cluster.kill_node(NodeId(1)).unwrap();
     expect_from_all(&programs, "error older-data");
 }
 

@@ -120,7 +120,8 @@ impl ServerGroup for Cluster {
     }
 
     fn kill(&mut self, n: usize) -> Result<()> {
-        self.kill_node(self.ids()[n])
+        let node = self.ids()[n];
+        Ok(self.kill_node(node)?)
     }
 }
 
