@@ -17,7 +17,8 @@ use self::crates::Crates;
 use crate::{Release, output};
 
 /// The crates whose API must stay compatible.
-const PUBLIC: [&str; 4] = ["quorate-protocol", "quorate-client", "quorate-guest", "quorate-sim"];
+const PUBLIC: [&str; 5] =
+    ["quorate-protocol", "quorate-client", "quorate-guest", "quorate-sim", "quorate-cluster"];
 /// The public crates re-export items of these crates.
 const INTERNAL: [&str; 3] = ["quorate-core", "quorate-engine", "quorate-zmtp"];
 
