@@ -27,6 +27,7 @@ mod live;
 mod many_clients;
 mod members;
 mod mirror;
+mod module_tests;
 mod network;
 mod production;
 mod recovery;
