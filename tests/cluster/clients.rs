@@ -10,16 +10,16 @@ use quorate_client::protocol::v2::{ClientMessage, ServerMessage};
 use quorate_client::{
     Client, ClientBuilder, NodeConnection, Transport, TransportError, ZmqTransport,
 };
-use quorate_tests::{Cluster, DEADLINE};
+use quorate_tests::DEADLINE;
 use tokio::sync::{mpsc, watch};
 
 /// Connects a client whose messages the test can count and block.
 pub(crate) async fn watched_client(
-    cluster: &Cluster,
+    endpoints: Vec<String>,
     session_timeout: Duration,
 ) -> (Client, TestTransport) {
     let transport = TestTransport::default();
-    let builder = client(cluster.endpoints()).session_timeout(session_timeout);
+    let builder = client(endpoints).session_timeout(session_timeout);
     (builder.transport(transport.clone()).connect().await.unwrap(), transport)
 }
 

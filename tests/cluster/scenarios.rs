@@ -1,4 +1,6 @@
 //! The eight scenarios of the quickstart of zio-raft, whose client protocol Quorate continues.
+//!
+//! They start and control their clusters as the author of a module does, with `quorate-cluster`.
 
 mod commands;
 mod connection_states;

@@ -5,13 +5,15 @@
 
 use quorate_client::protocol::limits::COMMAND_BYTES_MAX;
 use quorate_client::{CallError, CallRejection};
-use quorate_tests::{Cluster, kv};
+use quorate_cluster::Code;
+use quorate_tests::{connections, kv};
 
 use crate::clients::{TestTransport, client};
+use crate::module_tests::{builder, start};
 
 #[tokio::test]
 async fn submit_command_to_leader_and_receive_response() {
-    let mut cluster = Cluster::start_module("counter").await.unwrap();
+    let mut cluster = start("counter").await;
     let leader = cluster.wait_for_leader().await.unwrap();
     let client = client(vec![cluster.endpoint(leader)]).connect().await.unwrap();
 
@@ -29,12 +31,12 @@ async fn submit_command_to_leader_and_receive_response() {
     assert!(answer.applied_index >= next.commit_index);
 
     client.close().await.unwrap();
-    cluster.equal_hash().await.unwrap();
+    cluster.hash().await.unwrap();
 }
 
 #[tokio::test]
 async fn command_redirection_from_follower() {
-    let mut cluster = Cluster::start_module("counter").await.unwrap();
+    let mut cluster = start("counter").await;
     let follower = cluster.follower().await.unwrap();
     let leader = cluster.wait_for_leader().await.unwrap();
     let transport = TestTransport::default();
@@ -46,7 +48,7 @@ async fn command_redirection_from_follower() {
 
     // The client knew only the follower, which named the leader.
     assert!(transport.count(|traffic| &traffic.rejected_by_followers) >= 1);
-    assert_eq!(quorate_tests::connections(&cluster.endpoint(leader)).unwrap().len(), 1);
+    assert_eq!(connections(&cluster.endpoint(leader)).unwrap().len(), 1);
 
     let applied = client.call_bytes(br#"{"add":99}"#.to_vec()).await.unwrap();
     assert_eq!(applied.response, b"99");
@@ -61,7 +63,7 @@ async fn command_redirection_from_follower() {
 /// The limits of the connection must leave room for the largest command.
 #[tokio::test]
 async fn largest_command_reaches_the_module() {
-    let cluster = Cluster::start(1).await.unwrap();
+    let cluster = builder().nodes(1).wasm(Code::built_in("kv")).await.unwrap();
     let client = client(cluster.endpoints()).connect().await.unwrap();
     let value = "v".repeat(COMMAND_BYTES_MAX - kv::set("large", "").len());
     let outcome = client.call_bytes(kv::set("large", &value)).await;

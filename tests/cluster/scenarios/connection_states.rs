@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use quorate_client::protocol::RequestId;
 use quorate_client::{AppliedCommand, CallError, Client, ConnectionState};
-use quorate_tests::{Cluster, DEADLINE, wait_until};
+use quorate_tests::{DEADLINE, wait_until};
 use tokio::task::JoinHandle;
 
 use crate::clients::{TestTransport, client, watched_client};
+use crate::module_tests::start;
 
 type Call = JoinHandle<Result<AppliedCommand, CallError>>;
 
@@ -44,7 +45,7 @@ async fn response(call: Call) -> (RequestId, Vec<u8>) {
 
 #[tokio::test]
 async fn client_queues_requests_across_connection_states() {
-    let cluster = Cluster::start_module("counter").await.unwrap();
+    let cluster = start("counter").await;
     let transport = TestTransport::default();
     transport.block();
     let client = client(cluster.endpoints()).transport(transport.clone()).build().unwrap();
@@ -74,8 +75,8 @@ async fn client_queues_requests_across_connection_states() {
 
 #[tokio::test]
 async fn client_handles_state_transitions() {
-    let cluster = Cluster::start_module("counter").await.unwrap();
-    let (client, transport) = watched_client(&cluster, Duration::from_secs(20)).await;
+    let cluster = start("counter").await;
+    let (client, transport) = watched_client(cluster.endpoints(), Duration::from_secs(20)).await;
     // The client sends two commands, but they are lost.
     transport.block();
     let first = add(&client, 1, 1).await;
@@ -97,7 +98,7 @@ async fn client_handles_state_transitions() {
 
 #[tokio::test]
 async fn client_errors_pending_requests_on_user_disconnection() {
-    let mut cluster = Cluster::start_module("counter").await.unwrap();
+    let mut cluster = start("counter").await;
     let transport = TestTransport::default();
     let client = client(cluster.endpoints()).transport(transport.clone()).connect().await.unwrap();
     let session = client.session_id().unwrap();
@@ -124,6 +125,6 @@ async fn client_errors_pending_requests_on_user_disconnection() {
     // `Client::outcome` can still fetch their results.
     assert_eq!(third, b"111");
     assert_eq!(client.session_id(), Some(session));
-    assert_eq!(cluster.sessions().await.unwrap(), 1);
+    assert_eq!(cluster.sessions().await.unwrap().len(), 1);
     client.disconnect().await;
 }

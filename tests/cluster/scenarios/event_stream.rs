@@ -15,9 +15,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_client::{ClientEventKind as Kind, ClientEvents, ConnectionState as State};
-use quorate_tests::{Cluster, DEADLINE, kv, wait_until};
+use quorate_tests::{DEADLINE, kv, wait_until};
 
 use crate::clients::{TestTransport, client};
+use crate::module_tests::start;
 
 /// Reads events until all expected ones have arrived.
 async fn wait_for_events(events: &mut ClientEvents, expected: &[(State, Kind)]) {
@@ -34,7 +35,7 @@ async fn wait_for_events(events: &mut ClientEvents, expected: &[(State, Kind)]) 
 
 #[tokio::test]
 async fn client_processes_multiple_event_streams() {
-    let cluster = Cluster::start(3).await.unwrap();
+    let cluster = start("kv").await;
     let watcher = client(cluster.endpoints()).connect().await.unwrap();
     let mut events = watcher.events();
     let mut requests = watcher.requests().unwrap();
@@ -71,7 +72,7 @@ async fn client_processes_multiple_event_streams() {
 
 #[tokio::test]
 async fn client_handles_timer_based_actions() {
-    let cluster = Cluster::start(3).await.unwrap();
+    let cluster = start("kv").await;
     let client =
         client(cluster.endpoints()).session_timeout(Duration::from_secs(3)).build().unwrap();
     let mut events = client.events();
@@ -88,7 +89,7 @@ async fn client_handles_timer_based_actions() {
 
 #[tokio::test]
 async fn client_action_processing_respects_connection_state() {
-    let cluster = Cluster::start(3).await.unwrap();
+    let cluster = start("kv").await;
     let transport = TestTransport::default();
     // A blocked transport makes no connection, so the client stays in each state until the test lets it go on.
     transport.block();

@@ -4,18 +4,19 @@
 use std::time::Duration;
 
 use quorate_client::ConnectionState;
-use quorate_tests::{Cluster, wait_until};
+use quorate_tests::{connections, wait_until};
 
 use crate::clients::watched_client;
+use crate::module_tests::start;
 
 #[tokio::test]
 async fn client_recovers_from_network_partition() {
-    let mut cluster = Cluster::start_module("counter").await.unwrap();
-    let (client, transport) = watched_client(&cluster, Duration::from_secs(20)).await;
+    let mut cluster = start("counter").await;
+    let (client, transport) = watched_client(cluster.endpoints(), Duration::from_secs(20)).await;
     let session = client.session_id().unwrap();
     let leader = cluster.wait_for_leader().await.unwrap();
     // `connections` returns the remote ports of the leader's client connections, so a new connection is recognisable.
-    let before = quorate_tests::connections(&cluster.endpoint(leader)).unwrap();
+    let before = connections(&cluster.endpoint(leader)).unwrap();
     assert_eq!(before.len(), 1);
     assert_eq!(client.query_bytes(b"null".to_vec()).await.unwrap().answer, b"0");
 
@@ -38,13 +39,13 @@ async fn client_recovers_from_network_partition() {
     assert_eq!(call.await.unwrap().unwrap().response, b"1");
     assert_eq!(client.session_id(), Some(session));
     assert_eq!(client.query_bytes(b"null".to_vec()).await.unwrap().answer, b"1");
-    assert_eq!(cluster.sessions().await.unwrap(), 1);
+    assert_eq!(cluster.sessions().await.unwrap().len(), 1);
 
     wait_until("a new connection replaces the old one", async || {
-        let now = quorate_tests::connections(&cluster.endpoint(leader)).unwrap();
+        let now = connections(&cluster.endpoint(leader)).unwrap();
         now.len() == 1 && now.is_disjoint(&before)
     })
     .await;
     client.close().await.unwrap();
-    assert_eq!(cluster.sessions().await.unwrap(), 0);
+    assert_eq!(cluster.sessions().await.unwrap().len(), 0);
 }

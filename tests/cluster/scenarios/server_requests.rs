@@ -10,7 +10,7 @@ use quorate_tests::wait_until;
 use tokio::sync::mpsc;
 
 use crate::clients::client;
-use crate::work_queue::start;
+use crate::module_tests::start;
 
 /// Returns the capability that the job in a request needs, which selects its handler.
 fn capability(request: &ServerRequest) -> Option<String> {
@@ -31,7 +31,7 @@ async fn serve(worker: Client, jobs: mpsc::UnboundedSender<Job<String>>) {
 
 #[tokio::test]
 async fn server_initiates_request_and_client_responds() {
-    let mut cluster = start().await;
+    let mut cluster = start("work-queue").await;
     let worker =
         client(cluster.endpoints()).capability("data-processor", "v1.0").connect().await.unwrap();
     let other = client(cluster.endpoints()).connect().await.unwrap();
@@ -77,5 +77,5 @@ async fn server_initiates_request_and_client_responds() {
     worker.close().await.unwrap();
     serving.await.unwrap();
     other.close().await.unwrap();
-    cluster.equal_hash().await.unwrap();
+    cluster.hash().await.unwrap();
 }

@@ -8,9 +8,11 @@ use quorate_client::protocol::v2::{
 };
 use quorate_client::protocol::{Capabilities, CreationKey, SessionId, SessionSecret};
 use quorate_client::{ConnectionState, NodeConnection, Transport, ZmqTransport};
-use quorate_tests::{Cluster, wait_until};
+use quorate_cluster::Cluster;
+use quorate_tests::wait_until;
 
 use crate::clients::{nonce, watched_client};
+use crate::module_tests::start;
 
 const SESSION_TIMEOUT: Duration = Duration::from_secs(3);
 /// The time after which the test looks for the session again. It is longer than [`SESSION_TIMEOUT`].
@@ -18,22 +20,22 @@ const SECOND_CHECK: Duration = Duration::from_millis(3500);
 
 #[tokio::test]
 async fn create_session_and_maintain_with_heartbeats() {
-    let mut cluster = Cluster::start(3).await.unwrap();
+    let mut cluster = start("kv").await;
     // `transport` counts the messages of the client, by their kind.
-    let (client, transport) = watched_client(&cluster, SESSION_TIMEOUT).await;
+    let (client, transport) = watched_client(cluster.endpoints(), SESSION_TIMEOUT).await;
 
     // The server chose a random UUID.
     let session = client.session_id().unwrap();
     assert_eq!(uuid_version(session), 4);
     assert_eq!(transport.count(|traffic| &traffic.sessions_created), 1);
-    assert_eq!(cluster.sessions().await.unwrap(), 1);
+    assert_eq!(cluster.sessions().await.unwrap().len(), 1);
 
     // A second session without keep-alives measures the time. When it expires, the first session is
     // older than its own timeout.
     let silent = SilentSession::create(&mut cluster, SECOND_CHECK).await;
-    assert_eq!(cluster.sessions().await.unwrap(), 2);
+    assert_eq!(cluster.sessions().await.unwrap().len(), 2);
     silent.wait_until_expired().await;
-    assert_eq!(cluster.sessions().await.unwrap(), 1);
+    assert_eq!(cluster.sessions().await.unwrap().len(), 1);
 
     assert_eq!(client.session_id(), Some(session));
     assert_eq!(*client.state().borrow(), ConnectionState::Connected);
@@ -47,7 +49,7 @@ async fn create_session_and_maintain_with_heartbeats() {
 
     // A closed session cannot be continued.
     client.close().await.unwrap();
-    assert_eq!(cluster.sessions().await.unwrap(), 0);
+    assert_eq!(cluster.sessions().await.unwrap().len(), 0);
     assert_eq!(*client.state().borrow(), ConnectionState::Disconnected);
     assert_cannot_be_continued(&mut cluster, session).await;
 }

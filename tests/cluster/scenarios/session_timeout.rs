@@ -4,26 +4,27 @@
 use std::time::Duration;
 
 use quorate_client::{ConnectError, SessionEndReason};
-use quorate_tests::{Cluster, kv, wait_until};
+use quorate_tests::{kv, wait_until};
 use tokio::time::Instant;
 
 use crate::clients::client;
+use crate::module_tests::start;
 
 const SESSION_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[tokio::test]
 async fn session_cleanup_after_client_timeout() {
-    let mut cluster = Cluster::start(3).await.unwrap();
+    let mut cluster = start("kv").await;
     let watcher =
         client(cluster.endpoints()).session_timeout(SESSION_TIMEOUT).connect().await.unwrap();
     watcher.call_bytes(kv::watch("key")).await.unwrap();
     let (session, secret) = watcher.session().unwrap();
-    assert_eq!(cluster.sessions().await.unwrap(), 1);
+    assert_eq!(cluster.sessions().await.unwrap().len(), 1);
 
     // The timeout counts from the last keep-alive, which may have come up to `keep_alive_interval` before this moment.
     let disconnected = Instant::now();
     watcher.disconnect().await;
-    wait_until("the session expires", async || cluster.sessions().await.unwrap() == 0).await;
+    wait_until("the session expires", async || cluster.sessions().await.unwrap().is_empty()).await;
     let keep_alive_interval = SESSION_TIMEOUT / 3;
     // The session has not expired early.
     assert!(disconnected.elapsed() + keep_alive_interval >= SESSION_TIMEOUT);
@@ -46,5 +47,5 @@ async fn session_cleanup_after_client_timeout() {
     assert_eq!(metrics.get("quorate_server_requests_dispatched_total"), 0);
     assert_eq!(metrics.get("quorate_sessions_expired_total"), 1);
     writer.close().await.unwrap();
-    cluster.equal_hash().await.unwrap();
+    cluster.hash().await.unwrap();
 }
