@@ -23,7 +23,7 @@ use std::path::{Path, PathBuf};
 use manifest::Workspace;
 
 /// Directories of the crates that modules and their clients use. Their dependencies in the workspace are embedded too.
-const SDK_CRATES: [&str; 3] = ["guest-sdk", "sim", "client"];
+const SDK_CRATES: [&str; 4] = ["guest-sdk", "sim", "client", "cluster"];
 
 struct TemplateSource {
     /// Name of the template and of its module.

@@ -95,6 +95,9 @@ impl Workspace {
             if !lines.is_empty() {
                 output += &format!("\n[{kind}]\n{}", lines.concat());
             }
+            if kind == "dev-dependencies" {
+                output += CLUSTER_TEST;
+            }
         }
         // `FEATURES` names a feature of the simulator crate, so it is valid only with this dependency.
         if names.iter().any(|name| name == SIMULATOR) {
@@ -168,6 +171,12 @@ exclude = ["sdk"]
 
 /// Name of the simulator crate. Its feature `wasm` also runs tests with the WebAssembly module.
 const SIMULATOR: &str = "quorate-sim";
+
+/// The dependencies of a template's `tests/cluster.rs`. That test needs the program `quorate`, so it runs only in a new
+/// project, and not in this workspace.
+const CLUSTER_TEST: &str = r#"quorate-cluster = { path = "sdk/cluster" }
+tokio = { version = "1", features = ["macros", "rt"] }
+"#;
 
 const FEATURES: &str = r#"
 [features]

@@ -293,7 +293,8 @@ mod tests {
     fn templates_have_a_manifest_code_and_tests() {
         for template in TEMPLATES {
             let paths: BTreeSet<_> = template.files.iter().map(|(path, _)| *path).collect();
-            for path in ["Cargo.toml", "build.rs", "clippy.toml", "src/lib.rs"] {
+            for path in ["Cargo.toml", "build.rs", "clippy.toml", "src/lib.rs", "tests/cluster.rs"]
+            {
                 assert!(paths.contains(path), "{} has no {path}", template.name);
             }
             assert!(paths.iter().any(|path| path.starts_with("tests/")));

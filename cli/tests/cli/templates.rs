@@ -119,6 +119,7 @@ fn cargo(folder: &Path, arguments: &[&str]) -> Output {
     Command::new(env!("CARGO"))
         .args(arguments)
         .env("CARGO_NET_OFFLINE", "true")
+        .env("QUORATE_BINARY", env!("CARGO_BIN_EXE_quorate"))
         .current_dir(folder)
         .env("CARGO_TARGET_DIR", target_dir())
         .stdin(Stdio::null())
@@ -140,8 +141,8 @@ fn check_template(template: &str, name: &str) {
     let dir = CrateDir::create_named(template, name);
     let folder = &dir.folder;
 
-    let tested = succeeded("cargo test", &cargo(folder, &["test", "--quiet"]));
-    assert!(tested.contains("test result: ok."), "{tested}");
+    let tested = succeeded("cargo test", &cargo(folder, &["test"]));
+    assert!(tested.contains("_survives_a_crash_of_the_leader ... ok"), "{tested}");
     // With `--workspace`, this also compiles the client program that a template may have beside its module.
     let all = ["clippy", "--quiet", "--workspace", "--all-targets", "--", "-D", "warnings"];
     let linted = cargo(folder, &all);

@@ -6,6 +6,7 @@ set -euo pipefail
 quorate new counter
 cd counter
 cargo test
+rm tests/cluster.rs
 
 cat > src/lib.rs <<'END'
 //! Counters with names.

@@ -102,6 +102,7 @@ fn bash(folder: &Path, steps: &str) -> Output {
         .args(["-euo", "pipefail", "script"])
         .current_dir(folder)
         .env("QUORATE", env!("CARGO_BIN_EXE_quorate"))
+        .env("QUORATE_BINARY", env!("CARGO_BIN_EXE_quorate"))
         .env("QUORATE_ENDPOINTS", format!("tcp://127.0.0.1:{port}"))
         .env("PORT", port)
         .env("SHARED", target_dir())

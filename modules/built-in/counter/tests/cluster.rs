@@ -1,0 +1,20 @@
+//! A test of the compiled module, on three real nodes.
+//!
+//! It needs the program `quorate` in `PATH`, or its path in the variable `QUORATE_BINARY`.
+
+use quorate_cluster::Cluster;
+use quorate_module_counter::CounterCalls;
+
+#[tokio::test]
+async fn value_survives_a_crash_of_the_leader() -> Result<(), Box<dyn std::error::Error>> {
+    let mut cluster = Cluster::new().await?;
+    let client = cluster.session(&[]).await?;
+    client.add(5).await?;
+
+    let node = cluster.kill_leader().await?;
+    assert_eq!(client.add(2).await?.response, 7);
+
+    cluster.start(node).await?;
+    cluster.hash().await?; // fails if the nodes differ
+    Ok(())
+}
