@@ -59,9 +59,10 @@ pub(crate) struct GlobalArgs {
     pub(crate) no_color: bool,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
     // Do not document the variants: clap would then show the long help of every command.
+    #[default]
     Text,
     Json,
 }

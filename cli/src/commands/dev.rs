@@ -15,6 +15,7 @@ mod background;
 mod build;
 mod clients;
 mod deploy;
+mod event;
 mod history;
 mod input;
 mod keys;
@@ -83,6 +84,7 @@ Examples:
   quorate dev --client-port 7500 --data-dir ./data";
 
 pub(crate) fn run(args: &DevArgs, options: &GlobalArgs) -> Result {
+    let args = &mut DevArgs { output: options.output, ..args.clone() };
     // With `--watch`, `module_log.rs` prints each log line of the module once. `guest=off` keeps the nodes from
     // printing it again.
     let module_log = if args.watch { "guest=off" } else { "" };
@@ -98,6 +100,7 @@ pub(crate) fn run(args: &DevArgs, options: &GlobalArgs) -> Result {
     let services_path =
         if args.runs_services() { Some(services_file::choose_path(options)?) } else { None };
     check_module_is_readable(args)?;
+    let _reserved_ports = ports::reserve_if_asked(args)?;
 
     // The temporary directory is deleted when this function returns.
     let temporary;

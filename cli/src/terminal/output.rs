@@ -48,6 +48,11 @@ pub(crate) fn print_result<T: Serialize>(
     Ok(Exit::OK)
 }
 
+/// Writes an event of a command that keeps running: as JSON, or as `text` for people.
+pub(crate) fn print_event(event: &impl Serialize, text: &str, options: &GlobalArgs) -> Result<()> {
+    print_result(event, |_| text.to_owned(), options).map(drop)
+}
+
 /// Writes the result of each partition of a service. `text` gets the partition's number, from 1, and its result.
 pub(crate) fn print_partitions<T: Serialize>(
     results: &[T],

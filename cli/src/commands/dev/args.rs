@@ -7,6 +7,8 @@ use clap::builder::ArgPredicate;
 use quorate_layout::place::PARTITIONS_MAX;
 use quorate_node::config::ModuleSource;
 
+use crate::options::Format;
+
 #[derive(Debug, Clone, Args)]
 #[cfg_attr(test, derive(Default))]
 pub(crate) struct DevArgs {
@@ -22,10 +24,10 @@ pub(crate) struct DevArgs {
     #[arg(default_value_if("directories", ArgPredicate::IsPresent, "1"))]
     #[arg(default_value_if("partitions", ArgPredicate::IsPresent, "1"))]
     pub(super) nodes: u16,
-    /// Client port of the first node; the other ports follow it, and its HTTP port is 50 higher
+    /// Client port of the first node; the other ports follow it, and its HTTP port is 50 higher; 0 chooses free ports
     #[arg(long, value_name = "PORT", default_value_t = 7400)]
     // The HTTP port of the ninth node is 58 higher, and must not exceed 65535.
-    #[arg(value_parser = clap::value_parser!(u16).range(1..=65477))]
+    #[arg(value_parser = clap::value_parser!(u16).range(0..=65477))]
     pub(super) client_port: u16,
     /// Directory that keeps the data; later runs need the same number of nodes and the same ports
     #[arg(long, value_name = "DIR")]
@@ -48,6 +50,9 @@ pub(crate) struct DevArgs {
     /// With --watch: do not download a compiler or crates
     #[arg(long, requires = "watch")]
     pub(super) offline: bool,
+    /// The global option `--output`.
+    #[arg(skip)]
+    pub(super) output: Format,
 }
 
 impl DevArgs {

@@ -12,12 +12,13 @@ use std::time::Duration;
 
 use rustix::process::getpgrp;
 use rustix::termios::{QueueSelector, tcflush, tcgetpgrp};
+use serde_json::json;
 use tokio::sync::{Mutex, Notify, mpsc, oneshot};
 
 use crate::error::Result;
 use crate::options::{Format, GlobalArgs};
 use crate::terminal::confirm::is_yes;
-use crate::terminal::output::{print, show_health_warnings};
+use crate::terminal::output::{print_event, show_health_warnings};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The longest line that a terminal delivers.
@@ -64,7 +65,7 @@ impl Input {
 
     /// Prints `ready`, and tells a person which orders exist.
     pub(super) fn announce_ready(&self, options: &GlobalArgs) -> Result<()> {
-        print("ready")?;
+        print_event(&json!({ "event": "ready" }), "ready", options)?;
         show_health_warnings();
         if io::stdin().is_terminal() && options.output == Format::Text {
             eprintln!("type {} to stop or start a node", self.examples());

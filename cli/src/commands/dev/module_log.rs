@@ -4,12 +4,12 @@
 //! query runs on a single node, so the lines of queries are shown from every node.
 
 use quorate_operator::module_log::NodeLog;
+use serde_json::json;
 
 use super::running::NodeAddresses;
 use super::target::Target;
 use crate::error::Result;
 use crate::terminal::log_line::format_line;
-use crate::terminal::output::print;
 
 /// Backtraces leave out the functions whose names begin like this. They handle a panic, or call the author's code.
 const LIBRARY_PREFIXES: [&str; 6] = ["core::", "std::", "alloc::", "__rustc", "rust_", "quorate_"];
@@ -36,7 +36,10 @@ async fn print_lines(target: &Target<'_>, node: NodeAddresses) -> Result<()> {
             let is_from_query = line.entry.is_none();
             if shows_commands || is_from_query {
                 line.backtrace.retain(|function| !is_library_function(function));
-                print(&format!("{}{}", target.plan.prefix, format_line(&line)))?;
+                target.plan.announce(
+                    json!({ "event": "module-log", "line": line }),
+                    &format_line(&line),
+                )?;
             }
         }
     }

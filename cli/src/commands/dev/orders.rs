@@ -10,11 +10,11 @@ use quorate_layout::place::{PARTITIONS_MAX, Place};
 use quorate_node::Node;
 use quorate_operator::escape::one_line;
 
+use super::event::Event;
 use super::input::Input;
 use super::local_cluster::LocalCluster;
 use crate::error::{CliError, Result, report};
 use crate::options::GlobalArgs;
-use crate::terminal::output::print;
 use crate::terminal::signals::Signals;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -72,20 +72,23 @@ pub(super) async fn execute_until_end(
             report(&CliError::input(text).hint(format!("type {}", input.examples())), options);
             continue;
         };
-        let done = match execute(&order, &mut clusters[order.cluster]).await {
-            Ok(done) => done,
+        let id = match execute(&order, &mut clusters[order.cluster]).await {
+            Ok(id) => id,
             Err(error) => {
                 report(&error, options);
                 continue;
             }
         };
         let cluster = &clusters[order.cluster];
-        let leadership = match unless_ended(clusters, signals, cluster.wait_for_leader()).await {
-            Some(Ok(leader)) => format!("node {leader} leads"),
-            Some(Err(why_none)) => why_none,
-            None => break,
+        let Some(leader) = unless_ended(clusters, signals, cluster.wait_for_leader()).await else {
+            break;
         };
-        print(&format!("{}{done}; {leadership}", cluster.plan.prefix))?;
+        let done = match order.verb {
+            Verb::Stop => "stopped",
+            Verb::Start => "started",
+        };
+        let Event { json, text } = Event::of_node(done, id.into(), leader.map(u64::from));
+        cluster.plan.announce(json, &text)?;
     }
     Ok(Ending::Stop)
 }
@@ -142,23 +145,18 @@ fn has_name(place: &Place, name: &str) -> bool {
     name == full_name || (place.count == 1 && name == place.service)
 }
 
-/// Returns a phrase that says what was done.
-async fn execute(order: &Order<'_>, cluster: &mut LocalCluster) -> Result<String> {
+/// Returns the id of the node.
+async fn execute(order: &Order<'_>, cluster: &mut LocalCluster) -> Result<u16> {
     let id = if order.verb == Verb::Stop && order.node == "leader" {
         cluster.wait_for_leader().await.map_err(CliError::input)?
     } else {
         parse_id(order.node, cluster.plan.args.nodes)?
     };
     match order.verb {
-        Verb::Stop => {
-            cluster.stop_node(id).await?;
-            Ok(format!("stopped node {id}"))
-        }
-        Verb::Start => {
-            cluster.restart_node(id).await?;
-            Ok(format!("started node {id}"))
-        }
+        Verb::Stop => cluster.stop_node(id).await?,
+        Verb::Start => cluster.restart_node(id).await?,
     }
+    Ok(id)
 }
 
 fn parse_id(text: &str, last_id: u16) -> Result<u16> {

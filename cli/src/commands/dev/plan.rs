@@ -4,11 +4,15 @@ use std::path::{Path, PathBuf};
 
 use quorate_layout::place::Place;
 use quorate_node::config::Endpoint;
+use serde_json::Value;
 
 use super::args::DevArgs;
 use super::ports::Ports;
+use crate::error::Result;
 use crate::module_crate::CrateArgs;
+use crate::options::Format;
 use crate::services::{Partition, Service};
+use crate::terminal::output::{print, print_json};
 
 /// The clusters of one *service*: they run the same module, and each is one partition.
 pub(super) struct ServicePlan {
@@ -81,6 +85,18 @@ impl ClusterPlan {
 
     pub(super) fn http_url(&self) -> String {
         format!("http://{}", self.ports.shared_http())
+    }
+
+    /// Prints an event of this cluster: as a line of `text`, or as JSON, which then also names a service's partition.
+    pub(super) fn announce(&self, mut event: Value, text: &str) -> Result<()> {
+        if self.args.output == Format::Text {
+            return print(&format!("{}{text}", self.prefix));
+        }
+        if self.args.runs_services() {
+            event["service"] = self.place.service.as_str().into();
+            event["partition"] = self.place.partition.into();
+        }
+        print_json(&event)
     }
 
     /// Returns the project to build, or `None` without `--watch`.

@@ -14,8 +14,10 @@
 
 use std::net::SocketAddr;
 
+use quorate_cluster::processes::Ports as ReservedPorts;
+
 use super::args::DevArgs;
-use crate::error::{CliError, Result};
+use crate::error::{CliError, Exit, Result, Slug};
 
 /// Distance from the first client port of a block to its first HTTP port.
 const HTTP_OFFSET: u16 = 50;
@@ -91,6 +93,24 @@ impl Ports {
     pub(super) fn node_http(&self, id: u16) -> SocketAddr {
         if id == 1 { loopback(0) } else { loopback(self.first_http + (id - 1)) }
     }
+}
+
+/// With `--client-port 0`, reserves free ports until the result is dropped, and puts the first one into `args`.
+pub(super) fn reserve_if_asked(args: &mut DevArgs) -> Result<Option<ReservedPorts>> {
+    if args.client_port != 0 {
+        return Ok(None);
+    }
+    if args.data_dir.is_some() {
+        return Err(CliError::input("--client-port 0 does not work with --data-dir")
+            .hint("kept data needs the same ports in each run"));
+    }
+    if args.runs_services() {
+        return Err(CliError::input("--client-port 0 works only for a single cluster"));
+    }
+    let reserved = ReservedPorts::take()
+        .map_err(|error| CliError::new(Exit::REFUSED, Slug::CannotListen, error.to_string()))?;
+    args.client_port = reserved.address(0).port();
+    Ok(Some(reserved))
 }
 
 fn loopback(port: u16) -> SocketAddr {

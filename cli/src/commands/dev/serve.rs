@@ -18,6 +18,7 @@
 use std::future::pending;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
+use std::slice;
 use std::time::SystemTime;
 
 use futures::future::{join_all, try_join_all};
@@ -25,8 +26,10 @@ use quorate_engine::CompilerProcess;
 use quorate_operator::Identities;
 use quorate_operator::escape::one_line;
 use quorate_operator::relay::Relay;
+use serde_json::json;
 
 use super::args::DevArgs;
+use super::event::Event;
 use super::input::Input;
 use super::local_cluster::LocalCluster;
 use super::orders::{self, Ending};
@@ -44,7 +47,7 @@ use crate::local_node::runtime::reusing_compiler;
 use crate::module_crate::enclosing_project;
 use crate::module_file::admission::engine;
 use crate::options::GlobalArgs;
-use crate::terminal::output::print;
+use crate::terminal::output::print_event;
 use crate::terminal::signals::Signals;
 
 /// One run of `quorate dev`.
@@ -219,7 +222,9 @@ impl DevRun<'_> {
             return Ok(None);
         }
         let directory = keys::operator_identity(first_data_directory(services));
-        print(&format!("export QUORATE_IDENTITY={}", directory.display()))?;
+        let path = directory.display().to_string();
+        let event = json!({ "event": "identity", "directory": path });
+        print_event(&event, &format!("export QUORATE_IDENTITY={path}"), self.options)?;
         Ok(Some(directory))
     }
 
@@ -273,14 +278,12 @@ async fn start_missing_clusters(services: &[ServicePlan], state: &mut RunState<'
 async fn start(cluster: &mut LocalCluster) -> Result<()> {
     cluster.start_all().await?;
     let plan = &cluster.plan;
-    print(&format!("{}http   {}", plan.prefix, plan.http_url()))?;
-    // With services, the user finds the client endpoints in the services file instead.
-    if !plan.args.runs_services() {
-        for id in 1..=plan.args.nodes {
-            print(&format!("client tcp://{}", plan.ports.client(id)))?;
-        }
-    }
-    Ok(())
+    let url = plan.http_url();
+    let Event { json, text } =
+        Event::listening(slice::from_ref(&url), &plan.addresses().endpoint_list());
+    // With services, a person finds the client endpoints in the services file instead.
+    let text = if plan.args.runs_services() { format!("http   {url}") } else { text };
+    plan.announce(json, &text)
 }
 
 /// The partitions of each service must be next to each other in `targets`.

@@ -15,6 +15,7 @@ use quorate_operator::relay::Relay;
 use quorate_operator::split::{
     PAUSE_MAX, SplitCluster, SplitMode, SplitOrder, describe_count, split,
 };
+use serde_json::json;
 
 use super::local_cluster::LocalCluster;
 use super::plan::{ClusterPlan, ServicePlan};
@@ -22,7 +23,7 @@ use super::record::ServiceRecord;
 use crate::error::{CliError, Result, report};
 use crate::options::GlobalArgs;
 use crate::terminal::dialog::TerminalDialog;
-use crate::terminal::output::print;
+use crate::terminal::output::print_event;
 
 /// Adds the new clusters of a service to the record in the data directory `data`.
 pub(super) fn begin(name: &str, data: &Path) -> Result<()> {
@@ -89,7 +90,12 @@ impl DevSplit<'_> {
             }
         };
         record.write(self.data)?;
-        print(&line)
+        let is_done = matches!(result, SplitResult::Done);
+        print_event(
+            &json!({ "event": "split", "service": name, "done": is_done }),
+            &line,
+            self.options,
+        )
     }
 
     /// Does what `quorate service split` does: completes the split or undoes it, depending on `mode`.

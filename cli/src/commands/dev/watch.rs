@@ -12,6 +12,7 @@ use quorate_operator::deployment::{
 };
 use quorate_operator::escape::one_line;
 use quorate_schema::{Impact, Schema};
+use serde_json::json;
 use tokio::time::Instant;
 
 use super::build::Build;
@@ -26,7 +27,7 @@ use super::watch_group::WatchGroup;
 use super::worker::WorkerProgram;
 use crate::error::{CliError, Result, report};
 use crate::module_file::relative;
-use crate::terminal::output::print;
+use crate::terminal::output::print_event;
 
 /// The running parts of one service, which a build updates.
 pub(super) struct RunningService<'a> {
@@ -205,7 +206,11 @@ impl WatchLoop<'_> {
     fn update_clients(&self, build: &Build) -> Result<()> {
         for file in &build.clients {
             match clients::update(file, build) {
-                Ok(ClientUpdate::Written) => print(&format!("wrote {}", relative(file).display()))?,
+                Ok(ClientUpdate::Written) => {
+                    let file = relative(file).display().to_string();
+                    let event = json!({ "event": "wrote", "file": file });
+                    print_event(&event, &format!("wrote {file}"), self.group.options)?;
+                }
                 Ok(ClientUpdate::Unchanged) => {}
                 Err(error) => report(&error, self.group.options),
             }
@@ -217,11 +222,14 @@ impl WatchLoop<'_> {
         let prefix = &self.prefix;
         let name = &deployed.name;
         let seconds = started_at.elapsed().as_secs_f64();
-        if deployed.is_new() {
-            print(&format!("{prefix}built and deployed {name} in {seconds:.1} s"))
+        let text = if deployed.is_new() {
+            format!("{prefix}built and deployed {name} in {seconds:.1} s")
         } else {
-            print(&format!("{prefix}built {name} in {seconds:.1} s; the module is unchanged"))
-        }
+            format!("{prefix}built {name} in {seconds:.1} s; the module is unchanged")
+        };
+        let service = &self.service.targets[0].plan.place.service;
+        let event = json!({ "event": "built", "service": service, "deployed": deployed.is_new() });
+        print_event(&event, &text, self.group.options)
     }
 
     fn report_not_deployed(&self, error: &CliError) {

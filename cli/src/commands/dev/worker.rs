@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use quorate_operator::escape::one_line;
 use rustix::process::{Pid, Signal, kill_process_group};
+use serde_json::json;
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, BufReader};
 use tokio::process::{Child, Command};
 use tokio::sync::watch;
@@ -21,7 +22,6 @@ use super::build::Build;
 use super::plan::ClusterPlan;
 use super::sources::Sources;
 use crate::error::Result;
-use crate::terminal::output::print;
 use crate::typescript::NODE;
 
 /// Time for a worker to finish its jobs after SIGTERM.
@@ -115,7 +115,8 @@ impl<'a> Worker<'a> {
     async fn run_once(&mut self, main: &Path) -> Result<()> {
         let name = main.strip_prefix(".").unwrap_or(main).display();
         let prefix = self.plan.prefix.clone();
-        print(&format!("{prefix}starting the worker {name}"))?;
+        let event = json!({ "event": "worker-starting", "file": name.to_string() });
+        self.plan.announce(event, &format!("starting the worker {name}"))?;
         let outcome = match self.start_and_wait(main).await {
             Ok(status) => format!("the worker has ended ({status})"),
             Err(error) => format!("cannot run the worker {name}: {error}"),
@@ -145,8 +146,8 @@ impl<'a> Worker<'a> {
             .process_group(0)
             .kill_on_drop(true)
             .spawn()?;
-        tokio::spawn(print_lines(child.stdout.take(), self.plan.prefix.clone()));
-        tokio::spawn(print_lines(child.stderr.take(), self.plan.prefix.clone()));
+        tokio::spawn(print_lines(child.stdout.take(), self.plan.clone()));
+        tokio::spawn(print_lines(child.stderr.take(), self.plan.clone()));
         let group = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
         let process = self.process.insert(WorkerProcess { child, group });
         process.child.wait().await
@@ -181,12 +182,13 @@ fn interpreter_for(main: &Path) -> io::Result<Command> {
     }
 }
 
-async fn print_lines(output: Option<impl AsyncRead + Unpin>, prefix: String) {
+async fn print_lines(output: Option<impl AsyncRead + Unpin>, plan: ClusterPlan) {
     let Some(output) = output else { return };
     let mut lines = BufReader::new(output).split(b'\n');
     while let Ok(Some(bytes)) = lines.next_segment().await {
         let line = one_line(String::from_utf8_lossy(&bytes).trim_end());
         // If the output is closed, the loop of `--watch` notices that and ends the command.
-        let _ = print(&format!("{prefix}worker {line}"));
+        let _ = plan
+            .announce(json!({ "event": "worker-log", "text": line }), &format!("worker {line}"));
     }
 }
