@@ -9,6 +9,8 @@
 //! - `orders.rs` stops and starts nodes when the user types an order, such as `stop 1`.
 //! - `split.rs` doubles the partitions of a service, after the order `split`.
 //! - `watch.rs` builds and deploys a project whenever a file is saved.
+//!
+//! With `--test`, none of these run. `test_cluster.rs` then controls a process for each node.
 
 mod args;
 mod background;
@@ -38,6 +40,8 @@ mod sources;
 mod split;
 mod start_empty;
 mod target;
+mod test_cluster;
+mod test_orders;
 mod typescript_project;
 mod watch;
 mod watch_group;
@@ -53,6 +57,7 @@ use self::serve::DevRun;
 use crate::error::{CliError, Result};
 use crate::local_node::config::NO_REQUEST_WARNINGS;
 use crate::local_node::runtime::run_nodes;
+use crate::online::block_on;
 use crate::options::GlobalArgs;
 use crate::terminal::output::{hide_health_warnings, log_to_stderr_with};
 
@@ -74,6 +79,10 @@ With directories or --partitions, each directory is a service, and a relay carri
 The command writes services.toml, so `quorate --service NAME` works here.
 Type `split` or `split NAME` to double the partitions of a service, with its data.
 
+With --test, each node is a process, and further orders kill a node or cut it off. Type `help` for
+the list. --module may then be the directory of a project. With -o json, each line of output is an
+event; see \"Test on a real cluster\" in the manual.
+
 Examples:
   quorate dev
   quorate dev --watch
@@ -81,6 +90,7 @@ Examples:
   quorate dev --watch orders billing
   quorate dev --watch --partitions 4
   quorate dev --nodes 1 --module ./mine.wasm
+  quorate dev --test --module ./mine.wasm -o json
   quorate dev --client-port 7500 --data-dir ./data";
 
 pub(crate) fn run(args: &DevArgs, options: &GlobalArgs) -> Result {
@@ -100,6 +110,9 @@ pub(crate) fn run(args: &DevArgs, options: &GlobalArgs) -> Result {
     let services_path =
         if args.runs_services() { Some(services_file::choose_path(options)?) } else { None };
     check_module_is_readable(args)?;
+    if args.test {
+        return block_on(test_cluster::run(args, options));
+    }
     let _reserved_ports = ports::reserve_if_asked(args)?;
 
     // The temporary directory is deleted when this function returns.

@@ -5,6 +5,7 @@
 mod backup;
 mod console;
 mod dev;
+mod dev_test;
 mod doctor;
 mod generate;
 mod http;

@@ -50,6 +50,9 @@ pub(crate) struct DevArgs {
     /// With --watch: do not download a compiler or crates
     #[arg(long, requires = "watch")]
     pub(super) offline: bool,
+    /// Run a cluster for a test: one process for each node, on free ports, until the parent process ends
+    #[arg(long, conflicts_with_all = ["client_port", "data_dir", "seed", "secure", "watch"])]
+    pub(super) test: bool,
     /// The global option `--output`.
     #[arg(skip)]
     pub(super) output: Format,
