@@ -7,20 +7,18 @@
 // `Client` sends commands and queries. `Session` is a client that also receives requests. `Simulation`, the result of
 // `simulate`, is a client that also controls the cluster: its time, its sessions and its deployments.
 
-import { dirname, join, resolve } from "node:path";
 import { fromHex } from "./bytes.ts";
 import { Calls } from "./calls.ts";
-import type { ModuleFunction } from "./functions.ts";
 import type { Commands, Module, Queries } from "./module.ts";
 import { Requests } from "./requests.ts";
 import { type TypedJobs, WORK_ON } from "./store/typed-jobs.ts";
 import { failureOf, SimulationError } from "./test/failures.ts";
-import { parse, stringify } from "./test/json.ts";
+import { parse } from "./test/json.ts";
+import { decode, type Methods, methods } from "./test/methods.ts";
 import { Operator } from "./test/operator.ts";
-import { environment, type LogLine, send } from "./test/process.ts";
+import { type LogLine, pathOf, send } from "./test/process.ts";
 import { attempt, type JobAttempt } from "./test/work.ts";
 import type { Json } from "./types/containers.ts";
-import { BAD, reason } from "./types/mismatch.ts";
 import { isObject } from "./types/object.ts";
 import { t } from "./types/t.ts";
 import type { AnyType } from "./types/type.ts";
@@ -28,13 +26,6 @@ import type { AnyType } from "./types/type.ts";
 export { SimulationError, Trap } from "./test/failures.ts";
 export { partitionOf, type Service, type ServiceOptions, Services } from "./test/services.ts";
 export type { JobAttempt, LogLine };
-
-/** An async method for each command or query. The argument is optional if `{}` would be a valid one. */
-type Methods<Functions> = {
-  readonly [Name in keyof Functions]: Functions[Name] extends ModuleFunction<string, infer I, infer R>
-    ? (...args: Record<never, never> extends I ? [args?: I] : [args: I]) => Promise<R>
-    : never;
-};
 
 export interface ModuleOptions {
   /** The name of a module in tests/modules/, or the path of a `.wasm` file. By default, the project's module. */
@@ -106,20 +97,6 @@ const JOBS_AT_ONCE_MAX = 10_000;
 
 let lastClusterId = 0;
 
-/** Returns the path of the compiled module. `quorate module test` sets `QUORATE_MODULE`. */
-function pathOf({ module }: ModuleOptions): string {
-  const main = environment("QUORATE_MODULE");
-  if (module === undefined) return main;
-  return module.endsWith(".wasm") ? resolve(module) : join(dirname(main), "tests", `${module}.wasm`);
-}
-
-function decode(type: AnyType, json: unknown): unknown {
-  const value = type.read(json);
-  if (value === BAD) throw new SimulationError(`the compiled module is not the imported one: ${reason()}`);
-  // Records get a prototype, so that `assert.deepEqual` can compare them with literals.
-  return structuredClone(value);
-}
-
 /** Returns the capabilities of a worker's session. If only the client `worker` may do the jobs, poses as it. */
 function workerCapabilities(jobsName: string, worker: string | undefined): Record<string, string> {
   const capabilities: Record<string, string> = { [WORK_ON]: jobsName };
@@ -146,8 +123,8 @@ export class Client<C extends Commands, Q extends Queries> {
     this.module = module;
     this.cluster = cluster;
     this.sender = sender;
-    this.call = this.methods("call", new Calls("command", module.commands)) as Methods<C>;
-    this.query = this.methods("query", new Calls("query", module.queries)) as Methods<Q>;
+    this.call = methods(new Calls("command", module.commands), (json) => this.send("call", json));
+    this.query = methods(new Calls("query", module.queries), (json) => this.send("query", json));
   }
 
   /** Sends JSON as it is, and returns the JSON of the result. */
@@ -165,20 +142,6 @@ export class Client<C extends Commands, Q extends Queries> {
     const failure = failureOf(this.module, answer, this.sender.user !== undefined);
     if (failure) throw failure;
     return answer.ok;
-  }
-
-  /** Returns an object with a typed method for each command, or for each query. */
-  private methods(step: "call" | "query", calls: Calls): unknown {
-    const methods = [...calls.functions].map(([key, callee]) => {
-      const method = async (given: unknown) => {
-        // The argument is a single value, or an object with fields, which the test may leave out.
-        const args = callee.form === "value" ? given : (given ?? {});
-        const result = await this.send(step, stringify(calls.encode([callee, args])));
-        return decode(callee.returns, parse(result));
-      };
-      return [key, method];
-    });
-    return Object.fromEntries(methods);
   }
 }
 

@@ -2,6 +2,7 @@
 
 import { spawn } from "node:child_process";
 import type { Socket } from "node:net";
+import { dirname, join, resolve } from "node:path";
 import { createInterface } from "node:readline";
 
 export interface LogLine {
@@ -30,6 +31,13 @@ export function environment(name: "QUORATE_BINARY" | "QUORATE_MODULE"): string {
   const value = process.env[name];
   if (!value) throw new Error(`${name} is not set: run the tests with \`quorate module test\``);
   return value;
+}
+
+/** Returns the path of the compiled module. `quorate module test` sets `QUORATE_MODULE`. */
+export function pathOf({ module }: { module?: string }): string {
+  const main = environment("QUORATE_MODULE");
+  if (module === undefined) return main;
+  return module.endsWith(".wasm") ? resolve(module) : join(dirname(main), "tests", `${module}.wasm`);
 }
 
 export function send(step: object): Promise<Answer> {
