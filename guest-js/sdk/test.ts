@@ -23,7 +23,15 @@ import { isObject } from "./types/object.ts";
 import { t } from "./types/t.ts";
 import type { AnyType } from "./types/type.ts";
 
-export { SimulationError, Trap } from "./test/failures.ts";
+export {
+  type ClusterOptions,
+  type ClusterSession,
+  type ClusterUpgradeOptions,
+  type RunningTest,
+  startCluster,
+  type TestCluster,
+} from "./test/cluster.ts";
+export { ClusterError, SimulationError, Trap } from "./test/failures.ts";
 export { partitionOf, type Service, type ServiceOptions, Services } from "./test/services.ts";
 export type { JobAttempt, LogLine };
 

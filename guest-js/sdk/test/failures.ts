@@ -1,4 +1,4 @@
-// The exceptions for steps of a simulation that fail.
+// The exceptions for steps of a simulation that fail, and for the failures of a real cluster.
 
 import { Refusal } from "../errors.ts";
 import type { Module } from "../module.ts";
@@ -23,6 +23,18 @@ export class SimulationError extends Error {
   override readonly name = "SimulationError";
 }
 
+/** A real cluster has refused a call or an order, or does not start. */
+export class ClusterError extends Error {
+  override readonly name = "ClusterError";
+  /** The stable name of the error, such as `module-trapped` or `breaks-clients`. */
+  readonly code: string;
+
+  constructor(code: string, message: string) {
+    super(message);
+    this.code = code;
+  }
+}
+
 /**
  * Converts the simulator's answer to an exception, or returns `undefined` for a success. `isOfUser` is true if a user
  * or a visitor sent the step.
@@ -42,7 +54,7 @@ export function failureOf(module: Module, answer: Answer, isOfUser: boolean): Er
 }
 
 /** Rebuilds an error of `defineError` with its class, so that a test can pass that class to `assert.rejects`. */
-function namedRefusal(module: Module, code: number, payload: string): Refusal | undefined {
+export function namedRefusal(module: Module, code: number, payload: string): Refusal | undefined {
   const Defined = module.errors.findLast(({ definition }) => definition.code === code);
   if (!Defined) return undefined;
   // The payload is JSON with the name and the fields. From a hook such as `sessionCreated`, it is only the message.
