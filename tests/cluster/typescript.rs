@@ -13,6 +13,7 @@ mod possible_losses;
 pub(crate) mod project;
 mod relay;
 mod row_upgrades;
+mod test_clusters;
 mod tools;
 mod values;
 mod webhooks;

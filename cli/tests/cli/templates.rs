@@ -10,6 +10,7 @@
 //! A *template* is the start of a project that `quorate new` creates. The submodules use such crates for further tests
 //! that need a compiled module.
 
+mod cluster;
 mod crates;
 mod documents;
 mod fuel;

@@ -12,7 +12,7 @@ use quorate_tests::free_ports;
 
 use super::{CrateDir, KEEP_SDK, succeeded, target_dir};
 
-const TUTORIAL: &str = include_str!("../../../../docs/start/rust.md");
+pub(super) const TUTORIAL: &str = include_str!("../../../../docs/start/rust.md");
 
 /// The start of each script. It kills the background jobs at the end. Its function `quorate` gives the cluster free
 /// ports, and commands more time. It starts `quorate dev` with `exec`, so that killing the job kills the cluster.
@@ -38,14 +38,14 @@ printed() {
 "#;
 
 /// A code block of a document.
-struct CodeBlock {
+pub(super) struct CodeBlock {
     /// The text after the opening fence.
-    kind: String,
-    text: String,
+    pub(super) kind: String,
+    pub(super) text: String,
 }
 
 /// Returns the fenced code blocks of a Markdown document.
-fn code_blocks(document: &str) -> Vec<CodeBlock> {
+pub(super) fn code_blocks(document: &str) -> Vec<CodeBlock> {
     let mut blocks = Vec::new();
     let mut lines = document.lines();
     while let Some(kind) = lines.find_map(|line| line.strip_prefix("```")) {

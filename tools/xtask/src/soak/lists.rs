@@ -8,6 +8,8 @@ pub(super) const CI: &[&str] = &[
     // The tutorial in Rust, and the checks of a built module.
     "templates::documents::",
     "templates::mistakes::",
+    // A test of a module on a real cluster.
+    "templates::cluster::",
     // Other people's crates in a module.
     "templates::crates::",
     // The fuel of rows in Rust.
