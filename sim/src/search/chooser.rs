@@ -10,7 +10,7 @@ use quorate_layout::names::CLIENT_CAPABILITY;
 use serde_json::Value;
 
 use super::interface::{Function, Interface};
-use super::memory::{Event, events_of};
+use super::memory::{self, Event};
 use super::openings::Openings;
 use super::run::{Outcome, Run};
 use super::step::{Action, Call, Sender, Step, StepId};
@@ -188,7 +188,7 @@ impl<'a> Chooser<'a> {
     /// Keeps the values of the step that `run` has just taken.
     pub(super) fn remember(&mut self, run: &Run<'_>, outcome: &Outcome) {
         if let (Outcome::Succeeded, Some(taken)) = (outcome, run.steps().last()) {
-            self.events.extend(events_of(taken));
+            memory::remember(&mut self.events, taken);
         }
     }
 

@@ -42,8 +42,21 @@ fn stem(name: &str) -> String {
     singular.strip_suffix("id").unwrap_or(singular).to_owned()
 }
 
-/// Returns the events of a step that has succeeded.
-pub(super) fn events_of(taken: &TakenStep) -> Vec<Event> {
+/// Adds the events of a step that has succeeded.
+pub(super) fn remember(events: &mut Vec<Event>, taken: &TakenStep) {
+    for mut event in events_of(taken) {
+        // A string such as a random id keeps its first origin, so that shrinking can remove the steps that pass it on.
+        for known in event.values.iter_mut().filter(|known| known.value.is_string()) {
+            let mut earlier = events.iter().flat_map(|event| &event.values);
+            if let Some(first) = earlier.find(|earlier| earlier.value == known.value) {
+                known.origin = first.origin.clone();
+            }
+        }
+        events.push(event);
+    }
+}
+
+fn events_of(taken: &TakenStep) -> Vec<Event> {
     let mut events = Vec::new();
     let mut add = |sender: Sender, pointers: &[&str], field: &str| {
         let values = pointers.iter().flat_map(|pointer| values_at(taken, pointer, field));
