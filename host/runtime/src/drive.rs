@@ -4,6 +4,7 @@
 //! So a test can simulate a cluster on one thread, with tokio's paused clock. Each simulated node has
 //! its own random seed and its own wall clock.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::future::Future;
 use std::io;
@@ -23,6 +24,9 @@ use tokio::task::{AbortHandle, JoinHandle};
 
 /// A time of the monotonic clock.
 pub type Instant = tokio::time::Instant;
+
+/// The name by which [`Driver::hang`] knows the threads of [`Driver::blocking`].
+pub const BLOCKING_THREADS: &str = "blocking";
 
 /// Longest sync of a simulated disk, unless [`Driver::slow_disk`] sets another time.
 const SYNC_MS_MAX: u64 = 4;
@@ -47,7 +51,8 @@ struct Simulation {
     wall_offset_us: AtomicI64,
     /// Shortest and longest sync of the disk.
     sync_ms: [AtomicU64; 2],
-    apply_ms_max: AtomicU64,
+    /// Shortest and longest time to apply an entry.
+    apply_ms: [AtomicU64; 2],
     tasks: SimulatedTasks,
 }
 
@@ -79,7 +84,7 @@ impl Driver {
             wall_start_us,
             wall_offset_us: AtomicI64::new(0),
             sync_ms: [AtomicU64::new(0), AtomicU64::new(SYNC_MS_MAX)],
-            apply_ms_max: AtomicU64::new(0),
+            apply_ms: Default::default(),
             tasks: SimulatedTasks::default(),
         };
         Self::with_mode(Mode::Simulation(simulation), bytes)
@@ -143,6 +148,20 @@ impl Driver {
         }))
     }
 
+    /// Like [`Driver::task`], but [`Driver::hang`] can stop the task by its `name`.
+    pub fn named_task(
+        &self,
+        name: &str,
+        future: impl Future<Output = ()> + Send + 'static,
+    ) -> TaskHandle {
+        match self.simulated() {
+            Some(simulation) => {
+                self.task(simulation.tasks.clone().run_unless_hung(name.to_owned(), future))
+            }
+            None => self.task(future),
+        }
+    }
+
     /// Runs a loop that blocks on a thread of its own. In a simulation, the loop is a task.
     ///
     /// # Errors
@@ -154,7 +173,7 @@ impl Driver {
         future: impl Future<Output = ()> + Send + 'static,
     ) -> io::Result<TaskHandle> {
         if self.is_simulation() {
-            return Ok(self.task(future));
+            return Ok(self.named_task(name, future));
         }
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
         let (done, ended) = oneshot::channel();
@@ -195,7 +214,10 @@ impl Driver {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> T {
-        if self.is_simulation() {
+        if let Some(simulation) = self.simulated() {
+            if simulation.tasks.is_hung(BLOCKING_THREADS) {
+                return std::future::pending().await;
+            }
             return work();
         }
         match tokio::task::spawn_blocking(work).await {
@@ -252,6 +274,13 @@ impl Driver {
         }
     }
 
+    /// Stops the thread or task with this `name` for good, at its next await. The rest of the node goes on.
+    pub fn hang(&self, name: &str) {
+        if let Some(simulation) = self.simulated() {
+            simulation.tasks.list().hung.insert(name.to_owned());
+        }
+    }
+
     /// Sets the time of a disk sync. The default is up to 4 ms.
     pub fn slow_disk(&self, sync: RangeInclusive<Duration>) {
         if let Some(Simulation { sync_ms: [min, max], .. }) = self.simulated() {
@@ -262,8 +291,14 @@ impl Driver {
 
     /// Sets the longest time to apply an entry. The default is 0.
     pub fn slow_apply(&self, apply_max: Duration) {
-        if let Some(simulation) = self.simulated() {
-            simulation.apply_ms_max.store(apply_max.as_millis() as u64, Ordering::Relaxed);
+        self.slow_apply_between(Duration::ZERO..=apply_max);
+    }
+
+    /// Like [`Driver::slow_apply`], with a shortest time too.
+    pub fn slow_apply_between(&self, apply: RangeInclusive<Duration>) {
+        if let Some(Simulation { apply_ms: [min, max], .. }) = self.simulated() {
+            min.store(apply.start().as_millis() as u64, Ordering::Relaxed);
+            max.store(apply.end().as_millis() as u64, Ordering::Relaxed);
         }
     }
 
@@ -278,10 +313,10 @@ impl Driver {
     /// Waits for the time that it takes to apply an entry. Call this before each entry.
     /// Cancel-safe.
     pub async fn before_apply(&self) {
-        if let Some(simulation) = self.simulated() {
-            match simulation.apply_ms_max.load(Ordering::Relaxed) {
+        if let Some(Simulation { apply_ms: [min, max], .. }) = self.simulated() {
+            match max.load(Ordering::Relaxed) {
                 0 => {}
-                ms_max => self.sleep_between(0, ms_max).await,
+                ms_max => self.sleep_between(min.load(Ordering::Relaxed), ms_max).await,
             }
         }
     }
@@ -352,6 +387,8 @@ struct TaskList {
     is_paused: bool,
     /// Tasks that were ready to continue during the pause.
     paused: Vec<Waker>,
+    /// The names that were passed to [`Driver::hang`].
+    hung: BTreeSet<String>,
     handles: Vec<AbortHandle>,
     /// The handles of ended tasks are removed at this length.
     cleanup_at: usize,
@@ -390,6 +427,19 @@ impl SimulatedTasks {
             future.as_mut().poll(context)
         })
         .await
+    }
+
+    /// Polls `future` only until the task with this `name` hangs.
+    async fn run_unless_hung(self, name: String, future: impl Future<Output = ()>) {
+        let mut future = std::pin::pin!(future);
+        std::future::poll_fn(|context| {
+            if self.is_hung(&name) { Poll::Pending } else { future.as_mut().poll(context) }
+        })
+        .await;
+    }
+
+    fn is_hung(&self, name: &str) -> bool {
+        self.list().hung.contains(name)
     }
 
     fn switch_off(&self) -> Vec<AbortHandle> {
