@@ -53,6 +53,11 @@ pub trait LogDurability: std::fmt::Debug + Send + Sync {
     /// # Errors
     /// If the log failed. Nothing becomes durable any more.
     fn wait_durable(&self, sequence: u64) -> BoxFuture<'_, std::io::Result<()>>;
+
+    /// Returns the index after the last durable entry, or `None` if there is no real log.
+    fn durable_end(&self) -> Option<u64> {
+        None
+    }
 }
 
 /// Stands in for the log of a state store whose flushes wait for nothing, as when a backup is replayed.

@@ -281,7 +281,7 @@ impl LogStore {
     }
 
     /// Returns `None` if all writes are durable, and otherwise the sequence number of the last durable one.
-    /// The node's disk watch polls this: if the number stays the same for a long time, the disk hangs.
+    /// If the number stays the same for a long time, the disk hangs.
     pub fn waits_after(&self) -> Option<u64> {
         let durable = self.shared().progress.borrow().durable;
         (self.shared().in_memory().newest_sequence > durable).then_some(durable)
@@ -352,8 +352,12 @@ impl LogStore {
     /// Saves the vote, and returns when it is durable. A cancelled call may still save it.
     ///
     /// # Errors
-    /// If the log failed or is closed.
+    /// [`Error::Request`] if the saved vote has a higher term. Also if the log failed or is closed.
     pub async fn save_vote(&self, vote: Vote) -> io::Result<()> {
+        if let Some(saved) = self.vote().filter(|saved| saved.term > vote.term) {
+            let what = format!("to vote in term {} after term {}", vote.term, saved.term);
+            return Err(Error::request(what).into());
+        }
         self.write_and_wait(LogWrite::Vote(vote)).await
     }
 
@@ -458,7 +462,7 @@ impl LogStore {
         }
         let floor = log.purge_floor;
         if floor.is_some_and(|floor| index <= floor) {
-            log.purge(last);
+            log.purge(last)?;
             return Ok(PurgeProgress::Queued);
         }
         if index >= log.end() {
@@ -498,7 +502,7 @@ impl LogStore {
         if log.purge_wanted == Some(wanted) {
             log.purge_wanted = None;
         }
-        log.purge(wanted);
+        log.purge(wanted)?;
         drop(log);
         self.shared().work.notify_one();
         Ok(())
@@ -509,7 +513,7 @@ impl LogStore {
         let entries = self.read(floor..floor + 1).await?;
         if let Some(entry) = entries.first() {
             let mut log = self.lock_for_write()?;
-            log.purge(entry.position);
+            log.purge(entry.position)?;
             drop(log);
             self.shared().work.notify_one();
         }
@@ -519,11 +523,10 @@ impl LogStore {
     /// Saves the position of the last committed entry with the next write.
     ///
     /// # Errors
-    /// If the log failed or is closed.
+    /// [`Error::Request`] if a later entry is committed. Also if the log failed or is closed.
     pub fn save_committed(&self, position: LogPosition) -> io::Result<()> {
         let mut log = self.lock_for_write()?;
-        log.save_committed(position);
-        Ok(())
+        Ok(log.save_committed(position)?)
     }
 
     /// Waits until all writes up to `sequence` are durable.
@@ -552,6 +555,10 @@ impl LogDurability for LogStore {
 
     fn wait_durable(&self, sequence: u64) -> BoxFuture<'_, io::Result<()>> {
         Box::pin(self.wait_until_durable(sequence))
+    }
+
+    fn durable_end(&self) -> Option<u64> {
+        Some(self.shared().in_memory().durable_end)
     }
 }
 

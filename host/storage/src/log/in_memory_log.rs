@@ -5,6 +5,8 @@
 //!
 //! Entries leave the log in two ways. A *purge* removes the oldest ones, whose effects are in `state.redb`. A
 //! *truncation* removes the newest ones, which are not committed.
+//!
+//! A request that would break an invariant of the log is refused with [`Error::Request`], which stops the node.
 
 use std::sync::Arc;
 
@@ -30,6 +32,8 @@ pub(super) struct InMemoryLog {
     pub(super) last: Option<LogPosition>,
     /// Index of the first entry; equal to [`InMemoryLog::end`] if the log is empty.
     pub(super) first: u64,
+    /// Index after the last entry on disk.
+    pub(super) durable_end: u64,
     /// The newest entries, including all that are not durable yet.
     pub(super) tail: LogTail,
     /// Number of truncations and purges so far. If it changes during a read of the file, the read starts again.
@@ -73,6 +77,7 @@ impl InMemoryLog {
             purged: recovered.purged,
             last: recovered.last,
             first: recovered.first,
+            durable_end: recovered.end,
             tail: LogTail::new(recovered.end),
             epoch: 0,
             purge_floor: None,
@@ -102,7 +107,7 @@ impl InMemoryLog {
 
     /// `bytes` is the size of the entries of an append, and 0 for all other writes.
     pub(super) fn enqueue(&mut self, write: LogWrite, bytes: usize, done: Option<OnDurable>) {
-        debug_assert!(self.failure.is_none(), "a failed log takes no further write");
+        assert!(self.failure.is_none(), "a failed log takes no further write");
         self.newest_sequence += 1;
         self.unsynced_bytes += bytes;
         self.queue.push(QueuedWrite { sequence: self.newest_sequence, write, done, bytes });
@@ -115,7 +120,6 @@ impl InMemoryLog {
                 self.first = first.position.index;
                 self.tail = LogTail::new(self.first);
             }
-            debug_assert!(self.last < Some(first.position), "the terms in a log never fall");
             self.last = Some(last.position);
             // `enqueue` below gives the write this sequence number.
             self.tail.append(self.newest_sequence + 1, &entries);
@@ -129,7 +133,7 @@ impl InMemoryLog {
         self.end() == self.first && self.purged.is_none()
     }
 
-    /// Checks that the entries follow the last one. Returns their size in bytes.
+    /// Checks that the entries follow the last one, and that their terms never fall. Returns their size in bytes.
     fn check_append(&self, entries: &[LogEntry]) -> Result<usize, Error> {
         let first_index = entries.first().map(|entry| entry.position.index);
         let begin = match first_index {
@@ -137,12 +141,20 @@ impl InMemoryLog {
             _ => self.end(),
         };
         let mut bytes = 0;
+        let mut previous_term = self.last.map_or(0, |last| last.term);
         for (entry, expected) in entries.iter().zip(begin..) {
             let index = entry.position.index;
             if index != expected {
                 let what = format!("to append entry {index} where {expected} comes next");
                 return Err(Error::request(what));
             }
+            let term = entry.position.term;
+            if term < previous_term {
+                let what =
+                    format!("to append entry {index} of term {term} after term {previous_term}");
+                return Err(Error::request(what));
+            }
+            previous_term = term;
             let entry_bytes = entry.encoded_bytes();
             if entry_bytes > ENTRY_BYTES_MAX {
                 let what = format!("entry {index} of {entry_bytes} bytes");
@@ -181,11 +193,16 @@ impl InMemoryLog {
 
     /// Removes entries up to `last`, which must not be above `purge_floor`. After a snapshot was installed, `last` may
     /// be beyond the end of the log.
-    pub(super) fn purge(&mut self, last: LogPosition) {
+    pub(super) fn purge(&mut self, last: LogPosition) -> Result<(), Error> {
         if self.purged.is_some_and(|purged| purged.index >= last.index) {
-            return;
+            return Ok(());
         }
-        debug_assert!(Some(last.index) <= self.purge_floor, "only flushed entries are purged");
+        if Some(last.index) > self.purge_floor {
+            return Err(Error::request(format!(
+                "to purge to {}, which is not flushed",
+                last.index
+            )));
+        }
         let first = last.index + 1;
         self.purged = Some(last);
         // If no entry is left, the last purged entry counts as the last one.
@@ -196,12 +213,17 @@ impl InMemoryLog {
         self.tail.drop_below(first);
         self.epoch += 1;
         self.enqueue(LogWrite::Purge(last), 0, None);
+        Ok(())
     }
 
-    pub(super) fn save_committed(&mut self, position: LogPosition) {
-        debug_assert!(self.committed <= Some(position), "a committed entry stays committed");
+    pub(super) fn save_committed(&mut self, position: LogPosition) -> Result<(), Error> {
+        if let Some(committed) = self.committed.filter(|committed| *committed > position) {
+            let what = format!("to take the commit back from {committed:?} to {position:?}");
+            return Err(Error::request(what));
+        }
         self.committed = Some(position);
         self.committed_is_unsaved = true;
+        Ok(())
     }
 
     /// Takes the writes for the log thread's next transaction, if there are any. A new committed position
@@ -224,13 +246,15 @@ impl InMemoryLog {
         for queued in &batch.writes {
             self.unsynced_bytes -= queued.bytes;
             match &queued.write {
-                LogWrite::Vote(vote) => {
-                    let old_term = self.vote.map_or(0, |old| old.term);
-                    debug_assert!(old_term <= vote.term, "the term of the vote never falls");
-                    self.vote = Some(*vote);
-                }
+                LogWrite::Vote(vote) => self.vote = Some(*vote),
                 LogWrite::Cluster(cluster) => self.identity.cluster = *cluster,
-                LogWrite::Append(_) | LogWrite::Truncate { .. } | LogWrite::Purge(_) => {}
+                LogWrite::Append(entries) => {
+                    if let Some(last) = entries.last() {
+                        self.durable_end = last.position.index + 1;
+                    }
+                }
+                LogWrite::Truncate { from } => self.durable_end = *from,
+                LogWrite::Purge(last) => self.durable_end = self.durable_end.max(last.index + 1),
             }
         }
         if let Some(queued) = batch.writes.last() {

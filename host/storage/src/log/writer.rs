@@ -147,7 +147,7 @@ impl LogShared {
     fn complete(&self, batch: WriteBatch) {
         // Each write has a sequence number. `durable` is the number of the last write that is on disk.
         let earlier = self.progress.borrow().durable;
-        debug_assert!(
+        assert!(
             batch.writes.iter().zip(earlier + 1..).all(|(queued, next)| queued.sequence == next),
             "writes become durable in the order of the calls"
         );
