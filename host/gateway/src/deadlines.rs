@@ -30,6 +30,7 @@ impl Gateway {
         let now = self.deps.driver.now();
         let late = now.saturating_duration_since(self.next_tick);
         self.next_tick = now + TICK;
+        self.publish_progress();
         for id in self.clients.connections.idle(now) {
             tracing::debug!(id = id.number(), "closed an idle connection without a session");
             self.deps.client_socket.close(id);
@@ -45,6 +46,16 @@ impl Gateway {
         if let Some(mut leader) = self.leader() {
             leader.tick(now, late);
         }
+    }
+
+    fn publish_progress(&self) {
+        self.progress.send_modify(|progress| {
+            progress.ticks += 1;
+            progress.entries_wait_after =
+                if self.entries.is_empty() { None } else { Some(self.entries_completed) };
+            progress.queries_wait_after = self.queries.waits_after();
+            progress.has_queued_queries = self.queries.has_queued();
+        });
     }
 
     /// Returns the time at which the leader looks for timers between two ticks: for the next step of the module's

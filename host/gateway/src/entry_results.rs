@@ -52,6 +52,7 @@ impl Gateway {
     pub(super) fn entry_completed(&mut self, entry: CompletedEntry) {
         let CompletedEntry { term, submitted_at, requesters, load, result } = entry;
         self.deps.metrics.proposals_pending.dec();
+        self.entries_completed += 1;
         self.batcher.completed(&load);
         match &result {
             Ok(_) => self.deps.metrics.proposals_committed.inc(),

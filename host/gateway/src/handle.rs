@@ -15,7 +15,21 @@ use super::client_socket::ConnectionId;
 pub struct GatewayHandle {
     pub(super) stop: watch::Sender<bool>,
     pub(super) is_serving: watch::Receiver<bool>,
+    pub(super) progress: watch::Receiver<GatewayProgress>,
     pub(super) requests: mpsc::Sender<AdminRequest>,
+}
+
+/// Counters that show whether the gateway and the work that it waits for move. The gateway updates them at each tick.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct GatewayProgress {
+    /// Grows ten times a second, unless the gateway's task hangs.
+    pub ticks: u64,
+    /// The number of completed entries, if further ones are in flight.
+    pub entries_wait_after: Option<u64>,
+    /// The number of completed batches of queries, if further ones run.
+    pub queries_wait_after: Option<u64>,
+    /// Queries wait for a free thread.
+    pub has_queued_queries: bool,
 }
 
 /// Requests from the rest of the node to the gateway, for [`Gateway::run`](super::Gateway::run).
@@ -170,6 +184,10 @@ impl GatewayHandle {
     /// Returns true if this node leads and serves clients.
     pub fn is_serving(&self) -> bool {
         *self.is_serving.borrow()
+    }
+
+    pub fn progress(&self) -> GatewayProgress {
+        *self.progress.borrow()
     }
 
     /// Returns the sessions of the cluster, or nothing if this node does not lead.

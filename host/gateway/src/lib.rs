@@ -82,8 +82,8 @@ use connections::Connections;
 use deadlines::TICK;
 use entry_results::CompletedEntry;
 pub use handle::{
-    AdminRequests, CloseRefused, GatewayHandle, InFlight, ProposalHold, ProposalRefused, Proposed,
-    SessionStatus,
+    AdminRequests, CloseRefused, GatewayHandle, GatewayProgress, InFlight, ProposalHold,
+    ProposalRefused, Proposed, SessionStatus,
 };
 use hold::Holds;
 use leader::Leader;
@@ -198,6 +198,8 @@ pub struct Gateway {
     /// Limits the warnings about refused messages.
     log_limit: RateLimit,
     is_serving: watch::Sender<bool>,
+    entries_completed: u64,
+    progress: watch::Sender<GatewayProgress>,
 }
 
 impl std::fmt::Debug for Gateway {
@@ -219,6 +221,7 @@ impl Gateway {
     pub fn new(deps: GatewayDeps) -> (Self, GatewayHandle, AdminRequests) {
         let (serving, is_serving) = watch::channel(false);
         let (stop, stopped) = watch::channel(false);
+        let (progress_sender, progress) = watch::channel(GatewayProgress::default());
         let (sender, requests) = mpsc::channel(ADMIN_REQUESTS_MAX);
         let now = deps.driver.now();
         let gateway = Self {
@@ -243,9 +246,11 @@ impl Gateway {
             messages_received: 0,
             log_limit: RateLimit::for_log(now),
             is_serving: serving,
+            entries_completed: 0,
+            progress: progress_sender,
             deps,
         };
-        let handle = GatewayHandle { stop, is_serving, requests: sender };
+        let handle = GatewayHandle { stop, is_serving, progress, requests: sender };
         (gateway, handle, AdminRequests { stopped, requests })
     }
 

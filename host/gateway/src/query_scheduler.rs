@@ -75,6 +75,7 @@ pub(super) struct QueryScheduler {
     /// The number of queries that each source has in the running batches.
     running_by_source: BTreeMap<Source, usize>,
     running: FuturesUnordered<BoxFuture<'static, CompletedBatch>>,
+    batches_completed: u64,
 }
 
 pub(super) struct CompletedBatch {
@@ -99,6 +100,7 @@ impl Default for QueryScheduler {
             forecast: Forecast::default(),
             running_by_source: BTreeMap::new(),
             running: FuturesUnordered::new(),
+            batches_completed: 0,
         }
     }
 }
@@ -145,6 +147,16 @@ impl QueryScheduler {
         batch
     }
 
+    /// Returns the number of completed batches, or `None` if no batch runs.
+    pub(super) fn waits_after(&self) -> Option<u64> {
+        if self.running.is_empty() { None } else { Some(self.batches_completed) }
+    }
+
+    /// Returns true if queries wait for a thread.
+    pub(super) fn has_queued(&self) -> bool {
+        self.ready.len() > 0
+    }
+
     /// Waits for the end of a batch. Returns `None` if none runs. Cancel-safe.
     pub(super) async fn next(&mut self) -> Option<CompletedBatch> {
         self.running.next().await
@@ -153,6 +165,7 @@ impl QueryScheduler {
     /// Requeues the queries of a batch that were not run. Returns the connection and the size of each query that was
     /// answered, so that the caller can release its quota.
     pub(super) fn completed(&mut self, batch: CompletedBatch) -> Vec<(ConnectionId, usize)> {
+        self.batches_completed += 1;
         for source in batch.sources {
             self.running_by_source.entry(source).and_modify(|count| *count -= 1);
         }

@@ -18,6 +18,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
@@ -96,6 +97,8 @@ struct StateStoreShared {
     wake: Notify,
     /// Notified after a flush, and when the store fails.
     capacity_freed: Notify,
+    /// Grows with each key that a flush writes, and at the end of each flush.
+    flush_steps: AtomicU64,
     failed: watch::Sender<Option<Fault>>,
     snapshots: StateSnapshots,
     /// Position of the *scrub*, which reads the whole file in the background to find damage. This lock is held while
@@ -165,6 +168,7 @@ impl StateStore {
             inner: Mutex::new(inner),
             wake: Notify::new(),
             capacity_freed: Notify::new(),
+            flush_steps: AtomicU64::new(0),
             failed: watch::Sender::new(None),
             driver,
         });
@@ -299,6 +303,17 @@ impl StateStore {
         inner.memtable_bytes + inner.immutable_memtable_bytes
             >= self.shared.options.unflushed_bytes_max
             || inner.exceeds_disk_budget()
+    }
+
+    /// Returns `None` unless a flush runs or is overdue, and otherwise a number that grows while flushes make progress.
+    /// If the number stays the same for a long time, the disk or the flush thread hangs.
+    pub fn flush_waits_after(&self) -> Option<u64> {
+        let is_flushing = self.shared.inner().layers.immutable.is_some();
+        if is_flushing || self.is_at_capacity() {
+            Some(self.shared.flush_steps.load(Ordering::Relaxed))
+        } else {
+            None
+        }
     }
 
     /// Waits while the store is at capacity. Commits never wait by themselves. Cancel-safe.
