@@ -356,6 +356,12 @@ impl Service for RunningService {
     ) -> BoxFuture<'static, Result<BoxStream<'static, Result<Bytes, Refused>>, Refused>> {
         Box::pin(async move { self.get()?.stream(caller, frames).await })
     }
+
+    fn note_piece(&self) {
+        if let Ok(service) = self.get() {
+            service.note_piece();
+        }
+    }
 }
 
 /// Advances the epoch, the counter by which the engine interrupts a query at its deadline.

@@ -153,6 +153,7 @@ impl RaftGroup {
             kept_log: peers.kept,
             gauges: Default::default(),
             is_drained: members.is_drained.subscribe(),
+        fitness: tokio::sync::watch::Sender::default().subscribe(),
         };
         let checker = ConsistencyChecker { node: node.clone(), gateway: gateway_handle.clone() };
         let contact = Contact::new(node.clone(), peers.announced.clone());
@@ -546,6 +547,7 @@ fn peer_service(
         }),
         may_form: settings.may_form,
         is_drained: members.is_drained.subscribe(),
+        fitness: tokio::sync::watch::Sender::default().subscribe(),
         timing: settings.timing,
         driver: node.driver.clone(),
         metrics: Arc::clone(&node.metrics),

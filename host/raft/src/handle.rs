@@ -192,7 +192,7 @@ pub struct PeerReport {
     pub wall_us: u64,
     /// The disk has room for more data.
     pub has_room: bool,
-    /// An operator does not want this node to lead.
+    /// The node should not lead, because an operator has said so, or because it is [ill](crate::network::giving_way).
     pub is_drained: bool,
 }
 

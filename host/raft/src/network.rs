@@ -17,6 +17,7 @@ use super::types::{Member, NodeId};
 
 pub mod acknowledged;
 pub mod announced;
+pub mod giving_way;
 pub mod hurry;
 pub mod lost_entries;
 pub mod other_cluster;
@@ -139,4 +140,7 @@ pub trait Service: fmt::Debug + Send + Sync {
         caller: Caller,
         frames: BoxStream<'static, Bytes>,
     ) -> BoxFuture<'static, Result<BoxStream<'static, Result<Bytes, Refused>>, Refused>>;
+
+    /// Called whenever many more bytes of a stream have arrived, even if they complete no frame.
+    fn note_piece(&self) {}
 }

@@ -39,6 +39,7 @@ mod join;
 mod leader_loss;
 mod levels;
 mod module;
+mod progress;
 #[cfg(test)]
 mod release_test;
 mod seat;
@@ -51,6 +52,7 @@ pub(super) use join::{decode_announcement, encode_announcement};
 pub(super) use leader_loss::LeaderLoss;
 pub(super) use levels::{decode_levels, encode_levels};
 pub use module::{Readiness, ask_ready, asked_ready};
+pub use progress::{LARGE_ANSWER_BYTES, ProgressReport};
 pub use seat::{SeatAnswer, SeatRequest};
 pub use snapshot::{SnapshotAnswer, SnapshotBegin, SnapshotChunk};
 
@@ -112,10 +114,14 @@ pub enum Kind {
     LeaderLoss = 22,
     /// Asks the leader to [hurry](crate::network::hurry): to send entries and commit indexes without batching them.
     Hurry = 23,
+    /// Asks a voter how long its own work has had to wait, before a stalled leader [gives way](crate::network::giving_way).
+    Progress = 24,
+    /// Asks for [`LARGE_ANSWER_BYTES`] of zeros, which show whether large packets reach the caller.
+    LargeAnswer = 25,
 }
 
 impl Kind {
-    const ALL: [Self; 20] = [
+    const ALL: [Self; 22] = [
         Self::Append,
         Self::AppendStream,
         Self::Vote,
@@ -136,6 +142,8 @@ impl Kind {
         Self::ReadIndex,
         Self::LeaderLoss,
         Self::Hurry,
+        Self::Progress,
+        Self::LargeAnswer,
     ];
 }
 
@@ -299,8 +307,8 @@ fn conflict(log_id: Option<LogId>) -> Result<AppendError<TypeConfig>, Error> {
     Ok(AppendError::Conflict { log_id, hint: None })
 }
 
-/// Flags of a [`PeerReport`]: the node's disk has room for more data, and the node is *drained*, which means that an
-/// operator does not want it to lead.
+/// Flags of a [`PeerReport`]: the node's disk has room for more data, and the node is *drained*, which means that it
+/// should not lead.
 const HAS_ROOM: u8 = 1;
 const IS_DRAINED: u8 = 2;
 

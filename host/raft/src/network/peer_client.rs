@@ -39,6 +39,7 @@ use super::super::rpc::{
 use super::super::types::{LogId, Member, NodeId, Snapshot, TypeConfig, Vote};
 use super::acknowledged::{Acknowledged, DurableLogEnd};
 use super::announced::AnnouncedAddresses;
+use super::giving_way::Silence;
 use super::hurry::HurriedPeers;
 use super::pacing::Pacing;
 use super::stalls::Patience;
@@ -77,6 +78,8 @@ pub struct Peers {
     pub announced: AnnouncedAddresses,
     /// The followers that have asked this leader to send new entries at once, because their clients wait.
     pub hurried: HurriedPeers,
+    /// Keeps a leader that gives way from sending to its peers.
+    pub silence: Silence,
 }
 
 /// The index from which the leader keeps the log for its followers. A follower that needs older
@@ -312,6 +315,7 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         request: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Rpc<AppendResult<TypeConfig>> {
+        self.network.peers.silence.check(request.vote.leader_id.term)?;
         let started = self.network.driver.now();
         let body = rpc::encode_append(&request);
         // openraft sends the next heartbeat only after this call has ended, so the call must not wait for long.
@@ -410,6 +414,9 @@ impl PeerNetwork {
         let Some(first) = appends.next().await else {
             return Ok(stream::empty().boxed());
         };
+        let term = first.vote.leader_id.term;
+        let silence = self.network.peers.silence.clone();
+        silence.check(term)?;
         self.network.peers.kept.require_entries_for(node, first.prev_log_id.as_ref())?;
         let first_index = first.prev_log_id.next_index();
         let previous = match first.prev_log_id {
@@ -418,13 +425,14 @@ impl PeerNetwork {
         };
         let previous = previous.map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
         let reader = AnswerReader {
-            term: first.vote.leader_id.term,
+            term,
             pacing,
             acknowledgements: self.acknowledgements(),
             kept: self.network.peers.kept.clone(),
         };
 
-        let frames = self.frames_of(previous, stream::iter([first]).chain(appends).boxed());
+        let appends = stream::iter([first]).chain(appends).take_until(silence.wait(term));
+        let frames = self.frames_of(previous, appends.boxed());
         let answers = stream::once(self.link().stream(frames)).try_flatten();
         let answers = answers.map(move |frame| reader.read(frame)).boxed();
         Ok(self.patience.end_at_stall(answers, node, first_index, log, driver).boxed())
@@ -630,6 +638,37 @@ pub async fn ask_levels(
     let frame = local_node.envelope(to, Kind::Levels).encode(&[]);
     let answer = transport.link(node, member).call(Lane::Control, frame).await?;
     Ok(rpc::decode_levels(&answer)?)
+}
+
+/// Asks a member how long its own work has had to wait.
+///
+/// # Errors
+/// If the member does not answer, or its release does not know the call.
+pub async fn ask_progress(
+    local_node: &LocalNode,
+    transport: &dyn Transport,
+    node: NodeId,
+    member: &Member,
+) -> Result<rpc::ProgressReport, PeerError> {
+    let to = NodeName { node, incarnation: member.incarnation };
+    let frame = local_node.envelope(to, Kind::Progress).encode(&[]);
+    let answer = transport.link(node, member).call(Lane::Control, frame).await?;
+    Ok(rpc::ProgressReport::decode(&answer)?)
+}
+
+/// Has a member send an answer that needs large packets.
+///
+/// # Errors
+/// Like [`ask_progress`].
+pub async fn ask_large_answer(
+    local_node: &LocalNode,
+    transport: &dyn Transport,
+    node: NodeId,
+    member: &Member,
+) -> Result<(), LinkError> {
+    let to = NodeName { node, incarnation: member.incarnation };
+    let frame = local_node.envelope(to, Kind::LargeAnswer).encode(&[]);
+    transport.link(node, member).call(Lane::Control, frame).await.map(drop)
 }
 
 /// Tells the member at `address` the addresses of this node.

@@ -31,13 +31,15 @@ use super::super::handle::{Consensus, PeerReport};
 use super::super::local_node::LocalNode;
 use super::super::machine::{ApplyStatus, SnapshotData, received_meta};
 use super::super::rpc::{
-    self, Appended, EntryHash, Envelope, Introduction, JoinAnswer, JoinRequest, Kind, Readiness,
-    SeatAnswer, SeatRequest, SnapshotAnswer, SnapshotBegin, SnapshotChunk,
+    self, Appended, EntryHash, Envelope, Introduction, JoinAnswer, JoinRequest, Kind,
+    ProgressReport, Readiness, SeatAnswer, SeatRequest, SnapshotAnswer, SnapshotBegin,
+    SnapshotChunk,
 };
 use super::super::timing::Timing;
 use super::super::types::{Member, NodeId, Snapshot, TypeConfig, Vote};
 use super::acknowledged::Acknowledged;
 use super::announced::AnnouncedAddresses;
+use super::giving_way::{Fitness, LastPiece};
 use super::hurry::HurriedPeers;
 use super::lost_entries::CommitGuard;
 use super::other_cluster::{OtherCluster, Sighting};
@@ -82,6 +84,7 @@ pub struct PeerServiceDeps {
     pub may_form: bool,
     /// True while an operator does not want this node to lead.
     pub is_drained: watch::Receiver<bool>,
+    pub fitness: watch::Receiver<Fitness>,
     pub timing: Timing,
     pub driver: Driver,
     pub metrics: Arc<Metrics>,
@@ -98,6 +101,13 @@ pub struct PeerServiceDeps {
     pub apply_status: Arc<ApplyStatus>,
     /// Appends wait while this node has more than this many committed entries to apply.
     pub apply_lag_max: u64,
+}
+
+impl PeerServiceDeps {
+    /// Returns true if this node should lead only if no other node can.
+    pub(super) fn avoids_leading(&self) -> bool {
+        *self.is_drained.borrow() || self.fitness.borrow().is_ill
+    }
 }
 
 impl fmt::Debug for PeerServiceDeps {
@@ -117,7 +127,9 @@ pub struct PeerService {
     commit_guard: CommitGuard,
     /// Held while this node saves the id of its first cluster.
     joining: Arc<Mutex<()>>,
+    /// Locked while a call of a transfer runs.
     transfers: Arc<Mutex<Transfers>>,
+    last_piece: LastPiece,
 }
 
 /// Snapshots from the leader.
@@ -169,7 +181,14 @@ impl PeerService {
         let deps = Arc::new(deps);
         let succession = Succession::new(Arc::clone(&deps));
         let commit_guard = CommitGuard::new(Arc::clone(&deps));
-        Self { deps, succession, commit_guard, joining: Arc::default(), transfers: Arc::default() }
+        Self {
+            deps,
+            succession,
+            commit_guard,
+            joining: Arc::default(),
+            transfers: Arc::default(),
+            last_piece: LastPiece::default(),
+        }
     }
 
     /// Refuses a call unless it is for this node, and comes from the same cluster. Also refuses a sender that was
@@ -331,7 +350,7 @@ impl PeerService {
                 let report = PeerReport {
                     wall_us: self.deps.driver.wall_us(),
                     has_room: !self.deps.reserve.is_low(),
-                    is_drained: *self.deps.is_drained.borrow(),
+                    is_drained: self.deps.avoids_leading(),
                 };
                 Ok(rpc::encode_appended(&Appended::of(&answer), report))
             }
@@ -396,6 +415,8 @@ impl PeerService {
                 self.deps.hurried.record_request(envelope.from.node, self.deps.driver.now());
                 Ok(Bytes::new())
             }
+            Kind::Progress => Ok(self.progress_report().encode()),
+            Kind::LargeAnswer => Ok(vec![0; rpc::LARGE_ANSWER_BYTES].into()),
             // Only `AppendStream` gets here. `answer` handles the other kinds itself.
             Kind::AppendStream
             | Kind::Introduce
@@ -436,6 +457,13 @@ impl PeerService {
             self.wait_while_behind().await?;
         }
         Ok(append)
+    }
+
+    fn progress_report(&self) -> ProgressReport {
+        let is_receiving =
+            self.last_piece.is_recent(self.deps.driver.now()) || self.transfers.try_lock().is_err();
+        let longest_wait = self.deps.fitness.borrow().longest_wait;
+        ProgressReport { longest_wait, is_occupied: is_receiving || self.is_behind() }
     }
 
     async fn own_vote(&self) -> Result<Vote, Refused> {
@@ -498,6 +526,7 @@ impl PeerService {
             return Err(refused(error));
         }
         transfer.bytes = received;
+        self.note_piece();
         Ok(SnapshotAnswer::Next(transfer.receiver.next_chunk()).encode())
     }
 
@@ -657,5 +686,9 @@ impl Service for PeerService {
             }
             self.serve_appends(&envelope, body, frames).await
         })
+    }
+
+    fn note_piece(&self) {
+        self.last_piece.record(self.deps.driver.now());
     }
 }

@@ -1,6 +1,7 @@
 //! Ends a stream of appends that makes no progress, so that openraft opens a new one.
 //!
-//! Nothing else notices such a stream. Its connection shows signs of life, and heartbeats are sent separately.
+//! The connection of such a stream shows signs of life, and heartbeats are sent separately. If the other followers form
+//! a majority, the leader does not stall either, so nothing else would help this follower.
 
 use std::time::Duration;
 

@@ -88,10 +88,10 @@ impl Succession {
         matches!(answer, Some(Err(LinkError::Unreachable { .. } | LinkError::Broken { .. })))
     }
 
-    /// Returns this node's vote, its last entry, and whether it is *fit* to lead: its disk has room, and no operator
-    /// has told it to avoid leading. `is_gone` is always false.
+    /// Returns this node's vote, its last entry, and whether it is *fit* to lead: its disk has room, and it is
+    /// neither drained nor ill. `is_gone` is always false.
     async fn own_state(&self) -> Result<LeaderLoss, Stopped> {
-        let is_fit = !*self.deps.is_drained.borrow() && !self.deps.reserve.is_low();
+        let is_fit = !self.deps.avoids_leading() && !self.deps.reserve.is_low();
         let read = move |state: &RaftState<TypeConfig>| {
             let vote = *state.vote_ref();
             let last_log_id = state.log_ids.last().copied();

@@ -21,9 +21,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
 use std::net::SocketAddr;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::task::Poll;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
@@ -34,7 +34,7 @@ use parking_lot::Mutex;
 use quorate_runtime::drive::{Driver, Instant};
 use quorate_zmtp::tcp::connect_tcp;
 use quorate_zmtp::{AddressCounts, AddressSlot, RateLimit};
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, oneshot, watch};
 use tokio::time::{sleep, timeout};
@@ -674,6 +674,7 @@ async fn serve_stream(
     caller: Caller,
     service: Arc<dyn Service>,
 ) -> io::Result<()> {
+    let reader = PieceReader { reader, service: Arc::clone(&service), unreported_bytes: 0 };
     // The stream of requests ends at a broken connection or a refusal. Both become `None` here.
     let requests = receive_all(reader)
         .map(|received| received.ok()?.ok())
@@ -690,6 +691,30 @@ async fn serve_stream(
         write_answer(&mut writer, answer).await?;
     }
     writer.shutdown().await
+}
+
+/// Calls [`Service::note_piece`] after each [`READ_STEP_BYTES`] of a stream.
+struct PieceReader<R> {
+    reader: R,
+    service: Arc<dyn Service>,
+    unreported_bytes: usize,
+}
+
+impl<R: AsyncRead + Unpin> AsyncRead for PieceReader<R> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let filled = buffer.filled().len();
+        ready!(Pin::new(&mut self.reader).poll_read(context, buffer))?;
+        self.unreported_bytes += buffer.filled().len() - filled;
+        if self.unreported_bytes >= READ_STEP_BYTES {
+            self.unreported_bytes = 0;
+            self.service.note_piece();
+        }
+        Poll::Ready(Ok(()))
+    }
 }
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ pub(crate) struct LeaderLoss {
     pub(crate) last_log_id: Option<LogId>,
     /// The leader's streams to this voter have ended, and no process answers at its address.
     pub(crate) is_gone: bool,
-    /// The voter could lead: it has room on its disk, and no operator has told it to avoid leading.
+    /// The voter could lead: it has room on its disk, and is neither drained nor ill.
     pub(crate) is_fit: bool,
 }
 

@@ -8,8 +8,10 @@ use quorate_tests::authority::Authority;
 use super::*;
 
 /// Answers each frame with itself, except for the one that opens a stream. Refuses the frame `no`.
-#[derive(Debug)]
-struct Echo;
+#[derive(Debug, Default)]
+struct Echo {
+    pieces: AtomicUsize,
+}
 
 impl Service for Echo {
     fn call(
@@ -34,6 +36,10 @@ impl Service for Echo {
             Ok(frames.map(Ok).boxed())
         })
     }
+
+    fn note_piece(&self) {
+        self.pieces.fetch_add(1, Ordering::Relaxed);
+    }
 }
 
 struct Server {
@@ -52,7 +58,8 @@ impl Server {
         let incoming = Incoming::bind(address.parse().unwrap()).unwrap();
         let address = incoming.address().to_string();
         let (stop, stopping) = watch::channel(false);
-        let running = driver.task(incoming.serve(Arc::new(Echo), tls, driver.clone(), stopping));
+        let running =
+            driver.task(incoming.serve(Arc::new(Echo::default()), tls, driver.clone(), stopping));
         Self { address, stop, running }
     }
 
@@ -237,6 +244,18 @@ async fn silent_connections_time_out() {
     near.write_all(&[200, 0]).await.unwrap();
     let error = receive(&mut far, SILENCE_MAX).await.unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::TimedOut);
+}
+
+#[tokio::test]
+async fn pieces_of_an_unfinished_frame_are_noted() {
+    // The frame has 1 MiB, and the connection ends in its second piece.
+    let unfinished = [&b"\0\0\x10\0\0"[..], &vec![0; READ_STEP_BYTES * 3 / 2]].concat();
+    let sent = [&b"\x01\0\0\0\0a"[..], &unfinished].concat();
+    let echo = Arc::new(Echo::default());
+    serve_stream(io::Cursor::new(sent), tokio::io::sink(), Caller::Unproven, echo.clone())
+        .await
+        .unwrap();
+    assert_eq!(echo.pieces.load(Ordering::Relaxed), 1);
 }
 
 #[tokio::test]
