@@ -105,6 +105,7 @@ impl Leader<'_> {
 
     /// Proposes the expiry of overdue sessions, after a quorum has confirmed that this node leads.
     pub(super) fn expire_sessions(&mut self) {
+        debug_assert!(self.state.is_confirming_expiry, "only a confirmed leader expires sessions");
         self.state.is_confirming_expiry = false;
         // Further sessions expire later.
         let room = self.batcher.room_in(Source::AbandonedSessions);

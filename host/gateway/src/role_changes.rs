@@ -63,6 +63,10 @@ impl Gateway {
             Err(TakeoverError::Genesis) => return,
             Err(TakeoverError::Fault(fault)) => return self.deps.consensus.fail(fault),
         };
+        debug_assert!(
+            self.deps.state.applied().is_some_and(|applied| applied.term >= takeover.term),
+            "a new leader serves only after it has applied everything from before its term"
+        );
         let now = self.deps.driver.now();
         let mut leader = LeaderState::new(takeover.term, loaded, &self.deps.monitor.functions, now);
         // The old leader may not know of the election yet, and may answer keep-alives for up to `quorum_age_max`. Its

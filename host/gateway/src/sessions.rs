@@ -109,6 +109,10 @@ impl Sessions {
         connection: Option<ConnectionId>,
         now: Instant,
     ) -> Option<ConnectionId> {
+        debug_assert!(
+            self.by_id.get(&session).is_none_or(|live| live.generation < generation),
+            "each new connection of a session gets a higher generation"
+        );
         self.next_deadline = self.next_deadline.min(now + timeout);
         let bound = LiveSession { connection, ..LiveSession::new(generation, timeout, now) };
         self.by_id.insert(session, bound)?.connection

@@ -498,9 +498,12 @@ impl Consensus {
 
     /// Returns the error after which openraft has stopped by itself.
     pub fn fatal(&self) -> Option<Fault> {
+        // After a panic, openraft only drops its channels. In every other case, it first publishes why it has ended.
+        let has_ended = self.leadership.has_changed().is_err();
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         match &metrics.running_state {
+            Ok(()) if has_ended => Some(Fault::new("consensus has panicked")),
             Err(openraft::errors::Fatal::Stopped) | Ok(()) => None,
             Err(fatal) => Some(Fault::new(format!("consensus has ended: {fatal}"))),
         }

@@ -124,14 +124,15 @@ impl Applier {
         execution: Option<Result<Execution, Fault>>,
     ) -> Result<Option<AppliedEntry>, Fault> {
         let position = to_position(entry.log_id);
-        debug_assert!(
-            self.state
-                .applied()
-                .is_none_or(|last| last < position && last.index + 1 == position.index),
-            "entries are applied once, in order, and without a gap"
-        );
-        let applied =
-            catch_panic(position.index, || self.apply_payload(position, entry, execution));
+        let applied = catch_panic(position.index, || {
+            assert!(
+                self.state
+                    .applied()
+                    .is_none_or(|last| last < position && last.index + 1 == position.index),
+                "entries are applied once, in order, and without a gap"
+            );
+            self.apply_payload(position, entry, execution)
+        });
         if applied.is_ok() {
             self.apply_status.set_applied(position.index);
         }
@@ -207,6 +208,7 @@ impl Applier {
         execution: Execution,
     ) -> Result<AppliedEntry, Fault> {
         let Execution { mut result, elapsed, module_times, stopwatch } = execution;
+        assert_eq!(result.index, position.index, "an early run belongs to the committed entry");
         // An entry that ran early has since waited for its commit. To leave this wait out of the measured time, pretend
         // that the execution has ended just now.
         let began = self.driver.now() - elapsed;

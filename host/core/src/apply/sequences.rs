@@ -138,11 +138,11 @@ impl EntryExecutor<'_> {
             self.remember_command(&position, memory)?;
         }
         let SequencePosition { sequence, number, after, .. } = position;
-        debug_assert!(
+        assert!(
             after.is_none_or(|predecessor| predecessor <= old.last_ordered),
             "a command runs after the one that it names"
         );
-        debug_assert!(number >= old.lowest_pending, "a command with a deleted response never runs");
+        assert!(number >= old.lowest_pending, "a command with a deleted response never runs");
         let new = progress_after(old, &position);
 
         let mut ledger = self.key_ledger(KeyLifetime::Minutes)?;

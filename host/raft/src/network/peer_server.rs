@@ -19,6 +19,7 @@ use openraft::raft::{AppendEntriesRequest, ReadPolicy, TransferLeaderRequest};
 use prometheus_client::metrics::counter::Counter;
 use quorate_core::module::{ModuleHash, Modules};
 use quorate_core::query;
+use quorate_core::state::Fault;
 use quorate_runtime::drive::Driver;
 use quorate_runtime::metrics::{Metrics, Peer};
 use quorate_storage::disk::Disk;
@@ -36,7 +37,7 @@ use super::super::rpc::{
     SnapshotChunk,
 };
 use super::super::timing::Timing;
-use super::super::types::{Member, NodeId, Snapshot, TypeConfig, Vote};
+use super::super::types::{LeaderId, Member, NodeId, Snapshot, TypeConfig, Vote};
 use super::acknowledged::Acknowledged;
 use super::announced::AnnouncedAddresses;
 use super::giving_way::{Fitness, LastPiece};
@@ -360,6 +361,9 @@ impl PeerService {
                 let request =
                     rpc::decode_vote_request(&body, self.own_vote().await?).map_err(refused)?;
                 let answer = self.deps.consensus.raft().vote(request).await.map_err(refused)?;
+                if answer.vote_granted {
+                    self.check_is_on_disk(&answer.vote)?;
+                }
                 Ok(rpc::encode_vote_response(&answer))
             }
             Kind::PreVote => {
@@ -457,6 +461,22 @@ impl PeerService {
             self.wait_while_behind().await?;
         }
         Ok(append)
+    }
+
+    /// Stops this node instead of granting a `vote` that a power loss would undo. Two leaders could win that term.
+    fn check_is_on_disk(&self, vote: &Vote) -> Result<(), Refused> {
+        let LeaderId { term, voted_for } = vote.leader_id;
+        // A later term, or the winner of this one, may have replaced the vote meanwhile. Both rule out a second vote.
+        let is_on_disk = self.deps.log.vote().is_some_and(|saved| {
+            saved.term > term
+                || (saved.term == term && (saved.node == voted_for || saved.is_committed))
+        });
+        if is_on_disk {
+            return Ok(());
+        }
+        let fault = Fault::new(format!("a vote in term {term} was granted before it was on disk"));
+        self.deps.consensus.fail(fault.clone());
+        Err(refused(fault))
     }
 
     fn progress_report(&self) -> ProgressReport {
