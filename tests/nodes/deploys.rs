@@ -33,7 +33,6 @@ enum Moment {
 impl Moment {
     /// Slows the other nodes down, so that the moment lasts.
     fn prolong(self, cluster: &Cluster, leader: NodeId) {
-        // The delay stays below 30 s, because a node whose disk writes nothing for that long fails.
         const LONG: Duration = Duration::from_secs(20);
         for (_, other) in cluster.hosts.iter().filter(|(node, _)| **node != leader) {
             match self {

@@ -20,6 +20,7 @@ use quorate_storage::state::StateStore;
 
 use crate::health::HealthSigns;
 use crate::settings::Settings;
+use crate::stalls::Stalls;
 
 /// The cluster id of a node that has neither formed nor joined a cluster.
 pub(crate) const NO_CLUSTER: [u8; 16] = [0; 16];
@@ -46,6 +47,7 @@ pub(crate) struct NodeContext {
     pub(crate) other_cluster: OtherCluster,
     /// Observations of the background tasks, from which `health.rs` judges the node.
     pub(crate) health_signs: Arc<HealthSigns>,
+    pub(crate) stalls: Arc<Stalls>,
     pub(crate) client_socket: Arc<dyn ClientSocket>,
     /// Connects to the other nodes.
     pub(crate) transport: Arc<dyn Transport>,

@@ -10,6 +10,7 @@
 //!
 //! - A follower catches up, or says that it is unhealthy. A stream without progress is replaced
 //!   (`host/raft/src/network/stalls.rs`).
+//! - A leader commits, or says that it is unhealthy (`stalls.rs`).
 //! - A snapshot for an operator is confirmed like a query, unless the operator accepts a stale one.
 
 mod read_index;
@@ -18,7 +19,6 @@ mod reporting;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_admin_api::Health;
@@ -28,12 +28,10 @@ use quorate_runtime::drive::Instant;
 use tokio::sync::watch;
 
 use crate::context::NodeContext;
+use crate::stalls::Stall;
 use crate::tasks::members::NOBODY;
 pub(crate) use read_index::catch_up;
 pub(crate) use reporting::report;
-
-/// A node is unhealthy if it lacks committed entries, and has applied none for this long.
-const STANDSTILL_MAX: Duration = Duration::from_secs(5);
 
 /// Observations that background tasks record for the verdict and the status.
 #[derive(Debug, Default)]
@@ -74,8 +72,8 @@ pub(crate) enum Problem {
     NoLeader(VoterCount),
     /// A consistency check has found a difference.
     DataDiffers,
-    /// The node hears its leader, but does not catch up.
-    Standstill,
+    /// The node is in contact with a majority, but its work does not move.
+    Stalled(Stall),
     /// The node refuses new clients at this limit. It still leads or follows.
     AtLimit(ClientLimit),
 }
@@ -133,10 +131,9 @@ pub(crate) fn verdict(node: &NodeContext) -> Verdict {
     }
 
     // The cluster can serve, so the verdict names the leader even if this node has a problem.
-    let problem = if node.apply_status.standstill(node.driver.now()) >= STANDSTILL_MAX {
-        Some(Problem::Standstill)
-    } else {
-        reached_client_limit(node).map(Problem::AtLimit)
+    let problem = match node.stalls.current() {
+        Some(stall) => Some(Problem::Stalled(stall)),
+        None => reached_client_limit(node).map(Problem::AtLimit),
     };
     Verdict { leader, problem, voters: count }
 }
@@ -218,10 +215,7 @@ impl fmt::Display for Problem {
             Self::NoMajority(count) => write!(f, "no majority: {count}"),
             Self::NoLeader(count) => write!(f, "no contact with a leader, although {count}"),
             Self::DataDiffers => f.write_str("the data of the nodes differs"),
-            Self::Standstill => {
-                let seconds = STANDSTILL_MAX.as_secs();
-                write!(f, "the node lacks committed entries, and has applied none for {seconds} s")
-            }
+            Self::Stalled(stall) => stall.fmt(f),
             Self::AtLimit(ClientLimit::Connections) => f.write_str(
                 "new clients are refused: the client port has `gateway.connections-max` connections",
             ),

@@ -19,6 +19,7 @@ mod raft_group;
 pub mod repair;
 mod settings;
 mod split_progress;
+mod stalls;
 mod start;
 mod tasks;
 #[cfg(test)]

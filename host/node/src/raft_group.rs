@@ -40,6 +40,7 @@ use crate::data_dir;
 use crate::health;
 use crate::modules::{History, Loader, ManagerDeps, ModuleLog, ModuleManager};
 use crate::settings::{Environment, Settings};
+use crate::stalls;
 use crate::start::consensus::{open_files, start_consensus};
 use crate::start::error::StartError;
 use crate::tasks::access::FollowedAccess;
@@ -153,7 +154,6 @@ impl RaftGroup {
             kept_log: peers.kept,
             gauges: Default::default(),
             is_drained: members.is_drained.subscribe(),
-        fitness: tokio::sync::watch::Sender::default().subscribe(),
         };
         let checker = ConsistencyChecker { node: node.clone(), gateway: gateway_handle.clone() };
         let contact = Contact::new(node.clone(), peers.announced.clone());
@@ -163,13 +163,14 @@ impl RaftGroup {
             driver.task(access_task),
             driver.task(loader.run()),
             driver.task(module_manager.history().follow(driver.clone())),
-            driver.task(gateway.run(client_events, admin_requests)),
+            driver.named_task("quorate-gateway", gateway.run(client_events, admin_requests)),
             driver.task(live_query_task),
             driver.task(Arc::clone(&monitor.functions).follow_active_module(node.state.clone())),
             driver.task(migration_steps::propose_steps(node.clone(), gateway_handle.clone())),
             driver.task(split_steps::propose_steps(node.clone(), gateway_handle.clone())),
             driver.task(election_log::report_failed(node.clone(), peers.votes)),
             driver.task(health::report(node.clone())),
+            driver.task(stalls::watch_progress(node.clone(), gateway_handle.clone())),
             driver.task(checker.run()),
             driver.task(upgrader.run()),
             driver.task(formation.clone().run()),
@@ -179,7 +180,6 @@ impl RaftGroup {
             driver.task(hurry::ask_while_clients_wait(node.clone())),
             driver.task(maintenance.run()),
             driver.task(disk_watch::watch_free_space(node.clone())),
-            driver.task(disk_watch::watch_log(node.clone())),
             driver.task(disk_watch::scrub(node.clone())),
         ];
         Self {
@@ -547,7 +547,7 @@ fn peer_service(
         }),
         may_form: settings.may_form,
         is_drained: members.is_drained.subscribe(),
-        fitness: tokio::sync::watch::Sender::default().subscribe(),
+        fitness: node.stalls.fitness.subscribe(),
         timing: settings.timing,
         driver: node.driver.clone(),
         metrics: Arc::clone(&node.metrics),

@@ -533,9 +533,13 @@ impl Consensus {
         self.raft.trigger().transfer_leader(to).await.map_err(|_| Stopped)
     }
 
-    /// Keeps this node from starting elections. It still votes.
-    pub fn stop_campaigning(&self) {
-        self.raft.runtime_config().elect(false);
+    /// Allows this node to start elections when it misses a leader, or keeps it from that. It votes in either case.
+    pub fn set_campaigning(&self, is_allowed: bool) {
+        let config = self.raft.runtime_config();
+        // Each call of `elect` wakes openraft.
+        if config.is_elect_enabled() != is_allowed {
+            config.elect(is_allowed);
+        }
     }
 
     /// Forms a new cluster, in which all `members` vote.

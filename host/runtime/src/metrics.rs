@@ -294,6 +294,12 @@ metrics! {
         "1 while this node refuses new clients at a limit, else 0";
     busy: Gauge = Gauge::default(), "server_busy",
         "1 while the module takes so much time that calls wait for over a second, else 0";
+    stalled: Gauge = Gauge::default(), "server_stalled",
+        "1 while work waits at a thread, a file or the network of this node, and does not move, else 0";
+    commands_waiting: Gauge = Gauge::default(), "server_commands_waiting_seconds",
+        "Time for which commands have waited at this leader while nothing moved. 0 on other nodes";
+    gave_way: Counter = Counter::default(), "server_gave_way",
+        "Times that this node has stalled as the leader, and has let the others elect a new one";
     is_learner: Gauge = Gauge::default(), "server_is_learner",
         "1 if this node is a learner, which has no vote, else 0";
     leader_changes_seen: Counter = Counter::default(), "server_leader_changes_seen",

@@ -227,7 +227,7 @@ impl Cluster {
     /// Starts all nodes that do not run, including those that wait for an id in their seat. Restarts the nodes that
     /// have failed.
     pub async fn start_all(&mut self) {
-        self.tend_seats().await;
+        Box::pin(self.tend_seats()).await;
         for id in self.ids() {
             if self.host(id).is_some_and(Host::has_failed) {
                 self.kill(id).await;

@@ -159,6 +159,7 @@ pub(crate) async fn start_consensus(
         local_node,
         other_cluster: OtherCluster::default(),
         health_signs: Arc::default(),
+        stalls: Arc::default(),
         client_socket: Arc::clone(&environment.client_socket),
         transport: Arc::clone(transport),
         apply_status: Arc::clone(apply_status),

@@ -100,7 +100,7 @@ async fn catch_up_if_possible(node: &NodeContext) -> Result<(), Fault> {
         node.driver.sleep(JOINING_POLL_INTERVAL).await;
         let verdict = health::verdict(node);
         let is_catching_up =
-            verdict.leader.is_some() && !matches!(verdict.problem, Some(Problem::Standstill));
+            verdict.leader.is_some() && !matches!(verdict.problem, Some(Problem::Stalled(_)));
         if is_catching_up {
             deadline = node.driver.now() + leader_wait;
         }

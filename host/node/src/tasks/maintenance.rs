@@ -67,7 +67,7 @@ impl Maintenance {
         if !leadership::transfer(&self.node, transfer_time(&self.node), |_| true).await {
             tracing::warn!("no other node became the leader in time");
         }
-        self.node.consensus.stop_campaigning();
+        self.node.consensus.set_campaigning(false);
         self.node.failure.set_ready_to_exit();
         // openraft may wait for an entry that cannot be applied. `RaftGroup::stop` then ends the apply loop, which
         // releases openraft.

@@ -33,8 +33,6 @@ pub struct ApplyStatus {
     /// Index of the newest entry from a leader that may activate a module.
     activation: Mutex<Option<u64>>,
     leader_commit: Mutex<Option<LeaderCommit>>,
-    /// See [`ApplyStatus::standstill`].
-    lag: Mutex<Option<Lag>>,
     migration_step: watch::Sender<Option<u32>>,
     splits: watch::Sender<KnownSplits>,
     consistency_checks: ConsistencyChecks,
@@ -52,14 +50,6 @@ struct LeaderCommit {
     heard_at: Instant,
 }
 
-/// The moment at which this node learned that it is behind the leader: at the time `since`, it had applied the entries
-/// up to `applied`. The value is never cleared, but it is ignored as soon as the node has applied a further entry.
-#[derive(Debug, Clone, Copy)]
-struct Lag {
-    applied: u64,
-    since: Instant,
-}
-
 const HASHES_MAX: usize = 4096;
 /// Time to wait for an entry. A healthy follower applies it a few milliseconds after the leader.
 const APPLY_WAIT_MAX: Duration = Duration::from_millis(200);
@@ -72,7 +62,6 @@ impl Default for ApplyStatus {
             client_waits: Notify::new(),
             activation: Mutex::default(),
             leader_commit: Mutex::default(),
-            lag: Mutex::default(),
             migration_step: watch::Sender::new(None),
             splits: watch::Sender::new(KnownSplits::default()),
             consistency_checks: ConsistencyChecks::default(),
@@ -178,30 +167,11 @@ impl ApplyStatus {
         // `None` is smaller than any index.
         let highest = index.max(known.map(|commit| commit.index));
         *known = highest.map(|highest| LeaderCommit { index: highest, heard_at: now });
-        if let Some(committed) = index {
-            self.start_clock_if_behind(committed, now);
-        }
     }
 
-    /// Starts the clock of [`ApplyStatus::standstill`] if this node has not applied the entry at `committed`. The clock
-    /// is not restarted while the node stays at the same applied entry.
-    fn start_clock_if_behind(&self, committed: u64, now: Instant) {
-        let applied = *self.applied.borrow();
-        let mut lag = self.lag.lock();
-        let is_behind = committed > applied;
-        let is_clock_running = lag.is_some_and(|lag| lag.applied == applied);
-        if is_behind && !is_clock_running {
-            *lag = Some(Lag { applied, since: now });
-        }
-    }
-
-    /// Returns the time for which this node has applied nothing, although it knows of a later commit.
-    pub fn standstill(&self, now: Instant) -> Duration {
-        let applied = *self.applied.borrow();
-        match *self.lag.lock() {
-            Some(lag) if lag.applied == applied => now.saturating_duration_since(lag.since),
-            _ => Duration::ZERO,
-        }
+    /// Returns the highest commit index that a leader has sent to this node.
+    pub fn leader_commit(&self) -> Option<u64> {
+        self.leader_commit.lock().map(|commit| commit.index)
     }
 
     /// Looks for activations of a module among entries from a leader.

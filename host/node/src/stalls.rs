@@ -1,0 +1,62 @@
+//! Judges a node by its progress. Heartbeats only show contact, and go on while a thread, a file or a link is stuck.
+//!
+//! A node is *stalled* if work waits at one of its parts, and that part has not moved for a while. There is one rule
+//! for all parts: **a stalled leader gives way if a majority of the other voters is much quicker.** A costly command or
+//! a slow disk on all nodes delays the others just as long, so it starts no election.
+//!
+//! - `parts.rs` lists the parts, and reads their counters.
+//! - `rule.rs` has the rule, without I/O.
+//! - `watch.rs` is the task that measures the waits, and keeps an ill node out of elections.
+//!
+//! # Invariants
+//!
+//! - The tasks only read memory and call other nodes, so no stalled file or thread can hold them up.
+//! - Waits are counted in rounds of the watch. The time for which the whole process is paused does not count.
+//! - A stall never ends a node, because its data is not in doubt, and the part may move again.
+
+mod parts;
+mod rule;
+mod watch;
+
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use quorate_raft::network::giving_way::Fitness;
+use quorate_runtime::drive::Instant;
+use tokio::sync::watch::Sender;
+
+pub(crate) use rule::Stall;
+pub(crate) use watch::watch_progress;
+
+/// A node avoids leading for this long after it has given way. As a follower, it cannot tell whether the links that
+/// have stalled it are repaired.
+const AVOIDANCE_TIME: Duration = Duration::from_secs(600);
+
+/// The findings of the tasks, for the rest of the node.
+#[derive(Debug, Default)]
+pub(crate) struct Stalls {
+    current: Mutex<Option<Stall>>,
+    /// The stall because of which this node has last given way, and the time of that.
+    gave_way: Mutex<Option<(Stall, Instant)>>,
+    /// This leader gets only the small packets of most other voters.
+    misses_large_packets: AtomicBool,
+    pub(crate) fitness: Sender<Fitness>,
+}
+
+impl Stalls {
+    pub(crate) fn current(&self) -> Option<Stall> {
+        *self.current.lock()
+    }
+
+    /// Returns the stall because of which this node has given way, as long as it avoids leading for that reason.
+    pub(crate) fn gave_way(&self, now: Instant) -> Option<Stall> {
+        let (stall, at) = (*self.gave_way.lock())?;
+        if now < at + AVOIDANCE_TIME { Some(stall) } else { None }
+    }
+
+    /// Lets a node that has given way lead again, unless it is still stalled.
+    pub(crate) fn forget_giving_way(&self) {
+        *self.gave_way.lock() = None;
+    }
+}

@@ -1,0 +1,207 @@
+//! Decides when a node is stalled, and when a stalled leader gives way. This file has no I/O.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
+use std::time::Duration;
+
+use quorate_raft::Timing;
+use quorate_raft::rpc::ProgressReport;
+
+use super::parts::{Part, Waiting};
+
+/// The interval at which the parts are looked at.
+pub(super) const ROUND: Duration = Duration::from_millis(250);
+/// Longer than the time after which a stuck stream of appends is replaced, which is the milder remedy.
+const PATIENCE_MIN: Duration = Duration::from_secs(6);
+/// A part for which no command waits gets this many times the patience. A node also remembers its waits for that long.
+const LONG_PATIENCE_FACTOR: u32 = 5;
+
+/// Returns the time for which commands may wait without progress, before that is a stall.
+pub(super) fn patience(timing: &Timing) -> Duration {
+    PATIENCE_MIN.max(3 * timing.election_max)
+}
+
+/// Work has waited for too long.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Stall {
+    /// The cause. Later parts may wait for it.
+    part: Part,
+    pub(super) waited: Duration,
+    /// The time after which this wait has become a stall.
+    limit: Duration,
+}
+
+impl Stall {
+    /// Returns true if a voter with this `report` would do better than the stalled leader. That is so once the leader
+    /// has waited for the patience, plus twice as long as the voter has recently had to.
+    ///
+    /// A voter that has itself stalled as the leader reports that wait. So if the fault follows the leadership, each
+    /// leader waits longer than the one before.
+    ///
+    /// A voter without a report has an older release, or its answers are lost. It counts as having waited for
+    /// the patience.
+    pub(super) fn is_outdone_by(&self, report: Option<ProgressReport>, patience: Duration) -> bool {
+        if self.part == Part::Replication && report.is_some_and(|report| report.is_occupied) {
+            return false;
+        }
+        let voter_waited = report.map_or(patience, |report| report.longest_wait);
+        self.waited.saturating_sub(patience) / 2 >= voter_waited
+    }
+
+    /// Returns false if this follower only waits for its leader.
+    pub(super) fn is_own_fault(&self) -> bool {
+        self.part != Part::CatchUp
+    }
+}
+
+/// The text stays the same while the stall lasts, so that the log can tell a repeated warning from a new one.
+impl fmt::Display for Stall {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} for {} s", self.part, self.limit.as_secs())
+    }
+}
+
+/// The time for which each part has not moved.
+#[derive(Debug)]
+pub(super) struct Waits {
+    patience: Duration,
+    waits: BTreeMap<Part, Wait>,
+    /// The longest wait of each recent round, oldest first.
+    recent: VecDeque<Duration>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Wait {
+    waiting: Waiting,
+    waited: Duration,
+}
+
+impl Waits {
+    pub(super) fn new(patience: Duration) -> Self {
+        Self { patience, waits: BTreeMap::new(), recent: VecDeque::new() }
+    }
+
+    /// Adds a round, in which work waits at these `parts`.
+    pub(super) fn add_round(&mut self, parts: &[Waiting]) {
+        let earlier = std::mem::take(&mut self.waits);
+        for &waiting in parts {
+            let waited = match earlier.get(&waiting.part) {
+                Some(wait) if wait.waiting.counter == waiting.counter => wait.waited + ROUND,
+                _ => Duration::ZERO,
+            };
+            self.waits.insert(waiting.part, Wait { waiting, waited });
+        }
+        // A follower that gets no entries is not slow. Its wait must not excuse the leader that fails to send them.
+        let own = self.waits.values().filter(|wait| wait.waiting.part != Part::CatchUp);
+        self.recent.push_back(own.map(|wait| wait.waited).max().unwrap_or_default());
+        if ROUND * self.recent.len() as u32 > self.long_patience() {
+            self.recent.pop_front();
+        }
+    }
+
+    fn long_patience(&self) -> Duration {
+        self.patience * LONG_PATIENCE_FACTOR
+    }
+
+    /// Returns the time for which commands have waited at a part that has not moved.
+    pub(super) fn of_commands(&self) -> Duration {
+        let holding_up = self.waits.values().filter(|wait| wait.waiting.holds_up_commands);
+        holding_up.map(|wait| wait.waited).max().unwrap_or_default()
+    }
+
+    pub(super) fn longest_recent(&self) -> Duration {
+        self.recent.iter().copied().max().unwrap_or_default()
+    }
+
+    pub(super) fn stall(&self) -> Option<Stall> {
+        let commands_wait = self.of_commands() >= self.patience;
+        let limit = if commands_wait { self.patience } else { self.long_patience() };
+        // The waits of one stall begin in the same round, or in neighbouring ones.
+        let is_cause = |wait: &&Wait| wait.waited + 2 * ROUND >= limit;
+        let longest = self.waits.values().map(|wait| wait.waited).max()?;
+        if longest < limit {
+            return None;
+        }
+        let cause = self.waits.values().find(is_cause)?;
+        Some(Stall { part: cause.waiting.part, waited: longest, limit })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PATIENCE: Duration = PATIENCE_MIN;
+
+    fn stuck(part: Part, holds_up_commands: bool) -> Waiting {
+        Waiting { part, counter: 7, holds_up_commands }
+    }
+
+    /// Adds the rounds of this many seconds.
+    fn pass(waits: &mut Waits, seconds: u32, parts: &[Waiting]) {
+        (0..4 * seconds).for_each(|_| waits.add_round(parts));
+    }
+
+    #[test]
+    fn part_that_moves_is_never_stalled() {
+        let mut waits = Waits::new(PATIENCE);
+        for counter in 0..20 {
+            pass(&mut waits, 5, &[Waiting { counter, ..stuck(Part::Apply, true) }]);
+            assert!(waits.stall().is_none());
+        }
+    }
+
+    #[test]
+    fn part_gets_more_time_if_no_command_waits() {
+        let mut waits = Waits::new(PATIENCE);
+        pass(&mut waits, 29, &[stuck(Part::Log, false)]);
+        assert!(waits.stall().is_none());
+        pass(&mut waits, 2, &[stuck(Part::Log, false)]);
+        assert_eq!(waits.stall().unwrap().to_string(), "no write to raft.redb has ended for 30 s");
+    }
+
+    #[test]
+    fn stall_names_the_part_that_the_others_wait_for() {
+        let mut waits = Waits::new(PATIENCE);
+        waits.add_round(&[stuck(Part::Replication, true)]);
+        for _ in 0..40 {
+            waits.add_round(&[stuck(Part::Log, false), stuck(Part::Replication, true)]);
+            assert!(waits.stall().is_none_or(|stall| stall.part == Part::Log));
+        }
+        assert_eq!(waits.stall().unwrap().to_string(), "no write to raft.redb has ended for 6 s");
+    }
+
+    #[test]
+    fn own_waits_are_remembered_for_a_while() {
+        let mut waits = Waits::new(PATIENCE);
+        pass(&mut waits, 20, &[stuck(Part::CatchUp, true)]);
+        assert_eq!(waits.longest_recent(), Duration::ZERO);
+        pass(&mut waits, 4, &[stuck(Part::Apply, true)]);
+        pass(&mut waits, 29, &[]);
+        assert_eq!(waits.longest_recent(), Duration::from_secs(4) - ROUND);
+        pass(&mut waits, 2, &[]);
+        assert_eq!(waits.longest_recent(), Duration::ZERO);
+    }
+
+    #[test]
+    fn leader_is_outdone_only_by_a_much_quicker_voter() {
+        let report = |seconds, is_occupied| {
+            Some(ProgressReport { longest_wait: Duration::from_secs(seconds), is_occupied })
+        };
+        // The stalled part, the voter's report, and the seconds after which the leader is outdone.
+        let cases = [
+            (Part::Apply, report(0, false), Some(6)),
+            (Part::Apply, report(10, false), Some(26)),
+            (Part::Apply, report(0, true), Some(6)),
+            (Part::Replication, report(0, true), None),
+            (Part::Heartbeats, None, Some(18)),
+        ];
+        for (part, report, expected) in cases {
+            let is_outdone = |seconds: &u64| {
+                let stall = Stall { part, waited: Duration::from_secs(*seconds), limit: PATIENCE };
+                stall.is_outdone_by(report, PATIENCE)
+            };
+            assert_eq!((6..100).find(is_outdone), expected, "{part:?}, {report:?}");
+        }
+    }
+}

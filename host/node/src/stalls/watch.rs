@@ -1,0 +1,43 @@
+//! The task that measures how long work waits at each part of this node, and keeps an ill node out of elections.
+//!
+//! A node is *ill* while it is stalled, and for some time after it has given way.
+
+use std::time::Duration;
+
+use quorate_gateway::GatewayHandle;
+use quorate_raft::network::giving_way::Fitness;
+
+use super::parts::waiting_parts;
+use super::rule::{ROUND, Waits, patience};
+use crate::context::NodeContext;
+
+/// An ill node starts elections only after this many election timeouts without a leader. It may be the only node that
+/// can win.
+const HEAD_START_OF_OTHERS: u32 = 3;
+
+/// Runs until the node fails.
+pub(crate) async fn watch_progress(node: NodeContext, gateway: GatewayHandle) {
+    let NodeContext { stalls, metrics, consensus, driver, .. } = &node;
+    let timing = &node.settings.timing;
+    let mut waits = Waits::new(patience(timing));
+    let mut without_leader = Duration::ZERO;
+    while node.failure.get().is_none() {
+        waits.add_round(&waiting_parts(&node, gateway.progress()));
+        let stall = waits.stall();
+        *stalls.current.lock() = stall;
+        let is_ill = stall.is_some_and(|stall| stall.is_own_fault())
+            || stalls.gave_way(driver.now()).is_some();
+        stalls.fitness.send_replace(Fitness { longest_wait: waits.longest_recent(), is_ill });
+
+        let leader = consensus.recent_leader(timing.election_max);
+        without_leader = if leader.is_none() { without_leader + ROUND } else { Duration::ZERO };
+        let is_needed = without_leader >= HEAD_START_OF_OTHERS * timing.election_max;
+        consensus.set_campaigning(!is_ill || is_needed);
+
+        metrics.stalled.set(stall.is_some().into());
+        let is_leader = leader == Some(node.id());
+        let commands_waited = if is_leader { waits.of_commands() } else { Duration::ZERO };
+        metrics.commands_waiting.set(commands_waited.as_secs() as i64);
+        driver.sleep(ROUND).await;
+    }
+}
