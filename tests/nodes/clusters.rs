@@ -237,7 +237,8 @@ async fn time_without_a_majority_does_not_expire_sessions() {
     for node in 1..=NODES {
         cluster.network.isolate(node);
     }
-    tokio::time::sleep(Duration::from_secs(20)).await;
+    // After a longer outage, the leader would fall silent, in case only the answers of its followers are lost.
+    tokio::time::sleep(Duration::from_secs(15)).await;
     cluster.network.heal();
     // Long enough for a heartbeat, but shorter than the session timeout.
     tokio::time::sleep(Duration::from_secs(2)).await;

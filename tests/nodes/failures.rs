@@ -174,7 +174,7 @@ async fn node_whose_disk_failed_continues_with_a_repaired_disk() {
 
 /// The two followers are a majority, so commands are still committed. Only the leader can notice its hanging write.
 #[tokio::test(start_paused = true)]
-async fn leader_whose_disk_hangs_transfers_leadership() {
+async fn leader_whose_disk_hangs_gives_way() {
     let (mut cluster, _) = start(KEEP_WHOLE_LOG).await;
     let leader = cluster.leader().await;
     let (client, credentials) = cluster.create_session().await;
@@ -182,8 +182,8 @@ async fn leader_whose_disk_hangs_transfers_leadership() {
     cluster.hosts[&leader].driver.slow_disk(hour..=hour);
     client.command(1, set("a", "1")).await;
     cluster.new_leader(leader).await;
-    let failed = cluster.hosts.remove(&leader).unwrap();
-    assert!(failed.has_failed());
+    let stalled = cluster.hosts.remove(&leader).unwrap();
+    assert!(!stalled.has_failed());
     let mut client = cluster.resume(&credentials).await;
     assert_eq!(client.call(1, set("a", "1")).await, done());
 }

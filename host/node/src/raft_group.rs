@@ -170,7 +170,13 @@ impl RaftGroup {
             driver.task(split_steps::propose_steps(node.clone(), gateway_handle.clone())),
             driver.task(election_log::report_failed(node.clone(), peers.votes)),
             driver.task(health::report(node.clone())),
+            driver.task(stalls::probe_large_packets(node.clone(), peers.announced.clone())),
             driver.task(stalls::watch_progress(node.clone(), gateway_handle.clone())),
+            driver.task(stalls::give_way_when_stalled(
+                node.clone(),
+                peers.announced,
+                peers.silence,
+            )),
             driver.task(checker.run()),
             driver.task(upgrader.run()),
             driver.task(formation.clone().run()),

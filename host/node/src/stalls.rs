@@ -5,8 +5,10 @@
 //! a slow disk on all nodes delays the others just as long, so it starts no election.
 //!
 //! - `parts.rs` lists the parts, and reads their counters.
+//! - `large_packets.rs` is the task that looks at the one part without a counter: the network towards the leader.
 //! - `rule.rs` has the rule, without I/O.
 //! - `watch.rs` is the task that measures the waits, and keeps an ill node out of elections.
+//! - `give_way.rs` is the task that asks the other voters, and lets them elect a new leader.
 //!
 //! # Invariants
 //!
@@ -14,8 +16,11 @@
 //! - Waits are counted in rounds of the watch. The time for which the whole process is paused does not count.
 //! - A stall never ends a node, because its data is not in doubt, and the part may move again.
 
+mod give_way;
+mod large_packets;
 mod parts;
 mod rule;
+mod voters;
 mod watch;
 
 use std::sync::atomic::AtomicBool;
@@ -26,6 +31,8 @@ use quorate_raft::network::giving_way::Fitness;
 use quorate_runtime::drive::Instant;
 use tokio::sync::watch::Sender;
 
+pub(crate) use give_way::give_way_when_stalled;
+pub(crate) use large_packets::probe_large_packets;
 pub(crate) use rule::Stall;
 pub(crate) use watch::watch_progress;
 

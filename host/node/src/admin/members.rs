@@ -307,7 +307,9 @@ impl Members {
             return refuse("does not answer");
         }
         if consensus.voter_reports().get(&node).is_some_and(|report| report.is_drained) {
-            return refuse("is drained: `quorate cluster drain --off` ends that");
+            return refuse(
+                "is drained, or has stalled: `quorate cluster status` says how to end that",
+            );
         }
         let successor = BTreeSet::from([node]);
         let is_far_behind = status.missing_entries(node) > LAG_MAX;
@@ -328,10 +330,12 @@ impl Members {
         Ok(())
     }
 
-    /// While this node is drained, it transfers leadership whenever another voter can lead.
+    /// While this node is drained, it transfers leadership whenever another voter can lead. Either call also ends
+    /// the time in which a node avoids leading after a stall.
     pub fn set_drained(&self, is_drained: bool) {
         tracing::info!(is_drained, "an operator has drained this node, or ended that");
         self.is_drained.send_replace(is_drained);
+        self.node.stalls.forget_giving_way();
     }
 
     /// Returns the newest plan. Fails on a follower, and in a new or restored cluster that has no plan of its own yet.
