@@ -40,5 +40,6 @@ mod sessions;
 mod simulation;
 mod simulator;
 mod splits;
+mod stalls;
 mod users;
 mod version_1;

@@ -95,6 +95,15 @@ pub enum Packet {
     End,
 }
 
+impl Packet {
+    fn bytes(&self) -> usize {
+        match self {
+            Self::Frame(frame) => frame.len(),
+            Self::Refused(_) | Self::End => 0,
+        }
+    }
+}
+
 pub struct PipeSender {
     network: Network,
     from: Party,
@@ -108,11 +117,7 @@ pub struct PipeSender {
 
 impl PipeSender {
     pub fn send(&mut self, packet: Packet) {
-        let bytes = match &packet {
-            Packet::Frame(frame) => frame.len(),
-            Packet::Refused(_) | Packet::End => 0,
-        };
-        let mut delay = self.network.latency(self.from, self.to, bytes);
+        let mut delay = self.network.latency(self.from, self.to, packet.bytes());
         if self.network.is_lost(self.from, self.to) {
             delay += RETRANSMISSION;
         }
@@ -153,7 +158,7 @@ impl PipeReceiver {
         let (arrival, packet) = self.packets.recv().await?;
         tokio::time::sleep_until(arrival).await;
         let stalled_since = Instant::now();
-        while self.network.is_cut(self.from, self.to) {
+        while self.network.is_cut(self.from, self.to, packet.bytes()) {
             if stalled_since.elapsed() > STALL_MAX {
                 self.broken.set();
                 return None;

@@ -61,8 +61,8 @@ struct State {
     /// The two parties of each open connection, and the signal that breaks it.
     connections: Vec<(Party, Party, BreakSignal)>,
 
-    /// Links that deliver nothing from the first party to the second.
-    cuts: BTreeSet<(Party, Party)>,
+    /// Links from the first party to the second, each with the size from which on its messages are lost.
+    cuts: BTreeMap<(Party, Party), usize>,
     link_faults: LinkFaults,
     /// Nodes that accept messages but never answer.
     hung: BTreeSet<u64>,
@@ -78,6 +78,8 @@ struct State {
     stall_counts: BTreeMap<u64, u32>,
     /// All calls of this kind are lost.
     lost_calls: Option<Kind>,
+    /// All calls of this kind are refused.
+    unknown_calls: Option<Kind>,
     /// The next response to a call of this kind is lost.
     lost_response: Option<Kind>,
     /// The next call of this kind arrives twice.
@@ -217,7 +219,12 @@ impl Network {
 
     /// Cuts a link in one direction. Calls over it are lost. A connection stalls, and breaks if the cut is long.
     pub fn cut(&self, from: Party, to: Party) {
-        self.state().cuts.insert((from, to));
+        self.cut_for_large(from, to, 0);
+    }
+
+    /// Like [`Self::cut`], but only for messages of at least `bytes_min`, as with a wrong MTU.
+    pub fn cut_for_large(&self, from: Party, to: Party, bytes_min: usize) {
+        self.state().cuts.insert((from, to), bytes_min);
     }
 
     /// Restores a link in one direction.
@@ -282,6 +289,11 @@ impl Network {
     /// Loses all calls of this kind from now on. `None` ends the fault.
     pub fn lose_calls(&self, kind: Option<Kind>) {
         self.state().lost_calls = kind;
+    }
+
+    /// Refuses all calls of this kind, as the nodes of a release do that does not know it.
+    pub fn refuse_calls(&self, kind: Kind) {
+        self.state().unknown_calls = Some(kind);
     }
 
     /// Loses the next response to a call of this kind.
@@ -387,11 +399,11 @@ impl Network {
         self.happens(percent)
     }
 
-    /// Returns true if the link is cut, or if the receiver hangs.
-    pub(super) fn is_cut(&self, from: Party, to: Party) -> bool {
+    /// Returns true if the link is cut for a message of this many bytes, or if the receiver hangs.
+    pub(super) fn is_cut(&self, from: Party, to: Party, bytes: usize) -> bool {
         let state = self.state();
         let hangs = matches!(to, Party::Node(node) if state.hung.contains(&node));
-        hangs || state.cuts.contains(&(from, to))
+        hangs || state.cuts.get(&(from, to)).is_some_and(|bytes_min| bytes >= *bytes_min)
     }
 
     /// Returns true if [`Self::lose_calls`] or [`Self::lose_appends`] applies to a call.
@@ -400,6 +412,10 @@ impl Network {
         let is_append = matches!(kind, Kind::Append | Kind::AppendStream);
         let is_lost_append = is_append && state.without_appends.contains(&from);
         state.lost_calls == Some(kind) || is_lost_append
+    }
+
+    pub(super) fn refuses_call(&self, kind: Kind) -> bool {
+        self.state().unknown_calls == Some(kind)
     }
 
     /// Returns how often the streams to a node were stalled. A stream is stalled if this has grown since it was opened.
@@ -433,7 +449,7 @@ impl Network {
     /// Waits while a message of this many bytes is under way. Returns false if it is lost.
     pub(super) async fn arrives(&self, from: Party, to: Party, bytes: usize) -> bool {
         self.wait(self.latency(from, to, bytes)).await;
-        !self.is_cut(from, to) && !self.is_lost(from, to)
+        !self.is_cut(from, to, bytes) && !self.is_lost(from, to)
     }
 
     /// Like [`Self::arrives`], from a node to a raft address. Returns true for an address at which no node has ever

@@ -79,6 +79,10 @@ impl MemoryLink {
         if self.network.loses_call(self.from, kind) {
             return Err(self.broken("lost"));
         }
+        if self.network.refuses_call(kind) {
+            let reason = "unknown kind".to_owned();
+            return Err(LinkError::Refused { address: self.address.clone(), reason });
+        }
         if !self.network.arrives_at(self.from, &self.address, bytes).await {
             return self.silence().await;
         }

@@ -1,0 +1,250 @@
+//! A leader that is stuck gives way, and one that is only slow does not. The simulation tries each kind of illness.
+//! These tests check what it cannot: the reported cause, who leads afterwards, and that no election begins.
+//!
+//! The nodes run in memory with the module kv, and time is virtual. Node 1 leads at first.
+
+use std::time::Duration;
+
+use quorate_raft::rpc::Kind;
+use tokio::time::sleep;
+
+use crate::memory::{
+    ClientConnection, Cluster, Host, Party, SessionCredentials, done, set, wait_until,
+};
+
+/// Longer than any leader waits before it gives way.
+const LONG: Duration = Duration::from_secs(120);
+
+struct Served {
+    cluster: Cluster,
+    client: ClientConnection,
+    credentials: SessionCredentials,
+}
+
+async fn start() -> Served {
+    let cluster = Cluster::start_with_latency(0, |_, _| ()).await;
+    cluster.make_leader(1).await;
+    let (client, credentials) = cluster.create_session().await;
+    cluster.wait_until_equal().await;
+    Served { cluster, client, credentials }
+}
+
+fn large_command() -> Vec<u8> {
+    set("large", &"v".repeat(4_000))
+}
+
+/// Loses the large messages from `node` to all others, as with a wrong MTU.
+fn lose_large_messages(cluster: &Cluster, node: u64) {
+    for other in cluster.hosts.keys().filter(|other| **other != node) {
+        cluster.network.cut_for_large(Party::Node(node), Party::Node(*other), 1_300);
+    }
+}
+
+fn term(cluster: &Cluster) -> u64 {
+    cluster.hosts.values().map(|host| host.group.consensus().status().term).max().unwrap()
+}
+
+async fn wait_for_problem(host: &Host, expected: &str) {
+    wait_until(expected, || host.group.health().problem.as_deref() == Some(expected)).await;
+}
+
+/// Checks that a different node takes over from node 1, and runs the first command of the session.
+async fn assert_successor_serves(served: &Served) -> u64 {
+    let successor = served.cluster.new_leader(1).await;
+    let mut client = served.cluster.hosts[&successor].resume(&served.credentials).await;
+    assert_eq!(client.call(1, large_command()).await, done());
+    successor
+}
+
+#[tokio::test(start_paused = true)]
+async fn leader_whose_large_messages_are_lost_says_so_and_gives_way() {
+    let served = start().await;
+    lose_large_messages(&served.cluster, 1);
+    served.client.command(1, large_command()).await;
+    let ill = &served.cluster.hosts[&1];
+    wait_for_problem(ill, "commands wait, but no majority has acknowledged a new entry for 6 s")
+        .await;
+    assert!(ill.metrics.commands_waiting.get() >= 6);
+    assert_successor_serves(&served).await;
+    served.cluster.wait_until_equal().await;
+    assert_eq!(ill.metrics.gave_way.get(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn leader_gives_way_if_the_large_messages_of_most_others_do_not_reach_it() {
+    let served = start().await;
+    let cluster = &served.cluster;
+    let term_before = term(cluster);
+    cluster.network.cut_for_large(Party::Node(2), Party::Node(1), 1_300);
+    sleep(LONG).await;
+    assert_eq!(term(cluster), term_before);
+    cluster.network.cut_for_large(Party::Node(3), Party::Node(1), 1_300);
+    let problem = "large packets of the other nodes have not arrived for 6 s";
+    wait_for_problem(&cluster.hosts[&1], problem).await;
+    cluster.new_leader(1).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn leader_with_a_hung_thread_names_it_and_gives_way() {
+    for (thread, problem) in [
+        ("quorate-apply", "the node has committed entries, and has applied none for 6 s"),
+        ("quorate-gateway", "the task that serves clients has not run for 6 s"),
+        ("quorate-log", "no write to raft.redb has ended for 30 s"),
+        ("quorate-flush", "the flush to state.redb has not moved for 6 s"),
+    ] {
+        let cluster = Cluster::start_with(move |_, setup| {
+            if thread == "quorate-flush" {
+                // The command below fills the memtables.
+                setup.settings.tuning.state.flush_bytes = 1;
+                setup.settings.tuning.state.unflushed_bytes_max = 4_000;
+            }
+        })
+        .await;
+        cluster.make_leader(1).await;
+        let (client, credentials) = cluster.create_session().await;
+        let served = Served { cluster, client, credentials };
+        let ill = &served.cluster.hosts[&1];
+        ill.driver.hang(thread);
+        served.client.command(1, large_command()).await;
+        wait_for_problem(ill, problem).await;
+        assert_successor_serves(&served).await;
+        assert!(!ill.has_failed());
+    }
+}
+
+/// Nodes of 0.1.5 refuse the call `Progress`.
+#[tokio::test(start_paused = true)]
+async fn stalled_leader_gives_way_to_nodes_of_an_older_release() {
+    let served = start().await;
+    served.cluster.network.refuse_calls(Kind::Progress);
+    lose_large_messages(&served.cluster, 1);
+    served.client.command(1, large_command()).await;
+    assert_successor_serves(&served).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_that_has_given_way_loses_the_next_elections() {
+    let mut served = start().await;
+    lose_large_messages(&served.cluster, 1);
+    served.client.command(1, large_command()).await;
+    assert_successor_serves(&served).await;
+    let cluster = &mut served.cluster;
+    // The leader ends in each way: with a transfer, with refused connections, and in silence.
+    for round in 0..9 {
+        cluster.wait_until_equal().await;
+        sleep(Duration::from_secs(1)).await;
+        let leader = cluster.leader().await;
+        match round % 3 {
+            0 => cluster.hosts[&leader].group.transfer_leadership(Duration::from_secs(3)).await,
+            1 => {
+                let disk = cluster.kill_node(leader).await;
+                cluster.new_leader(leader).await;
+                cluster.start_node(leader, disk).await;
+            }
+            _ => {
+                cluster.hosts[&leader].driver.pause();
+                cluster.new_leader(leader).await;
+                cluster.hosts[&leader].driver.resume();
+            }
+        }
+        assert_ne!(cluster.new_leader(leader).await, 1, "round {round}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_that_has_given_way_leads_if_no_other_node_can() {
+    let mut served = start().await;
+    lose_large_messages(&served.cluster, 1);
+    served.client.command(1, large_command()).await;
+    let successor = assert_successor_serves(&served).await;
+    let cluster = &mut served.cluster;
+    cluster.network.heal();
+    // The third node misses an entry, so only node 1 can follow the successor.
+    let third = if successor == 2 { 3 } else { 2 };
+    let disk = cluster.kill_node(third).await;
+    let mut client = cluster.hosts[&successor].resume(&served.credentials).await;
+    assert_eq!(client.call(2, set("a", "1")).await, done());
+    cluster.hosts[&successor].driver.pause();
+    cluster.start_node(third, disk).await;
+    assert_eq!(cluster.new_leader(successor).await, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn leader_does_not_give_way_to_nodes_that_are_down() {
+    let Served { mut cluster, .. } = start().await;
+    for node in [2, 3] {
+        cluster.kill_node(node).await;
+    }
+    sleep(LONG).await;
+    assert_eq!(cluster.hosts[&1].metrics.gave_way.get(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_disks_on_all_nodes_start_no_election() {
+    let Served { cluster, mut client, .. } = start().await;
+    let term_before = term(&cluster);
+    for host in cluster.hosts.values() {
+        host.driver.slow_disk(Duration::from_secs(8)..=Duration::from_secs(20));
+    }
+    for request in 1..=10 {
+        assert_eq!(client.call(request, set("a", "1")).await, done());
+    }
+    assert_eq!(term(&cluster), term_before);
+}
+
+/// This stands for a costly command, a long step of a migration, and overloaded hosts.
+#[tokio::test(start_paused = true)]
+async fn entry_that_takes_long_on_all_nodes_starts_no_election() {
+    let Served { cluster, mut client, .. } = start().await;
+    let term_before = term(&cluster);
+    // The leader needs half as long again as the others.
+    for (node, host) in &cluster.hosts {
+        let time = if *node == 1 { LONG * 3 / 4 } else { LONG / 2 };
+        host.driver.slow_apply_between(time..=time);
+    }
+    assert_eq!(client.call(1, set("a", "1")).await, done());
+    assert_eq!(term(&cluster), term_before);
+}
+
+#[tokio::test(start_paused = true)]
+async fn pause_of_the_process_is_no_stall() {
+    let (host, mut client) = Host::with_client().await;
+    client.create_with([1; 16], 3_600_000).await;
+    // The command waits for the disk from before the pause until after it.
+    let sync = LONG + Duration::from_secs(2);
+    host.driver.slow_disk(sync..=sync);
+    client.command(1, set("a", "1")).await;
+    sleep(Duration::from_secs(1)).await;
+    host.driver.pause();
+    sleep(LONG).await;
+    host.driver.resume();
+    sleep(Duration::from_millis(500)).await;
+    assert_eq!(host.group.health().problem, None);
+    assert_eq!(client.response().await, (1, done()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn single_node_reports_its_stall_and_goes_on_afterwards() {
+    let (host, mut client) = Host::with_client().await;
+    client.create_with([1; 16], 3_600_000).await;
+    host.driver.slow_disk(LONG..=LONG);
+    client.command(1, set("a", "1")).await;
+    wait_for_problem(&host, "no write to raft.redb has ended for 6 s").await;
+    host.driver.slow_disk(Duration::ZERO..=Duration::ZERO);
+    assert_eq!(client.response().await, (1, done()));
+    wait_until("the node is healthy", || host.group.health().problem.is_none()).await;
+    assert_eq!(host.metrics.gave_way.get(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn leader_goes_on_in_its_term_if_nobody_is_elected() {
+    let Served { cluster, mut client, .. } = start().await;
+    let term_before = term(&cluster);
+    cluster.network.lose_calls(Some(Kind::PreVote));
+    lose_large_messages(&cluster, 1);
+    client.command(1, large_command()).await;
+    wait_until("the leader gives way", || cluster.hosts[&1].metrics.gave_way.get() == 1).await;
+    cluster.network.heal();
+    assert_eq!(client.response().await, (1, done()));
+    assert_eq!(term(&cluster), term_before);
+}
