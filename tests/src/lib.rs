@@ -13,6 +13,7 @@ mod cluster;
 pub mod declare;
 pub mod events;
 pub mod fuzz;
+pub mod judge;
 pub mod kv;
 mod probe;
 mod process;
