@@ -8,12 +8,14 @@
 //! and writes the new version into the record of each command.
 
 mod exactly_once;
-mod linearizable;
+mod for_judge;
 mod witness;
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use quorate_tests::judge::Call;
 
 use crate::simulation::model::{Action, Query};
 use crate::simulation::trace::Trace;
@@ -94,17 +96,19 @@ pub struct FinalState {
     pub data_version: u64,
 }
 
-/// Size of a history.
+/// A history that has ended.
 #[derive(Debug)]
 pub struct Summary {
     acked: usize,
     unknown: usize,
     reads: usize,
+    /// The history in the form that the checker of linearizability takes.
+    pub calls: Vec<Call>,
 }
 
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { acked, unknown, reads } = self;
+        let Self { acked, unknown, reads, .. } = self;
         write!(f, "{acked} commands answered, {unknown} unknown, {reads} reads")
     }
 }
@@ -179,14 +183,16 @@ impl History {
         let events = self.events();
         let is_known = |command: &&Command| command.outcome != Outcome::Unknown;
         let acked = events.commands.values().filter(is_known).count();
-        let summary =
-            Summary { acked, unknown: events.commands.len() - acked, reads: events.reads.len() };
-        // The checks ask whether each command took effect once, whether the order of the log explains all answers, and
-        // whether any order does so, without trusting the log indexes.
+        let summary = Summary {
+            acked,
+            unknown: events.commands.len() - acked,
+            reads: events.reads.len(),
+            calls: for_judge::calls(&events, final_state),
+        };
+        // The checks ask whether each command took effect once, and whether the order of the log explains all answers.
         let results = [
             exactly_once::check(&events, final_state),
             witness::check(&events, final_state),
-            linearizable::check(&events),
             check_migrations(final_state),
         ];
         for violation in results.into_iter().filter_map(Result::err) {

@@ -22,7 +22,9 @@
 //!
 //! - The rules of Raft hold on every node at every moment. `invariants/` has one file for each rule.
 //! - All nodes have the same data at each log entry, and no node id is used with two disks.
-//! - Each command takes effect exactly once, and queries are linearizable.
+//! - Each command takes effect exactly once, and the order of the log explains all answers.
+//! - In the long test, Porcupine finds the history linearizable, without knowing the log (`tools/judge/`).
+//! - While a minority is ill, each command and query of a client succeeds within a minute.
 //! - Requests from the module to a client arrive in order, and no session expires early.
 //! - Over HTTP, a repeated idempotency key gets the same answer, and a stream misses no event. The field `applied` of
 //!   an error says correctly whether the command took effect.
@@ -66,6 +68,7 @@ use std::sync::Mutex;
 
 use coverage::Coverage;
 use process::{Finished, Run};
+use quorate_tests::judge;
 
 /// The environment variable with the first seed of the long test.
 const SEED: &str = "QUORATE_SEED";
@@ -100,15 +103,26 @@ impl Results {
     }
 }
 
+fn run_seed(seed: u64) -> Result<Finished, String> {
+    Run::start(seed).finish()
+}
+
+/// Runs a seed, and has Porcupine check its history.
+fn run_and_judge_seed(seed: u64) -> Result<Finished, String> {
+    let finished = run_seed(seed)?;
+    judge::check(&finished.calls).map_err(|error| format!("seed {seed}: VIOLATED {error}"))?;
+    Ok(finished)
+}
+
 /// Runs one seed on each core at a time. Returns how often each event happened.
-fn run_seeds(seeds: std::ops::Range<u64>) -> Coverage {
+fn run_seeds(seeds: std::ops::Range<u64>, run: fn(u64) -> Result<Finished, String>) -> Coverage {
     let threads = std::thread::available_parallelism().map_or(2, std::num::NonZero::get);
     let seeds = Mutex::new(seeds);
     let next_seed = || seeds.lock().unwrap().next();
     let results = Mutex::new(Results::default());
     let run_remaining_seeds = || {
         while let Some(seed) = next_seed() {
-            let finished = Run::start(seed).finish();
+            let finished = run(seed);
             results.lock().unwrap().add(seed, finished);
         }
     };
@@ -140,7 +154,7 @@ fn seeds_hold_invariants() {
     if let Some(seed) = number_from_env(process::RUN_SEED) {
         return process::run_here(seed);
     }
-    println!("{}", run_seeds(FEW_SEEDS));
+    println!("{}", run_seeds(FEW_SEEDS, run_seed));
 }
 
 #[test]
@@ -148,7 +162,7 @@ fn seeds_hold_invariants() {
 fn many_seeds_hold_invariants_and_cover_all_faults() {
     let first = number_from_env(SEED).unwrap_or(FEW_SEEDS.start);
     let count = number_from_env(SEEDS).unwrap_or(MANY_SEEDS);
-    let coverage = run_seeds(first..first + count);
+    let coverage = run_seeds(first..first + count, run_and_judge_seed);
     println!("{coverage}");
     if count >= MANY_SEEDS {
         coverage.check();

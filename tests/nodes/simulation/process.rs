@@ -9,6 +9,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
+use quorate_tests::judge;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
 
@@ -23,6 +24,8 @@ const TEST: &str = "simulation::seeds_hold_invariants";
 const TRACE: &str = "QUORATE_TRACE";
 /// The environment variable with a filter for the log of the nodes, such as `info,openraft::replication=debug`.
 const LOG: &str = "QUORATE_LOG";
+/// The environment variable with the path for the history, as JSON for `tools/judge`.
+const HISTORY: &str = "QUORATE_HISTORY";
 /// Stack of the simulation thread, which also runs the module.
 const STACK_BYTES: usize = 64 << 20;
 /// Number of trace lines that a failure prints.
@@ -55,6 +58,10 @@ pub fn run_here(seed: u64) {
     let outcome = run.join().expect("the simulation does not panic");
     let trace = outcome.trace;
     save_trace(&trace);
+    if let Some(path) = std::env::var_os(HISTORY) {
+        let json = serde_json::to_vec(&outcome.calls).expect("calls are encodable");
+        std::fs::write(path, json).expect("the history can be written");
+    }
     println!("seed {seed}: {}", outcome.summary);
     // The parent process finds this line by its prefix, and adds up how often each kind of event has happened.
     let counts = serde_json::to_string(&trace.counts()).expect("counts are encodable");
@@ -135,6 +142,7 @@ pub struct Run {
     seed: u64,
     child: Child,
     trace: PathBuf,
+    history: PathBuf,
     _directory: tempfile::TempDir,
 }
 
@@ -142,21 +150,24 @@ pub struct Run {
 pub struct Finished {
     pub trace: String,
     pub output: String,
+    pub calls: Vec<judge::Call>,
 }
 
 impl Run {
     pub fn start(seed: u64) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let trace = directory.path().join("trace");
+        let history = directory.path().join("history");
         let child = Command::new(std::env::current_exe().unwrap())
             .args([TEST, "--exact", "--nocapture"])
             .env(RUN_SEED, seed.to_string())
             .env(TRACE, &trace)
+            .env(HISTORY, &history)
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .spawn()
             .unwrap();
-        Self { seed, child, trace, _directory: directory }
+        Self { seed, child, trace, history, _directory: directory }
     }
 
     /// Waits for the end of the run.
@@ -170,7 +181,8 @@ impl Run {
             let summary = output.lines().find(|line| line.starts_with("seed "));
             println!("{}", summary.unwrap_or_default());
             let trace = std::fs::read_to_string(self.trace).unwrap();
-            return Ok(Finished { trace, output });
+            let calls = serde_json::from_slice(&std::fs::read(self.history).unwrap()).unwrap();
+            return Ok(Finished { trace, output, calls });
         }
         let errors = String::from_utf8_lossy(&process.stderr);
         let seed = self.seed;

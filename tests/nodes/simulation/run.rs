@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use quorate_core::query;
 use quorate_node::RaftGroup;
+use quorate_tests::judge::Call;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -15,7 +16,7 @@ use tokio::time::Instant;
 use crate::memory::Network;
 use crate::simulation::cluster::Cluster;
 use crate::simulation::faults::Faults;
-use crate::simulation::history::{FinalState, History};
+use crate::simulation::history::{FinalState, History, Summary};
 use crate::simulation::http::{Caller, Subscriber, Watcher};
 use crate::simulation::invariants::Invariants;
 use crate::simulation::model::Action;
@@ -28,6 +29,8 @@ pub struct Outcome {
     /// All events of the run, and its violations.
     pub trace: Trace,
     pub summary: String,
+    /// The history, for the checker of linearizability.
+    pub calls: Vec<Call>,
 }
 
 /// Time limit of each step after the last fault.
@@ -57,10 +60,11 @@ async fn simulate(seed: u64, trace: Trace) -> Outcome {
     let begin = Instant::now();
     let run = Box::pin(run_cluster(seed, trace.clone()));
     let finished = tokio::time::timeout(Duration::from_secs(3600), run).await;
-    let summary = finished.unwrap_or_else(|_| {
+    let history = finished.unwrap_or_else(|_| {
         trace.violation("the simulation does not end");
-        String::new()
+        None
     });
+    let summary = history.as_ref().map(Summary::to_string).unwrap_or_default();
     trace.event("run", "ended");
     Outcome {
         summary: format!(
@@ -70,12 +74,13 @@ async fn simulate(seed: u64, trace: Trace) -> Outcome {
             trace.text().lines().count()
         ),
         trace,
+        calls: history.map(|history| history.calls).unwrap_or_default(),
     }
 }
 
 /// Starts the nodes and the clients, injects the faults, and makes the final checks. Returns the summary of the
-/// history, or an empty string if the final state could not be read.
-async fn run_cluster(seed: u64, trace: Trace) -> String {
+/// history, or `None` if the final state could not be read.
+async fn run_cluster(seed: u64, trace: Trace) -> Option<Summary> {
     let invariants = Invariants::new(trace.clone());
     // The network shows each granted vote to the checks.
     let checker = invariants.clone();
@@ -99,7 +104,7 @@ async fn run_cluster(seed: u64, trace: Trace) -> String {
         history: history.clone(),
     };
     let (stop, stopped) = watch::channel(false);
-    let Some(workers) = start_workers(&context, &stopped).await else { return String::new() };
+    let workers = start_workers(&context, &stopped).await?;
     // The workers have the client ids 1 to `WORKERS`, and the clients of the HTTP API take the next ones.
     let caller = tokio::spawn(Caller::new(context.clone(), WORKERS + 1).run(stopped.clone()));
     let subscriber = Subscriber::start(context.clone(), WORKERS + 2);
@@ -120,9 +125,9 @@ async fn run_cluster(seed: u64, trace: Trace) -> String {
     wait_until_equal(&cluster, &invariants, &trace).await;
     wait_for_access_list(&cluster, &trace).await;
 
-    let Some(final_state) = final_state else { return String::new() };
+    let final_state = final_state?;
     cluster.check_deployments(final_state.data_version);
-    history.check(&final_state).to_string()
+    Some(history.check(&final_state))
 }
 
 /// Connects and starts one worker after another. Reports a violation and returns `None` if one gets no session.
