@@ -446,6 +446,13 @@ impl Cluster {
         }
     }
 
+    /// Stops a thread of a node, until the node ends.
+    pub fn hang_thread(&self, id: u64, thread: &str) {
+        if let Some(host) = self.host(id) {
+            host.driver.hang(thread);
+        }
+    }
+
     /// Resumes all paused nodes.
     pub fn resume(&self) {
         for (id, host) in self.hosts() {

@@ -16,7 +16,7 @@ pub struct Coverage(BTreeMap<String, u64>);
 ///
 /// A *seat* is a position in the cluster. A node that is *wiped* loses its disk, and a *successor* with a new id then
 /// takes its seat. A *gathered* command is sent in one HTTP request together with another call.
-const REQUIRED: [(&str, u64); 62] = [
+const REQUIRED: [(&str, u64); 63] = [
     ("answered: add", 1_000),
     ("answered: broadcast", 500),
     ("answered: fail", 100),
@@ -49,6 +49,7 @@ const REQUIRED: [(&str, u64); 62] = [
     ("http: session ended", 5),
     ("http: stream continued", 200),
     ("memtables at their limit", 1),
+    ("ill leader gave way", 50),
     ("leader elected", 500),
     ("leader removed", 5),
     ("live: event", 10_000),

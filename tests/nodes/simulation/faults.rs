@@ -7,6 +7,7 @@
 //! `coverage.rs` can tell whether the seeds reach it.
 
 mod access;
+mod illness;
 mod members;
 mod partitions;
 mod seats;
@@ -202,6 +203,7 @@ const RANDOM: [Fault; 71] = [
 pub fn names() -> Vec<String> {
     let mut names: Vec<String> = RANDOM.iter().map(|fault| name(*fault)).collect();
     names.extend(WIPES.map(|wipe| name(Fault::WipeSeat(wipe))));
+    names.extend(illness::names());
     names.sort_unstable();
     names.dedup();
     names

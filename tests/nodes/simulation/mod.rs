@@ -17,6 +17,8 @@
 //! - Clients lose their connections.
 //! - Identities are revoked, also right before a power loss, a snapshot or a new node.
 //! - Another version of the module is deployed in the middle of all this.
+//! - At the end of each run, a minority becomes *ill*: a thread hangs for good, or links lose their large messages, or
+//!   all of them, in one direction or both.
 //!
 //! # Checks
 //!

@@ -111,9 +111,11 @@ async fn run_cluster(seed: u64, trace: Trace) -> Option<Summary> {
     let start_watcher = |node| Watcher::start(context.clone(), WORKERS + 2 + node, node);
     let watchers: Vec<_> = cluster.ids().into_iter().map(start_watcher).collect();
 
-    Faults::new(generator(seed, 3), network, trace.clone(), history.clone())
-        .run(&mut cluster)
-        .await;
+    let mut faults = Faults::new(generator(seed, 3), network, trace.clone(), history.clone());
+    faults.run(&mut cluster).await;
+    // An ill minority leaves a healthy majority only if all voters run.
+    wait_for_members(&mut cluster, &trace).await;
+    Box::pin(faults.make_minority_ill(&mut cluster, context.clone())).await;
 
     trace.event("run", "no more faults");
     wait_for_enough_answers(&history, &trace).await;

@@ -234,8 +234,14 @@ impl Worker {
     /// Sends a command, and returns its response if there is one. If the session has ended, opens a new one, and
     /// subscribes it to broadcasts. If the failed command was itself `Subscribe`, it is not tried again.
     pub async fn command(&mut self, action: Action) -> Option<u64> {
+        self.padded_command(action, 0).await
+    }
+
+    /// Like [`Self::command`], but adds this many spaces to the payload.
+    pub async fn padded_command(&mut self, action: Action, padding: usize) -> Option<u64> {
         let number = self.context.history.invoke(action);
-        let outcome = self.client.call_bytes(action.encode(number)).await;
+        let payload = [action.encode(number), vec![b' '; padding]].concat();
+        let outcome = self.client.call_bytes(payload).await;
         let response = outcome.as_ref().ok().map(response);
         if let (Action::Subscribe, Some(broadcasts)) = (action, response) {
             self.received.subscribed_after(broadcasts);
