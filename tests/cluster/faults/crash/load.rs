@@ -24,6 +24,17 @@ pub(crate) async fn cluster(nodes: u16) -> Cluster {
     Cluster::start_with(settings).await.unwrap()
 }
 
+/// Connects a client that soon tries another node, and repeats each call until it is answered.
+pub(crate) async fn client(cluster: &Cluster) -> Client {
+    let client = Client::builder(cluster.endpoints())
+        .session_timeout(Duration::from_secs(300))
+        .request_timeout(Duration::from_millis(500))
+        .attempt_timeout(Duration::from_secs(1))
+        .call_timeout(DEADLINE)
+        .connect_timeout(DEADLINE);
+    client.connect().await.unwrap()
+}
+
 /// Clients that increment a counter.
 ///
 /// The counter returns its value after each increment. If each command took effect exactly once,
@@ -45,13 +56,7 @@ impl Load {
             clients: Vec::new(),
         };
         for _ in 0..CLIENTS {
-            let client = Client::builder(cluster.endpoints())
-                .session_timeout(Duration::from_secs(300))
-                .request_timeout(Duration::from_millis(500))
-                .attempt_timeout(Duration::from_secs(1))
-                .call_timeout(DEADLINE)
-                .connect_timeout(DEADLINE);
-            let client = client.connect().await.unwrap();
+            let client = client(cluster).await;
             for _ in 0..CALLS_AT_ONCE {
                 let call = load.caller(client.clone());
                 load.callers.push(tokio::spawn(call));

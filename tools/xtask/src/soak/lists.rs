@@ -37,6 +37,8 @@ pub(super) const CI: &[&str] = &[
     // Killed nodes, and nodes with different data.
     "faults::crash::kill::",
     "consistency_checks::",
+    // Porcupine's verdict on a history of real nodes, and on planted faults.
+    "faults::crash::history::",
     // Writes and killed leaders during the check of a deployment.
     "checks::",
     // The calculations of `tools/bench`.
