@@ -31,9 +31,10 @@ use quorate_runtime::build::BuildInfo;
 
 use crate::command_line::{Cli, Command};
 use crate::commands::*;
-use crate::error::Result;
+use crate::error::{CliError, Result};
 use crate::online::{online, online_as_server};
 use crate::options::GlobalArgs;
+use crate::terminal::log_queue;
 
 /// Nodes often free memory on a different thread from the one that allocated it. mimalloc is made for that.
 /// Its feature `no_thp` turns off huge pages, with which a node would need half as much memory again.
@@ -52,10 +53,26 @@ fn main() -> ExitCode {
         error::report(&error, &options);
         error.exit()
     });
+    log_queue::flush();
     ExitCode::from(exit.0)
 }
 
+/// Returns true for the commands whose work must go on while nobody reads their log.
+fn is_server(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::Serve(_)
+            | Command::Dev(_)
+            | Command::Relay(_)
+            | Command::Mirror(_)
+            | Command::Backup(backup::BackupCommand::Run(_))
+    )
+}
+
 fn run(command: &Command, options: &GlobalArgs) -> Result {
+    if is_server(command) {
+        log_queue::start().map_err(|error| CliError::host(format!("cannot start: {error}")))?;
+    }
     match command {
         Command::Serve(args) => serve::run(args, options),
         Command::Dev(args) => dev::run(args, options),

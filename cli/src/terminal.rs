@@ -5,6 +5,7 @@ pub(crate) mod dialog;
 pub(crate) mod input;
 pub(crate) mod journal;
 pub(crate) mod log_line;
+pub(crate) mod log_queue;
 pub(crate) mod output;
 pub(crate) mod progress;
 pub(crate) mod signals;

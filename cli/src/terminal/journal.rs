@@ -10,6 +10,8 @@ use std::os::unix::fs::MetadataExt as _;
 use tracing::{Level, Metadata};
 use tracing_subscriber::fmt::MakeWriter;
 
+use super::log_queue;
+
 /// Standard error, as the destination of the log.
 pub(crate) struct LogStream {
     is_journal: bool,
@@ -59,14 +61,14 @@ pub(crate) struct PriorityWriter {
 
 impl Write for PriorityWriter {
     fn write(&mut self, text: &[u8]) -> io::Result<usize> {
-        let mut stderr = io::stderr().lock();
-        for line in text.split_inclusive(|byte| *byte == b'\n') {
-            stderr.write_all(&[self.prefix.as_bytes(), line].concat())?;
-        }
+        let lines = text.split_inclusive(|byte| *byte == b'\n');
+        log_queue::write(
+            lines.flat_map(|line| [self.prefix.as_bytes(), line]).collect::<Vec<_>>().concat(),
+        )?;
         Ok(text.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        io::stderr().flush()
+        Ok(())
     }
 }

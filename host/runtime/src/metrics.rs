@@ -1,6 +1,6 @@
 //! Metrics of one node, for `/metrics`.
 //!
-//! Nothing here is global, because a process can run several nodes. Names follow etcd where it has
+//! Only [`DROPPED_LOG_LINES`] is global, because a process can run several nodes. Names follow etcd where it has
 //! the same metric. Units are seconds and bytes, and counters end in `_total`. A test generates
 //! docs/reference/metrics.md from the output, so each help text is also the metric's description in the manual.
 //!
@@ -8,8 +8,8 @@
 //! in the call of `metrics!`. A *slug* is a short fixed name, such as `not-leader`.
 
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use prometheus_client::encoding::text::encode;
@@ -29,6 +29,9 @@ use crate::process::ProcessCollector;
 pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 /// Media type of [`Metrics::encode_classic`].
 pub const CLASSIC_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+
+/// The lines that the log of this process has dropped. All nodes of a process share that log.
+pub static DROPPED_LOG_LINES: LazyLock<Counter> = LazyLock::new(Counter::default);
 
 /// A histogram for each set of labels.
 pub type Histograms<L> = Family<L, Histogram, fn() -> Histogram>;
@@ -316,6 +319,8 @@ metrics! {
         "Entries that took longer than 100 ms to apply";
     read_indexes_failed: Counter = Counter::default(), "server_read_indexes_failed",
         "Failed ReadIndex rounds";
+    log_lines_dropped: Counter = DROPPED_LOG_LINES.clone(), "server_log_lines_dropped",
+        "Log lines that were dropped, because standard error was read too slowly";
 
     certificate_expires: Family<NoLabels, Gauge> = Family::default(),
         "certificate_expires_seconds",
