@@ -47,6 +47,7 @@ pub use hash::hash_router;
 pub use log::read_log;
 pub use quorate_http::server::HttpServer;
 pub use server::serve;
+pub(crate) use server::{CONNECTIONS_MAX, serve_at_most};
 use state::Admin;
 pub(crate) use state::AdminState;
 

@@ -20,7 +20,7 @@ use tokio::time::{sleep, timeout};
 use quorate_raft::Leadership;
 use quorate_raft::types::NodeId;
 
-/// Connections at one time. Further clients wait until they are accepted.
+/// Connections at one time, if there are enough file descriptors. Further clients wait until they are accepted.
 pub(crate) const CONNECTIONS_MAX: usize = 256;
 /// A connection is closed if no leader is known for this long.
 const LEADER_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -40,12 +40,12 @@ impl LeaderProxy {
     ///
     /// # Errors
     /// If the address cannot be bound; the error names it.
-    pub(crate) fn bind(address: SocketAddr) -> io::Result<Self> {
+    pub(crate) fn bind(address: SocketAddr, connections_max: usize) -> io::Result<Self> {
         let named = |error: io::Error| io::Error::new(error.kind(), format!("{address}: {error}"));
         let listener = std::net::TcpListener::bind(address).map_err(named)?;
         listener.set_nonblocking(true)?;
         let listener = TcpListener::from_std(listener)?;
-        Ok(Self { listener, connections_max: CONNECTIONS_MAX })
+        Ok(Self { listener, connections_max })
     }
 
     /// Serves clients until `stopping` is true. `client_address` returns where clients connect to a
@@ -173,8 +173,7 @@ mod tests {
     }
 
     fn start(driver: &Driver, leaders: [&Leader; 2], connections_max: usize) -> Proxied {
-        let mut proxy = LeaderProxy::bind("127.0.0.1:0".parse().unwrap()).unwrap();
-        proxy.connections_max = connections_max;
+        let proxy = LeaderProxy::bind("127.0.0.1:0".parse().unwrap(), connections_max).unwrap();
         let address = proxy.listener.local_addr().unwrap();
         let (leadership, watched) = watch::channel(Leadership::default());
         let (stop, stopping) = watch::channel(false);

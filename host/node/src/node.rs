@@ -91,15 +91,16 @@ impl Node {
         let tls = identity.as_ref().map(|identity| identity.tls.clone());
         let curve = identity.as_ref().map(|identity| identity.curve.clone());
 
+        // Divide the file descriptors of this process among the listeners.
+        let limits = ConnectionLimits::reserve(&config);
         // Bind the ports for other nodes and for ZeroMQ clients.
-        let listeners = Listeners { config: &config, driver: &driver, identity: identity.as_ref() };
+        let listeners =
+            Listeners { config: &config, driver: &driver, identity: identity.as_ref(), limits };
         let incoming = listeners.nodes()?;
         let raft_address = incoming.address();
         // The optional proxy forwards each connection to the client port of the current leader.
         let proxy = listeners.leader_proxy()?;
-        // Divide the file descriptors of this process among the listeners.
-        let connections = ConnectionLimits::reserve(&config);
-        let (zmtp_server, connection_events) = listeners.clients(connections)?;
+        let (zmtp_server, connection_events) = listeners.clients()?;
         let client_address = zmtp_server.local_address();
         // The gateway has one queue for the events of all clients: those on a socket, and those in this process.
         let (event_sender, client_events) = mpsc::channel(CLIENT_EVENTS_MAX);
@@ -123,7 +124,7 @@ impl Node {
         let health = listeners.monitoring(&admin_state).await?;
         let (stop, stopping) = watch::channel(false);
         let stop_http = watch::Sender::new(false);
-        let api = listeners.http_clients(connections.http, &metrics, stop_http.subscribe()).await?;
+        let api = listeners.http_clients(&metrics, stop_http.subscribe()).await?;
         if let Some((_, api)) = &api {
             admin_state.http.get_or_init(|| Arc::downgrade(api));
         }

@@ -14,8 +14,8 @@ use super::{Check, CheckState};
 use crate::local_node::errors::ENGINE_HINT;
 use crate::typescript::{NODE, NODE_VERSION_MIN};
 
-/// File descriptors for the default of 10,000 connections, and 128 for files, other nodes and operators.
-const OPEN_FILES_WANTED: u64 = 10_128;
+/// File descriptors for the default of 10,000 connections, and 1,024 for files, other nodes and operators.
+const OPEN_FILES_WANTED: u64 = 11_024;
 /// With fewer file descriptors, a node can hardly serve any client.
 const OPEN_FILES_MIN: u64 = 256;
 /// A node refuses commands at about this free space: 128 MiB.

@@ -21,7 +21,7 @@ use super::error::HttpError;
 use super::request::BODY_BYTES_MAX;
 use crate::identity::NodeIdentity;
 
-pub(super) const CONNECTIONS_MAX: usize = 64;
+pub(crate) const CONNECTIONS_MAX: usize = 64;
 /// Paths that accept any `Host` header, because monitoring and load balancers may know a node by any name.
 const OPEN_PATHS: [&str; 3] = ["/livez", "/metrics", "/readyz"];
 
@@ -37,6 +37,18 @@ pub async fn serve(
     identity: Option<NodeIdentity>,
     driver: Driver,
 ) -> io::Result<HttpServer> {
+    serve_at_most(CONNECTIONS_MAX, address, own_name, router, identity, driver).await
+}
+
+/// Like [`serve`], with a different limit of connections.
+pub(crate) async fn serve_at_most(
+    connections_max: usize,
+    address: SocketAddr,
+    own_name: &str,
+    router: Router,
+    identity: Option<NodeIdentity>,
+    driver: Driver,
+) -> io::Result<HttpServer> {
     let own_name: Arc<str> = own_name.into();
     let router = router
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
@@ -44,7 +56,7 @@ pub async fn serve(
         .layer(middleware::from_fn(access::authorize));
     let options = ServerOptions {
         name: "admin",
-        connections_max: CONNECTIONS_MAX,
+        connections_max,
         // At the limit, a new connection replaces the oldest idle one, or waits in the kernel's queue.
         surplus_max: 0,
         connections_per_address: 16,

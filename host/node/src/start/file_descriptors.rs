@@ -1,23 +1,33 @@
-//! Raises the limit of file descriptors, and divides it among the listeners. Reserves some descriptors, so
-//! that clients cannot use up all of them.
+//! Raises the limit of file descriptors, and divides it among all listeners. So the connections to one port can take
+//! no descriptor from another port, or from the files.
 
 use quorate_http::ApiLimits;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::config::Config;
-use crate::leader_proxy;
+use crate::{admin, leader_proxy};
 
-/// Descriptors for files, other nodes and operators.
+/// Descriptors for files, and for this node's own connections to other nodes.
 const RESERVED: usize = 128;
-/// Clients may always have this many connections, even if too few descriptors remain.
+/// Each port may always have this many connections, even if too few descriptors remain.
 const CONNECTIONS_MIN: usize = 16;
+/// Connections on the raft port. Each of the other nodes needs only a few.
+const NODE_CONNECTIONS: usize = 256;
 /// Extra connections on the client port, which are kept for the other nodes of the cluster. These nodes can then
 /// forward HTTP calls and streams to the leader, even if its clients use all ordinary connections.
 const MEMBER_CONNECTIONS: usize = 512;
 
-/// Connections that the listeners may have.
+/// Connections that the listeners may have. A port that is not configured has none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ConnectionLimits {
+    /// Connections on the raft port.
+    pub(crate) nodes: usize,
+    /// Connections on the admin port.
+    pub(crate) operators: usize,
+    /// Connections on `listen.health`.
+    pub(crate) monitoring: usize,
+    /// Connections on `listen.leader-proxy`.
+    pub(crate) proxied: usize,
     /// Connections on the ZeroMQ client port.
     pub(crate) clients: usize,
     /// Extra connections on that port, which are kept for the other nodes of the cluster.
@@ -35,17 +45,17 @@ impl ConnectionLimits {
             http = http.with_visitors(config.http.visitor_streams_max as usize);
         }
         let configured = Self {
+            nodes: NODE_CONNECTIONS,
+            operators: admin::CONNECTIONS_MAX,
+            monitoring: config.listen.health.map_or(0, |_| admin::CONNECTIONS_MAX),
+            proxied: config.listen.leader_proxy.map_or(0, |_| leader_proxy::CONNECTIONS_MAX),
             clients: config.gateway.connections_max as usize,
             members: MEMBER_CONNECTIONS,
             http: config.listen.http.map(|_| http),
         };
-        // A proxied connection has a socket on each side.
-        let has_proxy = config.listen.leader_proxy.is_some();
-        let proxied = if has_proxy { 2 * leader_proxy::CONNECTIONS_MAX } else { 0 };
-        let reserved = RESERVED + proxied;
-        let wanted = configured.descriptors() + reserved;
+        let wanted = configured.descriptors() + RESERVED;
         let descriptors = raise_limit(wanted);
-        let allowed = configured.within(descriptors.saturating_sub(reserved));
+        let allowed = configured.within(descriptors.saturating_sub(RESERVED));
         if allowed.clients < configured.clients {
             tracing::warn!(
                 configured = configured.clients,
@@ -74,12 +84,37 @@ impl ConnectionLimits {
     }
 
     fn descriptors(self) -> usize {
-        self.clients + self.members + self.http.map_or(0, ApiLimits::descriptors)
+        self.for_small_ports()
+            + self.clients
+            + self.members
+            + self.http.map_or(0, ApiLimits::descriptors)
     }
 
-    /// Returns the limits that fit into `descriptors`. HTTP takes its share first, and the client port gets the rest.
-    /// No kind of connection gets more than its limit in `self`.
+    /// Returns the descriptors of all ports but those for ZeroMQ and HTTP clients.
+    fn for_small_ports(self) -> usize {
+        // A proxied connection has a socket on each side. A request of an operator or a probe may call the leader.
+        self.nodes + 2 * (self.proxied + self.operators + self.monitoring)
+    }
+
+    /// Returns the limits that fit into `descriptors`. No kind of connection gets more than its limit in `self`.
     fn within(self, descriptors: usize) -> Self {
+        if descriptors >= self.descriptors() {
+            return self;
+        }
+        let share =
+            |limit: usize, divisor: usize| limit.min((descriptors / divisor).max(CONNECTIONS_MIN));
+        let limits = Self {
+            nodes: share(self.nodes, 8),
+            operators: share(self.operators, 32),
+            monitoring: share(self.monitoring, 64),
+            proxied: share(self.proxied, 8),
+            ..self
+        };
+        limits.with_clients_within(descriptors.saturating_sub(limits.for_small_ports()))
+    }
+
+    /// Divides `descriptors` among the clients. HTTP takes its share first, and the client port gets the rest.
+    fn with_clients_within(self, descriptors: usize) -> Self {
         let for_http = offer(descriptors, self.clients + self.members, descriptors / 3 * 2);
         let http = self.http.map(|http| http.within(for_http));
 
@@ -89,7 +124,7 @@ impl ConnectionLimits {
 
         let for_clients = (for_port - members).max(CONNECTIONS_MIN);
         let clients = self.clients.min(for_clients);
-        Self { clients, members, http }
+        Self { clients, members, http, ..self }
     }
 }
 
@@ -119,18 +154,25 @@ fn raise_limit(wanted: usize) -> usize {
 mod tests {
     use super::*;
 
+    /// The default limits, without the optional ports.
+    const DEFAULT: ConnectionLimits = ConnectionLimits {
+        nodes: NODE_CONNECTIONS,
+        operators: admin::CONNECTIONS_MAX,
+        monitoring: 0,
+        proxied: 0,
+        clients: 10_000,
+        members: MEMBER_CONNECTIONS,
+        http: None,
+    };
+
     #[test]
     fn clients_cannot_use_the_reserved_descriptors() {
         // The connections that are allowed if `clients` are configured and `free` descriptors remain. 896 remain of the
         // common limit of 1024.
-        let fitting = |clients, free| {
-            ConnectionLimits { clients, members: MEMBER_CONNECTIONS, http: None }
-                .within(free)
-                .clients
-        };
+        let fitting = |clients, free| ConnectionLimits { clients, ..DEFAULT }.within(free).clients;
         assert_eq!(fitting(10_000, usize::MAX), 10_000);
-        // Members keep an eighth, which is 112.
-        assert_eq!(fitting(10_000, 896), 784);
+        // The raft port gets 112, and the admin port 56. Members keep an eighth of the rest, which is 91.
+        assert_eq!(fitting(10_000, 896), 637);
         assert_eq!(fitting(100, 896), 100);
         assert_eq!(fitting(10_000, 0), CONNECTIONS_MIN);
         assert_eq!(fitting(1, 0), 1);
@@ -139,17 +181,27 @@ mod tests {
     #[test]
     fn each_kind_of_connection_gets_its_share_of_few_descriptors() {
         for streams in [4096, 10_000, 1_000_000] {
-            let configured = ConnectionLimits {
-                clients: 10_000,
-                members: MEMBER_CONNECTIONS,
-                http: Some(ApiLimits::new(streams)),
-            };
+            let configured = ConnectionLimits { http: Some(ApiLimits::new(streams)), ..DEFAULT };
             assert_eq!(configured.within(configured.descriptors()), configured);
             let allowed = configured.within(896);
             let http = allowed.http.unwrap();
             assert!(allowed.descriptors() <= 896, "{allowed:?}");
-            assert!(allowed.clients > 250 && http.streams > 250 && http.calls > 50, "{allowed:?}");
-            assert!(allowed.members > 30, "{allowed:?}");
+            assert!(allowed.clients > 200 && http.streams > 200 && http.calls > 40, "{allowed:?}");
+            assert!(allowed.members > 25, "{allowed:?}");
+        }
+    }
+
+    #[test]
+    fn all_ports_together_stay_within_the_limit() {
+        let configured = ConnectionLimits {
+            monitoring: admin::CONNECTIONS_MAX,
+            proxied: leader_proxy::CONNECTIONS_MAX,
+            http: Some(ApiLimits::new(4096)),
+            ..DEFAULT
+        };
+        for descriptors in 384..=configured.descriptors() {
+            let allowed = configured.within(descriptors);
+            assert!(allowed.descriptors() <= descriptors, "{descriptors}: {allowed:?}");
         }
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use quorate_http::server::HttpServer;
 use quorate_http::users::UserOptions;
-use quorate_http::{Api, ApiLimits, ApiOptions};
+use quorate_http::{Api, ApiOptions};
 use quorate_raft::network::tcp::Incoming;
 use quorate_runtime::drive::Driver;
 use quorate_runtime::metrics::Metrics;
@@ -27,25 +27,27 @@ pub(crate) struct Listeners<'a> {
     pub(crate) driver: &'a Driver,
     /// The certificates and keys of this node. `None` without encryption.
     pub(crate) identity: Option<&'a NodeIdentity>,
+    pub(crate) limits: ConnectionLimits,
 }
 
 impl Listeners<'_> {
     pub(crate) fn nodes(&self) -> Result<Incoming, StartError> {
-        Incoming::bind(self.config.listen.raft.0).map_err(|error| bind_error("nodes", error))
+        Incoming::bind(self.config.listen.raft.0, self.limits.nodes)
+            .map_err(|error| bind_error("nodes", error))
     }
 
     /// Binds the port that forwards each connection to the client port of the leader.
     pub(crate) fn leader_proxy(&self) -> Result<Option<LeaderProxy>, StartError> {
-        let proxy = self.config.listen.leader_proxy.map(|address| LeaderProxy::bind(address.0));
+        let address = self.config.listen.leader_proxy;
+        let proxy = address.map(|address| LeaderProxy::bind(address.0, self.limits.proxied));
         proxy.transpose().map_err(|error| bind_error("the leader proxy", error))
     }
 
     /// Starts the ZeroMQ server, for clients and for the calls that other nodes forward.
     pub(crate) fn clients(
         &self,
-        limits: ConnectionLimits,
     ) -> Result<(ZmtpServer, mpsc::Receiver<ConnectionEvent>), StartError> {
-        let Self { config, driver, identity } = *self;
+        let Self { config, driver, identity, limits } = *self;
         let security = match identity {
             Some(identity) => identity.client_security(config.security.plain_clients, driver),
             // The value never changes, so the sender can be dropped.
@@ -76,7 +78,14 @@ impl Listeners<'_> {
         let own_name = self.config.admin_address();
         let router = admin::router(Arc::clone(state));
         let identity = self.identity.cloned();
-        let server = admin::serve(address, own_name.host(), router, identity, self.driver.clone());
+        let server = admin::serve_at_most(
+            self.limits.operators,
+            address,
+            own_name.host(),
+            router,
+            identity,
+            self.driver.clone(),
+        );
         server.await.map_err(|error| bind_error("operators", format!("{address}: {error}")))
     }
 
@@ -88,7 +97,14 @@ impl Listeners<'_> {
         let Some(address) = self.config.listen.health else { return Ok(None) };
         let own_name = self.config.admin_address();
         let router = admin::health_router(Arc::clone(state));
-        let server = admin::serve(address, own_name.host(), router, None, self.driver.clone());
+        let server = admin::serve_at_most(
+            self.limits.monitoring,
+            address,
+            own_name.host(),
+            router,
+            None,
+            self.driver.clone(),
+        );
         server
             .await
             .map(Some)
@@ -98,15 +114,14 @@ impl Listeners<'_> {
     /// Starts the HTTP API. Also logs the settings that have no effect.
     pub(crate) async fn http_clients(
         &self,
-        limits: Option<ApiLimits>,
         metrics: &Arc<Metrics>,
         stopping: watch::Receiver<bool>,
     ) -> Result<Option<(HttpServer, Arc<Api>)>, StartError> {
-        let Self { config, driver, identity } = *self;
+        let Self { config, driver, identity, limits } = *self;
         for warning in ineffective_settings(config) {
             tracing::warn!("{warning}");
         }
-        let Some((address, limits)) = config.listen.http.zip(limits) else { return Ok(None) };
+        let Some((address, limits)) = config.listen.http.zip(limits.http) else { return Ok(None) };
         check_user_keys(config)?;
         let options = ApiOptions {
             address,

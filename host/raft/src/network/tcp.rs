@@ -17,6 +17,8 @@
 //!
 //! With [`Tls`], all of this is inside a TLS connection.
 
+mod handshakes;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
@@ -32,13 +34,14 @@ use futures::stream::{self, BoxStream};
 use futures::{FutureExt, Stream, StreamExt};
 use parking_lot::Mutex;
 use quorate_runtime::drive::{Driver, Instant};
+use quorate_zmtp::RateLimit;
 use quorate_zmtp::tcp::connect_tcp;
-use quorate_zmtp::{AddressCounts, AddressSlot, RateLimit};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, oneshot, watch};
 use tokio::time::{sleep, timeout};
 
+use self::handshakes::{HandshakeSlot, Handshakes};
 use super::super::types::{Member, NodeId};
 use super::tls::{self, Tls};
 use super::{Caller, Lane, Link, LinkError, Refused, Service, Transport};
@@ -52,10 +55,9 @@ const FRAME_BYTES_MAX: usize = 8 << 20;
 /// The buffer for a payload grows in these steps, because a peer can announce any length.
 const READ_STEP_BYTES: usize = 64 << 10;
 
-/// Limit of served connections. Each of the other nodes needs only a few.
-const CONNECTIONS_MAX: usize = 1024;
-/// Maximum number of connections from one address that are still in their handshake, and so may come from anybody.
-const HANDSHAKES_PER_ADDRESS: usize = 16;
+/// The idle connections that are kept for each peer. More would use up file descriptors on both sides after a burst of
+/// calls.
+const IDLE_CONNECTIONS_MAX: usize = 8;
 /// Pause after a connection could not be accepted, for example because there are no file
 /// descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -138,10 +140,13 @@ impl TcpTransport {
         Some(idle.get_mut(target)?.pop()?.connection)
     }
 
-    /// Stores a connection for reuse.
+    /// Stores a connection for reuse, or closes it if there are enough.
     fn put_idle(&self, target: Target, connection: Connection) {
         let mut idle = self.idle.lock();
-        idle.entry(target).or_default().push(Idle { since: self.driver.now(), connection });
+        let connections = idle.entry(target).or_default();
+        if connections.len() < IDLE_CONNECTIONS_MAX {
+            connections.push(Idle { since: self.driver.now(), connection });
+        }
     }
 
     async fn call(&self, target: &Target, request: &Bytes) -> Result<Bytes, LinkError> {
@@ -465,19 +470,20 @@ async fn send_all(
 pub struct Incoming {
     listener: TcpListener,
     address: SocketAddr,
+    connections_max: usize,
 }
 
 impl Incoming {
-    /// Binds `address`.
+    /// Binds `address`. A quarter of `connections_max` is for handshakes, and the rest for nodes.
     ///
     /// # Errors
     /// If the address cannot be bound. The message names it.
-    pub fn bind(address: SocketAddr) -> io::Result<Self> {
+    pub fn bind(address: SocketAddr, connections_max: usize) -> io::Result<Self> {
         let named = |error: io::Error| io::Error::new(error.kind(), format!("{address}: {error}"));
         let listener = std::net::TcpListener::bind(address).map_err(named)?;
         listener.set_nonblocking(true)?;
         let address = listener.local_addr()?;
-        Ok(Self { listener: TcpListener::from_std(listener)?, address })
+        Ok(Self { listener: TcpListener::from_std(listener)?, address, connections_max })
     }
 
     pub fn address(&self) -> SocketAddr {
@@ -505,8 +511,9 @@ impl Incoming {
         driver: Driver,
         mut stopping: watch::Receiver<bool>,
     ) {
-        let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-        let handshakes = Arc::new(AddressCounts::default());
+        let handshakes_max = self.connections_max / 4;
+        let permits = Arc::new(Semaphore::new(self.connections_max - handshakes_max));
+        let mut handshakes = Handshakes::new(handshakes_max, driver.clone());
         let log_limit = Arc::new(RateLimit::for_log(driver.now()));
         loop {
             let accepted = tokio::select! {
@@ -515,10 +522,7 @@ impl Incoming {
             };
             let Some((socket, remote)) = accepted else { continue };
             // Close the connection if its address has too many unfinished handshakes.
-            let Some(handshake_slot) = handshakes.acquire(remote.ip(), HANDSHAKES_PER_ADDRESS)
-            else {
-                continue;
-            };
+            let Some(handshake_slot) = handshakes.begin(remote.ip()).await else { continue };
             let service = Arc::clone(&service);
             let permits = Arc::clone(&permits);
             let tls = tls.as_ref().map(|tls| tls.borrow().clone());
@@ -540,9 +544,9 @@ impl Incoming {
 
 /// The failure of an incoming connection.
 enum ConnectionError {
-    /// The handshake has failed, or there are too many connections.
+    /// The TLS handshake has failed, or there are too many connections.
     NotAdmitted(io::Error),
-    /// The connection was admitted, and has failed later.
+    /// The connection has failed after any TLS handshake.
     Ended(io::Error),
 }
 
@@ -569,18 +573,31 @@ async fn admit_and_serve(
     socket: TcpStream,
     remote: SocketAddr,
     tls: Option<Tls>,
-    handshake_slot: AddressSlot,
+    handshake_slot: HandshakeSlot,
     permits: &Semaphore,
     service: Arc<dyn Service>,
 ) -> Result<(), ConnectionError> {
-    let (reader, writer, caller) =
-        identify_caller(socket, remote, tls).await.map_err(ConnectionError::NotAdmitted)?;
-    drop(handshake_slot);
+    let handshake = async {
+        let (reader, writer, caller) =
+            identify_caller(socket, remote, tls).await.map_err(ConnectionError::NotAdmitted)?;
+        let mut reader = BufReader::new(reader);
+        let purpose = read_hello(&mut reader).await.map_err(ConnectionError::Ended)?;
+        Ok((Connection { reader, writer }, caller, purpose))
+    };
+    let Some(handshake) = handshake_slot.run(handshake).await else {
+        let error = io::Error::other("it was idle, and a newer connection has needed its room");
+        return Err(ConnectionError::NotAdmitted(error));
+    };
+    let (Connection { mut reader, mut writer }, caller, purpose) = handshake?;
     let Ok(_permit) = permits.try_acquire() else {
         let error = io::Error::other("there are too many connections of other nodes");
         return Err(ConnectionError::NotAdmitted(error));
     };
-    serve_connection(reader, writer, caller, service).await.map_err(ConnectionError::Ended)
+    let served = match purpose {
+        Purpose::Calls => serve_calls(&mut reader, &mut writer, caller, service).await,
+        Purpose::Stream => serve_stream(reader, writer, caller, service).await,
+    };
+    served.map_err(ConnectionError::Ended)
 }
 
 /// Accepts a connection. Pauses after a failure, because without file descriptors the next call
@@ -618,23 +635,13 @@ async fn identify_caller(
     Ok((Box::new(reader), Box::new(writer), caller))
 }
 
-/// Reads [`HELLO`] and the purpose of the connection, and then serves its calls or its stream.
-async fn serve_connection(
-    reader: impl AsyncRead + Unpin + Send + 'static,
-    mut writer: impl AsyncWrite + Unpin,
-    caller: Caller,
-    service: Arc<dyn Service>,
-) -> io::Result<()> {
-    let mut reader = BufReader::new(reader);
+/// Reads [`HELLO`], and returns the purpose of the connection.
+async fn read_hello(reader: &mut (impl AsyncRead + Unpin)) -> io::Result<Purpose> {
     let mut hello = [0; HELLO.len() + 1];
     timeout(SILENCE_MAX, reader.read_exact(&mut hello)).await??;
     match hello.split_last() {
-        Some((purpose, HELLO)) if *purpose == Purpose::Calls as u8 => {
-            serve_calls(&mut reader, &mut writer, caller, service).await
-        }
-        Some((purpose, HELLO)) if *purpose == Purpose::Stream as u8 => {
-            serve_stream(reader, writer, caller, service).await
-        }
+        Some((purpose, HELLO)) if *purpose == Purpose::Calls as u8 => Ok(Purpose::Calls),
+        Some((purpose, HELLO)) if *purpose == Purpose::Stream as u8 => Ok(Purpose::Stream),
         _ => Err(io::Error::new(
             io::ErrorKind::InvalidData,
             "the peer is no node, uses TLS, or runs another release",

@@ -7,6 +7,9 @@ use quorate_tests::authority::Authority;
 
 use super::*;
 
+/// The limit of each server.
+const CONNECTIONS_MAX: usize = 32;
+
 /// Answers each frame with itself, except for the one that opens a stream. Refuses the frame `no`.
 #[derive(Debug, Default)]
 struct Echo {
@@ -55,7 +58,7 @@ impl Server {
 
     fn start_with(address: &str, tls: Option<watch::Receiver<Tls>>) -> Self {
         let driver = Driver::node().unwrap();
-        let incoming = Incoming::bind(address.parse().unwrap()).unwrap();
+        let incoming = Incoming::bind(address.parse().unwrap(), CONNECTIONS_MAX).unwrap();
         let address = incoming.address().to_string();
         let (stop, stopping) = watch::channel(false);
         let running =
@@ -118,6 +121,24 @@ async fn calls_share_a_connection_and_outlive_a_restart_of_the_peer() {
     server.stop().await;
     let _again = Server::start(&address);
     assert_eq!(text(&link.call(Lane::Control, "b".into()).await.unwrap()), "b");
+}
+
+#[tokio::test]
+async fn idle_strangers_make_room_for_a_node() {
+    let server = Server::start("127.0.0.1:0");
+    let mut strangers = Vec::new();
+    for _ in 0..CONNECTIONS_MAX {
+        strangers.push(TcpStream::connect(&server.address).await.unwrap());
+    }
+    let transport = TcpTransport::new(Driver::node().unwrap(), None);
+    assert_eq!(
+        text(&link(&transport, &server).call(Lane::Control, "a".into()).await.unwrap()),
+        "a"
+    );
+    // The server has closed all but the newest ones, before it has served the call.
+    let is_open = |stranger: TcpStream| stranger.into_std().unwrap().peek(&mut [0]).is_err();
+    let open = strangers.into_iter().map(is_open).filter(|is_open| *is_open).count();
+    assert!(open < CONNECTIONS_MAX / 4, "{open} are open");
 }
 
 #[tokio::test]
