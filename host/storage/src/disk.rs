@@ -27,6 +27,11 @@ pub trait Disk: fmt::Debug + Send + Sync {
 
     fn exists(&self, name: &str) -> io::Result<bool>;
 
+    /// Like [`DiskFile::allocated_bytes`]. A real disk needs no file descriptor for this.
+    fn allocated_bytes(&self, name: &str) -> io::Result<u64> {
+        self.open(name)?.allocated_bytes()
+    }
+
     /// Returns the names of all files in order.
     fn list(&self) -> io::Result<Vec<String>>;
 

@@ -120,6 +120,10 @@ impl Disk for FileDisk {
         named(name, self.file(name)?.try_exists())
     }
 
+    fn allocated_bytes(&self, name: &str) -> io::Result<u64> {
+        Ok(allocated_bytes(&named(name, self.file(name)?.metadata())?))
+    }
+
     fn list(&self) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
         for entry in fs::read_dir(&self.inner.path)? {
@@ -185,6 +189,10 @@ impl Disk for FileDisk {
     }
 }
 
+fn allocated_bytes(metadata: &std::fs::Metadata) -> u64 {
+    metadata.len().min(metadata.blocks().saturating_mul(512))
+}
+
 #[derive(Debug)]
 struct OpenFile {
     file: File,
@@ -204,8 +212,7 @@ impl DiskFile for OpenFile {
     }
 
     fn allocated_bytes(&self) -> io::Result<u64> {
-        let metadata = self.file.metadata()?;
-        Ok(metadata.len().min(metadata.blocks().saturating_mul(512)))
+        Ok(allocated_bytes(&self.file.metadata()?))
     }
 
     fn sync(&mut self) -> io::Result<()> {

@@ -278,9 +278,9 @@ impl StateStore {
     /// Estimates the disk space that the store needs, and that it can use again. Blocks.
     ///
     /// # Errors
-    /// If the file cannot be opened.
+    /// If the size of the file is unknown.
     pub fn disk_needs(&self) -> std::io::Result<Needs> {
-        let allocated = self.shared.disk.open(FILE)?.allocated_bytes()?;
+        let allocated = self.shared.disk.allocated_bytes(FILE)?;
         let inner = self.shared.inner();
         // At most this much of the file holds live data, which a flush may copy. The rest is free pages.
         let copyable = inner.layers.base.contents.file_bytes_bound().min(allocated);

@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use quorate_core::state::Fault;
-
 use crate::context::NodeContext;
 
 /// Pause between two *scrubs*, each of which reads the whole state to find damage.
@@ -27,7 +25,10 @@ pub(crate) async fn scrub(node: NodeContext) {
 }
 
 /// Checks the free disk space, so that this node can refuse commands before the disk is full.
+///
+/// After a failed check, the node goes on with the last result. Its data is not in doubt until a write fails.
 pub(crate) async fn watch_free_space(node: NodeContext) {
+    let mut has_failed = false;
     loop {
         node.driver.sleep(DISK_CHECK_PAUSE).await;
         let reserve = node.reserve.clone();
@@ -39,9 +40,12 @@ pub(crate) async fn watch_free_space(node: NodeContext) {
             state.set_disk_budget(budget);
             Ok(())
         };
-        if let Err(error) = node.driver.blocking(check).await {
-            let message = format!("cannot check the free disk space: {error}");
-            return node.failure.set(Fault::new(message));
+        let checked = node.driver.blocking(check).await;
+        match &checked {
+            Err(error) if !has_failed => tracing::warn!(%error, "cannot check the free disk space"),
+            Ok(()) if has_failed => tracing::info!("the free disk space is known again"),
+            _ => {}
         }
+        has_failed = checked.is_err();
     }
 }
