@@ -12,9 +12,9 @@ use quorate_admin_api::{
     CheckReport, ClosedSession, Collections, ConversionRequest, ConversionResponse, Corrected,
     CorrectionRequest, DataAt, Done, Drain, DryRunReport, Entries, EntrySelection, ErrorCode,
     Formed, HashAt, Invitation, LimitChanges, LimitsInfo, MemberStatus, Mode, ModuleLines,
-    ModuleOverview, NewMember, OpenSeat, PauseChange, PauseList, PlanInfo, ServiceInfo,
-    SessionInfo, SessionPage, SizePage, SizeSelection, SnapshotInfo, SplitInfo, SplitReply,
-    SplitRequest, Status, UploadedModuleInfo,
+    ModuleOverview, NewMember, OpenSeat, PauseChange, PauseList, PlanInfo, ReadinessInfo,
+    ServiceInfo, SessionInfo, SessionPage, SizePage, SizeSelection, SnapshotInfo, SplitInfo,
+    SplitReply, SplitRequest, Status, UploadedModuleInfo,
 };
 use quorate_backup::ClusterId;
 use quorate_core::split::SplitId;
@@ -64,6 +64,14 @@ impl AdminClient {
 
     pub async fn status(&self) -> Result<Status> {
         self.get("/v1/status").await
+    }
+
+    /// Has the node run the checks of `/readyz`. Returns `None` for a node before 0.1.6, which lacks this request.
+    pub(crate) async fn readiness(&self) -> Result<Option<ReadinessInfo>> {
+        match self.get("/v1/status/readiness").await {
+            Err(RequestError::Refused(_, error)) if is_too_old(&error) => Ok(None),
+            answer => answer.map(Some),
+        }
     }
 
     /// Gets the hash of the node's data: the newest one, or the one at the log index `index`. The node waits until it

@@ -4,11 +4,12 @@
 //! (`members.rs`), because only the leader notices a node that runs but takes no part in the cluster. `report.rs`
 //! combines both, and `service_list.rs` compares the reports of several clusters. `watch.rs` repeats the check.
 //! `backup.rs` judges the backup, and `service.rs` finds problems between this cluster and others, such as stuck
-//! messages.
+//! messages. `readiness.rs` adds whatever else fails `/readyz`.
 
 mod backup;
 mod members;
 mod nodes;
+mod readiness;
 mod report;
 mod service;
 mod service_list;
@@ -41,6 +42,15 @@ impl Cluster {
     /// If nothing is known about the cluster: no endpoint names a member, or the nodes refuse the identity. An
     /// unhealthy cluster is not an error.
     pub async fn health(&self, deadline: Instant) -> Result<ClusterReport> {
+        let mut report = self.ask_nodes_and_leader(deadline).await?;
+        // Without a leader, or with a busy one, the followers fail their checks for a cause that is already known.
+        if report.leader.is_some() && report.statuses().all(|status| status.busy.is_none()) {
+            readiness::add_failed_checks(&mut report, self).await;
+        }
+        Ok(report)
+    }
+
+    async fn ask_nodes_and_leader(&self, deadline: Instant) -> Result<ClusterReport> {
         let survey = self.survey(deadline).await?;
         if let Some(refusal) = refusal_without_any_status(&survey) {
             return Err(refusal.clone().into());

@@ -3,6 +3,7 @@
 //! - `GET /v1/status` returns the [`Status`]. A node needs attention if its [`Health`] has a `problem`, or if its
 //!   status has a warning, such as `disk`. `role` can be `leader` while `leader` is null, because the node has lost its
 //!   majority.
+//! - `GET /v1/status/readiness` runs the checks of `/readyz`, and returns the [`ReadinessInfo`].
 //! - `GET /v1/hash[?index=N][&wait-ms=M]` returns the [`HashAt`] log entry N, by default the newest. It waits up to M
 //!   milliseconds for that entry.
 //!
@@ -37,6 +38,12 @@ pub struct Status {
     /// An operator does not want this node to lead.
     #[serde(default)]
     pub drained: bool,
+    /// Names the thread, file or link at which work waits, and does not move.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stall: Option<String>,
+    /// The stall because of which this node has given up leading in the last ten minutes. It avoids leading meanwhile.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gave_way: Option<String>,
     #[serde(with = "text")]
     pub term: u64,
     /// This index and the next two are 0 if the log is empty.
@@ -231,6 +238,20 @@ impl Health {
     pub fn starting() -> Self {
         Self { problem: Some("the node is still starting".to_owned()), ..Self::default() }
     }
+}
+
+/// The result of the checks of `/readyz`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReadinessInfo {
+    /// Empty if the node is ready.
+    pub failed: Vec<FailedCheck>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailedCheck {
+    /// The name of the check, such as `linearizable_read`.
+    pub name: String,
+    pub reason: String,
 }
 
 /// The hash of the state at one log index.

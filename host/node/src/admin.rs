@@ -69,6 +69,7 @@ pub(crate) fn router(state: Arc<AdminState>) -> Router {
     let hashes = hash_router(Arc::clone(&state.apply_status), state.driver.clone());
     Router::new()
         .route("/v1/status", get(status::status))
+        .route(readiness::PATH, get(readiness::show))
         .route("/v1/service", get(service::show))
         .route("/v1/split", get(split::show).post(split::change))
         .route("/v1/split/check", post(split::check))
@@ -121,7 +122,8 @@ pub(crate) fn router(state: Arc<AdminState>) -> Router {
 }
 
 async fn unknown_path() -> HttpError {
-    let hint = "the paths are /metrics, /livez, /readyz, /v1/status, /v1/hash, /v1/payloads/convert, \
+    let hint = "the paths are /metrics, /livez, /readyz, /v1/status, /v1/status/readiness, \
+                /v1/hash, /v1/payloads/convert, \
                 /v1/sessions, /v1/sessions/ID, /v1/sessions/ID/close, /v1/access, /v1/limits, \
                 /v1/members, /v1/members/ID/remove, /v1/members/ID/lead, /v1/drain, \
                 /v1/seats/SEAT/open, /v1/form, /v1/service, /v1/pauses, /v1/data/corrections, \

@@ -127,6 +127,36 @@ fn problems_of_a_node_are_problems_of_the_cluster() {
 }
 
 #[test]
+fn stall_is_named_once_beside_any_other_problem() {
+    let problems_with = |problem: &str| {
+        let report = judge_after(|[_, second, _]| {
+            second.health = Some(Health { problem: Some(problem.to_owned()), ..Health::default() });
+            second.stall = Some("stuck".to_owned());
+        });
+        report.problems
+    };
+    assert_eq!(problems_with("stuck"), ["node 2: stuck"]);
+    assert_eq!(problems_with("no majority"), ["node 2: no majority", "node 2: stuck"]);
+}
+
+#[test]
+fn failed_check_of_readiness_is_a_problem_and_so_is_silence() {
+    let report = judge_after(|[_, second, _]| second.disk = Some("the disk is full".to_owned()));
+    let problems = |readiness| readiness::new_problems(&report.nodes[1], readiness);
+    let failed = json!({ "failed": [
+        { "name": "disk_space", "reason": "the disk is full" },
+        { "name": "linearizable_read", "reason": "why" },
+    ]});
+    assert_eq!(problems(Ok(serde_json::from_value(failed).unwrap())), ["node 2 is not ready: why"]);
+    assert_eq!(
+        problems(Err(RequestError::NotSent("refused".to_owned()))),
+        ["it is unknown whether node 2 is ready: refused"]
+    );
+    // The node has an older release.
+    assert_eq!(problems(Ok(None)), NO_PROBLEMS);
+}
+
+#[test]
 fn leader_without_a_majority_does_not_lead() {
     let cut_off = Status { leader: None, ..status(1) };
     let no_member_list = || Err("no answer".to_owned());

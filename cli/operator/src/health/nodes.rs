@@ -99,6 +99,10 @@ fn node_problems(status: &Status) -> Vec<String> {
     } else if check.is_some_and(|check| check.outcome != ConsistencyOutcome::Agrees) {
         problems.push(format!("node {id}: the data of the nodes differs"));
     }
+    // A stall may be the cause of the node's own problem, such as a lost majority.
+    if let Some(stall) = status.stall.as_ref().filter(|stall| Some(*stall) != own_problem) {
+        problems.push(format!("node {id}: {stall}"));
+    }
     if status.module.is_none() {
         problems.push(format!("node {id} has no active module"));
     }
@@ -117,6 +121,12 @@ pub(super) fn node_notes(status: &Status) -> Vec<String> {
     let mut notes = Vec::new();
     if status.drained {
         notes.push(format!("node {id}: drained, until `quorate cluster drain --off` or a restart"));
+    }
+    if let Some(stall) = &status.gave_way {
+        notes.push(format!(
+            "node {id}: gave way as the leader ({stall}), and avoids leading for 10 minutes, \
+             or until `quorate cluster drain --off`"
+        ));
     }
     if let Some(expiry) = &status.certificate {
         notes.push(format!("node {id}: {expiry}"));

@@ -28,7 +28,8 @@ use crate::identity::CurveAccess;
 /// These paths change nothing. They have the method POST only because they need a body.
 const CONVERT_PATHS: [&str; 2] = ["/v1/payloads/convert", compat::VIEW_PATH];
 /// A node answers for these paths even before it has the replicated list of clients.
-const STATUS_PATHS: [&str; 4] = ["/livez", "/metrics", "/readyz", "/v1/status"];
+const STATUS_PATHS: [&str; 5] =
+    ["/livez", "/metrics", "/readyz", "/v1/status", super::readiness::PATH];
 
 /// The hint for an operator whose role does not allow a request.
 const USE_FULL_OPERATOR: &str = "use the identity of an operator without --viewer or --backup";

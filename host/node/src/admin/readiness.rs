@@ -1,16 +1,19 @@
 //! `/readyz`: tells load balancers and orchestrators whether this node can serve.
 //!
 //! The format is that of etcd and Kubernetes: a list of named checks, each on a line such as `[+]leader ok`.
+//! `quorate cluster status` gets the same checks as JSON, so the two cannot disagree.
 
+use axum::Json;
 use axum::http::StatusCode;
-use quorate_admin_api::{Health, Status};
+use quorate_admin_api::{FailedCheck, Health, ReadinessInfo, Status};
 use quorate_core::{levels, query};
 
 use super::request::Params;
 use super::state::{Admin, AdminState, STILL_APPLYING};
-use crate::health::{self, Problem, Verdict};
+use crate::health::{self, NotCurrent, Problem, Verdict};
 use crate::raft_group::RaftGroup;
 
+pub(super) const PATH: &str = "/v1/status/readiness";
 /// A node that has more committed entries than this to apply is not ready.
 const APPLY_LAG_MAX: u64 = 1024;
 /// This check cannot be excluded, because it is the only check of a starting node.
@@ -44,6 +47,13 @@ pub(super) async fn readyz(
         text.insert_str(0, &warning_lines(&admin));
     }
     (status_code, text)
+}
+
+pub(super) async fn show(admin: Admin) -> Json<ReadinessInfo> {
+    let failed = run_checks(&admin).await.into_iter().filter_map(|Check { name, failure }| {
+        Some(FailedCheck { name: name.to_owned(), reason: failure? })
+    });
+    Json(ReadinessInfo { failed: failed.collect() })
 }
 
 /// Returns the response. It lists the checks if one has failed, or if `is_verbose`.
@@ -99,9 +109,11 @@ async fn run_checks(admin: &AdminState) -> Vec<Check> {
     let status = admin.status();
 
     // The node's health names at most one problem. If the node has no leader, the check `leader` reports this problem.
-    // Otherwise the check `new_clients` reports it.
+    // Otherwise the check `new_clients` reports it. A stall has its own check, because it may come with any problem.
     let Verdict { leader, problem, .. } = health::verdict(&group.node);
-    let problem = problem.filter(|problem| !still_answers_calls(admin, problem));
+    let problem = problem.filter(|problem| {
+        !matches!(problem, Problem::Stalled(_)) && !still_answers_calls(admin, problem)
+    });
     let problem = problem.as_ref().map(Problem::to_string);
     let (new_clients_problem, leader_problem) = match leader {
         Some(_) => (problem.as_deref(), None),
@@ -114,7 +126,8 @@ async fn run_checks(admin: &AdminState) -> Vec<Check> {
     let fault = group.failure().get().map(|fault| fault.message);
     vec![
         Check::new(LEADER_CHECK, leader_failure),
-        Check::new("linearizable_read", read_failure),
+        Check::new("linearizable_read", read_failure.as_deref()),
+        Check::new("progress", status.stall.as_deref()),
         // A node that should vote, but does not yet, is not ready. An orchestrator then waits before it stops the next
         // node, which could cost the majority.
         Check::new("vote", group.missing_vote().as_deref()),
@@ -143,11 +156,9 @@ fn serving_failure(group: &RaftGroup) -> Option<&'static str> {
 }
 
 /// Tries a ReadIndex, and returns the reason if it fails.
-async fn linearizable_read_failure(group: &RaftGroup, status: &Status) -> Option<&'static str> {
-    const UNCONFIRMED: &str = "no majority confirms the leader";
-    const BEHIND: &str = "the node has not caught up with a leader that a majority confirms";
+async fn linearizable_read_failure(group: &RaftGroup, status: &Status) -> Option<String> {
     let Some(leader) = status.leader else {
-        return Some(UNCONFIRMED);
+        return Some(NotCurrent::Unconfirmed.to_string());
     };
     let is_leader = leader == status.node_id;
     // Older releases do not answer a follower's ReadIndex. Once the cluster has reached the feature level `SEATS`, all
@@ -158,11 +169,10 @@ async fn linearizable_read_failure(group: &RaftGroup, status: &Status) -> Option
         // The check is impossible, and counts as passed.
         return None;
     }
-    match group.catch_up().await {
+    match health::prove_current(&group.node).await {
         Ok(()) => None,
-        Err(_) if group.leads_and_is_applying() => Some(STILL_APPLYING),
-        Err(_) if is_leader => Some(UNCONFIRMED),
-        Err(_) => Some(BEHIND),
+        Err(_) if group.leads_and_is_applying() => Some(STILL_APPLYING.to_owned()),
+        Err(cause) => Some(cause.to_string()),
     }
 }
 

@@ -51,6 +51,8 @@ impl AdminState {
             leader: None,
             health: Some(Health::starting()),
             drained: false,
+            stall: None,
+            gave_way: None,
             term: 0,
             last_log_index: 0,
             committed_index: 0,
@@ -126,6 +128,9 @@ fn add_started_node(status: &mut Status, group: &RaftGroup) {
     status.leader = health.leader;
     status.health = Some(health);
     status.drained = *group.members().is_drained.borrow();
+    let stalls = &group.node.stalls;
+    status.stall = stalls.current().map(|stall| stall.to_string());
+    status.gave_way = stalls.gave_way(group.node.driver.now()).map(|stall| stall.to_string());
     status.other_cluster = group.other_cluster().map(|sighting| sighting.to_string());
     // A seat is a stable position in the cluster. New nodes have asked for these seats, but no operator has opened
     // them.

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use quorate_raft::NotLeader;
 use quorate_raft::network::peer_client::ask_read_index;
+use quorate_raft::network::{LinkError, PeerError};
 use quorate_raft::types::NodeId;
+use tokio::time::timeout_at;
 
 use super::verdict;
 use crate::context::NodeContext;
@@ -12,33 +14,43 @@ use crate::context::NodeContext;
 /// Time for a majority to confirm the leader, and for this node to apply what the leader had committed.
 const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(3);
 
+/// The reason why a node cannot show that its data is current.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum NotCurrent {
+    #[error("no majority confirms the leader")]
+    Unconfirmed,
+    #[error("the node cannot ask its leader, node {leader}, for the newest commit: {error}")]
+    Unanswered { leader: NodeId, error: PeerError },
+    #[error("the node has not caught up with its leader")]
+    Behind,
+}
+
 /// Waits until this node has applied every command that was acknowledged before the call, as a query does.
 ///
 /// # Errors
 /// If no majority confirms a leader, or this node is too far behind. Names the leader if it is another node.
 pub(crate) async fn catch_up(node: &NodeContext) -> Result<(), NotLeader> {
-    let Some(leader) = verdict(node).leader else {
+    if verdict(node).leader.is_none() {
         return Err(NotLeader { leader: None, admin: None });
-    };
-    let has_caught_up = tokio::select! {
-        has_caught_up = apply_up_to_read_index(node, leader) => has_caught_up,
-        () = node.driver.sleep(CATCH_UP_TIME_MAX) => false,
-    };
-    if has_caught_up { Ok(()) } else { Err(node.consensus.not_leader()) }
+    }
+    prove_current(node).await.map_err(|_| node.consensus.not_leader())
 }
 
-/// Returns false if `leader` gives no read index.
-async fn apply_up_to_read_index(node: &NodeContext, leader: NodeId) -> bool {
-    let NodeContext { consensus, apply_status, local_node, transport, .. } = node;
+/// Like [`catch_up`], but returns the cause of a failure.
+pub(crate) async fn prove_current(node: &NodeContext) -> Result<(), NotCurrent> {
+    let NodeContext { consensus, apply_status, local_node, transport, driver, .. } = node;
+    let leader = verdict(node).leader.ok_or(NotCurrent::Unconfirmed)?;
+    let deadline = driver.now() + CATCH_UP_TIME_MAX;
     if leader == node.id() {
-        return consensus.read_index().await.is_ok();
+        return match timeout_at(deadline, consensus.read_index()).await {
+            Ok(Ok(_)) => Ok(()),
+            _ => Err(NotCurrent::Unconfirmed),
+        };
     }
-    let Some(member) = consensus.members().remove(&leader) else {
-        return false;
-    };
-    let Ok(read_index) = ask_read_index(local_node, &**transport, leader, &member).await else {
-        return false;
-    };
-    apply_status.wait_for(read_index).await;
-    true
+    let member = consensus.members().remove(&leader).ok_or(NotCurrent::Unconfirmed)?;
+    let asked =
+        timeout_at(deadline, ask_read_index(local_node, &**transport, leader, &member)).await;
+    let asked = asked.unwrap_or_else(|_| Err(LinkError::Timeout { address: member.raft }.into()));
+    let read_index = asked.map_err(|error| NotCurrent::Unanswered { leader, error })?;
+    timeout_at(deadline, apply_status.wait_for(read_index)).await.map_err(|_| NotCurrent::Behind)
 }
