@@ -12,6 +12,22 @@ groups:
         annotations:
           summary: The cluster serves no client, because no majority of its voters is in contact.
 
+      # The wait begins anew under each leader, so the maximum bridges an election.
+      - alert: QuorateCommandsStalled
+        expr: max by (job) (max_over_time(quorate_server_commands_waiting_seconds[30s])) > 5
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: Commands wait, and the cluster completes none. `quorate cluster status` has the cause.
+
+      # A node that has given way may look healthy as a follower, so the alert lasts for as long as it avoids leading.
+      - alert: QuorateNodeStalled
+        expr: quorate_server_stalled == 1 or increase(quorate_server_gave_way_total[10m]) > 0
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: A thread, a file or a link of the node is stuck. `quorate cluster status` names it.
+
       - alert: QuorateNodeDown
         expr: up{job=~"quorate.*"} == 0
         for: 30s
@@ -184,6 +200,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The node lacks file descriptors. Raise its limit, or lower `connections-max`.
+
+      - alert: QuorateLogLinesDropped
+        expr: increase(quorate_server_log_lines_dropped_total[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: The node drops log lines, which may include those of its audit log. Check what collects them.
 
       # A node uses its old keys for a day, so the second part fires before users notice.
       - alert: QuorateUserKeys

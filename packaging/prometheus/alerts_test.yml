@@ -81,6 +81,41 @@ tests:
           - {labels: '{alertname="QuorateNodeCutOff", job="quorate", instance="b"}', value: 1}
           - {labels: '{alertname="QuorateVoterMissing", job="quorate"}', value: 1}
 
+  - name: one leader gives way and its cluster goes on, while the leaders of another cluster stall in turn
+    interval: 10s
+    input_series:
+      - {series: 'quorate_server_commands_waiting_seconds{job="quorate", instance="a"}', values: 0x5 7 0x70}
+      - {series: 'quorate_server_gave_way_total{job="quorate", instance="a"}', values: 0x5 1x71}
+      - {series: 'quorate_server_commands_waiting_seconds{job="quorate-other", instance="y"}', values: 0x5 7 0x4 8 18 0}
+      - {series: 'quorate_server_commands_waiting_seconds{job="quorate-other", instance="z"}', values: 0x6 2 12 22 0x4}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 1m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 2m
+        exp_samples:
+          - {labels: '{alertname="QuorateNodeStalled", job="quorate", instance="a"}', value: 1}
+          - {labels: '{alertname="QuorateCommandsStalled", job="quorate-other"}', value: 1}
+      - expr: *firing
+        eval_time: 12m
+        exp_samples: []
+
+  - name: a follower is stalled, and nobody reads the log of another
+    interval: 1m
+    input_series:
+      - {series: 'quorate_server_stalled{job="quorate", instance="a"}', values: 0 1 1}
+      - {series: 'quorate_server_log_lines_dropped_total{job="quorate", instance="b"}', values: 0 0 30}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 1m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 2m
+        exp_samples:
+          - {labels: '{alertname="QuorateNodeStalled", job="quorate", instance="a"}', value: 1}
+          - {labels: '{alertname="QuorateLogLinesDropped", job="quorate", instance="b"}', value: 1}
+
   - name: another cluster appears
     interval: 1m
     input_series:

@@ -108,7 +108,8 @@ pub(crate) fn job(name: &str, cluster: &Cluster) -> Value {
     json!({ "job_name": name, "static_configs": [{ "targets": targets }] })
 }
 
-/// Causes each alert on real nodes, except those that need ten minutes or more, and the one about file descriptors.
+/// Causes each alert on real nodes, except those that need ten minutes or more, and those about file descriptors,
+/// stalls and dropped log lines.
 #[tokio::test]
 #[ignore = "soak"]
 async fn alerts_fire_the_first_time_that_their_cause_occurs() {
