@@ -41,13 +41,13 @@ pub(crate) async fn at_leader(cluster: &Cluster) -> ModuleManager {
     leader(cluster).await.group.modules().clone()
 }
 
-/// Returns a request to activate a module once all nodes have compiled it.
+/// Returns a request to activate a module once the nodes that answer have compiled it.
 pub(crate) fn request(hash: ModuleHash) -> ActivationRequest {
     ActivationRequest {
         hash,
         mode: Mode::Auto,
         expected: None,
-        quorum: Quorum::All,
+        quorum: Quorum::MajorityOnceCompiled,
         wait: Duration::from_secs(60),
         argument: Vec::new(),
         known_warnings: None,
@@ -285,7 +285,7 @@ async fn new_leader_continues_an_upload() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn activation_needs_all_nodes_unless_a_majority_is_requested() {
+async fn activation_does_not_wait_for_a_node_that_is_down() {
     let mut cluster = tally_cluster().await;
     let mut counter = Counter::start(&cluster).await;
     counter.count("a").await;
@@ -293,18 +293,7 @@ async fn activation_needs_all_nodes_unless_a_majority_is_requested() {
     let disk = cluster.stop_node(follower).await;
     let manager = at_leader(&cluster).await;
     let second = manager.upload(Tally::second().wasm()).await.unwrap().hash;
-    let before = leader(&cluster).await.last_entry();
-    let error = manager.activate(&request(second)).await.unwrap_err();
-    let Error::NotReady(nodes) = &error else {
-        panic!("{error}");
-    };
-    assert_eq!(nodes.len(), 1);
-    assert_eq!(nodes[0].node, follower);
-    assert!(error.to_string().contains(&format!("node {follower} does not answer")));
-    assert_eq!(leader(&cluster).await.last_entry(), before, "an entry was proposed");
-
-    let by_majority = ActivationRequest { quorum: Quorum::Majority, ..request(second) };
-    manager.activate(&by_majority).await.unwrap();
+    manager.activate(&request(second)).await.unwrap();
     assert_eq!(counter.count("a").await, success(2, 2));
     // The follower compiles the module when it applies the activation.
     cluster.start_node(follower, disk).await;

@@ -5,7 +5,7 @@
 //! 1. Upload the module to the leader, which stores it in the log.
 //! 2. Let the leader check it against the clients and the data of the active module. `verdicts.rs` judges the report.
 //! 3. Activate it. `watch.rs` extends the deadline while a check or a migration makes progress.
-//! 4. Wait until the nodes have applied the activation (`nodes.rs`).
+//! 4. Wait until the nodes that answer have applied the activation (`nodes.rs`).
 //!
 //! Each step finds out what an earlier run has done, so an interrupted deployment can be repeated.
 //!
@@ -77,8 +77,6 @@ pub struct ActivationSettings {
     pub argument: Vec<u8>,
     /// Time for the nodes to compile the module, and then to apply the activation.
     pub wait: Duration,
-    /// Goes on as soon as a majority of the nodes is ready.
-    pub force: bool,
     /// Activates the module even if clients of the active module do not work with it.
     pub break_clients: bool,
     /// Field paths, such as `cards.remark`, whose data the module may lose or reinterpret.
@@ -117,6 +115,9 @@ pub struct DeployedModule {
     pub chunks_sent: Option<u32>,
     /// The ids of the nodes that have applied the activation.
     pub nodes: Vec<String>,
+    /// The ids of the other members, which apply it later.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub behind: Vec<String>,
     /// The changes that clients of the previous module notice.
     #[serde(skip)]
     pub changes: Vec<Change>,

@@ -49,11 +49,8 @@ fn module_of_the_readme_keeps_its_data_through_a_stopped_leader_a_deployment_and
     };
     follow(&dev, first_call);
     let said = dev.type_orders("stop leader");
-    let (stopped, leadership) =
-        said.strip_prefix("stopped node ").unwrap().split_once(';').unwrap();
-    assert!(leadership.ends_with(" leads"), "{said}");
+    assert!(said.starts_with("stopped node ") && said.ends_with(" leads"), "{said}");
     follow(&dev, second_call);
-    dev.type_orders(&format!("start {stopped}"));
     follow(&dev, deployment);
 
     // The first version lacks the query, so this breaks clients.

@@ -268,7 +268,8 @@ pub struct ActivationOptions {
     /// matter which module is active.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expected: Option<String>,
-    /// Activates the module once a majority of the nodes has compiled it, instead of all.
+    /// Goes ahead with a majority even if other nodes are still compiling the module after `wait_ms`. A node that does
+    /// not answer is never waited for, except by a leader of 0.1.5 or earlier without this option.
     #[serde(default, skip_serializing_if = "is_default")]
     pub force: bool,
     /// Matters only with `force`. If a node is still compiling the module after `wait_ms`, the request fails instead of

@@ -316,16 +316,12 @@ async fn refused_deployment_tells_the_reason() {
     let planned = ["module", "deploy", &skipping, "--dry-run"];
     assert_fails(&run(&cluster, &planned), 6, "module-state-version");
 
-    // While a node is down, a deployment needs `--force`.
+    // While a node is down, a deployment names it, and goes on. Released scripts pass `--force` for that.
     let follower = cluster.follower().await.unwrap();
     cluster.kill_node(follower).unwrap();
     let two = files.write("two.wasm", &Tally::second().wasm());
-    let refused = run(&cluster, &["module", "deploy", &two, "--wait", "2s"]);
-    let errors = assert_fails(&refused, 1, "module-not-ready");
-    assert!(errors.contains(&format!("node {follower} does not answer")), "{errors}");
-    let forced = ["module", "deploy", &two, "--wait", "2s", "--force", "--timeout", "2s"];
-    let forced = cluster.quorate_command(&forced).output().unwrap();
-    assert!(forced.status.success(), "{forced:?}");
+    let deployed = json(&cluster, &["module", "deploy", &two, "--force"]);
+    assert_eq!(deployed["behind"], json!([follower.to_string()]));
     // The first byte of a response is the version. The node that was down then catches up.
     let applied = client.call_bytes(b"a".to_vec()).await.unwrap();
     assert_eq!(applied.response[0], 2);

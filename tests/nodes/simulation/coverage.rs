@@ -16,7 +16,7 @@ pub struct Coverage(BTreeMap<String, u64>);
 ///
 /// A *seat* is a position in the cluster. A node that is *wiped* loses its disk, and a *successor* with a new id then
 /// takes its seat. A *gathered* command is sent in one HTTP request together with another call.
-const REQUIRED: [(&str, u64); 63] = [
+const REQUIRED: [(&str, u64); 62] = [
     ("answered: add", 1_000),
     ("answered: broadcast", 500),
     ("answered: fail", 100),
@@ -33,7 +33,6 @@ const REQUIRED: [(&str, u64); 63] = [
     ("follower needs a snapshot", 40),
     ("follower refuses entries: apply is behind", 10),
     ("dead node replaced", 10),
-    ("deploy: module-not-ready", 5),
     ("deploy: module-migration-failed", 5),
     ("deploy: module-state-version", 5),
     ("deploy: not-leader", 5),

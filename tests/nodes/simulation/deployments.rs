@@ -88,7 +88,8 @@ impl Deployments {
 async fn deploy(manager: &ModuleManager, version: u64) -> Result<ActivatedModule, Error> {
     let hash = manager.upload(module(version)).await?.hash;
     // The nodes that must have compiled the module before the activation. The versions try both choices.
-    let quorum = if version.is_multiple_of(2) { Quorum::All } else { Quorum::Majority };
+    let quorum =
+        if version.is_multiple_of(2) { Quorum::MajorityOnceCompiled } else { Quorum::Majority };
     let is_last_version = version + 1 == VERSIONS;
     let request = ActivationRequest {
         hash,

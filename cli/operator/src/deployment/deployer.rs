@@ -190,11 +190,12 @@ impl<'a> Deployer<'a> {
         let node_wait = NodeWait {
             cluster: self.cluster,
             progress: self.dialog.progress(),
-            module_title: module.title(),
             index: activated.index,
-            is_majority_enough: self.settings.force,
         };
-        let nodes = node_wait.run(&mut self.leader).await?;
+        let applied = node_wait.run(&mut self.leader).await?;
+        for (id, state) in &applied.behind {
+            self.dialog.warn(&format!("node {id} will catch up later: {}", one_line(state)));
+        }
         Ok(DeployedModule {
             outcome: activated.outcome,
             name: module.name,
@@ -203,7 +204,8 @@ impl<'a> Deployer<'a> {
             hash: module.hash,
             index: activated.index.to_string(),
             chunks_sent: module.chunks_sent,
-            nodes,
+            nodes: applied.ready.iter().map(ToString::to_string).collect(),
+            behind: applied.behind.keys().map(ToString::to_string).collect(),
             changes: report.changes,
         })
     }
@@ -268,7 +270,8 @@ impl<'a> Deployer<'a> {
         ActivationOptions {
             mode,
             expected,
-            force: self.settings.force,
+            // A majority is enough. `request_when_ready` still gives the other nodes time to compile.
+            force: true,
             argument,
             accept: self.settings.accepted_paths.clone(),
             ..ActivationOptions::default()

@@ -23,7 +23,6 @@ impl ActivationSettings {
         Self {
             argument: Vec::new(),
             wait: WAIT,
-            force: false,
             break_clients: true,
             accepted_paths: Vec::new(),
             accepted_warnings: AcceptedWarnings::All,

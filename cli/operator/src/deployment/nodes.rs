@@ -1,7 +1,9 @@
 //! The last step of a deployment: waits until the nodes have applied the activation.
 //!
-//! The activation is already committed. The wait only tells the user whether every node runs the new module.
+//! The activation is already committed, so no node can make the deployment fail. The wait only tells the user which
+//! nodes run the new module. It leaves out a node that does not answer, or that makes no progress.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -10,105 +12,88 @@ use tokio::time::{Instant, sleep};
 
 use crate::leader::LeaderClient;
 use crate::waiting::Wait;
-use crate::{AdminClient, CliError, Cluster, Exit, Progress, Result, Slug, UnconfirmedPolicy};
+use crate::{AdminClient, Cluster, Progress, Result, UnconfirmedPolicy};
 
 /// The backoff between two polls starts short, because nodes are usually quick. It doubles after each poll.
 const BACKOFF_MIN: Duration = Duration::from_millis(5);
 const BACKOFF_MAX: Duration = Duration::from_millis(200);
-/// Time for one node to report its status.
-const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time for a node to report its status, and for the nodes that are behind to apply a further entry.
+const PATIENCE: Duration = Duration::from_secs(5);
 
 pub(super) struct NodeWait<'a> {
     pub(super) cluster: &'a Cluster,
     pub(super) progress: &'a dyn Progress,
-    /// The name and version of the module, for the error message.
-    pub(super) module_title: String,
     /// The log index of the activation.
     pub(super) index: u64,
-    /// If false, all members must apply the activation.
-    pub(super) is_majority_enough: bool,
 }
 
-/// The result of asking each member once.
+/// The members by their ids, divided by whether they have applied the activation.
 #[derive(Default)]
-struct PollResult {
-    /// The ids of the members that have applied the activation.
-    ready: Vec<String>,
-    /// A line for each other member, with its log index or the reason why it does not answer.
-    behind: Vec<String>,
-}
-
-impl PollResult {
-    fn has_majority(&self) -> bool {
-        self.ready.len() > self.behind.len()
-    }
+pub(super) struct AppliedBy {
+    pub(super) ready: BTreeSet<u64>,
+    /// The log index of each other member, or the reason why it does not answer.
+    pub(super) behind: BTreeMap<u64, String>,
 }
 
 impl NodeWait<'_> {
-    /// Polls the members until the deadline of `leader`. Returns the ids of those that have applied the activation.
-    pub(super) async fn run(&self, leader: &mut LeaderClient) -> Result<Vec<String>> {
+    /// Polls the members, at most until the deadline of `leader`.
+    pub(super) async fn run(&self, leader: &mut LeaderClient) -> Result<AppliedBy> {
         let get_status = async |node: AdminClient| node.status().await;
-        let mut newest = leader.request(UnconfirmedPolicy::Retry, get_status).await?;
-        self.progress.begin(newest.members.len() as u64, "waiting for the nodes to apply it");
-        let wait = Wait::for_work("the nodes to apply the activation");
+        let of_leader = leader.request(UnconfirmedPolicy::Retry, get_status).await?;
+        self.progress.begin(of_leader.members.len() as u64, "waiting for the nodes to apply it");
+        let _wait = Wait::for_work("the nodes to apply the activation");
+        let mut applied = AppliedBy::default();
+        let mut awaited: Vec<&MemberInfo> = of_leader.members.iter().collect();
         let mut backoff = BACKOFF_MIN;
+        let mut progressed_at = Instant::now();
         loop {
-            let polled = self.poll(&mut newest).await;
-            self.progress.set_position(polled.ready.len() as u64);
-            if polled.behind.is_empty() || (self.is_majority_enough && polled.has_majority()) {
-                self.progress.end();
-                return Ok(polled.ready);
+            let behind_before = applied.behind.clone();
+            awaited = self.poll(awaited, &of_leader, &mut applied).await;
+            self.progress.set_position(applied.ready.len() as u64);
+            if applied.behind != behind_before {
+                progressed_at = Instant::now();
             }
-            if Instant::now() + BACKOFF_MAX >= leader.deadline.get() {
+            let deadline = leader.deadline.get().min(progressed_at + PATIENCE);
+            if awaited.is_empty() || Instant::now() + backoff >= deadline {
                 self.progress.end();
-                return Err(self.not_everywhere(&polled.behind));
+                return Ok(applied);
             }
-            wait.set_failure(&polled.behind.join("\n"));
             sleep(backoff).await;
             backoff = (2 * backoff).min(BACKOFF_MAX);
         }
     }
 
-    /// Asks the members that `newest` lists. `newest` is the status with the highest applied index so far. This
-    /// method keeps it up to date, so that the next poll leaves out a member that has been removed meanwhile.
-    async fn poll(&self, newest: &mut Status) -> PollResult {
-        let members = newest.members.clone();
-        let deadline = Instant::now() + STATUS_TIMEOUT;
+    /// Asks each of `members` once, and notes the result in `applied`. Returns those that answer, but are behind.
+    async fn poll<'m>(
+        &self,
+        members: Vec<&'m MemberInfo>,
+        of_leader: &Status,
+        applied: &mut AppliedBy,
+    ) -> Vec<&'m MemberInfo> {
+        let deadline = Instant::now() + PATIENCE;
         let get_status =
             async |member: &MemberInfo| self.cluster.node(&member.admin, deadline).status().await;
-        let statuses = join_all(members.iter().map(get_status)).await;
+        let statuses = join_all(members.iter().copied().map(get_status)).await;
 
-        let mut polled = PollResult::default();
-        for (MemberInfo { id, .. }, status) in members.iter().zip(statuses) {
-            let status = match status {
-                Ok(status) => status,
-                Err(error) => {
-                    polled.behind.push(format!("node {id}: {error}"));
+        let mut awaited = Vec::new();
+        for (member, status) in members.into_iter().zip(statuses) {
+            let state = match status {
+                Err(error) => error.to_string(),
+                Ok(status) if status.cluster_id != of_leader.cluster_id => {
+                    "its address belongs to a node outside the cluster".to_owned()
+                }
+                Ok(status) if status.applied_index < self.index => {
+                    awaited.push(member);
+                    format!("it is at entry {}", status.applied_index)
+                }
+                Ok(_) => {
+                    applied.behind.remove(&member.id);
+                    applied.ready.insert(member.id);
                     continue;
                 }
             };
-            // A node of a different cluster may have taken over the address.
-            let is_same_cluster = status.cluster_id == newest.cluster_id;
-            if !is_same_cluster || status.applied_index < self.index {
-                polled.behind.push(format!("node {id} is at entry {}", status.applied_index));
-                continue;
-            }
-            polled.ready.push(id.to_string());
-            if status.applied_index >= newest.applied_index {
-                *newest = status;
-            }
+            applied.behind.insert(member.id, state);
         }
-        polled
-    }
-
-    fn not_everywhere(&self, behind: &[String]) -> CliError {
-        let text = format!(
-            "{} is active since entry {}, but some nodes are behind\n  {}",
-            self.module_title,
-            self.index,
-            behind.join("\n  ")
-        );
-        CliError::new(Exit::UNHEALTHY, Slug::ModuleNotEverywhere, text)
-            .hint("these nodes follow by themselves; do not deploy again")
+        awaited
     }
 }

@@ -1,7 +1,7 @@
 //! Deploys one build of `quorate dev --watch` to all partitions of its service.
 //!
 //! `quorate_operator::deployment` has the steps and the loop over the partitions. This file chooses the mode for each
-//! cluster, and copes with nodes that the user has stopped. A [`Target`] is one of these clusters.
+//! cluster. A [`Target`] is one of these clusters.
 //!
 //! `Mode::Install` needs a cluster without data, and `Mode::Reinstall` deletes the data. `Mode::Auto` also upgrades a
 //! module of the same name, and keeps its data.
@@ -120,8 +120,7 @@ impl ServiceDeployment<'_> {
         self.deploy_as(Mode::Auto, target, code).await
     }
 
-    /// Deploys to one cluster. While a node is stopped, the deployment must wait only for a majority (`force`). So it
-    /// begins again whenever the user stops or starts a node.
+    /// Deploys to one cluster.
     async fn deploy_as(
         &self,
         mode: Mode,
@@ -129,20 +128,9 @@ impl ServiceDeployment<'_> {
         code: &Bytes,
     ) -> Result<DeployedModule> {
         let place = self.place_to_store(target);
-        loop {
-            let running_count = target.running.count();
-            let has_stopped_nodes = running_count < usize::from(target.plan.args.nodes);
-            let settings = ActivationSettings {
-                force: has_stopped_nodes,
-                ..ActivationSettings::for_development()
-            };
-            let dialog = TerminalDialog::new(self.options);
-            let deployment = Deployment { code, mode, settings: &settings, dialog: &dialog };
-            let deploy = deployment.replace_active(&target.cluster, place);
-            tokio::select! {
-                deployed = deploy => return deployed,
-                () = target.running.wait_until_count_differs(running_count) => {}
-            }
-        }
+        let settings = ActivationSettings::for_development();
+        let dialog = TerminalDialog::new(self.options);
+        let deployment = Deployment { code, mode, settings: &settings, dialog: &dialog };
+        deployment.replace_active(&target.cluster, place).await
     }
 }

@@ -21,10 +21,6 @@ impl RunningNodes {
         Self(receiver)
     }
 
-    pub(super) fn count(&self) -> usize {
-        self.0.borrow().len()
-    }
-
     /// Returns the node that has run the longest. Waits if no node is running.
     pub(super) async fn oldest(&self) -> NodeAddresses {
         let nodes = self.wait_until(|nodes| !nodes.is_empty()).await;
@@ -42,10 +38,6 @@ impl RunningNodes {
 
     pub(super) async fn wait_until_stopped(&self, id: u16) {
         self.wait_until(|nodes| find(nodes, id).is_none()).await;
-    }
-
-    pub(super) async fn wait_until_count_differs(&self, count: usize) {
-        self.wait_until(|nodes| nodes.len() != count).await;
     }
 
     /// Returns the first list that meets the condition.

@@ -20,8 +20,8 @@ pub(super) struct ActivationArgs {
     /// Time for the nodes to compile the module, and then to apply the activation
     #[arg(long, value_name = "TIME", default_value = "1m", value_parser = parse_timeout)]
     wait: Duration,
-    /// Activate when a majority is ready; the other nodes apply nothing until they have compiled it
-    #[arg(long)]
+    /// Deprecated: a majority of the nodes is always enough
+    #[arg(long, hide = true)]
     force: bool,
     /// Activate the module even if clients of the active one do not work with it
     #[arg(long)]
@@ -46,7 +46,6 @@ impl ActivationArgs {
         Ok(ActivationSettings {
             argument: read_module_argument(self.argument.as_deref())?,
             wait: self.wait,
-            force: self.force,
             break_clients: self.break_clients,
             accepted_paths: self.accept.clone(),
             accepted_warnings: AcceptedWarnings::Only(Vec::new()),
@@ -92,6 +91,7 @@ mod tests {
                 index: "7".to_owned(),
                 chunks_sent: None,
                 nodes: (1..=count).map(|id: u32| id.to_string()).collect(),
+                behind: Vec::new(),
                 changes: Vec::new(),
             });
             assert!(text.ends_with(ending), "{text}");

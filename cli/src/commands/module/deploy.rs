@@ -18,9 +18,9 @@ use crate::terminal::dialog::TerminalDialog;
 use crate::terminal::output::{print, print_partitions, print_result};
 
 pub(crate) const HELP: &str = "\
-The module becomes active at one log position, when all nodes have compiled it. Clients stay
-connected. You can repeat an interrupted deployment. If the module is already active, nothing
-happens.
+The module becomes active at one log position, when the nodes that answer have compiled it. A
+majority is enough. Clients stay connected. You can repeat an interrupted deployment. If the module
+is already active, nothing happens.
 
 If clients of the active module would not work with the new one, the command says what breaks, and
 deploys it only with --break-clients. A module that would lose or reinterpret stored data is

@@ -452,7 +452,7 @@ async fn secure_partitions_need_the_relay_and_show_messages_that_a_rollback_stra
 
     // After the rollback, the module has no outbox, so nobody can read the message. Both the list and the cluster's
     // status say so.
-    run("--partition 1 module rollback --break-clients --force");
+    run("--partition 1 module rollback --break-clients");
     bank.wait_for_list(UNHEALTHY, "the active module has no outbox").await;
     let sender = &bank.clusters[0];
     // With `--via`, the CLI reaches the cluster only through the admin address of this node.

@@ -140,13 +140,10 @@ fn activation_request(
         mode: options.mode,
         // If this is set, nothing is activated unless it names the module that is active now.
         expected: options.expected.as_deref().map(module_hash).transpose()?,
-        // The nodes that must have compiled the module.
-        quorum: match (options.force, options.wait_on) {
-            // Go ahead without the nodes that are still compiling when `wait` is over.
-            (true, false) => Quorum::Majority,
-            // Fail if a node is still compiling by then, so that the client can ask again and wait longer.
-            (true, true) => Quorum::MajorityOnceCompiled,
-            (false, _) => Quorum::All,
+        quorum: if options.force && !options.wait_on {
+            Quorum::Majority
+        } else {
+            Quorum::MajorityOnceCompiled
         },
         wait: wait_time(options.wait_ms),
         argument,

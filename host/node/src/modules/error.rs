@@ -68,7 +68,7 @@ pub enum Error {
     /// An operator aborted the migration, or it failed and this node did not see why.
     #[error("the migration was aborted, and the previous module stays active")]
     MigrationAborted,
-    #[error("not all nodes are ready: {}", ReadinessList(.0))]
+    #[error("nodes are not ready: {}", ReadinessList(.0))]
     NotReady(Vec<NodeReadiness>),
     /// Another node rejects a module that this node accepts.
     #[error("node {node} rejects the module: {detail} ({code})")]
@@ -249,10 +249,7 @@ impl Error {
                 "the data is unchanged; if nobody aborted the migration, `quorate module logs` has \
                  the reason"
             }
-            Self::NotReady(_) => {
-                "wait longer (--wait), or activate the module with a majority ready (--force); the \
-                 other nodes then apply nothing until they have compiled it"
-            }
+            Self::NotReady(_) => "if nodes are still compiling the module, wait longer (--wait)",
             Self::NodeRejects { .. } => "that node runs another release; all nodes need the same",
             Self::OutcomeUnknown => {
                 "`quorate module list` shows the active module; deploying again does no harm"

@@ -21,11 +21,9 @@ const ANSWER_TIME_MAX: Duration = Duration::from_secs(2);
 /// Pause between rounds of questions.
 const ROUND_PAUSE: Duration = Duration::from_millis(100);
 
-/// The nodes that must have compiled a module before it is activated.
+/// The nodes that must have compiled a module before it is activated. A node that does not answer is never waited for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Quorum {
-    /// Every voter, and every learner that answers.
-    All,
     /// A majority of the voters. The nodes that still compile are waited for, but are ignored when the time is over.
     Majority,
     /// Like `Majority`, but the wait fails if a node is still compiling when the time is over.
@@ -148,22 +146,12 @@ fn is_enough(
     // A node that has not received the whole module yet (`Absent`) will compile it soon, so it counts too.
     let is_compiling =
         |node: &NodeReadiness| matches!(node.answer, Ok(Readiness::Loading | Readiness::Absent));
-    let is_silent_learner =
-        |node: &NodeReadiness| node.answer.is_err() && !membership.voters.contains(node.node);
-    match quorum {
-        Quorum::All => {
-            let needs_no_wait = |node: &NodeReadiness| is_ready(node) || is_silent_learner(node);
-            !answers.is_empty() && answers.iter().all(needs_no_wait)
-        }
-        Quorum::Majority | Quorum::MajorityOnceCompiled => {
-            let ready: BTreeSet<NodeId> =
-                answers.iter().filter(|node| is_ready(node)).map(|node| node.node).collect();
-            let has_majority = membership.voters.is_quorum(|voter| ready.contains(voter));
-            let ignores_compiling = is_last_round && quorum == Quorum::Majority;
-            let waits_for_compiling = !ignores_compiling && answers.iter().any(is_compiling);
-            has_majority && !waits_for_compiling
-        }
-    }
+    let ready: BTreeSet<NodeId> =
+        answers.iter().filter(|node| is_ready(node)).map(|node| node.node).collect();
+    let has_majority = membership.voters.is_quorum(|voter| ready.contains(voter));
+    let ignores_compiling = is_last_round && quorum == Quorum::Majority;
+    let waits_for_compiling = !ignores_compiling && answers.iter().any(is_compiling);
+    has_majority && !waits_for_compiling
 }
 
 #[cfg(test)]
@@ -171,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_or_a_majority_of_voters_must_be_ready() {
+    fn majority_of_voters_must_be_ready() {
         let membership = Membership {
             members: (1..=4).map(|node| (node, Member::default())).collect(),
             voters: Voters::new(vec![[1, 2, 3].into()]),
@@ -182,23 +170,21 @@ mod tests {
         };
         let (ready, loading) = (|| Ok(Readiness::Ready), || Ok(Readiness::Loading));
         let silent = || Err("gone".to_owned());
-        // The answers of nodes 1 to 4, and whether they are enough for `All`, for `Majority` while there is time, and
-        // for `Majority` in the last round.
-        for (answers, all, majority, majority_at_last) in [
-            ([ready(), ready(), ready(), ready()], true, true, true),
-            // Node 4 is a learner. It has no vote, and nobody waits for a silent learner.
-            ([ready(), ready(), ready(), silent()], true, true, true),
-            ([ready(), ready(), ready(), loading()], false, false, true),
-            ([ready(), silent(), silent(), ready()], false, false, false),
-            ([ready(), ready(), silent(), silent()], false, true, true),
+        // The answers of nodes 1 to 4, and whether they are enough for `Majority` while there is time, and in the last
+        // round.
+        for (answers, majority, majority_at_last) in [
+            ([ready(), ready(), ready(), ready()], true, true),
+            // Node 4 is a learner, which has no vote.
+            ([ready(), ready(), ready(), silent()], true, true),
+            ([ready(), ready(), ready(), loading()], false, true),
+            ([ready(), silent(), silent(), ready()], false, false),
+            ([ready(), ready(), silent(), silent()], true, true),
             // While there is time, a majority waits for the node that compiles.
-            ([ready(), ready(), loading(), ready()], false, false, true),
+            ([ready(), ready(), loading(), ready()], false, true),
         ] {
             let answers = numbered(answers);
             let is_enough =
                 |quorum, is_last_round| is_enough(&membership, &answers, quorum, is_last_round);
-            assert_eq!(is_enough(Quorum::All, false), all, "{answers:?}");
-            assert_eq!(is_enough(Quorum::All, true), all, "{answers:?}");
             assert_eq!(is_enough(Quorum::Majority, false), majority, "{answers:?}");
             assert_eq!(is_enough(Quorum::Majority, true), majority_at_last, "{answers:?}");
             assert_eq!(is_enough(Quorum::MajorityOnceCompiled, true), majority, "{answers:?}");
