@@ -29,6 +29,7 @@ mod modules;
 mod offer;
 mod pauses;
 mod payloads;
+mod rollbacks;
 mod service;
 mod sessions;
 mod snapshots;

@@ -64,6 +64,9 @@ pub struct ModuleOverview {
     pub background: Vec<TableActivity>,
     /// Activations, oldest first. The state keeps a limited number.
     pub history: Vec<ModuleActivation>,
+    /// Hashes of the modules that a rollback has undone, and that have not been active since.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub withdrawn: Vec<String>,
     /// Stored modules, in order of hash.
     pub kept: Vec<KeptModule>,
     /// Failed activations, oldest first. Not replicated: this node saw them since its process
@@ -166,6 +169,9 @@ pub struct ModuleActivation {
     /// The operator who has deployed the module. Absent if that is not known, as in a cluster that is not secure.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by: Option<String>,
+    /// True if the activation has undone one or more deployments. Absent on nodes of 0.1.5 and older.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rollback: Option<bool>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -292,6 +298,10 @@ pub struct ActivationOptions {
     /// is not activated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub known_warnings: Option<Vec<String>>,
+    /// Records the activation as a deployment, which a rollback undoes. Without this, a return to an earlier module is
+    /// itself a rollback.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub deployment: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

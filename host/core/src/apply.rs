@@ -446,6 +446,7 @@ impl<'a> EntryExecutor<'a> {
                 Ok(OperationResult::Done)
             }
             Operation::NameDeployer { hash, operator } => self.name_deployer(*hash, operator),
+            Operation::MarkDeployment { hash } => self.mark_deployment(*hash),
             Operation::RefuseGrowth => {
                 self.refuses_growth = true;
                 Ok(OperationResult::Done)

@@ -189,6 +189,11 @@ pub enum Operation {
         argument: Vec<u8>,
         description: Vec<DescriptionPart>,
     },
+    /// Records that the newest activation was a deployment, unless it was of a different module. Without this mark, a
+    /// return to an earlier module is a rollback. So a mark that a leader change loses brings no withdrawn module back.
+    MarkDeployment {
+        hash: ModuleHash,
+    },
 }
 
 /// A part of the description of the indexes, which a new module gets for its preparation.
@@ -359,6 +364,7 @@ impl Operation {
             }
             Self::NameDeployer { .. } => crate::levels::DEPLOYERS,
             Self::ActivateDescribed { .. } => crate::levels::VALID_INDEXES,
+            Self::MarkDeployment { .. } => crate::levels::DEPLOYMENT_MARKS,
         }
     }
 
@@ -478,6 +484,8 @@ impl Record for Operation {
 /// its fields in the order of their encoding.
 macro_rules! operation_records {
     ($($number:literal $variant:ident $(($inner:ident))? $({ $($field:ident),* })?)*) => {
+        const _: () = assert!($($number != POSITION_MARKER && $number != CHAINED_COMMAND)&&*);
+
         impl Operation {
             fn encode_fields(&self, out: &mut RecordWriter) {
                 match self {
@@ -534,6 +542,7 @@ operation_records! {
     31 RefuseAsPaused
     32 NameDeployer { hash, operator }
     33 ActivateDescribed { expected, hash, argument, description }
+    35 MarkDeployment { hash }
 }
 
 // Each struct is encoded as its listed fields, in order. A field after a semicolon is left out: `Operation` encodes

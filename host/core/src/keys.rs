@@ -39,6 +39,7 @@
 //! 33 index u64                       name of the operator who has made this activation
 //! 34                                 paused functions
 //! 35                                 the leader's description of the indexes, for the current migration
+//! 36 index u64                       mark: this activation of an earlier module was a deployment, and no rollback
 //! 40 key                             data of the module
 //! 50 key                             undo value: data of the module before the current migration
 //! 51 index u64 position u32 n u32    event that the module gets after the current migration
@@ -126,6 +127,7 @@ const MODULE: u8 = 0x30;
 const MODULE_CHUNK: u8 = 0x31;
 const ACTIVATION: u8 = 0x32;
 const DEPLOYER: u8 = 0x33;
+const DEPLOYMENT_MARK: u8 = 0x36;
 const UNDO: u8 = 0x50;
 const DEFERRED_EVENT: u8 = 0x51;
 const DEFERRED_ACKNOWLEDGEMENT: u8 = 0x52;
@@ -382,6 +384,10 @@ pub fn activation(index: u64) -> Vec<u8> {
 
 pub fn deployer(activation_index: u64) -> Vec<u8> {
     concat(DEPLOYER, &[&activation_index.to_be_bytes()])
+}
+
+pub fn deployment_mark(activation_index: u64) -> Vec<u8> {
+    concat(DEPLOYMENT_MARK, &[&activation_index.to_be_bytes()])
 }
 
 pub fn activations() -> KeyRange {

@@ -30,6 +30,7 @@
 //! | | the addresses of a new partition can change; see [`ANNOUNCEMENTS`] |
 //! | 10 | modules with larger functions and a larger stack; see [`LARGER_MODULES`] |
 //! | | a module can ask for a new instance; see [`DISCARDED_INSTANCES`] |
+//! | | a deployment of an earlier module differs from a rollback; see [`DEPLOYMENT_MARKS`] |
 
 /// Level of release 0.1.0. It differs from the next level in these rules:
 ///
@@ -134,6 +135,9 @@ pub const LARGER_MODULES: u32 = 10;
 
 /// Level from which all members admit a module that imports `discard_instance`.
 pub const DISCARDED_INSTANCES: u32 = 10;
+
+/// Level that adds the operation `MarkDeployment`.
+pub const DEPLOYMENT_MARKS: u32 = 10;
 
 /// Newest level that this release supports.
 pub const NEWEST: u32 = 10;

@@ -51,6 +51,11 @@ pub fn deployer(state: &dyn StateView, activation_index: u64) -> Result<Option<S
     read(state, &keys::deployer(activation_index))
 }
 
+/// Returns true if [`Operation::MarkDeployment`] has marked an activation.
+pub fn has_deployment_mark(state: &dyn StateView, activation_index: u64) -> Result<bool, Fault> {
+    Ok(state.get(&keys::deployment_mark(activation_index))?.is_some())
+}
+
 fn list<K, R: Record>(
     state: &dyn StateView,
     range: KeyRange,

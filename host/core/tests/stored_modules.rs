@@ -64,6 +64,19 @@ fn activations_are_remembered() {
 }
 
 #[test]
+fn only_the_newest_activation_gets_the_mark_of_a_deployment() {
+    let mut machine = Machine::new();
+    let (first, second) = (Machine::first_module(), Code::new("1.0.1", 1));
+    machine.apply(chunks(&second));
+    machine.one(activate(Some(&first), &second));
+    let index = machine.index;
+    for (module, is_marked) in [(&first, false), (&second, true)] {
+        machine.one(Operation::MarkDeployment { hash: module.hash() });
+        assert_eq!(stored_modules::has_deployment_mark(&*machine.state, index).unwrap(), is_marked);
+    }
+}
+
+#[test]
 fn oldest_activations_are_forgotten() {
     let mut machine = Machine::new();
     let codes = [Machine::first_module(), Code::new("1.0.1", 1)];

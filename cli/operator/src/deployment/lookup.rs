@@ -53,6 +53,7 @@ pub(super) mod tests {
     pub(crate) fn rolled_back() -> ModuleOverview {
         let activation = |index, hash_byte: &str, version: &str| ModuleActivation {
             by: None,
+            rollback: Some(index == 60),
             index,
             time: "2024-01-19T16:00:00.123Z".to_owned(),
             hash: hash_byte.repeat(32),

@@ -11,6 +11,7 @@ pub(super) fn overview() -> ModuleOverview {
     let hash = |byte: u8| format!("{byte:02x}").repeat(32);
     // The arguments are the byte of the hash, the log index, the version, and the byte of the replaced module.
     let activation = |byte: u8, index, version: &str, replaced: Option<u8>| ModuleActivation {
+        rollback: None,
         by: None,
         index,
         time: "2024-01-19T16:00:00.123Z".to_owned(),
@@ -41,6 +42,7 @@ pub(super) fn overview() -> ModuleOverview {
         migration: Some(ModuleMigration { hash: hash(0xac), step: 7, undoing: false, steps: None }),
         check: None,
         background: Vec::new(),
+        withdrawn: Vec::new(),
         history: vec![
             activation(9, 5, "0.1.0", None),
             activation(0xab, 20, "0.2.0", Some(9)),

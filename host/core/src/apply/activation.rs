@@ -155,6 +155,9 @@ impl EntryExecutor<'_> {
             if self.level >= crate::levels::DEPLOYERS {
                 self.records.delete(keys::deployer(*index));
             }
+            if self.level >= levels::DEPLOYMENT_MARKS {
+                self.records.delete(keys::deployment_mark(*index));
+            }
         }
         let activation = Activation {
             hash,
@@ -175,13 +178,29 @@ impl EntryExecutor<'_> {
         hash: ModuleHash,
         operator: &str,
     ) -> Result<OperationResult, EarlyExit> {
-        let (index, newest) =
-            stored_modules::activations(&self.records)?.pop().ok_or(Refusal::Superseded)?;
-        if newest.hash != hash || stored_modules::deployer(&self.records, index)?.is_some() {
+        let index = self.newest_activation_of(hash)?;
+        if stored_modules::deployer(&self.records, index)?.is_some() {
             return Err(Refusal::Superseded.into());
         }
         self.records.put(keys::deployer(index), &operator.to_owned());
         Ok(OperationResult::Done)
+    }
+
+    pub(super) fn mark_deployment(
+        &mut self,
+        hash: ModuleHash,
+    ) -> Result<OperationResult, EarlyExit> {
+        let index = self.newest_activation_of(hash)?;
+        self.records.put_bytes(keys::deployment_mark(index), [1]);
+        Ok(OperationResult::Done)
+    }
+
+    /// Returns the log index of the newest activation. Refuses the operation if that was of a different module.
+    fn newest_activation_of(&self, hash: ModuleHash) -> Result<u64, EarlyExit> {
+        match stored_modules::activations(&self.records)?.pop() {
+            Some((index, newest)) if newest.hash == hash => Ok(index),
+            _ => Err(Refusal::Superseded.into()),
+        }
     }
 }
 

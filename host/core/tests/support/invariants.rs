@@ -66,7 +66,7 @@ pub(crate) fn check(state: &InMemoryState) {
     splits(state);
     modules(state);
     migrations(state);
-    let known_ranges = [0x00..=0x1b, 0x20..=0x21, 0x30..=0x35, 0x40..=0x40, 0x50..=0x56];
+    let known_ranges = [0x00..=0x1b, 0x20..=0x21, 0x30..=0x36, 0x40..=0x40, 0x50..=0x56];
     let known: BTreeSet<u8> = known_ranges.into_iter().flatten().collect();
     let used: BTreeSet<u8> = state.0.keys().map(|key| key[0]).collect();
     assert!(used.is_subset(&known), "unknown prefix in {used:02x?}");

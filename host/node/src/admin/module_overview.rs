@@ -46,18 +46,18 @@ fn read_overview(
         .map(|(hash, record)| kept_module(*hash, record, manifests.get(hash).copied(), manager));
     let history = activations.iter().map(|(index, activation)| {
         let is_stored = stored.iter().any(|(hash, _)| *hash == activation.hash);
-        Ok(module_activation(
-            *index,
-            activation,
-            is_stored,
-            stored_modules::deployer(state, *index)?,
-        ))
+        let by = stored_modules::deployer(state, *index)?;
+        let is_marked = stored_modules::has_deployment_mark(state, *index)?;
+        Ok(ModuleActivation {
+            rollback: if is_marked { Some(false) } else { None },
+            ..module_activation(*index, activation, is_stored, by)
+        })
     });
     let migration = query::migration(state)?;
     let active = query::active_module(state)?;
     let previous = stored_modules::previously_active_module(&activations);
     let failed_activations = manager.module_log().failed_activations();
-    Ok(ModuleOverview {
+    let mut overview = ModuleOverview {
         applied_index,
         active: active.map(|active| active.hash.to_string()),
         previous: previous.map(|hash| hash.to_string()),
@@ -65,9 +65,12 @@ fn read_overview(
         check: manager.check_progress(),
         background: manager.background_work(view)?,
         history: history.collect::<Result<_, Fault>>()?,
+        withdrawn: Vec::new(),
         kept: kept.collect(),
         refused: failed_activations.into_iter().map(failed_activation).collect(),
-    })
+    };
+    overview.find_rollbacks();
+    Ok(overview)
 }
 
 fn kept_module(
@@ -132,6 +135,7 @@ fn module_activation(
         replaced: activation.replaced.map(|hash| hash.to_string()),
         kept,
         by,
+        rollback: None,
     }
 }
 

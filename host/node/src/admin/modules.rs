@@ -164,6 +164,10 @@ pub(super) async fn activate(
     } else {
         modules.check_and_activate(&request, &options.accept).await?
     };
+    // After a leader change, the repeated request finds its module active, and may still have to mark it.
+    if options.deployment && request.expected != Some(activated.hash) {
+        modules.mark_deployment(activated.hash).await;
+    }
     if activated.outcome == ActivationOutcome::Activated
         && let Some(name) = operator.authenticated_name()
     {

@@ -149,6 +149,13 @@ impl ModuleManager {
         }
     }
 
+    /// Records that the newest activation was no rollback. This fails while a node of 0.1.5 is a member.
+    pub(crate) async fn mark_deployment(&self, hash: ModuleHash) {
+        if let Err(error) = self.propose(Operation::MarkDeployment { hash }).await {
+            tracing::debug!(%error, %hash, "the activation was not marked as a deployment");
+        }
+    }
+
     pub(crate) async fn propose(&self, operation: Operation) -> Result<Proposed, Error> {
         self.propose_during(None, operation).await
     }
