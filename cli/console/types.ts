@@ -84,12 +84,16 @@ export interface Activation extends ModuleName {
   kept: boolean;
   /** The operator who deployed the module. */
   by?: string;
+  /** The activation has undone a deployment. Absent on nodes of 0.1.5 and older. */
+  rollback?: boolean;
 }
 
 /** The modules of the cluster. `active` and `previous` are hashes. */
 export interface ModuleOverview {
   active: string | null;
   previous: string | null;
+  /** The modules that a rollback has undone. */
+  withdrawn?: string[];
   /** The running migration to the module `hash`. `step` is its next step, and `steps` an estimate of all. */
   migration?: { hash: string; step: number; undoing: boolean; steps?: number };
   /** The running check of the data for the module `hash`. `done` and `total` count the work of the current stage. */

@@ -30,13 +30,6 @@ const getOverview = (node) => getFromNode(node, "/v1/modules");
 const lastActivation = ({ history }, hash) => history.findLast((activation) => activation.hash === hash);
 
 /**
- * Returns the position in the history at which a module was first active.
- * @param {ModuleOverview} overview
- * @param {string | null} hash
- */
-const firstActivationAt = ({ history }, hash) => history.findIndex((activation) => activation.hash === hash);
-
-/**
  * The steps of a dry run, a deployment and a rollback. They show their progress and their result in `output`.
  *
  * Several steps take `expected`: the hash of the module that was active at the start. The leader refuses if a different
@@ -84,11 +77,10 @@ class Deployment {
     }
     const module = target ?? lastActivation(overview, overview.previous);
     if (!module) throw new Error("no other module was active before");
-    // After a rollback from version 2 to version 1, the previous module is version 2. Refuse to "roll back" to it,
-    // unless the user has chosen it in the history.
-    const isNewer = firstActivationAt(overview, module.hash) > firstActivationAt(overview, overview.active);
-    if (!target && isNewer) {
-      throw new Error("the previous module is newer than the active one; choose a module in the history");
+    // A leader of 0.1.5 or earlier does not say whether the last activation was a rollback.
+    const isUndone = active?.rollback ?? overview.history.slice(0, -1).some(({ hash }) => hash === overview.active);
+    if (!target && isUndone) {
+      throw new Error("the last deployment is rolled back already; choose a module in the history");
     }
     await this.#replace(overview, module, "Roll back to");
   }
@@ -107,7 +99,9 @@ class Deployment {
     const check = await this.#check(module, overview.active);
     const agrees = await askToReplace(overview, module, check, verb);
     if (!agrees) return this.#showStatus("Nothing was changed.");
-    const consent = consentTo(check.data);
+    // Without the mark, the cluster records the return to an earlier module as a rollback. An older leader refuses it.
+    const needsMark = verb === "Deploy" && lastActivation(overview, module.hash)?.rollback !== undefined;
+    const consent = { ...consentTo(check.data), deployment: needsMark || undefined };
     try {
       // The leader refuses the activation if rows that were written during the question cause a further warning.
       const strict = { ...consent, "known-warnings": check.data?.warnings ?? [] };
@@ -212,6 +206,7 @@ function askToReplace(overview, module, check, verb) {
   if (check["lacks-check"]) {
     warnings.push("The stored data was not checked, because the module does not export quorate_check_data.");
   }
+  if (overview.withdrawn?.includes(module.hash)) problems.push("A rollback has withdrawn this module.");
   const active = lastActivation(overview, overview.active);
   const earlier = lastActivation(overview, module.hash);
   const from = active?.["state-version"];
@@ -278,6 +273,7 @@ function historyTable(history, actionCell) {
       { title: "Hash", value: ({ hash }) => short(hash) },
       { title: "State version", value: (row) => count(row["state-version"]), style: "number" },
       { title: "Activated", value: ({ time }) => dateAndTime(time) },
+      { title: "Rollback", value: ({ rollback }) => (rollback ? "yes" : "–") },
       { title: "Deployed by", value: ({ by }) => by ?? "–" },
       { title: "Log entry", value: ({ index }) => count(index), style: "number" },
       { title: "", value: actionCell, style: "actions" },

@@ -7,10 +7,13 @@
 //! 3. Activate it. `watch.rs` extends the deadline while a check or a migration makes progress.
 //! 4. Wait until the nodes that answer have applied the activation (`nodes.rs`).
 //!
+//! `course.rs` says whether the activation goes forward or back, which decides some of the verdicts.
+//!
 //! Each step finds out what an earlier run has done, so an interrupted deployment can be repeated.
 //!
 //! The entry points are in `single.rs`, `partitions.rs`, `rollback.rs`, and in `development.rs` for `quorate dev`.
 
+mod course;
 mod deployer;
 mod development;
 mod dialog;
@@ -82,8 +85,10 @@ pub struct ActivationSettings {
     /// Field paths, such as `cards.remark`, whose data the module may lose or reinterpret.
     pub accepted_paths: Vec<String>,
     pub accepted_warnings: AcceptedWarnings,
-    /// Refuses a possible loss of data, instead of asking about it or going on.
+    /// Refuses a possible loss of data, instead of asking about it.
     pub strict: bool,
+    /// False leaves out all that concerns earlier modules, such as the warning that a module is outdated.
+    pub minds_history: bool,
     /// Neither decodes the stored data nor compares its types.
     pub skip_data_check: bool,
     /// The longest time for which commands may wait for a migration or for indexes. Without a limit, the user is
@@ -91,7 +96,7 @@ pub struct ActivationSettings {
     pub max_pause: Option<Duration>,
 }
 
-/// The warnings of the check about which the user is not asked, although they leave open whether data is lost.
+/// The warnings about which the user is not asked, although they would need consent.
 #[derive(Debug, Clone)]
 pub enum AcceptedWarnings {
     All,

@@ -16,9 +16,10 @@ use quorate_layout::place::{Place, placed_argument};
 use quorate_schema::{Interface, Schema};
 use tokio::time::{Instant, sleep};
 
+use super::course::Course;
 use super::dialog::Dialog;
 use super::nodes::NodeWait;
-use super::verdicts::{confirm_possible_loss, describe_pause, judge_check};
+use super::verdicts::{CheckedModule, describe_pause, get_consent, judge_check};
 use super::watch::ProgressWatch;
 use super::{AcceptedWarnings, ActivationSettings, DeployedModule, Deployment, dry_run};
 use crate::escape::one_line;
@@ -47,16 +48,13 @@ pub(super) struct StoredModule {
 
 impl StoredModule {
     /// Names the module in messages, as in `kv 0.2.0`.
-    fn title(&self) -> String {
+    pub(super) fn title(&self) -> String {
         format!("{} {}", self.name, self.version)
     }
 }
 
 /// Runs the steps at one cluster. They share one deadline, which is counted from the creation of this value, and
 /// postponed while the leader makes progress.
-///
-/// Several steps take `expected`: the hash of the module that was active at the start. The leader refuses if a
-/// different module has become active since then.
 pub(super) struct Deployer<'a> {
     cluster: &'a Cluster,
     settings: &'a ActivationSettings,
@@ -127,12 +125,12 @@ impl<'a> Deployer<'a> {
     pub(super) async fn deploy(
         &mut self,
         deployment: &Deployment<'_>,
-        expected: Option<String>,
+        course: &Course,
     ) -> Result<DeployedModule> {
         let module = self.upload(deployment.code).await?;
         // During the last steps of its migration, an active module still has the outcome `Activated`.
-        let was_active_at_start = deployment.has_hash(expected.as_deref());
-        let deployed = self.activate(module, deployment.mode, expected).await?;
+        let was_active_at_start = deployment.has_hash(course.before.active.as_deref());
+        let deployed = self.activate(module, deployment.mode, course).await?;
         let was_active =
             was_active_at_start || deployed.outcome == ActivationOutcome::AlreadyActive;
         if deployment.mode == Mode::Reinstall && was_active {
@@ -145,12 +143,12 @@ impl<'a> Deployer<'a> {
     pub(super) async fn upload_and_check(
         &mut self,
         deployment: &Deployment<'_>,
-        expected: Option<String>,
-    ) -> Result<CheckReport> {
+        course: &Course,
+    ) -> Result<CheckedModule> {
         let module = self.upload(deployment.code).await?;
-        let options = self.activation_options(deployment.mode, expected);
+        let options = self.activation_options(deployment.mode, course);
         let ready_by = Instant::now() + self.settings.wait;
-        self.check(&module, &options, ready_by).await
+        self.check(&module, course, &options, ready_by).await
     }
 
     /// Lets the leader try the module on a copy of the data. This needs no upload, and changes nothing.
@@ -164,13 +162,15 @@ impl<'a> Deployer<'a> {
         &mut self,
         module: StoredModule,
         mode: Mode,
-        expected: Option<String>,
+        course: &Course,
     ) -> Result<DeployedModule> {
-        let was_active_at_start = expected.as_ref() == Some(&module.hash);
-        let options = self.activation_options(mode, expected);
+        let was_active_at_start = course.before.active.as_ref() == Some(&module.hash);
+        let mut options = self.activation_options(mode, course);
         let ready_by = Instant::now() + self.settings.wait;
-        let report = self.check(&module, &options, ready_by).await?;
-        let accepted = self.consult_user(&report)?;
+        let checked = self.check(&module, course, &options, ready_by).await?;
+        let accepted = self.consult_user(&checked)?;
+        let report = checked.report;
+        options.deployment = course.needs_mark(&module);
         let activated = self.request_activation(&module, options, accepted, ready_by).await?;
         let shown = report.data.map(|data| data.warnings).unwrap_or_default();
         for warning in activated.warnings.iter().filter(|warning| !shown.contains(warning)) {
@@ -264,12 +264,12 @@ impl<'a> Deployer<'a> {
         })
     }
 
-    fn activation_options(&self, mode: Mode, expected: Option<String>) -> ActivationOptions {
+    fn activation_options(&self, mode: Mode, course: &Course) -> ActivationOptions {
         let argument =
             if self.argument.is_empty() { None } else { Some(hex::encode(&self.argument)) };
         ActivationOptions {
             mode,
-            expected,
+            expected: course.before.active.clone(),
             // A majority is enough. `request_when_ready` still gives the other nodes time to compile.
             force: true,
             argument,
@@ -283,9 +283,10 @@ impl<'a> Deployer<'a> {
     async fn check(
         &mut self,
         module: &StoredModule,
+        course: &Course,
         options: &ActivationOptions,
         ready_by: Instant,
-    ) -> Result<CheckReport> {
+    ) -> Result<CheckedModule> {
         // The activation needs no flag for a skipped data check, because the leader remembers it from this request.
         let checks_data = !self.settings.skip_data_check;
         let check = async |node: AdminClient, options: &ActivationOptions| {
@@ -302,8 +303,7 @@ impl<'a> Deployer<'a> {
             }
             checked => checked?,
         };
-        judge_check(&module.title(), &report, self.settings, self.dialog)?;
-        Ok(report)
+        judge_check(module, course, report, self.settings, self.dialog)
     }
 
     /// Compares the schemas of the active and the new module in this process, for a leader that is too old to check.
@@ -343,11 +343,11 @@ impl<'a> Deployer<'a> {
         }
     }
 
-    /// Asks about a possible loss, and about a long pause. The time that the user takes to answer does not count.
-    fn consult_user(&self, report: &CheckReport) -> Result<AcceptedWarnings> {
+    /// Asks about the risks, and about a long pause. The time that the user takes to answer does not count.
+    fn consult_user(&self, checked: &CheckedModule) -> Result<AcceptedWarnings> {
         let time_left = self.leader.deadline.get().saturating_duration_since(Instant::now());
-        let accepted = confirm_possible_loss([report], self.settings, self.dialog)?;
-        if let Some(pause) = report.pause {
+        let accepted = get_consent([checked], self.settings, self.dialog)?;
+        if let Some(pause) = checked.report.pause {
             self.announce_pause(pause)?;
         }
         self.leader.deadline.allow(time_left);

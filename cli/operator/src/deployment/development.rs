@@ -7,6 +7,7 @@ use std::time::Duration;
 use quorate_layout::place::Place;
 use quorate_schema::Schema;
 
+use super::course::Course;
 use super::deployer::Deployer;
 use super::{AcceptedWarnings, ActivationSettings, DeployedModule, Deployment};
 use crate::{AdminClient, CliError, Cluster, Exit, Result, Slug, UnconfirmedPolicy};
@@ -27,6 +28,7 @@ impl ActivationSettings {
             accepted_paths: Vec::new(),
             accepted_warnings: AcceptedWarnings::All,
             strict: false,
+            minds_history: false,
             skip_data_check: false,
             max_pause: Some(Duration::MAX),
         }
@@ -46,8 +48,8 @@ impl Deployment<'_> {
     ) -> Result<DeployedModule> {
         let mut deployer = Deployer::new(cluster, self.settings, self.dialog);
         deployer.pass_place_to_init(self, place).await?;
-        let active = deployer.overview().await?.active;
-        deployer.deploy(self, active).await
+        let course = Course::forward(deployer.overview().await?);
+        deployer.deploy(self, &course).await
     }
 }
 

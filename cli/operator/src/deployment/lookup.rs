@@ -83,6 +83,7 @@ pub(super) mod tests {
                 activation(30, "cd", "0.3.0"),
                 activation(60, "ab", "0.2.0"),
             ],
+            withdrawn: vec!["cd".repeat(32)],
             kept: vec![incomplete],
             ..ModuleOverview::default()
         }

@@ -4,16 +4,19 @@
 //! first, and only then is the module activated in one after the other. If that is interrupted, the same deployment
 //! continues it, because a partition that already runs the module stays as it is.
 //!
+//! A deployment of the previous module is the rollback of all partitions, and has the rules of a rollback.
+//!
 //! The *place* of a cluster is its position among the partitions, such as `bank 2 of 4`. It is stored in the data.
 
 use futures::future::try_join_all;
-use quorate_admin_api::{CheckReport, DryRunReport, Mode};
+use quorate_admin_api::{DryRunReport, Mode};
 use quorate_layout::place::Place;
 
+use super::course::{Course, Direction};
 use super::deployer::Deployer;
 use super::dry_run::migration_problem;
 use super::places::{check_clusters_differ, check_place, warn_of_partition_risks};
-use super::verdicts::confirm_possible_loss;
+use super::verdicts::{CheckedModule, get_consent};
 use super::{ActivationSettings, DeployedModule, Deployment};
 use crate::{CliError, Cluster, Exit, Result, Slug};
 
@@ -36,12 +39,11 @@ pub struct PartialDeployment {
 /// The state of a partition that has passed the check.
 struct CheckedPartition<'a> {
     cluster: &'a Cluster,
-    /// The hash of the module that was active at the check.
-    active: Option<String>,
+    course: Course,
     /// False if the partition already runs the module, or if an interrupted run may have begun its migration.
     is_untouched: bool,
     /// Empty if the partition already runs the module.
-    report: CheckReport,
+    module: CheckedModule,
 }
 
 /// Deploys to one partition after the other, and gives each its place. Stops at the first failure.
@@ -82,8 +84,8 @@ impl Deployment<'_> {
         }
         self.check_untouched(&checked).await?;
         // Ask once, before any partition changes.
-        let reports = checked.iter().map(|partition| &partition.report);
-        let accepted_warnings = confirm_possible_loss(reports, self.settings, self.dialog)?;
+        let modules = checked.iter().map(|partition| &partition.module);
+        let accepted_warnings = get_consent(modules, self.settings, self.dialog)?;
         let settings = ActivationSettings { accepted_warnings, ..self.settings.clone() };
         let confirmed = Deployment { settings: &settings, ..*self };
 
@@ -94,7 +96,7 @@ impl Deployment<'_> {
         let deploy = async |index: usize| {
             let partition = &checked[index];
             let mut deployer = confirmed.deployer_for(partition.cluster).await?;
-            deployer.deploy(&confirmed, partition.active.clone()).await
+            deployer.deploy(&confirmed, &partition.course).await
         };
         let report_done =
             |index: usize, deployed: &DeployedModule| on_done(places[index], deployed);
@@ -132,17 +134,22 @@ impl Deployment<'_> {
         let mut deployer = self.deployer_for(cluster).await?;
         let before = deployer.overview_before(self).await?;
         let is_active = self.has_hash(before.active.as_deref());
-        let mut report = CheckReport::default();
+        let is_untouched = !is_active && before.abortable_migration().is_none();
+        let mut course = Course::forward(before);
+        if matches!(self.mode, Mode::Auto | Mode::Upgrade) && course.is_undone_by(&self.hash()) {
+            course.direction = Direction::Undo;
+            self.dialog.warn("this is the previous module, so its deployment is a rollback");
+        }
+        let mut module = CheckedModule::default();
         if !is_active {
-            let checked = deployer.upload_and_check(self, before.active.clone()).await;
+            let checked = deployer.upload_and_check(self, &course).await;
             // A failed migration has the same exit code here as in `try_migration`.
-            report = checked.map_err(|error| match error.slug() {
+            module = checked.map_err(|error| match error.slug() {
                 Slug::ModuleMigrationFailed => error.with_exit(Exit::MODULE_REJECTED),
                 _ => error,
             })?;
         }
-        let is_untouched = !is_active && before.abortable_migration().is_none();
-        Ok(CheckedPartition { cluster, active: before.active, is_untouched, report })
+        Ok(CheckedPartition { cluster, course, is_untouched, module })
     }
 
     /// Tries the migration in the partitions that no earlier run has touched. For a reinstall, asks the user before
@@ -156,8 +163,10 @@ impl Deployment<'_> {
         let trials =
             untouched.iter().map(|&cluster| cluster.naming_errors(self.try_migration(cluster)));
         try_join_all(trials).await?;
-        let count =
-            checked.iter().filter(|partition| !self.has_hash(partition.active.as_deref())).count();
+        let count = checked
+            .iter()
+            .filter(|partition| !self.has_hash(partition.course.before.active.as_deref()))
+            .count();
         if self.mode == Mode::Reinstall && count > 0 {
             self.dialog.confirm(&format!("this deletes the data of {count} partitions"))?;
         }

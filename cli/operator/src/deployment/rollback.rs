@@ -2,13 +2,14 @@
 
 use quorate_admin_api::{Mode, ModuleActivation, ModuleOverview};
 
+use super::course::{Course, Direction};
 use super::deployer::{Deployer, StoredModule};
 use super::dialog::Dialog;
 use super::lookup::{find_module, unknown_module};
 use super::{ActivationSettings, DeployedModule};
 use crate::{CliError, Cluster, Result};
 
-/// Activates the module that `wanted` names by its version or hash, or else the previous module.
+/// Activates the module that `wanted` names by its version or hash, or else undoes the last deployment.
 pub async fn roll_back(
     cluster: &Cluster,
     wanted: Option<&str>,
@@ -16,10 +17,11 @@ pub async fn roll_back(
     dialog: &dyn Dialog,
 ) -> Result<DeployedModule> {
     let mut deployer = Deployer::new(cluster, settings, dialog);
-    let before = deployer.overview().await?;
+    let mut course = Course::forward(deployer.overview().await?);
+    let before = &course.before;
     let hash = match wanted {
-        Some(wanted) => choose_named(&before, wanted)?,
-        None => choose_previous(&before)?,
+        Some(wanted) => choose_named(before, wanted)?,
+        None => choose_previous(before)?,
     };
     let Some(activation) = before.history.iter().find(|activation| activation.hash == hash) else {
         let text = format!("module {hash} was never active");
@@ -32,40 +34,32 @@ pub async fn roll_back(
         hash,
         chunks_sent: None,
     };
-    deployer.activate(module, Mode::Upgrade, before.active).await
+    course.direction =
+        if course.is_undone_by(&module.hash) { Direction::Undo } else { Direction::Named };
+    deployer.activate(module, Mode::Upgrade, &course).await
 }
 
 /// Returns the hash of the module that a rollback without an argument activates.
 fn choose_previous(overview: &ModuleOverview) -> Result<String> {
-    // Suppose that v1 and v2 were deployed, and v2 was rolled back. Now the previous module is v2, but a second
-    // rollback must not bring it back. So refuse a target that first became active later than the active module.
-    // `None`, for a module that is not in the history, compares as the oldest.
-    let previous_since = first_activation(overview, overview.previous.as_ref());
-    let is_previous_newer = previous_since > first_activation(overview, overview.active.as_ref());
+    let target = overview.before_last_deployment();
     if let (Some(migration), Some(active)) = (overview.abortable_migration(), &overview.active) {
         // The repetition of an interrupted rollback waits for its migration. Activating the active module aborts it.
-        let is_rollback = overview.previous.as_ref() == Some(&migration.hash) && !is_previous_newer;
+        let is_rollback = target == Some(migration.hash.as_str());
         return Ok(if is_rollback { migration.hash.clone() } else { active.clone() });
     }
-    let Some(previous) = &overview.previous else {
-        return Err(unknown_module("no other module was active before"));
-    };
-    if is_previous_newer {
-        // The interrupted rollback has activated its module, and its migration is cleaning up.
-        if let Some(migration) = &overview.migration {
-            return Ok(migration.hash.clone());
-        }
-        let text = "the previous module is newer than the active one, so nothing was changed";
-        let any_module = |_: &ModuleActivation| true;
-        return Err(ask_for_hash(text, overview, any_module));
+    if let Some(target) = target {
+        return Ok(target.to_owned());
     }
-    Ok(previous.clone())
-}
-
-/// Returns the position in the history at which a module became active for the first time.
-fn first_activation(overview: &ModuleOverview, hash: Option<&String>) -> Option<usize> {
-    let hash = hash?;
-    overview.history.iter().position(|activation| activation.hash == *hash)
+    if overview.previous.is_none() {
+        return Err(unknown_module("no other module was active before"));
+    }
+    // The interrupted rollback has activated its module, and its migration is cleaning up.
+    if let Some(migration) = &overview.migration {
+        return Ok(migration.hash.clone());
+    }
+    // This may be the repetition of a rollback whose answer was lost, so it must not go further.
+    let text = "the last deployment is rolled back already, so nothing was changed";
+    Err(ask_for_hash(text, overview, |_| true))
 }
 
 /// Returns the hash of the module that the user has named.

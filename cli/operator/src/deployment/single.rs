@@ -3,6 +3,7 @@
 
 use quorate_admin_api::{DryRunReport, Mode};
 
+use super::course::Course;
 use super::deployer::Deployer;
 use super::places::{check_place, warn_of_partition_risks};
 use super::{DeployedModule, Deployment};
@@ -27,7 +28,7 @@ impl Deployment<'_> {
             self.dialog.confirm(&format!("this deletes the data of {owner}"))?;
         }
 
-        let deployed = deployer.deploy(self, before.active).await?;
+        let deployed = deployer.deploy(self, &Course::forward(before)).await?;
         // An installation stores the place just before `init`. An upgrade runs no `init`, so the place may be missing.
         if let Some(place) = place {
             cluster.store_place(place).await?;

@@ -8,6 +8,8 @@ use std::time::Duration;
 use quorate_admin_api::{CheckReport, DataChange, DataCheckReport, ExpectedPause};
 use quorate_schema::{Change, Impact};
 
+use super::course::{Course, Direction};
+use super::deployer::StoredModule;
 use super::dialog::Dialog;
 use super::{AcceptedWarnings, ActivationSettings};
 use crate::escape::one_line;
@@ -16,13 +18,23 @@ use crate::{CliError, Exit, Result, Slug};
 const LACKS_CHECK: &str =
     "the stored data was not checked, because the new module does not export quorate_check_data";
 
+/// A module that has passed the check, though it may still need consent.
+#[derive(Default)]
+pub(super) struct CheckedModule {
+    pub(super) report: CheckReport,
+    /// See [`Course::outdated`].
+    outdated: Option<String>,
+}
+
 /// Fails if the report has a problem that the settings do not allow. Warns of lesser problems.
 pub(super) fn judge_check(
-    module: &str,
-    report: &CheckReport,
+    stored: &StoredModule,
+    course: &Course,
+    report: CheckReport,
     settings: &ActivationSettings,
     dialog: &dyn Dialog,
-) -> Result<()> {
+) -> Result<CheckedModule> {
+    let module = &stored.title();
     if report.lacks_check {
         dialog.warn(LACKS_CHECK);
     }
@@ -37,10 +49,14 @@ pub(super) fn judge_check(
         (Err(error), Ok(())) | (Ok(()), Err(error)) => return Err(error),
         (Ok(()), Ok(())) => {}
     }
-    match settings.max_pause {
-        Some(limit) => judge_pause(report.pause, limit),
-        None => Ok(()),
+    if let Some(limit) = settings.max_pause {
+        judge_pause(report.pause, limit)?;
     }
+    let outdated = course.outdated(stored).filter(|_| settings.minds_history);
+    if let Some(reason) = &outdated {
+        dialog.warn(reason);
+    }
+    Ok(CheckedModule { report, outdated })
 }
 
 fn judge_clients(module: &str, changes: &[Change], may_break: bool) -> Result<()> {
@@ -88,36 +104,36 @@ fn judge_data(module: &str, check: &DataCheckReport, dialog: &dyn Dialog) -> Res
     Ok(())
 }
 
-/// Lets a person decide about a loss that the check can neither prove nor rule out. A script goes on after the
-/// warnings, because a correct migration can cause them too, unless the settings are strict. Returns the warnings
+/// Asks about an outdated module, and about a loss that the check can neither prove nor rule out. Returns the warnings
 /// that are accepted afterwards.
-pub(super) fn confirm_possible_loss<'r>(
-    reports: impl IntoIterator<Item = &'r CheckReport>,
+pub(super) fn get_consent<'m>(
+    modules: impl IntoIterator<Item = &'m CheckedModule>,
     settings: &ActivationSettings,
     dialog: &dyn Dialog,
 ) -> Result<AcceptedWarnings> {
-    let accepted_before = match &settings.accepted_warnings {
-        AcceptedWarnings::Only(warnings) if settings.strict || dialog.can_ask() => warnings,
-        _ => return Ok(AcceptedWarnings::All),
+    let AcceptedWarnings::Only(accepted_before) = &settings.accepted_warnings else {
+        return Ok(AcceptedWarnings::All);
     };
     let mut accepted = accepted_before.clone();
-    let mut must_ask = false;
-    let mut accept = |warning: &str, may_lose_data: bool| {
-        if !accepted_before.iter().any(|known| known == warning) {
-            accepted.push(warning.to_owned());
-            must_ask |= may_lose_data;
-        }
+    // Returns true if the warning is new.
+    let mut accept = |warning: &str| {
+        accepted.push(warning.to_owned());
+        !accepted_before.iter().any(|known| known == warning)
     };
-    for report in reports {
-        if report.lacks_check {
-            accept(LACKS_CHECK, true);
-        }
+    let mut is_outdated = false;
+    let mut may_lose_data = false;
+    for CheckedModule { report, outdated } in modules {
+        is_outdated |= outdated.as_deref().is_some_and(&mut accept);
+        may_lose_data |= report.lacks_check && accept(LACKS_CHECK);
         let Some(check) = &report.data else { continue };
         for warning in &check.warnings {
-            accept(warning, check.may_lose_data);
+            may_lose_data |= accept(warning) && check.may_lose_data;
         }
     }
-    if must_ask {
+    if is_outdated {
+        dialog.confirm("this activates an outdated module")?;
+    }
+    if may_lose_data && (settings.strict || dialog.can_ask()) {
         let text = "the check cannot rule out that stored data is lost or changed";
         if settings.strict {
             return Err(CliError::new(Exit::MODULE_REJECTED, Slug::ModuleLosesData, text)

@@ -50,6 +50,7 @@ impl ActivationArgs {
             accepted_paths: self.accept.clone(),
             accepted_warnings: AcceptedWarnings::Only(Vec::new()),
             strict: self.strict,
+            minds_history: true,
             skip_data_check: self.skip_data_check,
             max_pause: self.max_pause,
         })

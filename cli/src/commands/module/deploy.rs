@@ -27,6 +27,8 @@ deploys it only with --break-clients. A module that would lose or reinterpret st
 deployed only with --accept for each field path, and one that cannot read the data only with
 --skip-data-check.
 
+A module that a rollback has withdrawn, or whose version is lower, needs your consent, or --yes.
+
 In a service with partitions, the command checks all of them first. It then activates the module in
 one after the other, and gives each its partition number. The same command continues after an
 interruption.

@@ -38,6 +38,10 @@ fn format_overview(overview: &ModuleOverview) -> String {
         let lines: Vec<_> = overview.background.iter().flat_map(background_lines).collect();
         text += &format!("\n\nin the background:\n  {}", lines.join("\n  "));
     }
+    if !overview.withdrawn.is_empty() {
+        let hashes: Vec<_> = overview.withdrawn.iter().map(|hash| short_hash(hash)).collect();
+        text += &format!("\n\nwithdrawn by a rollback: {}", hashes.join(", "));
+    }
     if let Some(failed) = overview.refused.last() {
         let hash = short_hash(&failed.hash);
         text += &format!("\n\nlast failure: {hash} at entry {}: {}", failed.index, failed.message);

@@ -16,7 +16,7 @@ able to migrate the data back.
 During a migration, this command aborts it, unless the migration leads back to the previous module.
 Name the active module to abort that one too.
 
-Without an argument, it never goes forward to a module that an earlier rollback has withdrawn.
+Without an argument, it undoes the last deployment. If that is undone already, nothing happens.
 
 In a service with partitions, this needs --partition. To go back in all of them, deploy the earlier
 file.
