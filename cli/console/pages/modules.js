@@ -97,11 +97,18 @@ class Deployment {
     }
     this.#showStatus(`The leader checks ${moduleName(module)} against the clients and the data.`);
     const check = await this.#check(module, overview.active);
+    // The leader sends advice in `hint` only if the module cannot decode a stored value. That advice changes the code.
+    if (check.data?.hint) {
+      const remedy = verb === "Deploy" ? check.data.hint : "correct such rows, or deploy a corrected module";
+      throw new Error(`${moduleName(module)} cannot read the data: ${check.data.error} (${remedy})`);
+    }
     const agrees = await askToReplace(overview, module, check, verb);
     if (!agrees) return this.#showStatus("Nothing was changed.");
+    // `place` is the path of a field whose data would be lost. An older leader reports none, and refuses the option.
+    const accept = check.data?.changes?.map(({ place }) => place);
     // Without the mark, the cluster records the return to an earlier module as a rollback. An older leader refuses it.
     const needsMark = verb === "Deploy" && lastActivation(overview, module.hash)?.rollback !== undefined;
-    const consent = { ...consentTo(check.data), deployment: needsMark || undefined };
+    const consent = { accept, deployment: needsMark || undefined };
     try {
       // The leader refuses the activation if rows that were written during the question cause a further warning.
       const strict = { ...consent, "known-warnings": check.data?.warnings ?? [] };
@@ -226,27 +233,12 @@ function askToReplace(overview, module, check, verb) {
   );
 }
 
-/**
- * Returns the options with which the leader activates a module despite the problems that its check has found. An older
- * leader does not know these options, so each is sent only if the check has reported its cause.
- * @param {ModuleCheck["data"]} data
- */
-function consentTo(data) {
-  // The leader sends advice in `hint` only if the module cannot decode a stored value. Such a module can be activated
-  // only by skipping the check.
-  if (data?.hint) return { "skip-data-check": true };
-  // `place` is the path of a field whose data would be lost or reinterpreted.
-  return { accept: data?.changes?.map(({ place }) => place) };
-}
-
 /** @param {ModuleCheck["data"]} data */
 function dataProblems(data) {
   if (data?.changes) {
     return data.changes.map(({ place, text, remedy }) => `Data: ${place}: ${text} (${remedy})`);
   }
-  if (!data?.error) return [];
-  const hint = data.hint ? ` (${data.hint})` : "";
-  return [`Data: ${data.error}${hint}`];
+  return data?.error ? [`Data: ${data.error}`] : [];
 }
 
 /** @param {ModuleOverview["refused"]} refused */

@@ -293,6 +293,7 @@ fn deploy_refuses_a_module_that_cannot_read_the_data() {
     let errors = String::from_utf8(refused.stderr).unwrap();
     assert!(errors.starts_with("error[module-data-unreadable]"), "{errors}");
     assert!(errors.contains("malformed state in \"counts\""), "{errors}");
+    assert!(!errors.contains("--skip-data-check"), "{errors}");
     assert_eq!(refused.status.code(), Some(6));
     assert_eq!(active_hash(), good_hash);
 

@@ -53,8 +53,10 @@ fn module_of_the_readme_keeps_its_data_through_a_stopped_leader_a_deployment_and
     follow(&dev, second_call);
     follow(&dev, deployment);
 
-    // The first version lacks the query, so this breaks clients.
-    dev.json(&["module", "rollback", "--break-clients"]);
+    let rolled_back = dev.run(&["module", "rollback"]);
+    let warnings = String::from_utf8_lossy(&rolled_back.stderr);
+    assert!(rolled_back.status.success(), "{warnings}");
+    assert!(warnings.contains("query guest") && warnings.contains("will catch up"), "{warnings}");
     assert_eq!(dev.run(&["query", "guest", "room=7"]).status.code(), Some(2));
     follow(&dev, second_call);
 }

@@ -54,13 +54,23 @@ pub struct Change {
     /// True if users or visitors can newly call the function. Nodes of release 0.1.3 and older omit this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     opens_access: Option<bool>,
+    /// True if a partition key changes, so that calls would look for stored data in the wrong partition.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub misplaces_data: bool,
 }
 
 impl Change {
     /// Returns a warning about a key that the active module has too, and that a split would refuse.
     pub fn of_inherited_key(key: &AmbiguousKey) -> Self {
         let place = "on several partitions:".to_owned();
-        Self { impact: Impact::MayBreak, place, text: key.to_string(), opens_access: Some(false) }
+        let text = key.to_string();
+        Self {
+            impact: Impact::MayBreak,
+            place,
+            text,
+            opens_access: Some(false),
+            misplaces_data: false,
+        }
     }
 
     /// Returns true if more callers reach a function than before.
@@ -215,7 +225,8 @@ impl Changes {
     fn add(&mut self, noun: &str, name: &str, finding: impl Into<Option<Finding>>) {
         let Some(Finding { impact, text, opens_access }) = finding.into() else { return };
         let place = format!("{noun} {name}").trim_end().to_owned();
-        self.list.push(Change { impact, place, text, opens_access: Some(opens_access) });
+        let opens_access = Some(opens_access);
+        self.list.push(Change { impact, place, text, opens_access, misplaces_data: false });
     }
 }
 

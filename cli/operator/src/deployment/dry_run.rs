@@ -14,6 +14,7 @@ use quorate_admin_api::{
 };
 
 use super::Deployment;
+use super::course::Direction;
 use super::verdicts::data_problem;
 use crate::leader::LeaderClient;
 use crate::{AdminClient, CliError, Exit, Result, Slug, UnconfirmedPolicy};
@@ -92,7 +93,7 @@ fn data_check_problem(check: &DataCheckReport, transition: &Transition) -> Optio
              If that is refused with the same error, give the index a new name",
         ));
     }
-    if let Some(problem) = data_problem("the new module", check) {
+    if let Some(problem) = data_problem("the new module", check, Direction::Forward) {
         return Some(problem);
     }
     if !check.complete {

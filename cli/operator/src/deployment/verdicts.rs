@@ -38,9 +38,9 @@ pub(super) fn judge_check(
     if report.lacks_check {
         dialog.warn(LACKS_CHECK);
     }
-    let clients = judge_clients(module, &report.changes, settings.break_clients);
+    let clients = judge_clients(module, &report.changes, course.direction, settings, dialog);
     let data = match &report.data {
-        Some(check) => judge_data(module, check, dialog),
+        Some(check) => judge_data(module, check, course.direction, dialog),
         None => Ok(()),
     };
     match (clients, data) {
@@ -59,15 +59,28 @@ pub(super) fn judge_check(
     Ok(CheckedModule { report, outdated })
 }
 
-fn judge_clients(module: &str, changes: &[Change], may_break: bool) -> Result<()> {
+fn judge_clients(
+    module: &str,
+    changes: &[Change],
+    direction: Direction,
+    settings: &ActivationSettings,
+    dialog: &dyn Dialog,
+) -> Result<()> {
     let mut text = format!("{module} changes what clients see");
     for change in changes {
         text += &format!("\n  {}", one_line(&change.to_string()));
     }
-    let breaks = changes.iter().any(|change| change.impact == Impact::Breaks);
-    if breaks && !may_break {
+    let breaks = |change: &Change| change.impact == Impact::Breaks;
+    let refuses = |change: &Change| {
+        if direction == Direction::Undo { change.misplaces_data } else { breaks(change) }
+    };
+    if changes.iter().any(refuses) && !settings.break_clients {
         return Err(CliError::new(Exit::REFUSED, Slug::BreaksClients, text)
             .hint("deploy it anyway with --break-clients"));
+    }
+    if direction == Direction::Undo && changes.iter().any(breaks) {
+        dialog.warn(&text);
+        return Ok(());
     }
     // A change opens access if users or visitors can newly call a function.
     let is_risky = |change: &Change| change.opens_access() || change.impact == Impact::MayBreak;
@@ -79,8 +92,13 @@ fn judge_clients(module: &str, changes: &[Change], may_break: bool) -> Result<()
     Ok(())
 }
 
-fn judge_data(module: &str, check: &DataCheckReport, dialog: &dyn Dialog) -> Result<()> {
-    if let Some(problem) = data_problem(module, check) {
+fn judge_data(
+    module: &str,
+    check: &DataCheckReport,
+    direction: Direction,
+    dialog: &dyn Dialog,
+) -> Result<()> {
+    if let Some(problem) = data_problem(module, check, direction) {
         return Err(problem);
     }
     for warning in &check.warnings {
@@ -145,25 +163,31 @@ pub(super) fn get_consent<'m>(
 }
 
 /// Returns an error if the module cannot read the data, or if it would lose or reinterpret some of it.
-pub(super) fn data_problem(module: &str, check: &DataCheckReport) -> Option<CliError> {
+pub(super) fn data_problem(
+    module: &str,
+    check: &DataCheckReport,
+    direction: Direction,
+) -> Option<CliError> {
     let reason = check.error.as_ref()?;
     // `changes` names the fields whose data would be lost. An error without any is about a value that is unreadable.
-    if check.changes.is_empty() {
-        Some(unreadable_data(module, reason, check.hint.as_deref()))
-    } else {
-        Some(lost_data(module, &check.changes))
+    if !check.changes.is_empty() {
+        return Some(lost_data(module, &check.changes));
     }
-}
-
-fn unreadable_data(module: &str, reason: &str, remedy: Option<&str>) -> CliError {
+    let remedy = match (direction, &check.hint) {
+        // The code of an earlier module cannot change.
+        (Direction::Undo | Direction::Named, _) => {
+            "correct such rows with `quorate data`, and roll back again; or deploy a corrected module"
+        }
+        (Direction::Forward, Some(hint)) => hint,
+        (Direction::Forward, None) => {
+            "give new fields a default, or increase the state version, and convert all values in a migration"
+        }
+    };
     let text = format!("{module} cannot read the data: {}", one_line(reason));
-    let remedy = remedy.unwrap_or(
-        "give new fields a default, or increase the state version, and convert all values in a migration",
-    );
-    CliError::new(Exit::MODULE_REJECTED, Slug::ModuleDataUnreadable, text).hint(format!(
-        "{}\n--skip-data-check deploys it anyway, unless an index refuses the row",
-        one_line(remedy)
-    ))
+    Some(
+        CliError::new(Exit::MODULE_REJECTED, Slug::ModuleDataUnreadable, text)
+            .hint(one_line(remedy)),
+    )
 }
 
 /// `changes` must not be empty.

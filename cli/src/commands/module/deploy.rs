@@ -24,8 +24,7 @@ is already active, nothing happens.
 
 If clients of the active module would not work with the new one, the command says what breaks, and
 deploys it only with --break-clients. A module that would lose or reinterpret stored data is
-deployed only with --accept for each field path, and one that cannot read the data only with
---skip-data-check.
+deployed only with --accept for each field path. One that cannot read the data is refused.
 
 A module that a rollback has withdrawn, or whose version is lower, needs your consent, or --yes.
 

@@ -13,6 +13,9 @@ pub(crate) const HELP: &str = "\
 If both modules have the same state version, the data stays as it is. Otherwise one of them must be
 able to migrate the data back.
 
+Only the data can refuse a rollback to the previous module. The command lists what clients lose, and
+goes on.
+
 During a migration, this command aborts it, unless the migration leads back to the previous module.
 Name the active module to abort that one too.
 

@@ -110,7 +110,7 @@ quorate module deploy v2.wasm --break-clients
 quorate query '{"get":{"name":"visits"}}'
 
 sleep 1
-quorate module rollback --break-clients
+quorate module rollback
 quorate query '{"get":{"name":"visits"}}'
 
 check_users

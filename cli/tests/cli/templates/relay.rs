@@ -452,7 +452,7 @@ async fn secure_partitions_need_the_relay_and_show_messages_that_a_rollback_stra
 
     // After the rollback, the module has no outbox, so nobody can read the message. Both the list and the cluster's
     // status say so.
-    run("--partition 1 module rollback --break-clients");
+    run("--partition 1 module rollback");
     bank.wait_for_list(UNHEALTHY, "the active module has no outbox").await;
     let sender = &bank.clusters[0];
     // With `--via`, the CLI reaches the cluster only through the admin address of this node.
@@ -470,7 +470,7 @@ async fn secure_partitions_need_the_relay_and_show_messages_that_a_rollback_stra
     wait_until("the relay has asked both", async || has_sender_gauges(&address, [0, 1])).await;
 
     // Once the module has its outbox again, the message arrives.
-    succeed(bank.deployment(0).arg("--break-clients"));
+    succeed(bank.deployment(0).args(["--break-clients", "--yes"]));
     wait_until("the money arrives", async || run("query balance account=carol").trim() == "4")
         .await;
     assert!(has_sender_gauges(&address, [1, 1]));

@@ -227,7 +227,7 @@ impl Error {
                 "add a migration from the data's state version to the new module, or for a rollback one \
                  back from the active module; see \"Change the data\" in the manual"
             }
-            Self::DataUnreadable(_) => "the option `skip-data-check` activates it anyway",
+            Self::DataUnreadable(_) => "correct the module, or the rows that it cannot read",
             Self::LosesData(_) => {
                 "the option `accept` lists the collections and fields that may change"
             }

@@ -122,7 +122,7 @@ impl Schema {
                 );
             }
         }
-        changes.list
+        changes.list.into_iter().map(|change| Change { misplaces_data: true, ..change }).collect()
     }
 
     /// Returns the changes to `new` that matter only with several partitions. During a deployment,
