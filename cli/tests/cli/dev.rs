@@ -270,6 +270,35 @@ fn empty_variables_count_as_unset() {
 }
 
 #[test]
+fn outdated_module_needs_consent_and_a_rollback_undoes_its_deployment() {
+    let dev = start(1);
+    let directory = tempfile::tempdir().unwrap();
+    let deploy = |version, flags: &[&str]| {
+        let file = directory.path().join("tally.wasm");
+        std::fs::write(&file, Tally::new(version, 1).wasm()).unwrap();
+        dev.run(&[&["module", "deploy", file.to_str().unwrap()], flags].concat())
+    };
+    let roll_back = || dev.json(&["module", "rollback"])["version"].clone();
+    assert!(deploy(1, &[]).status.success() && deploy(2, &[]).status.success());
+    assert_eq!(roll_back(), "1.0.0");
+    assert!(deploy(3, &[]).status.success());
+
+    for (version, reason) in [(2, "has withdrawn tally 2.0.0"), (1, "older than the active 3.0.0")]
+    {
+        let refused = deploy(version, &[]);
+        let errors = String::from_utf8(refused.stderr).unwrap();
+        assert!(errors.contains(reason) && errors.contains("--yes"), "{errors}");
+        assert_eq!(refused.status.code(), Some(2));
+        assert!(deploy(version, &["--yes"]).status.success());
+        assert_eq!(roll_back(), "3.0.0");
+    }
+    let history = dev.json(&["module", "list"])["history"].clone();
+    let rollbacks: Vec<_> =
+        history.as_array().unwrap()[1..].iter().map(|activation| &activation["rollback"]).collect();
+    assert_eq!(rollbacks, [false, false, true, false, false, true, false, true]);
+}
+
+#[test]
 fn deploy_refuses_a_module_that_cannot_read_the_data() {
     let dev = start(1);
     let directory = tempfile::tempdir().unwrap();

@@ -206,7 +206,11 @@ fn deployment_checks_all_partitions_first_and_can_be_repeated() {
     // After a second command, the migration succeeds. A rollback must name its partition.
     bank.list_as_partitions(&[0, 1]);
     bank.check("call deposit account=carol", 0, "2\n");
-    bank.check("module deploy migrates.wasm -o json", 0, r#"{"partition":2,"outcome":"activated""#);
+    bank.check(
+        "module deploy migrates.wasm -o json --yes",
+        0,
+        r#"{"partition":2,"outcome":"activated""#,
+    );
     bank.check("module rollback", 2, "--partition");
 }
 
@@ -236,6 +240,11 @@ fn init_gets_the_place_and_list_shows_an_unfinished_deployment() {
     bank.check("service list", 5, "bank 2 of 2: it runs a different module from partition 1");
     bank.check("module deploy v2.wasm", 0, "bank 2 of 2");
     bank.check("service list", 0, "healthy");
+
+    // The previous file takes all partitions back, and withdraws the new version.
+    bank.check("module deploy v1.wasm", 0, "bank 2 of 2: bank 1.0.0");
+    bank.check("module deploy v2.wasm", 2, "a rollback has withdrawn bank 2.0.0");
+    bank.check("module deploy v2.wasm --yes", 0, "bank 2 of 2: bank 2.0.0");
 }
 
 #[tokio::test]

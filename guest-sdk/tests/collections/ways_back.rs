@@ -111,6 +111,23 @@ fn row_that_the_way_back_removes_is_named() {
 }
 
 #[test]
+fn row_upgrade_that_restores_each_row_needs_no_warning_on_the_way_back() {
+    const REVERSE: Upgrade<OldLoan, Loan> = Upgrade::new(2, |old: OldLoan| Loan {
+        remark: old.comment.chars().rev().collect(),
+        phone: old.phone,
+    })
+    .back(|new| OldLoan { comment: new.remark.chars().rev().collect(), phone: new.phone });
+    const UPGRADED: Table<u32, Loan> = Table::new("loans", &[]).upgrades(&[&REVERSE]);
+
+    struct Reversing;
+
+    #[module(name = "library", state_version = 2, collections(UPGRADED))]
+    impl Reversing {}
+
+    assert_eq!(warnings_of_rollback::<Reversing>(), Vec::<String>::new());
+}
+
+#[test]
 fn field_that_the_way_back_of_a_row_upgrade_forgets_is_named() {
     const RENAME: Upgrade<OldLoan, Loan> =
         Upgrade::new(2, forward).back(|new| OldLoan { comment: new.remark, phone: None });

@@ -236,6 +236,7 @@ impl<'a> RowComparison<'a> {
             return self.add(Cause::Uncompared.at(&self.new.name), first_key);
         };
 
+        let restored = self.upgrade_again(rows)?;
         let mut groups = RowGroups::default();
         for (index, (key, stored)) in rows.iter().enumerate() {
             let stored: &[u8] = stored;
@@ -243,7 +244,7 @@ impl<'a> RowComparison<'a> {
             // If the old module cannot rewrite the row, its stored bytes stand in for the result.
             let original_by_old = batch.by_old.get(index).unwrap_or(original);
             let is_migrated = original != stored;
-            if is_migrated {
+            if is_migrated && restored.get(index) != Some(original_by_old) {
                 self.check_migration(key, original_by_old, stored)?;
             }
             self.check_undefined(key, stored)?;
@@ -258,6 +259,15 @@ impl<'a> RowComparison<'a> {
             }
         }
         self.check_groups(&groups)
+    }
+
+    /// Lets the old module upgrade the rows that a rollback has converted back. If a row then equals its original, the
+    /// way back has lost nothing. The result is empty for any other activation.
+    fn upgrade_again(&self, rows: &[Entry]) -> Result<Rewritten, Fault> {
+        if self.old.is_none_or(|old| old.upgrade_for(self.new).is_none()) {
+            return Ok(Rewritten::default());
+        }
+        self.rewrite_by_old(rows.iter().map(|(_, stored)| &**stored))
     }
 
     /// Only JSON can be compared field by field. With any other codec, the bytes must be equal.

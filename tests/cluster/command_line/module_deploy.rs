@@ -159,12 +159,12 @@ async fn commands_are_answered_by_the_active_version_during_deploy_and_rollback(
     assert_eq!(report["migration"]["keys-before"], json!(SESSIONS.to_string()));
     // The replay of recent commands with the active module has reproduced the node's own data.
     assert_eq!(report["replay"].get("diverged-at"), Some(&Value::Null));
-    let deployed = json_under_load(&cluster, &["module", "deploy", &second]).await;
+    let deployed = json_under_load(&cluster, &["module", "deploy", &second, "--yes"]).await;
     assert_eq!(deployed["outcome"], json!("activated"));
     assert_eq!(deployed["nodes"].as_array().unwrap().len(), 3);
-    let rolled_back = json_under_load(&cluster, &["module", "rollback"]).await;
+    let rolled_back = json_under_load(&cluster, &["module", "rollback", "--yes"]).await;
     assert_eq!(rolled_back["version"], json!("1.0.0"));
-    let again = json_under_load(&cluster, &["module", "rollback", "2.0.0"]).await;
+    let again = json_under_load(&cluster, &["module", "rollback", "2.0.0", "--yes"]).await;
     assert_eq!(again["hash"], deployed["hash"]);
     // This only waits for more commands, so that the last activation answers some too.
     json_under_load(&cluster, &["module", "list"]).await;
@@ -265,7 +265,8 @@ async fn panic_of_a_migration_is_reported_with_file_and_line() {
     assert_eq!(applied.response[0], 1);
 
     // A migration that passes its check runs on all nodes.
-    json(&cluster, &["module", "deploy", &files.write("second.wasm", &Tally::second().wasm())]);
+    let second = files.write("second.wasm", &Tally::second().wasm());
+    json(&cluster, &["module", "deploy", &second, "--yes"]);
     log_follower.wait_for_line("info: moving", &[1, 2, 3]).await;
     log_follower.stop();
     client.close().await.unwrap();
@@ -320,7 +321,7 @@ async fn refused_deployment_tells_the_reason() {
     let follower = cluster.follower().await.unwrap();
     cluster.kill_node(follower).unwrap();
     let two = files.write("two.wasm", &Tally::second().wasm());
-    let deployed = json(&cluster, &["module", "deploy", &two, "--force"]);
+    let deployed = json(&cluster, &["module", "deploy", &two, "--force", "--yes"]);
     assert_eq!(deployed["behind"], json!([follower.to_string()]));
     // The first byte of a response is the version. The node that was down then catches up.
     let applied = client.call_bytes(b"a".to_vec()).await.unwrap();
@@ -353,10 +354,15 @@ async fn module_that_cannot_check_stored_data_has_a_warning_and_a_question() {
     client.call_bytes(b"a".to_vec()).await.unwrap();
     assert!(script_is_warned(3));
 
+    // Only a conversion can lose data, so only that needs consent.
+    let second =
+        files.write("second.wasm", &Tally { migrates_from: vec![1], ..Tally::new(4, 2) }.wasm());
+    let refused = run(&cluster, &["module", "deploy", &second]);
+    assert_eq!(refused.status.code(), Some(6), "{refused:?}");
     for (answer, count, version) in [("no", 2, 3), ("yes", 3, 4)] {
         let (program_end, mut terminal) = terminal();
         writeln!(terminal, "{answer}").unwrap();
-        let mut deploy = command(&cluster, &["module", "deploy", &module(4), "--max-pause=10m"]);
+        let mut deploy = command(&cluster, &["module", "deploy", &second, "--max-pause=10m"]);
         deploy.env("TERM", "xterm").stdin(program_end.try_clone().unwrap()).stderr(program_end);
         assert_eq!(deploy.output().unwrap().status.success(), answer == "yes");
         let applied = client.call_bytes(b"a".to_vec()).await.unwrap();
@@ -394,9 +400,9 @@ async fn migration_and_its_dry_run_get_the_argument() {
     // A real deployment and a rollback take an argument too.
     let failed = run(&cluster, &["module", "deploy", &picky]);
     assert_fails(&failed, 1, "module-migration-failed");
-    let deployed = json(&cluster, &["module", "deploy", &picky, "--argument", &argument]);
+    let deployed = json(&cluster, &["module", "deploy", &picky, "--argument", &argument, "--yes"]);
     assert_eq!(deployed["outcome"], json!("activated"));
-    let rolled_back = json(&cluster, &["module", "rollback", "--argument", "z"]);
+    let rolled_back = json(&cluster, &["module", "rollback", "--argument", "z", "--yes"]);
     assert_eq!(rolled_back["version"], json!("1.0.0"));
     // An argument that is too long, or whose file is missing, is wrong usage.
     let long = files.write("long", &[0x78; (64 << 10) + 1]);

@@ -1,5 +1,5 @@
-//! A deployment whose check can neither prove nor rule out a loss of data: a person is asked, and a script goes on
-//! unless it has `--strict`.
+//! A deployment whose check can neither prove nor rule out a loss of data: a person is asked, and a script fails
+//! unless it has `--yes`.
 
 use std::fs::{self, File};
 use std::io::{Read as _, Write as _};
@@ -133,21 +133,23 @@ impl OpenQuestion {
     }
 }
 
-fn strict_script_stops_only_at_a_possible_loss(clinic: &Clinic<'_>) {
-    let output = clinic.deploy("forgetful.wasm").args(["--strict", "--yes"]).output().unwrap();
-    let shown = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(6), "{shown}");
-    assert!(shown.contains(HISTORY_WARNING) && shown.contains("module-loses-data"), "{shown}");
-    clinic.assert_version("1");
+fn script_stops_only_at_a_possible_loss(clinic: &Clinic<'_>) {
+    for flags in [&[][..], &["--strict", "--yes"]] {
+        let output = clinic.deploy("forgetful.wasm").args(flags).output().unwrap();
+        let shown = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(6), "{shown}");
+        assert!(shown.contains(HISTORY_WARNING) && shown.contains("--yes"), "{shown}");
+        clinic.assert_version("1");
+    }
 
     // Now no patient has a history.
     succeeded(&mut clinic.quorate(&["call", "admit", "name=carol"]));
-    succeeded(clinic.deploy("forgetful.wasm").arg("--strict"));
+    succeeded(&mut clinic.deploy("forgetful.wasm"));
     clinic.assert_version("2");
 }
 
-fn script_goes_on_after_the_warning(clinic: &Clinic<'_>) {
-    let printed = succeeded(&mut clinic.deploy("forgetful.wasm"));
+fn script_with_consent_goes_on(clinic: &Clinic<'_>) {
+    let printed = succeeded(clinic.deploy("forgetful.wasm").arg("--yes"));
     assert!(printed.contains(HISTORY_WARNING), "{printed}");
     clinic.assert_version("2");
 }
@@ -192,8 +194,8 @@ async fn possible_loss_needs_the_consent_of_a_person() {
     };
 
     let single = [start().await];
-    strict_script_stops_only_at_a_possible_loss(&Clinic::install(&project, &single));
-    script_goes_on_after_the_warning(&Clinic::install(&project, &single));
+    script_stops_only_at_a_possible_loss(&Clinic::install(&project, &single));
+    script_with_consent_goes_on(&Clinic::install(&project, &single));
     consent_does_not_cover_a_field_that_is_filled_during_the_question(
         &Clinic::install(&project, &single),
         "the newest writes cause a new warning",
@@ -201,7 +203,7 @@ async fn possible_loss_needs_the_consent_of_a_person() {
     person_is_asked_once_before_any_partition_changes(&Clinic::install(&project, &single));
 
     let partitions = [start().await, start().await];
-    strict_script_stops_only_at_a_possible_loss(&Clinic::install(&project, &partitions));
+    script_stops_only_at_a_possible_loss(&Clinic::install(&project, &partitions));
     person_is_asked_once_before_any_partition_changes(&Clinic::install(&project, &partitions));
     consent_does_not_cover_a_field_that_is_filled_during_the_question(
         &Clinic::install(&project, &partitions),

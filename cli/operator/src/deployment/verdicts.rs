@@ -30,13 +30,21 @@ pub(super) struct CheckedModule {
 pub(super) fn judge_check(
     stored: &StoredModule,
     course: &Course,
-    report: CheckReport,
+    mut report: CheckReport,
     settings: &ActivationSettings,
     dialog: &dyn Dialog,
 ) -> Result<CheckedModule> {
     let module = &stored.title();
     if report.lacks_check {
-        dialog.warn(LACKS_CHECK);
+        // Without a conversion, the activation leaves all rows as they are.
+        let active = course.before.history.last();
+        let converts = active.is_some_and(|active| active.state_version != stored.state_version);
+        report.data = Some(DataCheckReport {
+            complete: true,
+            warnings: vec![LACKS_CHECK.to_owned()],
+            may_lose_data: converts || settings.strict,
+            ..DataCheckReport::default()
+        });
     }
     let clients = judge_clients(module, &report.changes, course.direction, settings, dialog);
     let data = match &report.data {
@@ -122,8 +130,8 @@ fn judge_data(
     Ok(())
 }
 
-/// Asks about an outdated module, and about a loss that the check can neither prove nor rule out. Returns the warnings
-/// that are accepted afterwards.
+/// Asks about an outdated module, and about a loss that the check can neither prove nor rule out. If nobody can
+/// answer, the answer is no. Returns the warnings that are accepted afterwards.
 pub(super) fn get_consent<'m>(
     modules: impl IntoIterator<Item = &'m CheckedModule>,
     settings: &ActivationSettings,
@@ -142,7 +150,6 @@ pub(super) fn get_consent<'m>(
     let mut may_lose_data = false;
     for CheckedModule { report, outdated } in modules {
         is_outdated |= outdated.as_deref().is_some_and(&mut accept);
-        may_lose_data |= report.lacks_check && accept(LACKS_CHECK);
         let Some(check) = &report.data else { continue };
         for warning in &check.warnings {
             may_lose_data |= accept(warning) && check.may_lose_data;
@@ -151,11 +158,13 @@ pub(super) fn get_consent<'m>(
     if is_outdated {
         dialog.confirm("this activates an outdated module")?;
     }
-    if may_lose_data && (settings.strict || dialog.can_ask()) {
+    if may_lose_data {
         let text = "the check cannot rule out that stored data is lost or changed";
-        if settings.strict {
+        if settings.strict || !dialog.can_ask() {
+            let consent =
+                if settings.strict { "use --yes instead of --strict" } else { "add --yes" };
             return Err(CliError::new(Exit::MODULE_REJECTED, Slug::ModuleLosesData, text)
-                .hint("the warnings say why; to accept them, leave out --strict"));
+                .hint(format!("the warnings say why; to accept them, {consent}")));
         }
         dialog.confirm(text)?;
     }

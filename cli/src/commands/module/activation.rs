@@ -7,7 +7,7 @@ use quorate_admin_api::ActivationOutcome;
 use quorate_operator::deployment::{AcceptedWarnings, ActivationSettings, DeployedModule};
 
 use crate::error::Result;
-use crate::options::parse_timeout;
+use crate::options::{GlobalArgs, parse_timeout};
 use crate::payload::read_module_argument;
 use crate::terminal::output::short_hash;
 
@@ -29,8 +29,8 @@ pub(super) struct ActivationArgs {
     /// Activate the module even if it loses or reinterprets the data at this path, such as cards.remark, or breaks 'invariant NAME'
     #[arg(long, value_name = "FIELD_PATH")]
     accept: Vec<String>,
-    /// Refuse the module if the check warns that its conversion may lose data
-    #[arg(long, conflicts_with = "skip_data_check")]
+    /// Deprecated: refuse a possible loss of data even at a terminal, or with --yes
+    #[arg(long, hide = true, conflicts_with = "skip_data_check")]
     strict: bool,
     /// Neither decode the stored data nor compare its types
     #[arg(long)]
@@ -42,13 +42,18 @@ pub(super) struct ActivationArgs {
 
 impl ActivationArgs {
     /// Fails if the file that `--argument` names cannot be read, or if the argument is too long.
-    pub(super) fn settings(&self) -> Result<ActivationSettings> {
+    pub(super) fn settings(&self, options: &GlobalArgs) -> Result<ActivationSettings> {
+        let accepted_warnings = if options.yes && !self.strict {
+            AcceptedWarnings::All
+        } else {
+            AcceptedWarnings::Only(Vec::new())
+        };
         Ok(ActivationSettings {
             argument: read_module_argument(self.argument.as_deref())?,
             wait: self.wait,
             break_clients: self.break_clients,
             accepted_paths: self.accept.clone(),
-            accepted_warnings: AcceptedWarnings::Only(Vec::new()),
+            accepted_warnings,
             strict: self.strict,
             minds_history: true,
             skip_data_check: self.skip_data_check,

@@ -26,7 +26,8 @@ If clients of the active module would not work with the new one, the command say
 deploys it only with --break-clients. A module that would lose or reinterpret stored data is
 deployed only with --accept for each field path. One that cannot read the data is refused.
 
-A module that a rollback has withdrawn, or whose version is lower, needs your consent, or --yes.
+The command asks you if a conversion may lose data, and if the module was withdrawn by a rollback,
+or has a lower version. In a script, the answer is no, unless you add --yes.
 
 In a service with partitions, the command checks all of them first. It then activates the module in
 one after the other, and gives each its partition number. The same command continues after an
@@ -99,7 +100,7 @@ pub(crate) async fn run(args: &ModuleDeployArgs, options: &GlobalArgs) -> Result
         _ => options.partitions().await?,
     };
     let clusters = partitions.all()?;
-    let settings = args.activation.settings()?;
+    let settings = args.activation.settings(options)?;
     let code = Bytes::from(read_module(&args.file)?);
     // The deployment itself compares a listed cluster with its place.
     if options.chosen_service()?.is_none() {

@@ -39,7 +39,7 @@ pub(crate) struct ModuleRollbackArgs {
 
 pub(crate) async fn run(args: &ModuleRollbackArgs, options: &GlobalArgs) -> Result {
     let cluster = options.partition().await?;
-    let settings = args.activation.settings()?;
+    let settings = args.activation.settings(options)?;
     let dialog = TerminalDialog::new(options);
     let deployed = roll_back(&cluster, args.module.as_deref(), &settings, &dialog).await?;
     print_result(&deployed, format_deployed, options)
