@@ -153,6 +153,8 @@ export interface ModuleCheck {
   pause?: { milliseconds: number; steps: number };
   /** The module would get the stored data unchecked. */
   "lacks-check"?: boolean;
+  /** The conditions under which the data will refuse a rollback. */
+  "closes-way-back"?: string[];
 }
 
 /** A command or query that two modules answer differently. */

@@ -78,7 +78,8 @@ class Deployment {
     const module = target ?? lastActivation(overview, overview.previous);
     if (!module) throw new Error("no other module was active before");
     // A leader of 0.1.5 or earlier does not say whether the last activation was a rollback.
-    const isUndone = active?.rollback ?? overview.history.slice(0, -1).some(({ hash }) => hash === overview.active);
+    const isUndone =
+      active?.rollback ?? overview.history.slice(0, -1).some(({ hash }) => hash === overview.active);
     if (!target && isUndone) {
       throw new Error("the last deployment is rolled back already; choose a module in the history");
     }
@@ -210,6 +211,11 @@ function askToReplace(overview, module, check, verb) {
       .map(({ place, text }) => `Clients: ${place} ${text}`);
   const problems = [...clientChanges("breaks"), ...dataProblems(data)];
   const warnings = [...clientChanges("may-break"), ...dataWarnings(data)];
+  if (verb === "Deploy") {
+    warnings.push(
+      ...(check["closes-way-back"] ?? []).map((condition) => `This closes the way back ${condition}.`),
+    );
+  }
   if (check["lacks-check"]) {
     warnings.push("The stored data was not checked, because the module does not export quorate_check_data.");
   }

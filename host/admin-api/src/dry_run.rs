@@ -35,6 +35,10 @@ pub struct CheckReport {
     /// True if the module would get stored data unchecked, because it does not export `quorate_check_data`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lacks_check: bool,
+    /// The conditions under which the data will refuse a rollback, or need consent for it. Each continues the sentence
+    /// "this closes the way back". Absent if there are none, and on nodes of 0.1.5 and older.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub closes_way_back: Vec<String>,
 }
 
 /// The time for which commands will wait, as measured on a copy of the data.
@@ -72,6 +76,9 @@ pub struct DryRunReport {
     /// As in [`CheckReport`]. Absent if there are none, and on nodes of 0.1.4 and older.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub changes: Vec<Change>,
+    /// As in [`CheckReport`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub closes_way_back: Vec<String>,
 }
 
 /// The effect of an activation on the data.

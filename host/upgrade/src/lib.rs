@@ -32,6 +32,8 @@
 //!
 //! On several partitions, it also refuses a function that would look for a row in the wrong one (`stray_ids.rs`).
 //!
+//! `way_back.rs` looks ahead: it says which writes of the new module would make this check refuse a rollback.
+//!
 //! The check has these limits:
 //!
 //! - A large migration is tried on a copy. It is tried again for a later row only if that fills a field which no row
@@ -69,6 +71,7 @@ mod indexes;
 mod invariants;
 mod json;
 mod moved_values;
+mod new_values;
 mod omitted_fields;
 mod pair;
 mod plan;
@@ -87,6 +90,7 @@ mod upgrade;
 mod values;
 mod version;
 mod views;
+mod way_back;
 
 pub use broken_invariants::invariant_place;
 pub use change::DataChange;
@@ -97,3 +101,4 @@ pub use indexes::{Rebuild, is_previous_module};
 pub use invariants::Invariants;
 pub use supervisor::{Stage, Supervisor};
 pub use trial::{Activation, TRIAL_INDEX, TrialState, WrittenCollections};
+pub use way_back::obstacles_to_rollback;

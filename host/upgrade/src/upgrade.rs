@@ -117,7 +117,7 @@ impl Upgrade<'_> {
 }
 
 /// Returns true if the activation of `new` needs a migration to get from one state version to the other.
-fn runs_migration(new: &Version<'_>, from: u32, to: u32) -> bool {
+pub(crate) fn runs_migration(new: &Version<'_>, from: u32, to: u32) -> bool {
     // The state version can rise without a migration: the module's library then converts the rows in the background.
     // `upgrades_from` is the oldest version from which it can do that.
     let only_upgrades_rows =

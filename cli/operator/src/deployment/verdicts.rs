@@ -60,6 +60,11 @@ pub(super) fn judge_check(
     if let Some(limit) = settings.max_pause {
         judge_pause(report.pause, limit)?;
     }
+    if settings.minds_history && course.direction == Direction::Forward {
+        for condition in &report.closes_way_back {
+            dialog.warn(&format!("this closes the way back {}", one_line(condition)));
+        }
+    }
     let outdated = course.outdated(stored).filter(|_| settings.minds_history);
     if let Some(reason) = &outdated {
         dialog.warn(reason);

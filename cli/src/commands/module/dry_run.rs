@@ -35,6 +35,9 @@ pub(super) fn format_report(report: &DryRunReport) -> String {
         add_replay(replay, &mut fields);
     }
     add_breaking_changes(&report.changes, &mut fields);
+    for condition in &report.closes_way_back {
+        fields.push(("way back", format!("closes {condition}")));
+    }
     format_fields(&fields)
 }
 
@@ -208,6 +211,7 @@ mod tests {
             active_version: Some("0.1.0".to_owned()),
             transition: Transition::Migrate,
             changes: Vec::new(),
+            closes_way_back: Vec::new(),
             migration: Some(MigrationReport {
                 as_of: 1207,
                 outcome: MigrationOutcome::Success,

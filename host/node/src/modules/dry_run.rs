@@ -125,7 +125,9 @@ impl ModuleManager {
                 let old = ModuleVersion { hash: active.hash, manifest: &active.manifest, code };
                 let new = ModuleVersion { hash, manifest: &manifest, code: &candidate.code };
                 let keeps_data = method == ActivationMethod::Change;
-                report.changes = dry_run.client_changes(old, new, keeps_data)?;
+                let changes = dry_run.compare_modules(old, new, keeps_data)?;
+                report.changes = changes.for_clients;
+                report.closes_way_back = changes.closes_way_back;
             }
             Ok(report)
         })
@@ -186,6 +188,7 @@ impl ModuleManager {
             data_check: None,
             replay: None,
             changes: Vec::new(),
+            closes_way_back: Vec::new(),
         })
     }
 }

@@ -21,10 +21,9 @@ use quorate_core::records::ActiveModule;
 use quorate_core::state::Fault;
 use quorate_engine::THREAD_STACK_BYTES;
 use quorate_runtime::drive::Instant;
-use quorate_schema::Change;
 
 use super::check_task::{CheckSubject, CheckTask, Clearance, EXPIRY_TIME, Verdict};
-use super::client_changes::ModuleVersion;
+use super::client_changes::{ModuleChanges, ModuleVersion};
 use super::full_check::FullCheck;
 use super::{DryRun, DryRunCandidate};
 use crate::modules::activation::ActivationMethod;
@@ -104,7 +103,9 @@ impl ModuleManager {
         }
         // A module with a different name is a different service, with clients of its own.
         if replacement.active.manifest.name == replacement.manifest.name {
-            report.changes = self.changes_for_clients(replacement).await?;
+            let changes = self.compare_modules(replacement).await?;
+            report.changes = changes.for_clients;
+            report.closes_way_back = changes.closes_way_back;
         }
         Ok(report)
     }
@@ -207,8 +208,8 @@ impl ModuleManager {
         Ok(())
     }
 
-    /// Returns the changes that clients of the active module would notice.
-    async fn changes_for_clients(&self, replacement: Replacement) -> Result<Vec<Change>, Error> {
+    /// Returns the changes that clients of the active module would notice, and those that close the way back.
+    async fn compare_modules(&self, replacement: Replacement) -> Result<ModuleChanges, Error> {
         let Replacement { active, manifest, candidate, keeps_data, .. } = replacement;
         let active_code = self.code(active.hash).await?;
         // Only one such comparison runs at a time. It gets a thread of its own, so that the code of the modules does
@@ -221,7 +222,7 @@ impl ModuleManager {
                 ModuleVersion { hash: active.hash, manifest: &active.manifest, code: &active_code };
             let new =
                 ModuleVersion { hash: candidate.hash, manifest: &manifest, code: &candidate.code };
-            dry_run.client_changes(old, new, keeps_data)
+            dry_run.compare_modules(old, new, keeps_data)
         })
         .await
     }

@@ -1,4 +1,5 @@
-//! Finds the changes that clients of the active module would notice after an activation.
+//! Finds the changes that clients of the active module would notice after an activation, and those that close the
+//! way back.
 //!
 //! `quorate_schema` does the comparison. Besides both schemas, it needs both modules to convert example payloads from
 //! and to JSON. This file runs the modules for it.
@@ -13,7 +14,7 @@ use quorate_core::state::Fault;
 use quorate_gateway::reserved::stored_place;
 use quorate_schema::{Change, Converter, Interface, Schema};
 use quorate_upgrade::ambiguous_keys::check_deployment;
-use quorate_upgrade::is_previous_module;
+use quorate_upgrade::{is_previous_module, obstacles_to_rollback};
 
 use super::DryRun;
 use crate::modules::Error;
@@ -29,10 +30,39 @@ pub(super) struct ModuleVersion<'a> {
     pub(super) code: &'a [u8],
 }
 
+/// The result of [`DryRun::compare_modules`].
+pub(super) struct ModuleChanges {
+    /// The worst first.
+    pub(super) for_clients: Vec<Change>,
+    pub(super) closes_way_back: Vec<String>,
+}
+
 impl DryRun<'_> {
-    /// Returns the changes from `old` to `new`, the worst first. `new` must be the loaded module of this dry run.
-    /// Rejects a module that adds an ambiguous key on several partitions, if it `keeps_data`.
-    pub(super) fn client_changes(
+    /// Returns the changes from `old` to `new`, which must be the loaded module of this dry run. Rejects a module that
+    /// adds an ambiguous key on several partitions, if it `keeps_data`.
+    pub(super) fn compare_modules(
+        &self,
+        old: ModuleVersion<'_>,
+        new: ModuleVersion<'_>,
+        keeps_data: bool,
+    ) -> Result<ModuleChanges, Error> {
+        let for_clients = self.client_changes(old, new, keeps_data)?;
+        let mut closes_way_back = Vec::new();
+        if keeps_data {
+            let state = self.deps.state.view();
+            closes_way_back =
+                obstacles_to_rollback(&*state, &*self.modules, new.hash, new.manifest)?;
+            for change in for_clients.iter().filter(|change| change.misplaces_data) {
+                closes_way_back.push(format!(
+                    "at once, because the {} changes its partition key",
+                    change.place
+                ));
+            }
+        }
+        Ok(ModuleChanges { for_clients, closes_way_back })
+    }
+
+    fn client_changes(
         &self,
         old: ModuleVersion<'_>,
         new: ModuleVersion<'_>,
