@@ -213,10 +213,10 @@ export class Calls {
   }
 
   private refuseUnknownFields(callee: NamedFunction, names: string[]): void {
-    const known = callee.args.fieldNames as ReadonlySet<string>;
+    const known = callee.args.fieldPositions as object;
     for (const name of names) {
-      if (!known.has(name))
-        throw malformedPayload(this.kind, `unknown field \`${name}\`, ${expected([...known])}`);
+      if (!Object.hasOwn(known, name))
+        throw malformedPayload(this.kind, `unknown field \`${name}\`, ${expected(Object.keys(known))}`);
     }
   }
 }

@@ -66,7 +66,13 @@ export interface KeyField {
 export function keyField(type: AnyType, field: string | undefined): KeyField | undefined {
   if (field === undefined) return undefined;
   const path = field === "" ? [] : field.split(".");
-  const leaf = path.reduce<AnyType | undefined>((outer, name) => outer?.fields?.get(name), type);
+  let found: AnyType | undefined = type;
+  const jsonPath: string[] = [];
+  for (const name of path) {
+    found = found?.fields?.get(name);
+    jsonPath.push(found?.storedName ?? name);
+  }
+  const leaf = found;
   if (!leaf || !canSelectPartition(leaf)) {
     throw new TypeError(`the key "${field}" must name a string or an integer that is always there`);
   }
@@ -82,7 +88,7 @@ export function keyField(type: AnyType, field: string | undefined): KeyField | u
     if (json === BAD) throw new TypeError(`the key "${field}" is invalid: ${reason()}`);
     return `${json}`;
   };
-  return { path, of };
+  return { path: jsonPath, of };
 }
 
 /** Returns true for the types of strings and integers. */

@@ -140,6 +140,19 @@ test("bad input is refused with the name of its field", async () => {
   assert.deepEqual(await sim.data(), []);
 });
 
+test("a renamed field can keep its name in JSON", () => {
+  const Card = t.object({
+    title: t.string().storedAs("name").optional(),
+    size: t.u8().storedAs("n").default(1),
+  });
+  assert.deepEqual(Card.write({ title: "a", size: 2 }), { name: "a", n: 2 });
+  assert.deepEqual(Card.read({ name: "a" }), { title: "a", size: 1 });
+  assert.throws(
+    () => t.object({ a: t.u8(), b: t.u8().storedAs("a") }),
+    /two fields have the name or alias a/,
+  );
+});
+
 test("a field is read by its alias, and written by its name", () => {
   const Card = t.object({ title: t.string().alias("name").optional().alias("label") });
   for (const name of ["title", "name", "label"]) assert.deepEqual(Card.read({ [name]: "a" }), { title: "a" });

@@ -159,7 +159,8 @@ export function object<F extends Fields>(fields: F, jsonName = (name: string) =>
 function checkedFields(fields: Fields, jsonName: (name: string) => string): Field[] {
   const all = Object.entries(fields).map(([name, type]): Field => {
     if (!(type instanceof Type)) throw new TypeError(`the field ${name} needs a type, such as t.string()`);
-    return { name, json: jsonName(name), type };
+    if (type.storedName === "__proto__") throw new TypeError("a field cannot have the name __proto__");
+    return { name, json: type.storedName ?? jsonName(name), type };
   });
   // In an object literal, `__proto__: type` sets the prototype instead of a field.
   if (Object.hasOwn(fields, "__proto__") || Object.getPrototypeOf(fields) instanceof Type) {

@@ -144,8 +144,14 @@ const INCONCLUSIVE: number[] = [
 
 /** As `excludes`, for objects. The value has only fields of `other`, because the runtime gives up on unknown ones. */
 function objectExcludes(one: Shape, other: Shape): boolean {
-  const otherFields = fieldsOf(other);
-  return [...fieldsOf(one)].some(([name, field]) => {
+  // The runtime picks a variant by the names in the module when it writes, and by those in JSON when it reads.
+  return [Object.keys, Object.values].every((namesOf) =>
+    fieldsExclude(fieldsOf(one, namesOf), fieldsOf(other, namesOf)),
+  );
+}
+
+function fieldsExclude(fields: Map<string, Shape>, otherFields: Map<string, Shape>): boolean {
+  return [...fields].some(([name, field]) => {
     const otherField = otherFields.get(name);
     // The value lacks this field, so it is not a valid `one` if the field is required.
     if (!otherField) return !INCONCLUSIVE.includes(field[0]);
@@ -154,6 +160,6 @@ function objectExcludes(one: Shape, other: Shape): boolean {
   });
 }
 
-function fieldsOf([, names, ...shapes]: Shape): Map<string, Shape> {
-  return new Map(Object.keys(names as object).map((name, at) => [name, shapes[at] as Shape]));
+function fieldsOf([, names, ...shapes]: Shape, namesOf: (names: object) => string[]): Map<string, Shape> {
+  return new Map(namesOf(names as object).map((name, at) => [name, shapes[at] as Shape]));
 }

@@ -77,6 +77,7 @@ interface Parts<T> {
   readonly fields?: ReadonlyMap<string, AnyType> | undefined;
   readonly fieldPositions?: Readonly<Record<string, number>> | undefined;
   readonly aliases?: readonly string[];
+  readonly storedName?: string | undefined;
   readonly hasNull?: boolean;
   readonly hasUndefined?: boolean;
 }
@@ -99,6 +100,8 @@ export class Type<T, P extends Presence = "required"> implements Parts<T> {
   readonly fieldPositions: Parts<T>["fieldPositions"];
   /** The earlier names of the field that has this type. */
   readonly aliases: readonly string[];
+  /** The name in JSON of the field that has this type, if it differs from the name in the module. */
+  readonly storedName: Parts<T>["storedName"];
   /** True if `null` is a value of the type, as after `nullable()`. */
   readonly hasNull: boolean;
   /** True if `undefined` is a value of the type, as after `optional()`. */
@@ -115,6 +118,7 @@ export class Type<T, P extends Presence = "required"> implements Parts<T> {
     this.fields = parts.fields;
     this.fieldPositions = parts.fieldPositions;
     this.aliases = parts.aliases ?? [];
+    this.storedName = parts.storedName;
     this.hasNull = parts.hasNull ?? false;
     this.hasUndefined = parts.hasUndefined ?? false;
     this.presence = presence;
@@ -130,7 +134,15 @@ export class Type<T, P extends Presence = "required"> implements Parts<T> {
     return this.withSchema((definitions) => definitions.refer(name, this.schema));
   }
 
-  /** Renames a field: stored data and payloads may still have `oldName`. Only the new name is written. */
+  /**
+   * Renames a field only in the module. Stored data and payloads keep `name`, so no byte changes, no client breaks, and
+   * a rollback stays possible.
+   */
+  storedAs(name: string): this {
+    return new Type({ ...this, storedName: name }, this.presence) as this;
+  }
+
+  /** Renames a field in JSON: stored data and payloads may still have `oldName`. Only the new name is written. */
   alias(oldName: string): this {
     return new Type({ ...this, aliases: [...this.aliases, oldName] }, this.presence) as this;
   }
@@ -162,6 +174,7 @@ export class Type<T, P extends Presence = "required"> implements Parts<T> {
       shape: [Kind.default, this.shape, copyOfDefault()],
       hasNull: this.hasNull,
       aliases: this.aliases,
+      storedName: this.storedName,
     };
     return new Type(parts, "default");
   }
@@ -203,6 +216,7 @@ function orNothing<T, N extends null | undefined>(inner: AnyType<T>, nothing: N)
   return {
     ...conversions,
     aliases: inner.aliases,
+    storedName: inner.storedName,
     hasNull,
     hasUndefined,
     schema: (definitions) => nullableSchema(inner.schema(definitions)),

@@ -222,7 +222,7 @@ fn refusal_names_each_removed_place_and_its_remedy() {
         "cards.remark: the new module lacks this field, and would erase its values, at the key 12",
     ];
     assert_eq!(changes(&refusal), expected);
-    assert!(refusal.contains(r#"#[serde(alias = "remark")]"#), "{refusal}");
+    assert!(refusal.contains(r#"#[serde(rename = "remark")]"#), "{refusal}");
     assert!(refusal.contains(r#"dropped("cards.remark")"#), "{refusal}");
 }
 

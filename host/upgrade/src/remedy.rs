@@ -5,8 +5,8 @@ use crate::change::{Cause, Finding};
 
 /// The code for three remedies, in one language.
 struct Snippets {
-    /// Lets a renamed field keep its values.
-    alias: String,
+    /// Lets a renamed field keep its values, and the way back.
+    stored_name: String,
     /// Renames a collection in a migration.
     rename: String,
     /// Declares that the data is dropped on purpose. The text follows the word "add", so it also says where.
@@ -19,12 +19,12 @@ impl Snippets {
         let field = path.rsplit('.').next().unwrap_or_default();
         match language {
             "rust" => Some(Self {
-                alias: format!("#[serde(alias = {field:?})]"),
+                stored_name: format!("#[serde(rename = {field:?})]"),
                 rename: format!("cx.rename_collection({path:?}, ..)"),
                 dropped: format!("dropped({path:?}) to #[module(..)]"),
             }),
             "typescript" => Some(Self {
-                alias: format!(".alias({field:?})"),
+                stored_name: format!(".storedAs({field:?})"),
                 rename: format!("renameFrom(cx, {path:?})"),
                 dropped: format!("dropped: [{path:?}] to defineModule"),
             }),
@@ -38,7 +38,7 @@ pub(crate) fn remedy(finding: &Finding, language: &str, is_rollback: bool) -> St
     let path = &finding.path;
     // A rollback activates an existing file, whose code cannot be changed.
     let snippets = if is_rollback { None } else { Snippets::new(language, path) };
-    let Some(Snippets { alias, rename, dropped }) = snippets else {
+    let Some(Snippets { stored_name, rename, dropped }) = snippets else {
         return "deploy a corrected module that keeps this data".to_owned();
     };
     match finding.cause {
@@ -49,7 +49,7 @@ pub(crate) fn remedy(finding: &Finding, language: &str, is_rollback: bool) -> St
             format!("to rename them, give the new ones .alias({path:?}). To drop them, add {dropped}")
         }
         Cause::RemovedField | Cause::Unchecked => {
-            format!("to rename it, give the new field {alias}. To drop it, add {dropped}")
+            format!("to rename it, give the new field {stored_name}. To drop it, add {dropped}")
         }
         // A migration has written a row without the value of this field.
         Cause::Forgotten => {
@@ -65,7 +65,7 @@ pub(crate) fn remedy(finding: &Finding, language: &str, is_rollback: bool) -> St
         Cause::Undefined => "if null is wrong there, replace it in a migration".into(),
         // A field or variant has moved, and a binary codec knows it only by its position.
         Cause::Moved(_) => {
-            format!("keep the order, and rename with {alias}; or convert the values in a migration")
+            format!("keep the order, and rename with {stored_name}; or convert the values in a migration")
         }
         Cause::TimerKey { .. } => {
             "keep these timers until they have fired, and give the new ones another name".into()
@@ -83,11 +83,11 @@ pub(crate) fn remedy(finding: &Finding, language: &str, is_rollback: bool) -> St
 pub(crate) fn unreadable_hint(language: &str) -> &'static str {
     match language {
         "rust" => {
-            "give a new field #[serde(default)], and a renamed one #[serde(alias = \"old\")]; or increase \
+            "give a new field #[serde(default)], and a renamed one #[serde(rename = \"old\")]; or increase \
              the state version, and convert all values in a migration"
         }
         "typescript" => {
-            "give a new field .optional() or .default(..), and a renamed one .alias(\"old\"); or increase \
+            "give a new field .optional() or .default(..), and a renamed one .storedAs(\"old\"); or increase \
              stateVersion, and convert all values in migrateFrom"
         }
         _ => {
