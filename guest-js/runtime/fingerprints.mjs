@@ -8,6 +8,9 @@
 //
 // In doubt, there is no fingerprint. The library is trusted not to change its objects. All other functions may reach
 // only constants (constants.mjs).
+//
+// A migration gets an *outline* instead. That hash covers only the author's functions, so it stays the same if the
+// library or the type of a collection changes. It proves nothing, and serves only for a warning.
 
 import { createHash } from "node:crypto";
 import { BUILT_INS, Constants, names } from "./constants.mjs";
@@ -39,22 +42,22 @@ export function writeFingerprints(heap, toolchain, memory) {
   const { requests, global, prototypes } = heap.roots;
   // An older library asks for none.
   if (typeof requests === "string") return;
+  const [output, ...subjects] = heap.object(requests).slots;
+  const start = Number(heap.object(Number(output)).slots[0]);
   const constants = new Constants(heap);
-  if (constants.changesBuiltIns) return;
   const graph = new Graph(heap, constants);
 
   const globals = heap.object(global).properties.filter(({ name }) => BUILT_INS.has(name));
-  const builtIns = graph.hash([
-    toolchain,
-    ...prototypes,
-    ...globals.flatMap(({ name, values }) => [name, ...values]),
-  ]);
-  if (!builtIns || constants.changesAnyOf(builtIns.numbers)) return;
+  const roots = [toolchain, ...prototypes, ...globals.flatMap(({ name, values }) => [name, ...values])];
+  let builtIns = constants.changesBuiltIns ? undefined : graph.hash(roots);
+  if (builtIns && constants.changesAnyOf(builtIns.numbers)) builtIns = undefined;
 
-  const [output, ...subjects] = heap.object(requests).slots;
-  const start = Number(heap.object(Number(output)).slots[0]);
   for (const [at, subject] of subjects.entries()) {
-    const result = graph.hash([builtIns.hash, subject], builtIns.numbers);
+    const [tag, migration] = heap.object(Number(subject)).slots;
+    const result =
+      tag === "'outline"
+        ? graph.outline(migration)
+        : builtIns && graph.hash([builtIns.hash, subject], builtIns.numbers);
     if (!result) continue;
     memory.set(
       Buffer.from(result.hash, "base64").subarray(0, FINGERPRINT_BYTES),
@@ -80,7 +83,7 @@ class Graph {
    * @param {Value[]} roots
    * @param {Map<number, number>} known The numbers of the objects that an earlier hash covers.
    */
-  hash(roots, known = new Map()) {
+  hash(roots, known = new Map(), partAt = this.#object) {
     /** @type {Map<number, number>} */
     const numbers = new Map();
     /** @param {Value} value */
@@ -92,11 +95,34 @@ class Graph {
     const content = [roots.map(refer)];
     // The loop also visits the objects that `refer` adds.
     for (const address of numbers.keys()) {
-      const part = this.#object(address);
+      const part = partAt(address);
       if (!part) return undefined;
       content.push([part.label, ...part.values.map(refer)]);
     }
     return { hash: digest(content), numbers };
+  }
+
+  /** Hashes the author's functions that `root` reaches, and the primitives that they capture. @param {Value} root */
+  outline(root) {
+    return this.hash([root], new Map(), (address) => {
+      const { code, variables, properties } = this.#heap.object(address);
+      if (code && !this.#heap.code(code).isOfLibrary) {
+        return { label: this.#outlineOf(code), values: variables.map(({ value }) => value) };
+      }
+      // The name tells one collection from another.
+      const name = code ? undefined : properties.find(({ name }) => name === "'name")?.values[0];
+      return { label: typeof name === "string" ? name : "", values: [] };
+    });
+  }
+
+  /** Hashes the instructions of a function and of its inner functions. @param {number} address @returns {string} */
+  #outlineOf(address) {
+    const code = this.#heap.code(address);
+    const constants = code.constants.map((constant) => {
+      if (typeof constant === "object") return this.#outlineOf(constant.code);
+      return typeof constant === "string" ? constant : "";
+    });
+    return digest([stepsOf(code), constants]);
   }
 
   /** @type {(address: number) => Part | undefined} */

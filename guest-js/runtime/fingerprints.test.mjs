@@ -55,7 +55,7 @@ async function build(cases, { definition = "", before = "", ...settings } = {}) 
     tests: [],
     ...settings,
   });
-  const collections = describe(code);
+  const { collections } = describe(code);
   const fingerprints = cases.map(
     (text, at) =>
       (collections.find(({ name }) => name.startsWith(`case-${at}`)) ?? assert.fail(text)).fingerprint,
@@ -63,7 +63,12 @@ async function build(cases, { definition = "", before = "", ...settings } = {}) 
   return { code, fingerprints };
 }
 
-/** Asks a module for its collections. @param {Buffer} code @returns {{ name: string, fingerprint?: string }[]} */
+/**
+ * Asks a module for its description.
+ *
+ * @param {Buffer} code
+ * @returns {{ collections: { name: string, fingerprint?: string }[], migrations: { fingerprint?: string }[] }}
+ */
 function describe(code) {
   const quorate = new Proxy({}, { get: (_, name) => () => assert.fail(`the module calls ${String(name)}`) });
   const { exports } = new WebAssembly.Instance(new WebAssembly.Module(new Uint8Array(code)), { quorate });
@@ -73,7 +78,7 @@ function describe(code) {
   new Uint8Array(memory.buffer, input, HEADER.bytes).fill(0)[HEADER.tagAt] = DESCRIBE_TYPES;
   const result = quorate_apply(input, HEADER.bytes);
   const response = Buffer.from(memory.buffer, Number(result >> 32n), Number(result & 0xffffffffn));
-  return JSON.parse(response.subarray(1).toString()).collections;
+  return JSON.parse(response.subarray(1).toString());
 }
 
 /** In a case, `«a¦b»` is `a` in the old module, and `b` in the new one. @type {(cases: string[], side: "$1" | "$2") => string[]} */
@@ -220,6 +225,32 @@ test("other code and the version change no fingerprint", async () => {
     ALL.filter((_, at) => fingerprints[at] !== old.fingerprints[at]),
     [],
   );
+});
+
+test("the fingerprint of a migration follows its own code, and not the types", async () => {
+  const before = `import { map } from "quorate";
+    «¦const [bonus, cx, fill] = [1, 2, 3].map(String); globalThis.kept = () => [bonus, cx, fill];»
+    const cards = map("cards", t.uint(), t.object({ a: t.u8(), «¦b: t.u8().optional()» }));
+    const others = map("others", t.uint(), t.json());
+    const LIMIT = «1¦2»;
+    const helper = (cx) => cards.set(cx, «1¦2», { a: 1 });
+    globalThis.migrations = {
+      1: (cx) => cards.migrate(cx, t.json(), (old) => ({ a: old.a + 0.5 })),
+      2(cx) { cards.delete(cx, 1); «¦others.delete(cx, 1);» },
+      3: (cx) => helper(cx),
+      4: (cx) => cards.delete(cx, LIMIT),
+      5: (cx) => «cards¦others».delete(cx, 1),
+      6: (cx) => cards.migrate(cx, t.json(), (old) => ({ a: old.a + «0.5¦1.5» })),
+    };`;
+  const definition = "stateVersion: 7, migrateFrom: globalThis.migrations";
+  /** @param {"$1" | "$2"} side */
+  const outlines = async (side) => {
+    const { code } = await build([], { before: sideOf([before], side)[0], definition });
+    return describe(code).migrations.map(({ fingerprint }) => fingerprint ?? assert.fail("no fingerprint"));
+  };
+  const earlier = await outlines("$1");
+  const hasChanged = (await outlines("$2")).map((fingerprint, at) => fingerprint !== earlier[at]);
+  assert.deepEqual(hasChanged, [false, true, true, true, true, true]);
 });
 
 test("settings, built-ins and the library change each fingerprint", async () => {

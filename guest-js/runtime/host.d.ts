@@ -103,7 +103,10 @@ interface QuorateRegistration {
   schema: object;
   /** The module gets exactly these exports. */
   exports: Partial<Record<QuorateExport, QuorateHandler>>;
-  /** For each subject, the build writes 16 bytes to `output`: a hash of all that it reaches, or zeros in doubt. */
+  /**
+   * For each subject, an array, the build writes 16 bytes to `output`: a hash of all that it reaches, or zeros in doubt.
+   * For `["outline", function]`, the hash covers only the author's code.
+   */
   fingerprints?: [output: Uint8Array, ...subjects: unknown[]];
 }
 

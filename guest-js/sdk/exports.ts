@@ -176,8 +176,7 @@ function runEvent(module: Module, versions: StateVersions, cx: Context, tag: num
     case Tag.sessionGone:
       return sessions.forget(cx, id);
     case Tag.describeTypes:
-      // The first argument is the oldest state version whose data this module reads without a migration.
-      return describeTypes(versions.upgradesFrom[0] ?? versions.current, module.dropped);
+      return describeTypes(versions, module.dropped);
     case Tag.rewriteValues:
       return rewriteValues(input.integer(4), input.rest(), { runsUpgrades: true });
     case Tag.rewriteInOwnVersion:

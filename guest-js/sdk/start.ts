@@ -73,7 +73,7 @@ export function start(module: Module, { name, version, strict, strictKeys, stric
     },
     schema: schemaOf(commands, queries, handlers, strictTimes),
     exports: exportsOf(module, versions, commands, queries),
-    fingerprints: requestFingerprints(),
+    fingerprints: requestFingerprints(versions.migrations),
   });
 }
 

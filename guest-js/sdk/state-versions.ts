@@ -76,6 +76,11 @@ export class StateVersions {
     return [...this.#up.keys(), ...this.upgradesFrom];
   }
 
+  /** The migrations for a deployment, each with the two state versions between which it converts. */
+  get migrations(): { from: number; to: number; migrate: Migration }[] {
+    return [...this.#up].map(([from, { newerEnd, migrate }]) => ({ from, to: newerEnd, migrate }));
+  }
+
   get migratesDownTo(): number[] {
     return [...this.#down.keys(), ...this.#goesBackTo];
   }

@@ -122,6 +122,9 @@ pub trait Module: Sized + 'static {
     /// The versions of the rows in each collection of [`#[module]`](macro@crate::module).
     #[doc(hidden)]
     const __ROW_VERSIONS: &'static [RowVersions] = &[];
+    /// The JSON with the migrations of [`#[module]`](macro@crate::module), and their fingerprints.
+    #[doc(hidden)]
+    const __MIGRATION_LIST: &'static str = "null";
     /// The handlers of messages. `None` unless the module has partition keys, messages or outboxes.
     #[doc(hidden)]
     const __MESSAGING: Option<crate::messages::Messaging<Self>> = None;

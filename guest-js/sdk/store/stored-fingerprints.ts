@@ -1,5 +1,7 @@
 // Lists the parts that decide how each collection and index interprets its rows. The build hashes them, with all that
 // they reach, to a *fingerprint* (runtime/fingerprints.mjs). A deployment skips the rows if it has not changed.
+//
+// A migration has a fingerprint too, of only its own code. A deployment warns if that changes after it has run.
 
 import { registry } from "../registry.ts";
 import { fit } from "../types/fit.ts";
@@ -9,11 +11,11 @@ import type { Stored } from "./stored.ts";
 
 const FINGERPRINT_BYTES = 16;
 
-/** The build writes the fingerprints here, in the order of `registry.stored`. Zeros stand for none. */
+/** The build writes the fingerprints here, in the order of `registry.stored`, and then of the migrations. Zeros stand for none. */
 let fingerprints = new Uint8Array();
 
 /** Returns the field `fingerprints` of the registration. */
-export function requestFingerprints(): [Uint8Array, ...unknown[]] {
+export function requestFingerprints(migrations: { migrate: unknown }[]): [Uint8Array, ...unknown[]] {
   // All types reach this state, in which top-level code has left traces of unrelated conversions.
   fit.distance = 0;
   mismatch("", undefined);
@@ -21,17 +23,18 @@ export function requestFingerprints(): [Uint8Array, ...unknown[]] {
   // The function of an index may change the row that later indexes get. So each index covers the one before it, and
   // the first one covers the table.
   const latestOfTable = new Map<string, unknown>();
-  const subjects = registry.stored.map((stored) => {
+  const subjects: unknown[] = registry.stored.map((stored) => {
     const { name, kind, index } = stored;
     const parts = [partsOf(stored), index && latestOfTable.get(index.table)];
     if (kind !== "timers") latestOfTable.set(index?.table ?? name, parts);
     return parts;
   });
+  subjects.push(...migrations.map(({ migrate }) => ["outline", migrate]));
   fingerprints = new Uint8Array(subjects.length * FINGERPRINT_BYTES);
   return [fingerprints, ...subjects];
 }
 
-/** Returns the fingerprint of the collection at this position in `registry.stored`, if it has one. */
+/** Returns the fingerprint at this position, if there is one. */
 export function fingerprintAt(position: number): string | undefined {
   const bytes = fingerprints.subarray(position * FINGERPRINT_BYTES, (position + 1) * FINGERPRINT_BYTES);
   // The runtime has `toHex`, but ES2024 does not.

@@ -13,6 +13,7 @@ import { inspect } from "../inspect.ts";
 import { phase, registry } from "../registry.ts";
 import { type Bytes, host } from "../runtime.ts";
 import { calledById } from "../split/forwards.ts";
+import type { StateVersions } from "../state-versions.ts";
 import type { AnyType, KeyType } from "../types/type.ts";
 import { type Keys, keysOf, valuesOf } from "./collection.ts";
 import { allowsEdits } from "./editable.ts";
@@ -59,10 +60,9 @@ export function declareVersions(table: string, versions: RowVersions<unknown>): 
 /**
  * Returns the JSON that describes all collections.
  *
- * A module numbers the formats of its data with *state versions*. `upgradesFrom` is the oldest one that it reads
- * without a migration. `dropped` names the collections, timers and fields whose data the author agrees to lose.
+ * `dropped` names the collections, timers and fields whose data the author agrees to lose.
  */
-export function describeTypes(upgradesFrom: number, dropped: readonly string[] = []): Bytes {
+export function describeTypes(stateVersions: StateVersions, dropped: readonly string[] = []): Bytes {
   const collections = registry.stored.map(({ name, kind, rows = [], key, index, value, versions }, at) => ({
     name,
     kind,
@@ -89,7 +89,13 @@ export function describeTypes(upgradesFrom: number, dropped: readonly string[] =
     "refuses-jumps": true,
     // Tells the host that it can ask for the index entries of rows (check.ts).
     "lists-entries": true,
-    "upgrades-from": upgradesFrom,
+    // The oldest state version whose data this module reads without a migration.
+    "upgrades-from": stateVersions.upgradesFrom[0] ?? stateVersions.current,
+    migrations: stateVersions.migrations.map(({ from, to }, at) => ({
+      from,
+      to,
+      fingerprint: fingerprintAt(collections.length + at),
+    })),
   };
   return host.toUtf8(JSON.stringify(description));
 }

@@ -366,7 +366,11 @@ fn hooks(module: &Module) -> TokenStream {
         migrations(module, "migrate", "MIGRATES_FROM", "from"),
         migrations(module, "migrate_down", "MIGRATES_DOWN_TO", "to"),
     ];
-    quote!(#(#methods)*)
+    let migration_list = &module.migration_list;
+    quote! {
+        const __MIGRATION_LIST: &'static str = #migration_list;
+        #(#methods)*
+    }
 }
 
 /// Returns a method of `Module` with these statements, or `None` if there are none, so that the default applies.

@@ -12,6 +12,7 @@ mod hidden;
 mod key;
 mod library_methods;
 mod message;
+mod migration_list;
 mod module;
 mod row;
 

@@ -68,6 +68,8 @@ pub(crate) struct Module {
     pub(crate) queries: Vec<Function>,
     pub(crate) handlers: Vec<Handler>,
     pub(crate) hooks: Vec<Hook>,
+    /// The JSON that describes the migrations to the host.
+    pub(crate) migration_list: String,
     pub(crate) invariants: Vec<Invariant>,
 }
 
@@ -189,6 +191,7 @@ impl Module {
             queries: Vec::new(),
             handlers: Vec::new(),
             hooks: Vec::new(),
+            migration_list: String::new(),
             invariants: Vec::new(),
         };
         let mut mistakes = Vec::new();
@@ -208,6 +211,7 @@ impl Module {
                 replace_attributes(function);
             }
         }
+        module.migration_list = crate::migration_list::describe(module.hooks_of("migrate"), block);
         (module, mistakes)
     }
 

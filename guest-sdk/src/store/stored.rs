@@ -272,8 +272,9 @@ pub(crate) fn describe<M: Module>() -> Vec<u8> {
     let refuses_jumps = M::__DEFINITION.is_some();
     // The oldest state version whose data needs no migration, but only upgrades of single rows.
     let upgrades_from = const { StateVersions::of::<M>().upgrades_from().start };
+    let migrations = M::__MIGRATION_LIST;
     format!(
-        r#"{{"language":"rust","collections":[{collections}],"dropped":[{dropped}],"called-by-id":[{called_by_id}],"lists-timers":{lists_timers},"refuses-jumps":{refuses_jumps},"lists-entries":true,"upgrades-from":{upgrades_from}}}"#
+        r#"{{"language":"rust","collections":[{collections}],"dropped":[{dropped}],"called-by-id":[{called_by_id}],"lists-timers":{lists_timers},"refuses-jumps":{refuses_jumps},"lists-entries":true,"upgrades-from":{upgrades_from},"migrations":{migrations}}}"#
     )
     .into_bytes()
 }

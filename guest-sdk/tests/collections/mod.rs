@@ -9,6 +9,7 @@ mod derived_rows;
 mod exact_values;
 mod halves;
 mod handled_errors;
+mod late_migrations;
 mod live_sessions;
 mod lost_data;
 mod meanings;

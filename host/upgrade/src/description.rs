@@ -85,6 +85,18 @@ pub(crate) struct Description {
     pub(crate) lists_entries: bool,
     /// The oldest state version from which the module needs no migration, but only upgrades of rows.
     pub(crate) upgrades_from: Option<u32>,
+    /// The migrations that lead up to a state version. Libraries before release 0.1.6 leave them out, and so does a
+    /// module in Rust without `#[module]`.
+    pub(crate) migrations: Option<Vec<DeclaredMigration>>,
+}
+
+/// For example `{"from":1,"to":2,"fingerprint":"3f2a"}`.
+#[derive(Debug, Deserialize)]
+pub(crate) struct DeclaredMigration {
+    pub(crate) from: u32,
+    pub(crate) to: u32,
+    /// A hash of the migration's own code. It leaves out the types of the collections, which change with later versions.
+    pub(crate) fingerprint: Option<String>,
 }
 
 /// Tells where a name is looked up. A map and a kind of timers may both be called `reminders`, for example.

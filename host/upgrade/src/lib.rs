@@ -70,6 +70,7 @@ mod filled_fields;
 mod indexes;
 mod invariants;
 mod json;
+mod late_migrations;
 mod moved_values;
 mod new_values;
 mod omitted_fields;

@@ -11,6 +11,7 @@ use quorate_core::state::{Fault, StateView};
 use quorate_core::{query, stored_modules};
 
 use crate::comparison::{self, Comparison};
+use crate::late_migrations;
 use crate::pair::Pair;
 use crate::supervisor::Supervisor;
 use crate::trial::WrittenCollections;
@@ -55,6 +56,13 @@ impl Upgrade<'_> {
         let has_data = !stored_modules::is_data_empty(self.before)?;
         let uncompared = if has_data { undescribed::warning(&old, &new) } else { None };
 
+        // A module that was active before has the migrations of its own time.
+        let history = stored_modules::activations(self.before)?;
+        let mut late = Vec::new();
+        if history.iter().all(|(_, activation)| activation.hash != self.new) {
+            late = late_migrations::warnings(old_manifest, &old.description, &new.description);
+        }
+
         let mut comparison = if from == to {
             // No migration has run, but the activation may have written rows after reading them with the new types.
             // Such a row may already lack a field, which would hide the loss. So compare the data from before.
@@ -67,6 +75,7 @@ impl Upgrade<'_> {
         comparison.warnings.extend(uncompared);
         comparison.warnings.extend(jump);
         comparison.may_lose_data = from != to && !comparison.warnings.is_empty();
+        comparison.warnings.extend(late);
         Ok(comparison)
     }
 
