@@ -201,7 +201,7 @@ pub enum SessionEndReason {
     #[error("closed by an administrator")]
     ClosedByAdministrator,
     /// Too many requests from the module were waiting for this client to acknowledge them.
-    #[error("closed as too slow")]
+    #[error("closed, because too many requests of the module were waiting for it")]
     Slow,
     /// [`Client::close`](crate::Client::close) was called.
     #[error("closed by this client")]

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_admin_api::PauseChange;
+use quorate_core::limits::Limits;
 use quorate_core::query;
 use quorate_core::step::StepKind;
 use quorate_core::stored_modules::hash_of;
@@ -17,7 +18,7 @@ use quorate_gateway::genesis::Genesis;
 use quorate_gateway::monitor::TimerDigest;
 use quorate_node::modules::LogSelection;
 use quorate_protocol::RequestId;
-use quorate_protocol::v2::{ClientMessage, Outcome};
+use quorate_protocol::v2::{ClientMessage, Outcome, RejectReason, ServerMessage};
 use rand_chacha::ChaCha12Rng;
 use rand_core::{Rng as _, SeedableRng as _};
 use tokio::time::sleep;
@@ -64,8 +65,12 @@ fn good_module() -> Vec<u8> {
 }
 
 async fn good_cluster() -> Cluster {
-    Cluster::start_with(|_, setup| {
-        let mut limits = memory::limits();
+    cluster_with(memory::limits()).await
+}
+
+async fn cluster_with(limits: Limits) -> Cluster {
+    Cluster::start_with(move |_, setup| {
+        let mut limits = limits.clone();
         limits.module.fuel_per_command = FUEL_PER_COMMAND;
         setup.environment.genesis = Arc::new(Genesis::new(limits, good_module()));
     })
@@ -245,4 +250,37 @@ async fn bad_timers_let_others_fire_and_their_pause_outlasts_the_leader_and_a_ro
     next.group.change_pause(&change(false), "ann").await.unwrap();
     wait_until("the kept timers have fired", || timers(next) == 0).await;
     cluster.wait_until_equal().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn trap_in_the_hook_for_new_sessions_reaches_the_client_and_the_status() {
+    let cluster = good_cluster().await;
+    let host = leader(&cluster).await;
+    deploy(host, ENDLESS_LOOP).await;
+    let mut client = host.connect().await;
+    client.send(creation([1; 16], 60_000, &[])).await;
+    let ServerMessage::SessionRejected { reason, message, .. } = client.next().await else {
+        panic!("the session was not rejected");
+    };
+    assert_eq!(reason, RejectReason::Other);
+    assert!(message.ends_with("hook for new sessions: out-of-fuel"), "{message}");
+    let notes = host.group.monitor().unseen_failures().concat();
+    assert!(notes.contains("session-start") && notes.contains("out-of-fuel"), "{notes}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn requests_that_end_a_session_leave_a_line_and_a_note() {
+    let mut limits = memory::limits();
+    limits.outbox_requests_max = 1;
+    let cluster = cluster_with(limits).await;
+    let host = leader(&cluster).await;
+    let client = client(&cluster, 1, 60_000).await;
+    for request in 1..=2 {
+        client.command(request, payload('r')).await;
+    }
+    let text = "command r ended sessions";
+    let notes = || host.group.monitor().unseen_failures().concat();
+    wait_until("the status names the command", || notes().contains(text)).await;
+    let selection = LogSelection { search: Some(text), limit: 10, ..LogSelection::default() };
+    assert_eq!(host.group.modules().module_log().select(&selection).len(), 1);
 }

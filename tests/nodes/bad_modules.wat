@@ -55,7 +55,7 @@
     ;; Success without a response: one zero byte at address 0.
     (i64.const 1))
   (@custom "quorate_schema"
-    "{\"name\":\"bad\",\"version\":\"VERSION\",\"command\":{\"oneOf\":[{\"const\":\"b\"},{\"const\":\"c\"}]},"
+    "{\"name\":\"bad\",\"version\":\"VERSION\",\"command\":{\"oneOf\":[{\"const\":\"b\"},{\"const\":\"c\"},{\"const\":\"r\"}]},"
     "\"response\":true,\"query\":{\"oneOf\":[{\"const\":\"c\"}]},\"answer\":true,\"request\":{\"type\":\"null\"}}")
   (@custom "quorate_manifest"
     "{\"name\":\"bad\",\"version\":\"VERSION\",\"abi\":1,\"state-version\":1,\"codec\":\"json\"}"))

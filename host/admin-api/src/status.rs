@@ -115,7 +115,7 @@ pub struct Status {
     /// Names the costliest function and caller, if the module runs for much of the time but the node is not busy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub load: Option<String>,
-    /// A sentence for each timer, hook or background task that has failed recently.
+    /// A sentence for each function that has recently trapped or hit a limit, and for each timer that has failed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failures: Vec<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

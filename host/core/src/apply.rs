@@ -11,7 +11,7 @@
 //! `EntryExecutor` passes most operations to a submodule. The small operations on the cluster's settings, such as its
 //! limits, levels and list of clients, are in this file.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
@@ -135,6 +135,17 @@ pub struct ApplyStats {
     pub cache_hits: u32,
     /// Number of responses that were removed from the cache.
     pub evictions: u32,
+    /// The limits that the module has hit without a trap, by the position of the operation.
+    pub limits_hit: BTreeSet<(u32, QuietLimit)>,
+}
+
+/// A limit that no result of an operation shows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum QuietLimit {
+    /// A request has overfilled the outbox of a session, which has ended.
+    Outbox,
+    /// The entry had no budget left to call a hook.
+    HookBudget,
 }
 
 /// Applies the entry `bytes` with log index `index` to the state `base`.

@@ -1,6 +1,6 @@
 //! Requests to clients, and sessions that do not acknowledge them.
 
-use quorate_core::apply::ApplyEvent;
+use quorate_core::apply::{ApplyEvent, QuietLimit};
 use quorate_core::limits::Limits;
 use quorate_core::module_input::tag;
 use quorate_core::query;
@@ -159,6 +159,7 @@ fn slow_session_is_closed() {
     let last = [emit(&[1, 2], b"3"), emit(&[1, 2], b"4"), Action::Say(b"sent".to_vec())];
     let applied = machine.apply(vec![command(3, 2, &last)]);
     assert_eq!(applied.results, [success(6, b"sent")]);
+    assert_eq!(applied.stats.limits_hit, [(0, QuietLimit::Outbox)].into());
     let slow = |session| ApplyEvent::SessionEnded(id(session), EndReason::Slow);
     assert_eq!(
         applied.events,

@@ -15,6 +15,7 @@ use quorate_core::module::Trap;
 use quorate_core::pauses::Pauses;
 use quorate_core::result::{EndReason, OperationResult, Refusal, Response, Shortage};
 use quorate_core::state::Fault;
+use quorate_layout::codes::{MALFORMED_STATE, NOT_ENCODABLE};
 use quorate_protocol::v2::{Outcome, RejectReason, ServerMessage, SessionCloseReason};
 use quorate_protocol::{Generation, LogIndex, Nonce, SessionId, SessionSecret};
 use quorate_raft::ProposeError;
@@ -352,16 +353,12 @@ impl Leader<'_> {
                 };
                 self.session_opened(id, session, created);
             }
-            // The module has refused the session.
             OperationResult::Rejected(response) => {
-                let message = match response {
-                    Response::ApplicationError { payload, .. } => {
-                        String::from_utf8_lossy(payload).chars().take(REJECTION_CHARS_MAX).collect()
-                    }
-                    _ => "the module refused the session".to_owned(),
-                };
-                self.clients.reject(id, nonce, RejectReason::InvalidCapabilities, message);
-                self.deps.client_socket.close(id);
+                let (reason, message) = session_rejection(response);
+                self.clients.reject(id, nonce, reason, message);
+                if reason == RejectReason::InvalidCapabilities {
+                    self.deps.client_socket.close(id);
+                }
             }
             OperationResult::Refused(Refusal::TooManySessions) => {
                 let message = "the cluster has as many sessions as it allows".to_owned();
@@ -517,6 +514,26 @@ impl Leader<'_> {
         if let Some(id) = live.and_then(|live| live.connection) {
             self.close_session(id, close_reason, None);
         }
+    }
+}
+
+/// Tells a session that the module's hook has refused on purpose from one at which the hook has failed.
+fn session_rejection(response: &Response) -> (RejectReason, String) {
+    let failed = |cause: &str| {
+        let text = format!("the module has failed in its hook for new sessions: {cause}");
+        (RejectReason::Other, text)
+    };
+    match response {
+        Response::ApplicationError { code, payload } => {
+            let text: String =
+                String::from_utf8_lossy(payload).chars().take(REJECTION_CHARS_MAX).collect();
+            match *code {
+                MALFORMED_STATE | NOT_ENCODABLE => failed(&text),
+                _ => (RejectReason::InvalidCapabilities, text),
+            }
+        }
+        Response::Trapped(trap) => failed(trap.slug()),
+        Response::Success(_) | Response::Void => failed("it has no result"),
     }
 }
 

@@ -5,6 +5,7 @@
 //! own queries, and a replay of the log counts nothing.
 
 mod functions;
+mod limits;
 mod lines;
 mod unseen_failures;
 mod usage;
@@ -21,7 +22,7 @@ use quorate_core::module::{ModuleHash, Trap};
 use quorate_core::pauses::PAUSED;
 use quorate_core::records::half_hash;
 use quorate_core::result::{OperationResult, Response};
-use quorate_engine::{DiagnosticOrigin, Engine};
+use quorate_engine::{Diagnostic, DiagnosticOrigin, Engine, LogLevel, printable};
 use quorate_protocol::SessionId;
 use quorate_protocol::v2::TraceId;
 use quorate_raft::machine::{CallFailure, OperationRun};
@@ -182,7 +183,7 @@ impl CallMonitor {
         self.usage.lock().high_load(self.now())
     }
 
-    /// Returns a sentence for each timer, hook or background task that has failed recently.
+    /// Returns a sentence for each recent trap, limit that the module has hit, and error of a timer.
     pub fn unseen_failures(&self) -> Vec<String> {
         self.failures.lock().describe(self.now())
     }
@@ -244,6 +245,19 @@ impl CallMonitor {
                 let entry = CallEntry::Operation(id);
                 self.record(&EndedCall { module, function: &function, origin, entry, end }, now);
             }
+        }
+        let index = entry.applied.index;
+        for &(position, limit) in &entry.applied.stats.limits_hit {
+            let Some(function) = functions.of_operation(&operations[position as usize]) else {
+                continue;
+            };
+            self.failures.lock().add_limit(&function.name, limit, now);
+            let text = format!("{} {}: entry={index}", function.name, limits::describe(limit));
+            let line =
+                Diagnostic::Call { level: LogLevel::Error, text: printable(text.as_bytes()) };
+            let origin =
+                DiagnosticOrigin { module, operation: Some(OperationId { index, position }) };
+            self.engine.diagnostics().report(origin, line);
         }
     }
 }

@@ -132,7 +132,7 @@ byte_enum! {
         /// - The client may not send commands.
         InvalidCapabilities = 3,
         /// Any other reason, which the message explains. For example, a client repeats the `CreateSession` of a session
-        /// that has already been used. The connection stays open.
+        /// that has already been used, or the module's hook for new sessions traps. The connection stays open.
         Other = 4,
         /// The node has too much to do. The connection stays open, so ask again later.
         Overloaded = 5,

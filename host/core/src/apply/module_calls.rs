@@ -10,7 +10,7 @@ use std::sync::Arc;
 use quorate_protocol::SessionId;
 
 use super::budget::EntryBudget;
-use super::{EntryExecutor, Output, activation, check_migration_step};
+use super::{EntryExecutor, Output, QuietLimit, activation, check_migration_step};
 use crate::context::{Access, CallContext, Effect, OperationId};
 use crate::keys::TimerEvent;
 use crate::meter::{ApplyPhase, Meter, PhaseGuard};
@@ -359,6 +359,7 @@ impl EntryExecutor<'_> {
     ) -> Result<bool, Fault> {
         if self.module.budget.is_exhausted_for_hooks() {
             self.count_hook_failure();
+            self.note_limit(QuietLimit::HookBudget);
             return Ok(false);
         }
         let call = self.call_event(session, tag, write_body)?;
@@ -375,6 +376,10 @@ impl EntryExecutor<'_> {
 
     pub(super) fn add_output(&mut self, output: Output) {
         self.outputs.entry(self.operation.id.position).or_default().push(output);
+    }
+
+    pub(super) fn note_limit(&mut self, limit: QuietLimit) {
+        self.stats.limits_hit.insert((self.operation.id.position, limit));
     }
 
     pub(super) fn count_hook_failure(&mut self) {

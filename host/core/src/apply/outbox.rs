@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use quorate_protocol::{Generation, RequestId, SessionId};
 
-use super::{ApplyEvent, EarlyExit, EntryExecutor, Output};
+use super::{ApplyEvent, EarlyExit, EntryExecutor, Output, QuietLimit};
 use crate::keys;
 use crate::module_input::tag;
 use crate::records::{OutboxEntry, PayloadId, PayloadReferences, SessionProgress};
@@ -55,6 +55,7 @@ impl EntryExecutor<'_> {
             if self.must_postpone_deletions() {
                 break;
             }
+            self.note_limit(QuietLimit::Outbox);
             self.end_session(session, EndReason::Slow)?;
         }
         Ok(())

@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_engine::{Diagnostic, LogLevel, printable};
 use quorate_raft::machine::CallFailure;
 
-use super::{CallEnd, CallEntry, EndedCall, RequestName, SLOW_RUN, SLOW_WAIT};
+use super::{CallEnd, CallEntry, EndedCall, RequestName, SLOW_RUN, SLOW_WAIT, limits};
 
 /// Returns `None` for a quick success.
 pub(super) fn line_for(call: &EndedCall<'_>, waited: Duration) -> Option<Diagnostic> {
@@ -16,7 +16,9 @@ pub(super) fn line_for(call: &EndedCall<'_>, waited: Duration) -> Option<Diagnos
             (LogLevel::Error, format!("failed: outcome={}", trap.slug()))
         }
         CallEnd::Ran { failure: Some(CallFailure::ApplicationError { code }), .. } => {
-            (LogLevel::Info, format!("failed: outcome=application-error code={code}"))
+            let limit = limits::of_error(code).map(|name| format!(" limit={name}"));
+            let limit = limit.unwrap_or_default();
+            (LogLevel::Info, format!("failed: outcome=application-error code={code}{limit}"))
         }
         CallEnd::Ran { took, .. } if took >= SLOW_RUN || has_waited_long => {
             (LogLevel::Warn, "was slow: outcome=success".to_owned())
