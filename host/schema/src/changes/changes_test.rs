@@ -33,6 +33,23 @@ fn put(fields: Value, required: &[&str]) -> Value {
     json!({ "oneOf": [put] })
 }
 
+#[test]
+fn first_query_is_new_and_the_last_one_is_gone() {
+    let null = json!({ "type": "null" });
+    let without = schema(null.clone(), null);
+    let mut document = without.document().clone();
+    document["query"] = json!({ "oneOf": [{ "type": "string", "const": "hours" }] });
+    document["answer"] = json!({ "type": "integer" });
+    let with = Schema::parse(document.to_string().as_bytes()).unwrap();
+    let changes = |old, new| {
+        let interface = |schema| Interface { codec: "json", schema: Some(schema), converter: None };
+        let changes = interface(old).changes_to(&interface(new));
+        Vec::from_iter(changes.into_iter().map(|change| (change.impact, change.place)))
+    };
+    assert_eq!(changes(&without, &with), [(Impact::Safe, "query hours".to_owned())]);
+    assert_eq!(changes(&with, &without), [(Impact::Breaks, "query hours".to_owned())]);
+}
+
 /// Returns the changes if the type of the commands changes from `old` to `new`.
 fn command_changes(old: &Value, new: &Value) -> Vec<String> {
     let with_command = |command: &Value| schema(command.clone(), json!({ "type": "null" }));

@@ -19,7 +19,7 @@ use super::fingerprint::fingerprint;
 use super::trial::{Converter, Trial};
 use super::{Changes, Finding, access};
 use crate::payload_kind::{is_sent_by_client, kind_name, result_kind};
-use crate::{Operation, Schema, compat};
+use crate::{Operation, Schema, Type, compat};
 
 /// The finding for a change in a binary codec that no example has covered.
 const UNTRIED: &str = "may have a different encoding, and could not be tried";
@@ -56,7 +56,15 @@ impl<'a> Direction<'a> {
         let noun = kind_name(kind);
         let sent_variants = self.sender.operations_of(kind);
         let received_variants = self.receiver.operations_of(kind);
-        if sent_variants.is_empty() || received_variants.is_empty() {
+        // No client can have called a module without functions, so all of the new ones are new.
+        if has_no_functions(self.sender, self.sender_code, kind) {
+            changes.add(noun, "", access::describe_new(self.receiver.payload_schema(kind)));
+            add_new_functions(noun, &received_variants, &[], changes);
+            return Vec::new();
+        }
+        let has_received_list = !received_variants.is_empty()
+            || has_no_functions(self.receiver, self.receiver_code, kind);
+        if sent_variants.is_empty() || !has_received_list {
             self.compare_as_a_whole(kind, changes);
             return Vec::new();
         }
@@ -204,6 +212,11 @@ impl<'a> Direction<'a> {
     ) {
         let new = self.sender;
         let old = self.receiver;
+        if has_no_functions(old, self.receiver_code, kind)
+            || has_no_functions(new, self.sender_code, kind)
+        {
+            return;
+        }
         let has_result_per_call =
             !calls.is_empty() && (declares_results(old, kind) || declares_results(new, kind));
         if !has_result_per_call {
@@ -272,6 +285,17 @@ impl<'a> Direction<'a> {
             changes.add("error", &new.name, finding);
         }
     }
+}
+
+/// Returns true if a module has no command, or no query. Its schema then has null for the payload and for the result.
+/// So has that of a single unnamed function without an argument and a result, but its code accepts the null.
+fn has_no_functions(schema: &Schema, code: Option<&dyn Converter>, kind: PayloadKind) -> bool {
+    let is_null = |kind| *schema.payload_type(kind) == Type::Null;
+    is_sent_by_client(kind)
+        && is_null(kind)
+        && is_null(result_kind(kind))
+        // A query without a result is useless, so nobody can miss it.
+        && (kind == PayloadKind::Query || code.is_some_and(|code| code.encode(kind, b"null").is_err()))
 }
 
 /// Reports the commands or queries of the new module that are in none of the `pairs`, and who may call them.
