@@ -12,6 +12,7 @@ mod packages;
 mod possible_losses;
 pub(crate) mod project;
 mod relay;
+mod rollbacks;
 mod row_upgrades;
 mod test_clusters;
 mod tools;
