@@ -88,8 +88,11 @@ impl Interface {
         let declared = &self.schema[kind_name];
         let calls = self.resolve(declared);
         let mut named = Vec::new();
-        for variant in calls["oneOf"].as_array().map_or(std::slice::from_ref(calls), Vec::as_slice)
-        {
+        let variants = match calls["oneOf"].as_array() {
+            Some(variants) => variants,
+            None => std::slice::from_ref(calls),
+        };
+        for variant in variants {
             // schemars joins the variants without fields into one `enum`.
             if let Some(names) = variant["enum"].as_array() {
                 let names = names.iter().filter_map(Value::as_str);
