@@ -319,7 +319,8 @@ impl Cluster {
     /// Deploys another version of the module, as `quorate module deploy` does: checks the data, migrates it, and
     /// activates the module. Both versions need the same name. Clients stay connected.
     ///
-    /// A node that is down or cut off follows when it is back.
+    /// A node that is down or cut off follows when it is back. As in the simulator, the check's warnings do not stop the
+    /// deployment, and neither does an outdated version.
     ///
     /// # Errors
     /// `build-failed`, or the reason for a refusal, such as `module-loses-data` or `breaks-clients`. The old module
@@ -352,9 +353,7 @@ impl Cluster {
     async fn activate(&mut self, command: &[&str]) -> Result<()> {
         self.wait_for_leader().await?;
         let mut arguments = command.to_vec();
-        if self.connected_nodes() != self.nodes() {
-            arguments.push("--force");
-        }
+        arguments.push("--yes");
         arguments.extend(self.deployment_flags.iter().map(String::as_str));
         self.run(&arguments).await.map(drop)
     }
