@@ -27,6 +27,8 @@ pub(super) const CLAIMS: &str = "claims";
 const SESSIONS_MAX: usize = 4;
 /// The repeats in a streak. A job has ten attempts by default.
 const STREAK_CALLS: usize = 12;
+/// A streak draws this often to get new arguments.
+const DRAWS_MAX: usize = 20;
 /// A call usually continues one of this many newest events.
 const RECENT_EVENTS: usize = 4;
 /// An advance covers at most this many times the wait for the next timer. So a timer that repeats fires only a few times.
@@ -166,7 +168,7 @@ impl<'a> Chooser<'a> {
         let action = match (kind, session) {
             (Kind::Call(function), _) => Action::Call(self.call(function, &sessions)),
             (Kind::Repeat(call), _) => Action::Call(call.clone()),
-            (Kind::Vary(call), _) => Action::Call(self.vary(call)),
+            (Kind::Vary(call), _) => Action::Call(self.vary(call, run)),
             (Kind::Advance, _) => self.advance(run.machine())?,
             (Kind::Wait, _) => {
                 Action::Advance { milliseconds: wait_for_timer(run.machine())?.unwrap_or(1000) }
@@ -213,12 +215,20 @@ impl<'a> Chooser<'a> {
         self.draw(function, sender, focus)
     }
 
-    fn vary(&mut self, call: &Call) -> Call {
-        match self.interface.functions.iter().find(|function| function.id == call.function) {
-            Some(function) => self.draw(function, call.sender.clone(), None),
-            // The upgrade has removed the function.
-            None => call.clone(),
+    /// Prefers arguments that the run has not sent yet.
+    fn vary(&mut self, call: &Call, run: &Run<'_>) -> Call {
+        let mut functions = self.interface.functions.iter();
+        // The upgrade may have removed the function.
+        let Some(function) = functions.find(|function| function.id == call.function) else {
+            return call.clone();
+        };
+        for _ in 0..DRAWS_MAX {
+            let varied = self.draw(function, call.sender.clone(), None);
+            if run.steps().iter().all(|taken| taken.observed["sent"] != varied.payload) {
+                return varied;
+            }
         }
+        call.clone()
     }
 
     /// `focus` is the position of the event that the call continues.

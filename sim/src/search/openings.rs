@@ -5,7 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use super::step::{Action, Step, TakenStep};
+use super::step::{Action, Origin, Step, TakenStep};
+use crate::machine::PayloadKind;
 use crate::random::Random;
 
 /// The share of the runs that begin with an opening.
@@ -29,11 +30,14 @@ impl Openings {
 
     /// Takes openings from the steps of a finished run, before its upgrade.
     pub(super) fn learn(&mut self, run: &[TakenStep], random: &mut Random) {
-        let effective = run.iter().filter(|taken| !taken.has_changed_nothing());
-        let steps = effective.map(|taken| taken.step.clone());
+        let is_needed = |taken: &&TakenStep| !taken.has_changed_nothing() || is_source(taken, run);
+        let steps = run.iter().filter(is_needed).map(|taken| taken.step.clone());
         let steps = Vec::from_iter(steps.take_while(|step| step.action != Action::Upgrade));
         for (position, step) in steps.iter().enumerate() {
             let Action::Call(call) = &step.action else { continue };
+            if call.function.kind == PayloadKind::Query {
+                continue;
+            }
             let opening = &steps[..=position];
             let is_better = self.0.get(&call.function.name).is_none_or(|known| {
                 opening.len() < known.len() || (opening.len() <= SHORT && random.happens(25))
@@ -43,4 +47,14 @@ impl Openings {
             }
         }
     }
+}
+
+/// Returns true if a command has taken a value from this step. A query that has listed one seat also lists the others.
+fn is_source(source: &TakenStep, run: &[TakenStep]) -> bool {
+    let effective = run.iter().filter(|taken| !taken.has_changed_nothing());
+    let mut links = effective.flat_map(|taken| match &taken.step.action {
+        Action::Call(call) => call.links.as_slice(),
+        _ => &[],
+    });
+    links.any(|link| matches!(link.origin, Origin::Step { step, .. } if step == source.step.id))
 }

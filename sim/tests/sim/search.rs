@@ -108,7 +108,7 @@ impl Desk {
 }
 
 const RETRIES: TypedJobs<(), ()> = TypedJobs::new("retries");
-const CART: Set<u32> = Set::new("cart");
+const CART: Set<String> = Set::new("cart");
 
 /// Has bugs that only many similar calls reach.
 struct Limits;
@@ -127,10 +127,18 @@ impl Limits {
     }
 
     #[command]
-    fn add(cx: &mut Context<Self>, article: u32) -> Result<()> {
+    fn add(cx: &mut Context<Self>, article: String) -> Result<()> {
+        if !Self::articles(cx)?.contains(&article) {
+            return Err(Error::new(1, "no such article"));
+        }
         CART.insert(cx, &article)?;
         assert!(CART.iter(cx).count() <= 8, "the cart is full");
         Ok(())
+    }
+
+    #[query]
+    fn articles(_: &ReadContext) -> Result<Vec<String>> {
+        Ok((10..50).map(|number| format!("no. {number}")).collect())
     }
 }
 
