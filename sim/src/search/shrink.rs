@@ -127,7 +127,7 @@ fn removals(steps: &[Step]) -> Vec<Vec<Step>> {
     singles.chain(pairs.map(|(first, second)| without(first, second))).collect()
 }
 
-/// Returns the candidates in which two advances, sessions or strings have become one.
+/// Returns the candidates in which two advances, calls, sessions or strings have become one.
 fn merges(steps: &[Step]) -> Vec<Vec<Step>> {
     let mut candidates = Vec::new();
     let mut strings: Vec<&Value> = Vec::new();
@@ -138,6 +138,12 @@ fn merges(steps: &[Step]) -> Vec<Vec<Step>> {
                     let mut merged = steps.to_vec();
                     let milliseconds = first.saturating_add(*milliseconds);
                     merged[position].action = Action::Advance { milliseconds };
+                    merged.remove(earlier_position);
+                    candidates.push(merged);
+                }
+                (Action::Call(first), Action::Call(call)) if first.function == call.function => {
+                    let mut merged = steps.to_vec();
+                    merged[position].action = Action::Call(with_numbers_added(call, first));
                     merged.remove(earlier_position);
                     candidates.push(merged);
                 }
@@ -162,6 +168,22 @@ fn merges(steps: &[Step]) -> Vec<Vec<Step>> {
         }
     }
     candidates
+}
+
+/// Makes one deposit of two. A number that is equal in both calls may be an id, and stays unless it is the only one.
+fn with_numbers_added(call: &Call, other: &Call) -> Call {
+    let mut sum = call.clone();
+    let mut numbers = parts(&call.payload, "", "");
+    numbers.retain(|part| part.value.is_i64());
+    for part in &numbers {
+        let addend = other.payload.pointer(&part.pointer);
+        if let (Some(own), Some(addend)) = (part.value.as_i64(), addend.and_then(Value::as_i64))
+            && (own != addend || numbers.len() == 1)
+        {
+            set(&mut sum, &part.pointer, own.saturating_add(addend).into());
+        }
+    }
+    sum
 }
 
 fn with_session_replaced(steps: &[Step], old: StepId, new: StepId) -> Vec<Step> {

@@ -215,6 +215,26 @@ fn streaks_reach_a_limit_and_the_last_attempt_of_a_job() {
     }
 }
 
+const SAVINGS: Item<u32> = Item::new("savings");
+
+struct Jar;
+
+#[module(name = "jar", collections(SAVINGS))]
+impl Jar {
+    #[command]
+    fn save(cx: &mut Context<Self>, cents: u16) -> Result<()> {
+        let savings = SAVINGS.get(cx)?.unwrap_or(0) + u32::from(cents);
+        assert!(savings < 25, "the jar is full");
+        SAVINGS.set(cx, &savings)
+    }
+}
+
+#[test]
+fn calls_that_add_up_are_shrunk_to_one() {
+    let bug = replayed_bug::<Jar>(Search::new(&Sim::native::<Jar>()).values("cents", [1, 2]));
+    assert_eq!(kinds(&bug), ["command"], "{}", bug.script);
+}
+
 #[test]
 fn report_names_the_functions_that_never_succeeded_and_values_reach_them() {
     let report = desk_with("").steps(1000).run();
