@@ -45,7 +45,15 @@ impl Shrinker<'_> {
         let effective = numbered.filter(|(at, taken)| *at == last || !taken.has_changed_nothing());
         self.try_candidate(effective.map(|(_, taken)| taken.step.clone()).collect());
         self.remove_ranges();
-        while self.try_any(removals) || self.try_any(merges) || self.try_any(simplifications) {}
+        loop {
+            let before = self.steps();
+            for candidates in [merges, removals, simplifications] {
+                while self.try_any(candidates) {}
+            }
+            if self.steps() == before {
+                break;
+            }
+        }
     }
 
     /// Removes halves, then quarters, and so on down to single steps.
