@@ -223,7 +223,10 @@ fn describe(function: &Function) -> TokenStream {
 fn invariant(Invariant { ident, name }: &Invariant) -> TokenStream {
     quote!(::quorate_guest::__private::Invariant {
         name: #name,
-        check: |__cx| ::core::result::Result::Ok(Self::#ident(__cx)?),
+        check: |__cx| {
+            Self::#ident(__cx)?;
+            ::core::result::Result::Ok(())
+        },
     })
 }
 
