@@ -294,8 +294,8 @@ pub struct ActivationOptions {
     /// Skips the check of the data: the node neither decodes the data nor compares its types.
     #[serde(default, skip_serializing_if = "is_default")]
     pub skip_data_check: bool,
-    /// The warnings that an earlier check has shown. If this is set, and newer rows cause any other warning, a module
-    /// with a different state version is not activated.
+    /// The warnings that an earlier check has shown. If this is set, and newer rows cause any other warning, the module
+    /// is not activated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub known_warnings: Option<Vec<String>>,
     /// Records the activation as a deployment, which a rollback undoes. Without this, a return to an earlier module is

@@ -36,6 +36,12 @@ impl Course {
         self.before.before_last_deployment() == Some(hash)
     }
 
+    /// Returns true if the activation converts the data. Any other activation leaves all rows as they are.
+    pub(super) fn converts(&self, module: &StoredModule) -> bool {
+        let active = self.before.history.last();
+        active.is_some_and(|active| active.state_version != module.state_version)
+    }
+
     /// Returns true if the leader would otherwise record this deployment as a rollback.
     pub(super) fn needs_mark(&self, module: &StoredModule) -> bool {
         let history = &self.before.history;

@@ -168,7 +168,11 @@ impl<'a> Deployer<'a> {
         let mut options = self.activation_options(mode, course);
         let ready_by = Instant::now() + self.settings.wait;
         let checked = self.check(&module, course, &options, ready_by).await?;
-        let accepted = self.consult_user(&checked)?;
+        let mut accepted = self.consult_user(&checked)?;
+        // Without a conversion, a warning about newer rows needs no consent.
+        if !course.converts(&module) && !self.settings.strict {
+            accepted = AcceptedWarnings::All;
+        }
         let report = checked.report;
         options.deployment = course.needs_mark(&module);
         let activated = self.request_activation(&module, options, accepted, ready_by).await?;

@@ -36,13 +36,10 @@ pub(super) fn judge_check(
 ) -> Result<CheckedModule> {
     let module = &stored.title();
     if report.lacks_check {
-        // Without a conversion, the activation leaves all rows as they are.
-        let active = course.before.history.last();
-        let converts = active.is_some_and(|active| active.state_version != stored.state_version);
         report.data = Some(DataCheckReport {
             complete: true,
             warnings: vec![LACKS_CHECK.to_owned()],
-            may_lose_data: converts || settings.strict,
+            may_lose_data: course.converts(stored) || settings.strict,
             ..DataCheckReport::default()
         });
     }

@@ -40,7 +40,7 @@ pub struct ActivationRequest {
     pub wait: Duration,
     /// The argument of the module's `init` or `migrate`.
     pub argument: Vec<u8>,
-    /// The only warnings that the check of the data may have, if the activation converts it. `None` allows all.
+    /// The only warnings that the check of the data may have. `None` allows all.
     pub known_warnings: Option<Vec<String>>,
 }
 
@@ -150,16 +150,12 @@ impl ModuleManager {
         let method = self.activation_method(request.mode, active.as_ref(), &manifest)?;
         self.wait_until_ready(request.hash, request.quorum, request.wait).await?;
 
-        let converts = active
-            .as_ref()
-            .is_some_and(|active| active.manifest.state_version != manifest.state_version);
         // The operation has no effect if a different module is active when it is applied.
         let expected = active.map(|active| active.hash);
         let operation = method.operation(expected, request.hash, request.argument.clone());
         let hook_name = hook(&operation);
         let Permit { hold, rebuild, warnings } = clearance.await?;
         if let Some(known) = &request.known_warnings
-            && converts
             && warnings.iter().any(|warning| !known.contains(warning))
         {
             return Err(Error::CheckUnfinished("the newest writes cause a new warning"));
