@@ -24,7 +24,7 @@ test("a refusal names each place that is not dropped, its row, and a remedy in T
   assert.deepEqual(refusal.match(/(?<=^ {2})\S+(?=:)/gm), ["ids", "cards.remark"]);
   assert.match(
     refusal,
-    /renameFrom\(cx, "ids"\).*at the key 12\n.*\.alias\("remark"\).*dropped: \["cards.remark"\]/s,
+    /renameFrom\(cx, "ids"\).*at the key 12\n.*\.storedAs\("remark"\).*dropped: \["cards.remark"\]/s,
   );
 });
 
