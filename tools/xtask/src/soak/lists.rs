@@ -72,6 +72,8 @@ pub(super) const GROUPS: &[&[&str]] = &[
     // These may have to build an earlier release of Quorate.
     &[
         "releases::rolling",
+        "releases::larger_modules::",
+        "typescript::rollbacks::node_of_the_last_release",
         "access::recovery::node_of_the_last_release",
         "interop::generated::connections::calls_go_alone",
     ],
