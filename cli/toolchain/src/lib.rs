@@ -89,6 +89,8 @@ impl GuestToolchain {
     ) -> Command {
         let mut command = process::cargo(directory);
         command.args([subcommand, "--target", TARGET]).env("CARGO_TARGET_DIR", target_dir);
+        // This variable overrides each profile, and an incremental build needs more fuel.
+        command.env_remove("CARGO_INCREMENTAL");
         let mut mappings: Vec<String> =
             remapped.iter().map(|(folder, name)| format!("{}={name}", folder.display())).collect();
         if let Some(home) = cargo_home() {
