@@ -7,13 +7,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
 use std::{fs, io};
 
-use quorate_core::module::ModuleLimits;
 use serde::Deserialize;
 use tempfile::TempDir;
 
 use crate::error::{CliError, ErrorKind, Result, Slug};
 use crate::module_crate::CrateArgs;
-use crate::module_file::admission::rejected;
+use crate::module_file::admission::{limits_for, rejected, warn_of_raised_limits};
 use crate::module_file::{read_module, schema};
 
 /// The program of Node.js, not a node of a cluster.
@@ -101,13 +100,14 @@ pub(crate) struct BuiltModule {
 }
 
 impl BuiltModule {
-    /// Sets `code` to the built file with the schema appended. Fails if a node would find that too large.
+    /// Sets `code` to the built file with the schema appended. Fails if no cluster can allow that size.
     fn read_code(&mut self) -> Result<()> {
         let code = read_module(&self.file)?;
         self.code = schema::append(&self.target, &code, self.schema.as_bytes())?;
         let bytes = self.code.len() as u64;
-        let bytes_max = ModuleLimits::default().module_bytes_max;
+        let bytes_max = limits_for(&self.code).module_bytes_max;
         if bytes <= bytes_max {
+            warn_of_raised_limits(&self.code);
             return Ok(());
         }
         let file = self.target.display();

@@ -17,7 +17,7 @@ use super::outside_world::{self, OutsideUses};
 use super::{ModuleCrate, Profile};
 use crate::error::{CliError, Result, Slug};
 use crate::library::warn_if_outdated;
-use crate::module_file::admission::{file_rejected, limits_for};
+use crate::module_file::admission::{file_rejected, limits_for, warn_of_raised_limits};
 use crate::module_file::{read_module, schema};
 
 /// Printed if the module compiles, but its build with the feature `schema` fails.
@@ -204,23 +204,6 @@ impl CrateBuild<'_> {
         let run = CargoRun { package, shown, stop: self.stop };
         let outcome = run.run(self.module.cargo(profile, feature, self.is_colored));
         outcome.map_err(|error| CliError::host(format!("cannot run cargo: {error}")))
-    }
-}
-
-fn warn_of_raised_limits(code: &[u8]) {
-    let needed = limits_for(code);
-    let default = ModuleLimits::default();
-    for (limit, needed, default) in [
-        ("module-max", needed.module_bytes_max, default.module_bytes_max),
-        ("memory-max", needed.memory_bytes_max, default.memory_bytes_max),
-    ] {
-        if needed > default {
-            eprintln!(
-                "warning: the module exceeds the limit `{limit}` of a new cluster\n  \
-                 hint: before you deploy it, run `quorate limits set {limit}={}MiB`",
-                needed.div_ceil(1 << 20)
-            );
-        }
     }
 }
 

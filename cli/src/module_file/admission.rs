@@ -82,9 +82,32 @@ pub(crate) fn limits_for(code: &[u8]) -> ModuleLimits {
     limits
 }
 
+/// Names each setting that a new cluster must raise before it accepts the module.
+pub(crate) fn warn_of_raised_limits(code: &[u8]) {
+    let needed = limits_for(code);
+    let default = ModuleLimits::default();
+    for (limit, needed, default) in [
+        ("module-max", needed.module_bytes_max, default.module_bytes_max),
+        ("memory-max", needed.memory_bytes_max, default.memory_bytes_max),
+    ] {
+        if needed > default {
+            eprintln!(
+                "warning: the module exceeds the limit `{limit}` of a new cluster\n  \
+                 hint: before you deploy it, run `quorate limits set {limit}={}MiB`",
+                needed.div_ceil(1 << 20)
+            );
+        }
+    }
+}
+
 /// Checks only the rules of admission, which needs no compilation.
-pub(crate) fn check_rules(engine: &Engine, file: &Path, code: &[u8]) -> Result<()> {
-    match engine.check(code, &ModuleLimits::default()) {
+pub(crate) fn check_rules(
+    engine: &Engine,
+    file: &Path,
+    code: &[u8],
+    limits: &ModuleLimits,
+) -> Result<()> {
+    match engine.check(code, limits) {
         Ok(_) => Ok(()),
         Err(why) => Err(file_rejected(file, &why)),
     }

@@ -14,8 +14,7 @@ use crate::interop::environment::Environment;
 
 /// By default, a module may have 8 MiB, and zod alone adds 4.4 MB. The test spreads the packages over two modules:
 /// these go into the first, and all others into the second.
-const IN_FIRST_MODULE: [&str; 7] =
-    ["date-fns", "decimal.js", "immer", "lodash", "moment-timezone", "uuid", "zod"];
+const IN_FIRST_MODULE: [&str; 5] = ["date-fns", "immer", "lodash", "moment-timezone", "zod"];
 
 /// Compares each command with the same call in Node.js, which loads the package without the build.
 const COMPARISON: &str = r#"import assert from "node:assert/strict";
@@ -86,6 +85,7 @@ fn most_used_packages_fit_and_answer_as_in_node() {
     let text = succeeded(test.env("TZ", "UTC"));
     // There is one test for each package of the list.
     assert!(text.contains("# pass 20\n"), "{text}");
+    assert!(!text.contains("module-max"), "{text}");
 
     // Print the size and the fuel for each package.
     let bytes = |file: &str| fs::metadata(project.path(file)).unwrap().len();

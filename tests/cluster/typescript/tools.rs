@@ -59,13 +59,37 @@ fn failed_build_names_its_cause() {
 
 #[test]
 #[ignore = "soak"]
-fn too_large_module_names_its_largest_inputs() {
+fn large_module_names_its_largest_inputs_and_the_setting_that_it_needs() {
     let project = Project::counter();
     // A string of 10 MiB.
     project.write("src/words.js", &format!("globalThis.words = '{}';", "word ".repeat(2 << 20)));
     project.set_module(&format!("{ECHO}import \"./words.js\";"));
+    let text = succeeded(&mut project.quorate(&["module", "build"]));
+    assert!(text.contains("the largest inputs are src/words.js (10241 KiB), sdk/"), "{text}");
+    assert!(text.contains("quorate limits set module-max="), "{text}");
+
+    project.write(
+        "tests/start.test.js",
+        r#"import { test } from "node:test";
+        import { simulate } from "quorate/test";
+        import module from "../src/module.ts";
+        test("the module starts", () => simulate(module));"#,
+    );
+    let text = succeeded(&mut project.quorate(&["module", "test", "--", "--test-reporter=tap"]));
+    assert!(text.contains("# pass 1\n"), "{text}");
+
+    let (code, text) = run(&mut project.quorate(&["module", "check", "target/counter.wasm"]));
+    assert!(code == Some(6) && text.contains("module-too-large"), "{text}");
+}
+
+#[test]
+#[ignore = "soak"]
+fn module_that_no_cluster_can_allow_is_refused() {
+    let project = Project::counter();
+    project.write("src/bytes.js", "globalThis.bytes = new Uint8Array(32 << 20).fill(1);");
+    project.set_module(&format!("{ECHO}import \"./bytes.js\";"));
     let (code, text) = run(&mut project.quorate(&["module", "build"]));
-    let expected = "are allowed; the largest inputs are src/words.js (10241 KiB), sdk/";
+    let expected = "at most 33554432 are allowed; the largest inputs are sdk/";
     assert!(code == Some(6) && text.contains(expected), "{text}");
 }
 

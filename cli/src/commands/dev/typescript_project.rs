@@ -9,7 +9,7 @@ use super::background::{ProcessGroup, blocking};
 use super::build::Build;
 use super::sources::Sources;
 use crate::error::Result;
-use crate::module_file::admission::check_rules;
+use crate::module_file::admission::{check_rules, limits_for};
 use crate::typescript::{BuildScript, no_module, node_error};
 
 /// The tests are watched because the build checks their types too. `npm install` writes `.package-lock.json`.
@@ -52,7 +52,7 @@ impl TypeScriptProject {
         let module = project.main.ok_or_else(no_module)?;
         self.bundled = module.sources;
         // Check the module as a node would. `target` is the path of its file, and names it in errors.
-        check_rules(&self.engine, &module.target, &module.code)?;
+        check_rules(&self.engine, &module.target, &module.code, &limits_for(&module.code))?;
         // `clients` are the files of the generated clients that the project asks for. `worker` is the main file of a
         // program that does the module's jobs.
         Ok(Build {

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use quorate_core::module::ModuleLimits;
 
 use crate::error::{CliError, Exit, Result};
 use crate::module_file::admission::{admit, check_rules, engine, print_module};
@@ -25,8 +26,8 @@ pub(crate) fn run(args: &ModuleCheckArgs, options: &GlobalArgs) -> Result {
     let engine = engine()?;
     let check = |file: &Path| {
         let code = read_module(file)?;
-        // `admit` would allow more memory than a new cluster does.
-        check_rules(&engine, file, &code)?;
+        // `admit` would allow more bytes and memory than a new cluster does.
+        check_rules(&engine, file, &code, &ModuleLimits::default())?;
         admit(file, &code)
     };
     let mut errors = Vec::new();

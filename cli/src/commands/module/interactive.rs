@@ -28,7 +28,7 @@ use self::splits::SplitStep;
 use super::search::{SearchOutput, SearchSettings};
 use crate::compat::is_unnamed_backtrace;
 use crate::error::{CliError, Exit, Result};
-use crate::module_file::admission::reusing_engine;
+use crate::module_file::admission::{limits_for, reusing_engine};
 use crate::module_file::read_module;
 use crate::terminal::output::print_json;
 
@@ -329,6 +329,7 @@ impl Simulations<'_> {
         let code = read_module(start.module.as_deref().unwrap_or(self.module))?;
         let mut builder = Sim::builder()
             .engine(Arc::clone(&self.engine))
+            .limits(|limits| limits.module = limits_for(&code))
             .argument(start.argument.unwrap_or_default())
             .invariants(start.invariants.unwrap_or(true))
             .seed(start.seed.unwrap_or_default());

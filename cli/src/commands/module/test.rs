@@ -8,7 +8,7 @@ use clap::Args;
 use super::build::admit_and_write;
 use crate::error::{CliError, ErrorKind, Exit, Result, Slug};
 use crate::module_crate::CrateArgs;
-use crate::module_file::admission::{check_rules, engine};
+use crate::module_file::admission::{check_rules, engine, limits_for};
 use crate::module_file::write_atomically;
 use crate::typescript::{self, BuildScope, BuildScript, BuiltProject, NODE, node_error};
 
@@ -46,7 +46,7 @@ pub(crate) fn run(args: &ModuleTestArgs) -> Result {
     let engine = engine()?;
     // These are the modules in tests/modules. Their `init` function is not tried, because a test may expect it to fail.
     for module in &project.others {
-        check_rules(&engine, &module.target, &module.code)?;
+        check_rules(&engine, &module.target, &module.code, &limits_for(&module.code))?;
         write_atomically(&dir.join(&module.target), &module.code)?;
     }
     run_tests(args, &project)
