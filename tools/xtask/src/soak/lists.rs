@@ -17,6 +17,10 @@ pub(super) const CI: &[&str] = &[
     // The tests of the TypeScript library, its comparison with the Rust library, and its tutorial.
     "typescript::library_passes_its_tests",
     "typescript::row_upgrades::model::",
+    // The size of modules in TypeScript.
+    "typescript::packages::most_used_packages",
+    "typescript::tools::large_module",
+    "typescript::tools::module_that_no_cluster",
     // Generated clients: their model, their values, and programs that were written for released clients.
     "interop::generated::live::clients_agree_with_a_model",
     "interop::generated::faults::",
