@@ -110,7 +110,7 @@ fn quorate(folder: &Path, arguments: &[&str]) -> Output {
         .args(arguments)
         .current_dir(folder)
         .env("CARGO_TARGET_DIR", target_dir())
-        // Many shells have this variable. The tests of fuel fail if it reaches the build of a module.
+        // The tests of fuel fail if the CLI passes this variable on to the build of a module.
         .env("CARGO_INCREMENTAL", "1")
         .stdin(Stdio::null())
         .output()
