@@ -144,4 +144,4 @@ pub const DEPLOYMENT_MARKS: u32 = 10;
 pub const RESPONSE_SLOTS: u32 = 10;
 
 /// Newest level that this release supports.
-pub const NEWEST: u32 = 10;
+pub const NEWEST: u32 = 11;
