@@ -1,8 +1,9 @@
 //! A module for the tests of compatibility between releases, like `bank.rs`. It replaces `old_shop.rs`.
 //!
-//! The module only exists to use a row upgrade, totals, searches, a staged index, a removed index and each kind of owner.
-//! `stored.rs` runs it in the simulator, and the steps in `split.jsonl` deploy it.
+//! The module only exists to use a row upgrade, totals, searches, a staged index, a removed index, each kind of owner,
+//! an invariant and a constant. `stored.rs` runs it in the simulator, and the steps in `split.jsonl` deploy it.
 
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use quorate_guest::prelude::*;
@@ -16,7 +17,7 @@ pub struct OldOrder {
     euros: u64,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Row)]
 pub struct Order {
     customer: String,
     day: u64,
@@ -24,7 +25,7 @@ pub struct Order {
     cents: u64,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Row)]
 pub struct Review {
     author: String,
     stars: u8,
@@ -57,7 +58,10 @@ const BY_STARS: Index<(u8, bool), (String, Timestamp), Review> =
     Index::new("by-stars", |review: &Review| Some((review.stars, review.text.is_empty())))
         .with_count();
 const BY_TEXT: Index<(String, String), (String, Timestamp), Review> =
-    Index::searchable("by-text", |review| Some((review.author.clone(), review.text.clone())));
+    Index::searchable("by-text", |review: &Review| {
+        Some((review.author.clone(), review.text.clone()))
+    })
+    .with_joined_words();
 
 const ORDER_IDS: Sequence = Sequence::new("order-ids");
 const ORDERS: Table<u64, Order> = Table::new("orders", &[&BY_DAY, &BY_WORD, &BY_CUSTOMER, &BY_NOTE])
@@ -81,6 +85,10 @@ const MAILS: TypedJobs<String, ()> =
 /// Tests start nodes on frozen data at any later date, so no reminder may become due.
 const CENTURY: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
+static CITY: LazyLock<String> = LazyLock::new(|| "Bern".to_owned());
+
+quorate_guest::constants!(CITY);
+
 #[derive(Debug)]
 pub struct Shop;
 
@@ -93,7 +101,7 @@ pub struct Shop;
 impl Shop {
     #[command(key = customer)]
     fn place(cx: &mut Context<Self>, customer: String, cents: u64) -> Result<u64> {
-        ADDRESSES.insert(cx, &customer, &"Bern".to_owned())?;
+        ADDRESSES.insert(cx, &customer, &CITY)?;
         REVENUE.set(cx, &(REVENUE.get(cx)?.unwrap_or(0) + cents))?;
         MAILS.submit(cx, customer.clone())?;
         let order = Order { customer, day: 2, note: "Müsli".to_owned(), cents };
@@ -179,6 +187,15 @@ impl Shop {
     fn praise(cx: &ReadContext) -> Result<Page<(bool, u64)>> {
         let page = BY_STARS.groups_of_prefix(cx, &5_u8).page(None, 2)?;
         Ok(page.map(|((_, is_empty), totals)| (is_empty, totals.count())))
+    }
+
+    #[invariant]
+    fn reviews_have_at_most_five_stars(cx: &ReadContext) -> Result<()> {
+        for entry in REVIEWS.iter(cx) {
+            let (_, review) = entry?;
+            assert!(review.stars <= 5, "a review has {} stars", review.stars);
+        }
+        Ok(())
     }
 
     #[timer(REMINDERS)]

@@ -119,6 +119,7 @@ impl Depot {
     #[command]
     fn dock(cx: &mut Context<Self>, #[default(3)] number: u8) -> Result<()> {
         let session = cx.require_session()?;
+        assert!(cx.has_session(session));
         NEWS.subscribe(cx, session, &"docks".to_owned())?;
         let is_free = DOCKS.insert(cx, session, &number, &"lorry".to_owned())?;
         if is_free { Ok(()) } else { Err(DepotError::Closed.into()) }
@@ -421,6 +422,7 @@ fn shop_transcript() -> String {
         r#"{"announce":{"text":"tea"}}"#,
         r#"{"review":{"author":"ann","at":"2026-03-01T09:30:00.123456789Z","stars":5,"text":""}}"#,
         r#"{"review":{"author":"ann","at":1,"stars":4,"comment":"کریمی ヤマダ צה״ל می\u200cروم Қ"}}"#,
+        r#"{"review":{"author":"ann","at":2,"stars":3,"text":"E-Mail-Adresse, Wi-Fi 1.5"}}"#,
         r#"{"issue":{"number":1,"cents":10}}"#,
         r#"{"issue":{"number":2,"cents":20}}"#,
         r#"{"issue":{"number":3,"cents":30}}"#,
@@ -442,6 +444,7 @@ fn shop_transcript() -> String {
         &format!(r#"{{"find":{{"text":"green te","after":"{found}"}}}}"#),
         r#"{"find":{"text":"weiss dr"}}"#,
         r#"{"reviews":{"author":"ann","text":"やまだ كريمي"}}"#,
+        r#"{"reviews":{"author":"ann","text":"wifi email"}}"#,
         r#"{"reviews":{"author":"ann","text":"leary"}}"#,
         r#"{"reviews":{"author":"bob","text":"leary"}}"#,
         r#"{"days":{}}"#,

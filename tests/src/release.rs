@@ -2,11 +2,12 @@
 //!
 //! `cargo xtask freeze` records what a release writes and offers in `tests/releases/VERSION/`
 //! (docs/internals/releasing.md). [`Replay`] repeats the recorded commands and requests with this build, and
-//! [`missing`] compares the answers.
+//! [`missing`] compares the answers. [`withdrawn`] lists the names that may be missing.
 
 mod comparison;
 mod corrections;
 mod replay;
+pub mod withdrawn;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,9 +15,12 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 
-pub use self::comparison::{WITHOUT_SUBJECT, families, missing};
+pub use self::comparison::{families, missing};
 pub use self::replay::Replay;
 use crate::released_binary;
+
+/// The archive with the modules of a release and their scripts. Older releases have the directory `modules` instead.
+pub const MODULES: &str = "modules.tar.xz";
 
 /// Returns the directory of a release.
 #[must_use]

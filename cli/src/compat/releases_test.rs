@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 
 use clap::{ArgAction, CommandFactory as _};
 use quorate_admin_api::ErrorBody;
-use quorate_tests::release;
+use quorate_tests::release::{self, withdrawn};
 
 use super::*;
 use crate::command_line::{Cli, Command};
@@ -87,7 +87,8 @@ fn released_commands_flags_variables_defaults_and_values_exist() {
     // release. All other facts must hold for `Cli` itself.
     let of_first_release = releases[0].lines().filter(|fact| !old_syntax.contains(*fact));
     let of_later_releases = releases[1..].iter().flat_map(|file| file.lines());
-    let released = of_first_release.chain(of_later_releases);
+    let released =
+        of_first_release.chain(of_later_releases).filter(|fact| !withdrawn::is_usage(fact));
     let missing: Vec<_> = released.filter(|fact| !current.contains(*fact)).collect();
     assert!(missing.is_empty(), "released, and now gone: {missing:#?}");
 }
@@ -97,6 +98,9 @@ fn released_commands_flags_variables_defaults_and_values_exist() {
 fn released_examples_are_accepted() {
     for line in release::texts("examples.jsonl").iter().flat_map(|file| file.lines()) {
         let words: Vec<String> = serde_json::from_str(line).expect("a list of words");
+        if withdrawn::is_usage(&words.join(" ")) {
+            continue;
+        }
         if let Err(error) = Cli::parse_line(words) {
             panic!("{line}: {error}");
         }

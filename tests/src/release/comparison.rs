@@ -6,13 +6,11 @@
 
 use serde_json::{Value, json};
 
+use super::withdrawn;
+
 /// Programs decide by the values of these fields, so not only their types must stay, but their values too.
 const FIXED_VALUES: &str = "activation-kind applied code content-type equal healthy key manner name ok \
                             outcome status transition type unit way";
-
-/// Metrics of 0.1.0 that may be missing, because what they counted is gone: nodes no longer relay messages.
-pub const WITHOUT_SUBJECT: [&str; 3] =
-    ["quorate_relays_open", "quorate_relayed_connections", "quorate_relay_messages_dropped"];
 
 /// Parses the text of `/metrics` into `{"NAME": {"type": "counter", "labels": {"LABEL": true}}}`.
 #[must_use]
@@ -39,8 +37,8 @@ pub fn families(text: &str) -> Value {
 
 /// Returns a sentence for each difference that would break a program written for `old`.
 ///
-/// Each field must still exist and have the same type, or be null on one side. The fields in `FIXED_VALUES` must keep
-/// their values. `at` is the field path of both values, for the sentences, and is empty for a whole answer.
+/// Each field must still exist, unless it is withdrawn, and have the same type, or be null on one side. The fields in
+/// `FIXED_VALUES` must keep their values. `at` is the field path of both values, and is empty for a whole answer.
 #[must_use]
 pub fn missing(old: &Value, new: &Value, at: &str) -> Vec<String> {
     let mut problems = Vec::new();
@@ -49,6 +47,7 @@ pub fn missing(old: &Value, new: &Value, at: &str) -> Vec<String> {
             for (name, old) in old_fields {
                 match new_fields.get(name) {
                     Some(new) => problems.extend(missing(old, new, &format!("{at}/{name}"))),
+                    None if withdrawn::is_field(&format!("{at}/{name}")) => {}
                     None => problems.push(format!("{at}/{name} is gone")),
                 }
             }
@@ -107,6 +106,14 @@ mod tests {
         );
         let renamed = json!({ "index": "1", "list": [{ "name": "b", "value": 1 }] });
         assert_eq!(problems(renamed), [r#"/list/name is "b" instead of "a""#]);
+    }
+
+    #[test]
+    fn field_is_withdrawn_only_at_its_path() {
+        let old =
+            json!({ "replay": { "cut": "why" }, "value": { "cut": 1 }, "quorate_relays_open": {} });
+        let new = json!({ "replay": {}, "value": {} });
+        assert_eq!(missing(&old, &new, ""), ["/value/cut is gone"]);
     }
 
     #[test]

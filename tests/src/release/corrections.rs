@@ -1,6 +1,7 @@
-//! Recorded answers that were wrong. The frozen files never change, so a replay corrects them when it reads them.
+//! Recorded answers that were wrong, and recorded steps that need an upgrade step of the changelog. The frozen files never
+//! change, so a replay corrects them when it reads them.
 
-/// A wrong part of a recorded answer.
+/// A wrong part of a recorded step or its answer.
 struct Correction {
     /// A part of the command or request that identifies its step.
     step: &'static str,
@@ -12,7 +13,7 @@ struct Correction {
 /// that release wrongly admitted her again. The right answer has her among the revoked clients instead.
 const RESTORE_OF_SEATS: &str = "backup restore --from archive --key archive.key --entry $LAST";
 
-const CORRECTIONS: [Correction; 2] = [
+const CORRECTIONS: &[Correction] = &[
     Correction {
         step: RESTORE_OF_SEATS,
         wrong: r#"{"added-by":"admin","from":"cluster","name":"alice","public-key":"","rights":"viewer"},"#,
@@ -22,6 +23,29 @@ const CORRECTIONS: [Correction; 2] = [
         step: RESTORE_OF_SEATS,
         wrong: r#""revoked":["gone","#,
         right: r#""revoked":["alice","gone","#,
+    },
+    Correction { step: "identity new strangers", wrong: "--node", right: "--host" },
+    // A frozen archive is as old as its release.
+    Correction {
+        step: "backup verify",
+        wrong: "verify --all",
+        right: "verify --max-age 100y --all",
+    },
+    Correction {
+        step: "backup verify",
+        wrong: "verify --from",
+        right: "verify --max-age 100y --from",
+    },
+    Correction {
+        step: "backup verify",
+        wrong: "verify --no-replay",
+        right: "verify --max-age 100y --no-replay",
+    },
+    // The targets of a split begin without data.
+    Correction {
+        step: r#""write":"shop-"#,
+        wrong: r#"\"\n[cluster.peers]"#,
+        right: r#"\"\nform = true\n[cluster.peers]"#,
     },
 ];
 

@@ -51,18 +51,18 @@ use quorate_protocol::NodeId;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::comparison::{WITHOUT_SUBJECT, families, has_values_of, missing};
+use super::comparison::{families, has_values_of, missing};
 use super::corrections::correct;
-use super::unpack;
+use super::{MODULES, unpack};
 use crate::tls::operator_client;
 use crate::{Cluster, DEADLINE, Settings, free_ports, quorate, wait_for};
 
 /// The file in the working directory that collects the standard error of background programs.
 const LOG: &str = "started.log";
 
-/// Fields that the report of `quorate module deploy --dry-run` has only sometimes, depending on when the node last
-/// flushed its data. `tests/cluster/releases/interfaces/readers.rs` checks them instead.
-const OPTIONAL_DRY_RUN_FIELDS: [&str; 2] = ["replay/cut", "replay/stopped-because"];
+/// A field that the report of `quorate module deploy --dry-run` has only sometimes, depending on when the node last
+/// flushed its data. `tests/cluster/releases/interfaces/readers.rs` checks it instead.
+const OPTIONAL_DRY_RUN_FIELD: &str = "/replay/stopped-because";
 
 /// Parses output as one JSON value, or as an array if it has several lines of JSON. Any other output becomes a string.
 fn parse(text: &str) -> Value {
@@ -101,11 +101,11 @@ pub struct Replay {
 }
 
 impl Replay {
-    /// Checks each step of a recording with this build. `modules` has the modules of its release.
-    pub async fn check_all(recording: &Path, modules: &Path) {
+    /// Checks each step of a recording with this build.
+    pub async fn check_all(recording: &Path) {
         let text = fs::read_to_string(recording).unwrap();
         let (setup, steps) = text.split_once('\n').unwrap();
-        let mut replay = Self::start(&parse(setup), recording, modules, None).await;
+        let mut replay = Self::start(&parse(setup), recording, None).await;
         for step in steps.lines() {
             replay.check(step, recording).await;
         }
@@ -113,15 +113,11 @@ impl Replay {
 
     /// Prepares the working directory, and starts the nodes that `setup`, the first line of a recording, asks for.
     /// `binary` is the `quorate` to run, by default this build.
-    pub async fn start(
-        setup: &Value,
-        recording: &Path,
-        modules: &Path,
-        binary: Option<PathBuf>,
-    ) -> Self {
+    pub async fn start(setup: &Value, recording: &Path, binary: Option<PathBuf>) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        symlink(modules, directory.path().join("released")).unwrap();
-        write_module_copies(modules, directory.path());
+        let modules = directory.path().join("released");
+        provide_modules(recording, &modules);
+        write_module_copies(&modules, directory.path());
         if let Some(archive) = setup["data"].as_str() {
             unpack(&recording.with_file_name(archive), directory.path()).unwrap();
         }
@@ -129,7 +125,7 @@ impl Replay {
         let mut saved = first_variables(setup);
         let mut cluster = None;
         if setup["nodes"] != 0 {
-            let settings = settings(setup, directory.path(), modules);
+            let settings = settings(setup, directory.path(), &modules);
             let settings = Settings { binary: binary.clone(), ..settings };
             let running = cluster.insert(Cluster::start_with(settings).await.unwrap());
             saved.push(("LEADER".to_owned(), running.wait_for_leader().await.unwrap().to_string()));
@@ -376,12 +372,8 @@ impl Drop for Replay {
 fn differences(step: &Value, reply: &Reply) -> Vec<String> {
     let Reply { code, answer } = reply;
     let mut problems = missing(&step["answer"], answer, "");
-    // Accept that the optional fields are missing, and the metrics that were removed on purpose (`WITHOUT_SUBJECT`).
-    // `missing` reports each of them as `/PATH is gone`.
-    for path in OPTIONAL_DRY_RUN_FIELDS.iter().chain(&WITHOUT_SUBJECT) {
-        let allowed = format!("/{path} is gone");
-        problems.retain(|problem| *problem != allowed);
-    }
+    let allowed = format!("{OPTIONAL_DRY_RUN_FIELD} is gone");
+    problems.retain(|problem| *problem != allowed);
     if !has_exact_values(step, answer) {
         problems.push(format!("{answer} instead of {}", step["answer"]));
     }
@@ -398,6 +390,17 @@ fn has_exact_values(step: &Value, answer: &Value) -> bool {
     let Some(recorded_answer) = step.get("answer") else { return true };
     let Some(recorded) = recorded_answer.pointer(pointer) else { return true };
     answer.pointer(pointer).is_some_and(|found| has_values_of(recorded, found))
+}
+
+/// Creates the directory `modules`, with the modules of the release that has made `recording`.
+fn provide_modules(recording: &Path, modules: &Path) {
+    let archive = recording.with_file_name(MODULES);
+    if archive.exists() {
+        fs::create_dir(modules).unwrap();
+        unpack(&archive, modules).unwrap();
+    } else {
+        symlink(recording.with_file_name("modules"), modules).unwrap();
+    }
 }
 
 /// Writes `a.wasm`, `b.wasm` and `c.wasm` into `directory`, for steps that need several modules. They are copies of one

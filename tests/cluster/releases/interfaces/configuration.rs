@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use quorate_node::config::{Config, Error, Layers, environment, load};
+use quorate_tests::release::withdrawn;
 use quorate_tests::{Cluster, Settings};
 use serde_json::Value;
 
@@ -41,13 +42,27 @@ fn keys(text: &str) -> Vec<(&str, &str, &str)> {
     keys
 }
 
+/// Returns a TOML file without the lines that set a withdrawn key.
+fn without_withdrawn_keys(text: &str) -> String {
+    let mut kept = text.to_owned();
+    for (table, key, value) in keys(text) {
+        if withdrawn::is_config_key(table, key) {
+            kept = kept.replace(&format!("\n{key} = {value}\n"), "\n");
+        }
+    }
+    kept
+}
+
 #[test]
 fn every_released_key_works_in_a_file_and_as_a_variable() {
     for release in quorate_tests::release::versions() {
         let text = golden(&release, "default.toml");
-        read(&text, &[]).unwrap();
+        read(&without_withdrawn_keys(&text), &[]).unwrap();
         assert!(keys(&text).len() >= 29);
         for (table, key, value) in keys(&text) {
+            if withdrawn::is_config_key(table, key) {
+                continue;
+            }
             // The key `b-c` in the table `a` has the variable `QUORATE_A__B_C`.
             let name = format!("QUORATE_{}__{key}", table.replace('.', "__"));
             let name = name.replace('-', "_").to_uppercase();

@@ -8,15 +8,15 @@ use quorate_tests::release::{self, Replay};
 /// These files have JSON lines too, but other tests read them.
 const NOT_RECORDINGS: [&str; 2] = ["examples.jsonl", "idempotency.jsonl"];
 
-/// Declares a test for each file of `tests/freeze/recordings/`, which runs it for all releases that have it.
+/// Declares a test for each file of `tests/freeze/recordings/`, which runs it for all releases that have it. The
+/// tests need `tar` and `xz` for the modules and the data.
 macro_rules! frozen {
-    ($($(#[$attribute:meta])* $name:ident: $recording:literal;)+) => {
+    ($($name:ident: $recording:literal;)+) => {
         $(#[tokio::test]
-        $(#[$attribute])*
+        #[ignore = "tools"]
         async fn $name() {
             for version in release::versions_with($recording) {
-                let directory = release::directory(&version);
-                Replay::check_all(&directory.join($recording), &directory.join("modules")).await;
+                Replay::check_all(&release::directory(&version).join($recording)).await;
             }
         })+
 
@@ -40,14 +40,10 @@ frozen! {
     released_worker_works: "work.jsonl";
     released_mistakes_keep_their_exit_codes: "mistakes.jsonl";
     released_modules_keep_their_results_and_fuel: "scripts.jsonl";
-    #[ignore = "tools"]
     released_data_snapshot_and_archive_are_whole: "data.jsonl";
-    #[ignore = "tools"]
     released_data_of_users_is_whole: "users.jsonl";
-    #[ignore = "tools"]
     released_seats_list_of_clients_and_encrypted_archive_are_whole: "seats.jsonl";
-    #[ignore = "tools"]
+    released_members_that_joined_by_a_token_stay_members: "joined.jsonl";
     released_partitions_keep_their_messages_and_jobs: "services.jsonl";
-    #[ignore = "tools"]
     released_split_service_is_whole_and_splits_again: "split.jsonl";
 }

@@ -4,7 +4,7 @@ use quorate_runtime::metrics::{
     ClientName, Entry, File, Function, HttpOutcome, HttpRoute, InStage, LineClass, Metrics,
     ModuleInfo, Peer, Reason, RequestKind, RequestOutcome, Slug, TrapCode, UpgradeOutcome,
 };
-use quorate_tests::release::{WITHOUT_SUBJECT, families, missing};
+use quorate_tests::release::{families, missing};
 use serde_json::{Value, json};
 
 use super::golden;
@@ -48,13 +48,10 @@ fn released_metrics_keep_their_names_types_and_labels() {
         for line in golden(&release, "metrics.txt").lines() {
             let mut words = line.split(' ');
             let (name, kind) = (words.next().unwrap(), words.next().unwrap());
-            // Leave out the metrics of 0.1.0 that counted something which nodes no longer do.
-            if !WITHOUT_SUBJECT.contains(&name) {
-                let labels: Value = words.map(|label| (label, true)).collect();
-                released[name] = json!({ "type": kind, "labels": labels });
-            }
+            let labels: Value = words.map(|label| (label, true)).collect();
+            released[name] = json!({ "type": kind, "labels": labels });
         }
         // `missing` lists what the current metrics lack. That list must be empty.
-        assert_eq!(missing(&released, &current, &release), [""; 0]);
+        assert_eq!(missing(&released, &current, ""), [""; 0], "{release}");
     }
 }

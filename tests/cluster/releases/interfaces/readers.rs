@@ -58,7 +58,7 @@ fn answers_of_earlier_and_later_nodes_are_read() {
             $(for answer in answers($request) {
                 let earlier: $type = from_value(answer.clone()).expect($request);
                 // No field of the answer is lost when it is written again.
-                assert_eq!(missing(&answer, &json!(earlier), $request), [""; 0]);
+                assert_eq!(missing(&answer, &json!(earlier), ""), [""; 0], $request);
                 from_value::<$type>(with_later_fields(answer)).expect($request);
                 assert_eq!(from_value::<$type>(json!(earlier)).unwrap(), earlier);
             })+

@@ -190,6 +190,7 @@ async function split(): Promise<string[]> {
   for (const command of [
     '{"review":{"author":"ann","at":"2026-03-01T09:30:00.123456789Z","stars":5,"text":""}}',
     '{"review":{"author":"ann","at":"9999-12-31T23:59:59.999999Z","stars":3,"text":"late"}}',
+    '{"review":{"author":"ann","at":2,"stars":3,"text":"E-Mail-Adresse, Wi-Fi 1.5"}}',
     '{"review":{"author":"ann","at":1,"stars":4,"text":"کریمی ヤマダ צה״ל می\\u200cروم Қ"}}',
   ]) {
     await record(`${command} -> ${await sim.send("call", command)}`, sim);
@@ -207,6 +208,7 @@ async function split(): Promise<string[]> {
     { find: { text: "green te", after: found.next } },
     { find: { text: "weiss dr", after: null } },
     { reviews: { author: "ann", text: "やまだ كريمي" } },
+    { reviews: { author: "ann", text: "wifi email" } },
     { reviews: { author: "ann", text: "leary" } },
     { reviews: { author: "bob", text: "leary" } },
     { days: { after: null } },

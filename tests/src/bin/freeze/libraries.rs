@@ -51,7 +51,7 @@ pub(crate) fn freeze_modules(release: &Release) -> Result<()> {
         output(build.env_remove("CARGO_TARGET_DIR").current_dir(&project))?;
         release.write(&file, source)?;
         let code = fs::read(project.join("target/bank.wasm"))?;
-        release.write(&format!("modules/{module}.wasm"), code)?;
+        release.write_module(&format!("{module}.wasm"), code)?;
     }
     Ok(())
 }

@@ -16,6 +16,7 @@ use std::process::{Command, Stdio};
 use anyhow::{Context as _, Result, bail, ensure};
 use quorate_tests::till::till;
 use quorate_tests::{QUICK_BUILD, release, released_binary, released_sources};
+use tempfile::TempDir;
 
 /// The release that is being frozen.
 struct Release {
@@ -25,6 +26,8 @@ struct Release {
     binary: PathBuf,
     /// The directory that gets the frozen files.
     frozen: PathBuf,
+    /// The directory that collects the modules and their scripts, until they are packed into one frozen archive.
+    modules: TempDir,
 }
 
 impl Release {
@@ -49,6 +52,11 @@ impl Release {
     fn write(&self, file: &str, content: impl AsRef<[u8]>) -> Result<()> {
         eprintln!("writing {file}");
         fs::write(self.frozen.join(file), content).with_context(|| format!("write {file}"))
+    }
+
+    /// Adds a module or its script to those that will be packed.
+    fn write_module(&self, file: &str, content: impl AsRef<[u8]>) -> Result<()> {
+        fs::write(self.modules.path().join(file), content).with_context(|| format!("write {file}"))
     }
 
     /// Packs files of a directory into a frozen archive, without this machine's user names and timestamps.
@@ -80,7 +88,7 @@ async fn main() -> Result<()> {
     // Write into a temporary directory, so that the tests see the release only when it is complete.
     let unfinished = tempfile::tempdir_in(binary.with_file_name(""))?;
     let frozen = unfinished.path().to_owned();
-    let release = Release { sources, binary, frozen };
+    let release = Release { sources, binary, frozen, modules: tempfile::tempdir()? };
 
     release.write("commit", format!("{commit}\n"))?;
     release.write("default.toml", output(&mut release.quorate(&["config", "default"]))?)?;
@@ -88,6 +96,7 @@ async fn main() -> Result<()> {
     command_line::freeze(&release)?;
     freeze_modules(&release)?;
     libraries::freeze_modules(&release)?;
+    release.pack(release::MODULES, release.modules.path(), &["."])?;
     recordings::freeze(&release).await?;
     release.write("api.rs", api::program(&release, version)?)?;
     libraries::freeze_rust(&release)?;
@@ -159,18 +168,17 @@ fn metrics(release: &Release) -> Result<String> {
 
 /// Copies the prebuilt modules with the scripts that describe their behaviour, and the test module till.
 fn freeze_modules(release: &Release) -> Result<()> {
-    fs::create_dir(release.frozen.join("modules"))?;
     let read = |path: String| fs::read(release.sources.join("modules").join(path));
     for name in ["counter", "counter-c", "kv", "probe", "work-queue"] {
-        release.write(&format!("modules/{name}.wasm"), read(format!("prebuilt/{name}.wasm"))?)?;
+        release.write_module(&format!("{name}.wasm"), read(format!("prebuilt/{name}.wasm"))?)?;
         // The counter in C has no script of its own.
         if name != "counter-c" {
             let script = format!("{name}/behaviour.jsonl");
             // The module probe is not in `built-in/`, and in older commits no module is.
             let script = read(format!("built-in/{script}")).or_else(|_| read(script))?;
-            release.write(&format!("modules/{name}.jsonl"), script)?;
+            release.write_module(&format!("{name}.jsonl"), script)?;
         }
     }
     let for_users = true;
-    release.write("modules/till.wasm", till(for_users))
+    release.write_module("till.wasm", till(for_users))
 }

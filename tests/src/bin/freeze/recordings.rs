@@ -52,8 +52,7 @@ pub(crate) async fn freeze(release: &Release) -> Result<()> {
 /// Starts the release's nodes for the first line of a recording.
 async fn start(release: &Release, name: &str, setup: &Value) -> Replay {
     let recording = release.frozen.join(name);
-    let modules = release.frozen.join("modules");
-    Replay::start(setup, &recording, &modules, Some(release.binary.clone())).await
+    Replay::start(setup, &recording, Some(release.binary.clone())).await
 }
 
 /// Runs the input file `name`, and returns the text of the recording.

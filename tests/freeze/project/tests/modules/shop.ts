@@ -1,5 +1,5 @@
-// A module that uses a row upgrade, totals, searches, a staged index, a removed index and each kind of owner.
-// Its logic is arbitrary.
+// A module that uses a row upgrade, totals, searches, a staged index, a removed index, each kind of owner,
+// a renamed field and an invariant. Its logic is arbitrary.
 
 import {
   command,
@@ -47,12 +47,14 @@ const reviews = table("reviews", t.tuple(t.string(), t.timestamp()), Review, { o
   .indexEach(
     "byText",
     t.tuple(t.string(), t.string()),
-    searchable((review) => [review.author, review.text]),
+    searchable((review) => [review.author, review.text], { joinedWords: true }),
   );
 // The numbers of vouchers are stored like the ids of orders, but do not follow them in a split.
 const vouchers = map("vouchers", VoucherId, t.uint(), { owner: (number) => plainKey(number) });
 const revenue = item("revenue", t.uint(), { owner: "summed" });
 const addresses = map("addresses", t.string(), t.string(), { owner: "key" });
+const Card = t.object({ points: t.uint().storedAs("stamps") });
+const cards = map("cards", t.string(), Card, { owner: "key" });
 const prices = map("prices", t.string(), t.uint(), { owner: "shared" });
 const notices = map("notices", t.uint(), t.string(), { owner: "stays" });
 const reminders = timers("reminders", t.uint(), (cx, id) => notices.set(cx, id, "unpaid"), {
@@ -62,6 +64,13 @@ export const mails = jobs("mails", t.string(), { attempts: 1, owner: (customer) 
 
 export default defineModule({
   stateVersion: 2,
+  invariants: {
+    reviewsHaveAtMostFiveStars(cx) {
+      for (const review of reviews.values(cx)) {
+        if (review.stars > 5) throw new Error(`a review has ${review.stars} stars`);
+      }
+    },
+  },
   commands: {
     place: command({
       args: { customer: t.string(), cents: t.uint() },
@@ -69,6 +78,7 @@ export default defineModule({
       returns: t.uint(),
       handler(cx, { customer, cents }) {
         addresses.set(cx, customer, "Bern");
+        cards.set(cx, customer, { points: 1 });
         revenue.set(cx, (revenue.get(cx) ?? 0) + cents);
         mails.submit(cx, customer);
         const id = orders.insert(cx, { customer, day: 2, note: "Müsli", cents });

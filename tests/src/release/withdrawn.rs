@@ -1,0 +1,73 @@
+//! Names that a release has offered, and that this build need not have.
+//!
+//! The frozen files never change, so the tests skip these names when they read them. The changelog has the upgrade step
+//! for each name that is gone.
+
+use self::Name::{ConfigKey, Field, Metric, Usage};
+
+#[derive(PartialEq, Eq)]
+enum Name<'a> {
+    /// The path of a field in an answer, without the positions in arrays. The whole path counts, because the same word
+    /// can be a field of another type, or of a stored value.
+    Field(&'a str),
+    /// A family of metrics.
+    Metric(&'a str),
+    /// The table and the name of a configuration key.
+    ConfigKey(&'a str, &'a str),
+    /// A command or one of its flags, as a line of `command-line.txt` begins.
+    Usage(&'a str),
+}
+
+const WITHDRAWN: &[Name<'static>] = &[
+    // Nodes do not relay the messages of clients.
+    Metric("quorate_relays_open"),
+    Metric("quorate_relayed_connections"),
+    Metric("quorate_relay_messages_dropped"),
+    // Second names, from 0.1.0.
+    Metric("quorate_module_upgrades"),
+    Metric("quorate_module_upgrade_duration_seconds"),
+    ConfigKey("raft", "checkpoint-interval"),
+    Field("/checkpoint"),
+    Field("/limits/least"),
+    Field("/limits/most"),
+    Field("/in-force"),
+    Field("/in-force-version"),
+    Field("/history/manner"),
+    Field("/way"),
+    Field("/replay/unfaithful"),
+    Field("/replay/cut"),
+    Field("/replay/differences/index"),
+    Field("/replay/differences/position"),
+    Usage("quorate module deploy --plan"),
+    // Join tokens, which seats replace.
+    ConfigKey("cluster", "join"),
+    // Nodes wait for `quorate cluster form` by default.
+    Usage("quorate identity new --no-auto-form"),
+    // Consent to a deployment names one objection.
+    Field("/data-check/may-lose-data"),
+    Field("/data/may-lose-data"),
+];
+
+/// Returns true if an answer may lack the field at this path, such as `/replay/cut`. In the answer to `GET /metrics`,
+/// each family is a field.
+#[must_use]
+pub fn is_field(path: &str) -> bool {
+    WITHDRAWN.contains(&Field(path)) || WITHDRAWN.contains(&Metric(path.trim_start_matches('/')))
+}
+
+/// Returns true if a node may refuse this configuration key.
+#[must_use]
+pub fn is_config_key(table: &str, key: &str) -> bool {
+    WITHDRAWN.contains(&ConfigKey(table, key))
+}
+
+/// Returns true if a line of `command-line.txt`, or the words of an example, use a withdrawn command or flag.
+#[must_use]
+pub fn is_usage(line: &str) -> bool {
+    WITHDRAWN.iter().any(|name| {
+        let Usage(usage) = name else { return false };
+        let mut words = line.split([' ', '=']);
+        // An example can have other words between those of the usage.
+        usage.split(' ').all(|wanted| words.any(|word| word == wanted))
+    })
+}
