@@ -112,7 +112,7 @@ fn only_the_table_of_releases_names_their_commits() {
 #[test]
 fn only_the_pages_about_releases_name_older_ones() {
     // 0.1.0 is missing here, because it is also the version of a module in examples.
-    let older_releases = ["0.1.1", "0.1.2", "0.1.3", "0.1.4", "0.1.5"];
+    let older_releases = ["0.1.1", "0.1.2", "0.1.3", "0.1.4", "0.1.5", "0.1.6"];
     let exempt = ["CHANGELOG.md", "older-releases.md", "releasing.md"];
     for (document, text) in manual() {
         if is_one_of(&document, &exempt) || is_one_of(&document, &GENERATED_PAGES) {
