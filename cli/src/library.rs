@@ -22,7 +22,10 @@ struct Correction {
 const BEFORE_0_1_5: &str = "an ended session can keep a lock, a changed index can give wrong rows, and a split can \
                             repeat an id or separate a row from its owner";
 
-static CORRECTIONS: [Correction; 3] = [
+const BEFORE_0_2_0: &str =
+    "failed jobs beyond 10,000 are deleted, and a job can be retried after its refund";
+
+static CORRECTIONS: [Correction; 4] = [
     Correction {
         release: Version::new(0, 1, 3),
         rust: "a float can be read back changed, an index can lose its rows, a cursor can show a \
@@ -37,6 +40,7 @@ static CORRECTIONS: [Correction; 3] = [
         typescript: "an unknown field of a row or of an argument is dropped",
     },
     Correction { release: Version::new(0, 1, 5), rust: BEFORE_0_1_5, typescript: BEFORE_0_1_5 },
+    Correction { release: Version::new(0, 2, 0), rust: BEFORE_0_2_0, typescript: BEFORE_0_2_0 },
 ];
 
 /// The next two constants warn a project that has a current library, but has not chosen whether it is *strict*, that
@@ -140,7 +144,7 @@ mod tests {
         for manifest in [
             &format!(r#"{{"sdk":"{current}","strict":true}}"#),
             &format!(r#"{{"sdk":"{current}","quickjs":"0.11.0","strict":true}}"#),
-            r#"{"sdk":"0.1.10","strict":true}"#,
+            r#"{"sdk":"0.10.0","strict":true}"#,
             r#"{"sdk":"a library for Zig"}"#,
             "{}",
         ] {

@@ -122,6 +122,9 @@ pub trait Module: Sized + 'static {
     /// The versions of the rows in each collection of [`#[module]`](macro@crate::module).
     #[doc(hidden)]
     const __ROW_VERSIONS: &'static [RowVersions] = &[];
+    /// The names of the jobs that have a `#[job_failed]` function. `None` without [`#[module]`](macro@crate::module).
+    #[doc(hidden)]
+    const __JOBS_WITH_FAILURE_HOOK: Option<&'static [&'static str]> = None;
     /// The JSON with the migrations of [`#[module]`](macro@crate::module), and their fingerprints.
     #[doc(hidden)]
     const __MIGRATION_LIST: &'static str = "null";

@@ -370,7 +370,10 @@ fn hooks(module: &Module) -> TokenStream {
         migrations(module, "migrate_down", "MIGRATES_DOWN_TO", "to"),
     ];
     let migration_list = &module.migration_list;
+    let handled_jobs = module.hooks_of("job_failed").map(|hook| &hook.subject);
     quote! {
+        const __JOBS_WITH_FAILURE_HOOK: ::core::option::Option<&'static [&'static str]> =
+            ::core::option::Option::Some(&[#(#handled_jobs.__name()),*]);
         const __MIGRATION_LIST: &'static str = #migration_list;
         #(#methods)*
     }

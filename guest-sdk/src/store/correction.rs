@@ -22,6 +22,7 @@ use crate::error::{Error, Result};
 use crate::functions::Payload;
 use crate::module::Module;
 use crate::split::placement;
+use crate::store::jobs::job_records::Removal;
 use crate::store::jobs::job_scheduler::{Delivery, JobScheduler};
 use crate::store::migration::stored::key_types;
 use crate::store::migration::stored_type::quoted;
@@ -242,13 +243,13 @@ where
     M: Module<Request: From<Job<J>>>,
 {
     fn correct(&self, cx: &mut Context<'_, M>, correction: &Correction<'_>) -> Result<()> {
-        retry_job(self.scheduler(cx), correction)
+        correct_job(self.scheduler(cx), correction)
     }
 }
 
 impl<J: Payload, R: Payload, M: Module> Correctable<M> for TypedJobs<J, R> {
     fn correct(&self, cx: &mut Context<'_, M>, correction: &Correction<'_>) -> Result<()> {
-        retry_job(self.scheduler(cx), correction)
+        correct_job(self.scheduler(cx), correction)
     }
 }
 
@@ -393,8 +394,8 @@ fn patched(name: Name, row: &[u8], patch: &str) -> Result<String> {
     Ok(format!("{{{}}}", members.join(",")))
 }
 
-/// Gives a failed job one more attempt.
-fn retry_job<J, M, D>(
+/// Gives a failed job one more attempt, or deletes it.
+fn correct_job<J, M, D>(
     mut scheduler: JobScheduler<'_, '_, J, M, D>,
     correction: &Correction<'_>,
 ) -> Result<()>
@@ -405,8 +406,8 @@ where
 {
     let records = scheduler.records;
     let name = records.name.0;
-    if correction.action != Action::Retry {
-        return Err(forbidden(format!("the jobs of {name} can only be tried again")));
+    if !matches!(correction.action, Action::Retry | Action::Delete) {
+        return Err(forbidden(format!("the jobs of {name} can only be retried or discarded")));
     }
     let no_job = || Error::reserved(Error::NO_ROW, format!("{name} has no job {}", correction.key));
     let id: u64 = correction.key.parse().map_err(|_| no_job())?;
@@ -414,6 +415,9 @@ where
     if job.state != JobState::Failed {
         let text = format!("job {id} has not failed, or is being tried again already");
         return Err(Error::reserved(Error::VALUE_CHANGED, text));
+    }
+    if correction.action == Action::Delete {
+        return scheduler.delete(&job, Removal::Cancelled);
     }
     scheduler.retry_failed(job)
 }

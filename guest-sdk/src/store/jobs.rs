@@ -45,7 +45,7 @@ use crate::store::{Collection, FailedJob, Job, JobTotals, handle};
 ///   not report within the job's *lease*. [`Jobs::renew`] gives it more time.
 /// - After [`Jobs::fail`], the job is tried again, after 1 s, then 2 s, 4 s and so on up to a minute.
 /// - After its last attempt, the job has failed, and [`Module::job_failed`] is called.
-///   [`Jobs::failed_after`] lists these jobs.
+///   [`Jobs::failed_after`] lists these jobs. Each stays until it is cancelled, or an operator retries or discards it.
 ///
 /// So a job may run more than once, although it is finished only once.
 ///
@@ -204,7 +204,24 @@ impl<J> Jobs<J> {
         self.records.totals(cx)
     }
 
-    /// Forbids operators to try a failed job again. Use this if the module makes up for a failure, as with a refund.
+    /// Lets operators retry a failed job although `#[job_failed]` has run for it. Use this only if that function does
+    /// not make up for the failure, as a refund would.
+    ///
+    /// A module without `#[module]` needs this for any retry, because the library cannot see whether it implements
+    /// [`Module::job_failed`].
+    #[must_use]
+    pub const fn allow_retry(mut self) -> Self {
+        self.records.allows_retry = true;
+        self
+    }
+
+    /// Returns the name of the jobs. The code of `#[module]` calls this.
+    #[doc(hidden)]
+    pub const fn __name(&self) -> &'static str {
+        self.records.name.0
+    }
+
+    /// Forbids operators to retry or discard a failed job.
     #[must_use]
     pub const fn without_edits(mut self) -> Self {
         self.records.declaration.allows_edits = false;
@@ -282,7 +299,7 @@ impl<J: Serialize + DeserializeOwned> Jobs<J> {
         jobs.map(|entry| entry.map(|(_, job)| job))
     }
 
-    /// Returns the jobs with larger ids than `id` whose last attempt failed. The newest 10 000 are kept.
+    /// Returns the jobs with larger ids than `id` whose last attempt failed.
     ///
     /// To try one again, cancel it, and submit a new job with its payload.
     pub fn failed_after<'a>(

@@ -256,6 +256,55 @@ fn failed_job_gets_one_more_attempt_with_the_same_key() {
     assert_eq!(sim.state().keys().filter(|key| key.starts_with(b"mails\0")).count(), 1);
 }
 
+const PAYOUTS: TypedJobs<u8> = TypedJobs::new("payouts").attempts(1);
+const NOTICES: TypedJobs<u8> = TypedJobs::new("notices").attempts(1).allow_retry();
+const LETTERS: TypedJobs<u8> = TypedJobs::new("letters").attempts(1);
+
+struct Office;
+
+#[module(name = "office", collections(PAYOUTS, NOTICES, LETTERS))]
+impl Office {
+    #[command]
+    fn submit(cx: &mut Context<Self>) -> Result<()> {
+        [PAYOUTS, NOTICES, LETTERS].iter().try_for_each(|jobs| jobs.submit(cx, 0).map(drop))
+    }
+
+    #[job_failed(PAYOUTS)]
+    fn refund(_: &mut Context<Self>, _: Job<u8>) -> Result<()> {
+        Ok(())
+    }
+
+    #[job_failed(NOTICES)]
+    fn warn(_: &mut Context<Self>, _: Job<u8>) -> Result<()> {
+        Ok(())
+    }
+}
+
+#[test]
+fn job_whose_failure_was_handled_is_retried_only_if_the_module_allows_it() {
+    let mut sim = Sim::native::<Office>();
+    sim.submit().unwrap();
+    for jobs in [PAYOUTS, NOTICES, LETTERS] {
+        assert_eq!(sim.work_on(&jobs, |_, _| Err(JobError::from("down"))), Ok(1));
+    }
+    assert_refused(sim.as_operator().retry("payouts", 1), Error::FORBIDDEN, "allow_retry");
+    assert_eq!(sim.work_on(&PAYOUTS, |_, _| Ok(())), Ok(0));
+    sim.as_operator().retry("notices", 1).unwrap();
+    sim.as_operator().retry("letters", 1).unwrap();
+}
+
+#[test]
+fn operator_discards_only_a_failed_job() {
+    let mut sim = Sim::native::<Clinic>();
+    let id = sim.send_mail().unwrap();
+    assert_refused(sim.as_operator().discard("mails", id), Error::VALUE_CHANGED, "not failed");
+    assert_eq!(sim.work_on(&MAILS, |_, _| Err(JobError::from("down"))), Ok(1));
+    sim.as_operator().discard("mails", id).unwrap();
+    assert_eq!(sim.failed_mails(), Ok(0));
+    // Only the collection's counters are left.
+    assert_eq!(sim.state().keys().filter(|key| key.starts_with(b"mails\0")).count(), 1);
+}
+
 const BY_SIZE: Index<u8, String, u8> =
     Index::new("by-size", |size: &u8| Some(100 / size)).with_count();
 const STAGED: Index<u8, String, u8> = Index::unique("staged", |size: &u8| Some(*size)).staged();

@@ -5,7 +5,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Refusal } from "quorate";
 import { simulate } from "quorate/test";
-import clinic, { mails } from "./modules/corrections.ts";
+import clinic, { mails, notices, payouts } from "./modules/corrections.ts";
 import depot from "./modules/depot.ts";
 
 const ANN = '{"phone":"+1","cents":100}';
@@ -89,6 +89,33 @@ test("only the collections that the author allows can be corrected", async () =>
   for (const name of ["balances", "ids", "visits-by-phone", "mails", "quorate.tables", "misspelt"]) {
     await assert.rejects(sim.operator.set(name, "1", "5"), { code: Refusal.FORBIDDEN }, name);
   }
+});
+
+function failAttempt(): never {
+  throw new Error("down");
+}
+
+test("a job whose failure was handled is retried only if the module allows it", async () => {
+  const sim = await start();
+  await sim.call.submitOthers();
+  await sim.work(payouts, failAttempt);
+  await sim.work(notices, failAttempt);
+  await assert.rejects(sim.operator.retry("payouts", 1n), { code: Refusal.FORBIDDEN, message: /allowRetry/ });
+  assert.deepEqual(await sim.work(payouts, () => {}), []);
+  await sim.operator.retry("notices", 1n);
+  assert.deepEqual(await sim.work(notices, () => {}), [0]);
+});
+
+test("an operator discards only a failed job", async () => {
+  const sim = await start();
+  const id = await sim.call.sendMail();
+  await assert.rejects(sim.operator.discard("mails", id), { code: Refusal.VALUE_CHANGED });
+  await sim.work(mails, failAttempt);
+  await assert.rejects(sim.operator.delete("mails", "first"), { code: Refusal.NO_ROW });
+  await sim.operator.discard("mails", id);
+  assert.equal(await sim.query.failedMails(), 0);
+  // Only the record that counts the jobs is left.
+  assert.equal((await sim.data()).length, 1);
 });
 
 test("a failed job gets one more attempt, with the same key", async () => {

@@ -22,7 +22,7 @@ quorate_sim::native_and_wasm!(
         #[ignore = "soak"]
         oldest_results_are_deleted_beyond_a_number,
         #[ignore = "soak"]
-        oldest_failed_jobs_are_deleted_beyond_a_number,
+        all_failed_jobs_are_kept,
     ]
 );
 
@@ -121,10 +121,9 @@ fn oldest_results_are_deleted_beyond_a_number(start: Start) {
     }
 }
 
-fn oldest_failed_jobs_are_deleted_beyond_a_number(start: Start) {
+fn all_failed_jobs_are_kept(start: Start) {
     let mut rig = Rig::new(start);
     let a = rig.worker(1);
-    // The queue keeps 10,000 failed jobs, so the first three are deleted.
     for job in 1..=10_003 {
         let submit = Command::Submit {
             capability: "resize=v1".to_owned(),
@@ -136,7 +135,6 @@ fn oldest_failed_jobs_are_deleted_beyond_a_number(start: Start) {
         rig.failed(a, job);
         rig.sim.acknowledge(a, job).unwrap();
     }
-    assert_eq!(rig.totals().failed, 10_000);
-    assert_eq!(rig.status(3), JobStatus::Unknown);
-    assert_eq!(rig.job(4).state, JobState::Failed);
+    assert_eq!(rig.totals().failed, 10_003);
+    assert_eq!(rig.job(1).state, JobState::Failed);
 }

@@ -145,11 +145,25 @@ impl OperatorCaller<'_> {
     /// Gives a failed job one more attempt.
     ///
     /// # Errors
-    /// If the job has not failed, or the module forbids corrections.
+    /// If the job has not failed, or the module forbids corrections or this retry.
     #[track_caller]
     pub fn retry(self, jobs: &str, id: u64) -> Result<(), Failure> {
+        self.send_for_job(Action::Retry, jobs, id)
+    }
+
+    /// Deletes a failed job.
+    ///
+    /// # Errors
+    /// If the job has not failed, or the module forbids corrections.
+    #[track_caller]
+    pub fn discard(self, jobs: &str, id: u64) -> Result<(), Failure> {
+        self.send_for_job(Action::Delete, jobs, id)
+    }
+
+    #[track_caller]
+    fn send_for_job(self, action: Action, jobs: &str, id: u64) -> Result<(), Failure> {
         let correction = Correction {
-            action: Action::Retry,
+            action,
             collection: jobs.to_owned(),
             key: id.to_string(),
             value: String::new(),

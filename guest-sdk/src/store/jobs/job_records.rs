@@ -135,18 +135,32 @@ pub(in crate::store) struct JobRecords<J> {
     /// True for typed jobs. A worker takes such a job even if an earlier version of the module has submitted it with a
     /// different capability.
     is_typed: bool,
+    /// True if operators may retry a job whose failure the module has handled.
+    pub(super) allows_retry: bool,
     types: PhantomData<J>,
 }
 
 impl<J> JobRecords<J> {
     /// Creates the records of `Jobs`.
     pub(super) const fn plain(declaration: Declaration) -> Self {
-        Self { name: declaration.name, declaration, is_typed: false, types: PhantomData }
+        Self {
+            name: declaration.name,
+            declaration,
+            is_typed: false,
+            allows_retry: false,
+            types: PhantomData,
+        }
     }
 
     /// Creates the records of `TypedJobs`.
     pub(super) const fn typed(declaration: Declaration) -> Self {
-        Self { name: declaration.name, declaration, is_typed: true, types: PhantomData }
+        Self {
+            name: declaration.name,
+            declaration,
+            is_typed: true,
+            allows_retry: false,
+            types: PhantomData,
+        }
     }
 
     /// Returns a number that selects the same partition as the partition key of the command that submitted a typed job.
@@ -321,20 +335,6 @@ impl<J: Serialize + DeserializeOwned> JobRecords<J> {
             cx.store_mut().delete(&key)?;
         }
         Ok(())
-    }
-
-    /// Deletes the oldest failed job, if there are more than `max`.
-    pub(super) fn limit_failed<M: Module>(&self, cx: &mut Context<'_, M>, max: u64) -> Result<()> {
-        let mut totals = self.totals(cx)?;
-        if totals.failed <= max {
-            return Ok(());
-        }
-        let oldest = self.failed_ids().keys(cx, ids_after(FAILED, 0)).next().transpose()?;
-        let Some((_, id)) = oldest else { return Ok(()) };
-        totals.failed -= 1;
-        self.stored_totals().set(cx, &totals)?;
-        self.failed_ids().remove(cx, &(FAILED, id))?;
-        self.remove_job(cx, id)
     }
 
     /// Returns the oldest job that waits for one of these capabilities.

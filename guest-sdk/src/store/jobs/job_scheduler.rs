@@ -8,7 +8,7 @@
 //!    command. After a success, the job is deleted. If the lease expires or the worker's session ends, the job is
 //!    assigned again at once.
 //! 3. `Pausing`, if the worker has reported a failure. The timer is the backoff, after which the job is assigned again.
-//! 4. `Failed`, once no attempt is left. The module is told, and the job stays, so that an operator can retry it.
+//! 4. `Failed`, once no attempt is left. The module is told, and the job stays until somebody retries or deletes it.
 //!
 //! A worker that stays silent is probably dead. Its field `lost` counts the leases that have expired since its last
 //! report. At `lost_max`, three times the number of its slots, the worker gets no more jobs.
@@ -48,8 +48,6 @@ const RESTARTED_JOBS: u32 = 500;
 const RESTARTED_BYTES: usize = 256 << 10;
 /// Maximum length in bytes of a *capability* such as `resize=v1`, by which a worker names a kind of job that it can do.
 pub(super) const CAPABILITY_BYTES_MAX: usize = 256;
-/// Maximum number of failed jobs that are kept. The oldest ones are deleted first.
-const FAILED_MAX: u64 = 10_000;
 /// Maximum backoff before a failed job is tried again, in seconds.
 const BACKOFF_SECONDS_MAX: u64 = 60;
 /// Time in which a worker must confirm an offer.
@@ -158,7 +156,18 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
     }
 
     /// Gives a failed job one more attempt. The job keeps its id and its idempotency key.
+    ///
+    /// A `#[job_failed]` function may have made up for the failure, as with a refund, so its jobs must allow a retry.
     pub(in crate::store) fn retry_failed(&mut self, mut job: Job<J>) -> Result<()> {
+        let name = self.records.name.0;
+        let may_be_handled = M::__JOBS_WITH_FAILURE_HOOK.is_none_or(|names| names.contains(&name));
+        if may_be_handled && !self.records.allows_retry {
+            let text = format!(
+                "`job_failed` may have made up for the failure of this job of {name}, as with a refund. Submit a new \
+                 job, or declare the jobs with `.allow_retry()` if another attempt is safe"
+            );
+            return Err(Error::reserved(Error::FORBIDDEN, text));
+        }
         self.records.failed_ids().remove(self.cx, &(FAILED, job.id))?;
         job.attempts_left = 1;
         self.assign_or_wait(job)
@@ -211,7 +220,7 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
     }
 
     /// Deletes a job and its timer. If a worker has the job, this worker gets a waiting job instead.
-    pub(super) fn delete(&mut self, job: &Job<J>, removal: Removal) -> Result<()> {
+    pub(in crate::store) fn delete(&mut self, job: &Job<J>, removal: Removal) -> Result<()> {
         self.records.delete(self.cx, job, removal)?;
         if matches!(job.state, JobState::Pausing | JobState::Running) {
             self.timers().cancel(self.cx, &job.id);
@@ -457,15 +466,14 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
         Ok(None)
     }
 
-    /// Calls [`Module::job_failed`] if a job has failed, and limits the number of failed jobs. The module's function
-    /// may use this collection, so the caller must first store each worker that it has changed.
+    /// Calls [`Module::job_failed`] if a job has failed. That function may use this collection, so the caller must
+    /// first store each worker that it has changed.
     fn tell_module(&mut self, failed: Option<FailedJob>) -> Result<()> {
         let Some(failed) = failed else { return Ok(()) };
         // The job remembers the hash of the partition key of the command that submitted it. Run `job_failed` with that
         // hash, so that any ids which it generates belong to the same partition (`ids.rs`).
         let key_hash = self.records.stamped_hash(self.cx, failed.id)?;
-        ids::with_key(self.cx, key_hash, |cx| M::job_failed(cx, failed))?;
-        self.records.limit_failed(self.cx, FAILED_MAX)
+        ids::with_key(self.cx, key_hash, |cx| M::job_failed(cx, failed))
     }
 
     /// Changes a worker, unless its session has ended.

@@ -169,7 +169,21 @@ impl<J, R> TypedJobs<J, R> {
         self
     }
 
-    /// Forbids operators to try a failed job again. Use this if the module makes up for a failure, as with a refund.
+    /// Lets operators retry a failed job although `#[job_failed]` has run for it. Use this only if that function does
+    /// not make up for the failure, as a refund would.
+    #[must_use]
+    pub const fn allow_retry(mut self) -> Self {
+        self.jobs.records.allows_retry = true;
+        self
+    }
+
+    /// Returns the name of the jobs. The code of `#[module]` calls this.
+    #[doc(hidden)]
+    pub const fn __name(&self) -> &'static str {
+        self.jobs.records.name.0
+    }
+
+    /// Forbids operators to retry or discard a failed job.
     #[must_use]
     pub const fn without_edits(mut self) -> Self {
         self.jobs.records.declaration.allows_edits = false;
@@ -187,11 +201,7 @@ impl<J, R> TypedJobs<J, R> {
     /// Returns the name of the jobs, and that of their worker.
     #[doc(hidden)]
     pub fn __names(&self) -> (&'static str, Option<&'static str>) {
-        (self.own_name(), self.worker)
-    }
-
-    fn own_name(&self) -> &'static str {
-        self.jobs.records.name.0
+        (self.__name(), self.worker)
     }
 
     /// The idempotency key of each job, under `(KEY, id)`.
@@ -234,7 +244,7 @@ impl<J: Payload, R: Payload> TypedJobs<J, R> {
     /// [`Error::VALUE_TOO_LARGE`] if the job has more than 128 KiB in JSON.
     pub fn submit<M: Module>(&self, cx: &mut Context<'_, M>, payload: J) -> Result<u64> {
         const { assert!(M::__DEFINITION.is_some(), "`TypedJobs` need `#[module]`") };
-        check_listed::<M>(self.own_name());
+        check_listed::<M>(self.__name());
         let id = self.totals(cx)?.submitted + 1;
         let job = Job {
             id,
@@ -262,7 +272,7 @@ impl<J: Payload, R: Payload> TypedJobs<J, R> {
     /// Takes the job and its result out of `done`, if they belong to these jobs. The code of `#[module]` calls this.
     #[doc(hidden)]
     pub fn __done(&self, done: &mut DoneJob) -> Option<(Job<J>, R)> {
-        if done.collection != self.own_name() {
+        if done.collection != self.__name() {
             return None;
         }
         let values = done.values.take()?;
@@ -277,7 +287,7 @@ impl<J: Payload, R: Payload> TypedJobs<J, R> {
         struct Content<J> {
             payload: J,
         }
-        let json = work::content(self.own_name(), request)?;
+        let json = work::content(self.__name(), request)?;
         let payload = from_json(json).map(|Content { payload }| payload);
         let attempt: JobAttempt = from_json(json).ok()?;
         Some((attempt, payload.map_err(JobError::from)))
@@ -288,7 +298,7 @@ impl<J: Payload, R: Payload> TypedJobs<J, R> {
     pub fn __reports(&self, job: u64, result: Result<R, JobError>) -> JobReports {
         // `JobReports` takes a list, because other workers try several forms of a result. This result has only one.
         let encode = |result| Ok(vec![serde_json::from_slice(&to_json(&result)?)?]);
-        JobReports::new(self.own_name(), job, result.and_then(encode))
+        JobReports::new(self.__name(), job, result.and_then(encode))
     }
 
     /// Deletes a finished job, and calls the function with `#[job_done]`.
@@ -298,7 +308,7 @@ impl<J: Payload, R: Payload> TypedJobs<J, R> {
         let key_hash = self.jobs.records.stamped_hash(cx, job.id)?;
         self.scheduler(cx).delete(&job, Removal::Finished)?;
         let values: Box<dyn Any> = Box::new((job, result));
-        let done = DoneJob { collection: self.own_name(), values: Some(values) };
+        let done = DoneJob { collection: self.__name(), values: Some(values) };
         ids::with_key(cx, key_hash, |cx| M::__job_done(cx, done))
     }
 
@@ -325,7 +335,7 @@ impl<J: Payload, R: Payload> TypedJobs<J, R> {
         // The function with `#[job_done]` has failed before. Keep the result for the job's timer.
         let id = report.job;
         let error = &report.error;
-        let name = self.own_name();
+        let name = self.__name();
         self.results().insert(cx, &(RESULT, id), &result)?;
         log!(
             cx,
@@ -376,7 +386,7 @@ impl<J: Payload, R, M: Module> Delivery<J, M> for TypedJobs<J, R> {
             r#"{{"id":{id},"key":"{key}","attempt":{attempt},"lease-seconds":{lease_seconds},{offer}"payload":"#
         );
         let json = [head.as_bytes(), &to_json(&job.payload)?, b"}"].concat();
-        let request = work::tagged(self.own_name(), &json);
+        let request = work::tagged(self.__name(), &json);
         cx.host().emit(&wire::request_effect(&[worker.session], &request));
         Ok(())
     }
@@ -431,7 +441,7 @@ handle!(TypedJobs<J, R>, |this| this.jobs.records.declaration);
 
 impl<J: Payload, R: Payload, M: Module> Collection<M> for TypedJobs<J, R> {
     fn name(&self) -> &'static str {
-        self.own_name()
+        self.__name()
     }
 
     fn correctable(&self) -> Option<&dyn Correctable<M>> {
@@ -443,7 +453,7 @@ impl<J: Payload, R: Payload, M: Module> Collection<M> for TypedJobs<J, R> {
     }
 
     fn stored(&self) -> Vec<Stored> {
-        vec![Stored::new::<u64, Job<J>, Json>(self.own_name(), "jobs").with_rows(JOB)]
+        vec![Stored::new::<u64, Job<J>, Json>(self.__name(), "jobs").with_rows(JOB)]
     }
 
     fn check_entry(&self, key: &[u8], value: &[u8]) -> Option<Result<()>> {
@@ -470,7 +480,7 @@ impl<J: Payload, R: Payload, M: Module> Collection<M> for TypedJobs<J, R> {
         session: SessionId,
         capabilities: &Capabilities,
     ) -> Result<bool> {
-        let name = self.own_name();
+        let name = self.__name();
         if capabilities.get(WORKER_CAPABILITY).is_none_or(|wanted| wanted != name) {
             return Ok(false);
         }

@@ -78,9 +78,11 @@ export function runCorrection(cx: Context, input: Input): Bytes {
   if (!allowsEdits(name)) throw forbidden(`the module forbids corrections of ${name}`);
   if (correction.action === "retry") {
     if (!editable.jobs) throw forbidden(`${name} has no jobs`);
-    editable.jobs.retryFailed(cx, BigInt(correction.key));
+    editable.jobs.retryFailed(cx, correction.key);
+  } else if (correction.action === "delete" && editable.jobs) {
+    editable.jobs.discardFailed(cx, correction.key);
   } else {
-    if (!editable.rows) throw forbidden(`the jobs of ${name} can only be tried again`);
+    if (!editable.rows) throw forbidden(`the jobs of ${name} can only be retried or discarded`);
     correctRow(cx, editable.rows, correction);
   }
   return CONFIRMATION;

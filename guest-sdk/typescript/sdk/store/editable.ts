@@ -7,8 +7,8 @@ import type { StoredIndex } from "./table/table-index.ts";
 
 export interface EditOptions {
   /**
-   * `false` forbids corrections by operators, and retries of failed jobs. Use this if a rule spans several rows, or if
-   * the module makes up for a failed job. It prevents only mistakes, because an operator can deploy other code.
+   * `false` forbids corrections by operators, who then cannot retry or discard a failed job either. Use this if a rule
+   * spans several rows. It prevents only mistakes, because an operator can deploy other code.
    */
   edits?: boolean;
 }
@@ -26,7 +26,7 @@ export interface Editable {
   rows?: EditableRows;
   /** Only a table has this. */
   readonly indexes?: readonly StoredIndex<unknown, unknown, unknown>[];
-  readonly jobs?: Pick<JobScheduler<unknown>, "retryFailed">;
+  readonly jobs?: Pick<JobScheduler<unknown>, "retryFailed" | "discardFailed">;
 }
 
 /** The option `edits` of `defineModule`. `start` sets it. */

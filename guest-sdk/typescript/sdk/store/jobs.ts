@@ -15,7 +15,12 @@ import type { EditOptions } from "./editable.ts";
 import { type Job, jobType } from "./jobs/job.ts";
 import { type JobLimits, JobList } from "./jobs/job-list.ts";
 import { JobRecords, type Worker } from "./jobs/job-records.ts";
-import { CAPABILITY_BYTES_MAX, type FailureHandler, JobScheduler } from "./jobs/job-scheduler.ts";
+import {
+  CAPABILITY_BYTES_MAX,
+  type FailureHandler,
+  JobScheduler,
+  type RetryOptions,
+} from "./jobs/job-scheduler.ts";
 import { TypedJobs, type TypedJobsOptions } from "./jobs/typed-jobs.ts";
 import { atomically } from "./store.ts";
 
@@ -24,7 +29,12 @@ export interface JobSettings extends JobLimits {
   capability: string;
 }
 
-export interface JobsOptions<J> extends JobSettings, RequestOptions, EditOptions, JobOwnerOptions<J> {
+export interface JobsOptions<J>
+  extends JobSettings,
+    RequestOptions,
+    EditOptions,
+    RetryOptions,
+    JobOwnerOptions<J> {
   /** Runs when the last attempt fails, as part of the same operation. If it throws, the failure is not recorded. */
   onFailed?: FailureHandler<J>;
 }
@@ -43,7 +53,7 @@ export class Jobs<J> extends JobList<J> {
         sent.send(cx, session, job);
       }
     }
-    super(type, new Scheduler(new JobRecords(name, type), options.onFailed), options);
+    super(type, new Scheduler(new JobRecords(name, type), options), options);
     this.requests = sent;
     this.capability = options.capability;
   }

@@ -33,6 +33,11 @@ export class Operator {
     await this.#correct({ action: "retry", collection: jobs, key: `${id}` });
   }
 
+  /** Deletes a failed job. */
+  async discard(jobs: string, id: bigint): Promise<void> {
+    await this.#correct({ action: "delete", collection: jobs, key: `${id}` });
+  }
+
   /** `request` has the fields of the admin API. The simulator adds the value that the row has now. */
   #correct(request: object): Promise<unknown> {
     // The type of the request demands an idempotency key, but the simulator does not read it.

@@ -14,10 +14,18 @@ item("is-open", t.boolean());
 set("blocked", t.string());
 map("balances", t.uint(), t.uint(), { edits: false });
 export const mails = jobs("mails", t.string(), { attempts: 1 });
+export const payouts = jobs("payouts", t.u8(), { attempts: 1, onFailed() {} });
+export const notices = jobs("notices", t.u8(), { attempts: 1, onFailed() {}, allowRetry: true });
 
 export default defineModule({
   commands: {
     sendMail: command({ returns: t.u64(), handler: (cx) => mails.submit(cx, "hello") }),
+    submitOthers: command({
+      handler(cx) {
+        payouts.submit(cx, 0);
+        notices.submit(cx, 0);
+      },
+    }),
   },
   queries: {
     visitOf: query({

@@ -40,7 +40,7 @@ pub mod code {
     pub const QUEUE_FULL: u32 = 2;
 }
 
-const JOBS: Jobs<String> = Jobs::new("jobs");
+const JOBS: Jobs<String> = Jobs::new("jobs").allow_retry();
 /// The results, numbered from 1 in the order in which their jobs were finished.
 const RESULTS: Table<u64, JobResult> = Table::new("results", &[&BY_JOB]);
 /// Finds the number of a result by the id of its job.

@@ -6,6 +6,8 @@
 //! Amounts are whole cents. A command changes everything or nothing, so money is never lost between two
 //! accounts, and a function can return an error at any point.
 //!
+//! Operators cannot correct rows or retry jobs (`edits = false`), because a change of one row would break the books.
+//!
 //! The people who sign in on the page in `web/` can call only the functions with `users`, and only for their own
 //! accounts. Clients, the programs with a key of the cluster, can call all of them.
 
@@ -34,6 +36,8 @@ const BY_ACCOUNT: Index<String, u64, Entry> =
 const HOLDS: Map<u64, Hold> = Map::new("holds");
 const HOLD_ENDS: Timers<u64> = Timers::new("hold-ends");
 const PAYOUTS: Jobs<Payout> = Jobs::new("payouts");
+/// The number of attempts at a payout that a worker has reported as failed, by the id of the job.
+const FAILURES: Map<u64, u32> = Map::new("payout-failures");
 /// Numbers the entries and the holds.
 const IDS: Sequence = Sequence::new("ids");
 
@@ -104,6 +108,8 @@ pub enum LedgerError {
     TooManyAccounts,
     #[error(code = 9, "the money would stay in the same account")]
     SameAccount,
+    #[error(code = 10, "there is no such payout, or it has not failed")]
+    NoFailedPayout,
 }
 
 #[derive(Debug)]
@@ -111,7 +117,8 @@ pub struct Ledger;
 
 #[module(
     name = "ledger",
-    collections(ACCOUNTS, OWNED, ENTRIES, HOLDS, PAYOUTS, IDS),
+    collections(ACCOUNTS, OWNED, ENTRIES, HOLDS, PAYOUTS, FAILURES, IDS),
+    edits = false,
     error = LedgerError,
     request = Job<Payout>
 )]
@@ -219,14 +226,16 @@ impl Ledger {
     /// The worker that has the job has paid. `result` is the bank's reference.
     #[command]
     fn done(cx: &mut Context<Self>, job: u64, result: String) -> Result<()> {
-        let Payout { account, amount, .. } = PAYOUTS.finish(cx, job)?.payload;
-        debit(cx, &account, amount)?;
-        record(cx, amount, [(&account, Movement::PaidOut(result))])
+        let payout = PAYOUTS.finish(cx, job)?.payload;
+        FAILURES.remove(cx, &job)?;
+        book_payout(cx, &payout, result)
     }
 
     /// The worker could not pay. The job is tried again.
     #[command]
     fn failed(cx: &mut Context<Self>, job: u64, error: String) -> Result<()> {
+        let failures = FAILURES.get(cx, &job)?.unwrap_or(0);
+        FAILURES.insert(cx, &job, &(failures + 1))?;
         PAYOUTS.fail(cx, job, &error)
     }
 
@@ -236,12 +245,33 @@ impl Ledger {
         PAYOUTS.renew(cx, job)
     }
 
-    /// Gives the money back after the last attempt has failed. A worker may also have paid and then died, so an
-    /// operator should compare such a job with the bank's records.
+    /// Runs after the last attempt. Gives the money back only if a worker has reported each attempt as failed. A silent
+    /// worker may have paid and then died, so the money then stays held until somebody has asked the bank.
     #[job_failed(PAYOUTS)]
     fn payout_failed(cx: &mut Context<Self>, job: Job<Payout>) -> Result<()> {
-        log!(cx, Level::Warn, "payout {} has failed: {}", job.id, job.error.unwrap_or_default());
-        give_back(cx, &job.payload.account, job.payload.amount)
+        let id = job.id;
+        let is_unpaid = FAILURES.get(cx, &id)? == Some(job.attempt);
+        FAILURES.remove(cx, &id)?;
+        if !is_unpaid {
+            log!(cx, Level::Error, "payout {id} may be paid: call confirm-payout or refund-payout");
+            return Ok(());
+        }
+        log!(cx, Level::Warn, "payout {id} has failed: {}", job.error.unwrap_or_default());
+        Self::refund_payout(cx, id)
+    }
+
+    /// Ends a failed payout that the bank has paid after all.
+    #[command]
+    fn confirm_payout(cx: &mut Context<Self>, job: u64, reference: String) -> Result<()> {
+        let payout = take_failed_payout(cx, job)?;
+        book_payout(cx, &payout, reference)
+    }
+
+    /// Ends a failed payout that the bank has not paid, and makes its money available again.
+    #[command]
+    fn refund_payout(cx: &mut Context<Self>, job: u64) -> Result<()> {
+        let Payout { account, amount, .. } = take_failed_payout(cx, job)?;
+        give_back(cx, &account, amount)
     }
 
     /// Returns the accounts of the user who asks, by name.
@@ -309,10 +339,8 @@ impl Ledger {
             *reserved.entry(account).or_default() += amount;
         }
         for job in PAYOUTS.after(cx, 0) {
-            let Job { payload: Payout { account, amount, .. }, state, .. } = job?;
-            if state != JobState::Failed {
-                *reserved.entry(account).or_default() += amount;
-            }
+            let Payout { account, amount, .. } = job?.payload;
+            *reserved.entry(account).or_default() += amount;
         }
         for account in ACCOUNTS.iter(cx) {
             let (name, Account { held, .. }) = account?;
@@ -435,4 +463,18 @@ fn take_hold(cx: &mut Context<Ledger>, id: u64) -> Result<Hold> {
     HOLDS.remove(cx, &id)?;
     HOLD_ENDS.cancel(cx, &id);
     Ok(hold)
+}
+
+/// Deletes the job of a failed payout, and returns the payout. Its money is still held.
+fn take_failed_payout(cx: &mut Context<Ledger>, id: u64) -> Result<Payout> {
+    let job = PAYOUTS.get(cx, id)?.filter(|job| job.state == JobState::Failed);
+    let job = job.ok_or(LedgerError::NoFailedPayout)?;
+    PAYOUTS.cancel(cx, id)?;
+    Ok(job.payload)
+}
+
+/// Removes the held money of a payout that the bank has paid, with its line of the statement.
+fn book_payout(cx: &mut Context<Ledger>, payout: &Payout, reference: String) -> Result<()> {
+    debit(cx, &payout.account, payout.amount)?;
+    record(cx, payout.amount, [(&payout.account, Movement::PaidOut(reference))])
 }

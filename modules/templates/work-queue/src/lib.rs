@@ -13,7 +13,7 @@ use quorate_guest::prelude::*;
 pub const RESULT_TIME: Duration = Duration::from_secs(24 * 3600);
 
 const JOBS: Jobs<String> = Jobs::new("jobs");
-const RESULTS: Map<u64, String> = Map::new("results");
+const RESULTS: Map<u64, String> = Map::new("results").without_edits();
 /// A timer for each result, by the id of its job. It runs `forget`.
 const RESULT_ENDS: Timers<u64> = Timers::new("result-ends");
 

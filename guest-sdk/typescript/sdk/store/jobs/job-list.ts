@@ -73,7 +73,7 @@ export abstract class JobList<J> {
     });
   }
 
-  /** Returns the failed jobs with larger ids than `id`. The newest 10,000 are kept. */
+  /** Returns the failed jobs with larger ids than `id`. Each stays until it is cancelled, retried or discarded. */
   failedAfter(_cx: ReadContext, id = 0n): Range<Job<J>> {
     const { records } = this;
     const jobOf = (key: Bytes): Entry => [key, records.bytesOf(idOf(key)) ?? ""];

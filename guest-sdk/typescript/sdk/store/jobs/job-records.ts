@@ -254,18 +254,6 @@ export class JobRecords<J> {
     remove(this.prefix + FAILED + idKey(id));
   }
 
-  /** Deletes the oldest failed job, if there are more than `max`. */
-  limitFailed(max: number): void {
-    const counts = this.counts();
-    if (counts[AT.failed] <= max) return;
-    const oldest = firstKey(this.prefix + FAILED);
-    if (!oldest) return;
-    counts[AT.failed]--;
-    this.setCounts(counts);
-    remove(oldest);
-    this.removeJob(idOf(oldest));
-  }
-
   /** Returns the key of the oldest job for one of these capabilities, in the list of the waiting jobs. */
   oldestWaiting(capabilities: string[]): Bytes | undefined {
     const typedCapability = this.capability;

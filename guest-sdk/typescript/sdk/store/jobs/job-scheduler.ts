@@ -7,7 +7,7 @@
 // 2. Then the job is *running*, and its worker must report within a time limit, the *lease*. If the worker reports
 //    success, the job is deleted. If the lease or the session expires, the next attempt follows at once.
 // 3. If the worker reports a failure, the job is *pausing*: the next attempt follows after a backoff.
-// 4. When no attempt is left, the job has *failed*.
+// 4. When no attempt is left, the job has *failed*. It stays until somebody retries or deletes it.
 //
 // A running or pausing job has one timer, for the end of its lease or backoff. A lease also runs while there is no
 // leader, and starts again with each renewal and deployment.
@@ -47,8 +47,6 @@ const RESTARTED_BYTES_MAX = 256 << 10;
  */
 const RESTART_BIT = 1n << 63n;
 const ERROR_BYTES_MAX = 1024;
-/** The oldest failed jobs beyond this number are deleted. */
-const FAILED_MAX = 10_000;
 const BACKOFF_SECONDS_MAX = 60;
 /** The time in which a worker must confirm an offer. */
 const OFFER_SECONDS = 5;
@@ -59,6 +57,14 @@ const U32_MAX = 0xffff_ffff;
 
 export type FailureHandler<J> = (cx: Context, job: Job<J>) => Ignored;
 
+export interface RetryOptions {
+  /**
+   * Lets operators retry a failed job although `onFailed` has run for it. Use this only if `onFailed` does not make up
+   * for the failure, as a refund would.
+   */
+  allowRetry?: boolean;
+}
+
 /** Whether the next attempt at a job follows at once, or after a backoff. */
 type Retry = "at-once" | "after-backoff";
 
@@ -68,15 +74,17 @@ export abstract class JobScheduler<J> implements Collection {
   readonly sessionsPrefix: Bytes;
   readonly records: JobRecords<J>;
   private readonly onFailed: FailureHandler<J> | undefined;
+  private readonly allowsRetry: boolean;
   /** The prefix of the timer that gives a worker more jobs. The session follows. */
   private readonly assignTimer: Bytes;
   private readonly timerKey: (id: bigint) => Bytes;
 
-  constructor(records: JobRecords<J>, onFailed: FailureHandler<J> | undefined) {
+  constructor(records: JobRecords<J>, options: RetryOptions & { onFailed?: FailureHandler<J> }) {
     this.name = records.name;
     this.sessionsPrefix = records.workersPrefix;
     this.records = records;
-    this.onFailed = onFailed;
+    this.onFailed = options.onFailed;
+    this.allowsRetry = options.allowRetry ?? options.onFailed === undefined;
     this.assignTimer = `\0assign\0${records.prefix}`;
     this.timerKey = idKeys(records.prefix);
   }
@@ -91,15 +99,25 @@ export abstract class JobScheduler<J> implements Collection {
   }
 
   /** For an operator: gives a failed job one more attempt. The job keeps its id and its idempotency key. */
-  retryFailed(cx: Context, id: bigint): void {
-    const job = this.records.job(id);
-    if (!job) throw new Refusal(Refusal.NO_ROW, `${this.name} has no job ${id}`);
-    if (job.state !== "failed") {
-      throw new Refusal(Refusal.VALUE_CHANGED, `job ${id} has not failed, or is being tried again already`);
+  retryFailed(cx: Context, key: string): void {
+    const job = this.failedJob(key);
+    if (!this.allowsRetry) {
+      const reason = this.onFailed
+        ? `\`onFailed\` may have made up for the failure of this job of ${this.name}, as with a refund`
+        : `the module forbids retries of ${this.name}`;
+      const wayOn =
+        "Submit a new job, or declare the jobs with `allowRetry: true` if another attempt is safe";
+      throw new Refusal(Refusal.FORBIDDEN, `${reason}. ${wayOn}`);
     }
-    this.records.unlistFailed(id);
+    this.records.unlistFailed(job.id);
     job.attemptsLeft = 1;
     this.assignOrWait(cx, job);
+  }
+
+  /** For an operator: deletes a failed job. */
+  discardFailed(cx: Context, key: string): void {
+    const isFinished = false;
+    this.delete(cx, this.failedJob(key), isFinished);
   }
 
   /** Begins the attempt at a job that was offered to its worker. */
@@ -252,6 +270,14 @@ export abstract class JobScheduler<J> implements Collection {
     }
   }
 
+  /** Returns the failed job whose id an operator has written as `key`. */
+  private failedJob(key: string): Job<J> {
+    const job = /^\d{1,19}$/.test(key) ? this.records.job(BigInt(key)) : undefined;
+    if (!job) throw new Refusal(Refusal.NO_ROW, `${this.name} has no job ${key}`);
+    if (job.state === "failed") return job;
+    throw new Refusal(Refusal.VALUE_CHANGED, `job ${job.id} has not failed, or is being tried again already`);
+  }
+
   /** Handles the timer of a single job. */
   private endLeaseOrPause(cx: Context, id: bigint): void {
     const job = this.records.job(id);
@@ -382,15 +408,14 @@ export abstract class JobScheduler<J> implements Collection {
   }
 
   /**
-   * If the job has failed for good, runs `onFailed`, and deletes the oldest failed jobs beyond the limit. `onFailed`
-   * may use this collection, so never call this inside `updateWorker`, where the worker is not stored yet.
+   * If the job has failed for good, runs `onFailed`. That function may use this collection, so never call this inside
+   * `updateWorker`, where the worker is not stored yet.
    */
   private notifyIfFailed(cx: Context, job: Job<J>): void {
     if (job.state !== "failed") return;
     // `withStamp` lets `onFailed` generate ids as if it ran in the command that submitted the job. A split then keeps
     // these ids in the same partition as that command's partition key (../../ids.ts).
     synchronous(withStamp(this.records.stampOf(job.id), () => this.onFailed?.(cx, job)));
-    this.records.limitFailed(FAILED_MAX);
   }
 }
 

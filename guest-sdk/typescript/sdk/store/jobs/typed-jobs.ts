@@ -31,7 +31,7 @@ import { put } from "../store.ts";
 import { type Job, jobType } from "./job.ts";
 import { type JobLimits, JobList } from "./job-list.ts";
 import { JobRecords, KEY, RESULT, type Worker } from "./job-records.ts";
-import { type FailureHandler, JobScheduler, SLOTS } from "./job-scheduler.ts";
+import { type FailureHandler, JobScheduler, type RetryOptions, SLOTS } from "./job-scheduler.ts";
 
 /** A *capability* is a name with a value that a client gives to its session. This one names the jobs that it wants. */
 export const WORK_ON = "work-on";
@@ -40,7 +40,7 @@ const CONFIRMS = "work-confirms";
 /** The closing brace of a request to a worker, whose JSON is `{"quorate.jobs.NAME":ATTEMPT}`. */
 const REQUEST_END = "}";
 
-export interface TypedJobsOptions<J, R> extends JobLimits, EditOptions, JobOwnerOptions<J> {
+export interface TypedJobsOptions<J, R> extends JobLimits, EditOptions, RetryOptions, JobOwnerOptions<J> {
   /** The type of the worker's result. Without it, the result is ignored. */
   returns?: AnyType<R>;
   /** The only client that gets the jobs, if the cluster authenticates its clients. By default, any client. */
@@ -92,7 +92,7 @@ class TypedScheduler<J, R> extends JobScheduler<J> {
   private readonly results: Values<R>;
 
   constructor(records: JobRecords<J>, payload: AnyType<J>, options: TypedJobsOptions<J, R>) {
-    super(records, options.onFailed);
+    super(records, options);
     const head = { id: t.u64(), key: t.string(), attempt: t.u32(), leaseSeconds: t.u32() };
     this.options = options;
     this.request = object({ ...head, payload }, kebabCase);

@@ -48,3 +48,7 @@ export const SameAccount = defineError("same-account", {
   code: 9,
   message: "the money would stay in the same account",
 });
+export const NoFailedPayout = defineError("no-failed-payout", {
+  code: 10,
+  message: "there is no such payout, or it has not failed",
+});

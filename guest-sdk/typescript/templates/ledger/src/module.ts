@@ -43,6 +43,7 @@ import {
   AccountExists,
   InvalidName,
   NAME_BYTES_MAX,
+  NoFailedPayout,
   NoSuchHold,
   NotThePayoutClient,
   PAYOUT_CLIENT,
@@ -62,17 +63,39 @@ const Payout = t
   .describe("A payment. A job may run twice, so give its `key` to the bank as an idempotency key.")
   .named("Payout");
 
+/** The number of attempts at a payout that a worker has reported as failed, by the id of the job. */
+const failures = map("payout-failures", t.u64(), t.u32());
+
 // A worker is a client that opens its session with the capability `payouts=v1`. It receives each payout as
 // a job, and reports with the commands `done`, `failed` and `renew`.
 export const payouts = jobs("payouts", Payout, {
   capability: "payouts=v1",
-  // Runs when the last attempt has failed. A worker may still have paid and then died, so an operator
-  // should compare such a job with the bank.
-  onFailed(cx, { id, error, payload }) {
+  // Runs after the last attempt. Gives the money back only if a worker has reported each attempt as failed.
+  // A silent worker may have paid and then died, so the money then stays held until somebody has asked the bank.
+  onFailed(cx, { id, attempt, error }) {
+    const isUnpaid = failures.get(cx, id) === attempt;
+    failures.delete(cx, id);
+    if (!isUnpaid) {
+      console.error(`payout ${id} may be paid: call confirm-payout or refund-payout`);
+      return;
+    }
     console.warn(`payout ${id} has failed: ${error}`);
-    giveBack(cx, payload.account, payload.amount);
+    refundPayout(cx, id);
   },
 });
+
+/** Deletes the job of a failed payout, and returns the payout. Its money is still held. */
+function takeFailedPayout(cx: Context, id: bigint) {
+  const job = payouts.get(cx, id);
+  if (job?.state !== "failed") throw new NoFailedPayout();
+  payouts.cancel(cx, id);
+  return job.payload;
+}
+
+function refundPayout(cx: Context, id: bigint): void {
+  const { account, amount } = takeFailedPayout(cx, id);
+  giveBack(cx, account, amount);
+}
 
 /** Removes a hold and its timer, and returns the hold. Its money is still reserved. */
 function takeHold(cx: Context, id: bigint) {
@@ -113,6 +136,9 @@ function giveTo(cx: Context, user: User, account: string): void {
 }
 
 export default defineModule({
+  // Operators cannot correct rows or retry jobs, because a change of one row would break the books.
+  edits: false,
+
   commands: {
     open: command({
       description:
@@ -190,6 +216,7 @@ export default defineModule({
       args: { job: t.u64(), result: t.string() },
       handler(cx, { job, result }) {
         const { account, amount } = payouts.finish(cx, job).payload;
+        failures.delete(cx, job);
         debit(cx, account, amount, { "paid-out": result });
       },
     }),
@@ -197,13 +224,31 @@ export default defineModule({
     failed: command({
       description: "The worker could not pay. The job is tried again.",
       args: { job: t.u64(), error: t.string() },
-      handler: (cx, { job, error }) => payouts.fail(cx, job, error),
+      handler(cx, { job, error }) {
+        failures.set(cx, job, (failures.get(cx, job) ?? 0) + 1);
+        payouts.fail(cx, job, error);
+      },
     }),
 
     renew: command({
       description: "The worker needs more time.",
       args: { job: t.u64() },
       handler: (cx, { job }) => payouts.renew(cx, job),
+    }),
+
+    confirmPayout: command({
+      description: "Ends a failed payout that the bank has paid after all.",
+      args: { job: t.u64(), reference: t.string() },
+      handler(cx, { job, reference }) {
+        const { account, amount } = takeFailedPayout(cx, job);
+        debit(cx, account, amount, { "paid-out": reference });
+      },
+    }),
+
+    refundPayout: command({
+      description: "Ends a failed payout that the bank has not paid, and makes its money available again.",
+      args: { job: t.u64() },
+      handler: (cx, { job }) => refundPayout(cx, job),
     }),
   },
 
@@ -267,9 +312,7 @@ export default defineModule({
       const add = (account: string, amount: bigint) =>
         reserved.set(account, (reserved.get(account) ?? 0n) + amount);
       for (const { account, amount } of holds.values(cx)) add(account, amount);
-      for (const { state, payload } of payouts.after(cx)) {
-        if (state !== "failed") add(payload.account, payload.amount);
-      }
+      for (const { payload } of payouts.after(cx)) add(payload.account, payload.amount);
       for (const [name, { held }] of accounts.entries(cx)) {
         const due = reserved.get(name) ?? 0n;
         if (held !== due) throw new Error(`${name} has ${held} held, but its holds and payouts need ${due}`);

@@ -4,6 +4,7 @@ import { Refusal } from "quorate";
 import { simulate } from "quorate/test";
 import {
   InsufficientFunds,
+  NoFailedPayout,
   NoSuchAccount,
   NoSuchHold,
   NotThePayoutClient,
@@ -86,6 +87,37 @@ test("the money returns after the last attempt of a payout", async () => {
     await sim.advance(1000 * Math.min(2 ** attempt, 60));
   }
   assert.deepEqual(await sim.query.balance({ account: "ann" }), { available: 100n, held: 0n });
+  await assert.rejects(sim.call.refundPayout({ job }), NoFailedPayout);
+});
+
+test("a payout that may be paid stays held until it is settled", async () => {
+  const sim = await start();
+  const worker = await sim.session(WORKER);
+  async function failPayout(amount: bigint) {
+    const job = await sim.call.payOut({ account: "ann", amount, iban: "DE00" });
+    await assert.rejects(sim.call.refundPayout({ job }), NoFailedPayout);
+    // The worker is silent at the first attempt, and reports the other nine as failed.
+    await sim.advance(60_000);
+    for (let attempt = 1; attempt < 10; attempt++) {
+      await worker.call.failed({ job, error: "the bank is closed" });
+      await sim.advance(1000 * Math.min(2 ** attempt, 60));
+    }
+    return job;
+  }
+  const paid = await failPayout(40n);
+  const unpaid = await failPayout(10n);
+  assert.deepEqual(await sim.query.balance({ account: "ann" }), { available: 50n, held: 50n });
+  await sim.call.confirmPayout({ job: paid, reference: "ref-1" });
+  await sim.call.refundPayout({ job: unpaid });
+  await assert.rejects(sim.call.refundPayout({ job: paid }), NoFailedPayout);
+  assert.deepEqual(await sim.query.balance({ account: "ann" }), { available: 60n, held: 0n });
+});
+
+test("an operator cannot correct a balance", async () => {
+  const sim = await start();
+  await assert.rejects(sim.operator.patch("accounts", "ann", '{"available":70}'), {
+    code: Refusal.FORBIDDEN,
+  });
 });
 
 test("the search finds no bug", async () => {
