@@ -10,6 +10,7 @@ mod adapter;
 mod signals;
 
 use std::fmt;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
@@ -49,6 +50,8 @@ pub struct Worker {
     count_max: u32,
     concurrency: usize,
     stops_at_deadline: bool,
+    /// `None` for the default.
+    time_limit: Option<Duration>,
     /// `None` if signals stop the worker.
     stop: Option<BoxFuture<'static, ()>>,
 }
@@ -63,6 +66,7 @@ impl Worker {
             count_max: 1,
             concurrency: 1,
             stops_at_deadline: false,
+            time_limit: None,
             stop: None,
         }
     }
@@ -86,6 +90,7 @@ impl Worker {
             count_max: count,
             concurrency: 1,
             stops_at_deadline: false,
+            time_limit: None,
             stop: None,
         }
     }
@@ -118,6 +123,12 @@ impl Worker {
         Self { concurrency, ..self }
     }
 
+    /// Sets the time after which a handler is dropped, and its attempt fails. By default, that is ten minutes, or the
+    /// job's lease if it is longer.
+    pub fn time_limit(self, limit: Duration) -> Self {
+        Self { time_limit: Some(limit), ..self }
+    }
+
     /// Drops the running handlers at the [deadline](crate::SessionDeadline) of their session, so before its expiry can
     /// give their jobs to another worker. Their attempts fail. About three seconds without a leader are enough for that.
     pub fn stop_at_deadline(self) -> Self {
@@ -143,7 +154,15 @@ impl Worker {
         jobs: &TypedJobs<J, R>,
         handler: impl Fn(J, JobAttempt) -> F,
     ) -> Result<(), ConnectError> {
-        let Self { builder, first_count, count_max, concurrency, stops_at_deadline, stop } = self;
+        let Self {
+            builder,
+            first_count,
+            count_max,
+            concurrency,
+            stops_at_deadline,
+            time_limit,
+            stop,
+        } = self;
         check_partition_count(count_max as usize)?;
         let handles_signals = stop.is_none();
         let is_stopping = watch::Sender::new(false);
@@ -155,6 +174,7 @@ impl Worker {
                 slots: concurrency,
                 handles_signals,
                 stops_at_deadline,
+                time_limit,
                 jobs,
                 handler: &handler,
             };

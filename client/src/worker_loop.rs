@@ -17,6 +17,7 @@
 //! [`Reporter`] tells the module about it. All jobs run in the task of the caller.
 
 mod reports;
+mod time_limit;
 
 use std::pin::{Pin, pin};
 
@@ -26,6 +27,7 @@ use futures::stream::FuturesUnordered;
 pub use self::reports::{
     REPORT_TIMEOUT, Reporter, TypedReporter, is_not_assigned, renew_until_failure,
 };
+pub use self::time_limit::{TimeLimitExceeded, within_time_limit};
 use crate::{Client, ConnectionState, ServerRequests};
 
 /// The error of an attempt that was stopped at the deadline of its session.

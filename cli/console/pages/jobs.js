@@ -233,7 +233,7 @@ class JobsPage {
   async #retry(queue, job) {
     this.#output.replaceChildren();
     const effect = "The job gets one more attempt, with the same idempotency key.";
-    const warning = "The module has already handled its failure, and does so again if this attempt fails.";
+    const warning = "A module with a function for failed jobs refuses this, unless it allows retries.";
     const corrected = await askForCorrection(this.#cluster, {
       title: `Try job ${job.id} of ${queue.name} again?`,
       action: "Try again",

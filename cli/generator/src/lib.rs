@@ -435,7 +435,7 @@ mod tests {
             (Language::Python, "handler: abc.Callable[[bool, JobAttempt], abc.Awaitable[str]]"),
             (
                 Language::Python,
-                "self._work(\"send-mails\", handler, concurrency, has_result=False)",
+                "self._work(\"send-mails\", handler, concurrency, time_limit, has_result=False)",
             ),
         ] {
             let client = single_file(&schema, language, Precision::Exact).expect("it has a client");

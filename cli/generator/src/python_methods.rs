@@ -376,15 +376,19 @@ impl WorkerMethod {
         let has_result = if self.result_type.is_some() { "True" } else { "False" };
         Method {
             name: self.name.clone(),
-            description: Some("Runs `handler` for each job, until SIGTERM.".to_owned()),
+            description: Some(
+                "Runs `handler` for each job, until SIGTERM. `time_limit` is in seconds."
+                    .to_owned(),
+            ),
             parameters: vec![
                 format!("handler: {handler}"),
                 KEYWORDS_FOLLOW.to_owned(),
                 "concurrency: int = 1".to_owned(),
+                "time_limit: float | None = None".to_owned(),
             ],
             result: "None".to_owned(),
             target: RuntimeMethod::Work,
-            arguments: format!("{jobs}, handler, concurrency, has_result={has_result}"),
+            arguments: format!("{jobs}, handler, concurrency, time_limit, has_result={has_result}"),
         }
     }
 }

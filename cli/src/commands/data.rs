@@ -2,6 +2,7 @@
 
 mod correct;
 mod export;
+mod failed_jobs;
 mod get;
 pub(crate) mod list;
 mod source;
@@ -33,8 +34,11 @@ pub(crate) enum DataCommand {
     #[command(after_help = correct::DELETE_HELP)]
     Delete(correct::DataDeleteArgs),
     /// Try a failed job again
-    #[command(after_help = correct::RETRY_HELP)]
-    Retry(correct::DataRetryArgs),
+    #[command(after_help = failed_jobs::RETRY_HELP)]
+    Retry(failed_jobs::FailedJobsArgs),
+    /// Delete a failed job
+    #[command(after_help = failed_jobs::DISCARD_HELP)]
+    Discard(failed_jobs::FailedJobsArgs),
 }
 
 pub(crate) fn run(command: &DataCommand, options: &GlobalArgs) -> Result {
@@ -45,7 +49,8 @@ pub(crate) fn run(command: &DataCommand, options: &GlobalArgs) -> Result {
         DataCommand::Set(args) => online(correct::set(args, options), options),
         DataCommand::Patch(args) => online(correct::patch(args, options), options),
         DataCommand::Delete(args) => online(correct::delete(args, options), options),
-        DataCommand::Retry(args) => online(correct::retry(args, options), options),
+        DataCommand::Retry(args) => online(failed_jobs::retry(args, options), options),
+        DataCommand::Discard(args) => online(failed_jobs::discard(args, options), options),
     }
 }
 

@@ -45,10 +45,10 @@ pub(crate) const HELP: &str = "\
 NAME is that of the jobs in the module. --capability is for a module with its own commands `done`,
 `failed` and `renew`, such as work-queue. A job may run more than once, but only one result counts.
 
-Without --exec or --post, a job is printed and then counts as done. With --exec, CMD gets the
-payload on standard input, and the variables QUORATE_JOB, QUORATE_ATTEMPT, QUORATE_CAPABILITY and
-QUORATE_VERSION. With NAME, QUORATE_JOB_KEY has an idempotency key. Its standard output is the
-result. If it fails, the job is tried again.
+With --exec, CMD gets the payload on standard input, and the variables QUORATE_JOB, QUORATE_ATTEMPT,
+QUORATE_CAPABILITY and QUORATE_VERSION. With NAME, QUORATE_JOB_KEY has an idempotency key. Its
+standard output is the result. If it fails, or is killed at the time limit, the job is tried again.
+The attempt ends with CMD, and does not wait for processes that CMD leaves in the background.
 
 --post sends the payload as a webhook, with the header Idempotency-Key. It is signed as in Standard
 Webhooks, with the secret in QUORATE_WEBHOOK_SECRET. The body of a response with status 2xx is the
@@ -65,7 +65,7 @@ other workers.
 Examples:
   quorate work mails --exec ./send-mail
   quorate work order-events --post https://example.org/hooks --jobs 8
-  quorate work --capability resize=v1
+  quorate work reports --exec ./make-report --time-limit 2h
   quorate work --capability resize=v1 --exec 'tr a-z A-Z' --jobs 4
   quorate work --capability count=v1 --capability sort=v2 --exec ./handler -o json";
 
@@ -88,6 +88,12 @@ pub(crate) struct WorkArgs {
     /// Header of each webhook, or @FILE with one on each line; can be repeated
     #[arg(long = "header", value_name = "NAME: VALUE", requires = "post")]
     headers: Vec<String>,
+    /// Print each job and count it as done, without doing it
+    #[arg(long, conflicts_with_all = ["exec", "post"])]
+    print_and_finish: bool,
+    /// Time after which an attempt fails; by default 10m or the job's longer lease, and 30s with --post
+    #[arg(long, value_name = "TIME", value_parser = parse_time_limit)]
+    time_limit: Option<Duration>,
     /// Number of jobs that run at the same time, 1 to 32
     #[arg(long, value_name = "N", default_value_t = 1)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=32))]
@@ -114,6 +120,12 @@ fn parse_name(text: &str) -> Result<String, String> {
     Ok(text.to_owned())
 }
 
+fn parse_time_limit(text: &str) -> Result<Duration, String> {
+    let limit =
+        humantime_serde::re::humantime::parse_duration(text).ok().filter(|limit| !limit.is_zero());
+    limit.ok_or_else(|| "expected a time above 0 with a unit, such as 30s or 2h".to_owned())
+}
+
 fn parse_capability(text: &str) -> Result<Capability, String> {
     let (name, version) = text.split_once('=').ok_or("expected NAME=VERSION, such as resize=v1")?;
     if !(1..=128).contains(&name.len()) || !(1..=64).contains(&version.len()) {
@@ -134,12 +146,18 @@ fn parse_capability(text: &str) -> Result<Capability, String> {
 impl WorkArgs {
     fn action(&self) -> Result<Action> {
         if let Some(url) = &self.post {
-            let webhook = Webhook::new(url.clone(), &self.headers)?;
+            let webhook = Webhook::new(url.clone(), &self.headers, self.time_limit)?;
             return Ok(Action::Post(Box::new(webhook)));
         }
         match &self.exec {
-            Some(command) => Ok(Action::Exec(command.clone())),
-            None => Ok(Action::Print),
+            // A shell succeeds at an empty command, which is what an unset variable leaves.
+            Some(command) if !command.trim().is_empty() => {
+                Ok(Action::Exec { command: command.clone(), time_limit: self.time_limit })
+            }
+            None if self.print_and_finish => Ok(Action::Print),
+            _ => Err(CliError::input("the worker has no program that does the jobs").hint(
+                "add --exec CMD or --post URL; `quorate console` shows the jobs without taking them",
+            )),
         }
     }
 
@@ -161,10 +179,10 @@ impl WorkArgs {
 }
 
 pub(crate) async fn run(args: &WorkArgs, options: &GlobalArgs) -> Result {
-    let mut chosen = ChosenClusters::find(options).await?;
-    let mut clusters = chosen.present();
     refuse_duplicate_capabilities(args)?;
     let action = args.action()?;
+    let mut chosen = ChosenClusters::find(options).await?;
+    let mut clusters = chosen.present();
     // Each cluster gets a listener for signals, which its loop takes over. Every listener receives every signal, so the
     // first one can also interrupt the opening of the sessions.
     let mut listeners = listen_for_each(&clusters)?;

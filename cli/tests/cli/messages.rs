@@ -107,6 +107,8 @@ fn input_errors() {
         &["query", "{}", "--session", "@missing.session"],
         &["session", "new", "--capability", "a=b", "--capability", "a=c"],
         &["work", "--capability", "a=b", "--capability", "a=c"],
+        &["work", "mails"],
+        &["work", "mails", "--exec", ""],
         &["new", "My_Module"],
         &["new", "fine", "--name", "serde"],
         &["new", "/"],

@@ -337,7 +337,8 @@ fn client_without_the_admin_api_calls_imports_and_works_by_key() {
 
     // One worker serves both partitions. The module gives a job to each new session, and the report that it is done
     // adds one command to each partition.
-    let (mut worker, lines) = Process::with_output(&mut bank.command("work --capability a=1"));
+    let (mut worker, lines) =
+        Process::with_output(&mut bank.command("work --capability a=1 --print-and-finish"));
     let done_lines = lines.map(|line| line.unwrap()).filter(|line| line.ends_with("outcome=done"));
     let mut done: Vec<_> = done_lines.take(2).collect();
     done.sort();

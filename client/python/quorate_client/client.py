@@ -244,10 +244,17 @@ class Quorate(_Client, Generic[_Command, _Request]):
         return [answers[number] for number in _builtins.sorted(answers)]
 
     def _work(
-        self, name: str, handler: abc.Callable[..., object], concurrency: int, *, has_result: bool
+        self,
+        name: str,
+        handler: abc.Callable[..., object],
+        concurrency: int,
+        time_limit: float | None = None,
+        *,
+        has_result: bool,
     ) -> None:
         """Runs `handler` for the jobs called `name`. Its result is sent only with `has_result`."""
-        worker = _JobWorker(self._scope.partitions(), name, concurrency, has_result=has_result)
+        partitions = self._scope.partitions()
+        worker = _JobWorker(partitions, name, concurrency, time_limit, has_result=has_result)
         worker.run_in_threads(handler)
 
 
@@ -347,8 +354,15 @@ class _AsyncQuorate(_Client, Generic[_Command, _Request]):
         return [answers[number] for number in _builtins.sorted(answers)]
 
     async def _work(
-        self, name: str, handler: abc.Callable[..., Any], concurrency: int, *, has_result: bool
+        self,
+        name: str,
+        handler: abc.Callable[..., Any],
+        concurrency: int,
+        time_limit: float | None = None,
+        *,
+        has_result: bool,
     ) -> None:
         """Runs `handler` for the jobs called `name`. Its result is sent only with `has_result`."""
-        worker = _JobWorker(self._scope.partitions(), name, concurrency, has_result=has_result)
+        partitions = self._scope.partitions()
+        worker = _JobWorker(partitions, name, concurrency, time_limit, has_result=has_result)
         await worker.run(handler)

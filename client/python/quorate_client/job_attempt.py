@@ -6,7 +6,7 @@
 # 1. If the module has only *offered* the job, the worker confirms that it takes it. An offer
 #    counts as an attempt only after this confirmation.
 # 2. It waits for an earlier attempt at the same job, and until the worker may run another handler.
-# 3. The handler runs.
+# 3. The handler runs, until its time limit at most.
 # 4. It reports the outcome, until the module takes a report.
 #
 # A job is assigned for a limited time, its *lease*. During steps 2 and 3, the attempt renews the
@@ -46,6 +46,10 @@ _ERROR_CHARS_MAX = 1024
 
 class _GivenUpError(Exception):
     """The job is not tried again."""
+
+
+class _TimeLimitError(Exception):
+    """The handler has not returned in time."""
 
 
 class _JobAttempt:
@@ -126,10 +130,12 @@ class _WorkerAttempt:
             return
 
         renewals = asyncio.create_task(self._renew_lease())
+        is_overdue = False
         try:
             report = await self._work()
         except Exception as error:
             _LOG.exception("%s job %s", self._worker.name, self.job.id)
+            is_overdue = isinstance(error, _TimeLimitError)
             outcome = "given-up" if isinstance(error, _GivenUpError) else "failed"
             report = {"outcome": outcome, "error": _error_text(error)}
         finally:
@@ -137,6 +143,9 @@ class _WorkerAttempt:
             self._has_ended = True
         if report is not None:
             await self._report_outcome(report)
+        if is_overdue:
+            # A handler in a thread still runs, and only this tells it to stop.
+            self.job.is_lost = True
 
     async def _confirm_offer(self) -> None:
         # The module takes only one confirmation, so its repeats need the same idempotency key.
@@ -175,7 +184,8 @@ class _WorkerAttempt:
                 # expired lease would count as a failed attempt, but closing the session does not.
                 worker.renew_until_stopped(asyncio.create_task(self._renew_lease()))
                 return None
-            result = await worker.run_handler(self._request["payload"], self.job)
+            lease = self._request["lease-seconds"]
+            result = await worker.run_handler(self._request["payload"], self.job, lease)
         return {"outcome": "done", "result": result}
 
     async def _report_outcome(self, report: dict[str, Any]) -> None:

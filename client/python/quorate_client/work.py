@@ -29,12 +29,16 @@ from typing import Any
 
 from .client import _AsyncQuorate
 from .errors import QuorateError
-from .job_attempt import _JobAttempt, _WorkerAttempt
+from .job_attempt import _JobAttempt, _TimeLimitError, _WorkerAttempt
 from .partitions import _Partition
 from .scopes import _Scope
 from .shapes import _decode_result
 
 _CONCURRENCY_MAX = 32
+#: The time limit of an attempt in seconds, unless the program sets one, or the lease is longer.
+_DEFAULT_TIME_LIMIT = 600
+#: Nothing can stop a thread, so a handler that hangs keeps its thread, and the next one needs another.
+_HANDLER_THREADS_MAX = 1024
 #: Backoff after a stream has failed, in seconds.
 _WORKER_BACKOFF = 1.0
 #: With these errors, a cluster refuses the worker for good.
@@ -54,8 +58,16 @@ _WORKERS: set[_JobWorker] = set()
 
 class _JobWorker:
     def __init__(
-        self, partitions: list[_Partition], name: str, concurrency: int, *, has_result: bool
+        self,
+        partitions: list[_Partition],
+        name: str,
+        concurrency: int,
+        time_limit: float | None,
+        *,
+        has_result: bool,
     ) -> None:
+        if time_limit is not None and not time_limit > 0:
+            raise ValueError(f"time_limit must be a number of seconds above 0, not {time_limit}")
         if not 1 <= concurrency <= _CONCURRENCY_MAX:
             allowed = f"1 to {_CONCURRENCY_MAX}"
             raise ValueError(f"a worker runs {allowed} jobs at the same time, not {concurrency}")
@@ -70,6 +82,7 @@ class _JobWorker:
         self._partitions = partitions
         self._readers: list[asyncio.Task[None]] = []
         self._concurrency = concurrency
+        self._time_limit = time_limit
         self._has_result = has_result
         #: All attempts that have not ended, by their tasks.
         self._attempts: dict[asyncio.Task[None], _WorkerAttempt] = {}
@@ -82,7 +95,7 @@ class _JobWorker:
         return self._stopping.is_set()
 
     def run_in_threads(self, handler: abc.Callable[..., object]) -> None:
-        """Like `run`, for the blocking client. Each slot has a thread."""
+        """Like `run`, for the blocking client. Each running handler has a thread."""
 
         def call_handler(payload: object, job: _JobAttempt) -> object:
             try:
@@ -93,12 +106,16 @@ class _JobWorker:
             # If the program has passed an `async` handler, the call has not run it yet.
             return asyncio.run(result) if asyncio.iscoroutine(result) else result
 
-        with _futures.ThreadPoolExecutor(self._concurrency) as threads:
+        threads = _futures.ThreadPoolExecutor(_HANDLER_THREADS_MAX)
 
-            def call_in_thread(payload: object, job: _JobAttempt) -> abc.Awaitable[object]:
-                return asyncio.wrap_future(threads.submit(call_handler, payload, job))
+        def call_in_thread(payload: object, job: _JobAttempt) -> abc.Awaitable[object]:
+            return asyncio.wrap_future(threads.submit(call_handler, payload, job))
 
+        try:
             asyncio.run(self.run(call_in_thread))
+        finally:
+            # A handler that has exceeded its time limit may never return.
+            threads.shutdown(wait=False)
 
     async def run(self, handler: abc.Callable[..., abc.Awaitable[object]]) -> None:
         """Works until SIGTERM or until it is cancelled, and then finishes the running jobs."""
@@ -222,11 +239,11 @@ class _JobWorker:
             while not task.done() and not other.job.is_lost:
                 await asyncio.wait([task], timeout=1)
 
-    async def run_handler(self, raw_payload: object, job: _JobAttempt) -> object:
+    async def run_handler(self, raw_payload: object, job: _JobAttempt, lease: float) -> object:
         """Returns the handler's result, or `None` if the module expects none.
 
-        If the handler exits or is cancelled, this raises an ordinary `Exception`. So only the attempt
-        fails, and the worker continues.
+        If the handler exits, is cancelled or exceeds its time limit, this raises an ordinary
+        `Exception`. So only the attempt fails, and the worker continues.
         """
         types = self._partitions[0].link.types
         payload = _decode_result(types, raw_payload, f"job/{self.name}", None)
@@ -239,11 +256,15 @@ class _JobWorker:
 
         # The handler gets its own task, so that its cancellation can be told from that of the worker.
         task = asyncio.create_task(call_handler())
+        limit = self._time_limit or _builtins.max(_DEFAULT_TIME_LIMIT, lease)
         try:
-            await asyncio.wait([task])
+            await asyncio.wait([task], timeout=limit)
         finally:
-            # This has an effect only if the wait was cancelled, so that the handler is still running.
+            # This has an effect only if the handler is still running.
             task.cancel()
+        if not task.done():
+            text = f"the attempt has exceeded its time limit of {limit} s, which `time_limit` sets"
+            raise _TimeLimitError(text)
         if task.cancelled():
             raise _builtins.RuntimeError("the handler was cancelled")
         result = task.result()

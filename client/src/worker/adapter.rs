@@ -18,7 +18,7 @@ use tokio::time::sleep;
 
 use super::signals::wait_for_stop_signal;
 use crate::worker_loop::{
-    CUT_OFF, Reporter as _, TypedReporter, WorkerAdapter, renew_until_failure,
+    CUT_OFF, Reporter as _, TypedReporter, WorkerAdapter, renew_until_failure, within_time_limit,
 };
 use crate::{CallError, Client, ClientBuilder, ConnectError, ServerRequests};
 
@@ -35,6 +35,7 @@ pub(super) struct TypedAdapter<'a, J, R, H> {
     /// True if a signal stops the worker. A second signal then ends the wait for the running jobs.
     pub(super) handles_signals: bool,
     pub(super) stops_at_deadline: bool,
+    pub(super) time_limit: Option<Duration>,
     /// The module's declaration of the jobs. Its methods with `__` are hidden from users, and exist for this file.
     pub(super) jobs: &'a TypedJobs<J, R>,
     pub(super) handler: &'a H,
@@ -101,7 +102,11 @@ where
         }
 
         // Run the handler, and renew the lease meanwhile. If a renewal fails, the handler is dropped.
-        let handling = async { (self.handler)(payload?, attempt).await };
+        let handling = async {
+            let running = (self.handler)(payload?, attempt);
+            let ended = within_time_limit(self.time_limit, reporter.lease(), running).await;
+            ended.map_err(|late| format!("{late}, which `Worker::time_limit` sets"))?
+        };
         let mut reports = tokio::select! {
             biased;
             () = client.session_deadline().passed(), if self.stops_at_deadline => {

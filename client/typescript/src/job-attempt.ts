@@ -7,7 +7,7 @@
 //    unconfirmed offer as an attempt.
 // 2. It waits for an earlier attempt at the same job, and for a *slot*: the worker runs only a limited
 //    number of handlers at once.
-// 3. The handler runs.
+// 3. The handler runs, until its time limit at most.
 // 4. It reports the outcome, until the module takes a report.
 //
 // The job is assigned only for a limited time, its *lease*, which the attempt renews during steps 2
@@ -69,6 +69,10 @@ const REPORT_OPTIONS = { timeout: 60_000, ordered: false };
 const REPORT_BACKOFF = 1_000;
 /** A longer lease is renewed as often as one of this many seconds. */
 const LEASE_SECONDS_MAX = 3600;
+/** The time limit of an attempt in milliseconds, unless the program sets one, or the lease is longer. */
+const DEFAULT_TIME_LIMIT = 600_000;
+/** With more milliseconds, `setTimeout` would fire at once. */
+const TIME_LIMIT_MAX = 2 ** 31 - 1;
 /** The module keeps only 1,024 bytes of an error. */
 const ERROR_CHARS_MAX = 1024;
 /** Maximum number of errors that are described in a chain of causes. */
@@ -80,6 +84,8 @@ class JobGivenUp extends Error {}
 class WorkerAttempt {
   /** Is aborted when the attempt is lost. */
   readonly lost = new AbortController();
+  /** Is aborted when the attempt is lost, and at its time limit. */
+  private readonly tooLate = new AbortController();
   private readonly worker: JobWorker;
   /** The connection to the cluster, with the session that has got the job. */
   private readonly link: ClusterLink;
@@ -99,7 +105,7 @@ class WorkerAttempt {
       id: Number(request.id),
       key: request.key,
       attempt: Number(request.attempt),
-      signal: this.lost.signal,
+      signal: this.tooLate.signal,
       deadline: () => {
         this.deadline ??= this.startDeadline();
         return this.deadline;
@@ -108,7 +114,10 @@ class WorkerAttempt {
         throw new JobGivenUp(reason);
       },
     };
-    this.lost.signal.addEventListener("abort", () => this.endDeadline());
+    this.lost.signal.addEventListener("abort", () => {
+      this.tooLate.abort();
+      this.endDeadline();
+    });
   }
 
   private async startDeadline(): Promise<MovingDeadline> {
@@ -161,7 +170,9 @@ class WorkerAttempt {
       return;
     }
 
-    const report = await worker.runHandler(request.payload, this.job);
+    const { expiry, timer } = this.startTimeLimit();
+    const report = await worker.runHandler(request.payload, this.job, expiry);
+    clearTimeout(timer);
     clearInterval(renewals);
     this.endDeadline();
     await this.reportOutcome(report);
@@ -175,6 +186,29 @@ class WorkerAttempt {
     // `ready`. Otherwise the module was rolled back to a version without offers, which understands only
     // `running`.
     await this.send({ outcome: this.isLost ? "ready" : "running" });
+  }
+
+  /** `expiry` rejects at the time limit, unless `timer` is cleared before. */
+  private startTimeLimit(): {
+    expiry: Promise<never>;
+    timer: ReturnType<typeof setTimeout> | undefined;
+  } {
+    const lease = 1000 * Number(this.request["lease-seconds"]);
+    const limit = Math.min(
+      this.worker.timeLimit ?? Math.max(DEFAULT_TIME_LIMIT, lease),
+      TIME_LIMIT_MAX,
+    );
+    let timer: ReturnType<typeof setTimeout> | undefined;
+    const expiry = new Promise<never>((_, reject) => {
+      timer = setTimeout(() => {
+        const error = new Error(
+          `the attempt has exceeded its time limit of ${limit} ms, which \`timeLimit\` sets`,
+        );
+        reject(error);
+        this.tooLate.abort(error);
+      }, limit);
+    });
+    return { expiry, timer };
   }
 
   /** Renews the lease three times during its length. */

@@ -28,7 +28,7 @@ interface QuorateJob {
   readonly key: string;
   /** Number of the attempt, from 1. */
   readonly attempt: number;
-  /** Is aborted if the worker has lost the job, so that its result would be too late. */
+  /** Is aborted at the time limit, or if the worker has lost the job. A result would then be too late. */
   readonly signal: AbortSignal;
   /** Returns a deadline that passes before the job's lease or the worker's session can expire. */
   deadline(): Promise<QuorateDeadline>;
@@ -40,6 +40,8 @@ interface QuorateJob {
 interface QuorateWorkOptions {
   /** Number of jobs that run at the same time, from 1 to 32. By default 1. */
   concurrency?: number;
+  /** Milliseconds after which an attempt fails. By default ten minutes, or the job's lease if that is longer. */
+  timeLimit?: number;
   /** Stops the worker, which first finishes its jobs. By default, SIGTERM and SIGINT do. */
   signal?: AbortSignal;
   /** Receives the errors of jobs, and those of the connection. By default, they are printed. */
@@ -76,6 +78,8 @@ class JobWorker {
   /** The name of the module's requests for these jobs, and of the worker's reports. */
   readonly tag: string;
   readonly onError: (error: unknown, job?: QuorateJob) => void;
+  /** The option of this name. */
+  readonly timeLimit: number | undefined;
   isStopping = false;
   /** The partitions with which the worker begins. */
   private readonly partitions: PartitionClient[];
@@ -99,11 +103,14 @@ class JobWorker {
     partitions: PartitionClient[],
     name: string,
     handler: QuorateJobHandler<never, unknown>,
-    { concurrency = 1, onError }: QuorateWorkOptions,
+    { concurrency = 1, timeLimit, onError }: QuorateWorkOptions,
   ) {
     if (!Number.isInteger(concurrency) || concurrency < 1 || concurrency > CONCURRENCY_MAX) {
       const range = `1 to ${CONCURRENCY_MAX}`;
       throw new RangeError(`a worker runs ${range} jobs at the same time, not ${concurrency}`);
+    }
+    if (timeLimit !== undefined && !(timeLimit > 0)) {
+      throw new RangeError(`timeLimit must be a number of milliseconds above 0, not ${timeLimit}`);
     }
     const printError = (error: unknown, job?: QuorateJob) => {
       console.error(job ? `${name} job ${job.id}:` : `${name}:`, error);
@@ -115,6 +122,7 @@ class JobWorker {
     this.name = name;
     this.handler = handler;
     this.concurrency = concurrency;
+    this.timeLimit = timeLimit;
   }
 
   /** Works until `stop` is aborted, and then finishes the running jobs. Throws if it is refused. */
@@ -162,14 +170,15 @@ class JobWorker {
   }
 
   /**
-   * Runs the handler in a slot, and returns the report on its outcome.
+   * Runs the handler in a slot, and returns the report on its outcome. If `expiry` rejects first, the attempt
+   * fails with its error. Nothing can stop the handler, but it no longer occupies the slot.
    *
    * This method must not be `async`. When the handler ends, the caller resumes to send the report, and the
    * next attempt resumes to run its handler, which may block the event loop. The caller must come first,
    * and the extra promise of an `async` method would delay it.
    */
-  runHandler(payload: unknown, job: QuorateJob): Promise<JobReport> {
-    const running = this.callHandler(payload, job);
+  runHandler(payload: unknown, job: QuorateJob, expiry: Promise<never>): Promise<JobReport> {
+    const running = this.callHandler(payload, job, expiry);
     this.runningHandlers.add(running);
     void running.then(() => this.runningHandlers.delete(running));
     return running;
@@ -183,10 +192,14 @@ class JobWorker {
     this.heldRenewals.add(renewals);
   }
 
-  private async callHandler(payload: unknown, job: QuorateJob): Promise<JobReport> {
+  private async callHandler(
+    payload: unknown,
+    job: QuorateJob,
+    expiry: Promise<never>,
+  ): Promise<JobReport> {
     try {
       const decoded = decode(this.types, payload, shapeOf(this.types, `job/${this.name}`));
-      const result = await this.handler(decoded as never, job);
+      const result = await Promise.race([expiry, this.handler(decoded as never, job)]);
       return { outcome: "done", result };
     } catch (error) {
       this.onError(error, job);

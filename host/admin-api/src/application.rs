@@ -129,7 +129,7 @@ pub struct JobCounts {
 }
 
 /// The start of a stored value.
-#[derive(Debug, PartialEq, Eq, Serialize)]
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Excerpt {
     pub text: String,
     /// True if the value goes on.
@@ -227,14 +227,14 @@ pub struct JobSelection {
     pub stale: bool,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct JobPage {
     pub jobs: Vec<JobInfo>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct JobInfo {
     #[serde(with = "text")]

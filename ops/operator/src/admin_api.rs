@@ -11,7 +11,7 @@ use quorate_admin_api::{
     AccessInfo, AccessRequest, ActivatedModuleInfo, ActivationOptions, ArchiveInfo, BackupReport,
     CheckReport, ClosedSession, Collections, ConversionRequest, ConversionResponse, Corrected,
     CorrectionRequest, DataAt, Done, Drain, DryRunReport, Entries, EntrySelection, ErrorCode,
-    Formed, HashAt, Invitation, LimitChanges, LimitsInfo, MemberStatus, Mode, ModuleLines,
+    Formed, HashAt, Invitation, JobPage, LimitChanges, LimitsInfo, MemberStatus, Mode, ModuleLines,
     ModuleOverview, NewMember, OpenSeat, PauseChange, PauseList, PlanInfo, ReadinessInfo,
     ServiceInfo, SessionInfo, SessionPage, SizePage, SizeSelection, SnapshotInfo, SplitInfo,
     SplitReply, SplitRequest, Status, UploadedModuleInfo,
@@ -145,6 +145,17 @@ impl AdminClient {
             }
         }
         Ok(page)
+    }
+
+    pub(crate) async fn failed_jobs(
+        &self,
+        collection: &str,
+        after: Option<&str>,
+    ) -> Result<JobPage> {
+        let selection =
+            [("collection", Some(collection)), ("state", Some("failed")), ("after", after)];
+        let query = serde_urlencoded::to_string(selection).expect("the selection is flat");
+        self.get(&format!("/v1/data/jobs?{query}")).await
     }
 
     /// Sends one attempt at a correction. [`Cluster::correct`](crate::Cluster::correct) has the retries.

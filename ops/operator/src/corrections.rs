@@ -106,7 +106,24 @@ impl Cluster {
         Ok(row)
     }
 
-    /// Changes one row, or has a failed job tried again.
+    /// Returns the ids of the failed jobs of a collection, oldest first.
+    pub async fn failed_jobs(&self, collection: &str) -> Result<Vec<u64>> {
+        let mut ids = Vec::new();
+        let mut after = None;
+        loop {
+            let ask =
+                async |node: AdminClient| node.failed_jobs(collection, after.as_deref()).await;
+            let page = self.ask_leader(UnconfirmedPolicy::Retry, ask).await?;
+            ids.extend(page.jobs.iter().map(|job| job.id));
+            after = page.next;
+            if after.is_none() {
+                ids.sort_unstable();
+                return Ok(ids);
+            }
+        }
+    }
+
+    /// Changes one row, or retries or deletes a failed job.
     ///
     /// # Errors
     /// After [`ErrorKind::Unknown`], the correction may have been made. After any other error, nothing has changed.

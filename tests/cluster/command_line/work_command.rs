@@ -274,11 +274,12 @@ async fn worker_renews_the_lease_while_its_command_runs() {
 
 #[tokio::test]
 #[ignore = "soak"]
-async fn worker_without_a_command_prints_jobs() {
+async fn worker_prints_and_finishes_jobs_if_it_is_told_to() {
     let (cluster, folder, submitter) = set_up().await;
     submit(&submitter, "one line", 60).await;
-    // Without `--exec`, the worker prints the job, reports it as done, and prints that outcome.
-    let mut worker = start_worker(&cluster, folder.path(), "json", &["-o", "json"]);
+    // The worker prints the job, reports it as done, and prints that outcome.
+    let mut worker =
+        start_worker(&cluster, folder.path(), "json", &["--print-and-finish", "-o", "json"]);
     wait_until_done(&submitter, 1).await;
     terminate(&mut worker).await;
     let lines = printed(folder.path(), "json");
@@ -286,6 +287,41 @@ async fn worker_without_a_command_prints_jobs() {
     assert_eq!(lines[1], json!({ "job": 1, "attempt": 1, "outcome": "done" }));
     let errors = fs::read_to_string(folder.path().join("json.err")).unwrap();
     assert_eq!(errors, "waiting for jobs - press Ctrl+C to stop\n");
+}
+
+/// Starts a single node, and returns it with a client that submits jobs.
+async fn single_node() -> (Cluster, Client) {
+    let settings = Settings { module: "work-queue".to_owned(), nodes: 1, ..Settings::default() };
+    let cluster = Cluster::start_with(settings).await.unwrap();
+    let submitter = client(cluster.endpoints()).connect().await.unwrap();
+    (cluster, submitter)
+}
+
+#[tokio::test]
+async fn job_ends_with_its_command_although_a_background_process_keeps_the_pipes() {
+    let (cluster, submitter) = single_node().await;
+    // The payload is larger than the buffer of a pipe, and nobody reads it.
+    let id = submit(&submitter, &"a".repeat(100_000), 600).await;
+    // The process in the background ends when the test deletes its directory.
+    let command = "exec 3<&0; (while [ -e w.out ]; do sleep 0.1; done) <&3 & printf sent";
+    let _worker = start_worker(&cluster, cluster.folder(), "w", &["--exec", command]);
+    wait_until_done(&submitter, 1).await;
+    assert_eq!(job(&submitter, id).await["result"], "sent");
+}
+
+#[tokio::test]
+async fn hung_command_is_killed_at_the_time_limit() {
+    let (cluster, submitter) = single_node().await;
+    let id = submit(&submitter, "a", 600).await;
+    let command = "echo $$ >> pids; exec sleep 600";
+    let options = ["--exec", command, "--time-limit", "1s"];
+    let _worker = start_worker(&cluster, cluster.folder(), "w", &options);
+    let error = async || job(&submitter, id).await["error"].as_str().map(str::to_owned);
+    let error = wait_for("the attempt fails", error).await.unwrap();
+    assert_eq!(error, "the attempt has exceeded its time limit of 1s, which --time-limit sets");
+    let pids = fs::read_to_string(cluster.folder().join("pids")).unwrap();
+    let program = format!("/proc/{}/exe", pids.lines().next().unwrap());
+    wait_until("the command ends", async || fs::read_link(&program).is_err()).await;
 }
 
 #[tokio::test]
@@ -298,7 +334,7 @@ async fn worker_needs_only_the_identity_of_a_client() {
     let transport = CurveTransport::from_folder(&identity).unwrap();
     let submitter = client(cluster.endpoints()).transport(transport).connect().await.unwrap();
     submit(&submitter, "a", 60).await;
-    let options = ["--identity", identity.to_str().unwrap()];
+    let options = ["--exec", "cat", "--identity", identity.to_str().unwrap()];
     let _worker = start_worker(&cluster, cluster.folder(), "w", &options);
     wait_until_done(&submitter, 1).await;
 }
@@ -308,7 +344,7 @@ async fn worker_needs_only_the_identity_of_a_client() {
 async fn worker_refuses_other_modules() {
     // A test cluster runs the module kv by default.
     let cluster = Cluster::start(1).await.unwrap();
-    let output = cluster.quorate(&["work", "--capability", "a=b"]).unwrap();
+    let output = cluster.quorate(&["work", "--capability", "a=b", "--exec", "cat"]).unwrap();
     assert_eq!(output.status.code(), Some(1));
     let errors = String::from_utf8(output.stderr).unwrap();
     assert!(errors.contains("error[not-applied]: the module kv has no command `done`"), "{errors}");

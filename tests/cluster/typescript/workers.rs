@@ -461,6 +461,83 @@ async fn jobs_of_silent_and_dead_workers_go_to_others_and_only_begun_attempts_co
     }
 }
 
+/// Workers with a time limit, whose handler never returns at the amount 1.
+const HANGING_TYPESCRIPT: &str = r#"import Payments from "./client.ts";
+await new Payments(process.env.QUORATE_URL ?? "").work.charges(async ({ amount }, job) => {
+  job.signal.addEventListener("abort", () => console.log("aborted"));
+  if (amount === 1n) await new Promise(() => {});
+  return { receipt: "r" };
+}, { timeLimit: 1000 });"#;
+const HANGING_PYTHON: &str = r#"import asyncio, sys, time
+from client import AsyncPayments, Payments
+def charge(payload, job):
+    time.sleep(600 if payload["amount"] == 1 else 0)
+    return {"receipt": "r"}
+async def charge_in_loop(payload, job):
+    await asyncio.sleep(600 if payload["amount"] == 1 else 0)
+    return {"receipt": "r"}
+if "async" in sys.argv:
+    asyncio.run(AsyncPayments(sys.argv[1]).work.charges(charge_in_loop, time_limit=1))
+else:
+    Payments(sys.argv[1]).work.charges(charge, time_limit=1)
+"#;
+
+/// Checks that a job which hangs in a worker with one slot fails, and that the next job is done.
+async fn check_time_limit(client: &Client) {
+    let hanging = charge(client, 1).await;
+    let last = charge(client, 2).await;
+    let outcomes = outcomes(client, last).await;
+    let failure = &outcomes[hanging - 1];
+    assert!(failure.starts_with("failed: the attempt has exceeded its time limit"), "{failure}");
+    assert_eq!(outcomes[last - 1], "paid 2: r");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools"]
+async fn each_worker_ends_a_hung_attempt_at_its_time_limit() {
+    let payments = Payments::start(&MODULE.replace("leaseSeconds: 3,", "leaseSeconds: 600,")).await;
+    let Payments { lines, project, endpoints, client, .. } = &payments;
+    project.write("worker/main.ts", &format!("console.log('version 3');{HANGING_TYPESCRIPT}"));
+    wait_for_line(lines, "worker version 3");
+    check_time_limit(client).await;
+    wait_for_line(lines, "worker aborted");
+    payments.replace_worker();
+    wait_for_line(lines, "worker version 2");
+
+    project.write("main.py", HANGING_PYTHON);
+    for arguments in [&[][..], &["async"]] {
+        let (mut python, _lines) = payments.python_worker(arguments);
+        check_time_limit(client).await;
+        // A thread that still hangs does not keep the process alive.
+        python.signal(Signal::TERM);
+        wait_for("the worker ends", async || python.try_wait().unwrap()).await.unwrap();
+    }
+
+    let endpoints = endpoints.clone();
+    let worker = Worker::new(move || Client::builder(endpoints.clone()));
+    let worker = worker.time_limit(Duration::from_secs(1)).until(std::future::pending());
+    let working = worker.run(&CHARGES, |charge, _| async move {
+        if charge["amount"] == 1 {
+            std::future::pending::<()>().await;
+        }
+        Ok(json!({ "receipt": "r" }))
+    });
+    tokio::select! {
+        ended = working => panic!("the worker has ended: {ended:?}"),
+        () = check_time_limit(client) => {}
+    }
+
+    // Four jobs have failed. They have `onFailed`, so they can only be discarded.
+    let data = |line: &str| {
+        let mut data = project.quorate(&["data", "--endpoints", &payments.endpoints[0]]);
+        super::project::run(data.args(line.split(' '))).1
+    };
+    assert!(data("retry charges 1").contains("allowRetry"));
+    assert!(data("discard charges --all").contains("deletes 4 failed jobs"));
+    assert_eq!(data("discard charges --all --yes").matches("is deleted").count(), 4);
+    assert!(data("discard charges --all").contains("no job of charges has failed"));
+}
+
 /// Prepares three workers as processes of their own: in TypeScript, in Python, and `quorate work`.
 fn worker_commands(payments: &Payments) -> [Command; 3] {
     let Payments { project, endpoints, url, .. } = payments;

@@ -1,5 +1,4 @@
-//! `quorate data set`, `patch`, `delete` and `retry`: the *corrections*, with which an operator changes one row, or has
-//! a failed job tried again.
+//! `quorate data set`, `patch` and `delete`: the *corrections*, with which an operator changes one row.
 //!
 //! A command reads the row, shows it, and asks for a confirmation. The correction names the value that was read, and
 //! fails if the row has changed since.
@@ -41,13 +40,6 @@ The module also removes the row from its indexes. Other rows that refer to it st
 Examples:
   quorate data delete visits 17";
 
-pub(crate) const RETRY_HELP: &str = "\
-The job gets one more attempt, with the same id and idempotency key. The console lists the failed
-jobs.
-
-Examples:
-  quorate data retry mails 12";
-
 #[derive(Debug, Args)]
 pub(crate) struct DataSetArgs {
     #[command(flatten)]
@@ -76,15 +68,6 @@ pub(crate) struct DataDeleteArgs {
     /// Key, such as drill, 42 or ann,42; an Item has none
     #[arg(allow_negative_numbers = true)]
     key: Option<String>,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct DataRetryArgs {
-    /// Name of the jobs
-    #[arg(value_parser = parse_collection)]
-    jobs: String,
-    /// Id of the failed job
-    id: u64,
 }
 
 #[derive(Debug, Args)]
@@ -135,16 +118,8 @@ pub(super) async fn delete(args: &DataDeleteArgs, options: &GlobalArgs) -> Resul
     correct_row(request, &args.target, options).await
 }
 
-pub(super) async fn retry(args: &DataRetryArgs, options: &GlobalArgs) -> Result {
-    let id = args.id;
-    let request = new_request(CorrectionAction::Retry, &args.jobs, Some(id.to_string()))?;
-    let corrected = options.partition().await?.correct(&request).await?;
-    let text = format!("job {id} gets another attempt, as of entry {}", corrected.index);
-    print_result(&corrected, |_| text, options)
-}
-
 /// Returns a request with a new idempotency key, and without a value.
-fn new_request(
+pub(super) fn new_request(
     action: CorrectionAction,
     collection: &str,
     key: Option<String>,

@@ -4,6 +4,7 @@
 //! The command has its own process group. So Ctrl-C in a terminal reaches only the worker, and the
 //! worker can kill all processes that the command has started.
 
+use std::future::pending;
 use std::io;
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::{ExitStatus, Stdio};
@@ -11,7 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process_group};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, copy, sink};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::sync::watch;
 
@@ -23,6 +24,9 @@ use crate::error::{CliError, Result};
 const RESULT_BYTES_MAX: u64 = 256 << 10;
 /// Time for a command to end after SIGTERM.
 const TERMINATION_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time for the output to end after the command has. A filter such as `tee` may still pass on the last of it, while a
+/// process in the background may keep the pipe open for ever.
+const OUTPUT_END_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A command that has ended.
 struct EndedCommand {
@@ -60,15 +64,23 @@ pub(super) async fn run(
         return Err(CliError::host("a command was started without pipes"));
     };
     let payload = job.payload_text();
-    let running = async {
-        let (output, ()) =
-            tokio::join!(read_output(stdout, is_output_ignored), write_input(stdin, &payload));
+    let (alive, exited) = watch::channel(());
+    let waiting = async {
+        let status = feed_until_exit(&mut child, stdin, &payload).await;
+        group.has_ended.store(true, Ordering::Relaxed);
+        drop(alive);
+        status
+    };
+    let reading = async {
+        let output = collect_output(stdout, job, is_output_ignored, exited).await;
         if output.is_err() {
             // Otherwise the command could block for ever, because nobody reads the rest of its output.
             group.signal(Signal::KILL);
         }
-        let status = child.wait().await;
-        group.has_ended.store(true, Ordering::Relaxed);
+        output
+    };
+    let running = async {
+        let (output, status) = tokio::join!(reading, waiting);
         EndedCommand { output, status }
     };
     tokio::pin!(running);
@@ -112,6 +124,23 @@ fn spawn(exec: &str, job: &Job) -> Result<Child> {
     command.spawn().map_err(|error| CliError::host(format!("cannot run sh: {error}")))
 }
 
+/// Waits for the command, and passes it the payload meanwhile. A process in the background may keep the input open
+/// without reading it, so this does not wait until all is written.
+async fn feed_until_exit(
+    child: &mut Child,
+    stdin: ChildStdin,
+    payload: &str,
+) -> io::Result<ExitStatus> {
+    let writing = async {
+        write_input(stdin, payload).await;
+        pending().await
+    };
+    tokio::select! {
+        status = child.wait() => status,
+        never = writing => never,
+    }
+}
+
 async fn write_input(mut stdin: ChildStdin, payload: &str) {
     // A command need not read its input.
     if let Err(error) = stdin.write_all(payload.as_bytes()).await
@@ -121,25 +150,51 @@ async fn write_input(mut stdin: ChildStdin, payload: &str) {
     }
 }
 
-/// Reads the output to its end. An output that is too long, but ignored, counts as empty.
-async fn read_output(
-    stdout: ChildStdout,
+/// Returns the output once it has ended, or [`OUTPUT_END_TIMEOUT`] after the channel `exited` is closed.
+async fn collect_output(
+    mut stdout: ChildStdout,
+    job: &Job,
     is_ignored: impl Future<Output = bool>,
+    exited: watch::Receiver<()>,
 ) -> Result<Vec<u8>, OutputError> {
     let mut output = Vec::new();
     // One more byte shows whether the output is too long.
-    let mut stdout = stdout.take(RESULT_BYTES_MAX + 1);
-    stdout.read_to_end(&mut output).await.map_err(OutputError::Unreadable)?;
-    if output.len() as u64 <= RESULT_BYTES_MAX {
-        return Ok(output);
+    let mut head = (&mut stdout).take(RESULT_BYTES_MAX + 1);
+    let mut has_ended = read_until(&mut head, &mut output, exited.clone()).await?;
+    if output.len() as u64 > RESULT_BYTES_MAX {
+        if !is_ignored.await {
+            return Err(OutputError::TooLong);
+        }
+        // An output that is too long, but ignored, counts as empty. Discard the rest, so that the command can finish.
+        output.clear();
+        has_ended = read_until(&mut stdout, &mut sink(), exited.clone()).await?;
     }
-    if !is_ignored.await {
-        return Err(OutputError::TooLong);
+    if !has_ended {
+        eprintln!(
+            "{}: the command has left a process in the background, whose further output is ignored",
+            job.label()
+        );
+        // Closing the pipe would end that process at its next write.
+        tokio::spawn(async move { copy(&mut stdout, &mut sink()).await });
     }
-    // Discard the rest, so that the command can finish.
-    let discarded = tokio::io::copy(stdout.get_mut(), &mut tokio::io::sink()).await;
-    discarded.map_err(OutputError::Unreadable)?;
-    Ok(Vec::new())
+    Ok(output)
+}
+
+/// Copies `from` to `to`. Returns true at the end of `from`, and false if the pipe outlives the command.
+async fn read_until(
+    from: &mut (impl AsyncRead + Unpin),
+    to: &mut (impl AsyncWrite + Unpin),
+    mut exited: watch::Receiver<()>,
+) -> Result<bool, OutputError> {
+    let cut_off = async {
+        let _closed = exited.changed().await;
+        tokio::time::sleep(OUTPUT_END_TIMEOUT).await;
+    };
+    tokio::select! {
+        biased;
+        copied = copy(from, to) => copied.map(|_| true).map_err(OutputError::Unreadable),
+        () = cut_off => Ok(false),
+    }
 }
 
 fn work_result(output: Result<Vec<u8>, OutputError>, status: ExitStatus) -> WorkResult {

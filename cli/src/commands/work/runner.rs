@@ -7,9 +7,11 @@
 //! If the worker loses the job in step 1 or 2, the attempt ends as `Late`. Each kind of job has its own *reporter*,
 //! which sends the module the commands for these steps.
 
+use std::time::Duration;
+
 use quorate_client::Client;
 use quorate_client::worker_loop::{
-    CUT_OFF, Reporter, TypedReporter, is_not_assigned, renew_until_failure,
+    CUT_OFF, Reporter, TypedReporter, is_not_assigned, renew_until_failure, within_time_limit,
 };
 use tokio::sync::watch;
 
@@ -29,8 +31,8 @@ const SHORT_OUTPUT_BYTES_MAX: usize = 4 << 10;
 pub(super) enum Action {
     /// Prints the job, which then counts as done.
     Print,
-    /// Runs this shell command.
-    Exec(String),
+    /// Runs a shell command. Without a `time_limit`, the default applies.
+    Exec { command: String, time_limit: Option<Duration> },
     /// Sends the payload in an HTTP request.
     Post(Box<Webhook>),
 }
@@ -97,8 +99,13 @@ impl JobRunner<'_> {
                 job.print(self.format)?;
                 Ok(WorkResult::Succeeded(String::new()))
             }
-            Action::Exec(exec) => {
-                command::run(exec, job, reporter.ignores_results(), self.stopped.clone()).await
+            Action::Exec { command, time_limit } => {
+                let running =
+                    command::run(command, job, reporter.ignores_results(), self.stopped.clone());
+                let ended = within_time_limit(*time_limit, reporter.lease(), running).await;
+                ended.unwrap_or_else(|late| {
+                    Ok(WorkResult::Failed(format!("{late}, which --time-limit sets")))
+                })
             }
             Action::Post(webhook) => Ok(webhook.post(job, self.stopped.clone()).await),
         }

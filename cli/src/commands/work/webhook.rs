@@ -21,8 +21,7 @@ use super::job::Job;
 use super::outcome::WorkResult;
 use crate::error::Result;
 
-/// Time to connect, send the request, and receive the whole response.
-const TIMEOUT: Duration = Duration::from_secs(30);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 /// Longest wait for `Retry-After` in one attempt.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
@@ -34,6 +33,8 @@ pub(super) struct Webhook {
     /// From `--header`.
     headers: HeaderMap,
     connector: Connector,
+    /// Time to connect, send the request, and receive the whole response.
+    timeout: Duration,
 }
 
 /// The parts of a response that count even if its body is lost.
@@ -55,10 +56,15 @@ pub(super) fn parse_url(text: &str) -> Result<Uri, String> {
 
 impl Webhook {
     /// `header_arguments` are the values of `--header`.
-    pub(super) fn new(url: Uri, header_arguments: &[String]) -> Result<Self> {
+    pub(super) fn new(
+        url: Uri,
+        header_arguments: &[String],
+        time_limit: Option<Duration>,
+    ) -> Result<Self> {
         let headers = read_headers(header_arguments)?;
         let secrets = secrets_from_environment()?;
-        Ok(Self { url, secrets, headers, connector: Connector::with_system_authorities() })
+        let timeout = time_limit.unwrap_or(DEFAULT_TIMEOUT);
+        Ok(Self { url, secrets, headers, connector: Connector::with_system_authorities(), timeout })
     }
 
     /// Sends a job once.
@@ -67,9 +73,9 @@ impl Webhook {
     /// the number of running jobs, and this job still counts meanwhile. So a busy receiver gets fewer requests.
     pub(super) async fn post(&self, job: &Job, mut stopped: watch::Receiver<()>) -> WorkResult {
         let mut head = None;
-        let body = match tokio::time::timeout(TIMEOUT, self.send(job, &mut head)).await {
+        let body = match tokio::time::timeout(self.timeout, self.send(job, &mut head)).await {
             Ok(body) => body.map_err(|error| error.to_string()),
-            Err(_) => Err(format!("no response within {TIMEOUT:?}")),
+            Err(_) => Err(format!("no response within {:?}", self.timeout)),
         };
         let Some(ResponseHead { status, retry_after }) = head else {
             // No response has arrived, so `body` has the error.

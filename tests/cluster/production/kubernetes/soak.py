@@ -59,7 +59,7 @@ ALL_PARTS = {
     "podAnnotations": {"team": "shop"},
     "priorityClassName": "database",
     "backup": {"enabled": True, "archive": "s3://backups/orders", "envSecret": "s3", "serviceAccount": "default"},
-    "worker": {"enabled": True, "args": ["work", "mails", "--jobs", 4]},
+    "worker": {"enabled": True, "args": ["work", "mails", "--exec", "cat", "--jobs", 4]},
     "relay": {"enabled": True, "identities": ["orders-client", "bank-client"]},
     "networkPolicy": {"enabled": True},
     "monitoring": {"podMonitor": True, "rules": True, "labels": {"prometheus": "main"}},
