@@ -281,6 +281,26 @@ groups:
         annotations:
           summary: The tables in PostgreSQL lack recent commands. The log of the mirror has the reason.
 
+      # A node counts the age from when it first saw a job, so the largest is the best. A node that is cut off does not
+      # learn that a job has ended, so it does not count.
+      - alert: QuorateJobsOverdue
+        expr: >-
+          max by (job, queue) ((quorate_jobs_oldest_seconds > 900 or quorate_jobs_unreadable == 1)
+          unless on (job, instance) quorate_server_has_leader == 0)
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: A job is not done after 15 minutes, or the jobs cannot be measured. The console shows jobs and workers.
+
+      - alert: QuorateJobsFailed
+        expr: >-
+          max by (job, queue) (quorate_jobs{state="failed"}
+          unless on (job, instance) quorate_server_has_leader == 0) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: Jobs have used up their attempts. `quorate data retry` or `quorate data discard` ends the alert.
+
       # This rule needs no relay. Only the leader counts, because a follower that lags still has delivered messages.
       - alert: QuorateMessagesWaiting
         expr: >-

@@ -409,6 +409,28 @@ tests:
           - {labels: '{alertname="QuorateUserKeys", job="quorate", instance="a"}', value: 1}
           - {labels: '{alertname="QuorateUserKeys", job="quorate", instance="b"}', value: 1}
 
+  - name: jobs are overdue, have failed or cannot be measured, and a node that is cut off raises no alert
+    interval: 1m
+    input_series:
+      - {series: 'quorate_jobs_oldest_seconds{job="quorate", instance="a", queue="mails"}', values: 800+60x5}
+      - {series: 'quorate_jobs_oldest_seconds{job="quorate", instance="b", queue="mails"}', values: 0+60x5}
+      - {series: 'quorate_jobs_oldest_seconds{job="quorate", instance="a", queue="charges"}', values: 30x5}
+      - {series: 'quorate_jobs{job="quorate", instance="a", queue="mails", state="waiting"}', values: 9x5}
+      - {series: 'quorate_jobs{job="quorate", instance="a", queue="mails", state="failed"}', values: 0x5}
+      - {series: 'quorate_jobs{job="quorate", instance="a", queue="charges", state="failed"}', values: 1x5}
+      - {series: 'quorate_jobs_unreadable{job="quorate", instance="a"}', values: 0x5}
+      - {series: 'quorate_jobs_unreadable{job="quorate-damaged", instance="x"}', values: 1x5}
+      - {series: 'quorate_jobs_oldest_seconds{job="quorate-other", instance="z", queue="mails"}', values: 2000x5}
+      - {series: 'quorate_jobs{job="quorate-other", instance="z", queue="mails", state="failed"}', values: 1x5}
+      - {series: 'quorate_server_has_leader{job="quorate-other", instance="z"}', values: 0x5}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 4m
+        exp_samples:
+          - {labels: '{alertname="QuorateJobsOverdue", job="quorate"}', value: 1}
+          - {labels: '{alertname="QuorateJobsOverdue", job="quorate-damaged"}', value: 1}
+          - {labels: '{alertname="QuorateJobsFailed", job="quorate"}', value: 1}
+
   - name: messages wait without any relay, and a follower that lags raises no alert
     interval: 1m
     input_series:

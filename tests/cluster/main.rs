@@ -22,6 +22,7 @@ mod health;
 mod http;
 mod incidents;
 mod interop;
+mod job_metrics;
 mod languages;
 mod live;
 mod many_clients;

@@ -47,7 +47,9 @@ use crate::tasks::formation::Formation;
 use crate::tasks::level_upgrade::LevelUpgrader;
 use crate::tasks::maintenance::Maintenance;
 use crate::tasks::members::Members;
-use crate::tasks::{disk_watch, election_log, hurry, leadership, migration_steps, split_steps};
+use crate::tasks::{
+    disk_watch, election_log, hurry, job_metrics, leadership, migration_steps, split_steps,
+};
 use crate::{data_dir, health, stalls};
 
 /// Time for consensus to stop by itself. After that, the node ends the apply loop, because openraft may be waiting for
@@ -168,6 +170,7 @@ impl RaftGroup {
             driver.task(split_steps::propose_steps(node.clone(), gateway_handle.clone())),
             driver.task(election_log::report_failed(node.clone(), peers.votes)),
             driver.task(health::report(node.clone())),
+            driver.task(job_metrics::measure(node.clone())),
             driver.task(stalls::probe_large_packets(node.clone(), peers.announced.clone())),
             driver.task(stalls::watch_progress(node.clone(), gateway_handle.clone())),
             driver.task(stalls::give_way_when_stalled(

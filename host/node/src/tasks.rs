@@ -8,6 +8,7 @@ pub(crate) mod election_log;
 pub(crate) mod formation;
 mod gauges;
 pub(crate) mod hurry;
+pub(crate) mod job_metrics;
 pub(crate) mod leadership;
 pub(crate) mod level_upgrade;
 mod log_purge;

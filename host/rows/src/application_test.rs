@@ -11,11 +11,12 @@ use quorate_core::keys::{self, TimerEvent};
 use quorate_core::levels;
 use quorate_core::memory::InMemoryState;
 use quorate_core::records::{FeatureLevels, Timer};
+use quorate_layout::jobs::{Counters, FAILED, JOB, WAITING, WORKER};
 use quorate_upgrade::declared::{Column, Declared, IndexOptions};
 use serde_json::{Value, json};
 
 use crate::application::state_key;
-use crate::{Application, KeyTypes, ReadError, RowReader};
+use crate::{Application, JobBacklog, KeyTypes, ReadError, RowReader};
 
 const SECOND_US: u64 = 1_000_000;
 
@@ -241,11 +242,6 @@ fn tuple_takes_its_first_parts_and_refuses_what_does_not_fit() {
 
 #[test]
 fn jobs_are_listed_by_their_state() {
-    // The first byte of a key says the kind of record. `JOB` holds the job itself. Other kinds are indexes by state.
-    const JOB: u8 = 0;
-    const FAILED: u8 = 2;
-    const WORKER: u8 = 3;
-
     let mut fixture = Fixture::default();
     fixture.declared.push(declared("mails", "jobs", &["u64"]));
     for (id, state) in (1_u64..).zip(["failed", "failed", "waiting", "running", "pausing"]) {
@@ -282,6 +278,37 @@ fn jobs_are_listed_by_their_state() {
     assert_eq!(pausing.due.as_deref(), Some("1970-01-01T00:00:09.000Z"));
     assert_eq!(pausing.error.as_deref(), Some("no"));
     assert_eq!(pausing.payload.text, "9007199254740993");
+}
+
+#[test]
+fn oldest_open_job_is_found_among_all_capabilities_and_timers() {
+    let oldest = |fixture: &mut Fixture, waiting, running| {
+        let counters =
+            Counters { submitted: 9000, waiting, running, failed: 1, ..Counters::default() };
+        fixture.state.0.insert(state_key("mails", &[]), counters.encode().into());
+        JobBacklog::read(&fixture.state, "mails").unwrap().oldest_open_id
+    };
+    let add_waiting = |fixture: &mut Fixture, capability: &str, id: u64| {
+        fixture.put(
+            "mails",
+            &[&[WAITING], capability.as_bytes(), b"\0\x01", &id.to_be_bytes()],
+            "",
+        );
+    };
+    let mut fixture = Fixture::default();
+    fixture.put("mails", &[&[FAILED], &1_u64.to_be_bytes()], "");
+    assert_eq!(oldest(&mut fixture, 0, 0), None);
+
+    // The search skips the later jobs of a capability, which here are more than it may read.
+    (10..5000).for_each(|id| add_waiting(&mut fixture, "a=1", id));
+    add_waiting(&mut fixture, "a=12", 7);
+    assert_eq!(oldest(&mut fixture, 4991, 0), Some(7));
+    fixture.set_timer(&[&b"mails\0"[..], &4_u64.to_be_bytes()].concat(), &timer_at(9, b""));
+    assert_eq!(oldest(&mut fixture, 4991, 1), Some(4));
+
+    // With too many capabilities, the oldest job may be any.
+    (5000..7000).for_each(|id| add_waiting(&mut fixture, &format!("b={id}"), id));
+    assert_eq!(oldest(&mut fixture, 6991, 1), Some(0));
 }
 
 /// Returns a page of timers as JSON. The reason for each failure is "no stock".

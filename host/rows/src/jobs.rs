@@ -4,17 +4,69 @@
 use quorate_admin_api::{Excerpt, JobCounts, JobInfo, JobPage, JobSelection, JobStage, rfc3339};
 use quorate_core::keys::{self, TimerEvent};
 use quorate_core::records::{self, Timer};
-use quorate_core::state::{Fault, Order};
+use quorate_core::state::{Fault, Order, StateView};
 use quorate_layout::jobs::{Counters, FAILED, JOB, JobSummary, WAITING, WORKER, WorkerSummary};
 use quorate_layout::key::stored_key;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use crate::application::state_key;
-use crate::pages::{PageRequest, Span};
+use crate::pages::{PageRequest, Span, past};
 use crate::{Application, ReadError};
 
 const PAYLOAD_CHARS_MAX: usize = 2000;
+/// The search for the oldest waiting job reads one key for each capability, but at most this many.
+const CAPABILITIES_MAX: usize = 1000;
+
+/// The numbers of a collection of jobs that take only a few reads, however many jobs it has.
+#[derive(Debug)]
+pub struct JobBacklog {
+    pub counters: Counters,
+    /// No *open* job, which is one that waits, runs or pauses, has a smaller id. `None` if no job is open.
+    pub oldest_open_id: Option<u64>,
+}
+
+impl JobBacklog {
+    pub fn read(state: &dyn StateView, name: &str) -> Result<Self, Fault> {
+        let counters = read_counters(state, name)?;
+        // The id 0 stands for a job that was not found, and so may be as old as any.
+        let mut candidates = Vec::new();
+        if counters.waiting > 0 {
+            candidates.push(oldest_waiting_id(state, name)?.unwrap_or(0));
+        }
+        if counters.running > 0 || counters.pausing > 0 {
+            // Each of these jobs has a timer, whose key ends with its id.
+            let timer = first_key(state, &Span::with_prefix(timer_key(name, &[])))?;
+            let id = timer.and_then(|key| id_at_end(&key));
+            candidates.push(id.filter(|id| *id <= counters.submitted).unwrap_or(0));
+        }
+        Ok(Self { counters, oldest_open_id: candidates.into_iter().min() })
+    }
+}
+
+/// Compares the first waiting job of each capability. Returns `None` if there are too many capabilities.
+fn oldest_waiting_id(state: &dyn StateView, name: &str) -> Result<Option<u64>, Fault> {
+    let mut rest = Span::with_prefix(state_key(name, &[WAITING]));
+    let mut ids = Vec::new();
+    while ids.len() <= CAPABILITIES_MAX {
+        let Some(key) = first_key(state, &rest)? else { return Ok(ids.into_iter().min()) };
+        let Some((capability, id)) = key.split_last_chunk() else { break };
+        ids.push(u64::from_be_bytes(*id));
+        rest.start = past(capability);
+    }
+    Ok(None)
+}
+
+fn first_key(state: &dyn StateView, span: &Span) -> Result<Option<Vec<u8>>, Fault> {
+    Ok(span.first(state, Order::Ascending)?.map(|found| found.key))
+}
+
+/// Reads the counters that the library keeps under the collection's prefix alone.
+fn read_counters(state: &dyn StateView, name: &str) -> Result<Counters, Fault> {
+    let Some(stored) = state.get(&state_key(name, &[]))? else { return Ok(Counters::default()) };
+    Counters::decode(&stored)
+        .ok_or_else(|| Fault::new(format!("the totals of the jobs {name} are not six numbers")))
+}
 
 impl Application {
     /// Returns failed jobs with the newest first, and other jobs in the order of their list.
@@ -50,18 +102,10 @@ impl Application {
         Ok(JobPage { jobs: page.items, next: page.next })
     }
 
-    /// Reads the counters that the library keeps for a collection of jobs.
     pub(crate) fn job_counts(&self, name: &str) -> Result<JobCounts, Fault> {
         let workers = Span::with_prefix(state_key(name, &[WORKER])).count(&*self.state)?.keys;
-        // The counters are stored under the collection's prefix alone.
-        let Some(totals) = self.state.get(&state_key(name, &[]))? else {
-            return Ok(JobCounts { workers, ..JobCounts::default() });
-        };
-        let Some(Counters { waiting, pausing, running, failed, finished, .. }) =
-            Counters::decode(&totals)
-        else {
-            return Err(Fault::new(format!("the totals of the jobs {name} are not six numbers")));
-        };
+        let Counters { waiting, pausing, running, failed, finished, .. } =
+            read_counters(&*self.state, name)?;
         Ok(JobCounts { waiting, running, pausing, failed, finished, workers })
     }
 

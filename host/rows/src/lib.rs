@@ -32,6 +32,7 @@ use serde::de::IgnoredAny;
 
 pub use application::{Application, ReadError, field_bytes};
 pub use declared_keys::{DeclaredKeys, may_be_typed_text};
+pub use jobs::JobBacklog;
 pub use key_types::KeyTypes;
 pub use quorate_upgrade::reader::{RowReader, RowReading};
 pub use reading::{COLLECTIONS_MAX, ModuleData, collections, entries, sizes};

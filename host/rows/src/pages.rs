@@ -41,8 +41,8 @@ pub(crate) struct KeyCount {
     pub(crate) more: bool,
 }
 
-struct Found {
-    key: Vec<u8>,
+pub(crate) struct Found {
+    pub(crate) key: Vec<u8>,
     value: Value,
 }
 
@@ -114,7 +114,11 @@ impl Span {
     }
 
     /// Returns the first key of the span in this order, with its value.
-    fn first(&self, state: &dyn StateView, order: Order) -> Result<Option<Found>, Fault> {
+    pub(crate) fn first(
+        &self,
+        state: &dyn StateView,
+        order: Order,
+    ) -> Result<Option<Found>, Fault> {
         let mut found = None;
         if self.start < self.end {
             state.scan(&self.start, Some(&self.end), order, &mut |key, value| {

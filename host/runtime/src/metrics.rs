@@ -203,6 +203,19 @@ pub struct LineClass {
     pub level: Slug,
 }
 
+/// A collection of jobs. Prometheus itself uses the label `job`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, EncodeLabelSet)]
+pub struct JobQueue {
+    pub queue: String,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, EncodeLabelSet)]
+pub struct JobsInState {
+    /// As in [`JobQueue`].
+    pub queue: String,
+    pub state: Slug,
+}
+
 /// A counter with fractions.
 pub type Seconds = Counter<f64, AtomicU64>;
 
@@ -472,6 +485,13 @@ metrics! {
         "Time to apply an entry that activates a module, including its migration. For a migration in steps, only the last entry";
     module_background_rows: Gauge = Gauge::default(), "module_background_rows",
         "Rows that the module must still convert or add to a staged index. 0 only if this work has ended";
+    jobs: Family<JobsInState, Gauge> = Family::default(), "jobs",
+        "Jobs in the state `waiting`, `running`, `pausing` between two attempts, or `failed`. Measured every 5 s";
+    jobs_oldest: Family<JobQueue, Gauge> = Family::default(), "jobs_oldest_seconds",
+        "Age of the oldest job that waits, runs or pauses, or 0. It counts from the time at which this node first saw \
+         the job, also across restarts";
+    jobs_unreadable: Gauge = Gauge::default(), "jobs_unreadable",
+        "1 if this node cannot measure the jobs, so that their other metrics are out of date, else 0";
     messages_waiting: Gauge = Gauge::default(), "messages_waiting",
         "Messages to other services or partitions that no relay has delivered yet";
     messages_oldest: Gauge = Gauge::default(), "messages_oldest_seconds",

@@ -70,7 +70,7 @@ impl Gauges {
 }
 
 /// Gauges are signed, so a larger number is capped.
-fn gauge_value(number: u64) -> i64 {
+pub(super) fn gauge_value(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
 
