@@ -124,7 +124,7 @@ pub enum SessionEnd {
 
 /// Replicated time, in microseconds since the Unix epoch.
 ///
-/// All nodes see the same time for a log entry, and it increases from entry to entry. It follows
+/// All nodes see the same time for a command, and it increases from command to command. It follows
 /// the clock of the leader, but do not use it for precise measurements.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
 #[serde(transparent)]

@@ -107,7 +107,7 @@ impl Fuel {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ColdCall {
-    /// Fuel of the call in a new instance, as each log entry gets one.
+    /// Fuel of the call in a new instance, as on a node after a call that has changed a static.
     pub fuel: u64,
     /// Fuel of the same call, repeated in that instance.
     pub fuel_when_repeated: u64,
@@ -501,7 +501,7 @@ impl SimMachine {
         let applied = &operation.applied;
         Arc::make_mut(&mut self.state).write(applied.writes.clone());
         self.index = index;
-        self.now_us = applied.time_us;
+        self.now_us = applied.ended_us;
         for event in &applied.events {
             if let ApplyEvent::SessionEnded(session, _) = event {
                 self.clients.remove(&clients::guest_id(*session));
@@ -624,10 +624,10 @@ impl SimMachine {
     pub fn timers(&self) -> Result<Vec<(Timestamp, Vec<u8>)>, Problem> {
         let end_of_time_us = u64::MAX - 1;
         let all = query::due_timers(&*self.state, end_of_time_us, usize::MAX)?;
-        // Leave out the timers with which `core` repeats a failed hook for the end of a session.
+        // Leave out the timers with which `core` repeats a failed hook.
         let of_module = |timer: query::DueTimer| match TimerEvent::from_name(&timer.name)? {
             TimerEvent::Module(key) => Some((Timestamp::from_micros(timer.due_us), key.to_vec())),
-            TimerEvent::SessionEnd(_) => None,
+            TimerEvent::SessionEnd(_) | TimerEvent::Acknowledgement(_) => None,
         };
         Ok(all.into_iter().filter_map(of_module).collect())
     }
@@ -686,6 +686,9 @@ fn describe(operation: &Operation, index: u64) -> String {
         Operation::FireTimer { name, .. } => match TimerEvent::from_name(name) {
             Some(TimerEvent::SessionEnd(session)) => {
                 format!("the repeated hook for the end of session {session}")
+            }
+            Some(TimerEvent::Acknowledgement(session)) => {
+                format!("the repeated hook for the acknowledgement of session {session}")
             }
             Some(TimerEvent::Module(key)) => format!("timer {}", divergence::text(key)),
             None => "an unknown timer".to_owned(),

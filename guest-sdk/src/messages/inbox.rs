@@ -193,12 +193,14 @@ impl<M: Module> Admitted<'_, M> {
     /// Runs the handler, and undoes its changes if it fails.
     fn run(self, cx: &mut Context<'_, M>, from: &Peer) -> Result<()> {
         let Self { handler, body, key_hash } = self;
-        atomically(cx, |cx| {
+        let result = atomically(cx, |cx| {
             // Keep the handler's new ids in the partition of the message's key (`ids.rs`).
             ids::set_key(cx, key_hash);
             cx.begin_delivery();
             (handler.run)(cx, from, body)
-        })
+        });
+        cx.advance_time();
+        result
     }
 }
 

@@ -197,6 +197,7 @@ fn run_refusal_handler<M: Module>(
     cx.is_handling_refusal = true;
     let result = atomically(cx, |cx| (handler.run)(cx, body, error));
     cx.is_handling_refusal = false;
+    cx.advance_time();
     result.map_err(|error| error.to_string())
 }
 

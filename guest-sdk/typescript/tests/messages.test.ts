@@ -25,6 +25,7 @@ import { partitionOf, Services, simulate } from "quorate/test";
 import { inRepository } from "./cli.ts";
 import orders from "./modules/orders.ts";
 import bank from "./modules/partitioned.ts";
+import pings from "./modules/pings.ts";
 
 /** The largest id of an order, which a `number` could not hold. */
 const LARGE = 2n ** 64n - 1n;
@@ -96,6 +97,16 @@ test("a refusal undoes the handler, and comes back to the sender", async () => {
   assert.equal(await billing.query.state(LARGE), "paid for orders");
   assert.equal(await billing.query.state(7n), undefined);
   assert.equal(await shop.query.state(7n), "1: above the limit");
+});
+
+test("each handler of a batch has a time of its own", async () => {
+  const services = new Services();
+  const pinger = await services.add("pinger", pings, { module: "pings" });
+  for (let round = 0; round < 2; round++) {
+    await pinger.call.send(Array.from({ length: 40 }, (_, at) => at % 2 === 0));
+    await services.deliver();
+  }
+  assert.equal(await pinger.query.times(), 2 * 41);
 });
 
 test("a trap stops the pair after the messages before it, and a full outbox refuses", async () => {

@@ -382,6 +382,16 @@ impl Operation {
         }
     }
 
+    /// Returns the microseconds by which the operation advances the replicated time, unless it runs several hooks.
+    pub fn duration_us(&self) -> u64 {
+        match self {
+            Self::Command { payload, .. } | Self::KeyedCommand { payload, .. } => {
+                1 + quorate_layout::calls::handlers_max(payload)
+            }
+            _ => 1,
+        }
+    }
+
     /// Returns true if the operation must be the only one of its entry. Such an operation was decided on the state
     /// before the entry, which other operations could change. So it is refused if it is not alone.
     pub fn must_be_alone(&self) -> bool {

@@ -11,6 +11,8 @@ use crate::keys::TimerEvent;
 pub const OTHER: &str = "(other)";
 /// The hook for the end of a session.
 pub const SESSION_END: &str = "session-end";
+/// The hook for acknowledged requests.
+pub const ACKNOWLEDGEMENT: &str = "acknowledgement";
 
 /// A *function* is an entry point of a module, such as one command, or the handler of one kind of timer.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -57,6 +59,7 @@ impl FunctionName {
     pub fn of_timer(event: &[u8]) -> Self {
         match TimerEvent::from_name(event) {
             Some(TimerEvent::SessionEnd(_)) => Self::new(FunctionKind::Hook, SESSION_END),
+            Some(TimerEvent::Acknowledgement(_)) => Self::new(FunctionKind::Hook, ACKNOWLEDGEMENT),
             // The libraries put a zero byte before the names of their own timers.
             Some(TimerEvent::Module([0, key @ ..])) => match name_in_key(key) {
                 Some(SESSION_END) => Self::new(FunctionKind::Hook, SESSION_END),

@@ -301,6 +301,8 @@ pub enum TimerEvent<'a> {
     Module(&'a [u8]),
     /// The end of a session. The module has failed at this event, so the timer repeats it.
     SessionEnd(SessionId),
+    /// The newest acknowledgement of a session. The module has failed at this event, so the timer repeats it.
+    Acknowledgement(SessionId),
 }
 
 impl<'a> TimerEvent<'a> {
@@ -308,6 +310,7 @@ impl<'a> TimerEvent<'a> {
         match self {
             Self::Module(key) => concat(0, &[key]),
             Self::SessionEnd(session) => concat(1, &[&session.0]),
+            Self::Acknowledgement(session) => concat(2, &[&session.0]),
         }
     }
 
@@ -322,6 +325,7 @@ impl<'a> TimerEvent<'a> {
         match name.split_first()? {
             (0, key) => Some(Self::Module(key)),
             (1, session) => Some(Self::SessionEnd(SessionId(session.try_into().ok()?))),
+            (2, session) => Some(Self::Acknowledgement(SessionId(session.try_into().ok()?))),
             _ => None,
         }
     }
@@ -356,9 +360,9 @@ pub fn module_timers() -> KeyRange {
     (timer(&[0]), timer(&[1]))
 }
 
-/// Returns the range of the [`timer`] keys of [`TimerEvent::SessionEnd`].
-pub fn session_end_timers() -> KeyRange {
-    (timer(&[1]), timer(&[2]))
+/// Returns the range of the [`timer`] keys that repeat a failed hook.
+pub fn hook_timers() -> KeyRange {
+    (timer(&[1]), timer(&[3]))
 }
 
 /// Returns the module's key of a timer, if `key` is in [`module_timers`].

@@ -32,6 +32,10 @@
 //! | | a module can ask for a new instance; see [`DISCARDED_INSTANCES`] |
 //! | | a deployment of an earlier module differs from a rollback; see [`DEPLOYMENT_MARKS`] |
 //! | | a session reuses the keys of its responses; see [`RESPONSE_SLOTS`] |
+//! | 11 | each command, timer and hook has a time of its own; see [`DISTINCT_TIMES`] |
+//! | | a failed hook for an acknowledgement is repeated; see [`REPEATED_ACKNOWLEDGEMENTS`] |
+//! | | each idempotency key of a caller lasts an hour; see [`LONG_OWN_KEYS`] |
+//! | | no command sees what another has left in the module's variables; see [`RESET_VARIABLES`] |
 
 /// Level of release 0.1.0. It differs from the next level in these rules:
 ///
@@ -142,6 +146,19 @@ pub const DEPLOYMENT_MARKS: u32 = 10;
 
 /// Level from which the responses of a session take its lowest free key, and not a new key for each entry.
 pub const RESPONSE_SLOTS: u32 = 10;
+
+/// Level from which each operation of an entry, and each further command, timer or hook that an operation runs,
+/// advances the replicated time by a microsecond. A batch of messages also leaves a microsecond for each handler.
+pub const DISTINCT_TIMES: u32 = 11;
+
+/// Level from which a timer repeats the hook for an acknowledgement, if the module has failed at it.
+pub const REPEATED_ACKNOWLEDGEMENTS: u32 = 11;
+
+/// Level from which all members keep a caller's own idempotency key for an hour, even if it begins with `quorate-`.
+pub const LONG_OWN_KEYS: u32 = 11;
+
+/// Level from which an instance ends with a call that has changed the variables which its module lists.
+pub const RESET_VARIABLES: u32 = 11;
 
 /// Newest level that this release supports.
 pub const NEWEST: u32 = 11;

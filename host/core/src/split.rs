@@ -393,7 +393,7 @@ impl fmt::Display for SplitFailure {
                 "the module cannot be split: it has no partition keys, or its library is older than 0.1.4"
             }
             Self::TooLarge => "the keys of one step are too large for a parcel",
-            Self::HookFails => "the module keeps failing at the end of a session",
+            Self::HookFails => "the module keeps failing at a hook of a session",
             Self::Paused => {
                 "a function is paused, and the new partition would run it: resume it first"
             }

@@ -48,6 +48,12 @@ pub(crate) struct Model {
     pub(crate) ended: Vec<(u8, EndReason)>,
     /// Set if the instance of the entry has served a call.
     is_instance_used: bool,
+    /// Microseconds since the entry began.
+    elapsed_us: u64,
+    /// Set once the entry has had an operation.
+    has_applied: bool,
+    /// Set once the operation has called the module.
+    has_called: bool,
     fuel: u64,
     responses: u64,
     ending: VecDeque<(u8, EndReason)>,
@@ -85,6 +91,9 @@ impl Model {
 
     pub(crate) fn begin_entry(&mut self) {
         self.index += 1;
+        self.elapsed_us = 0;
+        self.has_applied = false;
+        self.has_called = false;
         self.is_instance_used = false;
         self.fuel = 0;
         self.responses = 0;
@@ -101,6 +110,9 @@ impl Model {
 
     /// Returns the result that `core` must give.
     pub(crate) fn apply(&mut self, operation: &Operation) -> OperationResult {
+        self.elapsed_us += u64::from(self.has_applied);
+        self.has_applied = true;
+        self.has_called = false;
         match operation {
             Operation::CreateSession(new) => {
                 let is_consecutive = new.numbering == RequestNumbering::Consecutive;
@@ -277,9 +289,19 @@ impl Model {
         found.outbox.retain(|(id, _)| *id > up_to);
         if found.outbox.len() < before {
             let body = up_to.to_le_bytes().to_vec();
-            self.call_hook(Some(session), &Event::Hook(tag::REQUEST_ACKNOWLEDGED, body));
+            let event = Event::Hook(tag::REQUEST_ACKNOWLEDGED, body.clone());
+            let is_success = self.call_hook(Some(session), &event);
+            self.settle_acknowledgement(session, body, is_success);
         }
         OperationResult::Acknowledged { up_to: RequestId(up_to) }
+    }
+
+    fn settle_acknowledgement(&mut self, session: u8, body: Vec<u8>, is_success: bool) {
+        let name = TimerEvent::Acknowledgement(id(session)).name();
+        self.timers.remove(&name);
+        if !is_success {
+            self.retry_event(name, self.now_us(), body);
+        }
     }
 
     fn fire(&mut self, name: &[u8], due_us: u64) -> OperationResult {
@@ -300,6 +322,10 @@ impl Model {
                 let event = Event::Hook(tag::SESSION_EXPIRED, timer.payload.clone());
                 self.call_hook(Some(session.0[0]), &event)
             }
+            TimerEvent::Acknowledgement(session) => {
+                let event = Event::Hook(tag::REQUEST_ACKNOWLEDGED, timer.payload.clone());
+                self.call_hook(Some(session.0[0]), &event)
+            }
         };
         if !is_success {
             self.retry_event(name.to_vec(), timer.first_due_us, timer.payload);
@@ -308,7 +334,7 @@ impl Model {
     }
 
     fn now_us(&self) -> u64 {
-        Machine::time_us(self.index)
+        Machine::time_us(self.index) + self.elapsed_us
     }
 
     fn retry_event(&mut self, name: Vec<u8>, first_due_us: u64, payload: Vec<u8>) {
@@ -387,6 +413,8 @@ impl Model {
             if !is_success && tag == tag::SESSION_EXPIRED {
                 let name = TimerEvent::SessionEnd(id(session)).name();
                 self.retry_event(name, self.now_us(), body);
+            } else if tag == tag::REQUEST_ACKNOWLEDGED {
+                self.settle_acknowledgement(session, body, is_success);
             }
             pending = self.migration.take().unwrap();
         }
@@ -428,6 +456,8 @@ impl Model {
 
     /// Calls the module. If it traps in a shared instance, repeats the call in a new one.
     fn call(&mut self, session: Option<u8>, event: &Event<'_>) -> (Response, Option<CallChanges>) {
+        self.elapsed_us += u64::from(self.has_called);
+        self.has_called = true;
         let is_shared = self.is_instance_used;
         let (mut response, mut changes) = self.attempt(session, event);
         if matches!(response, Response::Trapped(_)) && is_shared {

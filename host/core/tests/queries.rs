@@ -87,7 +87,8 @@ fn query_gets_the_time_and_index_of_its_state() {
     let input = queried.input(Some(id(1)), b"payload");
     let (header, payload) = input.split_at(HEADER_BYTES);
     assert_eq!(payload, b"payload");
-    assert_eq!(header[..8], Machine::time_us(machine.index).to_le_bytes());
+    // The last entry had two operations.
+    assert_eq!(header[..8], (Machine::time_us(machine.index) + 1).to_le_bytes());
     assert_eq!(header[8..16], machine.index.to_le_bytes());
     assert_eq!(header[16..36], [0; 20], "position and seed");
     assert_eq!(header[36..54], [&[1; 16][..], &[1, tag::QUERY]].concat());

@@ -3,6 +3,7 @@
 use quorate_core::apply::ApplyEvent;
 use quorate_core::entry::Operation;
 use quorate_core::keys::TimerEvent;
+use quorate_core::levels;
 use quorate_core::module::Trap;
 use quorate_core::module_input::tag;
 use quorate_core::query::{self, DueTimer};
@@ -132,6 +133,84 @@ fn failed_hook_for_an_ended_session_is_repeated() {
     let body = machine.value(&hook_key(tag::SESSION_EXPIRED, 2)).unwrap();
     assert_eq!(body[0], EndReason::ClosedByClient as u8);
     assert_eq!(machine.timer(again), None);
+}
+
+/// Returns a machine in which session 1 has three requests, and the hook for acknowledgements fails.
+fn machine_that_fails_at_acknowledgements(level: u32) -> Machine {
+    let mut machine = Machine::at_level(level);
+    let request = Action::RequestSelf(b"r".to_vec());
+    let failing = put(b"hook/4", &script(&[Action::Fail(1)]));
+    let actions = [failing, request.clone(), request.clone(), request];
+    machine.apply(vec![create(1), command(1, 1, &actions)]);
+    machine
+}
+
+#[test]
+fn failed_hook_for_an_acknowledgement_is_repeated_with_the_newest_one() {
+    let mut machine = machine_that_fails_at_acknowledgements(levels::NEWEST);
+    let again = TimerEvent::Acknowledgement(id(1));
+    let fire = |machine: &mut Machine| {
+        let due_us = machine.timer(again).unwrap().due_us;
+        machine.one(Operation::FireTimer { name: again.name(), due_us })
+    };
+    let told = |machine: &Machine| machine.value(&hook_key(tag::REQUEST_ACKNOWLEDGED, 1));
+    machine.one(acknowledge(1, 1));
+    machine.one(acknowledge(1, 2));
+    fire(&mut machine);
+    assert_eq!(told(&machine), None);
+
+    // The repeat outlives the session.
+    machine.apply(vec![command(1, 2, &[Action::Delete(b"hook/4".to_vec())]), close(1, 1)]);
+    assert_eq!(fire(&mut machine), OperationResult::Fired);
+    assert_eq!(told(&machine).unwrap(), 2u64.to_le_bytes());
+    assert_eq!(machine.timer(again), None);
+}
+
+#[test]
+fn later_acknowledgement_cancels_the_repeat_of_an_earlier_one() {
+    let again = TimerEvent::Acknowledgement(id(1));
+    let mut machine = machine_that_fails_at_acknowledgements(levels::NEWEST);
+    machine.one(acknowledge(1, 1));
+    assert!(machine.timer(again).is_some());
+    machine.apply(vec![command(1, 2, &[Action::Delete(b"hook/4".to_vec())]), acknowledge(1, 3)]);
+    assert_eq!(machine.timer(again), None);
+
+    let mut older = machine_that_fails_at_acknowledgements(levels::REPEATED_ACKNOWLEDGEMENTS - 1);
+    older.one(acknowledge(1, 1));
+    assert_eq!(older.timer(again), None);
+}
+
+/// Runs commands, hooks and a timer in two entries, and returns their times. The second entry comes from a leader whose
+/// clock is behind.
+fn times_of_calls(level: u32) -> Vec<u64> {
+    let mut machine = Machine::at_level(level);
+    let closing = [Action::Close(2), Action::Close(3), set(1, b"t", &[])];
+    let first = vec![create(1), create(2), create(3), command(1, 1, &closing)];
+    machine.apply_at(9_000_000, first);
+    machine.apply_at(8_000_000, vec![fire(b"t", 1), command(1, 2, &[])]);
+    let calls = machine.modules.take_calls();
+    calls.iter().map(|call| call.time_us() - 9_000_000).collect()
+}
+
+#[test]
+fn each_command_hook_and_timer_has_a_time_of_its_own() {
+    assert_eq!(times_of_calls(levels::NEWEST), [0, 1, 2, 3, 4, 5, 6, 7]);
+    assert_eq!(times_of_calls(levels::DISTINCT_TIMES - 1), [0, 0, 0, 0, 0, 0, 1, 1]);
+}
+
+#[test]
+fn batch_of_messages_leaves_a_microsecond_for_each_handler() {
+    let mut machine = Machine::new();
+    let messages = [r#"{"name":"a","mark":"","time":0,"body":0}"#; 50].join(",");
+    let batch = format!(r#"{{"quorate.deliver":{{"messages":[{messages}]}}}}"#);
+    let mut deliver = command(1, 1, &[]);
+    let Operation::Command { payload, .. } = &mut deliver else { unreachable!() };
+    *payload = batch.into_bytes();
+    let duration_us = deliver.duration_us();
+    machine.apply(vec![create(1), deliver, command(1, 2, &[])]);
+    let calls = machine.modules.take_calls();
+    assert_eq!(calls[2].time_us() - calls[1].time_us(), duration_us);
+    assert!(duration_us > 50);
 }
 
 #[test]

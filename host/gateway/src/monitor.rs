@@ -92,7 +92,9 @@ impl RequestName {
         let Operation::FireTimer { name, .. } = operation else { return None };
         Some(match TimerEvent::from_name(name)? {
             TimerEvent::Module(key) => Self::Timer(TimerDigest::of(key)),
-            TimerEvent::SessionEnd(session) => Self::Session(session),
+            TimerEvent::SessionEnd(session) | TimerEvent::Acknowledgement(session) => {
+                Self::Session(session)
+            }
         })
     }
 }

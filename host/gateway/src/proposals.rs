@@ -1,6 +1,6 @@
 //! Turns batches of operations into log entries, and submits them to Raft.
 
-use quorate_core::entry::Entry;
+use quorate_core::entry::{Entry, Operation};
 use quorate_raft::Proposal;
 use quorate_runtime::metrics::Stage;
 
@@ -13,18 +13,19 @@ impl Gateway {
     /// enough entries are in flight. For each entry, `self.entries` gets a future that ends with its result.
     pub(super) async fn propose(&mut self) {
         while let Some(batch) = self.next_batch()
-            && let Role::Leader(leader) = &self.role
+            && let Role::Leader(leader) = &mut self.role
         {
             self.deps.metrics.proposals_pending.inc();
             let term = leader.term;
-            let time_us = leader.clock.now_us(self.deps.driver.now());
+            let active = leader.functions.module;
             // Each operation has a *requester*, such as a client, who waits for its result.
             let Batch { operations, requesters, origins, load } = batch;
+            let duration_us = operations.iter().map(Operation::duration_us).sum();
+            let time_us = leader.clock.time_for_entry(self.deps.driver.now(), duration_us);
             let entry = Entry { time_us, seed: self.deps.driver.random(), operations };
             let proposal = self.encode(&entry, &requesters);
             let submitted_at = self.deps.driver.now();
             let monitor = self.deps.monitor.clone();
-            let active = leader.functions.module;
             let state = self.deps.state.clone();
             match self.deps.consensus.submit(proposal).await {
                 Ok(applied) => self.entries.push_back(Box::pin(async move {

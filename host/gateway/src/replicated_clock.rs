@@ -32,6 +32,8 @@ pub(super) struct ReplicatedClock {
     /// Replicated time at `at`, in microseconds since the Unix epoch.
     time_us: u64,
     at: Instant,
+    /// The last time that an operation has got.
+    used_us: u64,
     /// The clock was compared with the wall clocks since the election.
     has_compared: bool,
     far_ahead_since: Option<Instant>,
@@ -42,11 +44,27 @@ pub(super) struct ReplicatedClock {
 impl ReplicatedClock {
     /// Starts at the time of the replicated state.
     pub(super) fn new(time_us: u64, now: Instant) -> Self {
-        Self { time_us, at: now, has_compared: false, far_ahead_since: None, is_ahead: false }
+        Self {
+            time_us,
+            at: now,
+            used_us: time_us,
+            has_compared: false,
+            far_ahead_since: None,
+            is_ahead: false,
+        }
     }
 
-    /// Returns the time of an entry that is proposed now, in microseconds since the Unix epoch. Two
-    /// entries may get the same time here; core makes the later one greater.
+    /// Returns the time for an entry that is proposed now, and reserves `duration_us` for its operations.
+    ///
+    /// `core` would move an entry behind its predecessor by itself. But a backup finds an entry by the time that the
+    /// leader has given it, so the two should agree.
+    pub(super) fn time_for_entry(&mut self, now: Instant, duration_us: u64) -> u64 {
+        let time_us = self.now_us(now).max(self.used_us + 1);
+        self.used_us = time_us + duration_us.saturating_sub(1);
+        time_us
+    }
+
+    /// Returns the current time, in microseconds since the Unix epoch.
     pub(super) fn now_us(&self, now: Instant) -> u64 {
         self.time_us + micros(now.saturating_duration_since(self.at))
     }
@@ -113,6 +131,15 @@ mod tests {
 
     fn start() -> Instant {
         quorate_runtime::drive::Driver::simulation(0, 0).now()
+    }
+
+    #[test]
+    fn entry_begins_after_the_operations_of_the_previous_one() {
+        let start = start();
+        let mut clock = ReplicatedClock::new(1_000_000, start);
+        assert_eq!(clock.time_for_entry(at(start, 1), 200), 1_001_000);
+        assert_eq!(clock.time_for_entry(at(start, 1), 1), 1_001_200);
+        assert_eq!(clock.time_for_entry(at(start, 2), 1), 1_002_000);
     }
 
     #[test]

@@ -129,6 +129,10 @@ impl Application {
                 let key = session.to_string();
                 return Purpose { kind: TimerKind::SessionEnd, name: String::new(), key };
             }
+            TimerEvent::Acknowledgement(session) => {
+                let key = session.to_string();
+                return Purpose { kind: TimerKind::Acknowledgement, name: String::new(), key };
+            }
         };
         if let Some(rest) = stored.strip_prefix(SCHEDULE_PREFIX.as_bytes()) {
             let rest = String::from_utf8_lossy(rest);

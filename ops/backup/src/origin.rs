@@ -141,6 +141,9 @@ fn describe(
         Operation::Acknowledge { session, .. } => of_session(*session, "acknowledged requests"),
         Operation::FireTimer { name, .. } => match TimerEvent::from_name(name) {
             Some(TimerEvent::SessionEnd(session)) => of_session(session, "ended"),
+            Some(TimerEvent::Acknowledgement(session)) => {
+                of_session(session, "acknowledged requests")
+            }
             Some(TimerEvent::Module(key)) => of_timer(timer_text(key)),
             None => of_timer("timer".to_owned()),
         },

@@ -25,6 +25,23 @@ pub fn is_relay_command(payload: &[u8]) -> bool {
     RELAY_COMMANDS.iter().any(|name| calls(payload, name))
 }
 
+/// Returns an upper bound for the number of the author's handlers that a command runs for messages and their refusals.
+/// The library gives each of them a later microsecond, which the host must leave free.
+pub fn handlers_max(payload: &[u8]) -> u64 {
+    /// The JSON of a message, or of a refusal, is at least this long.
+    const ITEM_BYTES_MIN: u64 = 32;
+    let batch_max = u64::from(crate::messages::BATCH_MESSAGES_MAX);
+    if !is_reserved(payload) {
+        0
+    } else if calls(payload, "quorate.deliver") || calls(payload, "quorate.acknowledge") {
+        batch_max.min(payload.len() as u64 / ITEM_BYTES_MIN)
+    } else if calls(payload, "quorate.return") {
+        batch_max
+    } else {
+        0
+    }
+}
+
 /// Returns the name of the command or query that a relay calls with this payload.
 pub fn relay_function(payload: &[u8]) -> Option<&'static str> {
     RELAY_COMMANDS.into_iter().chain([RELAY_QUERY]).find(|name| calls(payload, name))

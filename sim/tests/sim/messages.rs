@@ -700,3 +700,45 @@ fn message_can_change_its_type_once_none_waits() {
     services.upgrade(shop, |sim| sim.upgrade_to::<Retyped>(b"").unwrap());
     assert_eq!(services.deliver(), Ok(()));
 }
+
+const PINGS: Outbox<bool> = Outbox::new("self/ping");
+const HANDLED: Set<Timestamp> = Set::new("handled");
+
+/// Notes the time of each handler. A ping says whether it is accepted.
+struct Pinger;
+
+#[module(name = "pinger", collections(HANDLED))]
+impl Pinger {
+    #[command]
+    fn send(cx: &mut Context<Self>, pings: Vec<bool>) -> Result<()> {
+        HANDLED.insert(cx, &cx.time())?;
+        pings.iter().try_for_each(|ping| PINGS.send(cx, ping))
+    }
+
+    #[message(from = "self")]
+    fn ping(cx: &mut Context<Self>, is_accepted: bool) -> Result<()> {
+        HANDLED.insert(cx, &cx.time())?;
+        if is_accepted { Ok(()) } else { Err(Error::new(1, "refused")) }
+    }
+
+    #[refused(PINGS)]
+    fn ping_refused(cx: &mut Context<Self>, _ping: bool) -> Result<()> {
+        HANDLED.insert(cx, &cx.time()).map(drop)
+    }
+
+    #[query]
+    fn times(cx: &ReadContext) -> Result<usize> {
+        Ok(HANDLED.range::<Timestamp>(cx, ..).count())
+    }
+}
+
+#[test]
+fn each_handler_of_a_batch_has_a_time_of_its_own() {
+    let mut services = Services::new(1);
+    let pinger = services.add("pinger", 1, Sim::native::<Pinger>);
+    for _ in 0..2 {
+        services.partition(&pinger, 1).send([true, false].repeat(20)).unwrap();
+        services.deliver().unwrap();
+    }
+    assert_eq!(services.partition(&pinger, 1).times().unwrap(), 2 * 41);
+}

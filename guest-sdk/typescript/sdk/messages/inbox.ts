@@ -223,6 +223,7 @@ function takeMessages(
       return { why, elsewhere: isHalved() ? misplaced(handlers, delivery, at) : [] };
     }
     const refusal = refusalOf(() => atomically(() => admitted.run(cx)));
+    host.advanceTime();
     noteTaken(receipt, next.mark, refusal);
   }
   return undefined;

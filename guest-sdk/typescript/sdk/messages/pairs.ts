@@ -214,6 +214,7 @@ function runOnRefused(cx: Context, pair: Pair, name: string, refusal: Refusal): 
     return refusalOf(() => atomically(() => outbox.takeBack(cx, body, refusal)))?.message;
   } finally {
     isHandlingRefusal = false;
+    host.advanceTime();
   }
 }
 

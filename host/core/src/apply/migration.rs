@@ -460,6 +460,8 @@ impl EntryExecutor<'_> {
         if !is_success && event.tag == tag::SESSION_EXPIRED {
             let retry = TimerEvent::SessionEnd(event.session);
             self.retry_event(retry, self.meta.time_us, event.body)?;
+        } else if event.tag == tag::REQUEST_ACKNOWLEDGED {
+            self.settle_acknowledgement(event.session, &event.body, is_success)?;
         }
         Ok(())
     }

@@ -223,6 +223,10 @@ impl EntryExecutor<'_> {
         tag: u8,
         write_body: impl FnOnce(&mut Vec<u8>),
     ) -> Result<CompletedCall, Fault> {
+        // One operation can run several hooks, as when a command closes sessions.
+        if self.operation.calls > 0 {
+            self.advance_time(1);
+        }
         self.call(self.active_hash()?, Export::Apply, session, tag, write_body)
     }
 
@@ -297,6 +301,7 @@ impl EntryExecutor<'_> {
         let step = if self.level >= levels::STEPS { StepKind::mark(&mut input) } else { None };
         self.module.context.set_limits(&self.module.limits, step);
         self.module.context.set_shows_sessions(header.shows_sessions);
+        self.module.context.set_resets_variables(self.level >= levels::RESET_VARIABLES);
         self.module.call(self.operation.id, module, export, &input)
     }
 
@@ -313,7 +318,16 @@ impl EntryExecutor<'_> {
         let is_frozen = self.is_frozen();
         let shows_sessions = self.level >= levels::LIVE_SESSIONS;
         let time_us = self.meta.time_us;
-        CallHeader { time_us, index, position, seed, session, is_frozen, shows_sessions }
+        CallHeader {
+            time_us,
+            index,
+            position,
+            seed,
+            session,
+            is_frozen,
+            shows_sessions,
+            is_live: false,
+        }
     }
 
     /// Takes over the writes and effects of a call.

@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 use quorate_protocol::{Generation, RequestId, SessionId};
 
 use super::{ApplyEvent, EarlyExit, EntryExecutor, Output, QuietLimit};
-use crate::keys;
+use crate::keys::{self, TimerEvent};
+use crate::levels;
 use crate::module_input::tag;
 use crate::records::{OutboxEntry, PayloadId, PayloadReferences, SessionProgress};
 use crate::result::{EndReason, OperationResult, Refusal};
@@ -96,11 +97,31 @@ impl EntryExecutor<'_> {
             }
             self.delete_requests(session, &mut progress, up_to)?;
             self.records.put_progress(session, progress);
-            self.call_hook(Some(session), tag::REQUEST_ACKNOWLEDGED, |input| {
-                input.extend_from_slice(&up_to.0.to_le_bytes());
-            })?;
+            let body = up_to.0.to_le_bytes();
+            let write_body = |input: &mut Vec<u8>| input.extend_from_slice(&body);
+            let is_success =
+                self.call_hook(Some(session), tag::REQUEST_ACKNOWLEDGED, write_body)?;
+            self.settle_acknowledgement(session, &body, is_success)?;
         }
         Ok(OperationResult::Acknowledged { up_to })
+    }
+
+    /// Repeats the hook for an acknowledgement if it has failed. An acknowledgement covers all earlier ones of its
+    /// session, so it replaces a repeat that is waiting.
+    pub(super) fn settle_acknowledgement(
+        &mut self,
+        session: SessionId,
+        body: &[u8],
+        is_success: bool,
+    ) -> Result<(), Fault> {
+        if self.level < levels::REPEATED_ACKNOWLEDGEMENTS {
+            return Ok(());
+        }
+        let event = TimerEvent::Acknowledgement(session);
+        if is_success {
+            return self.cancel_timer(event);
+        }
+        self.retry_event(event, self.meta.time_us, body.to_vec())
     }
 
     /// Deletes the requests up to `up_to` from an outbox, and their payloads if no other outbox has

@@ -265,9 +265,9 @@ impl EntryExecutor<'_> {
         // No key may have changed since a step copied it.
         require(is_range_empty(self.base, keys::changed_keys())?)?;
         require(!library::has_waiting_messages(self.base)?)?;
-        // If the module has failed at the end of a session, a timer repeats that hook. After the switch, the hook would
+        // If the module has failed at an event of a session, a timer repeats that hook. After the switch, the hook would
         // run only at the source, although the session may have had data in both halves.
-        if !is_range_empty(self.base, keys::session_end_timers())? {
+        if !is_range_empty(self.base, keys::hook_timers())? {
             return Err(SplitFailure::HookFails.into());
         }
         Ok(())

@@ -1,6 +1,6 @@
 //! Sets, cancels and fires timers.
 //!
-//! A timer delivers a [`TimerEvent`] to the module: either a timer that the module has set itself, or the end of a
+//! A timer delivers a [`TimerEvent`] to the module: either a timer that the module has set itself, or an event of a
 //! session that the module has failed to handle. If the module fails at an event, a timer delivers the event again.
 //!
 //! Each timer has two keys in the state. One has the timer's name, which follows from its event, and holds the record.
@@ -95,6 +95,11 @@ impl EntryExecutor<'_> {
             })?,
             TimerEvent::SessionEnd(session) => {
                 self.call_hook(Some(session), tag::SESSION_EXPIRED, |input| {
+                    input.extend_from_slice(&timer.payload);
+                })?
+            }
+            TimerEvent::Acknowledgement(session) => {
+                self.call_hook(Some(session), tag::REQUEST_ACKNOWLEDGED, |input| {
                     input.extend_from_slice(&timer.payload);
                 })?
             }

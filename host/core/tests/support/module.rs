@@ -112,6 +112,10 @@ pub(crate) struct Call {
 /// `input` begins with a header: the time (8 bytes), the index of the entry (8), the position in it (4), the random
 /// seed (16), the session (16), a byte that is 1 if there is a session, the tag (1), and flags (8).
 impl Call {
+    pub(crate) fn time_us(&self) -> u64 {
+        u64::from_le_bytes(self.input[..8].try_into().unwrap())
+    }
+
     pub(crate) fn tag(&self) -> u8 {
         self.input[53]
     }

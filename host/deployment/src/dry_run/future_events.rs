@@ -48,6 +48,9 @@ pub(super) fn timers(state: &dyn StateView) -> Result<Vec<FutureEvent>, Fault> {
             Some(TimerEvent::SessionEnd(session)) => {
                 (Vec::new(), format!("end of session {session}"))
             }
+            Some(TimerEvent::Acknowledgement(session)) => {
+                (Vec::new(), format!("acknowledgement of session {session}"))
+            }
             None => continue,
         };
         let count = counts.entry(collection).or_default();

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
 use quorate_core::entry::Operation;
-use quorate_core::function::{FunctionKind, FunctionName, OTHER, SESSION_END};
+use quorate_core::function::{ACKNOWLEDGEMENT, FunctionKind, FunctionName, OTHER, SESSION_END};
 use quorate_core::module::{Export, ModuleHash, ModuleReturn, Modules as _, PayloadKind, Trap};
 use quorate_core::pauses::Pauses;
 use quorate_core::query;
@@ -253,7 +253,7 @@ impl ModuleFunctions {
             Operation::CloseSession { .. } | Operation::ExpireSession { .. } => {
                 unlisted(Hook, SESSION_END)
             }
-            Operation::Acknowledge { .. } => unlisted(Hook, "acknowledgement"),
+            Operation::Acknowledge { .. } => unlisted(Hook, ACKNOWLEDGEMENT),
             Operation::Activate { .. }
             | Operation::ActivateDescribed { .. }
             | Operation::Reinstall { .. }

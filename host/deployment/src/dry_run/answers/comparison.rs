@@ -228,6 +228,7 @@ mod tests {
             EntryResult {
                 index: 1,
                 time_us: 0,
+                ended_us: 0,
                 writes: [].into(),
                 results: vec![OperationResult::Done],
                 outputs: [(0, outputs.collect())].into(),
