@@ -2,6 +2,7 @@
 //! and the time. A command gets a [`Context`], which can also write, draw random numbers, set timers and reach clients.
 
 use std::borrow::Cow;
+use std::cell::Cell;
 use std::fmt;
 use std::marker::PhantomData;
 use std::ops::Deref;
@@ -33,6 +34,8 @@ pub struct ReadContext<'a> {
     host: &'a dyn Host,
     /// The fields with which the host begins each input, such as the time, the session and the random seed.
     header: Header,
+    /// True in a live query, until it has read the time.
+    must_report_time: Cell<bool>,
     /// True if this is the reading part of a [`Context`], and false in a query.
     may_write: bool,
     is_migrating: bool,
@@ -60,6 +63,7 @@ impl<'a> ReadContext<'a> {
             if const { M::__DEFINITION.is_some() } { Some(is_listed::<M>) } else { None };
         Self {
             host,
+            must_report_time: Cell::new(header.is_live),
             header,
             may_write: false,
             is_migrating: false,
@@ -196,17 +200,26 @@ impl<'a> ReadContext<'a> {
         self.host.session_client(session)
     }
 
-    /// Returns the replicated time of the log entry.
+    /// Returns the replicated time. Each command, timer and hook of a cluster has a later one than the last.
     ///
-    /// For a query this is the current time of the leader. On a follower it is the time of the last
-    /// applied entry.
+    /// For a query this is the current time of the leader. For a stale query on a follower, it is the time of the
+    /// last applied entry.
     pub fn time(&self) -> Timestamp {
+        self.report_time();
         self.header.time
     }
 
     /// Returns the index of the log entry. For a query this is the last applied entry.
     pub fn log_index(&self) -> u64 {
+        self.report_time();
         self.header.index
+    }
+
+    /// Tells the node that the answer of a live query can change although no data does.
+    fn report_time(&self) {
+        if self.must_report_time.replace(false) {
+            self.host.get(quorate_layout::names::TIME_KEY);
+        }
     }
 
     /// Returns the position of the operation in its log entry, from 0.
@@ -252,11 +265,13 @@ pub struct Context<'a, M> {
     pub(crate) is_handling_refusal: bool,
     /// The hash of the running call's partition key, such as the customer `ann`. See [`Context::random`] for its use.
     pub(crate) key_hash: Option<u32>,
+    /// True once a write has seen that the cluster is the only partition. Later writes then need no check.
+    pub(crate) is_alone: bool,
     /// Set by the default [`Module::session_adopted`], so that `session_created` decides on a new worker.
     pub(crate) checks_new_worker: bool,
     /// The error of the first timer that was too large. [`Context::set_timer`] has no result, so [`Context::run`]
     /// returns it.
-    refused_timer: Option<Error>,
+    pub(crate) refused_timer: Option<Error>,
     module: PhantomData<fn() -> M>,
 }
 
@@ -271,6 +286,7 @@ impl<'a, M: Module> Context<'a, M> {
             has_written: false,
             is_handling_refusal: false,
             key_hash: None,
+            is_alone: false,
             checks_new_worker: false,
             refused_timer: None,
             module: PhantomData,
@@ -297,6 +313,11 @@ impl<'a, M: Module> Context<'a, M> {
     /// Notes that the rest of this operation runs the handlers of messages.
     pub(crate) fn begin_delivery(&mut self) {
         self.read.is_delivering = true;
+    }
+
+    /// Gives the next handler of a batch a time of its own. The host leaves a microsecond free for each.
+    pub(crate) fn advance_time(&mut self) {
+        self.read.header.time = self.read.header.time.after(std::time::Duration::from_micros(1));
     }
 
     pub(crate) fn begin_session_hook(&mut self, hook: SessionHook) {
@@ -340,6 +361,7 @@ impl<'a, M: Module> Context<'a, M> {
         }
         inner.is_handling_refusal = self.is_handling_refusal;
         inner.key_hash = self.key_hash;
+        inner.is_alone = self.is_alone;
         inner.read.session_hook = self.read.session_hook;
         // Lend the generator to the part, so that it does not repeat the numbers of this operation.
         std::mem::swap(&mut inner.random, &mut self.random);

@@ -49,7 +49,7 @@ impl Manifest {
     ///
     /// ```json
     /// {"name":"kv","version":"1.0.0","abi":1,"state-version":3,"migrates-from":[1,2],"migrates-down-to":[],
-    ///  "codec":"json","sdk":"0.1.0"}
+    ///  "codec":"json","reports-time":true,"sdk":"0.1.0"}
     /// ```
     ///
     /// Each list begins with the state versions for which the author has written a migration. Then come the versions
@@ -68,7 +68,7 @@ impl Manifest {
             .list(self.state.migrates_down_to, self.state.goes_back_to())
             .text(",\"codec\":\"")
             .text(self.codec)
-            .text("\",\"sdk\":\"")
+            .text("\",\"reports-time\":true,\"sdk\":\"")
             .text(env!("CARGO_PKG_VERSION"))
             .text(if self.is_strict { "\",\"strict\":true}" } else { "\"}" })
     }
@@ -167,7 +167,7 @@ mod tests {
             serde_json::json!({
                 "name": "kv", "version": "0.1.0-rc.1", "abi": 1, "state-version": 4_294_967_295_u32,
                 "migrates-from": [1, 20], "migrates-down-to": [], "codec": "raw",
-                "sdk": env!("CARGO_PKG_VERSION"), "strict": true,
+                "sdk": env!("CARGO_PKG_VERSION"), "strict": true, "reports-time": true,
             })
         );
     }

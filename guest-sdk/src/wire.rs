@@ -28,6 +28,8 @@ pub(crate) struct Header {
     pub(crate) is_step: bool,
     /// True if the host can say whether a session lives.
     pub(crate) shows_sessions: bool,
+    /// True for a live query, which must report that it reads the time.
+    pub(crate) is_live: bool,
 }
 
 /// The bit for [`Header::is_frozen`] in the flags.
@@ -38,6 +40,8 @@ const FLAG_STEP: u64 = 2;
 const FLAG_DESCRIPTION: u64 = 4;
 /// The bit for [`Header::shows_sessions`].
 const FLAG_SESSIONS: u64 = 8;
+/// The bit for [`Header::is_live`].
+const FLAG_LIVE: u64 = 16;
 
 /// Body of an input, after the header.
 #[derive(Debug, Clone)]
@@ -221,8 +225,18 @@ pub(crate) fn decode_input(input: &[u8]) -> Option<(Header, Call<'_>)> {
     let is_frozen = flags & FLAG_FROZEN != 0;
     let is_step = flags & FLAG_STEP != 0;
     let shows_sessions = flags & FLAG_SESSIONS != 0;
-    let header =
-        Header { time, index, position, seed, session, is_frozen, is_step, shows_sessions };
+    let is_live = flags & FLAG_LIVE != 0;
+    let header = Header {
+        time,
+        index,
+        position,
+        seed,
+        session,
+        is_frozen,
+        is_step,
+        shows_sessions,
+        is_live,
+    };
     let call = match tag {
         1 => Call::Command { payload: reader.rest() },
         2 => Call::SessionCreated { capabilities: reader.capabilities()? },

@@ -37,6 +37,7 @@ use crate::backups::deploy;
 use crate::memory::{Cluster, Host, limits, wait_until};
 
 mod places;
+mod time;
 mod visitors;
 
 type Events = quorate_tests::events::Events<DuplexStream>;

@@ -97,4 +97,4 @@
     (call $query (call $letter_of_user (local.get $input))))
   {EXPORTS}
   (@custom "quorate_manifest"
-    "{\"name\":\"till\",\"version\":\"{VERSION}.0.0\",\"abi\":1,\"state-version\":1,\"codec\":\"json\"}"))
+    "{\"name\":\"till\",\"version\":\"{VERSION}.0.0\",\"abi\":1,\"state-version\":1,\"codec\":\"json\",\"reports-time\":true}"))

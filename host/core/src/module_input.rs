@@ -81,6 +81,8 @@ pub struct CallHeader {
     pub is_frozen: bool,
     /// Set if the module may ask whether a session lives. This is bit 3 of the flags.
     pub shows_sessions: bool,
+    /// Set for a live query, which should report whether it reads the time. This is bit 4 of the flags.
+    pub is_live: bool,
 }
 
 impl CallHeader {
@@ -94,7 +96,9 @@ impl CallHeader {
         input.extend_from_slice(&self.session.map_or([0; 16], |session| session.0));
         input.push(u8::from(self.session.is_some()));
         input.push(tag);
-        let flags = u64::from(self.is_frozen) | u64::from(self.shows_sessions) << 3;
+        let flags = u64::from(self.is_frozen)
+            | u64::from(self.shows_sessions) << 3
+            | u64::from(self.is_live) << 4;
         input.extend_from_slice(&flags.to_le_bytes());
         write_body(&mut input);
         input

@@ -329,6 +329,11 @@ impl QueryTarget {
         Ok(Some(Self { module: active.hash, limits: limits(state)?, header }))
     }
 
+    /// Tells the module that the queries are live ones.
+    pub fn set_live(&mut self) {
+        self.header.is_live = true;
+    }
+
     /// Returns the input of `quorate_query`.
     pub fn input(&self, session: Option<SessionId>, payload: &[u8]) -> Vec<u8> {
         let header = CallHeader { session, ..self.header };

@@ -2,12 +2,20 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use quorate_layout::names::TIME_KEY;
+
+use crate::keys;
 use crate::state::{Fault, KeyRange, Order, StateView, Value, Visit, key_after};
 
 /// Neighbouring ranges are joined beyond this number. The set then also has keys that were not read.
 pub const RANGES_MAX: usize = 256;
 /// Larger than every key of the state.
 const END: &[u8] = &[0xff];
+
+/// Returns the key that stands for the time in a [`ReadSet`]. It has no value.
+pub fn time_key() -> Vec<u8> {
+    keys::module_entry(TIME_KEY)
+}
 
 /// Ranges of keys, sorted and disjoint.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -61,6 +69,11 @@ impl RecordingView {
         ReadSet::new(std::mem::take(&mut *self.ranges()))
     }
 
+    /// Counts `key` as read.
+    pub fn note_key(&self, key: &[u8]) {
+        self.note((key.to_vec(), key_after(key)));
+    }
+
     fn ranges(&self) -> MutexGuard<'_, Vec<KeyRange>> {
         self.ranges.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -77,7 +90,7 @@ impl RecordingView {
 impl StateView for RecordingView {
     fn get(&self, key: &[u8]) -> Result<Option<Value>, Fault> {
         // The absence of a key is a result too.
-        self.note((key.to_vec(), key_after(key)));
+        self.note_key(key);
         self.view.get(key)
     }
 

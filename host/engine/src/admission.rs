@@ -50,6 +50,16 @@ pub fn core_level(code: &[u8]) -> u32 {
     ParsedModule::parse(code).map_or(levels::FIRST, |module| rules::core_level(&module))
 }
 
+/// Returns true if the live queries of a module report whether they read the time.
+pub(crate) fn reports_time(code: &[u8]) -> bool {
+    let sections = Parser::new(0).parse_all(code).filter_map(|payload| match payload {
+        Ok(Payload::CustomSection(section)) => Some(section),
+        _ => None,
+    });
+    let mut manifests = sections.filter(|section| section.name() == manifest::MANIFEST_SECTION);
+    manifests.next().is_some_and(|section| manifest::reports_time(section.data()))
+}
+
 pub(crate) fn reject(code: &'static str, detail: impl Into<String>) -> ModuleRejection {
     ModuleRejection { code, detail: detail.into() }
 }

@@ -86,7 +86,7 @@ impl Leader<'_> {
             self.state.sessions.postpone(late);
         }
         // The replicated time follows the wall clocks of a quorum.
-        self.state.clock.adjust(now, self.deps.quorum_clocks_us());
+        self.deps.adjust_clock(&mut self.state.clock, now);
         if self.batcher.room_in(Source::AbandonedSessions) > 0
             && !self.state.is_confirming_expiry
             && self.state.sessions.has_overdue(now)

@@ -91,6 +91,7 @@ use leader_state::LeaderState;
 use query_scheduler::QueryScheduler;
 use reads::Reads;
 use revoked_keys::RevokedKeys;
+pub use session_opening::key_of_client;
 pub use takeover::MemberLevels;
 use takeover::Takeover;
 use topology::Topology;
@@ -161,9 +162,10 @@ pub struct GatewayDeps {
 }
 
 impl GatewayDeps {
-    /// Returns the wall clocks of a majority of the voters, or `None` if too few are known.
-    fn quorum_clocks_us(&self) -> Option<Vec<u64>> {
-        self.consensus.quorum_clocks_us(self.driver.wall_us())
+    /// Lets the leader's clock follow the wall clocks of a quorum, and publishes its time for the rest of the node.
+    fn adjust_clock(&self, clock: &mut replicated_clock::ReplicatedClock, now: Instant) {
+        clock.adjust(now, self.consensus.quorum_clocks_us(self.driver.wall_us()));
+        self.apply_status.time().set(clock.now_us(now), now);
     }
 }
 

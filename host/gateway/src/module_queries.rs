@@ -15,7 +15,7 @@ use quorate_core::function::{FunctionKind, FunctionName, OTHER};
 use quorate_core::module::{CallResult, Export, ModuleHash, ModuleReturn, Modules, Trap};
 use quorate_core::pauses::{PAUSED, PAUSED_MESSAGE, Pauses};
 use quorate_core::query::{self, QueryTarget};
-use quorate_core::read_set::{ReadSet, RecordingView};
+use quorate_core::read_set::{ReadSet, RecordingView, time_key};
 use quorate_core::split::{self, Role};
 use quorate_core::state::{Fault, StateView};
 use quorate_core::user::VISITOR;
@@ -175,9 +175,16 @@ impl Queries {
     }
 
     /// Begins a batch for live queries, which record the keys that they read, for [`QueryBatch::take_reads`]. Blocks.
-    pub(crate) fn recording_over(&self, view: &Arc<dyn StateView>, index: u64) -> QueryBatch<'_> {
-        // Queries see the given time or that of the last entry, whichever is later. So 0 selects the entry's time.
-        let instance = self.begin(view, index, 0, Recording::On);
+    pub(crate) fn recording_over(
+        &self,
+        view: &Arc<dyn StateView>,
+        index: u64,
+        time_us: u64,
+    ) -> QueryBatch<'_> {
+        let mut instance = self.begin(view, index, time_us, Recording::On);
+        if let Ok(instance) = &mut instance {
+            instance.active.set_live();
+        }
         QueryBatch { queries: self, instance, answered: 0 }
     }
 
@@ -318,12 +325,16 @@ impl QueryBatch<'_> {
         Some(self.instance.as_ref().ok()?.active.module)
     }
 
-    /// Returns the keys that queries have read since the last call.
+    /// Returns the keys that queries have read since the last call. A read of the time counts as one of [`time_key`].
     pub(crate) fn take_reads(&self) -> ReadSet {
-        match &self.instance {
-            Ok(QueryInstance { recorder: Some(recorder), .. }) => recorder.take(),
-            _ => ReadSet::default(),
+        let Ok(QueryInstance { recorder: Some(recorder), runner, .. }) = &self.instance else {
+            return ReadSet::default();
+        };
+        // The time is part of the input, so only the module can tell whether it has used it.
+        if !runner.reports_time() {
+            recorder.note_key(&time_key());
         }
+        recorder.take()
     }
 }
 

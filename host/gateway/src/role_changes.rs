@@ -74,7 +74,7 @@ impl Gateway {
         leader.sessions.postpone(self.deps.options.quorum_age_max);
         // Adjust the leader's clock to those of a majority before the first query. Otherwise queries could see time go
         // back.
-        leader.clock.adjust(now, self.deps.quorum_clocks_us());
+        self.deps.adjust_clock(&mut leader.clock, now);
         tracing::info!(
             term = leader.term,
             sessions = leader.sessions.len(),

@@ -141,7 +141,7 @@ impl Visitors {
             let index = view.applied_index();
             let view: Arc<dyn StateView> = view;
             let queries = cluster.queries.clone();
-            let time_us = cluster.driver.wall_us();
+            let time_us = cluster.apply_status.time().now_us(&cluster.driver);
             let request = trace.of_query();
             let run = move || {
                 // The thread keeps the permit, even if the request is cancelled.

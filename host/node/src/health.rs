@@ -30,7 +30,7 @@ use tokio::sync::watch;
 use crate::context::NodeContext;
 use crate::stalls::Stall;
 use crate::tasks::members::NOBODY;
-pub(crate) use read_index::{NotCurrent, catch_up, prove_current};
+pub(crate) use read_index::{NotCurrent, catch_up, learn_time, prove_current};
 pub(crate) use reporting::report;
 
 /// Observations that background tasks record for the verdict and the status.

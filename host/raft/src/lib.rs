@@ -9,6 +9,7 @@
 //! - A busy leader batches its commits, and the entries for a follower that the majority does not need
 //!   (`network/pacing.rs`).
 
+pub mod cluster_time;
 pub mod encoding;
 mod handle;
 pub mod local_node;

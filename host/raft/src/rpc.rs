@@ -118,10 +118,12 @@ pub enum Kind {
     Progress = 24,
     /// Asks for [`LARGE_ANSWER_BYTES`] of zeros, which show whether large packets reach the caller.
     LargeAnswer = 25,
+    /// Asks the leader for the [replicated time](crate::cluster_time). The answer is microseconds as u64.
+    Time = 26,
 }
 
 impl Kind {
-    const ALL: [Self; 22] = [
+    const ALL: [Self; 23] = [
         Self::Append,
         Self::AppendStream,
         Self::Vote,
@@ -144,6 +146,7 @@ impl Kind {
         Self::Hurry,
         Self::Progress,
         Self::LargeAnswer,
+        Self::Time,
     ];
 }
 

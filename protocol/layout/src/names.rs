@@ -54,3 +54,8 @@ pub const WORKER_CAPABILITY: &str = "work-on";
 pub const SLOTS_CAPABILITY: &str = "work-slots";
 /// Marks a worker that confirms each job before it begins. Any value counts.
 pub const CONFIRMS_CAPABILITY: &str = "work-confirms";
+
+// Keys that have no value.
+
+/// A live query reads this key to tell the node that its answer depends on the time.
+pub const TIME_KEY: &[u8] = b"quorate.time\0";

@@ -66,6 +66,12 @@ pub(super) fn parse(sections: &[&[u8]]) -> Result<Manifest, ModuleRejection> {
     })
 }
 
+/// Returns true if the manifest promises that a live query reports each read of the time.
+pub(super) fn reports_time(section: &[u8]) -> bool {
+    let manifest = serde_json::from_slice::<serde_json::Value>(section);
+    manifest.is_ok_and(|manifest| manifest["reports-time"] == true)
+}
+
 fn check(manifest: &ManifestJson) -> Result<(), String> {
     // This field is for tools. serde has checked its type.
     let _ = &manifest.sdk;

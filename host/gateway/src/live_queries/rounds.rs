@@ -8,6 +8,8 @@
 //! subscriber that does not get its turn keeps all its marks for the next round. So its answers belong to one view.
 //! Each subscription belongs to an HTTP stream, which takes its answers from a *mailbox*.
 //!
+//! The time counts as one more key, which changes once a second while a query has read it.
+//!
 //! A slow query cannot be interrupted, so the next round begins without it, on another thread. A round holds the lock
 //! of the lane except while a query runs. The overtaken round finishes only its current turn, over its own view.
 
@@ -20,6 +22,7 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use parking_lot::{Mutex, MutexGuard};
 use quorate_core::module::ModuleHash;
+use quorate_core::read_set::time_key;
 use quorate_core::state::StateView;
 use quorate_protocol::v2::TraceId;
 use quorate_raft::machine::changed_keys::Changes;
@@ -45,6 +48,14 @@ const OVERTAKE_AFTER: Duration = Duration::from_millis(75);
 const THREADS_MAX: usize = 4;
 /// Maximum number of HTTP streams that are woken before the task yields to the other tasks of the node.
 const WAKES_MAX: usize = 32;
+/// Shortest interval at which the queries that have read the time run again.
+const TICK_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval is at least this long for each such query, so that many of them leave time for changes of the data.
+const TICK_INTERVAL_PER_QUERY: Duration = Duration::from_millis(1);
+/// After a turn, the time marks no query of the subscriber for this many times the length of the turn.
+const REST_FACTOR: u32 = 10;
+/// The estimate of the time varies with the network. A larger step back corrects a wrong wall clock.
+const TIME_JITTER_US: u64 = 1_000_000;
 
 #[derive(Debug)]
 pub(super) enum Message {
@@ -73,7 +84,10 @@ pub(super) struct NewSubscription {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum NextRound {
     Now,
-    AfterEntryOrMessage,
+    /// Also at `tick`, if a query has read the time.
+    AfterEntryOrMessage {
+        tick: Option<Instant>,
+    },
     AfterMessage,
 }
 
@@ -105,6 +119,10 @@ struct Rounds {
     /// The hash of each query that has run into its deadline, and the time at which it may run again. Without this
     /// record, the task would lose seconds again for each subscriber of such a query.
     too_slow: BTreeMap<Hash, Instant>,
+    /// The replicated time of the newest round. It follows the node's estimate, but takes no small step back.
+    time_us: u64,
+    /// The instant at which the queries that have read the time are marked next. `None` if there are none.
+    next_tick: Option<Instant>,
     /// The queue to [`wake_streams`].
     to_wake: mpsc::UnboundedSender<Arc<Mailbox>>,
 }
@@ -129,6 +147,8 @@ pub(super) async fn run(
         read_ranges: RangeIndex::default(),
         queue: Queue::default(),
         too_slow: BTreeMap::new(),
+        time_us: 0,
+        next_tick: None,
         to_wake,
     };
     tokio::join!(biased; rounds.run(), wake_streams(filled_mailboxes));
@@ -173,11 +193,20 @@ impl Rounds {
             if overtaken.len() == THREADS_MAX {
                 overtaken.next().await;
             } else if next != NextRound::Now {
+                let tick = async {
+                    match next {
+                        NextRound::AfterEntryOrMessage { tick: Some(at) } => {
+                            tokio::time::sleep_until(at).await
+                        }
+                        _ => std::future::pending().await,
+                    }
+                };
                 tokio::select! {
                     biased;
                     () = has_message.notified() => {}
                     Some(_) = overtaken.next() => {}
-                    _ = applied.changed(), if next == NextRound::AfterEntryOrMessage => {}
+                    _ = applied.changed(), if next != NextRound::AfterMessage => {}
+                    () = tick => {}
                 }
             }
             // The round will see all entries so far, so only a later one needs to wake the task again.
@@ -222,6 +251,7 @@ impl Rounds {
                 queries,
                 mailboxes: BTreeMap::new(),
                 is_queued: false,
+                rests_until: None,
             }
         });
         // Even if its group exists, the new mailbox needs all answers, from a view that is newer than the subscription.
@@ -287,6 +317,13 @@ impl Rounds {
             (view as Arc<dyn StateView>, index)
         });
         this.mark(&changes);
+        let time_us = deps.apply_status.time().now_us(&deps.driver);
+        if time_us > this.time_us || this.time_us - time_us > TIME_JITTER_US {
+            this.time_us = time_us;
+        }
+        if this.next_tick.is_some_and(|tick| tick <= began) {
+            this.mark_readers_of_time(began);
+        }
         let changes = Arc::new(changes);
         for turn in this.running.values_mut() {
             turn.missed.changes.push(Arc::clone(&changes));
@@ -302,13 +339,17 @@ impl Rounds {
                 shared: &shared,
                 to_wake: this.to_wake.clone(),
                 index,
-                batch: deps.queries.recording_over(&view, index),
+                batch: deps.queries.recording_over(&view, index, this.time_us),
                 runs: BTreeMap::new(),
             };
             Self::take_turns(this, round);
         }
         observe(&deps.metrics.live_round_duration, deps.driver.now() - began);
-        if this.queue.is_empty() { NextRound::AfterEntryOrMessage } else { NextRound::Now }
+        if this.queue.is_empty() {
+            NextRound::AfterEntryOrMessage { tick: this.next_tick }
+        } else {
+            NextRound::Now
+        }
     }
 
     /// Marks the queries that have read a changed key, and queues their subscribers.
@@ -334,6 +375,25 @@ impl Rounds {
                 }
             }
         }
+    }
+
+    /// Marks the queries that have read the time, and sets the next tick.
+    fn mark_readers_of_time(&mut self, now: Instant) {
+        let time = [time_key()];
+        let mut readers = 0;
+        for (id, position) in self.read_ranges.candidates(&time) {
+            let Some(subscriber) = self.subscribers.get_mut(&id) else { continue };
+            if !subscriber.queries[position].reads.contains_any(&time) {
+                continue;
+            }
+            readers += 1;
+            if subscriber.rests_until.is_none_or(|until| until <= now) {
+                subscriber.queries[position].is_marked = true;
+                subscriber.enqueue(&mut self.queue, now);
+            }
+        }
+        let interval = TICK_INTERVAL.max(TICK_INTERVAL_PER_QUERY * readers);
+        self.next_tick = if readers > 0 { Some(now + interval) } else { None };
     }
 
     /// Gives turns to the queued subscribers, until the queue is empty or the time of the round is up.
@@ -388,6 +448,10 @@ impl Rounds {
         turn.share.count_turn(began, now);
         this.queue.count_turn(ticket, now - began);
         let Some(subscriber) = this.subscribers.get_mut(&id) else { return };
+        subscriber.rests_until = Some(now + (now - began) * REST_FACTOR);
+        if this.next_tick.is_none() && runs.iter().flatten().any(|(_, run)| run.has_read_time()) {
+            this.next_tick = Some(now + TICK_INTERVAL);
+        }
         match runs
             .and_then(|runs| round.finish_turn(subscriber, runs, &missed, &mut this.read_ranges))
         {

@@ -34,6 +34,8 @@ pub(super) struct Subscriber {
     pub(super) mailboxes: BTreeMap<u64, Arc<Mailbox>>,
     /// Stays true until the end of the turn.
     pub(super) is_queued: bool,
+    /// Until then, the passing of time marks no query. So a costly query does not run without a pause.
+    pub(super) rests_until: Option<Instant>,
 }
 
 pub(super) struct Query {

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::module::Trap;
-use quorate_core::read_set::ReadSet;
+use quorate_core::read_set::{ReadSet, time_key};
 use quorate_protocol::v2::{Outcome, TraceId};
 use quorate_raft::machine::changed_keys::Changes;
 use tokio::sync::{OnceCell, mpsc};
@@ -50,6 +50,12 @@ pub(super) struct Run {
     answer: Arc<Answer>,
     answer_hash: Hash,
     reads: Arc<ReadSet>,
+}
+
+impl Run {
+    pub(super) fn has_read_time(&self) -> bool {
+        self.reads.contains_any(&[time_key()])
+    }
 }
 
 /// A copy of all that a turn needs from its subscriber, which later rounds may change or remove meanwhile.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_raft::NotLeader;
-use quorate_raft::network::peer_client::ask_read_index;
+use quorate_raft::network::peer_client::{ask_read_index, ask_time};
 use quorate_raft::network::{LinkError, PeerError};
 use quorate_raft::types::NodeId;
 use tokio::time::timeout_at;
@@ -13,6 +13,8 @@ use crate::context::NodeContext;
 
 /// Time for a majority to confirm the leader, and for this node to apply what the leader had committed.
 const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(3);
+/// A follower counts the time by itself for this long, before it asks the leader again.
+const TIME_AGE_MAX: Duration = Duration::from_secs(1);
 
 /// The reason why a node cannot show that its data is current.
 #[derive(Debug, thiserror::Error)]
@@ -53,4 +55,19 @@ pub(crate) async fn prove_current(node: &NodeContext) -> Result<(), NotCurrent> 
     let asked = asked.unwrap_or_else(|_| Err(LinkError::Timeout { address: member.raft }.into()));
     let read_index = asked.map_err(|error| NotCurrent::Unanswered { leader, error })?;
     timeout_at(deadline, apply_status.wait_for(read_index)).await.map_err(|_| NotCurrent::Behind)
+}
+
+/// Asks the leader for the replicated time, unless this node leads, or has learned the time a moment ago.
+pub(crate) async fn learn_time(node: &NodeContext) {
+    let NodeContext { consensus, apply_status, local_node, transport, driver, .. } = node;
+    let time = apply_status.time();
+    if time.read_at().is_some_and(|at| driver.now() < at + TIME_AGE_MAX) {
+        return;
+    }
+    let Some(leader) = verdict(node).leader.filter(|leader| *leader != node.id()) else { return };
+    let Some(member) = consensus.members().remove(&leader) else { return };
+    let asked = ask_time(local_node, &**transport, leader, &member);
+    if let Ok(Some(time_us)) = timeout_at(driver.now() + TIME_AGE_MAX, asked).await {
+        time.set(time_us, driver.now());
+    }
 }

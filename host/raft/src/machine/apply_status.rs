@@ -18,6 +18,7 @@ use tokio::sync::{Notify, watch};
 use super::changed_keys::{ChangedKeys, Interest};
 use super::consistency_checks::{ConsistencyChecks, Digest};
 use super::known_splits::KnownSplits;
+use crate::cluster_time::ClusterTime;
 use crate::types::Entry;
 
 /// Shared by the apply thread, which updates it, and the rest of the node.
@@ -36,6 +37,7 @@ pub struct ApplyStatus {
     migration_step: watch::Sender<Option<u32>>,
     splits: watch::Sender<KnownSplits>,
     consistency_checks: ConsistencyChecks,
+    time: ClusterTime,
     /// See [`ApplyStatus::changed_keys`].
     changed_keys: [ChangedKeys; 3],
     /// See [`ApplyStatus::first_module_refused`].
@@ -65,6 +67,7 @@ impl Default for ApplyStatus {
             migration_step: watch::Sender::new(None),
             splits: watch::Sender::new(KnownSplits::default()),
             consistency_checks: ConsistencyChecks::default(),
+            time: ClusterTime::default(),
             changed_keys: [Interest::Answers, Interest::Answers, Interest::Data]
                 .map(ChangedKeys::new),
             first_module_refusal: Mutex::default(),
@@ -89,6 +92,15 @@ impl ApplyStatus {
             self.set_applied(applied.index);
         }
         Ok(())
+    }
+
+    pub fn time(&self) -> &ClusterTime {
+        &self.time
+    }
+
+    /// Returns true if the cluster is one of several partitions of a service.
+    pub fn is_one_of_several(&self) -> bool {
+        self.splits.borrow().is_one_of_several
     }
 
     /// Records the state hash after the entry at `index`.

@@ -627,6 +627,20 @@ pub async fn ask_read_index(
     Ok(u64::from_be_bytes(index))
 }
 
+/// Asks the leader for the replicated time, in microseconds since the Unix epoch. Returns `None` if it does not answer,
+/// or its release does not know the call.
+pub async fn ask_time(
+    local_node: &LocalNode,
+    transport: &dyn Transport,
+    node: NodeId,
+    member: &Member,
+) -> Option<u64> {
+    let to = NodeName { node, incarnation: member.incarnation };
+    let frame = local_node.envelope(to, Kind::Time).encode(&[]);
+    let answer = transport.link(node, member).call(Lane::Control, frame).await.ok()?;
+    <[u8; 8]>::try_from(&*answer).ok().map(u64::from_be_bytes)
+}
+
 /// Asks a member for the highest feature levels that it supports.
 pub async fn ask_levels(
     local_node: &LocalNode,

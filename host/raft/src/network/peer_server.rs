@@ -405,6 +405,10 @@ impl PeerService {
                     self.deps.consensus.raft().ensure_linearizable(ReadPolicy::ReadIndex).await;
                 Ok(Bytes::copy_from_slice(&read.map_err(refused)?.index().to_be_bytes()))
             }
+            Kind::Time => {
+                let time_us = self.deps.apply_status.time().now_us(&self.deps.driver);
+                Ok(Bytes::copy_from_slice(&time_us.to_be_bytes()))
+            }
             Kind::Levels => {
                 let known = query::supported_levels(&*self.deps.modules);
                 Ok(rpc::encode_levels(known))

@@ -1,0 +1,35 @@
+//! The current replicated time, as far as this node knows it.
+//!
+//! The time in the state stands still between two entries, and the node's wall clock may be wrong. So the leader's
+//! gateway publishes its clock here, and a follower that needs the time [asks](crate::rpc::Kind::Time) the leader.
+
+use parking_lot::Mutex;
+use quorate_runtime::drive::{Driver, Instant};
+
+#[derive(Debug, Default)]
+pub struct ClusterTime(Mutex<Option<Reading>>);
+
+#[derive(Debug, Clone, Copy)]
+struct Reading {
+    /// In microseconds since the Unix epoch.
+    time_us: u64,
+    at: Instant,
+}
+
+impl ClusterTime {
+    /// Records that the leader's clock has shown at least `time_us` at the instant `at`.
+    pub fn set(&self, time_us: u64, at: Instant) {
+        *self.0.lock() = Some(Reading { time_us, at });
+    }
+
+    /// Returns the instant of the last reading of the leader's clock.
+    pub fn read_at(&self) -> Option<Instant> {
+        self.0.lock().map(|reading| reading.at)
+    }
+
+    /// Returns the time in microseconds since the Unix epoch. Until a leader has told it, this is the wall clock.
+    pub fn now_us(&self, driver: &Driver) -> u64 {
+        let Some(Reading { time_us, at }) = *self.0.lock() else { return driver.wall_us() };
+        time_us + driver.now().saturating_duration_since(at).as_micros() as u64
+    }
+}
