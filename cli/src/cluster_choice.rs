@@ -17,6 +17,7 @@ use futures::future::join_all;
 use quorate_layout::place::Place;
 use quorate_operator::{
     Cluster, GrowingService, Identities, PartitionCount, Partitions, check_count_is_listed,
+    check_is_whole_service,
 };
 
 use crate::error::{CliError, Result};
@@ -67,6 +68,17 @@ impl GlobalArgs {
     pub(crate) async fn cluster(&self) -> Result<Cluster> {
         let cluster = self.cluster_of_nodes().await?;
         self.check_lists_all_partitions().await?;
+        Ok(cluster)
+    }
+
+    /// Like [`Self::cluster`], for a command that shows data. Only `--partition` can ask for a part of it.
+    pub(crate) async fn cluster_with_data(&self) -> Result<Cluster> {
+        if self.chosen_service()?.is_some() {
+            return self.cluster().await;
+        }
+        let cluster = self.unlisted_cluster()?;
+        // A cluster without a majority names no place, and `--stale` must still show its data.
+        check_is_whole_service(cluster.stored_place().await.ok().flatten().as_ref())?;
         Ok(cluster)
     }
 

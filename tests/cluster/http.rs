@@ -135,6 +135,32 @@ async fn stream_continues_through_another_node() {
     assert!(!cluster.log(leader).contains("quorate_client::requests"), "{}", cluster.log(leader));
 }
 
+#[tokio::test]
+async fn plain_stream_does_not_continue_after_a_gap() {
+    let mut cluster = start("kv", false).await;
+    let leader = cluster.wait_for_leader().await.unwrap();
+    let follower = cluster.follower().await.unwrap();
+    let path = "/v1/stream/watch";
+    let mut stream = RawStream::open(cluster.http_address(leader), path, "", KEY_A).await;
+    // The node sends at most ten events ahead, so the arrival of the last one shows that the second is acknowledged.
+    for value in 1..=12 {
+        set(&cluster, leader, value).await;
+    }
+    stream.read_until(&change_event(12)).await;
+    let session = stream.session_header();
+    let claim = session.trim().strip_prefix("quorate-session: ").unwrap().replace(':', ".");
+    let after = |number: u64| format!("Last-Event-ID: {claim}.{number}\r\n");
+
+    for (headers, body) in [(after(1), KEY_A), (session, "")] {
+        let path = if body.is_empty() { "/v1/stream" } else { path };
+        let (status, problem) = post(&cluster, follower, path, &headers, body).await;
+        assert_eq!((status, problem["type"].as_str()), (410, Some("urn:quorate:events-lost")));
+    }
+    let mut stream = RawStream::open(cluster.http_address(follower), path, &after(12), KEY_A).await;
+    set(&cluster, leader, 13).await;
+    stream.read_until(&change_event(13)).await;
+}
+
 /// A worker needs no library. It opens a stream without a command, and names a *capability*: the kind of job that it
 /// takes. The module work-queue sends it such jobs as events, and accepts a result only from the worker's session.
 #[tokio::test]

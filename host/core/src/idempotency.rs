@@ -196,6 +196,26 @@ impl KeyLedger {
     }
 }
 
+/// Returns true if a response is stored for `key` with this lifetime, and has not expired.
+///
+/// # Errors
+/// If the state cannot be read.
+pub fn is_stored(
+    state: &dyn StateView,
+    key: &[u8; 16],
+    lifetime: KeyLifetime,
+) -> Result<bool, Fault> {
+    let level = query::levels(state)?.core;
+    let minute = KeyLedger::read(state, lifetime)?.minute;
+    let current = KeyPeriod::current(lifetime, minute, level);
+    for period in KeyPeriod::past(lifetime, minute, level).chain([current]) {
+        if state.get(&keys::keyed_response(period, key))?.is_some() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 pub(crate) fn minute(time_us: u64) -> u64 {
     time_us / 60_000_000
 }

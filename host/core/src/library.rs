@@ -5,11 +5,16 @@ use quorate_layout::place::{PLACE_KEY, Place};
 use crate::keys;
 use crate::state::{Fault, Order, StateView, Visit};
 
+/// Returns the key of the [`stored_place`] in the state.
+pub fn place_key() -> Vec<u8> {
+    keys::module_entry(PLACE_KEY)
+}
+
 /// Returns the place that the library has stored.
 ///
 /// A module without the library may write anything under the key. Such a value counts as no place.
 pub fn stored_place(state: &dyn StateView) -> Result<Option<Place>, Fault> {
-    let Some(value) = state.get(&keys::module_entry(PLACE_KEY))? else { return Ok(None) };
+    let Some(value) = state.get(&place_key())? else { return Ok(None) };
     Ok(serde_json::from_slice(&value).ok())
 }
 

@@ -9,7 +9,8 @@
 //! list were too short, or in the wrong order.
 //!
 //! A split turns `2 of 4` into `2 of 8` and `6 of 8`. A client that names no place may still believe that it reaches all
-//! the data. So a partition that comes from a split serves only clients that name its place.
+//! the data. So a partition that comes from a split serves only clients that name its place. Any other partition opens
+//! sessions only for such clients, because a session can send any call.
 
 use quorate_core::library::stored_place;
 use quorate_core::split::{Phase, Role};
@@ -20,6 +21,11 @@ use quorate_raft::machine::known_splits::KnownSplits;
 /// The reason for refusing a client that names no place.
 const NO_PLACE_NAMED: &str = "the service has been split, so this cluster has only a part of its data; use a \
                               client of all partitions, such as `PartitionedClient` or `quorate --service`";
+
+/// The same for a service that has had several partitions from its beginning.
+const ONE_OF_SEVERAL: &str = "this cluster is one of several partitions, so it has only a part of the data; use a \
+                              client of all partitions, such as `PartitionedClient` or `quorate --service`, \
+                              or over HTTP send the header Quorate-Place";
 
 /// Is added to the reason for a client that expects a split which this cluster does not know.
 const RESTART_ADVICE: &str = "if the service was restored to a time before a split, restart the client with the \
@@ -47,7 +53,11 @@ pub fn check_stored(
         // A client without a place is refused if the cluster has ever been split. So check at the largest possible
         // index.
         let after_all_splits = u64::MAX;
-        let checked = check_not_split(None, &KnownSplits::read(state)?, after_all_splits);
+        let splits = KnownSplits::read(state)?;
+        let mut checked = check_not_split(None, &splits, after_all_splits);
+        if checked.is_ok() && splits.is_one_of_several {
+            checked = Err(ONE_OF_SEVERAL.to_owned());
+        }
         return Ok(checked.map_err(PlaceRefusal::Wrong));
     };
     let stored = stored_place(state)?;
@@ -129,8 +139,11 @@ mod tests {
     #[test]
     fn answer_from_the_switch_on_needs_the_new_place() {
         // The cluster becomes `1 of 2` at entry 10, and `1 of 4` at entry 20.
-        let splits =
-            KnownSplits { running: None, past: vec![past_split(1, 10), past_split(2, 20)] };
+        let splits = KnownSplits {
+            running: None,
+            past: vec![past_split(1, 10), past_split(2, 20)],
+            ..KnownSplits::default()
+        };
         for (place, first_refused_index) in [("none", 10), ("1 of 1", 10), ("1 of 2", 20)] {
             assert!(is_served(place, &splits, first_refused_index - 1), "{place}");
             assert!(!is_served(place, &splits, first_refused_index), "{place}");
@@ -144,7 +157,7 @@ mod tests {
     fn target_needs_its_place_before_the_switch() {
         let splits = |role| KnownSplits {
             running: Some(RunningSplit { role, phase: Phase::Ready, attempt: 1, count: 1 }),
-            past: Vec::new(),
+            ..KnownSplits::default()
         };
         // Until its switch, a source has all the data. A target never has more than its half, so it counts as split
         // from the start.

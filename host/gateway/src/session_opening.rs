@@ -359,7 +359,7 @@ fn hash_of_creation_key(key: CreationKey, client: Option<&str>) -> CreationKey {
 }
 
 /// Hashes a key that a client has chosen, so that two clients with the same key get different hashes.
-pub(super) fn key_of_client(key: [u8; 16], client: Option<&str>) -> [u8; 16] {
+pub fn key_of_client(key: [u8; 16], client: Option<&str>) -> [u8; 16] {
     let client = client.unwrap_or_default();
     let mut hash = [0; 16];
     let hashed = blake3::hash(&[&key, client.as_bytes()].concat());

@@ -101,7 +101,8 @@ async fn run_command(
         api.users.quotas.count_command(user)?;
     }
     let StartedApi { cluster, link, .. } = api.started()?;
-    let request = RequestJson::read(PayloadKind::Command, name, body)?.sent_by(sender);
+    let request =
+        RequestJson::read(PayloadKind::Command, name, body)?.sent_by(sender).sent_to(place);
     // Only a *numbered* command has a position: the id of its client's sequence of commands, and its number in it.
     let position = options.turn.as_ref().map(|turn| turn.position);
     if position.is_some() && !api.has_sequences() {
@@ -112,6 +113,8 @@ async fn run_command(
         IdempotencyKey::NONE
     } else {
         IdempotencyKey::read_or_generate(options.key, &cluster.driver)?
+            .with_stored_lifetime(&cluster.state, sender)
+            .map_err(|fault| Problem::unavailable(&fault.to_string()))?
     };
     let envelope = CommandEnvelope {
         sender,
@@ -266,7 +269,7 @@ async fn run_query(
 ) -> Result<Answer, Problem> {
     sender.require(|caller| caller.may_query)?;
     let started = api.started()?;
-    let request = RequestJson::read(PayloadKind::Query, name, body)?.sent_by(sender);
+    let request = RequestJson::read(PayloadKind::Query, name, body)?.sent_by(sender).sent_to(place);
     let consistency = read_consistency(params)?;
     // Limits the queries of one user that run at the same time.
     let _query_permit = match sender.user() {

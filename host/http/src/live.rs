@@ -47,7 +47,7 @@ pub(crate) async fn open(api: Arc<Api>, request: &ApiRequest<'_>) -> Result<Resp
             "`?{params}` is unknown; live queries have no options"
         )));
     }
-    let queries = read_queries(sender, name, body)?;
+    let queries = read_queries(sender, name, body, request.place)?;
     let permits = take_permits(&api, sender, queries.len())?;
     // The *share* is the sender's budget of memory and CPU time. All streams of a user must get the same share, which
     // is kept in the user's entry in `quotas`. This comes after `take_permits`, because the entry of a user without a

@@ -25,6 +25,7 @@ use serde_json::value::RawValue;
 
 use crate::api::Api;
 use crate::cluster::Cluster;
+use crate::place::NamedPlace;
 use crate::problem::Problem;
 use crate::sender::Sender;
 use crate::visitors::Visitors;
@@ -71,6 +72,8 @@ pub(crate) struct RequestJson {
     other_json: Option<String>,
     /// True if the sender is a person, signed in (a user) or not (a visitor), and not a program of the operator.
     is_from_person: bool,
+    /// True if the sender has said which partition it expects.
+    pub(crate) names_place: bool,
     /// The limits that all visitors share. Set if the sender is a visitor.
     visitors: Option<Arc<Visitors>>,
 }
@@ -108,6 +111,7 @@ impl RequestJson {
             json,
             other_json,
             is_from_person: false,
+            names_place: false,
             visitors: None,
         })
     }
@@ -115,6 +119,10 @@ impl RequestJson {
     /// Records the kind of the sender, which decides what the request may do and which errors it gets.
     pub(crate) fn sent_by(self, sender: &Sender) -> Self {
         Self { is_from_person: !sender.is_client(), visitors: sender.visitors().cloned(), ..self }
+    }
+
+    pub(crate) fn sent_to(self, place: NamedPlace) -> Self {
+        Self { names_place: place.expected.is_some(), ..self }
     }
 
     /// Returns the export that a module needs to accept this request from a user or visitor.
@@ -221,6 +229,7 @@ impl Cluster {
             let detail = format!("{bytes} bytes, at most {COMMAND_BYTES_MAX} are allowed");
             return Err(RequestError::Refused(Problem::too_large(detail)));
         }
+        self.check_partition_key(&view, module, request).await?;
         self.check_time_units(&view, module, request).await?;
         Ok(Encoded { module, payload })
     }

@@ -5,15 +5,22 @@
 //! A split changes the place while requests run. So the place of a request is checked three times: when the request
 //! arrives, before each attempt to send it to the leader, and against the log entry of its answer.
 
+use std::sync::Arc;
+
 use axum::http::{HeaderMap, HeaderName, StatusCode};
+use quorate_core::module::ModuleHash;
 use quorate_core::query;
 use quorate_core::split::{self, Role};
 use quorate_core::state::Fault;
 use quorate_gateway::place::{self, PlaceRefusal};
+use quorate_layout::calls::is_reserved;
 use quorate_layout::place::ExpectedPlace;
+use quorate_schema::function_name;
+use quorate_storage::state::AppliedView;
 
 use crate::api::Api;
 use crate::cluster::Cluster;
+use crate::payloads::{RequestError, RequestJson};
 use crate::problem::{NewPartition, Problem};
 
 pub(crate) const PLACE_HEADER: HeaderName = HeaderName::from_static("quorate-place");
@@ -44,8 +51,7 @@ impl NamedPlace {
         let Ok(started) = api.started() else { return self.expected.is_none() };
         match self.expected {
             Some(_) => self.check(&started.cluster).is_ok(),
-            // A request without the header is served until the cluster is split. From then on, the client might take
-            // a part of the data for all of it.
+            // After a split, each request needs the header. Before, `check_partition_key` looks at each call.
             None => self.check_not_split(&started.cluster).is_ok(),
         }
     }
@@ -56,7 +62,7 @@ impl NamedPlace {
         self.check(&api.started()?.cluster)
     }
 
-    /// Compares the request's place with the one in this node's data. Without the header, fails only after a split.
+    /// Compares the request's place with the one in this node's data. Without the header, fails if the service has several partitions.
     pub(crate) fn check(self, cluster: &Cluster) -> Result<(), Problem> {
         let view = cluster.state.view();
         match place::check_stored(self.expected, &*view).map_err(unreadable)? {
@@ -88,6 +94,36 @@ impl NamedPlace {
         let splits = cluster.apply_status.splits();
         place::check_not_split(self.expected, &splits, index)
             .map_err(|detail| wrong_place(&detail, cluster).unwrap_or_else(unreadable))
+    }
+}
+
+impl Cluster {
+    /// Refuses a call that has neither a partition key nor a place, if this cluster is one of several partitions. Its
+    /// sender might take a part of the data for all of it.
+    pub(crate) async fn check_partition_key(
+        &self,
+        view: &Arc<AppliedView>,
+        module: ModuleHash,
+        request: &RequestJson,
+    ) -> Result<(), RequestError> {
+        if request.names_place
+            || !self.apply_status.is_one_of_several()
+            || is_reserved(request.json.as_bytes())
+        {
+            return Ok(());
+        }
+        let schema = Box::pin(self.schema_of(view, module)).await?;
+        let name = function_name(&request.json);
+        let has_key = schema.is_some_and(|schema| {
+            schema.path_to_key(request.kind, name.as_deref()).is_some()
+                || schema.is_keyed_by_user(request.kind, name.as_deref())
+        });
+        if has_key {
+            return Ok(());
+        }
+        let detail = "this cluster is one of several partitions, and the call has no partition key; \
+                      send it to each partition, with a header such as `Quorate-Place: 1 of 2`";
+        Err(RequestError::Refused(wrong_place(detail, self).unwrap_or_else(unreadable)))
     }
 }
 

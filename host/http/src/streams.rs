@@ -26,11 +26,12 @@ use quorate_client::{
     SessionEndReason,
 };
 use quorate_core::module::PayloadKind;
+use quorate_core::query;
 use quorate_core::split::FROZEN;
 use quorate_layout::names::PLACE_CAPABILITY;
 use quorate_layout::place::WRONG_PLACE;
-use quorate_protocol::RequestId;
 use quorate_protocol::v2::{Outcome, RejectReason, SessionClaim};
+use quorate_protocol::{RequestId, SessionId};
 use tokio::sync::Semaphore;
 
 use self::acknowledgements::AcknowledgedStreams;
@@ -137,7 +138,7 @@ impl<'a> StreamOptions<'a> {
     fn read(request: &ApiRequest<'a>, client: &ApiClient) -> Result<Self, Problem> {
         let ApiRequest { name, params, headers, body, .. } = *request;
         let has_command = name.is_some() || !body.is_empty();
-        let command = RequestJson::read(PayloadKind::Command, name, body)?;
+        let command = RequestJson::read(PayloadKind::Command, name, body)?.sent_to(request.place);
         let is_acknowledged_by_client = match params {
             None | Some("") => false,
             Some("ack=client") => true,
@@ -200,6 +201,9 @@ pub(crate) async fn open(api: Arc<Api>, request: &ApiRequest<'_>) -> Result<Resp
     let (Some((id, secret)), Some(requests)) = (session.session(), session.requests()) else {
         return Err(Problem::unavailable("the session has ended"));
     };
+    if options.claim.is_some() && !options.is_acknowledged_by_client {
+        check_no_event_is_lost(&api, id, options.received).await?;
+    }
     if let Some(payload) = payload {
         let is_new_session = options.claim.is_none();
         run_opening_command(cluster, &session, payload, is_new_session).await?;
@@ -232,6 +236,31 @@ pub(crate) async fn open(api: Arc<Api>, request: &ApiRequest<'_>) -> Result<Resp
         response.headers_mut().insert(SESSION_HEADER, claim);
     }
     Ok(response)
+}
+
+/// Fails if an earlier stream has sent events after `received`, which the cluster has then forgotten.
+///
+/// Call this after the session was continued. From then on, the earlier stream can acknowledge nothing more.
+async fn check_no_event_is_lost(
+    api: &Api,
+    session: SessionId,
+    received: RequestId,
+) -> Result<(), Problem> {
+    api.wait_until_up_to_date().await?;
+    let stored = query::session(&*api.started()?.cluster.state.view(), session);
+    let stored = stored.map_err(|fault| Problem::unavailable(&fault.to_string()))?;
+    let (_, progress) = stored.ok_or_else(|| Problem::session_ended("the session has ended"))?;
+    let first_lost = received.0.saturating_add(1);
+    let last_lost = progress.first_unacknowledged().0 - 1;
+    if first_lost > last_lost {
+        return Ok(());
+    }
+    let detail = format!(
+        "the events {first_lost} to {last_lost} were sent, and are gone. Open a new stream without \
+         Last-Event-ID, and with `?ack=client` to lose none. To go on without these events, send a \
+         Last-Event-ID that ends in `.{last_lost}`"
+    );
+    Err(Problem::new(StatusCode::GONE, "events-lost", "the stream has lost events", detail))
 }
 
 /// Opens the session, if this cluster is the partition that the reader expects (`place`).

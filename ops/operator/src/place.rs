@@ -107,7 +107,14 @@ impl Discovery {
     /// Compares the listed place with the stored one: both its service and its numbers. For calls without a session.
     pub(crate) async fn check_place(&self, deadline: Instant) -> Result<()> {
         let cluster = &self.cluster;
-        let Some(expected) = cluster.expected_place() else { return Ok(()) };
+        let Some(expected) = cluster.expected_place() else {
+            return match cluster.describe(self.all_endpoints(), deadline).await {
+                Ok(described) => check_is_whole_service(described.description.place.as_ref()),
+                Err(error) if error.is_unreachable() => Err(error),
+                // The node is too old for places, or the call itself will be refused.
+                Err(_) => Ok(()),
+            };
+        };
         let check_at = async |endpoints| {
             let stored = match cluster.describe(endpoints, deadline).await {
                 Ok(described) => described.description.place,
@@ -141,6 +148,18 @@ impl Discovery {
             Err(_) => Ok(()),
         }
     }
+}
+
+/// Fails if a cluster that was chosen by its endpoints has only a part of its service's data.
+///
+/// # Errors
+/// If the `stored` place is one of several.
+pub fn check_is_whole_service(stored: Option<&Place>) -> Result<()> {
+    let Some(place) = stored.filter(|place| place.count > 1) else { return Ok(()) };
+    let Place { service, partition, .. } = place;
+    Err(wrong_place(format!("the cluster is {place}, and has only a part of the data")).hint(
+        format!("use --service {service}; to read only this part, add --partition {partition}"),
+    ))
 }
 
 /// Returns the stored place, and the messages to other partitions that are stuck. The cluster need not have a module.

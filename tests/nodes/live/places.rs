@@ -93,6 +93,10 @@ async fn session_needs_the_place_that_the_cluster_has() {
         assert_eq!(rejection(&cluster, wrong).await, Some(expected));
     }
     assert!(rejection(&cluster, "2").await.unwrap().contains("is not a place"));
+
+    let answer = cluster.connect().await.ask(creation([7; 16], 0, &[])).await;
+    let ServerMessage::SessionRejected { message, .. } = answer else { panic!("{answer:?}") };
+    assert!(message.starts_with("wrong-place: this cluster is one of several"), "{message}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -116,10 +120,15 @@ async fn each_route_refuses_another_place() {
     }
     assert_eq!(leader(&cluster).await.last_entry(), index);
 
-    // The header is optional, but must be well-formed.
-    for (headers, status) in
-        [("", 200), ("Quorate-Place: 2 of 4\r\n", 200), ("Quorate-Place: 2/4\r\n", 400)]
-    {
+    // Without the header, a call that has no partition key might take this partition for the whole service.
+    for path in ["/v1/call/a", "/v1/query/a", "/v1/query/a?stale", "/v1/live/a"] {
+        let problem = api.open(path, "", "").await.problem().await.unwrap();
+        assert_eq!(problem["type"], "urn:quorate:wrong-place", "{path}");
+    }
+    assert_eq!(leader(&cluster).await.last_entry(), index);
+
+    // The header must be well-formed.
+    for (headers, status) in [("Quorate-Place: 2 of 4\r\n", 200), ("Quorate-Place: 2/4\r\n", 400)] {
         assert_eq!(api.open("/v1/live/a", headers, "").await.status, status, "{headers}");
     }
 }
@@ -186,7 +195,13 @@ async fn calls_of_relays_neither_differ_in_a_dry_run_nor_fill_its_sample() {
     // newest state.
     for (replayed, repeated) in [(1, 0), (0, 1)] {
         let modules = host.group.modules();
-        let report = modules.dry_run(module(2), Mode::Auto, Vec::new(), Duration::from_secs(10));
+        let report = modules.dry_run(
+            module(2),
+            Mode::Auto,
+            Vec::new(),
+            Duration::from_secs(10),
+            Default::default(),
+        );
         let replay = report.await.unwrap().replay.unwrap();
         let found = (replay.commands, replay.repeated, replay.queries, replay.differing);
         assert_eq!(found, (replayed, repeated, 1, 2), "{replay:?}");

@@ -62,7 +62,8 @@ impl SourceArgs {
             return SnapshotFile::open(path, options);
         }
         let file =
-            download_to_temporary_file(&options.cluster().await?, self.stale, options).await?;
+            download_to_temporary_file(&options.cluster_with_data().await?, self.stale, options)
+                .await?;
         if self.stale {
             warn_of_stale_data();
         }
@@ -81,7 +82,7 @@ impl SourceArgs {
             let data = read_file(&mut file)?;
             return Ok(DataAt { node_id: None, index: file.header.index, stale: false, data });
         }
-        let cluster = options.cluster().await?;
+        let cluster = options.cluster_with_data().await?;
         if self.stale {
             // Ask the node that has applied the most entries, which needs no majority.
             let answer = cluster.ask_newest(ask).await?;

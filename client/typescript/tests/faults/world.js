@@ -92,10 +92,10 @@ async function startNodes() {
  * Advances the node's clock until the node has forgotten the responses that it keeps for a few minutes.
  *
  * A probe command with a fixed idempotency key shows that moment: it then runs again, at a different log index. The
- * key's prefix `quorate-` makes it as short-lived as the keys that a node generates.
+ * key has the form of those that a client generates, which makes it as short-lived as they are.
  */
 async function forgetResponses() {
-  const headers = { authorization: "Bearer dev:probe", "idempotency-key": `quorate-${minutes}` };
+  const headers = { authorization: "Bearer dev:probe", "idempotency-key": `quorate-${String(minutes).padStart(32, "0")}` };
   // Returns the log index at which the probe has run, or `undefined` if the request fails.
   const probe = async () =>
     (await send(NODE, { url: "/v1/call/note", headers, body: '"probe"' }))?.head.headers["quorate-index"];

@@ -15,6 +15,7 @@ use serde_json::value::RawValue;
 use crate::api::Api;
 use crate::cluster::Cluster;
 use crate::payloads::{Encoded, RequestError, RequestJson};
+use crate::place::NamedPlace;
 use crate::problem::Problem;
 use crate::sender::Sender;
 
@@ -42,9 +43,11 @@ pub(super) fn read_queries(
     sender: &Sender,
     name: Option<&str>,
     body: &[u8],
+    place: NamedPlace,
 ) -> Result<Vec<Query>, Problem> {
     if name.is_some() {
-        let request = RequestJson::read(PayloadKind::Query, name, body)?.sent_by(sender);
+        let request =
+            RequestJson::read(PayloadKind::Query, name, body)?.sent_by(sender).sent_to(place);
         return Ok(vec![Query::new(None, request)]);
     }
     let body = quorate_protocol::text::without_byte_order_mark(body);
@@ -61,7 +64,7 @@ pub(super) fn read_queries(
     for (label, json) in labelled {
         let request = RequestJson::read(PayloadKind::Query, None, json.get().as_bytes())?;
         let quoted_label = Value::from(label).to_string();
-        queries.push(Query::new(Some(quoted_label), request.sent_by(sender)));
+        queries.push(Query::new(Some(quoted_label), request.sent_by(sender).sent_to(place)));
     }
     Ok(queries)
 }

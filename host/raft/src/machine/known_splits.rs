@@ -5,6 +5,7 @@
 
 use quorate_core::apply::EntryResult;
 use quorate_core::keys;
+use quorate_core::library::{place_key, stored_place};
 use quorate_core::split::{self, PastSplit, Phase, Role};
 use quorate_core::state::{Fault, StateView};
 
@@ -15,6 +16,8 @@ pub struct KnownSplits {
     pub running: Option<RunningSplit>,
     /// The oldest comes first.
     pub past: Vec<PastSplit>,
+    /// True if the cluster is one of several partitions, whether by a split or from its beginning.
+    pub is_one_of_several: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,12 +40,15 @@ impl KnownSplits {
             attempt: split.attempt,
             count: split.plan.count,
         });
-        Ok(Self { running, past: split::past(state)? })
+        let is_one_of_several = stored_place(state)?.is_some_and(|place| place.count > 1);
+        Ok(Self { running, past: split::past(state)?, is_one_of_several })
     }
 
     /// Returns true if an applied entry can have changed the summary.
     pub(super) fn may_change_with(applied: &EntryResult) -> bool {
-        applied.writes.contains_key(keys::SPLIT) || applied.writes.contains_key(keys::PAST_SPLITS)
+        applied.writes.contains_key(keys::SPLIT)
+            || applied.writes.contains_key(keys::PAST_SPLITS)
+            || applied.writes.contains_key(place_key().as_slice())
     }
 
     /// Returns how many partitions the service had at the log entry `index`, or `None` if no split had switched by

@@ -137,12 +137,12 @@ impl Caller {
         Request { path: "/v1/call".into(), headers: headers.collect(), body }
     }
 
-    /// Returns no idempotency key, one that looks as if a node had generated it, or one that the client has chosen. A
+    /// Returns no idempotency key, one that looks as if a library had generated it, or one that the client has chosen. A
     /// command in a session always gets a key.
     fn draw_key(&mut self, number: u64, is_in_session: bool) -> Option<String> {
         match self.below(3) {
             0 if !is_in_session => None,
-            1 => Some(format!("quorate-{number}")),
+            1 => Some(format!("quorate-{number:032x}")),
             _ => Some(format!("order-{number}")),
         }
     }
