@@ -810,6 +810,27 @@ async fn entries_of_a_leader_that_is_cut_off_are_not_archived() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn quiet_cluster_purges_its_last_command_after_a_week_and_leaves_no_gap() {
+    let (cluster, backup) = start().await;
+    let last = call_and_copy(&cluster, &backup).await;
+    let pass_hours = async |hours: i64| {
+        cluster.hosts.values().for_each(|host| host.driver.shift_wall_clock(hours * HOUR_US));
+        backup.copy(&cluster, 12).await;
+    };
+    let first_entries = || cluster.hosts.values().map(Host::first_entry);
+    pass_hours(6 * 24).await;
+    assert!(first_entries().all(|first| first <= 1));
+    pass_hours(25).await;
+    assert!(first_entries().all(|first| first <= last), "the backup may still need the entry");
+    pass_hours(2).await;
+    wait_until("the command is purged", || first_entries().all(|first| first > last)).await;
+
+    let next = call_and_copy(&cluster, &backup).await;
+    assert_eq!(backup.reader().await.losses(), []);
+    backup.check(&cluster, next).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn purged_log_leaves_a_gap_and_later_entries_can_be_extracted() {
     let log_keep_bytes = 1;
     let (cluster, backup) = start_with(Tally::new(1, 1).wasm(), log_keep_bytes).await;

@@ -316,7 +316,7 @@ impl Consensus {
     /// Proposes an entry with several operations, as [`Self::propose_operation`] does.
     ///
     /// `time_us` sets the replicated clock. Only the first entries of a cluster may do that, because no session exists
-    /// yet that a wrong time could expire. Other callers pass 0.
+    /// yet that a wrong time could expire. Other callers pass 0, or the time of an earlier entry.
     ///
     /// # Errors
     /// See [`ProposeError`].

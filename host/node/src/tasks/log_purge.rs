@@ -1,4 +1,5 @@
-//! Purges old entries when the log exceeds the setting `raft.log-keep`. The maintenance task calls this twice a second.
+//! Purges entries when the log exceeds the setting `raft.log-keep`, or when they are old (`old_entries.rs`). The
+//! maintenance task calls this twice a second.
 //!
 //! A leader keeps the entries that a slow follower needs, but only up to a limit. Beyond it, the leader *refuses* the
 //! follower: it stops sending old entries, because openraft purges no entries that it is still sending. After the
@@ -10,6 +11,7 @@ use quorate_core::state::Fault;
 use quorate_raft::RaftRole;
 use quorate_raft::network::peer_client::KeptLog;
 
+use super::old_entries::OldEntries;
 use crate::context::NodeContext;
 
 /// A follower can keep the log from being purged, up to this many times `log-keep`.
@@ -19,8 +21,12 @@ const DEFAULT_ENTRY_BYTES: u64 = 512;
 /// No follower needs entries before this index, so a log that is said to begin here refuses none.
 const REFUSE_NONE: u64 = 0;
 
-/// Purges the log, if it is too long. `kept_log` tells the network which followers to refuse.
-pub(super) async fn purge_log(node: &NodeContext, kept_log: &KeptLog) {
+/// Purges the log, if it is too long or too old. `kept_log` tells the network which followers to refuse.
+pub(super) async fn purge_log(
+    node: &NodeContext,
+    kept_log: &KeptLog,
+    old_entries: &mut OldEntries,
+) {
     let status = node.consensus.status();
     // Only flushed entries may be purged, so nothing is purged before the first flush. `set_purge_floor` tells the log
     // the last entry that it may purge.
@@ -30,6 +36,7 @@ pub(super) async fn purge_log(node: &NodeContext, kept_log: &KeptLog) {
     if let Err(error) = node.log.set_purge_floor(flushed).await {
         return node.failure.set(Fault::new(error.to_string()));
     }
+    old_entries.search(node, flushed).await;
     let bounds = node.log.bounds();
     let stats = node.log.stats();
     let entries_written = stats.entries.load(Ordering::Relaxed);
@@ -43,6 +50,7 @@ pub(super) async fn purge_log(node: &NodeContext, kept_log: &KeptLog) {
         entries_min: node.settings.tuning.log_entries_kept_min,
         flushed,
         skipped: node.skips.newest(flushed),
+        old: old_entries.last_to_purge(),
         slowest_follower: matched.min().filter(|_| status.role == RaftRole::Leader),
         sent_snapshot: node.state.held_snapshot().map(|snapshot| snapshot.index),
         has_committed: status.has_committed,
@@ -91,6 +99,8 @@ struct LogFacts {
     /// Newest flushed entry with an operation that has made the nodes panic, and that they now skip at the request of
     /// an operator (`quorate repair skip`).
     skipped: Option<u64>,
+    /// Last flushed entry that is too old to be kept.
+    old: Option<u64>,
     /// Last entry that all followers have. `None` unless this node leads.
     slowest_follower: Option<u64>,
     /// Index of a snapshot that is being sent. Its receiver needs the entries after it.
@@ -112,7 +122,8 @@ impl LogFacts {
     fn purge(&self) -> Option<Purge> {
         // Purge a skipped entry at once. Followers then get a snapshot, and do not have to skip the operation, too.
         let skipped = self.skipped.filter(|index| *index >= self.first);
-        let mut up_to = skipped.or_else(|| self.last_to_purge_for_size())?;
+        let old = self.old.filter(|index| *index >= self.first);
+        let mut up_to = skipped.or(old).or_else(|| self.last_to_purge_for_size())?;
         if let Some(snapshot) = self.sent_snapshot {
             up_to = up_to.min(snapshot);
         }
@@ -120,7 +131,8 @@ impl LogFacts {
             return None;
         }
         // A new leader cannot purge before its first commit, for which it needs its followers. So it refuses none.
-        let refuses_followers = self.has_committed && !self.waits_for_followers();
+        let refuses_followers =
+            self.has_committed && (old == Some(up_to) || !self.waits_for_followers());
         let refuse_before = if refuses_followers { up_to + 1 } else { REFUSE_NONE };
         Some(Purge { up_to, refuse_before })
     }
@@ -169,6 +181,7 @@ mod tests {
         entries_min: 0,
         flushed: 810,
         skipped: None,
+        old: None,
         slowest_follower: Some(0),
         sent_snapshot: None,
         has_committed: true,
@@ -178,6 +191,14 @@ mod tests {
     fn very_long_log_does_not_wait_for_a_follower() {
         // The size alone would allow a purge up to 890, but only the entries up to 810 are flushed.
         assert_eq!(LONG.purge(), Some(Purge { up_to: 810, refuse_before: 811 }));
+    }
+
+    #[test]
+    fn old_entries_leave_a_short_log_although_a_follower_lacks_them() {
+        let short = LogFacts { bytes_max: u64::MAX, entries_min: 1024, ..LONG };
+        assert_eq!(short.purge(), None);
+        let purge = LogFacts { old: Some(750), ..short }.purge();
+        assert_eq!(purge, Some(Purge { up_to: 750, refuse_before: 751 }));
     }
 
     #[test]

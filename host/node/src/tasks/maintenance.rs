@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use super::gauges::Gauges;
 use super::leadership::{self, transfer_time};
 use super::log_purge::purge_log;
+use super::old_entries::OldEntries;
 use crate::context::NodeContext;
 
 /// Pause between two rounds of maintenance.
@@ -23,6 +24,7 @@ pub(crate) struct Maintenance {
     /// True while an operator does not want this node to lead.
     pub(crate) is_drained: watch::Receiver<bool>,
     pub(crate) gauges: Gauges,
+    pub(crate) old_entries: OldEntries,
 }
 
 impl Maintenance {
@@ -47,7 +49,7 @@ impl Maintenance {
     async fn round(&mut self) {
         self.node.driver.sleep(ROUND_PAUSE).await;
         self.gauges.update(&self.node).await;
-        purge_log(&self.node, &self.kept_log).await;
+        purge_log(&self.node, &self.kept_log, &mut self.old_entries).await;
         let is_drained = *self.is_drained.borrow();
         leadership::lead_only_if_fit(&self.node, is_drained).await;
         if let Some(fault) = self.node.consensus.fatal() {
