@@ -215,6 +215,10 @@ async def _async_live_results(query: _LiveQuery) -> abc.AsyncGenerator[Any, None
             with contextlib.closing(await _async_open_stream(query.next_call())) as response:
                 parser = _EventParser(query.read_event)
                 async for result in _AsyncEvents(query.link, response, parser):
+                    call = query.token_call()
+                    await _async_ask_for_token(call)
+                    if not query.may_deliver(call.token):
+                        break
                     yield result
         except QuorateError as error:
             if query.must_report(error):

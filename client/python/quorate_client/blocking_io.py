@@ -255,7 +255,12 @@ def _live_results(query: _LiveQuery) -> abc.Generator[Any, None, None]:
     while not link.is_closed:
         try:
             with _open_stream(query.next_call()) as response:
-                yield from _read_events(link, response, _EventParser(query.read_event))
+                for result in _read_events(link, response, _EventParser(query.read_event)):
+                    call = query.token_call()
+                    _ask_for_token(call)
+                    if not query.may_deliver(call.token):
+                        break
+                    yield result
         except QuorateError as error:
             # `must_report` raises if no later stream can succeed, which ends the generator.
             if not link.is_closed and query.must_report(error):

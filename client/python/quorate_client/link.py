@@ -152,7 +152,10 @@ class _Link:
         payload = _encode_payload(self.types, content, "command" + path)
         call = _Call(self, "/v1/call" + path, payload, {})
         call.is_command = True
-        if key:
+        if key is not None:
+            # No header can carry such a key, so a repeat would run the command again.
+            if not key.strip():
+                raise QuorateError("invalid-request", "the idempotency key is empty", "no")
             call.key = key
             # The program has chosen the key, so another process may have run the command already.
             call.has_shared_key = True

@@ -5,7 +5,8 @@
 #
 # 1. `next_call` returns the call that opens a stream.
 # 2. `read_event` takes each event of the stream, and returns the results for the program.
-# 3. When the stream has ended, `backoff` returns the time before the next one.
+# 3. Before each result, the caller gets a token for `token_call`, and passes it to `may_deliver`.
+# 4. When the stream has ended, `backoff` returns the time before the next one.
 #
 # If one of these steps raises a `QuorateError`, `must_report` decides if the program gets it.
 #
@@ -15,6 +16,9 @@
 #
 # An answer is never older than an earlier one. If a stream begins with older data, the query tries the
 # next node. It fails once all nodes have had older data.
+#
+# The query belongs to the user of its first token, and fails once the token function names somebody
+# else. Only a visitor's query goes on, as the user who has signed in.
 #
 # A service can have several clusters, its partitions, and the query's *route* chooses one
 # (`routes.py`). The query moves to a different partition after a split, or after a *forward*: an error
@@ -35,6 +39,7 @@ from .module_types import _ModuleTypes
 from .routes import _Route
 from .shapes import ABSENT, _decode_result, _encode_payload, _parse
 from .streams import SILENCE_MAX, _ServerEvent
+from .tokens import _sender_of
 
 #: A stream can have several queries, each under a name that the client chooses. Here it has one.
 _QUERY_NAME = "q"
@@ -84,11 +89,18 @@ class _LiveQuery:
         self._deadline: float | None = None
         #: The error of the last stream, if it was held back because it may be temporary.
         self._held_error: QuorateError | None = None
+        #: The sender of the query's tokens. `None` before the first result.
+        self._sender: str | None = None
+        #: True from `token_call` until the program may have the result.
+        self._is_undelivered = False
 
     def next_call(self) -> _Call:
         """Returns the call that opens the next stream. Raises if the query has waited too long."""
         now = time.monotonic()
         self._stream_began = now
+        if self._is_undelivered:
+            # The program lacks the newest result, so that is news even if it has not changed.
+            self._latest_data = b""
         if self._deadline is None:
             self._deadline = now + self.link.timeout
         held_error = self._held_error
@@ -129,6 +141,35 @@ class _LiveQuery:
             raise _LeaveStreamError
         self._latest_data = data
         return [result]
+
+    def token_call(self) -> _Call:
+        """Returns a call that is never sent. It only fetches the current token."""
+        self._is_undelivered = True
+        return _Call(self.link, _LIVE_PATH, ABSENT, {})
+
+    def may_deliver(self, token: str | None) -> bool:
+        """Tells if the stream is that of the user with the current `token`. If not, another must follow.
+
+        Raises if the user of the query is no longer signed in.
+        """
+        if token is not None and not self._is_stream_of(token):
+            return False
+        self._is_undelivered = False
+        return True
+
+    def _is_stream_of(self, token: str) -> bool:
+        assert self._call is not None
+        assert self._call.token is not None
+        of_stream = _sender_of(self._call.token)
+        current = _sender_of(token)
+        for sender in (of_stream, current):
+            # A query that is routed by the user's id is at the wrong partition after a sign-in.
+            may_change = self._sender is None or (self._sender == "visitor" and not self.route.needs_user)
+            if sender != self._sender and not may_change:
+                message = "the user who began this live query is no longer signed in"
+                raise QuorateError("other-user", message, "no")
+            self._sender = sender
+        return of_stream == current
 
     def _follow_if_forward(self, error: QuorateError) -> bool:
         """Returns true if `error` is a forward, and the query has moved to the partition it names."""

@@ -27,6 +27,14 @@ def _may_replace(refused: str, token: str, *, is_first_attempt: bool) -> bool:
     return _user_of(token) == user
 
 
+def _sender_of(token: str) -> str:
+    """Returns a name that all tokens of one user have. All secrets of clients count as one sender."""
+    user = _user_of(token)
+    if user is not None:
+        return f"user {user}"
+    return "visitor" if token == "visitor" else "client"
+
+
 def _user_of(token: str) -> object:
     """Returns the subject of a JWT, or the name in a test user's token "dev:NAME?CLAIMS".
 

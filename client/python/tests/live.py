@@ -59,7 +59,7 @@ assert failure(lambda: Kv(url, token=signed_out).delete(key="c")) == "no-token n
 
 async def main() -> None:
     async def next_token() -> str:
-        return tokens.pop()
+        return tokens.pop() if len(tokens) > 1 else token
 
     # `tokens` still has the valid token. `next_token` takes from the end, so the expired one comes first.
     tokens.append("expired")

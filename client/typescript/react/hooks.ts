@@ -73,6 +73,8 @@ function QuorateProvider(
       unsubscribe();
     };
   }, [store]);
+  // Any render may be the result of a sign-in.
+  React.useEffect(() => store.confirmUser());
   const isFirstUser = useIsFirstUser(props);
   const content = React.createElement(FirstUserContext.Provider, { value: isFirstUser }, children);
   return React.createElement(StoreContext.Provider, { value: store }, content);

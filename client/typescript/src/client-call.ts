@@ -89,6 +89,10 @@ class ClientCall {
       throw new QuorateError("too-large", `a call has at most ${BODY_BYTES_MAX} bytes`, applied);
     }
     if (kind === "command") {
+      // No header can carry such a key, so a repeat would run the command again.
+      if (typeof options.key === "string" && options.key.trim() === "") {
+        throw new QuorateError("invalid-request", "the idempotency key is empty", "no");
+      }
       const outlastsItsNumber = timeout > KEYLESS_TIMEOUT_MAX;
       this.key = options.key || (outlastsItsNumber ? randomDigits() : "");
       this.tokenCheck = tokens.check;

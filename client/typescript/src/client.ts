@@ -96,8 +96,8 @@ interface QuorateLiveQuery<T> extends AsyncGenerator<T, void, void> {
 interface QuorateClientOptions {
   /**
    * The client's secret, if the cluster is secure. For a user, a function that returns the current
-   * login token. The function runs for each call, and gets `true` if a node has refused the last token.
-   * It returns `null` for a visitor, who has not signed in.
+   * login token. The function runs for each call and each live answer, and gets `true` if a node has refused
+   * the last token. It returns `null` for a visitor, who has not signed in.
    */
   token?: string | ((wasRefused: boolean) => string | null | Promise<string | null>);
   /** With `false`, commands may take effect in a different order from that of their calls. */

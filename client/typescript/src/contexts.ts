@@ -59,7 +59,7 @@ class CallContext {
     return own;
   }
 
-  private isCurrent(): boolean {
+  isCurrent(): boolean {
     try {
       return this.marker === undefined || this.marker.readyState >= 0;
     } catch {

@@ -18,6 +18,7 @@ import {
   harmlessFailure,
   QuorateError,
   readErrorResponse,
+  timeoutFailure,
   withRequestId,
 } from "./errors.ts";
 import type { LiveConnection, LiveSubscription } from "./live.ts";
@@ -25,6 +26,7 @@ import { reservePageConnection } from "./page-connections.ts";
 import { isPage } from "./platform.ts";
 import { isObject, parse } from "./shapes.ts";
 import { type EventSocket, type ServerEvent, SILENCE_MAX, serverSentEvents } from "./streams.ts";
+import { settlesInTime } from "./user-routing.ts";
 
 /** A query as JSON, and its subscriptions. Each `for await` loop over the answers is one subscription. */
 interface RequestedQuery {
@@ -119,6 +121,8 @@ class LiveRequest {
         if (event.type === "end") throw this.readEndEvent(event.data);
         // Only events without a type have answers. A later release may add further types.
         if (event.type !== "") continue;
+        if (this.connection.link.tokens.isRenewable) await this.confirmUser();
+        if (this.isCancelled) break;
         this.deliver(event);
         if (this.isOpening) {
           clearTimeout(firstAnswerTimer);
@@ -147,6 +151,20 @@ class LiveRequest {
     const wasRefused = this.options.needsNewToken;
     const response = await link.transport.openStream(request, { wasRefused });
     return { url, response, abort };
+  }
+
+  /**
+   * Calls the token function, which ends the subscriptions of a user who has signed out (`live-routing.ts`).
+   * Throws if it fails, as many such functions do after a sign-out.
+   */
+  private async confirmUser(): Promise<void> {
+    const token = this.connection.link.tokens.current({ wasRefused: false });
+    if (!(await settlesInTime(token, SILENCE_MAX, this.abort.signal))) {
+      // Nobody waits for a later failure.
+      void Promise.allSettled([token]);
+      throw timeoutFailure("the token function does not return", { wasSent: false });
+    }
+    await token;
   }
 
   private beginFollowing(): void {

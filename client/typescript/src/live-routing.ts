@@ -5,13 +5,16 @@
 // It counts as disconnected in between.
 //
 // If the partition key is the user's id, the query first waits for the login token, which names the user.
+//
+// A subscription belongs to the sender of its first token. It ends as soon as the token function returns
+// somebody else's. Only a visitor's subscription goes on, as the user who has signed in.
 
 import type { QuorateLiveQuery } from "./client.ts";
 import {
   type AttemptFailure,
   type ForwardedError,
   harmlessFailure,
-  type QuorateError,
+  QuorateError,
   queryError,
   timeoutFailure,
 } from "./errors.ts";
@@ -19,6 +22,7 @@ import type { LiveSubscription } from "./live.ts";
 import type { PartitionClient } from "./partitions.ts";
 import { beforeReturn, sleep } from "./platform.ts";
 import type { CallRoute } from "./routes.ts";
+import { senderOf, userOf } from "./tokens.ts";
 import { settlesInTime } from "./user-routing.ts";
 
 /** A live query without a token counts as disconnected after this many milliseconds, and tries again. */
@@ -36,14 +40,17 @@ class RoutedSubscription {
   readonly route: CallRoute;
   /** The partition whose connection serves the subscription. */
   private partition: PartitionClient | undefined;
+  /** The only user whose answers the program wants, or `null` for no user. `undefined` if it has not said. */
+  private readonly userId: string | null | undefined;
+  /** The sender of the subscription's tokens. `undefined` before the first one. */
+  private sender: string | undefined;
+  private stopWatching = () => {};
 
-  constructor(subscription: LiveSubscription, route: CallRoute) {
+  constructor(subscription: LiveSubscription, route: CallRoute, userId?: string | null) {
     this.subscription = subscription;
     this.route = route;
-    subscription.onSplit = () => {
-      this.leavePartition();
-      this.start();
-    };
+    this.userId = userId;
+    subscription.onSplit = () => this.joinAgain();
     subscription.onForward = (forward) => this.followForward(forward);
   }
 
@@ -74,13 +81,43 @@ class RoutedSubscription {
   }
 
   start(): void {
+    this.stopWatching = this.route.scope.tokens.watch((token) => this.checkUser(token));
+    this.chooseAndJoin();
+  }
+
+  stop(error?: QuorateError): void {
+    this.stopWatching();
+    this.subscription.end(error);
+    this.partition?.live.release(this.subscription);
+  }
+
+  private checkUser(token: string): void {
+    const earlier = this.sender;
+    this.sender = senderOf(token);
+    const hasChanged = earlier !== undefined && earlier !== this.sender;
+    const user = userOf(token);
+    if (this.userId !== undefined && user !== undefined && user !== this.userId) {
+      this.endForOtherUser("the token is not that of the user whom `userId` names");
+    } else if (hasChanged && earlier !== "visitor") {
+      this.endForOtherUser("the user who began this live query is no longer signed in");
+    } else if (hasChanged && this.partition !== undefined) {
+      this.joinAgain();
+    }
+  }
+
+  private endForOtherUser(message: string): void {
+    this.subscription.latest = undefined;
+    this.stop(new QuorateError("other-user", message, "no"));
+  }
+
+  private chooseAndJoin(): void {
     if (this.route.needsUser) void this.joinPartitionOfUser();
     else this.joinChosenPartition(undefined);
   }
 
-  stop(): void {
-    this.subscription.end();
-    this.partition?.live.release(this.subscription);
+  private joinAgain(): void {
+    this.leavePartition();
+    this.chooseAndJoin();
   }
 
   /**

@@ -24,8 +24,8 @@ interface QuorateStoreOptions {
 
 class StoreOwner {
   isClosed = false;
+  readonly id: string | null | undefined;
   private readonly tokens: ClientTokens;
-  private readonly id: string | null | undefined;
   /** The id, or else the program's name for the user. */
   private readonly name: string | null | undefined;
   /** The last token that `learn` has seen. At first, this may be the previous user's token. */

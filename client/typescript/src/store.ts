@@ -8,6 +8,8 @@
 // 2. One calls `store.run(shop.book, { seat })`, which resolves once the sources show the booking.
 // 3. Both components go away. The entry *lingers* for a few seconds, in case the user comes back.
 //
+// If the token function names a different user, all entries drop their answers and begin again.
+//
 // If the shop has several partitions, each client has a *scope*: the partitions that it calls. `shop` has
 // all of them, and `shop.partition(2)` has one. The *route* of a query chooses one partition of a scope.
 
@@ -27,7 +29,7 @@ import type { PartitionClient } from "./partitions.ts";
 import { CallRoute, keyOfCall } from "./routes.ts";
 import type { PartitionScope } from "./scopes.ts";
 import { type QuorateStoreOptions, StoreOwner } from "./store-owner.ts";
-import type { TokenCheck } from "./tokens.ts";
+import { senderOf, type TokenCheck } from "./tokens.ts";
 
 /** Time for which an entry outlasts its last listener, in milliseconds. */
 const LINGER_TIME = 5_000;
@@ -69,6 +71,7 @@ interface StoreWork<State> {
 
 interface StoreEntry {
   work: StoreWork<object>;
+  readonly begin: () => StoreWork<object>;
   /** The state that the listeners have last been told of. */
   state: object;
   listeners: Set<() => void>;
@@ -98,6 +101,8 @@ class QuorateStore {
   /** All running lists of pages, each with the route that its pages share. */
   private readonly lists = new Map<{ isChanging: boolean }, CallRoute>();
   private readonly owner: StoreOwner;
+  /** The store watches the tokens while it has entries. */
+  private stopWatching = () => {};
 
   constructor(client: Quorate<never, unknown>, options: QuorateStoreOptions = {}) {
     this.client = client;
@@ -245,6 +250,12 @@ class QuorateStore {
     return new CallRoute(this.scope.equivalentOf(methodScope), key);
   }
 
+  /** Drops all answers if the token function names a new user. A store with `userId` has no need to ask. */
+  confirmUser(): void {
+    if (this.owner.id !== undefined || this.subscriptions.size === 0) return;
+    void Promise.allSettled([this.scope.tokens.current({ wasRefused: false })]);
+  }
+
   /** Ends the lingering queries now, and each other query as soon as its last listener has gone. */
   close(): void {
     this.owner.isClosed = true;
@@ -324,7 +335,7 @@ class QuorateStore {
       this.owner.learn();
       onChange();
     };
-    const routed = new RoutedSubscription(subscription, route);
+    const routed = new RoutedSubscription(subscription, route, this.owner.id);
     this.subscriptions.set(subscription, routed);
     routed.start();
     return subscription;
@@ -346,8 +357,13 @@ class QuorateStore {
       // React may close a store and then use it again, as its strict mode does.
       this.owner.open();
       this.stopLingering(key);
+      if (this.entries.size === 0) this.watchUser();
+      // An entry that runs already sends no request, whose token would tell of a new user.
+      if (this.entries.has(key)) this.confirmUser();
+      const begin = () => start(() => this.markChanged(key));
       const entry = this.entries.get(key) ?? {
-        work: start(() => this.markChanged(key)),
+        work: begin(),
+        begin,
         state: initial,
         listeners: new Set(),
       };
@@ -363,6 +379,24 @@ class QuorateStore {
       };
     };
     return { key, get, subscribe };
+  }
+
+  private watchUser(): void {
+    let sender: string | undefined;
+    this.stopWatching = this.scope.tokens.watch((token) => {
+      const earlier = sender;
+      sender = senderOf(token);
+      if (earlier !== undefined && earlier !== sender) this.beginAgain();
+    });
+  }
+
+  private beginAgain(): void {
+    for (const key of this.lingering.keys()) this.drop(key);
+    for (const entry of this.entries.values()) entry.work.stop();
+    for (const [key, entry] of this.entries) {
+      entry.work = entry.begin();
+      this.markChanged(key);
+    }
   }
 
   /** Lets an entry linger, or drops it, after its last listener has gone. */
@@ -390,6 +424,7 @@ class QuorateStore {
     this.stopLingering(key);
     this.entries.get(key)?.work.stop();
     this.entries.delete(key);
+    if (this.entries.size === 0) this.stopWatching();
   }
 
   private markChanged(key: string): void {

@@ -5,8 +5,11 @@
 //
 // A command runs as the user who made it, or not at all. So it keeps its first token in all attempts.
 // If a node refuses that token, the command takes a new token only if it names the same user.
+//
+// Live queries and stores *watch* the results of the token function, and so learn that the user has changed.
 
 import type { QuorateClientOptions } from "./client.ts";
+import { CallContext } from "./contexts.ts";
 import { harmlessFailure } from "./errors.ts";
 
 /** A fixed token, the promise of the token function, or `undefined` for a client without a token. */
@@ -15,6 +18,11 @@ type PendingToken = string | undefined | Promise<string>;
 /** Returns the token if a command may be sent with it, and throws otherwise. */
 type TokenCheck = (token: string) => string | Promise<string>;
 
+interface TokenWatcher {
+  readonly context: CallContext;
+  readonly onToken: (token: string) => void;
+}
+
 class ClientTokens {
   /** The newest result of the token function. It is a new object after each call of the function. */
   newest: { readonly token: string; readonly wasAwaited: boolean } | undefined;
@@ -22,6 +30,7 @@ class ClientTokens {
   private ownCheck: TokenCheck | undefined;
   /** The checks of all running calls of `withLastingCheck`. */
   private readonly lastingChecks = new Set<TokenCheck>();
+  private readonly watchers = new Set<TokenWatcher>();
   private readonly source: QuorateClientOptions["token"];
 
   constructor(source: QuorateClientOptions["token"]) {
@@ -38,6 +47,16 @@ class ClientTokens {
     const { source } = this;
     if (typeof source !== "function") return source;
     return this.callTokenFunction(() => source(wasRefused));
+  }
+
+  /**
+   * Passes the result of each later call of the token function to `onToken`, before any request gets it.
+   * Returns the function that ends this.
+   */
+  watch(onToken: (token: string) => void): () => void {
+    const watcher = { context: CallContext.current(this), onToken };
+    this.watchers.add(watcher);
+    return () => this.watchers.delete(watcher);
   }
 
   /** Runs `begin`. The commands that it makes before it returns must pass `check` with each token. */
@@ -102,6 +121,8 @@ class ClientTokens {
   }
 
   private async callTokenFunction(call: () => unknown): Promise<string> {
+    // A slow result may be the previous user's token, which says nothing to a watcher that begins meanwhile.
+    const watchers = [...this.watchers].filter(({ context }) => context.isCurrent());
     let token: unknown;
     let wasAwaited: boolean;
     try {
@@ -119,6 +140,9 @@ class ClientTokens {
       throw harmlessFailure("no-token", "the token function returned no token", "call");
     }
     this.newest = { token, wasAwaited };
+    for (const watcher of watchers) {
+      if (this.watchers.has(watcher)) watcher.onToken(token);
+    }
     return token;
   }
 }
@@ -151,6 +175,13 @@ function userOf(token: string): string | undefined {
   return typeof sub === "string" ? sub : undefined;
 }
 
+/** Returns a name that all tokens of one user have. All secrets of clients count as one sender. */
+function senderOf(token: string): string {
+  const user = userOf(token);
+  if (user !== undefined) return `user ${user}`;
+  return token === "visitor" ? "visitor" : "client";
+}
+
 /** Tells if a token has this id, or has it in any other claim, such as an email address. */
 function mentionsUser(token: string, user: string | null | undefined): boolean {
   return (
@@ -180,6 +211,7 @@ export {
   type PendingToken,
   requireSameUser,
   requireUser,
+  senderOf,
   type TokenCheck,
   userOf,
 };

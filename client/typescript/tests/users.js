@@ -1,4 +1,5 @@
-// Checks that a command of a `QuorateStore` runs as the user who made it, or not at all.
+// Checks that a command of a `QuorateStore` runs as the user who made it, or not at all, and that a live query
+// never outlives its user.
 //
 // connections.rs starts it with the generated client for `counter`. A mock of `fetch` stands in for the cluster.
 
@@ -171,4 +172,126 @@ test("a function that calls after an await keeps its user", async (context) => {
   await rejects(late, REFUSED);
   await counter.add(1);
   same(sent, ["dev:ann", "dev:bob", "dev:bob"]);
+});
+
+/**
+ * Returns a client whose user the test sets in `page.token`. Each answer of its live query is the token of the
+ * stream, followed by a count. `change` sends one more answer through all streams that were ever opened.
+ */
+function connectLive(context, token) {
+  const page = { token };
+  const streams = [];
+  let count = 0;
+  context.mock.method(globalThis, "fetch", async (url, { headers, signal }) => {
+    if (!url.endsWith("/v1/live")) return new Response('{"call":0,"status":200,"index":"1","body":1}\n');
+    const sender = headers.authorization.replace("Bearer ", "");
+    const start = (controller) => {
+      const send = () => {
+        const event = `id: ${count + 1}\ndata: {"0":{"answer":"${sender} ${count}"}}\n\n`;
+        if (!signal.aborted) controller.enqueue(new TextEncoder().encode(event));
+      };
+      signal.addEventListener("abort", () => controller.error(signal.reason));
+      streams.push(send);
+      send();
+    };
+    return new Response(new ReadableStream({ start }));
+  });
+  const change = () => {
+    count += 1;
+    for (const send of streams) send();
+  };
+  const current = async () => (page.token instanceof Error ? Promise.reject(page.token) : page.token);
+  return { page, change, counter: new Counter("http://127.0.0.1:1", { token: current }) };
+}
+
+for (const next of ["dev:bob", null]) {
+  for (const sign of ["call", "answer"]) {
+    test(`a live query ends at the first ${sign} after its user has become ${next}`, async (context) => {
+      const { page, change, counter } = connectLive(context, "dev:ann");
+      const answers = counter.live();
+      same((await answers.next()).value, "dev:ann 0");
+      page.token = next;
+      if (sign === "call") await counter.add(1);
+      else change();
+      await rejects(answers.next(), REFUSED);
+      same(answers.latest, undefined);
+    });
+  }
+}
+
+test("a live query goes on after a sign-in, and with a renewed token", async (context) => {
+  const { page, change, counter } = connectLive(context, null);
+  const answers = counter.live();
+  same((await answers.next()).value, "visitor 0");
+  page.token = "dev:ann";
+  change();
+  same((await answers.next()).value, "dev:ann 1");
+  page.token = "dev:ann?role=admin";
+  change();
+  same((await answers.next()).value, "dev:ann 2");
+  await answers.return();
+});
+
+test("a live query delivers nothing while the token function fails", async (context) => {
+  const { page, change, counter } = connectLive(context, "dev:ann");
+  const answers = counter.live({ timeout: 1 });
+  await answers.next();
+  page.token = new Error("signed out");
+  change();
+  await rejects(answers.next(), { type: "no-token" });
+  same(answers.latest, "dev:ann 0");
+});
+
+/** Listens to the live query of a store. `next` resolves with its next data, or the type of its next error. */
+function follow(context, counter, options) {
+  const store = new QuorateStore(counter, options);
+  const source = store.query(counter.live);
+  let resolve;
+  const unsubscribe = source.subscribe(() => {
+    const { data, error } = source.get();
+    if (data ?? error) resolve(data ?? error.type);
+  });
+  context.after(() => {
+    store.close();
+    unsubscribe();
+  });
+  return { source, next: () => new Promise((resolver) => (resolve = resolver)) };
+}
+
+test("a store without an id follows the user", async (context) => {
+  const { page, change, counter } = connectLive(context, "dev:ann");
+  const { next } = follow(context, counter, {});
+  same(await next(), "dev:ann 0");
+  page.token = "dev:bob";
+  change();
+  same(await next(), "dev:bob 1");
+});
+
+test("a store without an id learns of the next user from a new listener", async (context) => {
+  const { page, counter } = connectLive(context, "dev:ann");
+  const { source, next } = follow(context, counter, {});
+  await next();
+  page.token = "dev:bob";
+  source.subscribe(() => {})();
+  same(await next(), "dev:bob 0");
+});
+
+for (const [userId, token] of [
+  ["bob", "dev:bob"],
+  [null, null],
+]) {
+  test(`the store of ${userId} shows nothing of the previous user`, async (context) => {
+    const { page, counter } = connectLive(context, "dev:ann");
+    const { next } = follow(context, counter, { userId });
+    same(await next(), "other-user");
+    page.token = token;
+    const [shown] = await Promise.all([next(), counter.add(1)]);
+    same(shown, `${token ?? "visitor"} 0`);
+  });
+}
+
+test("an empty idempotency key is refused", async (context) => {
+  const { counter, sent } = connect(context, "secret");
+  for (const key of ["", " "]) await rejects(counter.add(1, { key }), { type: "invalid-request", applied: "no" });
+  same(sent, []);
 });

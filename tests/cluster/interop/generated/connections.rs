@@ -94,6 +94,15 @@ fn typescript_client_speaks_http_and_keeps_users_apart() {
 
 #[test]
 #[ignore = "tools"]
+fn live_query_in_python_never_outlives_its_user() {
+    let project = Project::new();
+    project.generate("client", &prebuilt("kv"), &[]);
+    project.copy(&["users.py"]);
+    succeed(&mut project.command("users.py"));
+}
+
+#[test]
+#[ignore = "tools"]
 fn agents_get_requests_in_order_and_learn_their_deadline() {
     let project = Project::new();
     project.generate("client", &prebuilt("kv"), &[]);
