@@ -37,6 +37,8 @@ struct TemplateSource {
     description: &'static str,
     /// An example of a command, for `quorate call`.
     command_json: &'static str,
+    /// True if that command needs a session.
+    needs_session: bool,
     /// An example of a query, for `quorate query`.
     query_json: &'static str,
     /// The Rust type that has `#[module]`.
@@ -53,7 +55,8 @@ const TEMPLATES: [TemplateSource; 7] = [
         directory: "built-in/counter",
         description: "A counter",
         command_json: r#"{"add":5}"#,
-        query_json: "null",
+        needs_session: false,
+        query_json: r#""value""#,
         module_type: "Counter",
         command_method: "add(5)",
         query_method: "value()",
@@ -63,6 +66,7 @@ const TEMPLATES: [TemplateSource; 7] = [
         directory: "templates/kv",
         description: "A key-value store with watches",
         command_json: r#"{"set":{"key":"a","value":"1"}}"#,
+        needs_session: false,
         query_json: r#"{"get":{"key":"a"}}"#,
         module_type: "Kv",
         command_method: r#"set("a", "1")"#,
@@ -73,6 +77,7 @@ const TEMPLATES: [TemplateSource; 7] = [
         directory: "templates/seats",
         description: "Seat reservations with holds that expire",
         command_json: r#"{"hold":{"seat":"A1"}}"#,
+        needs_session: true,
         query_json: r#"{"seat":{"seat":"A1"}}"#,
         module_type: "Seats",
         command_method: r#"hold("B1")"#,
@@ -83,6 +88,7 @@ const TEMPLATES: [TemplateSource; 7] = [
         directory: "templates/work-queue",
         description: "A queue of jobs, each done by a client that can do it",
         command_json: r#"{"submit":{"capability":"resize=v1","payload":"..."}}"#,
+        needs_session: false,
         query_json: r#""totals""#,
         module_type: "WorkQueue",
         command_method: r#"submit("resize=v1", "...", 10)"#,
@@ -93,6 +99,7 @@ const TEMPLATES: [TemplateSource; 7] = [
         directory: "templates/ledger",
         description: "Accounts with transfers, holds, statements and payouts",
         command_json: r#"{"open":{"account":"ann"}}"#,
+        needs_session: false,
         query_json: r#"{"balance":{"account":"ann"}}"#,
         module_type: "Ledger",
         command_method: r#"open("bob")"#,
@@ -103,6 +110,7 @@ const TEMPLATES: [TemplateSource; 7] = [
         directory: "templates/partitioned",
         description: "Accounts in several partitions, with transfers between them",
         command_json: r#"{"open":{"account":"ann"}}"#,
+        needs_session: false,
         query_json: r#"{"balance":{"account":"ann"}}"#,
         module_type: "Bank",
         command_method: r#"open("bob")"#,
@@ -113,6 +121,7 @@ const TEMPLATES: [TemplateSource; 7] = [
         directory: "templates/empty",
         description: "A replicated state machine",
         command_json: r#""nothing""#,
+        needs_session: false,
         query_json: r#""now""#,
         module_type: "StateMachine",
         command_method: "nothing()",
@@ -140,6 +149,10 @@ const CRATE_PARTS: [&str; 13] = [
 ];
 /// These files of a template are not embedded, because `quorate dev --watch` generates them.
 const WEB_CLIENT: [&str; 2] = ["web/src/client.ts", "web/src/quorate-runtime.ts"];
+
+/// The attribute of the query in the built-in counter.
+const UNNAMED_QUERY: &str =
+    r#"#[query(unnamed)] // The only query, so clients send `null`, and not `"value"`."#;
 
 fn main() {
     // Not `env!`: the checkout may have moved since this script was compiled.
@@ -320,10 +333,13 @@ impl Embedder<'_> {
             let included = self.write(&format!("{folder}/{path}"), &text);
             entries += &format!("        ({path:?}, {included}),\n");
         }
+        let session =
+            if template.needs_session { r#" --session "$(quorate session new)""# } else { "" };
+        let call = format!("'{}'{session}", template.command_json);
         format!(
-            "    Template {{\n        name: {name:?},\n        description: {:?},\n        call: {:?},\n        \
+            "    Template {{\n        name: {name:?},\n        description: {:?},\n        call: {call:?},\n        \
              query: {:?},\n        dependencies: &{dependencies:?},\n        files: &[\n{entries}        ],\n    }},\n",
-            template.description, template.command_json, template.query_json,
+            template.description, template.query_json,
         )
     }
 
@@ -369,6 +385,12 @@ fn for_new_project(text: &str, name: &str, name_option: &str, crate_name: &str) 
     // `__strict_keys` is an internal option of `#[module]`, with the same effect as the SDK's Cargo feature
     // `strict-keys`. A new project turns that feature on in its manifest, and so does not need the option.
     let text = text.replace("__strict_keys, ", "");
+    // The built-in counter keeps its released query `null`, beside which a module can have no second query.
+    let text = text.replace(UNNAMED_QUERY, "#[query]");
+    let text = text.replace(
+        r#"{"query":{"payload":{"json":null}}}"#,
+        r#"{"query":{"payload":{"json":"value"}}}"#,
+    );
     let text = text.replace(crate_name, "@crate@");
     // `quorate module build` writes the module to this path.
     text.replace(&format!("/../prebuilt/{name}.wasm"), "/target/@name@.wasm")

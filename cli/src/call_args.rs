@@ -7,7 +7,8 @@ use std::path::Path;
 use clap::Args;
 use quorate_operator::escape::one_line;
 use quorate_operator::{
-    CallKind, Cluster, Discovery, Partitions, Reply, SessionCredentials, SuspectTime, UserPayload,
+    CallKind, CallOptions, Cluster, Discovery, Partitions, Reply, SessionCredentials, SuspectTime,
+    UserPayload,
 };
 use quorate_schema::Schema;
 use tokio::time::Instant;
@@ -30,6 +31,13 @@ pub(crate) struct CallArgs {
 }
 
 impl CallArgs {
+    pub(crate) fn options(&self) -> Result<CallOptions> {
+        Ok(CallOptions {
+            session: read_credentials(self.session.as_deref())?,
+            ..CallOptions::default()
+        })
+    }
+
     /// Reads the call, and runs `send` with the cluster that its partition key leads to. If a split has moved the row
     /// of the call, runs `send` once more, with the partition that has the row.
     pub(crate) async fn send_routed<T>(
@@ -84,19 +92,18 @@ impl WrittenCall {
         }
     }
 
-    /// Sends the call to the leader, in a new session or in that of the option `--session`.
+    /// Sends the call to the leader.
     pub(crate) async fn send(
         self,
         kind: CallKind,
-        session: Option<&str>,
+        options: &CallOptions,
         cluster: &Cluster,
         deadline: Instant,
     ) -> Result<Reply> {
         let sending = async {
-            let credentials = read_credentials(session)?;
             let discovery = cluster.discover(deadline).await?;
             let payload = self.into_payload(kind, &discovery, deadline).await?;
-            discovery.call(kind, payload, credentials, deadline).await
+            discovery.call(kind, payload, options, deadline).await
         };
         // If the cluster is one of several partitions, an error says which one.
         cluster.naming_errors(sending).await
@@ -133,10 +140,12 @@ impl WrittenCall {
     }
 }
 
-/// Turns the words of a call into JSON. Warns of a time that seems to have the wrong unit.
+/// Turns the words of a call into JSON. Warns of a time that seems to have the wrong unit, if the module lacks the
+/// strict times that would refuse it.
 fn payload_by_name(schema: &Schema, kind: CallKind, arguments: &[String]) -> Result<UserPayload> {
     let json = by_name::to_json(schema, kind, arguments)?;
     if kind == CallKind::Command
+        && !schema.has_strict_times()
         && let Some(time) = SuspectTime::find(schema, json.get())
     {
         eprintln!("warning: {}; did you mean {}?", one_line(&time.to_string()), time.meant());

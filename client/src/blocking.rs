@@ -184,6 +184,10 @@ impl Client {
         self.runtime.block_on(self.client.close())
     }
 
+    pub(crate) fn block_on<T>(&self, future: impl Future<Output = T>) -> T {
+        self.runtime.block_on(future)
+    }
+
     /// Returns the async client, for methods that have no blocking form.
     #[must_use]
     pub fn inner(&self) -> &crate::Client {

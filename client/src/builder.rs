@@ -11,8 +11,8 @@ use quorate_protocol::{Capabilities, RequestId, SessionId, SessionSecret};
 #[cfg(feature = "typed")]
 pub(crate) use self::template::SessionTemplate;
 use crate::{
-    Client, ConnectError, OsRandomness, QueryAnswer, Randomness, StaleQueryError, Topology,
-    Transport, ZmqTransport, randomness,
+    Client, ConnectError, OsRandomness, PlainTransport, QueryAnswer, Randomness, StaleQueryError,
+    Topology, Transport, randomness,
     session::{SessionConfig, SessionCredentials, is_endpoint},
     sessionless::SessionlessClient,
     task,
@@ -49,7 +49,7 @@ impl ClientBuilder {
             attempt_timeout: Duration::from_secs(5),
             connect_timeout: Duration::from_secs(30),
             resume: None,
-            transport: Arc::new(ZmqTransport),
+            transport: Arc::new(PlainTransport),
             randomness: Box::new(OsRandomness),
             events_queued_max: crate::events::EVENTS_QUEUED_MAX,
         }
@@ -116,7 +116,8 @@ impl ClientBuilder {
     ///
     /// Only one process can use a session at a time. The cluster disconnects the earlier one.
     ///
-    /// A process that died during a call can learn the outcome. The commands of a session have the
+    /// A process that died during a call can learn the outcome, although an
+    /// [idempotency key](crate::Idempotent) is the simpler way. The commands of a session have the
     /// ids 1, 2, 3 and so on, so the next id is known before the call:
     ///
     /// ```
@@ -143,7 +144,7 @@ impl ClientBuilder {
         self
     }
 
-    /// Replaces the transport. The default is [`ZmqTransport`].
+    /// Replaces the transport. The default is [`PlainTransport`].
     pub fn transport(mut self, transport: impl Transport) -> Self {
         self.transport = Arc::new(transport);
         self

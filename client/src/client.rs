@@ -300,7 +300,7 @@ impl Client {
     }
 
     /// Sends a call to the client's task and waits for the result.
-    async fn submit<T>(
+    pub(crate) async fn submit<T>(
         &self,
         event: impl FnOnce(Instant, oneshot::Sender<Result<T, CallError>>) -> SessionEvent,
     ) -> Result<T, CallError> {

@@ -15,7 +15,8 @@ use quorate_protocol::{CapabilitiesError, CommitIndex, RequestId, v2};
 /// - Not applied, and never will be. It is safe to send the command again.
 /// - Unknown. The command was sent and may take effect, even later. If you call again, that is a
 ///   second command, and the effect may happen twice. [`Client::outcome`](crate::Client::outcome)
-///   waits for the outcome of the first one instead.
+///   waits for the outcome of the first one instead. A command with an
+///   [idempotency key](crate::Idempotent) is always safe to repeat with that key.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CallError {
@@ -72,6 +73,20 @@ pub enum CallError {
     /// The tokio runtime of the client was shut down. The outcome of a command is unknown.
     #[error("the client has stopped")]
     Stopped,
+    /// The cluster has not judged a command with an [idempotency key](crate::Idempotent). Call again with that key.
+    #[error(
+        "the outcome of the command with the idempotency key {idempotency_key} is unknown: {reason}"
+    )]
+    KeyedOutcomeUnknown {
+        /// The key of the command.
+        idempotency_key: String,
+        /// The reason, for people.
+        reason: String,
+    },
+    /// The command with this idempotency key WAS applied, by an earlier attempt. The cluster does not keep a response of
+    /// more than 16 KiB, so calling again does not help.
+    #[error("the command was applied, but its response was too large to keep for a repeat")]
+    ResponseNotKept,
 }
 
 impl CallError {
@@ -79,7 +94,11 @@ impl CallError {
     #[must_use]
     pub fn is_outcome_unknown(&self) -> bool {
         match self {
-            Self::OutcomeUnknown { .. } | Self::OutcomeLost { .. } | Self::Stopped => true,
+            Self::OutcomeUnknown { .. }
+            | Self::OutcomeLost { .. }
+            | Self::Stopped
+            | Self::KeyedOutcomeUnknown { .. }
+            | Self::ResponseNotKept => true,
             Self::SessionEnded { request_id, .. } | Self::Disconnected { request_id } => {
                 request_id.is_some()
             }
@@ -113,6 +132,9 @@ pub enum CallRejection {
     /// The cluster no longer has the outcome, so it is unknown. This happens if two processes share the session.
     #[error("the cluster no longer has the outcome")]
     Evicted,
+    /// A different command has used the [idempotency key](crate::Idempotent).
+    #[error("the idempotency key was already used for a different command")]
+    KeyUsed,
 }
 
 /// Shows a printable payload as a string, and not as a list of bytes. Users see this form if their `main` returns the
@@ -132,6 +154,7 @@ impl std::fmt::Debug for CallRejection {
             Self::Trapped { code } => f.debug_struct("Trapped").field("code", code).finish(),
             Self::Conflict => f.write_str("Conflict"),
             Self::Evicted => f.write_str("Evicted"),
+            Self::KeyUsed => f.write_str("KeyUsed"),
         }
     }
 }
@@ -184,6 +207,12 @@ pub enum NotAppliedReason {
     /// The cluster has not received the command. Even if a delayed copy arrives, it will not be executed.
     #[error("the cluster has not received the command")]
     Void,
+    /// The idempotency key is empty, too long, or has a forbidden character.
+    #[error("an idempotency key has 1 to 255 printable ASCII characters")]
+    InvalidKey,
+    /// The idempotency key has the form of those that the HTTP API generates.
+    #[error("the HTTP API has generated this idempotency key, so repeat the command over HTTP")]
+    KeyOfHttpApi,
 }
 
 /// Reason why a client lost its session for good.

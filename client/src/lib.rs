@@ -3,7 +3,7 @@
 //! A [`Client`] has a durable session with a cluster. The cluster applies each command exactly
 //! once, even if connections break or the leader changes. The client finds the leader, reconnects
 //! and sends unanswered commands again. If a call fails, [`CallError`] tells whether the command
-//! may have been applied.
+//! may have been applied. With [`Idempotent`], a later process can repeat the command safely too.
 //!
 //! The client in this example has a *capability*: a name and a value that describe it to the module.
 //!
@@ -25,8 +25,7 @@
 //! # Encryption
 //!
 //! A secure cluster accepts only clients with a key. `quorate access add` creates one, and [`CurveTransport`] uses it.
-//! Without encryption, the client uses [`ZmqTransport`], which must connect only to trusted nodes, because one bad
-//! frame can abort the process. [`PlainTransport`] is also unencrypted, and does not have this weakness.
+//! Without encryption, the client uses [`PlainTransport`]. [`ZmqTransport`] does the same with the crate `zeromq`.
 //!
 //! # Features
 //!
@@ -49,6 +48,9 @@ mod compat;
 mod error;
 mod events;
 mod handlers;
+mod idempotent;
+#[doc(hidden)]
+pub mod keyed;
 #[cfg(feature = "typed")]
 mod partitions;
 mod randomness;
@@ -77,6 +79,7 @@ pub use error::{
 };
 pub use events::{ClientEvent, ClientEventKind, ClientEvents, MissedEvents};
 pub use handlers::{RequestHandlers, UnhandledRequest};
+pub use idempotent::Idempotent;
 #[cfg(feature = "typed")]
 pub use partitions::PartitionedClient;
 #[cfg(feature = "typed")]

@@ -22,9 +22,11 @@ use quorate_layout::place::ExpectedPlace;
 use self::growing::Growing;
 use self::place::{check_partition_count, expecting};
 use self::request::{Kind, Outcome, Reply, Request, Route};
+use crate::idempotent::public_error;
 use crate::typed::{decode_answer, decode_response};
 use crate::{
-    AppliedCommand, Client, ClientBuilder, CloseError, ConnectError, QueryAnswer, TypedCallError,
+    AppliedCommand, CallError, Client, ClientBuilder, CloseError, ConnectError, Idempotent,
+    QueryAnswer, TypedCallError,
 };
 
 /// A [`Client`] for each partition of a service. Cheap to clone, and clones share the sessions.
@@ -183,8 +185,9 @@ impl PartitionedClient {
         key: &str,
         payload: Vec<u8>,
     ) -> Result<AppliedCommand, TypedCallError> {
-        let route = Route::Key(key.to_owned());
-        self.send(Request { kind: Kind::Command, route, payload }).await.map(Reply::into_applied)
+        self.send(Request::with_partition_key(Kind::Command, key, payload))
+            .await
+            .map(Reply::into_applied)
     }
 
     /// Runs a query at the partition that owns a partition key. Works like [`Client::query_bytes`], but also follows
@@ -197,8 +200,9 @@ impl PartitionedClient {
         key: &str,
         payload: Vec<u8>,
     ) -> Result<QueryAnswer, TypedCallError> {
-        let route = Route::Key(key.to_owned());
-        self.send(Request { kind: Kind::Query, route, payload }).await.map(Reply::into_answer)
+        self.send(Request::with_partition_key(Kind::Query, key, payload))
+            .await
+            .map(Reply::into_answer)
     }
 
     /// Sends a request to its partition, and follows at most one redirection.
@@ -243,5 +247,51 @@ impl<'a, M: Module> Caller<M> for &'a PartitionedClient {
             let request = Request::of(Kind::Query, &call)?;
             decode_answer(&call, self.send(request).await?.into_answer())
         })
+    }
+}
+
+impl Idempotent<'_, PartitionedClient> {
+    /// Like [`PartitionedClient::call_bytes`], with the idempotency key. A growing client also repeats the command
+    /// across a split.
+    ///
+    /// # Errors
+    /// [`TypedCallError::Call`]
+    pub async fn call_bytes(
+        self,
+        partition_key: &str,
+        payload: Vec<u8>,
+    ) -> Result<AppliedCommand, TypedCallError> {
+        self.send_request(Request::with_partition_key(Kind::Command, partition_key, payload)).await
+    }
+
+    async fn send_request(self, request: Request) -> Result<AppliedCommand, TypedCallError> {
+        let Self(client, key) = self;
+        request.route.partition(client.partitions().len() as u32)?;
+        match client.send(Request { idempotency_key: Some(key.to_owned()), ..request }).await {
+            Ok(reply) => Ok(reply.into_applied()),
+            Err(TypedCallError::Call(error)) => Err(public_error(key, error).into()),
+            // The command has no partition key, and a split has left it without a partition since the check above.
+            Err(error) => {
+                let idempotency_key = key.to_owned();
+                Err(CallError::KeyedOutcomeUnknown { idempotency_key, reason: error.to_string() }
+                    .into())
+            }
+        }
+    }
+}
+
+impl<'a, M: Module> Caller<M> for Idempotent<'a, PartitionedClient> {
+    type Response<T: Send + 'static> = BoxFuture<'a, Result<AppliedCommand<T>, TypedCallError>>;
+    type Answer<T: Send + 'static> = BoxFuture<'a, Result<QueryAnswer<T>, TypedCallError>>;
+
+    fn send_command<T: Send + 'static>(self, call: TypedCall<T>) -> Self::Response<T> {
+        Box::pin(async move {
+            let request = Request::of(Kind::Command, &call)?;
+            decode_response(&call, self.send_request(request).await?)
+        })
+    }
+
+    fn send_query<T: Send + 'static>(self, call: TypedCall<T>) -> Self::Answer<T> {
+        Caller::<M>::send_query(self.0, call)
     }
 }

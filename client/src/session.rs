@@ -131,7 +131,9 @@ impl SessionEvent {
     fn kind(&self) -> Option<ClientEventKind> {
         Some(match self {
             Self::Connect { .. } => ClientEventKind::ConnectRequested,
-            Self::Call(_) => ClientEventKind::CallRequested,
+            Self::Call(_) | Self::Query { kind: QueryKind::Keyed { .. }, .. } => {
+                ClientEventKind::CallRequested
+            }
             Self::Query { kind: QueryKind::Module { .. }, .. } => ClientEventKind::QueryRequested,
             Self::Disconnect { .. } => ClientEventKind::DisconnectRequested,
             Self::Close { .. } => ClientEventKind::CloseRequested,
@@ -481,9 +483,9 @@ impl Session {
 fn transfer_time(message: &ClientMessage) -> Duration {
     const BYTES_PER_MILLISECOND: u64 = 64;
     let bytes = match message {
-        ClientMessage::Command { payload, .. } | ClientMessage::Query { payload, .. } => {
-            payload.len()
-        }
+        ClientMessage::Command { payload, .. }
+        | ClientMessage::KeyedCommand { payload, .. }
+        | ClientMessage::Query { payload, .. } => payload.len(),
         _ => 0,
     };
     Duration::from_millis(bytes as u64 / BYTES_PER_MILLISECOND)

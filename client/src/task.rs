@@ -38,6 +38,8 @@ pub(crate) struct TaskHandle {
     pub(crate) events: broadcast::WeakSender<ClientEvent>,
     /// `None` once the application has taken the stream.
     pub(crate) requests: Arc<Mutex<Option<ServerRequests>>>,
+    /// The hash of the module that was active when a command with an idempotency key last asked for it.
+    pub(crate) module: watch::Sender<Option<[u8; 32]>>,
 }
 
 /// Starts the task of a client that is not connected.
@@ -79,6 +81,7 @@ pub(crate) fn start(
         confirmation: confirmation_receiver,
         events: weak_events,
         requests: Arc::new(Mutex::new(Some(stream))),
+        module: watch::Sender::new(None),
     }
 }
 

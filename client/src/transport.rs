@@ -1,11 +1,12 @@
 //! Connections between clients and nodes.
 //!
-//! There are three transports. [`CurveTransport`] encrypts. [`ZmqTransport`], the default, and [`PlainTransport`] do
-//! not: the first uses the crate `zeromq`, and the second the ZeroMQ code of Quorate. `PlainNodeTransport` is an
+//! There are three transports. [`CurveTransport`] encrypts. [`PlainTransport`], the default, and [`ZmqTransport`] do
+//! not: the first uses the ZeroMQ code of Quorate, and the second the crate `zeromq`. `PlainNodeTransport` is an
 //! internal variant of `PlainTransport`, with which a node connects to its leader.
 
 mod connection;
 mod curve;
+mod frame_guard;
 mod plain;
 mod zmq;
 
@@ -20,11 +21,11 @@ pub use zmq::ZmqTransport;
 
 use crate::TransportError;
 
-/// Opens connections to nodes. Tests can replace [`ZmqTransport`] with channels in memory.
+/// Opens connections to nodes. Tests can replace [`PlainTransport`] with channels in memory.
 ///
 /// ```
 /// use futures::future::BoxFuture;
-/// use quorate_client::{Client, NodeConnection, Transport, TransportError, ZmqTransport};
+/// use quorate_client::{Client, NodeConnection, PlainTransport, Transport, TransportError};
 ///
 /// /// Prints each connection attempt.
 /// struct Verbose;
@@ -35,7 +36,7 @@ use crate::TransportError;
 ///         endpoint: String,
 ///     ) -> BoxFuture<'static, Result<NodeConnection, TransportError>> {
 ///         println!("connecting to {endpoint}");
-///         ZmqTransport.connect(endpoint)
+///         PlainTransport.connect(endpoint)
 ///     }
 /// }
 ///

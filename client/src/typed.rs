@@ -15,7 +15,8 @@ pub use self::callers::{OutcomeOf, StaleQueries};
 pub use self::requests::{TypedRequest, TypedRequests, UnreadableRequest};
 use crate::error::printable;
 use crate::{
-    AppliedCommand, CallError, CallRejection, Client, QueryAnswer, ServerRequest, StaleQueryError,
+    AppliedCommand, CallError, CallRejection, Client, Idempotent, QueryAnswer, ServerRequest,
+    StaleQueryError,
 };
 
 /// Error of a typed call.
@@ -180,11 +181,7 @@ impl Client {
         command: &M::Command,
     ) -> Result<AppliedCommand<M::Response>, TypedCallError> {
         let applied = self.call_bytes(encode::<M::Codec, _>(command)?).await?;
-        Ok(AppliedCommand {
-            request_id: applied.request_id,
-            commit_index: applied.commit_index,
-            response: decode(applied.response, <M::Codec as Codec<M::Response>>::decode)?,
-        })
+        decode_applied::<M>(applied)
     }
 
     /// Runs a linearizable query of module `M`. Works like [`Client::query_bytes`], and is
@@ -212,6 +209,27 @@ impl Client {
             answer: decode(answer.answer, <M::Codec as Codec<M::Answer>>::decode)?,
         })
     }
+}
+
+impl Idempotent<'_, Client> {
+    /// Like [`Client::call`], with the idempotency key.
+    ///
+    /// # Errors
+    /// [`TypedCallError`]
+    pub async fn call<M: Module>(
+        self,
+        command: &M::Command,
+    ) -> Result<AppliedCommand<M::Response>, TypedCallError> {
+        decode_applied::<M>(self.call_bytes(encode::<M::Codec, _>(command)?).await?)
+    }
+}
+
+fn decode_applied<M: Module>(
+    applied: AppliedCommand,
+) -> Result<AppliedCommand<M::Response>, TypedCallError> {
+    let AppliedCommand { request_id, commit_index, response } = applied;
+    let response = decode(response, <M::Codec as Codec<M::Response>>::decode)?;
+    Ok(AppliedCommand { request_id, commit_index, response })
 }
 
 impl ServerRequest {

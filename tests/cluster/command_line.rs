@@ -5,6 +5,7 @@ mod data_commands;
 mod data_corrections;
 mod module_commands;
 mod module_deploy;
+mod repeated_calls;
 mod session_commands;
 mod snapshot_save;
 mod work_command;

@@ -59,6 +59,17 @@ async fn start() -> Cluster {
 }
 
 #[tokio::test(start_paused = true)]
+async fn hash_of_zeros_names_the_active_module() {
+    let cluster = start().await;
+    let mut client = cluster.connect().await;
+    let mut command = count(1, b"a");
+    if let ClientMessage::KeyedCommand { module, .. } = &mut command {
+        *module = [0; 32];
+    }
+    assert_eq!(call(&mut client, command).await, counted(1));
+}
+
+#[tokio::test(start_paused = true)]
 async fn repeated_command_takes_effect_once_across_a_leader_change() {
     let mut cluster = start().await;
     let mut client = cluster.connect().await;

@@ -8,7 +8,7 @@ use quorate_operator::import::{
     Backslashes, ByteNotation, ColumnChoice, CommandFile, DateOrder, DecimalMark, EmptyRows,
     ImportLabel, ImportOptions, Imported, Quotes, RowOptions, UtcOffset, import,
 };
-use quorate_operator::{CallKind, Cluster, Partitions};
+use quorate_operator::{CallKind, Cluster, IdempotencyKey, Partitions};
 use serde::Serialize;
 use serde_json::value::RawValue;
 use tokio::time::Instant;
@@ -19,8 +19,12 @@ use crate::options::GlobalArgs;
 use crate::payload::by_name;
 use crate::terminal::output::print_result;
 use crate::terminal::progress::ProgressBar;
+use crate::terminal::signals::Signals;
 
 pub(crate) const HELP: &str = "\
+After exit code 4, the outcome is unknown. A repeat with the same --idempotency-key runs the command
+at most once. A command that needs a session, such as one that takes a lock, needs --session.
+
 With --lines, the commands are applied in order, up to the first refusal, and --timeout is for each.
 After an interruption or a correction, run it again, without --from-line: it applies no line twice.
 To import a file again, or a new file at the same path, give each import its own --label.
@@ -33,6 +37,7 @@ Examples:
   quorate call
   quorate call set key=a value=1
   quorate call '{\"set\":{\"key\":\"a\",\"value\":\"1\"}}'
+  quorate call set key=a value=1 --idempotency-key order-7
   quorate call @command.json -o json
   quorate call --lines commands.jsonl
   quorate call set --lines rows.csv
@@ -44,6 +49,9 @@ Examples:
 pub(crate) struct CommandArgs {
     #[command(flatten)]
     pub(crate) call: CallArgs,
+    /// Name this command, so that a repeat within an hour gets the first response, and has no effect
+    #[arg(long, value_name = "KEY", conflicts_with = "lines")]
+    idempotency_key: Option<String>,
     /// File with a command as JSON in each line, or with rows for the command NAME; - reads standard input
     #[arg(long, value_name = "FILE", conflicts_with_all = ["hex", "file", "session"])]
     lines: Option<PathBuf>,
@@ -53,8 +61,8 @@ pub(crate) struct CommandArgs {
     /// With --lines: send all commands from this line on, whatever earlier runs have sent
     #[arg(long, value_name = "N", requires = "lines", conflicts_with_all = ["hex", "file", "session"])]
     from_line: Option<usize>,
-    /// With --lines: accept a time early in 1970, which is usually a mistake: timestamps are in microseconds
-    #[arg(long, requires = "lines", conflicts_with_all = ["hex", "file", "session"])]
+    /// Accept a time early in 1970, which is usually a mistake: timestamps are in microseconds
+    #[arg(long)]
     allow_1970: bool,
     #[command(flatten)]
     rows: RowArgs,
@@ -156,21 +164,37 @@ pub(crate) async fn run(args: &CommandArgs, options: &GlobalArgs) -> Result {
     let partitions = options.partitions().await?;
     match &args.lines {
         Some(path) => import_lines(path, args, &partitions, options).await,
-        None => send_command(&args.call, &partitions, options).await,
+        None => send_command(args, &partitions, options).await,
     }
 }
 
 /// Without a payload, lists the commands of the module instead.
-async fn send_command(args: &CallArgs, partitions: &Partitions, options: &GlobalArgs) -> Result {
+async fn send_command(args: &CommandArgs, partitions: &Partitions, options: &GlobalArgs) -> Result {
     let deadline = Instant::now() + options.timeout;
-    if args.payload.is_empty() {
+    if args.call.payload.is_empty() {
         let schema = partitions.schema(deadline).await?;
         return by_name::list(&schema, CallKind::Command, options);
     }
+    let mut call_options = args.call.options()?;
+    call_options.allows_1970 = args.allow_1970;
+    if let Some(key) = &args.idempotency_key {
+        call_options.idempotency_key = IdempotencyKey::given(key)?;
+    }
     let send = async |command: WrittenCall, cluster: &Cluster| {
-        command.send(CallKind::Command, args.session.as_deref(), cluster, deadline).await
+        // Listen only now, because reading the payload from a terminal would not end at a signal.
+        let mut signals = Signals::new()?;
+        tokio::select! {
+            reply = command.send(CallKind::Command, &call_options, cluster, deadline) => reply.map(Ok),
+            exit = signals.next() => Ok(Err(exit)),
+        }
     };
-    let reply = args.send_routed(CallKind::Command, partitions, deadline, send).await?;
+    let reply = match args.call.send_routed(CallKind::Command, partitions, deadline, send).await? {
+        Ok(reply) => reply,
+        Err(exit) => {
+            eprintln!("interrupted: {}", call_options.idempotency_key.repeat_hint());
+            return Ok(exit);
+        }
+    };
     let output = CommandOutput {
         outcome: "applied",
         commit_index: reply.index.to_string(),

@@ -114,7 +114,7 @@ async fn ask(
         // If the cluster is one of several partitions, `naming_errors` makes an error say which one.
         return cluster.naming_errors(ask_any_node(query, cluster, deadline)).await;
     }
-    query.send(CallKind::Query, args.call.session.as_deref(), cluster, deadline).await
+    query.send(CallKind::Query, &args.call.options()?, cluster, deadline).await
 }
 
 async fn ask_any_node(query: WrittenCall, cluster: &Cluster, deadline: Instant) -> Result<Reply> {

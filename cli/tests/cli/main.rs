@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 mod backup;
+mod calls;
 mod console;
 mod dev;
 mod dev_test;

@@ -12,7 +12,7 @@
 //! - The cluster refuses that place, as it does after a split: the lane starts a lane for each half, and from then on
 //!   only forwards calls.
 //!
-//! A command whose outcome is unknown is never held, so no command takes effect twice.
+//! A command whose outcome is unknown is held only if it has an idempotency key, so no command takes effect twice.
 
 use std::collections::VecDeque;
 use std::pin::pin;
@@ -331,7 +331,8 @@ async fn send(client: &Client, mut call: Call, number: u64) -> CallEnding {
     }
 }
 
-/// Returns true for an error that a split causes, and after which the call has certainly had no effect.
+/// Returns true for an error that a split causes, and after which the call has certainly had no effect. A command with
+/// an idempotency key fails like a query, because it is as safe to repeat.
 fn is_interruption(error: &CallError) -> bool {
     match error {
         CallError::Rejected { rejection: CallRejection::Application { code, .. }, .. } => {

@@ -3,7 +3,7 @@
 use quorate_guest::{TypedCall, partition_of};
 use quorate_layout::place::partition_of_hash;
 
-use crate::{AppliedCommand, CallError, Client, QueryAnswer, TypedCallError};
+use crate::{AppliedCommand, CallError, Client, QueryAnswer, TypedCallError, idempotent};
 
 pub(super) type Outcome = Result<Reply, TypedCallError>;
 
@@ -31,6 +31,7 @@ pub(super) struct Request {
     pub(super) kind: Kind,
     pub(super) route: Route,
     pub(super) payload: Vec<u8>,
+    pub(super) idempotency_key: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,6 +67,10 @@ impl Route {
 }
 
 impl Request {
+    pub(super) fn with_partition_key(kind: Kind, key: &str, payload: Vec<u8>) -> Self {
+        Self { kind, route: Route::Key(key.to_owned()), payload, idempotency_key: None }
+    }
+
     pub(super) fn of<T: 'static>(kind: Kind, call: &TypedCall<T>) -> Result<Self, TypedCallError> {
         let payload = call.payload().map_err(|_| TypedCallError::NotEncodable)?;
         let route = match call.key() {
@@ -75,14 +80,17 @@ impl Request {
             None if call.is_keyed_by_user() => Route::Hash(0),
             None => Route::None,
         };
-        Ok(Self { kind, route, payload })
+        Ok(Self { kind, route, payload, idempotency_key: None })
     }
 
     pub(super) async fn send_to(&self, client: &Client) -> Result<Reply, CallError> {
         let payload = self.payload.clone();
-        match self.kind {
-            Kind::Command => client.call_bytes(payload).await.map(Reply::Command),
-            Kind::Query => client.query_bytes(payload).await.map(Reply::Query),
+        match (self.kind, &self.idempotency_key) {
+            (Kind::Command, None) => client.call_bytes(payload).await.map(Reply::Command),
+            (Kind::Command, Some(key)) => {
+                idempotent::send(client, key, payload).await.map(Reply::Command)
+            }
+            (Kind::Query, _) => client.query_bytes(payload).await.map(Reply::Query),
         }
     }
 }

@@ -1,11 +1,12 @@
 //! Queries and topology requests without an answer. The cluster does not record them, so the client
-//! simply asks again.
+//! simply asks again. A command with an idempotency key is just as safe to repeat, and is answered like a query.
 //!
 //! A topology request asks for the leader and the members. Each query has a *correlation number*, which the node
 //! repeats in its answer.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    sync::Arc,
     time::Duration,
 };
 
@@ -18,16 +19,24 @@ use tokio::{sync::oneshot, time::Instant};
 
 use super::{backoff::Backoff, commands::RESEND_PAUSE_MAX, reconnect::RetryTarget};
 use crate::{
-    CallError, CallRejection, NotAppliedReason, QueryAnswer, Topology, randomness::Randomness,
+    CallError, CallRejection, NotAppliedReason, QueryAnswer, Topology,
+    keyed::{KeyedAnswer, KeyedCommand},
+    randomness::Randomness,
 };
 
-/// A query for the module or a topology request, with the channel to its caller.
+/// A request that is safe to repeat, with the channel to its caller.
 #[derive(Debug)]
 pub(crate) enum QueryKind {
     Module {
         consistency: Consistency,
         payload: Vec<u8>,
         reply: oneshot::Sender<Result<QueryAnswer, CallError>>,
+    },
+    /// One attempt of a command with an idempotency key. `module` is the hash of the module that must be active.
+    Keyed {
+        command: Arc<KeyedCommand>,
+        module: [u8; 32],
+        reply: oneshot::Sender<Result<KeyedAnswer, CallError>>,
     },
     Topology {
         reply: oneshot::Sender<Result<Topology, CallError>>,
@@ -38,6 +47,7 @@ impl QueryKind {
     fn bytes(&self) -> usize {
         match self {
             Self::Module { payload, .. } => payload.len(),
+            Self::Keyed { command, .. } => command.payload.len(),
             Self::Topology { .. } => 0,
         }
     }
@@ -45,6 +55,7 @@ impl QueryKind {
     pub(super) fn fail(self, error: CallError) {
         match self {
             Self::Module { reply, .. } => drop(reply.send(Err(error))),
+            Self::Keyed { reply, .. } => drop(reply.send(Err(error))),
             Self::Topology { reply } => drop(reply.send(Err(error))),
         }
     }
@@ -154,6 +165,7 @@ impl PendingQueries {
                 consistency: *consistency,
                 payload: payload.clone(),
             },
+            QueryKind::Keyed { command, module, .. } => command.next_copy(correlation, *module),
             QueryKind::Topology { .. } => {
                 let nonce = Nonce::new(correlation.cast_signed());
                 let nonce = nonce.expect("no correlation number is 0");
@@ -175,16 +187,29 @@ impl PendingQueries {
     ) -> Option<RetryTarget> {
         // Ignore an answer if the query has ended already, or if the number belongs to a topology request.
         let query = self.queries.get_mut(&correlation)?;
-        let QueryKind::Module { payload, .. } = &query.kind else { return None };
+        match &query.kind {
+            QueryKind::Module { .. } => {}
+            QueryKind::Keyed { command, .. } => command.copy_answered(&outcome),
+            QueryKind::Topology { .. } => return None,
+        }
         let request_id = if self.reports_ids { Some(RequestId(correlation)) } else { None };
         let pause_min = match outcome {
             Outcome::NotLeader { leader } => return Some(RetryTarget::Leader(leader)),
             // `Fenced` means that a newer connection of the session has replaced this one.
             Outcome::Fenced | Outcome::NoSession => return Some(RetryTarget::SameEndpoint),
+            // The caller decides about another attempt, which may have to name a different module.
+            outcome if matches!(query.kind, QueryKind::Keyed { .. }) => {
+                if let QueryKind::Keyed { reply, .. } = self.remove(correlation) {
+                    let request_id = RequestId(correlation);
+                    let _ =
+                        reply.send(Ok(KeyedAnswer { request_id, index: applied_index, outcome }));
+                }
+                return None;
+            }
             Outcome::Overloaded { retry_after_ms } => {
                 Duration::from_millis(u64::from(retry_after_ms)).min(RESEND_PAUSE_MAX)
             }
-            outcome => match query_result(request_id, applied_index, outcome, payload.len()) {
+            outcome => match query_result(request_id, applied_index, outcome, query.kind.bytes()) {
                 Some(result) => {
                     self.finish(correlation, result);
                     return None;

@@ -20,7 +20,7 @@ use super::NodeConnection;
 use crate::error::EncryptionRequired;
 
 /// Free room in the buffer before each read from the socket.
-const READ_BYTES: usize = 16 << 10;
+pub(super) const READ_BYTES: usize = 16 << 10;
 
 /// Frames are collected for one write until they have this many bytes.
 const WRITE_BYTES: usize = 32 << 10;
@@ -62,16 +62,10 @@ impl ZmtpConnection {
         loop {
             stream.write_all(&output.split()).await?;
             if stream.read_buf(&mut input).await? == 0 {
-                let text = "the node closed the connection during the handshake";
-                return Err(io::Error::new(io::ErrorKind::UnexpectedEof, text));
+                return Err(closed_during_handshake());
             }
-            let advanced = advance(&mut input, &mut output).map_err(|error| match error {
-                ProtocolError::UnsupportedMechanism { name, .. } if name == "CURVE" => {
-                    io::Error::new(io::ErrorKind::Unsupported, EncryptionRequired)
-                }
-                error => io::Error::other(error),
-            });
-            if let Some((encoder, decoder)) = advanced? {
+            let advanced = advance(&mut input, &mut output).map_err(handshake_error)?;
+            if let Some((encoder, decoder)) = advanced {
                 return Ok(Self { stream, encoder, decoder, input });
             }
         }
@@ -104,6 +98,20 @@ impl ZmtpConnection {
         if let Err(error) = ended {
             tracing::debug!(%error, "the connection to a node failed");
         }
+    }
+}
+
+pub(super) fn closed_during_handshake() -> io::Error {
+    let text = "the node closed the connection during the handshake";
+    io::Error::new(io::ErrorKind::UnexpectedEof, text)
+}
+
+pub(super) fn handshake_error(error: ProtocolError) -> io::Error {
+    match error {
+        ProtocolError::UnsupportedMechanism { name, .. } if name == "CURVE" => {
+            io::Error::new(io::ErrorKind::Unsupported, EncryptionRequired)
+        }
+        error => io::Error::other(error),
     }
 }
 

@@ -8,11 +8,10 @@ use quorate_zmtp::codec::PlainClientHandshake;
 use super::{Connecting, Transport, connect_with, connection::ZmtpConnection};
 use crate::protocol::limits::FRAME_BYTES_MAX;
 
-/// ZeroMQ over TCP, without encryption and without the crate `zeromq`.
+/// ZeroMQ over TCP, without encryption. The default.
 ///
-/// Unlike [`ZmqTransport`](crate::ZmqTransport), this transport ends a connection if the node
-/// announces a frame above [`FRAME_BYTES_MAX`], or if the node does not take a frame
-/// from this client within 30 s.
+/// This transport ends a connection if the node announces a frame above [`FRAME_BYTES_MAX`], or if
+/// the node does not take a frame from this client within 30 s.
 ///
 /// ```
 /// use quorate_client::{Client, PlainTransport};
@@ -25,7 +24,7 @@ pub struct PlainTransport;
 impl Transport for PlainTransport {
     fn connect(&self, endpoint: String) -> Connecting {
         connect_with(endpoint, |address| async move {
-            let connection = open(&address).await?;
+            let connection = open(&address, PlainClientHandshake::start).await?;
             Ok(connection.start())
         })
     }
@@ -40,19 +39,15 @@ pub struct PlainNodeTransport;
 impl Transport for PlainNodeTransport {
     fn connect(&self, endpoint: String) -> Connecting {
         connect_with(endpoint, |address| async move {
-            let connection = open_with(&address, PlainClientHandshake::start_as_sibling).await?;
+            let connection = open(&address, PlainClientHandshake::start_as_sibling).await?;
             Ok(connection.start())
         })
     }
 }
 
-/// Connects to `address`, which has the form `host:port`, and completes the handshake.
-pub(super) async fn open(address: &str) -> io::Result<ZmtpConnection> {
-    open_with(address, PlainClientHandshake::start).await
-}
-
-/// As [`open`]. `start` begins the handshake: it takes the limit for frames, and writes the first bytes to send.
-async fn open_with(
+/// Connects to `address`, which has the form `host:port`, and completes the handshake. `start` begins the handshake: it
+/// takes the limit for frames, and writes the first bytes to send.
+async fn open(
     address: &str,
     start: fn(usize, &mut BytesMut) -> PlainClientHandshake,
 ) -> io::Result<ZmtpConnection> {

@@ -1,18 +1,15 @@
 //! Transport without encryption, with DEALER sockets of the crate `zeromq` ("the crate" below).
 //!
-//! Much of this file works around that crate. It hides why a connection cannot be opened, so `plain.rs`, our own
-//! implementation of the protocol, is used to find the cause. The crate's send queue is also too large, so a
-//! semaphore limits it.
+//! The crate reaches the node through a guard that limits frames (`frame_guard.rs`). Its send queue is too large, so a
+//! semaphore limits that.
 
-use std::{future, io, net::SocketAddr, pin::pin, sync::Arc, time::Duration};
+use std::{future, io, pin::pin, sync::Arc};
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
-use quorate_zmtp::tcp::{first_success, no_address};
 use tokio::{
-    net::lookup_host,
     sync::{OwnedSemaphorePermit, Semaphore, mpsc},
-    time::{sleep, timeout},
+    time::timeout,
 };
 use zeromq::{
     DealerRecvHalf, DealerSendHalf, DealerSocket, Socket, SocketEvent, SocketOptions, SocketRecv,
@@ -21,12 +18,9 @@ use zeromq::{
 
 use super::{
     Connecting, NodeConnection, Transport, connect_with,
-    connection::{CLOSE_TIMEOUT, WRITE_TIMEOUT},
-    plain,
+    connection::{CLOSE_TIMEOUT, WRITE_TIMEOUT, closed_during_handshake},
+    frame_guard::FrameGuard,
 };
-
-/// If the connection is not open after this time, a second connection (the *probe*) looks for the cause.
-const PROBE_DELAY: Duration = Duration::from_millis(25);
 
 /// Size of the send queue of a socket, in slots. The crate's own limit is 100 000 frames of any length.
 const QUEUE_SLOTS: u32 = 64;
@@ -34,18 +28,13 @@ const QUEUE_SLOTS: u32 = 64;
 /// A frame takes one slot for each part of this length, and at most all slots.
 const SLOT_BYTES: usize = 16 << 10;
 
-/// ZeroMQ over TCP, without encryption, with the crate `zeromq`. The default.
+/// ZeroMQ over TCP, without encryption, with the crate `zeromq`.
 ///
-/// Connect only to trusted nodes: the crate allocates memory for a frame of any announced length,
-/// so a node can abort the process. [`PlainTransport`](crate::PlainTransport) and
-/// [`CurveTransport`](crate::CurveTransport) limit frames.
-///
-/// A refused connection is noticed after 25 ms. If a connection takes that long or fails, the
-/// transport opens a second one to learn the cause. The node's metrics count that connection too.
+/// The crate has no limit for frames. So each connection passes through a port on 127.0.0.1, at which
+/// this transport checks them. [`PlainTransport`](crate::PlainTransport) has the same limits without this detour.
 ///
 /// The queue of the socket holds at most 64 frames. Together they have at most 1 MiB, unless a
-/// single frame is longer. If a node stops reading, the client leaves it, but the crate keeps this
-/// queue and the TCP connection until the node reads again or the connection breaks.
+/// single frame is longer.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ZmqTransport;
 
@@ -55,35 +44,22 @@ impl Transport for ZmqTransport {
     }
 }
 
-/// Connects to `address`, which has the form `host:port`.
+/// Connects to `address`, which has the form `host:port`. Each connection has a socket of its own, because the crate
+/// does not reconnect a DEALER.
 async fn open(address: &str) -> io::Result<NodeConnection> {
-    // The crate would try the addresses of a host one by one, and wait a long time for a dead one.
-    let attempts = lookup_host(address).await?.map(open_socket);
-    match first_success(attempts).await {
-        Some(Ok(connection)) => Ok(connection),
-        // The errors of the crate do not name the cause, such as a node that requires encryption. Our
-        // own handshake does, so try that to get a better error.
-        Some(Err(vague_error)) => match plain::open(address).await {
-            Err(precise_error) => Err(precise_error),
-            Ok(_) => Err(vague_error),
-        },
-        None => Err(no_address()),
-    }
-}
-
-/// Opens a connection with a socket of its own, because the crate does not reconnect a DEALER.
-async fn open_socket(address: SocketAddr) -> io::Result<NodeConnection> {
+    let guard = FrameGuard::open(address).await?;
+    let endpoint = guard.endpoint()?;
+    let mut guarding = Box::pin(guard.run());
     let mut options = SocketOptions::default();
     options.no_connect_timeout();
     let mut socket = DealerSocket::with_options(options);
     let events = socket.monitor();
-    // The crate understands an IPv6 address with a zone only without brackets.
-    let endpoint = format!("tcp://{address}").replace(['[', ']'], "");
     tokio::select! {
         biased;
+        ended = &mut guarding => return Err(ended.err().unwrap_or_else(closed_during_handshake)),
         connected = socket.connect(&endpoint) => connected.map_err(io::Error::other)?,
-        error = probe(address) => return Err(error),
     }
+    tokio::spawn(async move { log_end(guarding.await) });
     let (outgoing, frames_to_node) = mpsc::channel(NodeConnection::FRAMES_QUEUED_MAX);
     let (frames_from_node, incoming) = mpsc::channel(NodeConnection::FRAMES_QUEUED_MAX);
     let (sender, receiver) = socket.split();
@@ -94,29 +70,14 @@ async fn open_socket(address: SocketAddr) -> io::Result<NodeConnection> {
             // `recv` waits forever after the node has closed the connection.
             () = disconnected(events) => Ok(()),
         };
-        if let Err(error) = ended {
-            tracing::debug!(%error, "the connection to a node failed");
-        }
+        log_end(ended);
     });
     Ok(NodeConnection { outgoing, incoming })
 }
 
-/// Opens a second connection with our own handshake, and returns its error. Never returns if the node seems fine.
-///
-/// In two cases, the crate would keep waiting instead of failing: it silently retries a refused connection, and it
-/// waits for the 64 bytes of a greeting from a server that speaks another protocol.
-async fn probe(address: SocketAddr) -> io::Error {
-    use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
-
-    sleep(PROBE_DELAY).await;
-    // The crate's connection may be the last one that the node's limit allows. The node then closes the probe, although
-    // nothing is wrong.
-    let is_closed =
-        |error: &io::Error| matches!(error.kind(), BrokenPipe | ConnectionReset | UnexpectedEof);
-    let error = plain::open(&address.to_string()).await.err();
-    match error.filter(|error| !is_closed(error)) {
-        Some(error) => error,
-        None => future::pending().await,
+fn log_end(ended: io::Result<()>) {
+    if let Err(error) = ended {
+        tracing::debug!(%error, "the connection to a node failed");
     }
 }
 

@@ -7,7 +7,7 @@ use quorate_guest::{Caller, Module, TypedCall};
 use quorate_protocol::RequestId;
 
 use super::{TypedCallError, decode_answer, decode_response, payload};
-use crate::{AppliedCommand, Client, ClientBuilder, QueryAnswer};
+use crate::{AppliedCommand, Client, ClientBuilder, Idempotent, QueryAnswer};
 
 /// Runs the queries of a `#[module]` as [`Client::query_stale_bytes`] does: `StaleQueries(&client).balance("ann")`.
 /// Commands run as usual.
@@ -90,6 +90,33 @@ impl<M: Module> Caller<M> for OutcomeOf<&crate::blocking::Client> {
 
     fn send_command<T: Send + 'static>(self, call: TypedCall<T>) -> Self::Response<T> {
         decode_response(&call, self.0.outcome(self.1)?)
+    }
+
+    fn send_query<T: Send + 'static>(self, call: TypedCall<T>) -> Self::Answer<T> {
+        Caller::<M>::send_query(self.0, call)
+    }
+}
+
+impl<'a, M: Module> Caller<M> for Idempotent<'a, Client> {
+    type Response<T: Send + 'static> = BoxFuture<'a, Result<AppliedCommand<T>, TypedCallError>>;
+    type Answer<T: Send + 'static> = BoxFuture<'a, Result<QueryAnswer<T>, TypedCallError>>;
+
+    fn send_command<T: Send + 'static>(self, call: TypedCall<T>) -> Self::Response<T> {
+        Box::pin(async move { decode_response(&call, self.call_bytes(payload(&call)?).await?) })
+    }
+
+    fn send_query<T: Send + 'static>(self, call: TypedCall<T>) -> Self::Answer<T> {
+        Caller::<M>::send_query(self.0, call)
+    }
+}
+
+#[cfg(feature = "blocking")]
+impl<M: Module> Caller<M> for Idempotent<'_, crate::blocking::Client> {
+    type Response<T: Send + 'static> = Result<AppliedCommand<T>, TypedCallError>;
+    type Answer<T: Send + 'static> = Result<QueryAnswer<T>, TypedCallError>;
+
+    fn send_command<T: Send + 'static>(self, call: TypedCall<T>) -> Self::Response<T> {
+        decode_response(&call, self.call_bytes(payload(&call)?)?)
     }
 
     fn send_query<T: Send + 'static>(self, call: TypedCall<T>) -> Self::Answer<T> {

@@ -4,6 +4,7 @@
 
 mod client;
 mod deadline;
+mod idempotent;
 mod observation;
 mod partitions;
 mod support;

@@ -97,8 +97,8 @@ impl Peer {
 /// Sends frames of `bytes` bytes until one is not accepted within 200 ms, and returns how many were accepted. Each
 /// frame is filled with its number. Panics if the transport queues more frames than it should.
 async fn fill(connection: &NodeConnection, bytes: usize) -> usize {
-    // The kernel's socket buffers take up to 8 MiB. The rest is a margin.
-    const BUFFERED_BYTES_MAX: usize = 12 << 20;
+    // The kernel's socket buffers take up to 8 MiB, twice over for `ZmqTransport` with its local port. The rest is a margin.
+    const BUFFERED_BYTES_MAX: usize = 24 << 20;
     let frames_max = NodeConnection::FRAMES_QUEUED_MAX + BUFFERED_BYTES_MAX / bytes;
     for sent in 0.. {
         assert!(sent <= frames_max, "the transport took {sent} frames of {bytes} bytes");
@@ -177,24 +177,6 @@ async fn host_name_reaches_a_node_at_one_of_its_addresses() {
 }
 
 #[tokio::test]
-async fn slow_node_with_room_for_one_connection_is_reached() {
-    let (listener, endpoint) = listen().await;
-    let node = async {
-        let (first, _) = listener.accept().await.unwrap();
-        // Delay the handshake until `ZmqTransport` opens a second connection, the probe, to find out why it is slow.
-        // Close the probe, as a node at its limit of connections does. The first connection must still succeed.
-        let (mut probe, _) = listener.accept().await.unwrap();
-        probe.shutdown().await.unwrap();
-        probe.read_to_end(&mut Vec::new()).await.unwrap();
-        Peer::shake_hands(first).await
-    };
-    let connecting = async { ZmqTransport.connect(endpoint).await.unwrap() };
-    let (connection, mut peer) = tokio::join!(connecting, node);
-    connection.outgoing.send(vec![1]).await.unwrap();
-    assert_eq!(peer.receive().await, Some(vec![1]));
-}
-
-#[tokio::test]
 async fn queue_is_bounded_and_its_frames_arrive_before_the_connection_closes() {
     for transport in TRANSPORTS {
         for bytes in [4 << 10, 1 << 20] {
@@ -241,11 +223,37 @@ async fn last_frames_of_the_node_arrive_before_the_connection_ends() {
     }
 }
 
+/// Returns the header of a ZMTP frame of a petabyte. `flags` has the bit 2, which marks a length of eight bytes.
+fn huge_header(flags: u8) -> Vec<u8> {
+    [&[flags][..], &(1_u64 << 50).to_be_bytes()].concat()
+}
+
 #[tokio::test]
-async fn plain_transport_ends_the_connection_at_a_frame_that_is_too_long() {
-    let (mut connection, mut peer) = Peer::connect(&PlainTransport).await;
-    // The flag 2 marks a long ZMTP frame, whose length has eight bytes. This one announces a petabyte.
-    let header = [&[2][..], &(1_u64 << 50).to_be_bytes()].concat();
-    peer.stream.write_all(&header).await.unwrap();
-    assert_eq!(timeout(DEADLINE, connection.incoming.recv()).await, Ok(None));
+async fn connection_ends_at_a_frame_that_is_too_long() {
+    for transport in TRANSPORTS {
+        // A message, a part of a message, and a command.
+        for flags in [2, 3, 6] {
+            let (mut connection, mut peer) = Peer::connect(transport).await;
+            peer.stream.write_all(&huge_header(flags)).await.unwrap();
+            assert_eq!(timeout(DEADLINE, connection.incoming.recv()).await, Ok(None));
+        }
+    }
+}
+
+#[tokio::test]
+async fn handshake_fails_at_a_frame_that_is_too_long() {
+    let mut greeting = b"\xff\0\0\0\0\0\0\0\0\x7f\x03\0NULL".to_vec();
+    greeting.resize(64, 0);
+    for transport in TRANSPORTS {
+        let (listener, endpoint) = listen().await;
+        let server = async {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            stream.write_all(&[&greeting[..], &huge_header(6)].concat()).await.unwrap();
+            stream
+        };
+        let (connected, _stream) =
+            tokio::join!(timeout(DEADLINE, transport.connect(endpoint)), server);
+        let error = connected.unwrap().unwrap_err().to_string();
+        assert!(error.contains(&(1_u64 << 50).to_string()), "{error}");
+    }
 }

@@ -87,7 +87,7 @@ impl Leader<'_> {
             key,
             lifetime,
             fingerprint,
-            module: ModuleHash(module),
+            module: self.named_module(ModuleHash(module)),
             session: None,
             client: String::new(),
             position,
@@ -120,6 +120,16 @@ impl Leader<'_> {
             return Err(OVERLOADED);
         }
         Ok(operation)
+    }
+
+    /// Replaces a hash of zeros with that of the active module. A client without the right to query cannot ask for it.
+    fn named_module(&self, named: ModuleHash) -> ModuleHash {
+        if named.0 == [0; 32]
+            && let Ok(Some(active)) = query::active_module(&*self.deps.state.view())
+        {
+            return active.hash;
+        }
+        named
     }
 
     /// Returns true if the cluster has at least this core level, the version of the replicated behaviour. Levels never

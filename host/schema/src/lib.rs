@@ -31,7 +31,7 @@
 //! | `id-collections` | the collections whose keys are ids, as `integer`, `string` or `uuid`: `{"orders":"uuid"}` |
 //! | `owned-by-key` | beside `id-collections`, the key types of what its key owns: `{"collections":{"carts":"uuid"},"timers":{}}` |
 //! | `strict-keys` | `true` if new ids stay in their command's partition, and partitions need an empty `unconfirmed` |
-//! | `strict-times` | `true` if the HTTP API refuses a timestamp that seems to have the wrong unit |
+//! | `strict-times` | `true` if the HTTP API and the CLI refuse a timestamp that seems to have the wrong unit |
 //! | `unconfirmed` | the parts whose meaning changes with several partitions: `["index by-email"]` |
 //!
 //! A *partition* is one of several clusters that share a service's data. The index `by-email`, for example, is then
@@ -92,7 +92,7 @@ pub use model::{
 };
 pub use payload_kind::{CALL_KINDS, kind_name, result_kind};
 pub use per_partition::PartitionProblem;
-pub use time_units::{SuspectTime, rfc3339};
+pub use time_units::{SuspectTime, may_break_strict_times, rfc3339};
 pub use types::{Definition, NamedError};
 
 /// Name of the section with the schema.

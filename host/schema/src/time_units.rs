@@ -2,16 +2,20 @@
 //! 1970. So a module would accept seconds or milliseconds as a time in 1970, and nanoseconds as one in the far future.
 
 use std::fmt;
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::time::{Duration, UNIX_EPOCH};
 
 use humantime_serde::re::humantime::format_rfc3339_millis;
+use quorate_core::module::PayloadKind;
 
 use crate::Schema;
 
 /// The years 1973 to 2099, in seconds since 1970. A number is suspect if it falls into these years in a wrong unit.
 /// Read as microseconds, such a number would be before March 1970 or after the year 5000, which hardly anybody means.
 const USUAL_SECONDS: Range<u64> = 100_000_000..4_102_444_800;
+/// The years 5138 to 9999, in microseconds. Such a time usually stands for "never". As nanoseconds, it would be in the
+/// 1970s.
+const FAR_FUTURE: RangeInclusive<u64> = 100_000_000_000_000_000..=253_402_300_799_999_999;
 const MICROSECONDS_PER_SECOND: u64 = 1_000_000;
 
 /// A unit in which other programs write times.
@@ -61,6 +65,45 @@ impl SuspectTime {
     }
 }
 
+/// Returns false if [`Schema::check_strict_times`] passes `json` for any schema. That is so for most payloads, which
+/// then need neither the schema nor a parser.
+pub fn may_break_strict_times(json: &str) -> bool {
+    let is_in_number = |letter: char| matches!(letter, '0'..='9' | '.' | 'e' | 'E' | '+' | '-');
+    json.split(|letter| !is_in_number(letter))
+        .filter(|word| word.starts_with(|letter: char| letter.is_ascii_digit()))
+        .filter_map(|word| {
+            word.parse().or_else(|_| word.parse().map(|number: f64| number as u64)).ok()
+        })
+        .any(is_refused)
+}
+
+fn is_refused(number: u64) -> bool {
+    likely_unit(number).is_some() && !FAR_FUTURE.contains(&number)
+}
+
+impl Schema {
+    /// Checks the JSON of a command or query, if the module asks for *strict times*.
+    ///
+    /// The module cannot make this check itself: a test in the simulator begins in 1970, and so sends such times on
+    /// purpose.
+    ///
+    /// # Errors
+    /// The reason for the sender, if a timestamp seems to have the wrong unit.
+    pub fn check_strict_times(&self, kind: PayloadKind, json: &str) -> Result<(), String> {
+        if !self.has_strict_times() {
+            return Ok(());
+        }
+        let Ok(value) = serde_json::from_str(json) else { return Ok(()) };
+        let found = self.find_timestamp(self.payload_type(kind), &value, &is_refused);
+        match found.and_then(|(field_path, number)| SuspectTime::new(field_path, number)) {
+            Some(time) => {
+                Err(format!("{time}; send microseconds, or text such as \"{}\"", time.meant()))
+            }
+            None => Ok(()),
+        }
+    }
+}
+
 impl fmt::Display for SuspectTime {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { field_path, number, unit } = self;
@@ -104,6 +147,32 @@ mod tests {
         assert_eq!(meant(1_577_934_245_000_000_000), Some(("nanoseconds", time)));
         for number in [0, 5, 1_577_934_245_000_000, u64::MAX] {
             assert_eq!(meant(number), None, "{number}");
+        }
+    }
+
+    #[test]
+    fn strict_times_refuse_a_wrong_unit_in_any_notation() {
+        let description = crate::TIMESTAMP_DESCRIPTIONS[1];
+        let payload = serde_json::json!({ "type": "array", "items": { "$ref": "#/$defs/Time" } });
+        let document = serde_json::json!({
+            "name": "a", "version": "1", "strict-times": true, "command": payload, "response": true,
+            "query": payload, "answer": true, "request": true,
+            "$defs": { "Time": { "type": "integer", "description": description } },
+        });
+        let schema = Schema::parse(document.to_string().as_bytes()).unwrap();
+        for (json, is_wrong) in [
+            ("[1767225600000]", true),
+            ("[0,1767225600]", true),
+            ("[1767225600000.0]", true),
+            ("[1.7672256e+12]", true),
+            ("[1767225600000000]", false),
+            ("[253402300799999999]", false),
+            (r#"["1970-01-21T10:53:45.600Z"]"#, false),
+        ] {
+            assert_eq!(may_break_strict_times(json), is_wrong, "{json}");
+            for kind in [PayloadKind::Command, PayloadKind::Query] {
+                assert_eq!(schema.check_strict_times(kind, json).is_err(), is_wrong, "{json}");
+            }
         }
     }
 

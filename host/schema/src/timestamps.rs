@@ -18,7 +18,7 @@ impl Definition {
 }
 
 impl Schema {
-    /// Returns true if the module wants the HTTP API to refuse a timestamp that seems to have the wrong unit.
+    /// Returns true if the module wants the HTTP API and the CLI to refuse a timestamp that seems to have the wrong unit.
     pub fn has_strict_times(&self) -> bool {
         self.document["strict-times"] == true
     }

@@ -3,6 +3,8 @@
 use quorate_core::module::PayloadKind;
 use serde_json::value::RawValue;
 
+use crate::{IdempotencyKey, SessionCredentials};
+
 /// The two kinds of call to a module.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CallKind {
@@ -27,6 +29,17 @@ impl CallKind {
     }
 }
 
+/// Says how a command or query is sent. The default has a new idempotency key.
+#[derive(Debug, Clone, Default)]
+pub struct CallOptions {
+    /// The session that the module sees as the sender of a command. Without it, the module sees none.
+    pub session: Option<SessionCredentials>,
+    /// A query ignores it.
+    pub idempotency_key: IdempotencyKey,
+    /// True if a time passes although the module's strict times would refuse it.
+    pub allows_1970: bool,
+}
+
 /// A payload as JSON, which the active module converts, or as the module's own bytes.
 #[derive(Debug, Clone)]
 pub enum UserPayload {
@@ -41,6 +54,13 @@ impl UserPayload {
         match self {
             Self::Json(json) => json.get().to_owned(),
             Self::Bytes(bytes) => hex::encode(bytes),
+        }
+    }
+
+    pub(crate) fn as_bytes(&self) -> &[u8] {
+        match self {
+            Self::Json(json) => json.get().as_bytes(),
+            Self::Bytes(bytes) => bytes,
         }
     }
 

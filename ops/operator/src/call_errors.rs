@@ -6,6 +6,7 @@ use quorate_client::{
 use quorate_core::module::{PayloadKind, Trap};
 use quorate_core::pauses::{PAUSED, PAUSED_MESSAGE};
 use quorate_core::split::{FROZEN, MOVED};
+use quorate_layout::codes::NO_SESSION;
 use quorate_layout::place::WRONG_PLACE;
 use quorate_protocol::SessionId;
 use quorate_protocol::v2::RejectReason;
@@ -39,6 +40,10 @@ pub async fn call_error(
     error: CallError,
     deadline: Instant,
 ) -> CliError {
+    if error == CallError::ResponseNotKept {
+        return CliError::new(ErrorKind::Unknown, Slug::ResponseNotKept, error.to_string())
+            .hint("do not send it again; read the result with a query");
+    }
     if error.is_outcome_unknown() {
         return CliError::new(ErrorKind::Unknown, Slug::OutcomeUnknown, error.to_string()).hint(
             "the command may still take effect, even if a query does not show it yet;\n\
@@ -70,6 +75,10 @@ pub async fn call_error(
 pub(crate) fn unanswered_error(error: CallError) -> CliError {
     match error {
         CallError::Rejected { rejection: CallRejection::Trapped { code }, .. } => trap_error(code),
+        CallError::Rejected { rejection: rejection @ CallRejection::KeyUsed, .. } => {
+            CliError::refused(Slug::KeyUsed, rejection.to_string())
+                .hint("a repeat needs the same arguments and the same session; a new command needs a new key")
+        }
         CallError::Rejected { rejection, .. } => {
             CliError::refused(Slug::NotApplied, rejection.to_string())
         }
@@ -113,6 +122,13 @@ pub(crate) async fn application_error(
     if code == PAUSED {
         return CliError::refused(Slug::FunctionPaused, PAUSED_MESSAGE)
             .hint("the call changed nothing; `quorate module resume NAME` ends the pause");
+    }
+    if code == NO_SESSION {
+        let text = format!("the module returned error {code}: this command needs a session");
+        return CliError::refused(Slug::ApplicationError, text).hint(
+            "the command changed nothing; first run `export QUORATE_SESSION=$(quorate session new)`,\n\
+             or send it with `quorate stream`, which keeps a session until Ctrl+C",
+        );
     }
     let named = serde_json::from_slice::<NamedError>(&payload).ok();
     if code == MOVED

@@ -11,12 +11,14 @@ use std::time::Duration;
 use hyper::StatusCode;
 use quorate_admin_api::{ConversionRequest, ConversionResponse, ErrorBody, ErrorCode};
 use quorate_core::module::PayloadKind;
+use quorate_schema::may_break_strict_times;
 use serde_json::value::RawValue;
 use tokio::time::Instant;
 
 use self::for_client::ClientConverter;
 use crate::any_node::{ADMIN_HINT, NodeError};
 use crate::compat::is_too_old;
+use crate::description::Described;
 use crate::retry::{Failed, repeat};
 use crate::waiting::Wait;
 use crate::{
@@ -32,6 +34,10 @@ pub struct PayloadConverter {
     cluster: Cluster,
     /// The admin addresses of the nodes, in the order in which they are asked.
     admins: Vec<String>,
+    /// The client endpoints, the leader's first.
+    endpoints: Vec<String>,
+    /// True if a time passes although the module's strict times would refuse it.
+    allows_1970: bool,
     /// Set only if the identity cannot use the admin API.
     for_client: Option<ClientConverter>,
 }
@@ -43,17 +49,29 @@ impl Discovery {
         } else {
             Some(ClientConverter::new(self.cluster.clone(), self.session_endpoints()))
         };
-        PayloadConverter { cluster: self.cluster.clone(), admins: self.admins(), for_client }
+        PayloadConverter {
+            cluster: self.cluster.clone(),
+            admins: self.admins(),
+            endpoints: self.session_endpoints(),
+            allows_1970: false,
+            for_client,
+        }
     }
 }
 
 impl PayloadConverter {
+    pub(crate) fn allowing_1970(self, allows_1970: bool) -> Self {
+        Self { allows_1970, ..self }
+    }
+
+    /// Encodes a command or query. Fails if it breaks the module's strict times.
     pub async fn to_bytes(
         &self,
         kind: PayloadKind,
         payload: UserPayload,
         deadline: Instant,
     ) -> Result<Vec<u8>> {
+        self.check_times(kind, &payload, deadline).await?;
         let json = match payload {
             UserPayload::Bytes(bytes) => return Ok(bytes),
             UserPayload::Json(json) => json,
@@ -68,6 +86,27 @@ impl PayloadConverter {
             .as_deref()
             .and_then(|text| hex::decode(text).ok())
             .ok_or_else(incomplete_response)
+    }
+
+    /// Bytes are checked too, because most modules take JSON as their bytes.
+    async fn check_times(
+        &self,
+        kind: PayloadKind,
+        payload: &UserPayload,
+        deadline: Instant,
+    ) -> Result<()> {
+        let Ok(json) = str::from_utf8(payload.as_bytes()) else { return Ok(()) };
+        if self.allows_1970 || !may_break_strict_times(json) {
+            return Ok(());
+        }
+        let described = self.cluster.describe(self.endpoints.clone(), deadline).await;
+        match described.and_then(Described::into_schema) {
+            Ok(schema) => schema.check_strict_times(kind, json).map_err(CliError::input),
+            Err(error) if error.is_missing_schema() => Ok(()),
+            // An identity without the right to query cannot read the schema.
+            Err(error) if error.slug() == Slug::NotAllowed => Ok(()),
+            Err(error) => Err(error),
+        }
     }
 
     /// Converts a payload to JSON, with the module that was active at log entry `index`. `None`
@@ -201,7 +240,13 @@ mod tests {
     async fn convert_at(admins: Vec<String>) -> Result<String> {
         let cluster = Cluster::new(Vec::new(), Duration::from_secs(8));
         let deadline = cluster.deadline();
-        let converter = PayloadConverter { cluster, admins, for_client: None };
+        let converter = PayloadConverter {
+            cluster,
+            admins,
+            endpoints: Vec::new(),
+            allows_1970: false,
+            for_client: None,
+        };
         let json = converter.to_json(PayloadKind::Request, &[7], None, deadline).await?;
         Ok(json.get().to_owned())
     }

@@ -1,6 +1,7 @@
 //! Id and secret of a session. With them, a client resumes the session.
 
 use quorate_client::ClientBuilder;
+use quorate_protocol::v2::SessionClaim;
 use quorate_protocol::{SessionId, SessionSecret};
 
 /// Never print a secret in a message, because messages end up in logs.
@@ -31,6 +32,10 @@ impl SessionCredentials {
 
     pub fn secret(&self) -> String {
         hex::encode(self.secret.0)
+    }
+
+    pub(crate) fn claim(self) -> SessionClaim {
+        SessionClaim { session: self.session, secret: self.secret }
     }
 
     /// Makes the client resume this session instead of opening a new one.

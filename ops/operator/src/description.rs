@@ -31,7 +31,7 @@ impl Described {
         Ok(Self { description, applied_index: applied_index.get() })
     }
 
-    fn into_schema(self) -> Result<Schema> {
+    pub(crate) fn into_schema(self) -> Result<Schema> {
         let schema = self
             .description
             .schema

@@ -82,9 +82,6 @@ impl Connector {
     }
 
     /// Returns the transport that connects to a client endpoint, or to the local port of a tunnel.
-    ///
-    /// That port accepts only one connection. So `ZmqTransport` does not fit: it opens a second connection during a
-    /// slow handshake, and fails if that is refused.
     pub(crate) fn direct_transport(&self) -> Arc<dyn Transport> {
         match &self.identity {
             Some(identity) => Arc::new(identity.transport.clone()),

@@ -145,7 +145,8 @@ impl KeyedConnection {
         match timeout(attempt_timeout(deadline), cluster.connect(endpoint)).await {
             Ok(Ok(connection)) => Ok(Self {
                 connection,
-                converter: discovery.converter(),
+                // An import checks all times before it sends the first command.
+                converter: discovery.converter().allowing_1970(true),
                 module,
                 is_count_checked: false,
             }),

@@ -1,19 +1,25 @@
-//! Calls the module: in a session that lasts for one CLI command, or with a stale query that needs none.
+//! Calls the module: through a session that lasts for one CLI command, or with a stale query that needs none.
+//!
+//! That session finds the leader, and lets it check the partition. A command does not belong to it, because its locks
+//! would be free again at once. Instead, each command has an idempotency key.
 
 use std::time::Duration;
 
-use quorate_client::{CallError, Client, ClientBuilder, ConnectError, StaleQueryError};
+use quorate_client::keyed::{KeyedCommand, is_verdict};
+use quorate_client::{
+    CallError, Client, ClientBuilder, ConnectError, NotAppliedReason, StaleQueryError,
+};
 use quorate_core::module::PayloadKind;
 use quorate_layout::names::PLACE_CAPABILITY;
 use quorate_layout::place::ExpectedPlace;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::call_errors::{call_error, connect_error};
+use crate::call_errors::{call_error, connect_error, unanswered_error};
 use crate::compat::knows_no_partitions;
 use crate::waiting::Wait;
 use crate::{
-    CallKind, CliError, Cluster, Discovery, PayloadConverter, Reply, Result, SessionCredentials,
-    Slug, UserPayload,
+    CallKind, CallOptions, CliError, Cluster, Discovery, PayloadConverter, Reply, Result,
+    SessionCredentials, Slug, UserPayload,
 };
 
 /// A session that could not be closed expires after this time.
@@ -49,17 +55,16 @@ impl Cluster {
 }
 
 impl Discovery {
-    /// Runs one command or query, in the session of `credentials` or else in a new one. If a split has frozen the
-    /// cluster, waits for the thaw, and sends the command again.
+    /// Runs one command or query. If a split has frozen the cluster, waits for the thaw, and sends the command again.
     pub async fn call(
         &self,
         kind: CallKind,
         payload: UserPayload,
-        credentials: Option<SessionCredentials>,
+        options: &CallOptions,
         deadline: Instant,
     ) -> Result<Reply> {
         loop {
-            let result = self.call_once(kind, payload.clone(), credentials, deadline).await;
+            let result = self.call_once(kind, payload.clone(), options, deadline).await;
             let is_frozen = result.as_ref().is_err_and(|error| error.slug() == Slug::Splitting);
             if !is_frozen {
                 return result;
@@ -88,33 +93,18 @@ impl Discovery {
         &self,
         kind: CallKind,
         payload: UserPayload,
-        credentials: Option<SessionCredentials>,
+        options: &CallOptions,
         deadline: Instant,
     ) -> Result<Reply> {
-        let is_json = payload.json().is_some();
-        let bytes = self.converter().to_bytes(kind.payload_kind(), payload, deadline).await?;
-        let session = self.session(credentials, deadline).await?;
-        let client = session.client_until(deadline);
-        let wait = Wait::for_answer(format!("the cluster to run the {}", kind.noun()));
+        let converter = self.converter().allowing_1970(options.allows_1970);
+        let bytes = converter.to_bytes(kind.payload_kind(), payload.clone(), deadline).await?;
+        let session = self.session(options.session, deadline).await?;
         let result = match kind {
-            CallKind::Command => client
-                .call_bytes(bytes)
-                .await
-                .map(|applied| (PayloadKind::Response, applied.commit_index, applied.response)),
-            CallKind::Query => client
-                .query_bytes(bytes)
-                .await
-                .map(|answer| (PayloadKind::Answer, answer.applied_index, answer.answer)),
+            CallKind::Command => session.run_command(&payload, bytes, options, deadline).await,
+            CallKind::Query => session.run_query(&payload, bytes, deadline).await,
         };
-        drop(wait);
-        let (reply_kind, index, bytes) = match result {
-            Ok(reply) => reply,
-            Err(error) => return Err(session.close_after(error, deadline).await),
-        };
-        let index = index.get();
-        let payload = session.converter.to_user(is_json, reply_kind, bytes, index, deadline).await;
         session.close().await;
-        Ok(Reply { index, payload })
+        result
     }
 
     /// Sends a query to any node. This needs no session and no leader.
@@ -202,6 +192,79 @@ impl Discovery {
 }
 
 impl Session {
+    /// Runs the command that the user has `written`, and whose payload is `bytes`.
+    async fn run_command(
+        &self,
+        written: &UserPayload,
+        bytes: Vec<u8>,
+        options: &CallOptions,
+        deadline: Instant,
+    ) -> Result<Reply> {
+        let key = &options.idempotency_key;
+        let claim = options.session.map(SessionCredentials::claim);
+        let command = KeyedCommand::new(key.as_str(), written.as_bytes(), bytes, claim)
+            .map_err(unanswered_error)?;
+        let wait = Wait::for_answer("the cluster to run the command");
+        let result = command.send(&self.client_until(deadline)).await;
+        drop(wait);
+        let error = match result {
+            Ok(applied) => {
+                let index = applied.commit_index.get();
+                return Ok(self
+                    .reply(written, PayloadKind::Response, applied.response, index, deadline)
+                    .await);
+            }
+            Err(error) => error,
+        };
+        // These errors would say "not applied", which this process cannot know of an earlier one.
+        let has_given_up = matches!(
+            error,
+            CallError::NotApplied { reason: NotAppliedReason::Deadline }
+                | CallError::SessionEnded { .. }
+        );
+        if !is_verdict(&error) && (command.may_have_run() || (key.is_given() && has_given_up)) {
+            return Err(key.outcome_unknown(&error));
+        }
+        // The node's log names the command without a session.
+        Err(call_error(&self.converter, None, error, deadline).await)
+    }
+
+    async fn run_query(
+        &self,
+        written: &UserPayload,
+        bytes: Vec<u8>,
+        deadline: Instant,
+    ) -> Result<Reply> {
+        let wait = Wait::for_answer("the cluster to run the query");
+        let result = self.client_until(deadline).query_bytes(bytes).await;
+        drop(wait);
+        match result {
+            Ok(answer) => {
+                let index = answer.applied_index.get();
+                Ok(self.reply(written, PayloadKind::Answer, answer.answer, index, deadline).await)
+            }
+            Err(error) => {
+                Err(call_error(&self.converter, self.client.session_id(), error, deadline).await)
+            }
+        }
+    }
+
+    /// Returns the reply as JSON if the call was `written` as JSON.
+    async fn reply(
+        &self,
+        written: &UserPayload,
+        kind: PayloadKind,
+        bytes: Vec<u8>,
+        index: u64,
+        deadline: Instant,
+    ) -> Reply {
+        let is_json = written.json().is_some();
+        Reply {
+            index,
+            payload: self.converter.to_user(is_json, kind, bytes, index, deadline).await,
+        }
+    }
+
     /// Returns the client for a call that must end by `deadline`.
     pub fn client_until(&self, deadline: Instant) -> Client {
         self.client.with_call_timeout(time_left(deadline))
@@ -230,17 +293,6 @@ impl Session {
         if !matches!(closed, Ok(Ok(()))) {
             tracing::info!("the session may still be open; it will expire");
         }
-    }
-
-    /// Closes the session after a failed call, and converts the error. If the outcome of the call
-    /// is unknown, the session stays open, because the command may still be on its way.
-    async fn close_after(self, error: CallError, deadline: Instant) -> CliError {
-        let is_unknown = error.is_outcome_unknown();
-        let error = call_error(&self.converter, self.client.session_id(), error, deadline).await;
-        if !is_unknown {
-            self.close().await;
-        }
-        error
     }
 }
 

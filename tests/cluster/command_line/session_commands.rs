@@ -76,7 +76,7 @@ async fn script_uses_one_session_for_several_commands() {
         command.env("QUORATE_SESSION", session).output().unwrap()
     };
 
-    // Each command takes the next id, and does not end the session.
+    // A command does not end the session.
     for _ in 0..2 {
         stdout(&run_in_session(&["call", SET], &credentials));
     }
@@ -89,7 +89,8 @@ async fn script_uses_one_session_for_several_commands() {
     let answer = stdout(&run_in_session(&["query", GET], &credentials));
     assert_eq!(answer.trim(), r#"{"value":"1"}"#);
     let shown = json(&cluster, &["session", "show", id]);
-    assert_eq!(shown["last-executed"], json!("3"));
+    // The commands have idempotency keys instead of the session's ids.
+    assert_eq!(shown["last-executed"], json!("0"));
     assert_eq!(shown["capabilities"], json!({ "role": "script" }));
     // `session new` asks for a timeout of five minutes by default.
     assert_eq!(shown["timeout-ms"], json!(300_000));

@@ -58,5 +58,15 @@ async fn signed_webhook_takes_effect_once_and_a_time_needs_the_right_unit() {
         let answer = cluster.post(node, "/v1/call/credit", "", &body).await.unwrap();
         assert_eq!(answer.0, status, "{at}: {}", answer.1);
         assert_eq!(answer.1.contains("2020-01-02T03:04:05"), status == 400, "{}", answer.1);
+
+        let json = format!(r#"{{"credit":{body}}}"#);
+        let bytes = hex::encode(&json);
+        let by_name = format!("at={}", at.trim_matches('"'));
+        let by_name = ["credit", "event=t", "account=bob", "cents=1577934245000", &by_name];
+        for payload in [&by_name[..], &[&json], &["--hex", &bytes]] {
+            let output = cluster.quorate(&[&["call", "--timeout=60s"], payload].concat()).unwrap();
+            assert_eq!(output.status.code(), Some(if status == 400 { 2 } else { 0 }), "{output:?}");
+        }
+        succeeded(&mut cluster.quorate_command(&["call", "--timeout=60s", "--allow-1970", &json]));
     }
 }

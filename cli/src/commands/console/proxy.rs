@@ -14,7 +14,7 @@ use quorate_admin_api::{ApiError, CorrectionAction, CorrectionRequest};
 use quorate_layout::place::Place;
 use quorate_operator::corrections::MadeCorrection;
 use quorate_operator::health::ClusterWatch;
-use quorate_operator::{CallKind, Cluster, Partitions, RequestError, UserPayload};
+use quorate_operator::{CallKind, CallOptions, Cluster, Partitions, RequestError, UserPayload};
 use quorate_protocol::v2::Member;
 use serde_json::json;
 use serde_json::value::RawValue;
@@ -160,13 +160,14 @@ impl ClusterProxy {
     }
 }
 
-/// Sends a command or query in a session of its own.
+/// Sends a command or query, as `quorate call` and `quorate query` do.
 async fn call(cluster: &Cluster, kind: CallKind, body: &[u8]) -> Result<Answer> {
     let deadline = cluster.deadline();
     let json: Box<RawValue> = serde_json::from_slice(body)
         .map_err(|error| CliError::input(format!("this is not JSON: {error}")))?;
     let discovery = cluster.discover(deadline).await?;
-    let reply = discovery.call(kind, UserPayload::Json(json), None, deadline).await?;
+    let reply =
+        discovery.call(kind, UserPayload::Json(json), &CallOptions::default(), deadline).await?;
     Ok(Answer::json(&json!({ "index": reply.index.to_string(), "answer": reply.payload.text() })))
 }
 

@@ -98,13 +98,17 @@ fn append(file: PathBuf, text: &str) {
 
 /// Holds and books a seat of the template `seats`, in one session.
 fn book_seat_a1_for_ann(dev: &WatchLoop) {
+    let session = &new_session(dev);
+    dev.ask(&["call", "hold", "seat=A1", "--session", session]);
+    dev.ask(&["call", "book", "seat=A1", "name=Ann", "--session", session]);
+}
+
+fn new_session(dev: &WatchLoop) -> String {
     // The only word of more than 64 characters in the output is the session's `ID:SECRET`. Any `NAME=` in front of it
     // is removed.
     let output = dev.ask(&["session", "new"]);
     let word = output.split_whitespace().find(|word| word.len() > 64).unwrap();
-    let session = word.rsplit('=').next().unwrap();
-    dev.ask(&["call", "hold", "seat=A1", "--session", session]);
-    dev.ask(&["call", "book", "seat=A1", "name=Ann", "--session", session]);
+    word.rsplit('=').next().unwrap().to_owned()
 }
 
 #[test]
@@ -149,7 +153,10 @@ fn saved_file_is_built_and_deployed_over_the_data() {
         r#"{ log!(cx, Level::Warn, "odd"); panic!("boom") }"#,
     );
     // Wait until the edit is deployed, so that the command traps.
-    while !dev.ask(&["call", "release", "seat=A2"]).contains("module-trapped") {
+    while !dev
+        .ask(&["call", "release", "seat=A2", "--session", &new_session(&dev)])
+        .contains("module-trapped")
+    {
         dev.read_until(DEPLOYED);
     }
     // By now, the generated client has the new name of the query too.

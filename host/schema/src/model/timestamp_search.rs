@@ -75,7 +75,9 @@ impl<'a> TimestampSearch<'a> {
         let may_be = |meaning| candidates.iter().any(|ty| (self.meaning)(ty) == meaning);
         match value {
             Value::Number(number) => {
-                let micros = number.as_u64().filter(|micros| (self.is_wanted)(*micros))?;
+                // A module in TypeScript also takes a number such as 1.7e12.
+                let micros = number.as_u64().or_else(|| Some(number.as_f64()? as u64));
+                let micros = micros.filter(|micros| (self.is_wanted)(*micros))?;
                 if !may_be(Meaning::Timestamp) || may_be(Meaning::Number) {
                     return None;
                 }

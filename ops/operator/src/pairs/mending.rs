@@ -17,7 +17,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{receiver_of, show_receiver};
-use crate::{CallKind, CliError, Cluster, ErrorKind, Result, Slug, UserPayload};
+use crate::{CallKind, CallOptions, CliError, Cluster, ErrorKind, Result, Slug, UserPayload};
 
 /// A command gives up at most this many messages, so that the module has the fuel to handle their refusals.
 const GIVE_UP_STEP: u64 = 100;
@@ -244,7 +244,13 @@ impl Cluster {
         let payload = UserPayload::Bytes(serde_json::to_vec(call).expect("the call has JSON"));
         let deadline = self.deadline();
         let discovery = self.discover(deadline).await?;
-        let reply = discovery.call(kind, payload, None, deadline).await?;
+        let reply = match discovery.call(kind, payload, &CallOptions::default(), deadline).await {
+            // The usual hint is about `quorate call`.
+            Err(error) if error.slug() == Slug::OutcomeUnknown => {
+                return Err(error.hint("the change may still take effect; check the pairs again"));
+            }
+            reply => reply?,
+        };
         Ok(match reply.payload {
             UserPayload::Bytes(bytes) => bytes,
             UserPayload::Json(json) => json.get().as_bytes().to_vec(),
