@@ -52,6 +52,7 @@ impl Network {
         for server in 1..=nodes {
             network.start(server, &format!("orders/node-{server}"));
         }
+        network.quorate("cluster form");
         Some(network)
     }
 

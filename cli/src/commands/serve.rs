@@ -26,15 +26,17 @@ pub(crate) struct ServeArgs {
     /// Join a running cluster, if the node has no data yet; see `quorate cluster token`
     #[arg(long, value_name = "TOKEN", hide = true)]
     join: Option<JoinToken>,
-    /// Keep the compiled code of QuickJS in the user's cache directory, for the clusters of tests
-    #[arg(long, hide = true)]
-    reuse_code: bool,
+    /// For the nodes of `quorate-cluster`: form a cluster without a command, and keep the compiled
+    /// code of QuickJS in the user's cache directory
+    #[arg(long = "reuse-code", hide = true)]
+    is_in_test: bool,
 }
 
 pub(crate) fn run(args: &ServeArgs, options: &GlobalArgs) -> Result {
     let config = configure(args, options);
     // A restart cannot mend a wrong configuration. With this exit code, systemd does not try one.
-    let config = config.map_err(|error| error.with_kind(ErrorKind::NeedsOperator))?;
+    let mut config = config.map_err(|error| error.with_kind(ErrorKind::NeedsOperator))?;
+    config.cluster.form |= args.is_in_test;
     if cfg!(not(target_os = "linux")) {
         tracing::warn!(
             "run nodes in production only on Linux; see \"Install Quorate\" in the manual"
@@ -43,7 +45,7 @@ pub(crate) fn run(args: &ServeArgs, options: &GlobalArgs) -> Result {
     run_nodes(async {
         let mut signals = Signals::new()?;
         loop {
-            let compiler = if args.reuse_code { reusing_compiler() } else { compiler() };
+            let compiler = if args.is_in_test { reusing_compiler() } else { compiler() };
             match serve(config.clone(), compiler, &mut signals).await? {
                 End::Stopped => return Ok(Exit::OK),
                 End::Admitted => {} // The loop starts the node again.

@@ -79,6 +79,7 @@ async function startNodes(count, tables) {
       `[security]\nidentity = "."`,
       `[listen]\nclient = "tcp://${address(id, "client")}"\nraft = "tcp://${address(id, "raft")}"`,
       `admin = "${address(id, "admin")}"\nhealth = "${address(id, "health")}"\nhttp = "${address(id, "http")}"`,
+      `[cluster]\nform = true`,
       `[cluster.peers]\n${ids.map((peer) => `${peer} = "tcp://${address(peer, "raft")}"`).join("\n")}`,
       `[genesis]\nmodule = "${resolve("target/shop.wasm")}"`,
     ];

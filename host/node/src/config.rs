@@ -386,7 +386,7 @@ impl Default for Cluster {
         Self {
             name: "dev".to_owned(),
             peers: Peers(alone),
-            form: true,
+            form: false,
             seats_only: false,
             join: None,
         }

@@ -230,8 +230,8 @@ impl Cluster {
             );
         }
         no_leader("no node knows a member, so the cluster is not formed yet").hint(
-            "a new cluster forms when all configured nodes have started. With cluster.form = false,\n\
-             it also needs `quorate cluster form`. If there was a cluster, these nodes lack its data: do not\n\
+            "a new cluster needs `quorate cluster form`, after all configured nodes have started.\n\
+             If there was a cluster, these nodes lack its data: do not\n\
              form an empty one. Name its other nodes in --endpoints, or see \"Recovery\" in the manual",
         )
     }

@@ -84,7 +84,8 @@ impl Builder {
         for id in processes.ids() {
             let listen = &format!("http = \"{}\"", processes.node(id).http);
             let data = processes.scope.directory();
-            processes.configure(id, &NodeConfig { data, listen, tables: &tables })?;
+            let config = NodeConfig { data, listen, cluster: "", tables: &tables };
+            processes.configure(id, &config)?;
         }
         processes.start_all().await.map_err(|error| error.details(&processes.logs()))?;
         Ok(Cluster::of(processes, network, program, self.prints_logs))

@@ -49,6 +49,8 @@ pub struct NodeConfig<'a> {
     pub data: &'a Path,
     /// More lines for the table `[listen]`.
     pub listen: &'a str,
+    /// More lines for the table `[cluster]`.
+    pub cluster: &'a str,
     /// More tables.
     pub tables: &'a str,
 }
@@ -67,7 +69,7 @@ impl Processes {
 
     /// Writes the configuration file of a node. Set the relays of all nodes first.
     pub fn configure(&self, id: NodeId, config: &NodeConfig<'_>) -> Result<()> {
-        let NodeConfig { data, listen, tables } = config;
+        let NodeConfig { data, listen, cluster, tables } = config;
         let Node { client, raft, admin, relay, config: file, .. } = self.node(id);
         let data = toml_string(&data.join(format!("node-{id}")));
         let relay = relay.map(|relay| format!("advertise-raft = \"tcp://{relay}\""));
@@ -89,6 +91,7 @@ admin = "{admin}"
 
 [cluster]
 name = "test"
+{cluster}
 
 [cluster.peers]
 {peers}

@@ -52,7 +52,7 @@ quorate limits show --identity prod/ops
 /// Starts three nodes, and returns the `exports` for later scripts.
 ///
 /// The script comes from today's manual, but `identity new` gets older flags: `--node` instead of `--host`, and
-/// `flags`. With `--no-auto-form`, the nodes have no seats, and their files are in `prod/node-1` and so on. With
+/// `flags`. Without flags, the nodes have no seats, and their files are in `prod/node-1` and so on. With
 /// `--seats 3`, the files are in `prod/seat-1`. `kind` must be the matching word, `node` or `seat`.
 fn start_cluster(site: &Site, flags: &str, kind: &str) -> String {
     let mut exports = initial_exports();
@@ -68,7 +68,7 @@ fn start_cluster(site: &Site, flags: &str, kind: &str) -> String {
 #[ignore = "soak"]
 fn node_joins_with_a_token_and_the_file_admits_clients() {
     let Some(site) = Site::create(4) else { return };
-    let mut exports = start_cluster(&site, "--no-auto-form", "node");
+    let mut exports = start_cluster(&site, "", "node");
 
     // Server 3 fails. Server 4 gets a token, and is installed with the second half of the steps to replace a host.
     site.run(site.servers.bash(3, "ip link set eth0 down"));
@@ -97,7 +97,7 @@ fn node_joins_with_a_token_and_the_file_admits_clients() {
 #[ignore = "soak"]
 fn snapshot_starts_a_cluster_that_the_others_join_with_tokens() {
     let Some(site) = Site::create(3) else { return };
-    let mut exports = start_cluster(&site, "--no-auto-form", "node");
+    let mut exports = start_cluster(&site, "", "node");
 
     site.operate(&commands("run/backup.md", "Save a single snapshot", &mut exports));
     site.operate(&format!("{exports}{LOSE_ALL_DATA}"));
@@ -123,7 +123,7 @@ fn operator_opens_the_seats_after_a_repair() {
 #[ignore = "soak"]
 fn cluster_moves_to_seats_whose_names_change_their_addresses() {
     let Some(site) = Site::create(3) else { return };
-    let mut exports = start_cluster(&site, "--no-auto-form", "node");
+    let mut exports = start_cluster(&site, "", "node");
     site.operate(&commands(PAGE, "Move to seats", &mut exports));
 
     // The cluster now refuses tokens. Switch the nodes to host names, point the name of seat 3 to another address, and

@@ -25,7 +25,9 @@ async fn cluster_of_386b63d_is_upgraded_node_by_node_under_load() {
     };
     let new = quorate_binary();
     let (module, binary) = ("counter".to_owned(), Some(old.clone()));
-    let settings = Settings { module, binary, http: true, ..Settings::default() };
+    // That release lacks `cluster.form`, and always forms a cluster.
+    let settings =
+        Settings { module, binary, http: true, cluster: String::new(), ..Settings::default() };
     let mut cluster = Cluster::start_with(settings).await.unwrap();
     let client = Client::builder(cluster.endpoints()).connect().await.unwrap();
     let session_commands = AtomicU64::new(0);

@@ -17,6 +17,8 @@ pub struct Settings {
     pub module: String,
     /// More lines for the table `[genesis]`, which has the limits of a new cluster.
     pub genesis: String,
+    /// More lines for the table `[cluster]`. By default, they let nodes without data form a cluster.
+    pub cluster: String,
     /// More lines for the table `[raft]`.
     pub raft: String,
     /// More lines for the table `[gateway]`.
@@ -53,6 +55,7 @@ impl Default for Settings {
             nodes: 3,
             module: "kv".to_owned(),
             genesis: String::new(),
+            cluster: "form = true".to_owned(),
             raft: String::new(),
             gateway: String::new(),
             tables: String::new(),
@@ -117,5 +120,6 @@ module = '{module}'
     );
     let data = settings.data.as_deref().unwrap_or_else(|| processes.scope.directory());
     let listen = &format!("{leader_proxy}\n{http}");
-    Ok(processes.configure(id, &NodeConfig { data, listen, tables: &tables })?)
+    let config = NodeConfig { data, listen, cluster: &settings.cluster, tables: &tables };
+    Ok(processes.configure(id, &config)?)
 }

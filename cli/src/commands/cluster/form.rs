@@ -11,7 +11,7 @@ use crate::options::GlobalArgs;
 use crate::terminal::output::print_result;
 
 pub(crate) const HELP: &str = "\
-Nodes with cluster.form = false and without data wait for this command. They form a cluster only if
+Nodes without data, and without cluster.form = true, wait for this command. They form a cluster only if
 all nodes of [cluster.peers] answer, and none belongs to a cluster. The permission is not stored,
 and repeating the command changes nothing. One node passes the command to the others.
 

@@ -28,6 +28,7 @@ pub(super) fn node_config(plan: &ClusterPlan, id: u16) -> Config {
         peers.insert(u64::from(peer), Endpoint::from(ports.raft(peer)));
     }
     config.cluster.peers = Peers(peers);
+    config.cluster.form = true;
     if args.secure {
         config.security.identity = Some(keys::node_identity(data, id));
     }

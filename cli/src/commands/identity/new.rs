@@ -59,18 +59,9 @@ pub(crate) struct NewIdentityArgs {
     /// Write the Secret for this release of the Helm chart
     #[arg(long, value_name = "RELEASE.NAMESPACE", requires = "seats", conflicts_with = "nodes")]
     kubernetes: Option<Release>,
-    /// The nodes form a cluster only by `quorate cluster form`
-    #[arg(long, hide = true)]
-    no_auto_form: bool,
 }
 
 impl NewIdentityArgs {
-    /// Returns true if the nodes wait for `quorate cluster form`. Nodes with seats always do, so that they form no
-    /// empty cluster by themselves after losing their disks.
-    fn forms_on_command(&self) -> bool {
-        self.no_auto_form || self.has_seats()
-    }
-
     fn has_seats(&self) -> bool {
         self.uses_host_flag() || self.seats.is_some()
     }
@@ -182,11 +173,7 @@ fn number_nodes(args: &NewIdentityArgs) -> Result<Vec<Node<'_>>> {
 /// Returns the end of the configuration file, which is the same for all nodes: the rest of the table `[cluster]`, the
 /// Raft addresses of the nodes, and the first module.
 fn shared_config(args: &NewIdentityArgs, nodes: &[Node<'_>]) -> String {
-    let form = if args.forms_on_command() {
-        "# Without data, the node waits for `quorate cluster form`.\nform = false\n"
-    } else {
-        ""
-    };
+    let form = "# Without data, the node waits for `quorate cluster form`.\nform = false\n";
     let seats_only = if args.uses_host_flag() {
         "# A restore or repair opens the seats below, and no node joins with a token.\nseats-only = true\n"
     } else {
@@ -288,13 +275,13 @@ fn next_steps(
     let config = if nodes.is_empty() { "" } else { " and the configuration" };
     let endpoints =
         if nodes.is_empty() { "tcp://HOST:7400".to_owned() } else { endpoints.join(",") };
-    let form = if args.forms_on_command() { "\n  quorate cluster form" } else { "" };
     format!(
         "{directory}/{kind}-{first} has the identity{config} of {kind} {first}, and so on. Copy each directory to\n\
          its host. Keep {directory}/ca.key secret: whoever has it can control the cluster.\n\
          As soon as the nodes run, this machine can control them:\n  \
          export QUORATE_IDENTITY={identity}\n  \
-         export QUORATE_ENDPOINTS={endpoints}{form}"
+         export QUORATE_ENDPOINTS={endpoints}\n  \
+         quorate cluster form"
     )
 }
 

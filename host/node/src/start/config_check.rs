@@ -42,7 +42,7 @@ pub fn check_config(config: &Config, driver: &Driver) -> Result<Vec<String>, Sta
         identity::check(directory, node, config.node.seat, driver.wall_us())?;
     }
     check_user_keys(config)?;
-    Ok(warnings(config, forms_cluster))
+    Ok(warnings(config))
 }
 
 /// Checks the file `users.keys`, if there is one.
@@ -138,14 +138,9 @@ fn is_origin(text: &str) -> bool {
 }
 
 /// Returns all warnings: about settings without an effect, and about problems that depend on this host.
-fn warnings(config: &Config, forms_cluster: bool) -> Vec<String> {
+fn warnings(config: &Config) -> Vec<String> {
     let listen = &config.listen;
     let mut warnings = ineffective_settings(config);
-    if forms_cluster && !config.cluster.form && config.node.seat.is_none() {
-        let text = "on this host, the node waits for `quorate cluster form`: it has no data and no \
-                    cluster.join, and cluster.form is false";
-        warnings.push(text.to_owned());
-    }
     let addresses = [
         ("listen.client", Some(listen.client.0)),
         ("listen.raft", Some(listen.raft.0)),
