@@ -22,7 +22,7 @@ use quorate_operator::Cluster;
 use quorate_zmtp::curve::SecretKey;
 
 use super::cluster_folder::ClusterFolder;
-use super::files::{CLUSTER_KEY, create_file, create_files, file_error, read};
+use super::files::{CLUSTER_KEY, create_file, create_files, file_error, hide_from_git, read};
 use crate::error::{CliError, Result, Slug};
 
 /// The file with the name and the rights for which the identity was generated.
@@ -145,6 +145,7 @@ impl ClientFolder {
             .permissions(fs::Permissions::from_mode(0o700))
             .tempdir_in(parent)
             .map_err(failed)?;
+        hide_from_git(temporary.path())?;
         self.write_files(temporary.path(), key, rights)?;
         rename_durably(temporary.path(), directory, parent).map_err(failed)?;
         Ok(key.public_key().to_string())

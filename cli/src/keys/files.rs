@@ -1,4 +1,4 @@
-//! Reads and writes the files of identities. Only their owner can read the new files.
+//! Reads and writes the files of identities. Only their owner can read the new files, and git ignores them.
 
 use std::fs::{DirBuilder, OpenOptions};
 use std::io::{self, Write as _};
@@ -26,7 +26,13 @@ pub(super) fn read(path: &Path) -> Result<String> {
 /// Fails if the directory exists.
 pub(super) fn create_directory(path: &Path) -> Result<()> {
     let created = DirBuilder::new().mode(0o700).create(path);
-    created.map_err(|error| file_error("create", path, &error))
+    created.map_err(|error| file_error("create", path, &error))?;
+    hide_from_git(path)
+}
+
+/// Makes git ignore a new directory of keys, wherever it is moved. Call this before you write the first key.
+pub(super) fn hide_from_git(directory: &Path) -> Result<()> {
+    create_file(&directory.join(".gitignore"), "# This directory has private keys.\n*\n")
 }
 
 /// Fails if the file exists.

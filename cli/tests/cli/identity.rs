@@ -62,6 +62,25 @@ fn rights(clients: &str) -> Vec<(&str, &str)> {
 }
 
 #[test]
+fn git_ignores_each_directory_with_a_key() {
+    let folder = new_cluster();
+    for line in [
+        "identity new seats --host 10.0.0.1",
+        "identity seat seats 2 --host 10.0.0.2",
+        "identity new pods --kubernetes orders.shop --seats 3",
+        "identity client prod shop",
+    ] {
+        quorate(folder.path(), line).unwrap();
+    }
+    let files = read_private_files(folder.path());
+    assert!(files.contains_key("seats/seat-2/tls.key"));
+    for file in files.keys() {
+        let (directory, _) = file.rsplit_once('/').unwrap();
+        assert!(files[&format!("{directory}/.gitignore")].lines().any(|line| line == "*"));
+    }
+}
+
+#[test]
 fn seats_wait_for_the_command_and_keep_their_certificates_after_a_renewal() {
     let folder = new_cluster();
     let run = |arguments: &str| quorate(folder.path(), arguments);
@@ -70,12 +89,12 @@ fn seats_wait_for_the_command_and_keep_their_certificates_after_a_renewal() {
     run("identity seat seats 4 --host 10.0.0.4").unwrap();
     run("identity renew seats").unwrap();
 
-    // After the renewal, the configuration of a seat is still valid. Unlike a node's, it waits for `cluster form`.
+    // After the renewal, the configuration of a seat is still valid. Like a node's, it waits for `cluster form`.
     let check = |seat| run(&format!("config check --config seats/seat-{seat}/quorate.toml"));
     assert_eq!(check(2).unwrap(), "ok: seat 2\n");
     let files = read_private_files(folder.path());
     assert!(files["seats/seat-1/quorate.toml"].contains("form = false"));
-    assert!(!files["prod/node-1/quorate.toml"].contains("form = false"));
+    assert!(files["prod/node-1/quorate.toml"].contains("form = false"));
     assert!(files.contains_key("seats/seat-3/tls.key"));
 
     // A certificate fits only its own seat.
@@ -187,6 +206,9 @@ fn each_identity_has_the_files_that_it_needs() {
     }
     expected.extend(operator.map(|name| format!("admin/{name}")));
     expected.extend(client.map(str::to_owned));
+    for directory in ["", "node-1/", "node-2/", "admin/", "billing/"] {
+        expected.push(format!("{directory}.gitignore"));
+    }
     expected.sort();
     assert_eq!(names, expected);
     // The files of a node are valid, and its copies equal the files at the top.
