@@ -208,11 +208,11 @@ fn run_copies_until_sigterm_and_keeps_clusters_apart() {
     // Add an older cluster to the archive. `verify` chooses the newest one, unless `--cluster` names the other.
     let mut copy = Command::new("cp");
     assert!(copy.args(["-r", &format!("{RELEASED}/."), archive]).status().unwrap().success());
-    let verified = backup(archive, &["verify", "--all", "--max-age", "1h"]).remove(0);
+    let verified = backup(archive, &["verify", "--all"]).remove(0);
     assert_eq!(verified["cluster-id"], cluster);
     assert_eq!(verified["hash-checked-index"], verified["last-index"]);
-    // `2a0e` is the start of the id of the released cluster, whose last entry is older than `--max-age` allows.
-    let old = ["backup", "verify", "--from", archive, "--cluster", "2a0e", "--max-age", "1h"];
+    // `2a0e` is the start of the id of the released cluster, whose last entry is more than an hour old.
+    let old = ["backup", "verify", "--from", archive, "--cluster", "2a0e"];
     assert_fails(&quorate(&old), 1, "the archive ends at");
 }
 
@@ -331,7 +331,7 @@ fn gap_fails_verify_until_it_is_accepted() {
     assert_fails(&quorate(&["backup", "verify", "--from", archive]), 1, "entries 11 to 13");
     assert_fails(&quorate(&["backup", "accept", "--from", archive]), 2, "must be confirmed");
     assert_eq!(backup(archive, &["accept", "--yes"])[0]["accepted"], 1);
-    assert_eq!(backup(archive, &["verify", "--all"])[0]["gaps"], 1);
+    assert_eq!(backup(archive, &["verify", "--all", "--max-age", "100y"])[0]["gaps"], 1);
     assert_eq!(backup(archive, &["list"])[0]["gaps"][0]["accepted"], true);
 }
 
@@ -347,7 +347,7 @@ fn age_is_infinite_without_a_cluster() {
 #[test]
 fn archive_of_a_release_is_verified_searched_and_restored() {
     // The replay has compared its data with a hash from the cluster, up to the last entry.
-    let verified = backup(RELEASED, &["verify", "--all"]).remove(0);
+    let verified = backup(RELEASED, &["verify", "--all", "--max-age", "100y"]).remove(0);
     assert_eq!(verified["hash-checked-index"], verified["last-index"]);
     // Two commands and the migration have changed the key. `1000y` covers the whole archive.
     let changes = backup(RELEASED, &["history", "-", "aa", "--since", "1000y"]);

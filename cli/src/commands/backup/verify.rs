@@ -26,16 +26,14 @@ use crate::terminal::output::print_result;
 
 pub(crate) const HELP: &str = "\
 Installs the newest snapshot, replays the log after it, and compares the hashes of the data with
-those of the cluster. Fails if an object is damaged, or if anything is missing that the retention
-does not explain. The package has a timer that runs it every night. With --service and {name} in
---from, it verifies the archive of each cluster of the service.
+those of the cluster. Fails if an object is damaged, if anything is missing that the retention does
+not explain, or if the backup has stopped. The package has a timer that runs it every night. With
+--service and {name} in --from, it verifies the archive of each cluster of the service.
 
 Examples:
   quorate backup verify --from s3://backups/orders
-  quorate backup verify --from s3://backups/orders --all --max-age 1h";
-
-/// Without `--max-age`, an older archive gets a warning.
-const USUAL_AGE_MAX: Duration = Duration::from_secs(3600);
+  quorate backup verify --from s3://backups/orders --all
+  quorate backup verify --from s3://backups/retired --max-age 10y";
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct BackupVerifyArgs {
@@ -44,9 +42,9 @@ pub(crate) struct BackupVerifyArgs {
     /// Check all snapshots and the whole log, of all timelines
     #[arg(long)]
     all: bool,
-    /// Fail if the archive may lack the commands of more than this time, such as 1h
-    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
-    max_age: Option<Duration>,
+    /// Fail if the archive may lack the commands of more than this time
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "1h")]
+    max_age: Duration,
     /// Check only the checksums of the objects; this needs no key
     #[arg(long)]
     no_replay: bool,
@@ -193,19 +191,17 @@ async fn verify(
     Ok(Verification { verified, gaps: reader.losses().len(), age, replaced })
 }
 
-/// Fails if the archive is older than `--max-age`. Without that flag, an old archive only gets a warning.
-fn check_age(age: Duration, end_us: u64, max_age: Option<Duration>) -> Result<()> {
-    if age <= max_age.unwrap_or(USUAL_AGE_MAX) {
+/// Fails if the archive is older than `--max-age`.
+fn check_age(age: Duration, end_us: u64, max_age: Duration) -> Result<()> {
+    if age <= max_age {
         return Ok(());
     }
     let text =
         format!("the archive ends at {}, which is {} from now", show(end_us), show_duration(age));
-    if max_age.is_some() {
-        return Err(CliError::refused(Slug::ArchiveIncomplete, text)
-            .hint("the log of `quorate backup run` has the reason, if it runs"));
-    }
-    tracing::warn!("{text}; with --max-age, this is an error");
-    Ok(())
+    Err(CliError::refused(Slug::ArchiveIncomplete, text).hint(
+        "the log of `quorate backup run` has the reason, if it runs. For the archive of a retired\n\
+         cluster, pass a longer --max-age, such as 10y",
+    ))
 }
 
 /// Turns the result into a report for the nodes.
