@@ -32,6 +32,9 @@ pub(crate) const RESTORING_FILE: &str = "restoring";
 /// has a member at its address.
 pub(crate) const SECOND_CLUSTER_FILE: &str = "second-cluster";
 
+/// Has the name of an archive to which a backup has copied the cluster.
+pub(crate) const ARCHIVE_FILE: &str = "backup-archive";
+
 /// The reason why a node with [`SECOND_CLUSTER_FILE`] does not run.
 pub(crate) const SECOND_CLUSTER: &str = "this node began with an empty data directory, but a running \
     cluster has a member at its address. Put the data directory of this member back, or start this node \

@@ -219,9 +219,11 @@ async fn restore_shows_the_list_and_keeps_it_only_for_the_same_identities() {
         fs::remove_dir_all(cluster.folder().join("copy")).unwrap();
     }
 
-    // A node with the same identities keeps the list, unless the operator asks to drop it.
-    for source in ["snapshot restore saved", "backup restore --from archive"] {
-        for (option, is_kept) in [("", true), (" --without-access", false)] {
+    // A node with the same identities keeps the list, unless the operator asks to drop it. A snapshot needs a flag.
+    let sources =
+        [("snapshot restore saved", " --with-access"), ("backup restore --from archive", "")];
+    for (source, keeping) in sources {
+        for (option, is_kept) in [(keeping, true), (" --without-access", false)] {
             let line = format!("{source} --config node-1.toml{option}");
             restart(&mut cluster, node, |cluster| {
                 fs::remove_dir_all(cluster.data_dir(node)).unwrap();
@@ -238,6 +240,54 @@ async fn restore_shows_the_list_and_keeps_it_only_for_the_same_identities() {
             succeeded(run(&cluster, "access revoke viewer"));
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn snapshot_replaces_a_secure_cluster_only_with_a_decision_on_revocations() {
+    let mut cluster = start(1).await;
+    // The first snapshot has a list that was never changed. It would admit billing again, by the file.
+    succeeded(run(&cluster, "snapshot save unchanged"));
+    succeeded(run(&cluster, "access add shop --out shop"));
+    succeeded(run(&cluster, "snapshot save changed"));
+    succeeded(run(&cluster, "access revoke billing"));
+    cluster.kill_node(NodeId(1)).unwrap();
+    configure_foreign_node(&cluster);
+    assert!(cluster.folder().join("shop/.gitignore").exists());
+
+    for snapshot in ["unchanged", "changed"] {
+        fs::remove_dir_all(cluster.data_dir(NodeId(1))).unwrap();
+        let restore = format!("snapshot restore {snapshot} --yes --config node-1.toml");
+        assert_fails(&run(&cluster, &restore), 1, &["recovery-refused", "--with-access"]);
+        succeeded(run(&cluster, &format!("{restore} --with-access")));
+
+        // A copy admits none of the original's clients, so it needs no decision.
+        succeeded(run(&cluster, &format!("snapshot restore {snapshot} --config other.toml")));
+        fs::remove_dir_all(cluster.folder().join("copy")).unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn repair_compares_with_the_backup_that_has_reported_to_the_node() {
+    let mut cluster = start(3).await;
+    let survivor = NodeId(1);
+    let mut backup = command(&cluster, "keys/admin", "backup run --to archive --interval 100ms");
+    let (backup, _output) = Process::with_output(&mut backup);
+    let known = cluster.data_dir(survivor).join("backup-archive");
+    wait_until("the node knows the archive", async || known.exists()).await;
+
+    // The survivor misses a command that the archive gets.
+    cluster.stop_node(survivor).await.unwrap();
+    succeeded(run(&cluster, "call set key=a value=paid"));
+    let is_archived =
+        async || run(&cluster, "backup history --from archive values a").stdout.contains(&b'\n');
+    wait_until("the archive has the command", is_archived).await;
+    drop(backup);
+
+    let repair = "repair quorum --config node-1.toml --yes";
+    assert_fails(&run(&cluster, repair), 1, &["recovery-refused", "lacks some of them"]);
+    fs::rename(cluster.folder().join("archive"), cluster.folder().join("elsewhere")).unwrap();
+    assert_fails(&run(&cluster, repair), 1, &["recovery-refused", "cannot be read"]);
+    succeeded(run(&cluster, &format!("{repair} --archive=")));
 }
 
 #[tokio::test(flavor = "multi_thread")]

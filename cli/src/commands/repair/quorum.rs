@@ -25,9 +25,10 @@ use crate::terminal::output::{format_fields, print, print_result};
 pub(crate) const HELP: &str = "\
 Run it on every node that is left, while the node is stopped. It shows how much data the node has.
 Then confirm it on the node with the newest data. The data of the other nodes cannot be used any
-more, and all sessions end. With --archive, it refuses if the backup has newer data than the node.
+more, and all sessions end. It refuses if the backup has newer data than the node, or cannot be read.
 
 Examples:
+  quorate repair quorum --config quorate.toml
   quorate repair quorum --config quorate.toml --archive s3://backups/orders";
 
 const ADVICE: &str = "
@@ -47,7 +48,8 @@ const SKIP_ARCHIVE_HINT: &str = "to continue with this node anyway, pass --archi
 pub(crate) struct RepairQuorumArgs {
     #[command(flatten)]
     source: ConfigSourceArgs,
-    /// The archive of `quorate backup run`: a directory, or s3://BUCKET/PREFIX
+    /// The archive of `quorate backup run`: a directory, s3://BUCKET/PREFIX, or '' for none. By
+    /// default, the one that has reported to the node
     #[arg(long, value_name = "ARCHIVE", env = "QUORATE_ARCHIVE", hide_env_values = true)]
     archive: Option<String>,
 }
@@ -74,7 +76,7 @@ pub(crate) async fn run(args: &RepairQuorumArgs, options: &GlobalArgs) -> Result
     let survivor = Survivor::inspect(disk, driver()?).await;
     let survivor = survivor.map_err(|error| refused(&error))?;
     print_result(&SurvivorOutput::new(&survivor), SurvivorOutput::text, options)?;
-    let about_backup = match args.archive.as_deref() {
+    let about_backup = match args.archive.as_deref().or(survivor.archive.as_deref()) {
         None | Some("") => ARCHIVE_ADVICE,
         Some(archive) => {
             check_archive(archive, &survivor).await?;
@@ -97,7 +99,7 @@ pub(crate) async fn run(args: &RepairQuorumArgs, options: &GlobalArgs) -> Result
 /// Fails if the archive can restore an entry that the node lacks. This works even without the archive's private key.
 async fn check_archive(archive: &str, survivor: &Survivor) -> Result<()> {
     let archived = last_archived(archive, ClusterId(survivor.cluster)).await;
-    let Some(archived) = archived.map_err(|error| error.hint(SKIP_ARCHIVE_HINT))? else {
+    let Some(archived) = archived.map_err(|error| not_compared(archive, &error))? else {
         return Ok(());
     };
     // Positions compare by term first. So entry 90 of term 3 is later than entry 100 of term 2, although its log is
@@ -114,6 +116,16 @@ async fn check_archive(archive: &str, survivor: &Survivor) -> Result<()> {
     Err(CliError::refused(Slug::RecoveryRefused, text).hint(format!(
         "use a node with a longer log, or move the data of this one away and run `quorate backup restore`; {SKIP_ARCHIVE_HINT}"
     )))
+}
+
+fn not_compared(archive: &str, error: &CliError) -> CliError {
+    let text = format!(
+        "the backup in {archive} may have commands that this node lacks, but cannot be read: {}",
+        error.message()
+    );
+    CliError::refused(Slug::RecoveryRefused, text).hint(format!(
+        "set the variables AWS_* of the backup, or name a copy of the archive with --archive; {SKIP_ARCHIVE_HINT}"
+    ))
 }
 
 /// Returns the newest entry that the archive has of this cluster.

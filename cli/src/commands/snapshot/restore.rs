@@ -16,7 +16,6 @@ use std::sync::Arc;
 
 use clap::Args;
 use quorate_backup::LaterAccess;
-use quorate_core::access::AccessList;
 use quorate_core::snapshot::{CHUNK_BYTES_MAX, SnapshotSource};
 use quorate_core::split::restored::Decision;
 use quorate_node::config::Config;
@@ -44,7 +43,8 @@ pub(crate) const HELP: &str = "\
 Restores the snapshot to the data directory of the configuration, which must be empty. This node is
 then the only member of a new cluster, without the old sessions. The old cluster can still run.
 
-Run the command as the user of the node.
+A snapshot lacks later revocations. So it replaces a secure cluster only with --with-access, after
+which you repeat them. Run the command as the user of the node.
 
 Examples:
   quorate snapshot restore today.snapshot --config quorate.toml";
@@ -138,8 +138,7 @@ impl Restore {
         let progress = ProgressBar::new(options);
         progress.begin(0, "restoring the snapshot");
         let node = config.first_id();
-        // Brings the snapshot's `list` of clients up to date, and returns `None` if the new cluster leaves it out.
-        let choose_list = |list: &AccessList| access.choose(later.newest(list), &config);
+        let choose_list = |old: &RestoredSnapshot| access.choose(old, later, &config);
         let restored =
             new_cluster::restore_with(disk, &driver()?, node, snapshot, &choose_list, decision)
                 .await;
@@ -192,6 +191,10 @@ fn restore_error(source: &str, config: &Config, error: &ForkError) -> CliError {
         )),
         ForkError::NothingToDecide => refused(source, Slug::RecoveryRefused, error).hint(
             "pass --split only where `quorate service restore` prints it, with the same --at",
+        ),
+        ForkError::UnknownRevocations => refused(source, Slug::RecoveryRefused, error).hint(
+            "`quorate backup restore` keeps the revocations that it can read in an archive. Otherwise pass\n\
+             --with-access, and repeat the later revocations before you let clients reach the node",
         ),
         _ => refused(source, Slug::RecoveryRefused, error),
     }

@@ -20,10 +20,9 @@ use super::error::HttpError;
 use super::request::JsonBody;
 use super::state::{Admin, AdminState};
 use crate::context::NO_CLUSTER;
+use crate::data_dir::ARCHIVE_FILE;
 
 pub(super) const PATH: &str = "/v1/backup";
-/// The file in the data directory that has the [`KnownArchive`].
-const ARCHIVE_FILE: &str = "backup-archive";
 /// Maximum number of kept reports. It is enough for a copy and a verification of each of eight archives.
 const REPORTS_MAX: usize = 16;
 /// Maximum length of `left_out`, the list of checks that a verification has skipped.

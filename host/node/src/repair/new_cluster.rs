@@ -33,7 +33,7 @@ use quorate_storage::state::{self, ReceiveError, StateStore};
 use quorate_storage::{Identity, LogPosition, marker_file, reserve};
 
 use crate::context::NO_CLUSTER;
-use crate::data_dir::{self, RESTORING_FILE};
+use crate::data_dir::{self, ARCHIVE_FILE, RESTORING_FILE};
 use crate::settings::Tuning;
 use crate::start::error::StartError;
 
@@ -51,6 +51,8 @@ pub struct Survivor {
     pub sessions: u64,
     /// The splits as of the last flush. The log may have later operations.
     pub splits: SplitStatus,
+    /// An archive to which a backup has copied the cluster, if one has reported to this node.
+    pub archive: Option<String>,
     /// A membership plan with the id of the old cluster. It is set only if the data has no plan, and is then added to
     /// the log, so that the new leader notices the fork.
     missing_plan: Option<MembershipPlan>,
@@ -75,6 +77,8 @@ pub struct RestoredSnapshot {
     pub access: AccessList,
     /// False if the new cluster begins without this list.
     pub keeps_access: bool,
+    /// The Raft addresses of the old cluster's members, as `host:port`.
+    pub addresses: BTreeSet<String>,
 }
 
 /// The reason why a new cluster cannot begin with this data.
@@ -88,6 +92,8 @@ pub enum ForkError {
     NoCluster,
     #[error("this state has no split that waits for partition 1")]
     NothingToDecide,
+    #[error("keys may have been revoked after this state, and the restore would admit them again")]
+    UnknownRevocations,
     #[error(transparent)]
     Files(#[from] StartError),
     #[error(transparent)]
@@ -133,6 +139,7 @@ impl Survivor {
             committed: log.committed().max(state.applied()).map_or(0, |position| position.index),
             sessions: query::meta(&*view)?.sessions,
             splits: split::status(&*view)?,
+            archive: marker_file::read(&*disk, ARCHIVE_FILE)?,
             missing_plan,
             disk,
             driver,
@@ -185,6 +192,10 @@ pub async fn begin_restore(disk: &Arc<dyn Disk>, driver: &Driver) -> Result<(), 
     Ok(remove_attempt(disk)?)
 }
 
+/// Returns the list of clients with which a restored cluster begins, or `None` for no list.
+pub type ChooseAccess<'a> =
+    dyn Fn(&RestoredSnapshot) -> Result<Option<AccessList>, ForkError> + Sync + 'a;
+
 /// Restores a snapshot to an empty data directory, as the only member of a new cluster.
 ///
 /// # Errors
@@ -195,7 +206,7 @@ pub async fn restore(
     node: NodeId,
     snapshot: impl SnapshotSource,
 ) -> Result<RestoredSnapshot, ForkError> {
-    restore_with(disk, driver, node, snapshot, &|list| Some(list.clone()), None).await
+    restore_with(disk, driver, node, snapshot, &|old| Ok(Some(old.access.clone())), None).await
 }
 
 /// Restores like [`restore`], but replaces the snapshot's access list (the clients that may connect) with the one that
@@ -209,7 +220,7 @@ pub async fn restore_with(
     driver: &Driver,
     node: NodeId,
     snapshot: impl SnapshotSource,
-    choose_access: &(dyn Fn(&AccessList) -> Option<AccessList> + Sync),
+    choose_access: &ChooseAccess<'_>,
     decision: Option<Decision>,
 ) -> Result<RestoredSnapshot, ForkError> {
     begin_restore(&disk, driver).await?;
@@ -234,7 +245,7 @@ async fn restore_files(
     driver: &Driver,
     node: NodeId,
     mut snapshot: impl SnapshotSource,
-    choose_access: &(dyn Fn(&AccessList) -> Option<AccessList> + Sync),
+    choose_access: &ChooseAccess<'_>,
     decision: Option<Decision>,
 ) -> Result<RestoredSnapshot, ForkError> {
     let expected = ExpectedIdentity::Node { node, new_incarnation: driver.random() };
@@ -249,10 +260,10 @@ async fn restore_files(
     let last = received.position();
     let cluster = received.cluster();
     let view = received.view();
-    let mut restored = RestoredSnapshot::read(cluster, last.index, &*view)?;
-    let access = choose_access(&restored.access);
-    restored.keeps_access = access.is_some();
     let old_membership = SavedMembership::of_snapshot(&received)?;
+    let mut restored = RestoredSnapshot::read(cluster, last.index, &*view, &old_membership)?;
+    let access = choose_access(&restored)?;
+    restored.keeps_access = access.is_some();
     let missing_plan = missing_plan(&*view, cluster, &old_membership)?;
     drop(view);
     let mut operations = Vec::from_iter(missing_plan.map(Operation::SetMembershipPlan));
@@ -286,7 +297,12 @@ async fn restore_files(
 }
 
 impl RestoredSnapshot {
-    fn read(cluster: [u8; 16], index: u64, view: &dyn StateView) -> Result<Self, ForkError> {
+    fn read(
+        cluster: [u8; 16],
+        index: u64,
+        view: &dyn StateView,
+        membership: &SavedMembership,
+    ) -> Result<Self, ForkError> {
         let meta = query::meta(view)?;
         Ok(Self {
             cluster,
@@ -297,6 +313,7 @@ impl RestoredSnapshot {
             module: query::active_module(view)?.map(|active| active.manifest),
             access: query::access_list(view)?,
             keeps_access: true,
+            addresses: membership.members.values().map(|member| member.raft.clone()).collect(),
         })
     }
 }

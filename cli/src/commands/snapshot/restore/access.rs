@@ -8,7 +8,8 @@
 //! different keys, and must not admit the clients of the original.
 //!
 //! A restore from a backup also reads the lists that came after the restored state ([`LaterAccess`]), and takes the
-//! newest. So a key that was revoked since then stays revoked.
+//! newest. So a key that was revoked since then stays revoked. A snapshot file or a damaged archive cannot show the
+//! newest list, so a cluster that replaces the old one is then restored only with a flag.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +20,7 @@ use quorate_core::access::{AccessList, ClientKey};
 use quorate_network::identity::read_curve;
 use quorate_node::access::describe;
 use quorate_node::config::Config;
-use quorate_node::repair::new_cluster::RestoredSnapshot;
+use quorate_node::repair::new_cluster::{ForkError, RestoredSnapshot};
 use serde::Serialize;
 
 use crate::commands::access::list::format_keys;
@@ -30,7 +31,7 @@ pub(crate) struct RestoredAccessArgs {
     /// Begin without the list of `quorate access`; the default if the node has another identity, or none
     #[arg(long)]
     without_access: bool,
-    /// Keep the list of `quorate access`, even if the node has another identity, or the newest list cannot be read
+    /// Keep the list of `quorate access`, even if it may lack later revocations, or the node has another identity
     #[arg(long, conflicts_with = "without_access")]
     with_access: bool,
 }
@@ -55,29 +56,40 @@ impl RestoredAccessArgs {
         ))
     }
 
-    /// Returns the list with which the node begins, or `None` if it leaves `list` out.
-    pub(super) fn choose(self, list: AccessList, config: &Config) -> Option<AccessList> {
+    /// Returns the list with which the node begins, or `None` if it leaves the list out.
+    pub(super) fn choose(
+        self,
+        old: &RestoredSnapshot,
+        later: &LaterAccess,
+        config: &Config,
+    ) -> Result<Option<AccessList>, ForkError> {
+        let list = later.newest(&old.access);
+        let is_kept = if self.with_access {
+            true
+        } else if self.without_access || is_copy(old, &list, config) {
+            false
+        } else if later.is_complete {
+            true
+        } else {
+            return Err(ForkError::UnknownRevocations);
+        };
         // A list that was never changed is empty. It is always kept, because there is nothing to leave out.
         let was_never_changed = list.version == 0;
-        if was_never_changed || self.keeps(&list, config) { Some(list) } else { None }
-    }
-
-    fn keeps(self, list: &AccessList, config: &Config) -> bool {
-        if self.with_access {
-            return true;
-        }
-        if self.without_access {
-            return false;
-        }
-        !is_copy(list, config)
+        Ok(if is_kept || was_never_changed { Some(list) } else { None })
     }
 }
 
 /// Returns true if the new cluster is a copy, and not a replacement of the old one.
 ///
-/// The list names the key with which the old cluster encrypted client connections (CURVE). A copy lacks that key.
-fn is_copy(list: &AccessList, config: &Config) -> bool {
+/// The list names the key with which the old cluster encrypted client connections (CURVE). A copy lacks that key. A list
+/// that was never changed names no key. Then the addresses decide: a copy runs beside the old cluster, so it has others.
+fn is_copy(old: &RestoredSnapshot, list: &AccessList, config: &Config) -> bool {
     let Some(identity) = config.security.identity.as_deref() else { return true };
+    if list.version == 0 {
+        let own = config.raft_endpoint(config.first_id());
+        let mut endpoints = config.cluster.peers.0.values().chain([&own]);
+        return !endpoints.any(|endpoint| old.addresses.contains(&endpoint.0.to_string()));
+    }
     match read_curve(identity) {
         Ok(own) => {
             !own.cluster_keys.iter().any(|key| *key.public_key().as_bytes() == list.cluster_key)
