@@ -256,14 +256,15 @@ class WorkerAttempt {
    */
   private async send(
     report: JobReport,
-    key = "",
+    key?: string,
   ): Promise<{ status: "taken" | "gone" | "dropped" } | { status: "refused"; error: unknown }> {
     const { worker } = this;
     const command = { job: this.job.id, ...report };
+    const options = key === undefined ? REPORT_OPTIONS : { ...REPORT_OPTIONS, key };
     const elapsed = startStopwatch();
     for (;;) {
       try {
-        await this.link.call(`/${worker.tag}`, command, { ...REPORT_OPTIONS, key });
+        await this.link.call(`/${worker.tag}`, command, options);
         const startsLease = report.outcome === "begun" || report.outcome === "running";
         const lease = startsLease ? 1000 * Number(this.request["lease-seconds"]) : 0;
         this.leaseLeft = () => lease - elapsed();
