@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use quorate_client::protocol::LogIndex;
 use quorate_client::protocol::v2::{ClientMessage, Outcome, ServerMessage, SessionCloseReason};
-use quorate_client::{CallError, CallRejection, Idempotent, NotAppliedReason};
+use quorate_client::{CallError, CallRejection, Idempotent, NotAppliedReason, PartitionedClient};
 
-use crate::support::{TestNode, connected};
+use crate::support::{TestNode, builder, connected};
 
 /// The parts of a command that the cluster compares.
 #[derive(Debug, PartialEq, Eq)]
@@ -123,4 +123,26 @@ async fn only_the_cluster_can_say_that_a_command_was_not_applied() {
     let reason = NotAppliedReason::InvalidKey;
     let without_key = Idempotent(&client, "").call_bytes(vec![5]).await;
     assert_eq!(without_key, Err(CallError::NotApplied { reason }));
+}
+
+#[tokio::test(start_paused = true)]
+async fn growing_client_repeats_the_command_in_its_next_session() {
+    let (builder, mut nodes) = builder(&["tcp://a:1"]);
+    let client = PartitionedClient::growing([builder]).unwrap();
+    let (result, _node) =
+        tokio::join!(Idempotent(&client, "a").call_bytes("ann", vec![5]), async {
+            let mut node = nodes.recv().await.unwrap();
+            node.grant().await;
+            let lost = node.keyed_command(1).await;
+            let reason = SessionCloseReason::Expired;
+            node.send(ServerMessage::SessionClosed { reason, leader: None }).await;
+
+            let mut node = nodes.recv().await.unwrap();
+            node.grant().await;
+            let repeat = node.keyed_command(1).await;
+            assert_eq!(repeat.identity, lost.identity);
+            node.answer(repeat.correlation, 9, success()).await;
+            node
+        });
+    assert_eq!(result.unwrap().response, b"done");
 }
