@@ -28,7 +28,7 @@ use super::network::{connect, write_until};
 /// Programs that the tests need, besides those of every Debian system.
 const TOOLS: [&str; 4] = ["dpkg-gencontrol", "jq", "man", "systemd-analyze"];
 /// The versions of the two packages. The second one is for upgrades.
-const VERSIONS: [&str; 2] = [env!("CARGO_PKG_VERSION"), "0.2.0"];
+const VERSIONS: [&str; 2] = [env!("CARGO_PKG_VERSION"), "9.0.0"];
 
 /// Servers, and the machine of their operator.
 struct Site {

@@ -1,10 +1,10 @@
 # Installs, upgrades and removes the Debian package. production.rs runs this on a test server, with two packages of the
-# same program: the current version, and 0.2.0 for the upgrade. The script `systemctl` in this directory stands in for
+# same program: the current version, and 9.0.0 for the upgrade. The script `systemctl` in this directory stands in for
 # systemd, and writes the node's process id to /run/quorate.pid.
 set -x
 # A Debian image for containers has this file, which keeps packages from stopping services. A server has none.
 rm -f /usr/sbin/policy-rc.d
-dpkg -i quorate_0.1.*_amd64.deb
+dpkg -i quorate_0.*_amd64.deb
 quorate version
 man quorate-cluster-status | grep 'quorate cluster status -o json'
 systemd-analyze verify quorate.service quorate-backup.service quorate-backup-verify.timer quorate-mirror.service
@@ -47,7 +47,7 @@ quorate call '{"set":{"key":"a","value":"1"}}'
 # An upgrade keeps the configuration, and the old program runs until the operator restarts it.
 echo '# changed' >> /etc/quorate/quorate.toml
 node=$(cat /run/quorate.pid)
-dpkg -i quorate_0.2.0_amd64.deb
+dpkg -i quorate_9.0.0_amd64.deb
 grep '# changed' /etc/quorate/quorate.toml
 [ -e "/proc/$node" ]
 systemctl restart quorate
@@ -61,7 +61,7 @@ dpkg --purge quorate
 [ ! -e /etc/quorate ]
 grep -x quorate-relay /run/disabled-units
 grep -x quorate-mirror /run/disabled-units
-dpkg -i quorate_0.2.0_amd64.deb
+dpkg -i quorate_9.0.0_amd64.deb
 systemctl enable --now quorate
 quorate cluster status
 quorate query '{"get":{"key":"a"}}' | grep '{"value":"1"}'
