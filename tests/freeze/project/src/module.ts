@@ -221,11 +221,12 @@ export default defineModule({
     }),
     complain: command({
       usersOnly: true,
+      allow: () => true,
       handler: (cx) => complaints.send(cx, cx.user.id),
     }),
     leave: command({
       handler(cx) {
-        if (cx.session === undefined) throw new Refusal(2, "nobody can leave");
+        if (cx.session === undefined || !cx.hasSession(cx.session)) throw new Refusal(2, "nobody can leave");
         cx.closeSession(cx.session);
       },
     }),
