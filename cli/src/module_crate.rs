@@ -141,6 +141,12 @@ impl ModuleCrate {
         directory.join(format!("features-{}", self.features.join("+").replace('/', "-")))
     }
 
+    /// Returns the file in which the linker lists the addresses of the statics. Cargo links again if another feature
+    /// is asked for, so the file belongs to the newest build with this profile.
+    fn link_map(&self, profile: Profile) -> PathBuf {
+        self.build_directory().join(format!("{}-{profile:?}.map", self.package.name))
+    }
+
     /// Waits for other builds of this crate, and keeps them out until the result is dropped. Tests build in
     /// parallel, and cargo's own lock ends before the compiled file is read.
     pub(crate) fn lock(&self) -> Result<File> {
@@ -201,6 +207,7 @@ impl ModuleCrate {
             "--message-format=json"
         });
         cargo.arg("--").args(&self.check_arguments.of_rustc);
+        cargo.arg(format!("-Clink-arg=-Map={}", self.link_map(profile).display()));
         cargo
     }
 

@@ -42,6 +42,7 @@ const SCRIPT_FILES: &[(&str, &[u8])] = runtime_files![
     "project.mjs",
     "snapshot.mjs",
     "tests.mjs",
+    "variables.mjs",
     "vendor/clone.js",
     "vendor/text.js",
     "vendor/url.js",

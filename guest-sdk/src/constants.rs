@@ -2,7 +2,7 @@
 
 /// Builds statics once, when the module is built, so that no call pays for them.
 ///
-/// A node discards the module's memory after each log entry. So a `LazyLock` would be built again and again, which takes
+/// Each call begins with the statics of the build. So a `LazyLock` would be built again and again, which takes
 /// millions of instructions for a regular expression. `quorate module build` runs this macro's list, and saves the
 /// memory in the module.
 ///

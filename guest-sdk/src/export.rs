@@ -150,6 +150,8 @@ pub mod wasm {
     pub fn prepare_constants(prepare: fn()) {
         prepare();
         crate::allocator::erase_free_blocks();
+        // This block is the last one. It shows the build where the heap ends, even if the constants end with zeros.
+        std::hint::black_box(Box::leak(Box::new(1_u8)));
     }
 
     /// Calls the module. Returns the pointer to the outcome in the upper 32 bits, and its length in the lower ones.

@@ -129,6 +129,10 @@ impl Instance for RecordingInstance {
         if let Some(units) = self.recorder.units_of_next_call() {
             context.end_step_after(units);
         }
+        if self.recorder.mode == InstanceMode::Reused {
+            // A node would forget the variables. Keep them, to tell an author who expects them to last.
+            context.set_resets_variables(false);
+        }
         let mut result = self.instance.call(export, input, fuel, context)?;
         let mut fuel_when_fresh = None;
         // An instance that must be discarded, as after a trap, cannot run a second call.

@@ -2,7 +2,7 @@
 //!
 //! 1. Cargo compiles the crate, with the feature `schema` of quorate-guest unless only that feature has errors.
 //! 2. The code that no node can call is removed.
-//! 3. The module runs to build its constants, and its memory is saved.
+//! 3. The module runs to build its constants, and its memory is saved. The addresses of its statics are appended.
 //! 4. If the result is too large for a node, the build starts again with the next [`Profile`].
 //! 5. The module runs to return the schema of its payloads, which is appended as a custom section.
 
@@ -10,7 +10,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use quorate_core::module::{ModuleLimits, ModuleRejection};
-use quorate_engine::{Callers, ConstantsError, Engine, prepare_constants, prune};
+use quorate_engine::{Callers, ConstantsError, Engine, declare_statics, prepare_constants, prune};
 
 use super::cargo_run::{CargoOutcome, CargoRun, Shown, StopSwitch};
 use super::outside_world::{self, OutsideUses};
@@ -89,7 +89,7 @@ impl CrateBuild<'_> {
         let mut of_release = None;
         let mut oversized = None;
         while let Some(profile) = profiles.next() {
-            let why = match self.finish(&file)? {
+            let why = match self.finish(&file, profile)? {
                 Ok(code) => match self.exceeded_size(&code) {
                     None => return Ok(code),
                     Some(why) => {
@@ -129,8 +129,9 @@ impl CrateBuild<'_> {
         if is_too_large { self.engine.check(code, &limits).err() } else { None }
     }
 
-    /// Prunes a compiled module, and prepares its constants. The inner error is a rule that the module breaks.
-    fn finish(&self, file: &Path) -> Result<Result<Vec<u8>, ModuleRejection>> {
+    /// Prunes a compiled module, prepares its constants, and lists its statics. The inner error is a rule that the
+    /// module breaks.
+    fn finish(&self, file: &Path, profile: Profile) -> Result<Result<Vec<u8>, ModuleRejection>> {
         let compiled = read_module(file)?;
         let pruned = prune(&compiled);
         if let Err(why) = self.engine.check(&pruned, &limits_for(&pruned)) {
@@ -143,7 +144,9 @@ impl CrateBuild<'_> {
         {
             return Ok(Err(why));
         }
-        Ok(Ok(code.into_owned()))
+        // Without the map, the module is only slower, because each call then gets a new instance.
+        let link_map = fs::read(self.module.link_map(profile)).unwrap_or_default();
+        Ok(Ok(declare_statics(code.into_owned(), &String::from_utf8_lossy(&link_map))))
     }
 
     fn constants_failed(&self, error: &ConstantsError) -> CliError {

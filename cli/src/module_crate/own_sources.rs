@@ -201,7 +201,7 @@ impl<'a> LazyStatic<'a> {
             "call the function that uses it in `quorate_guest::constants!(..);`".to_owned()
         };
         format!(
-            "warning: the lazy static {name} at {location} is built again for each log entry\n  \
+            "warning: the lazy static {name} at {location} is built again for each call\n  \
              hint: to build it once, with the module, {remedy}"
         )
     }
@@ -238,7 +238,7 @@ mod tests {
                        static PLAIN: &'static str = \"\";\n";
         assert_eq!(warnings(statics).len(), 3);
         let expected =
-            "warning: the lazy static A at src/lib.rs:1 is built again for each log entry";
+            "warning: the lazy static A at src/lib.rs:1 is built again for each call";
         assert_eq!(
             warnings(&format!("{statics}constants!(AB, c());\nfn a() {{ A; }}")),
             [expected]

@@ -120,9 +120,15 @@ export class Constants {
     }
   }
 
+  /** @param {import("./heap.mjs").Variable} variable */
+  mayBeAssigned({ address, isOnStack }) {
+    return isOnStack === 1 || this.#assigned.has(address);
+  }
+
   /** @param {import("./heap.mjs").Variable} variable @returns {boolean} */
-  has({ address, isOnStack, value }) {
-    if (isOnStack || this.#assigned.has(address)) return false;
+  has(variable) {
+    if (this.mayBeAssigned(variable)) return false;
+    const { address, value } = variable;
     if (!this.#verdicts.has(address)) this.#verdicts.set(address, this.#stays(value, this.#reads(address)));
     return this.#verdicts.get(address);
   }

@@ -130,6 +130,8 @@ interface QuorateHost {
 
   /** Replicated time in microseconds. `Date.now()` is the same in milliseconds. */
   time(): number;
+  /** Adds a microsecond to the time of this call, for the next handler of a batch of messages. */
+  advanceTime(): void;
   /** The index of the log entry. */
   index(): number;
   /** The position of the operation in its log entry. */

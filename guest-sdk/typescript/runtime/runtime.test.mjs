@@ -45,8 +45,9 @@ const evaluator = new WebAssembly.Module(
  *
  * @param {string} code
  * @param {number} seed The first byte of the random seed.
+ * @param {{ flags?: number, reads?: string[] }} call The flags of the header, and a list that gets each key that is read.
  */
-function run(code, seed = 0) {
+function run(code, seed = 0, { flags = 0, reads = [] } = {}) {
   /** @type {Map<string, Buffer>} */
   const store = new Map();
   /** @type {(pointer: number, length: number) => Buffer} */
@@ -63,6 +64,7 @@ function run(code, seed = 0) {
       store.delete(bytes(key, keyLength).toString("hex"));
     },
     store_get(key, keyLength, out, capacity) {
+      reads.push(bytes(key, keyLength).toString());
       const value = store.get(bytes(key, keyLength).toString("hex"));
       if (value && value.length <= capacity) bytes(out, capacity).set(value);
       return BigInt(value?.length ?? -1);
@@ -75,6 +77,7 @@ function run(code, seed = 0) {
   const input = Buffer.concat([Buffer.alloc(62), Buffer.from(code)]);
   input.writeBigUInt64LE(TIME_US);
   input[20] = seed;
+  input[54] = flags;
   const pointer = /** @type {CallableFunction} */ (exports.quorate_alloc)(input.length);
   bytes(pointer, input.length).set(input);
   const pair = /** @type {CallableFunction} */ (exports.quorate_apply)(pointer, input.length);
@@ -487,6 +490,22 @@ test("time and random numbers come from the header", () => {
   assert.notEqual(run("Math.random()", 7), run("Math.random()", 8));
   const absent = "[typeof WeakRef, typeof performance, typeof setTimeout, typeof quorateHost]";
   assert.deepEqual(new Set(JSON.parse(run(absent))), new Set(["undefined"]));
+});
+
+test("live query reports once that it reads the time", () => {
+  const LIVE = 16;
+  /** @type {(code: string, flags: number) => string[]} */
+  const readsOf = (code, flags) => {
+    /** @type {string[]} */
+    const reads = [];
+    run(code, 0, { flags, reads });
+    return reads;
+  };
+  for (const code of ["host.time() - host.time()", "Date.now()", "new Date().getDay()", "host.index()"]) {
+    assert.deepEqual(readsOf(code, LIVE), ["quorate.time\0"], code);
+    assert.deepEqual(readsOf(code, 0), [], code);
+  }
+  assert.deepEqual(readsOf("new Date(0).getDay()", LIVE), []);
 });
 
 test("full stack is an exception, full memory a trap, and cycles are collected", () => {

@@ -2,9 +2,11 @@
 // code, and its memory becomes the initial memory of the module. So the module is a copy of runtime.wasm with new
 // sections for memory, data and exports. This has nothing to do with the snapshots of Raft.
 
+import { Constants } from "./constants.mjs";
 import { writeFingerprints } from "./fingerprints.mjs";
 import { Heap } from "./heap.mjs";
 import { positionTable } from "./positions.mjs";
+import { ALL_MEMORY, listVariables } from "./variables.mjs";
 
 const PAGE_BYTES = 1 << 16;
 /** The stack comes first in the memory. It is empty between calls. */
@@ -41,19 +43,32 @@ export function snapshot(runtime, bundle, sourceMap, { keepsSource = true, toolc
   const { loader, heapEnd, description } = load(runtime, bundle, sourceMap, keepsSource);
   // Copy the memory first, because reading the heap changes it.
   const memory = new Uint8Array(loader.memory.buffer).slice();
+  let variables = ALL_MEMORY;
   try {
-    if (toolchain) writeFingerprints(new Heap(loader), `${toolchain} ${keepsSource}`, memory);
+    const heap = new Heap(loader);
+    const constants = new Constants(heap);
+    variables = listVariables(heap, constants, memory);
+    if (toolchain) writeFingerprints(heap, constants, `${toolchain} ${keepsSource}`, memory);
   } catch (error) {
-    // Data that is too large or too deep to be read costs only fingerprints.
+    // Data that is too large or too deep to be read costs only speed and fingerprints.
     if (!(error instanceof TopLevelError || error instanceof RangeError)) throw error;
   }
   const memoryBytes = Math.ceil((heapEnd + FREE_BYTES) / MEMORY_STEP_BYTES) * MEMORY_STEP_BYTES;
   const pages = Math.min(memoryBytes, MEMORY_BYTES_MAX) / PAGE_BYTES;
   // Save neither the stack nor the zeros at the end. A new memory is all zeros anyway.
   const data = memory.subarray(STACK_BYTES, memory.findLastIndex((byte) => byte !== 0) + 1);
-  const manifest = { ...JSON.parse(description.manifest), quickjs: description.quickjs };
+  const manifest = {
+    ...JSON.parse(description.manifest),
+    quickjs: description.quickjs,
+    "reports-time": true,
+  };
   const exportNames = [...REQUIRED_EXPORTS, ...description.exports];
-  const parts = [...rewrittenRuntime(runtime, { pages, data, exportNames }), manifestSection(manifest)];
+  const parts = [
+    ...rewrittenRuntime(runtime, { pages, data, exportNames }),
+    // Tells the host the module's name and versions.
+    customSection("quorate_manifest", Buffer.from(JSON.stringify(manifest))),
+    customSection("quorate_variables", new Uint8Array(Uint32Array.from(variables.flat()).buffer)),
+  ];
   return { code: Buffer.concat(parts), schema: description.schema };
 }
 
@@ -82,10 +97,9 @@ function rewrittenRuntime(runtime, { pages, data, exportNames }) {
   return parts;
 }
 
-/** Tells the host the module's name and versions. @param {object} manifest */
-function manifestSection(manifest) {
-  const name = sized(Buffer.from("quorate_manifest"));
-  return section(SECTION.custom, name, Buffer.from(JSON.stringify(manifest)));
+/** @param {string} name @param {Uint8Array} content */
+function customSection(name, content) {
+  return section(SECTION.custom, sized(Buffer.from(name)), content);
 }
 
 /** Declares one memory, which starts with this many pages. @param {number} pages */

@@ -174,7 +174,7 @@ pub struct CallResult {
     /// Fuel used by the module and by the host functions that it called. Nodes use the same amount if they have the
     /// same *engine level*, the version of the engine's configuration, costs and limits.
     pub fuel: u64,
-    /// Set if the instance must not be used again, because it trapped or its memory grew a lot.
+    /// Set if the instance must not be used again, because it trapped, its variables changed, or its memory grew a lot.
     pub discard_instance: bool,
 }
 

@@ -5,6 +5,7 @@ use wasmtime::{Instance, InstancePre, Linker, Module, ModuleExport, Store};
 
 use crate::guest::Guest;
 use crate::reached_limit::STACK_POINTER;
+use crate::variables::Variables;
 
 /// Exports that the host calls, in the order of [`Export`].
 pub(crate) const EXPORTS: [(Export, &str); 11] = [
@@ -44,6 +45,9 @@ pub(crate) struct CompiledModule {
     pub(crate) exports: [Option<ModuleExport>; EXPORTS.len()],
     /// The payloads are JSON text.
     pub(crate) has_json_payloads: bool,
+    pub(crate) variables: Variables,
+    /// Live queries report whether they read the time.
+    pub(crate) reports_time: bool,
 }
 
 impl CompiledModule {
@@ -52,6 +56,8 @@ impl CompiledModule {
         module: &Module,
         linker: &Linker<Guest>,
         manifest: &Manifest,
+        variables: Variables,
+        reports_time: bool,
     ) -> wasmtime::Result<Option<Self>> {
         let pre = linker.instantiate_pre(module)?;
         let exports = EXPORTS.map(|(_, name)| module.get_export_index(name));
@@ -67,6 +73,8 @@ impl CompiledModule {
             stack_pointer: module.get_export_index(STACK_POINTER),
             exports,
             has_json_payloads,
+            variables,
+            reports_time,
         }))
     }
 

@@ -29,6 +29,7 @@ use crate::instance::WasmInstance;
 use crate::loaded_modules::{AdmissionLimits, LoadedModule, LoadedModules};
 use crate::profile::Profile;
 use crate::query_runner::{QueryPermit, QueryRunner};
+use crate::variables::Variables;
 use crate::{admission, imports};
 
 /// Limits of one node. They do not change the results of modules.
@@ -359,7 +360,10 @@ impl Engine {
             self.save_to_cache(hash, &compiled);
             self.deserialize(&compiled).map_err(fault)?
         };
-        let module = CompiledModule::new(&module, &self.linker, manifest).map_err(fault)?;
+        let reports_time = admission::reports_time(code);
+        let variables = Variables::of(code);
+        let module = CompiledModule::new(&module, &self.linker, manifest, variables, reports_time)
+            .map_err(fault)?;
         // `None` means that a required export is missing, which admission has already ruled out.
         let module = module.ok_or_else(|| Fault::new(format!("module {hash} has no exports")))?;
         Ok(Arc::new(module))

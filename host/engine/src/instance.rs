@@ -21,7 +21,7 @@ use crate::guest::{Guest, HostError};
 use crate::imports::checked_range;
 use crate::reached_limit::{ShadowStack, TrappedCall};
 use crate::recursion::WRAPPER_NAME;
-use crate::stack;
+use crate::{cost, stack};
 
 const UNLIMITED_FUEL: u64 = u64::MAX;
 /// Memory growth after which an instance is not used again, in bytes.
@@ -99,6 +99,7 @@ impl WasmInstance {
             stack_pointer.and_then(|export| instance.get_module_export(&mut store, export));
         let shadow_stack = stack_pointer.and_then(|pointer| ShadowStack::new(&mut store, pointer));
         store.data_mut().memory = Some(memory);
+        module.variables.note_initial(memory.data(&store));
         Ok(Self {
             memory_bytes_initial: memory.data_size(&store),
             store,
@@ -188,6 +189,13 @@ impl WasmInstance {
         let growth = self.memory.data_size(&self.store) - self.memory_bytes_initial;
         let discard_instance =
             self.has_failed || self.store.data().is_discarded || growth >= DISCARD_GROWTH_BYTES;
+        if !discard_instance
+            && context.resets_variables()
+            && self.module.variables.may_have_changed(self.memory.data(&self.store))
+        {
+            let fuel = fuel + cost::DISCARD_INSTANCE;
+            return Ok(CallResult { discard_instance: true, outcome, fuel });
+        }
         Ok(CallResult { discard_instance, outcome, fuel })
     }
 

@@ -37,6 +37,7 @@ mod reached_limit;
 mod recursion;
 mod shared_code;
 mod stack;
+mod variables;
 
 pub use admission::{ModuleInspection, ModuleItem, core_level, inspect};
 pub use cache::{CodeCache, CodeKey, EngineKey, FileCache};
@@ -57,3 +58,4 @@ pub use engine::{Config, Engine, QueryError};
 pub use profile::{Profile, ProfileFrame};
 pub use prune::prune;
 pub use query_runner::QueryRunner;
+pub use variables::declare_statics;

@@ -37,8 +37,8 @@ impl Drop for QueryPermit<'_> {
 
 /// Runs queries of one module, one after the other. Created by [`Engine::query_runner`](crate::Engine::query_runner).
 ///
-/// Queries share an instance, which is faster. If a query traps in an instance that other queries
-/// have used, it runs again in a new one. So its result does not depend on the other queries.
+/// Queries share an instance, which is faster, until one changes the module's variables. If a query traps in an
+/// instance that other queries have used, it runs again in a new one. So its result does not depend on the other queries.
 pub struct QueryRunner<'a> {
     _permit: QueryPermit<'a>,
     module: Arc<CompiledModule>,
@@ -63,6 +63,11 @@ impl<'a> QueryRunner<'a> {
         epoch: &'a Epoch,
     ) -> Self {
         Self { _permit: permit, module, guest, epoch, instance: None }
+    }
+
+    /// Returns true if the module's live queries report whether they read the time.
+    pub fn reports_time(&self) -> bool {
+        self.module.reports_time
     }
 
     /// Calls `quorate_query` with `input`, in the format of docs/internals/module-abi.md. Blocks.

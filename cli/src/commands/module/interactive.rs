@@ -224,8 +224,8 @@ impl From<Problem> for Outcome {
     fn from(problem: Problem) -> Self {
         Self::Problem(match problem {
             Problem::Divergence(divergence) => format!(
-                "the module is not deterministic: {divergence}\n  hint: a handler must not change a \
-                 top-level variable, which a node forgets at any time; keep the data in a collection"
+                "the module is not deterministic: {divergence}\n  hint: a node forgets the changes of a \
+                 top-level variable after each call; keep the data in a collection, or in a local variable"
             ),
             other => other.to_string(),
         })

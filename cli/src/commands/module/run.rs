@@ -188,7 +188,7 @@ fn warn_of_cold_call(machine: &SimMachine) {
     if let Some(ColdCall { fuel, fuel_when_repeated, .. }) = machine.costliest_cold_call() {
         eprintln!(
             "warning: a call has needed {fuel} fuel, but only {fuel_when_repeated} when it was repeated\n  \
-             It builds a static or fills a cache, and a node does that again for each log entry.\n  \
+             It builds a static or fills a cache, and a node does that again for each call.\n  \
              hint: in Rust, `quorate_guest::constants!` does such work at build time; --profile shows it"
         );
     }

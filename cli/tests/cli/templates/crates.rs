@@ -8,6 +8,10 @@ use std::process::{Command, Output};
 
 use futures::future::join_all;
 use quorate_client::Client;
+use quorate_core::context::{Access, CallContext};
+use quorate_core::memory::InMemoryState;
+use quorate_core::module::{Export, ModuleLimits, ModuleReturn, Modules as _};
+use quorate_engine::Engine;
 use quorate_sim::{Sim, Untyped};
 use quorate_tests::{Cluster, Settings, succeed};
 use serde_json::{Value, json};
@@ -217,6 +221,59 @@ fn author_sees_a_static_that_is_built_again() {
         "{}",
         stderr(&built)
     );
+}
+
+/// Returns the responses to two commands, and whether they have shared an instance.
+fn two_commands() -> ([Vec<u8>; 2], bool) {
+    let code = fs::read(built_file()).unwrap();
+    let engine = Engine::new(quorate_engine::Config::default()).unwrap();
+    let hash = quorate_core::stored_modules::hash_of(&code);
+    let limits = ModuleLimits::default();
+    engine.load(hash, &code, &limits).unwrap().unwrap();
+    let mut runner = engine.query_runner(hash, &limits).unwrap();
+    // The header of an input has 62 bytes, and the tag 1 marks a command.
+    let mut input = vec![0; 62];
+    input[53] = 1;
+    input.extend(br#"{"run":{"size":0}}"#);
+    let mut is_shared = true;
+    let responses = [(); 2].map(|()| {
+        let state = std::sync::Arc::new(InMemoryState::default());
+        let mut context = CallContext::new(state, Access::Writes, limits.clone());
+        let called = runner.call_export(Export::Apply, &input, &mut context, 1).unwrap();
+        is_shared &= !called.discard_instance;
+        let Ok(ModuleReturn::Success(response)) = called.outcome else { panic!("{called:?}") };
+        response
+    });
+    (responses, is_shared)
+}
+
+#[test]
+#[ignore = "soak"]
+fn no_call_sees_what_another_has_left_in_a_static() {
+    let dir = CrateDir::with_dependencies("");
+    let check = |items: &str, body: &str, is_shared: bool| {
+        let items =
+            format!("#[allow(unused)] use std::{{cell::*, sync::{{*, atomic::*}}}};\n{items}");
+        succeeded("quorate module build", &dir.build(&module(&items, body)));
+        assert_eq!(two_commands(), ([b"1".to_vec(), b"1".to_vec()], is_shared), "{items}");
+    };
+    let counters = [
+        ("static N: AtomicU64 = AtomicU64::new(1);", "Ok(N.fetch_add(1, Ordering::Relaxed))"),
+        ("thread_local!(static N: Cell<u64> = Cell::new(0));", "N.set(N.get() + 1); Ok(N.get())"),
+        // Only the heap changes here, in a part that has nothing but zeros.
+        (
+            "static N: LazyLock<Mutex<Vec<u64>>> = LazyLock::new(|| Mutex::new(vec![0; 999]));\n\
+             quorate_guest::constants!(N);",
+            "let mut all = N.lock().unwrap(); all[998] += 1; Ok(all[998])",
+        ),
+    ];
+    for (items, body) in counters {
+        check(items, body, false);
+    }
+    check("", "Ok(1)", true);
+    let constant = "static ALL: LazyLock<Vec<u64>> = LazyLock::new(|| (1..999).collect());\n\
+                    quorate_guest::constants!(ALL);";
+    check(constant, "Ok(ALL[size as usize])", true);
 }
 
 #[test]

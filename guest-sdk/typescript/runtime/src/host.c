@@ -50,7 +50,19 @@ static const Header *header(void) {
 }
 
 HOST_FUNCTION(time) { return js_number(now_us()); }
-HOST_FUNCTION(index) { return js_number(header()->index); }
+
+HOST_FUNCTION(index) {
+    uint64_t index = header()->index;
+    report_time();
+    return js_number(index);
+}
+
+/* The header lies in the buffer of the input, which is writable. */
+HOST_FUNCTION(advance_time) {
+    ((Header *)header())->time_us++;
+    return JS_UNDEFINED;
+}
+
 HOST_FUNCTION(position) { return js_uint32(header()->position); }
 HOST_FUNCTION(flags) { return js_uint32((uint32_t)header()->flags); }
 
@@ -442,6 +454,7 @@ static const HostFunction host_functions[] = {
     {"input", host_input, 2},
     {"inputJson", host_input_json, 2},
     {"time", host_time, 0},
+    {"advanceTime", host_advance_time, 0},
     {"index", host_index, 0},
     {"position", host_position, 0},
     {"flags", host_flags, 0},

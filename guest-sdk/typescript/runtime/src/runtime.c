@@ -52,6 +52,9 @@ typedef struct __attribute__((packed)) {
     uint64_t flags;
 } Header;
 
+/* The bit in `flags` that marks a live query. */
+#define FLAG_LIVE 16
+
 static JSContext *context;
 
 /* The call that is running. */
@@ -67,6 +70,8 @@ static struct {
     size_t rest_length;
     /* The state of the random generator (system.c). */
     uint64_t random[2];
+    /* True in a live query, until it has read the time (system.c). */
+    bool must_report_time;
 } call;
 
 #include "memory.c"
@@ -133,6 +138,7 @@ static uint64_t dispatch(JSValueConst handler, bool has_header, uint8_t *bytes, 
     call.header = has_header ? (const Header *)bytes : NULL;
     call.rest = bytes + header_length;
     call.rest_length = length - header_length;
+    call.must_report_time = has_header && (call.header->flags & FLAG_LIVE);
     if (has_header) seed_random();
 
     JS_FreeValue(context, outcome);
@@ -170,6 +176,7 @@ static JSValue or_fail(JSValue value) {
 }
 
 #include "heap.c"
+#include "footprints.c"
 
 /* The interrupt handler while top-level code runs. */
 static int limit_top_level(JSContext *ctx, void *opaque) {
@@ -212,7 +219,8 @@ static void create_context(void) {
 }
 
 /* Creates the built-ins that QuickJS puts off until their first use, such as `Math` and each method. Otherwise each new
- * instance would create those that it uses again.
+ * instance would create those that it uses again. Also creates the `prototype` of the author's functions, whose first
+ * use would count as a change of the module's variables.
  */
 static void create_built_ins(JSContext *ctx) {
     /* New objects join the end of the list, so the loop visits them too. No collection may reorder it meanwhile. */
@@ -225,7 +233,9 @@ static void create_built_ins(JSContext *ctx) {
             JSShapeProperty *descriptor = &get_shape_prop(layout_of(object))[i];
             JSProperty *property = &object->prop[i];
             bool is_put_off = (descriptor->flags & JS_PROP_TMASK) == JS_PROP_AUTOINIT;
-            if (!is_put_off || js_autoinit_get_id(property) != JS_AUTOINIT_ID_PROP) continue;
+            if (!is_put_off) continue;
+            JSFunctionBytecode *code = JS_GetFunctionBytecode(JS_MKPTR(JS_TAG_OBJECT, object));
+            if (code ? is_of_library(code) : js_autoinit_get_id(property) != JS_AUTOINIT_ID_PROP) continue;
             if (JS_AutoInitProperty(ctx, object, descriptor->atom, property, descriptor)) fail_with_exception();
         }
     }

@@ -61,8 +61,18 @@ static JSValue lack(JSContext *ctx, JSValueConst self, int count, JSValueConst *
     return JS_EXCEPTION;
 }
 
+/* Tells the node that the answer of a live query can change although no data does. */
+static void report_time(void) {
+    static const char key[] = "quorate.time";
+    if (!call.must_report_time) return;
+    call.must_report_time = false;
+    /* The zero byte at the end belongs to the key. */
+    store_get(key, sizeof(key), NULL, 0);
+}
+
 static uint64_t now_us(void) {
     require_header(ONLY_IN_HANDLERS("the time exists"));
+    report_time();
     return call.header->time_us;
 }
 

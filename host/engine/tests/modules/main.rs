@@ -19,3 +19,4 @@ mod queries;
 mod reached_limits;
 mod store;
 mod templates;
+mod variables;
