@@ -23,7 +23,8 @@ const BEFORE_0_1_5: &str = "an ended session can keep a lock, a changed index ca
                             repeat an id or separate a row from its owner";
 
 const BEFORE_0_2_0: &str =
-    "failed jobs beyond 10,000 are deleted, and a job can be retried after its refund";
+    "failed jobs beyond 10,000 are deleted, a job can be retried after its refund, a write to another \
+     partition's row is lost, two partitions can choose the same number, and a correction leaves a sum wrong";
 
 static CORRECTIONS: [Correction; 4] = [
     Correction {

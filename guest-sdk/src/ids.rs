@@ -50,11 +50,17 @@ impl Bucket {
         if hash % partition.count + 1 != partition.number {
             return None;
         }
-        let mut divisor = partition.count;
-        while 2 * divisor <= PARTITIONS_MAX {
-            divisor *= 2;
-        }
+        let divisor = Self::count(partition.count);
         Some(Self { divisor, remainder: hash % divisor })
+    }
+
+    /// Returns the number of partitions after the last possible doubling.
+    pub(crate) fn count(partitions: u32) -> u32 {
+        let mut count = partitions;
+        while 2 * count <= PARTITIONS_MAX {
+            count *= 2;
+        }
+        count
     }
 
     /// Returns the smallest number in the bucket that is larger than `last`, if a `u64` has one.

@@ -9,12 +9,14 @@
 //! - functions for users, and handlers of messages, that have no partition key;
 //! - unique indexes, and items (single stored values) that do not say what a split does with them;
 //! - jobs that are not typed;
-//! - `init` and schedules, which run once in each partition.
+//! - `init` and schedules, which run once in each partition;
+//! - numbers that the module chooses for its rows, which only the data shows (`split/chosen_numbers.rs`).
 
 use crate::context::ReadContext;
 use crate::error::{Error, Result};
 use crate::functions::Function;
 use crate::module::Module;
+use crate::split::chosen_numbers;
 use crate::store::division::Rule;
 use crate::{ids, place};
 
@@ -62,14 +64,16 @@ fn keyless_for_users(kind: &str, functions: &[Function]) -> Vec<String> {
     parts
 }
 
-/// Runs [`check`] when a module is activated, if the service already has several partitions.
+/// As [`check`], for a module that is being activated on one of several partitions.
 pub(crate) fn check_activation<M: Module>(cx: &ReadContext<'_>) -> Result<()> {
     // There is nothing to check unless the module has the feature `strict-keys`, and can have partitions.
     if const { !ids::follow_keys::<M>() } {
         return Ok(());
     }
-    let is_partitioned = place::stored(cx)?.is_some_and(|place| place.count > 1);
-    if is_partitioned { check::<M>() } else { Ok(()) }
+    let Some(place) = place::stored(cx)?.filter(|place| place.count > 1) else { return Ok(()) };
+    let mut parts = unconfirmed::<M>();
+    parts.extend(chosen_numbers::parts::<M>(cx, place.count)?);
+    refuse_any(&parts)
 }
 
 /// Fails if the module has strict keys, and would change its meaning on several partitions.
@@ -77,7 +81,10 @@ pub(crate) fn check<M: Module>() -> Result<()> {
     if const { !M::__HAS_STRICT_KEYS } {
         return Ok(());
     }
-    let parts = unconfirmed::<M>();
+    refuse_any(&unconfirmed::<M>())
+}
+
+fn refuse_any(parts: &[String]) -> Result<()> {
     if parts.is_empty() {
         return Ok(());
     }

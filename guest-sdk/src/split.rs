@@ -58,6 +58,7 @@
 
 mod adoption;
 mod check;
+pub(crate) mod chosen_numbers;
 pub(crate) mod forwards;
 mod mistaken_ids;
 mod note;

@@ -21,6 +21,7 @@
 
 pub(crate) mod atomic;
 mod collection;
+mod corrected_sums;
 pub(crate) mod correction;
 mod cursor;
 pub(crate) mod declaration;

@@ -14,10 +14,12 @@ use super::parts::{Part, SKIPPED_RECORDS};
 use crate::context::ReadContext;
 use crate::error::{Error, Result};
 use crate::host::Order;
+use crate::ids::Bucket;
 use crate::module::Module;
+use crate::split::chosen_numbers;
 use crate::store::division::{Division, Owned, Rule, has_background_work};
 use crate::store::table::removed_indexes;
-use crate::{per_partition, wire};
+use crate::{per_partition, place, wire};
 
 /// The first byte of the response. It tells this response from the empty one of a library that is too old for splits.
 const CAN_SPLIT: u8 = 1;
@@ -33,6 +35,7 @@ pub(super) fn describe<M: Module>(cx: &ReadContext<'_>) -> Result<Vec<u8>> {
         return Err(removed_indexes::still_clearing(index));
     }
     let skipped = skipped_prefixes::<M>();
+    let buckets = Bucket::count(place::stored(cx)?.map_or(1, |place| place.count));
     let problems = [
         ("these have no owner", names_where::<M>(lacks_owner)),
         (
@@ -45,6 +48,10 @@ pub(super) fn describe<M: Module>(cx: &ReadContext<'_>) -> Result<Vec<u8>> {
             // by naming it in `per_partition`.
             "these parts change their meaning on partitions (an item that is a total needs `summed`), and `per_partition` lacks them",
             per_partition::unconfirmed::<M>(),
+        ),
+        (
+            "the module chooses these numbers itself, so two partitions could choose the same one: let a sequence draw them for a `numbered` table, or, if that cannot happen, name them in `per_partition`",
+            chosen_numbers::parts::<M>(cx, buckets)?,
         ),
         (
             "the data has these collections or indexes, which the module neither declares nor names in `dropped`",

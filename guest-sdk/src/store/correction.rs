@@ -20,8 +20,10 @@ use crate::codec::{Codec, Malformed, Raw};
 use crate::context::{Context, ReadContext};
 use crate::error::{Error, Result};
 use crate::functions::Payload;
+use crate::ids;
 use crate::module::Module;
 use crate::split::placement;
+use crate::store::corrected_sums;
 use crate::store::jobs::job_records::Removal;
 use crate::store::jobs::job_scheduler::{Delivery, JobScheduler};
 use crate::store::migration::stored::key_types;
@@ -142,7 +144,16 @@ pub(crate) fn run<M: Module>(
         if !allows_edits(*collection) {
             return Err(forbidden_by_author());
         }
+        let stored_name = collection.declaration().name;
+        let old = find_row(cx, stored_name, correction);
         correctable.correct(cx, correction)?;
+        if const { ids::follow_keys::<M>() } {
+            if let Some(old) = old {
+                corrected_sums::keep(cx, *collection, &old.key, Some(&old.value))?;
+            } else if let Some(new) = find_row(cx, stored_name, correction) {
+                corrected_sums::keep(cx, *collection, &new.key, None)?;
+            }
+        }
         return Ok(CONFIRMATION.to_vec());
     }
     Err(forbidden(format!("{name} is not a table, map, set, item or list of jobs of the module")))
@@ -159,7 +170,7 @@ impl<K: Key, V, C: Codec<V>, M: Module> Correctable<M> for Table<K, V, C> {
             }
         }
         let key = self.entries.name().decode_key(&stored_key)?;
-        let Some(value) = value else { return self.remove(cx, &key) };
+        let Some(value) = value else { return self.replace(cx, &key, None) };
         self.check_unique_for_operator(cx, &key, &value)?;
         self.replace(cx, &key, Some(&value))?;
         check_partition(cx, &stored_key, correction)

@@ -109,6 +109,10 @@ pub trait Owned: Sealed + Debug {
         false
     }
 
+    fn is_timers(&self) -> bool {
+        false
+    }
+
     /// Returns the owner of a row or timer, under the rule `ByKey` or `ByFunction`.
     fn owner(&self, key: &[u8], value: &[u8]) -> Result<Owner> {
         if self.declaration().rule == Rule::ByKey {
@@ -342,6 +346,10 @@ impl<K: Key> Owned for Set<K> {
 impl<K: Key, M: Module> OwnedRows<M> for Set<K> {}
 
 impl<K: Key> Owned for Timers<K> {
+    fn is_timers(&self) -> bool {
+        true
+    }
+
     fn partition_key_type(&self) -> Option<&'static str> {
         partition_key_type::<K>()
     }

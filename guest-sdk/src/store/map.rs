@@ -15,7 +15,7 @@ use crate::split::{Owner, placement};
 use crate::store::correction::Correctable;
 use crate::store::cursor::Bounds;
 use crate::store::declaration::Declaration;
-use crate::store::division::Division;
+use crate::store::division::{Division, Owned};
 use crate::store::migration::stored::Stored;
 use crate::store::owners::Sum;
 use crate::store::range::{Range, SetRange};
@@ -155,8 +155,9 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
     {
         // Panics if a `#[module]` does not list this map among its collections.
         cx.assert_may_fill(&self.declaration);
-        self.check_id(cx, key)?;
-        self.put(cx, &self.name().key(key), value)
+        let stored = self.name().key(key);
+        self.check_place(cx, self, &stored, value)?;
+        self.put(cx, &stored, value)
     }
 
     pub(super) fn put<M: Module>(
@@ -170,21 +171,19 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
         cx.store_mut_for(&self.declaration).put(stored, &bytes)
     }
 
-    /// Fails for a new row whose id would lead calls to another partition.
-    pub(super) fn check_id<M, Q>(&self, cx: &Context<'_, M>, key: &Q) -> Result<()>
-    where
-        M: Module,
-        Q: EncodeKey + ?Sized,
-    {
-        if const { ids::follow_keys::<M>() } && self.owner.is_some() {
-            let stored = self.name().key(key);
-            if let Err(error) = placement::check_id::<M>(cx, self, &stored)
-                && cx.store().get(&stored)?.is_none()
-            {
-                return Err(error);
-            }
+    /// Fails if the row belongs to another partition. `rows` is this map, or its table.
+    pub(super) fn check_place<M: Module>(
+        &self,
+        cx: &mut Context<'_, M>,
+        rows: &impl Owned,
+        stored: &[u8],
+        value: &V,
+    ) -> Result<()> {
+        if const { !ids::follow_keys::<M>() } {
+            return Ok(());
         }
-        Ok(())
+        let call_owner = || Some(self.owner?(&self.name().decode_key::<K>(stored).ok()?, value));
+        placement::check_write(cx, rows, stored, &call_owner)
     }
 
     /// Changes the value of `key`, and returns the new value.
@@ -206,6 +205,7 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
         let mut value = self.get_stored(cx, &stored)?.ok_or_else(|| self.name().no_row())?;
         change(&mut value);
         cx.assert_may_fill(&self.declaration);
+        self.check_place(cx, self, &stored, &value)?;
         // The checks of the key concern only new rows.
         let bytes = self.name().encode_value::<V, C>(&value)?;
         cx.store_mut_for(&self.declaration).put(&stored, &bytes)?;
@@ -222,7 +222,11 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
         K: Borrow<Q>,
         Q: EncodeKey + ?Sized,
     {
-        cx.store_mut_for(&self.declaration).delete(&self.name().key(key))
+        let stored = self.name().key(key);
+        if const { ids::follow_keys::<M>() } {
+            placement::check_removal(cx, self, &stored)?;
+        }
+        cx.store_mut_for(&self.declaration).delete(&stored)
     }
 
     /// Returns all entries, in order of their keys.

@@ -60,7 +60,7 @@ impl<K, V, C> Map<K, V, C> {
     }
 
     /// Declares that the [summed](Item::summed) item with this name includes an amount for each entry. Your commands
-    /// still keep the item up to date. Only a split computes it.
+    /// still keep the item up to date. Only a split and an operator's correction compute it.
     ///
     /// # Panics
     /// At the third call. In a `const`, this is a compile-time error.

@@ -6,11 +6,12 @@ use std::ops::RangeBounds;
 use crate::codec::Raw;
 use crate::context::{Context, ReadContext};
 use crate::error::Result;
+use crate::ids;
 use crate::module::Module;
-use crate::split::Owner;
+use crate::split::{Owner, placement};
 use crate::store::correction::Correctable;
 use crate::store::declaration::Declaration;
-use crate::store::division::Division;
+use crate::store::division::{Division, Owned as _};
 use crate::store::migration::stored::Stored;
 use crate::store::range::SetRange;
 use crate::store::{Collection, EncodeKey, HasPrefix, Key, Map, handle};
@@ -98,7 +99,13 @@ impl<K: Key> Set<K> {
     {
         let is_new = !self.map.contains(cx, key)?;
         if is_new {
-            self.map.insert(cx, key, &())?;
+            cx.assert_may_fill(&self.map.declaration);
+            let stored = self.map.name().key(key);
+            if const { ids::follow_keys::<M>() } {
+                let call_owner = || self.call_owner(&stored, &[]).ok()?;
+                placement::check_write(cx, self, &stored, &call_owner)?;
+            }
+            self.map.put(cx, &stored, &())?;
         }
         Ok(is_new)
     }
@@ -116,6 +123,8 @@ impl<K: Key> Set<K> {
         let was_there = self.map.contains(cx, key)?;
         if was_there {
             self.map.remove(cx, key)?;
+        } else if const { ids::follow_keys::<M>() } {
+            placement::check_removal(cx, self, &self.map.name().key(key))?;
         }
         Ok(was_there)
     }

@@ -183,16 +183,15 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
     pub fn insert<M: Module>(&self, cx: &mut Context<'_, M>, key: &K, value: &V) -> Result<()> {
         // Panics if a `#[module]` does not list this table among its collections.
         cx.assert_may_fill(&self.entries.declaration);
-        self.entries.check_id(cx, key)?;
-        if const { ids::follow_keys::<M>() }
-            && self.is_numbered
-            && let Err(error) =
-                placement::check_number::<M>(cx, self, &self.entries.name().key(key))
-            && !self.contains(cx, key)?
-        {
-            return Err(error);
-        }
+        self.check_place(cx, key, value)?;
         self.replace(cx, key, Some(value))
+    }
+
+    fn check_place<M: Module>(&self, cx: &mut Context<'_, M>, key: &K, value: &V) -> Result<()> {
+        if const { !ids::follow_keys::<M>() } {
+            return Ok(());
+        }
+        self.entries.check_place(cx, self, &self.entries.name().key(key), value)
     }
 
     /// Changes the value of `key`, and returns the new value.
@@ -211,6 +210,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         let old_entries = self.index_entries(&stored_key, &value);
         change(&mut value);
         cx.assert_may_fill(&self.entries.declaration);
+        self.check_place(cx, key, &value)?;
         // The checks of the key concern only new rows.
         self.write(cx, &stored_key, old_entries, Some(&value))?;
         Ok(value)
@@ -221,6 +221,9 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
     /// # Errors
     /// [`Error::KEY_TOO_LONG`], [`Error::MALFORMED_STATE`].
     pub fn remove<M: Module>(&self, cx: &mut Context<'_, M>, key: &K) -> Result<()> {
+        if const { ids::follow_keys::<M>() } {
+            placement::check_removal(cx, self, &self.entries.name().key(key))?;
+        }
         self.replace(cx, key, None)
     }
 
@@ -493,6 +496,7 @@ impl<V, C: Codec<V>> Table<u64, V, C> {
                 key = ids.next(cx)?;
             }
             cx.assert_may_fill(&self.entries.declaration);
+            self.check_place(cx, &key, value)?;
             self.replace(cx, &key, Some(value))?;
             Ok(key)
         })

@@ -11,7 +11,7 @@ use crate::error::{Error, Result};
 use crate::ids;
 use crate::module::{Module, Timer};
 use crate::session::Timestamp;
-use crate::split::Owner;
+use crate::split::{Owner, placement};
 use crate::store::declaration::Declaration;
 use crate::store::division::Division;
 use crate::store::migration::stored::Stored;
@@ -149,10 +149,17 @@ impl<K: Key> Timers<K> {
         due: Timestamp,
         payload: &[u8],
     ) {
+        let stored = self.declaration.name.key(key);
+        if const { ids::follow_keys::<M>() }
+            && let Err(error) =
+                placement::check_write(cx, self, &stored, &|| Some(self.owner?(key)))
+        {
+            cx.refused_timer.get_or_insert(error);
+        }
         if let Some(alias) = self.alias {
             cx.cancel_timer(alias.key(key));
         }
-        cx.set_timer(self.declaration.name.key(key), due, payload);
+        cx.set_timer(stored, due, payload);
     }
 
     /// Sets a timer that fires after `interval`, and again after each `interval`. Replaces the timer
@@ -168,6 +175,11 @@ impl<K: Key> Timers<K> {
 
     /// Cancels the timer with this key, if it is set.
     pub fn cancel<M: Module>(&self, cx: &mut Context<'_, M>, key: &K) {
+        if const { ids::follow_keys::<M>() }
+            && let Err(error) = placement::check_removal(cx, self, &self.declaration.name.key(key))
+        {
+            cx.refused_timer.get_or_insert(error);
+        }
         self.names().for_each(|name| cx.cancel_timer(name.key(key)));
     }
 

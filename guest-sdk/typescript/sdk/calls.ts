@@ -75,6 +75,8 @@ export class Calls {
         isAuthorsCommand: kind === "command" && !name.startsWith("quorate."),
         handler: handler as NamedFunction["handler"],
       };
+      // A handler gets this object as `this`, and must not keep data there.
+      Object.freeze(named);
       planTypesOf(named);
       this.functions.set(key, named);
       if (unnamed) this.unnamed = named;
@@ -200,11 +202,11 @@ export class Calls {
     // has written data. `relyOnPlace` records that this has happened, so every command of the module's author calls it,
     // even one without a key.
     const { isAuthorsCommand } = callee;
-    if (key === undefined) {
-      if (isAuthorsCommand) relyOnPlace();
-      return undefined;
-    }
+    partitioning.isAlone = false;
+    if (key === undefined && !isAuthorsCommand) return undefined;
     const place = isAuthorsCommand ? relyOnPlace() : storedPlace();
+    partitioning.isAlone = place === undefined || place.count === 1;
+    if (key === undefined) return undefined;
     // With `idOf`, the key is the id of a row. A split may have moved that row, so the id's own hash may not tell its
     // partition (split/forwards.ts).
     if (callee.idOf) return ownHashOfId(place, callee.idOf, key);
@@ -249,14 +251,14 @@ function encodeResult(callee: NamedFunction, result: unknown): Bytes {
 /**
  * Refuses a sender who may not call the function:
  *
- * - A *user* has signed in. The function must be open to users, and its `allow`, if any, must return true.
+ * - A *user* has signed in. The function must be `public`, or its `allow` must return true.
  * - A *visitor* has not signed in. The function must be `public`.
  * - Any other sender is a *client*. The function must not be `usersOnly`.
  */
 function checkSender(callee: NamedFunction, args: unknown, cx: ReadContext): void {
   const { definition } = callee;
   if (cx.user !== undefined) {
-    const isAllowed = definition.allow ? definition.allow(cx.user, args as never, cx) : isOpenToUsers(callee);
+    const isAllowed = definition.allow ? definition.allow(cx.user, args as never, cx) : definition.public;
     if (synchronous(isAllowed) !== true) throw new Refusal(Refusal.FORBIDDEN, "permission denied");
     return;
   }

@@ -122,6 +122,7 @@ class Input {
  */
 function hook(run: (tag: number, input: Input) => Bytes): QuorateHandler {
   return (tag) => {
+    partitioning.isAlone = false;
     try {
       return run(tag, new Input());
     } catch (error) {

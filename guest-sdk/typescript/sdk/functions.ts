@@ -45,7 +45,7 @@ export interface FunctionDefinition<C, A extends Args, R, U extends boolean = bo
   returns?: AnyType<R>;
   /** Opens the function to the users for whom this returns true. Clients always pass. */
   allow?: (user: User, args: Received<A>, cx: ReadContext) => boolean;
-  /** Opens the function to all users, or to those of `allow`, and refuses clients. So `cx.user` is always there. */
+  /** Refuses clients, so that `cx.user` is always there. This needs `allow`, which says which users may call. */
   usersOnly?: U;
   /** Opens a query to everybody: to all users, and to visitors, who have not signed in. */
   public?: boolean;
@@ -102,6 +102,11 @@ function declared<Kind, C, A extends Args, R, U extends boolean>(
       "`public` opens a query to everybody: it is not for commands, and excludes `allow` and `usersOnly`",
     );
   }
+  if (definition.usersOnly && !definition.allow) {
+    throw new TypeError(
+      "`usersOnly` needs `allow`, which says which users may call; `allow: () => true` admits everybody who can sign in",
+    );
+  }
   const { args = {}, returns = noResult } = definition;
   const fields = args instanceof Type ? undefined : Object.values<AnyType>(args);
   const type = args instanceof Type ? args : object(args);
@@ -145,5 +150,5 @@ export function query<A extends Args = NoArgs, R extends Exact = NoResult, U ext
 }
 
 export function isOpenToUsers({ definition }: ModuleFunction): boolean {
-  return Boolean(definition.allow || definition.usersOnly || definition.public);
+  return Boolean(definition.allow || definition.public);
 }

@@ -74,7 +74,7 @@ export function currentBucket(): Bucket | undefined {
 }
 
 /** Returns the number of partitions after the last possible doubling. */
-function bucketCount(partitionCount: number): number {
+export function bucketCount(partitionCount: number): number {
   let count = partitionCount;
   while (2 * count <= PARTITIONS_MAX) count *= 2;
   return count;

@@ -53,6 +53,10 @@ export const partitioning = {
    * the parts that are not listed. With `strictKeys`, the module can run on several partitions only if there are none.
    */
   unconfirmed: [] as string[],
+  /** The option `perPartition`. */
+  confirmed: [] as readonly string[],
+  /** True if the running command has seen that the cluster is the only partition. Its writes then need no check. */
+  isAlone: false,
 };
 
 /** The field of a function's arguments, or of a message, that selects the partition. */
@@ -232,19 +236,12 @@ function checkUnusedOrEmpty(place: Place): void {
 }
 
 /** Throws if `strictKeys` is set, and `perPartition` lacks a part that changes its meaning on several partitions. */
-export function checkConfirmed(): void {
-  const { hasStrictKeys, unconfirmed } = partitioning;
-  if (!hasStrictKeys || unconfirmed.length === 0) return;
+export function checkConfirmed(unconfirmed = partitioning.unconfirmed): void {
+  if (!partitioning.hasStrictKeys || unconfirmed.length === 0) return;
   const parts = unconfirmed.join(", ");
   throw wrongPlace(
     `these parts change their meaning on partitions, and \`perPartition\` lacks them: ${parts}`,
   );
-}
-
-/** As `checkConfirmed`, for a module that is being activated on one of several partitions. */
-export function checkActivation(): void {
-  const isPartitioned = partitioning.hasStrictKeys && (storedPlace()?.count ?? 1) > 1;
-  if (isPartitioned) checkConfirmed();
 }
 
 // Two empty bounds scan the whole store.

@@ -12,7 +12,7 @@ import { partitioning } from "./place.ts";
 import { phase, registry } from "./registry.ts";
 import { host } from "./runtime.ts";
 import { schemaOf } from "./schema.ts";
-import { guardIds } from "./split/placement.ts";
+import { guardRows } from "./split/placement.ts";
 import { StateVersions } from "./state-versions.ts";
 import { moduleEdits } from "./store/editable.ts";
 import { requestFingerprints } from "./store/migration/stored-fingerprints.ts";
@@ -50,7 +50,8 @@ export function start(module: Module, { name, version, strict, strictKeys, stric
   // Some parts of a module, such as a unique index, hold only within one partition. Record those that the author has
   // not accepted in the option `perPartition`. With strict keys, they keep the module from being partitioned.
   partitioning.unconfirmed = unconfirmedParts(module, commands, queries, handlers);
-  guardIds([...functions, ...handlers.values()].map(({ idOf }) => idOf));
+  partitioning.confirmed = module.perPartition ?? [];
+  guardRows([...functions, ...handlers.values()].map(({ idOf }) => idOf));
   // Add the library's own commands and queries. `relay` names the only authenticated client that may carry messages.
   if (partitioning.isUsed) reserveCalls(commands, queries, handlers, module.relay ?? "relay");
   const versions = new StateVersions(module);

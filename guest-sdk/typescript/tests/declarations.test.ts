@@ -25,6 +25,7 @@ test("a mistake in top-level code ends the build, and is named", () => {
     ['q.schedule("digest", "0 0 30 2 *", () => {});', /digest cannot run at "0 0 30 2 \*": none of these/],
     ["q.requests(q.t.u8()); q.requests(q.t.string());", /give each the option `variant`/],
     ["q.query({ public: true, allow: () => false, handler() {} });", /opens a query to everybody/],
+    ["q.query({ usersOnly: true, handler() {} });", /`usersOnly` needs `allow`/],
   ];
   for (const [code, message] of cases) {
     writeFileSync(

@@ -15,6 +15,7 @@
 
 mod ids;
 mod ledger;
+mod writes;
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;

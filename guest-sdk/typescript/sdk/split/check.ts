@@ -11,12 +11,14 @@
 
 import { percentEncoded } from "../bytes.ts";
 import { Refusal } from "../errors.ts";
-import { partitioning } from "../place.ts";
+import { bucketCount } from "../ids.ts";
+import { partitioning, storedPlace } from "../place.ts";
 import { registry } from "../registry.ts";
 import { type Bytes, host } from "../runtime.ts";
 import { KEYS_ONLY } from "../store/cursor.ts";
 import { removedIndexes, stillClearing } from "../store/table/removed-indexes.ts";
 import { hasWork, readRecord } from "../store/table/table-record.ts";
+import { partsWithChosenNumbers } from "./chosen-numbers.ts";
 import { cannotSplit, type Owned } from "./declarations.ts";
 import { encodeList } from "./encoding.ts";
 import { nameIn, type Parts, partsOfModule, SKIPPED_RECORDS } from "./parts.ts";
@@ -52,6 +54,8 @@ export function describeSplit(dropped: readonly string[] = []): Bytes {
     'these items need both `owner: "summed"` and an `addsTo`': unmatchedSums(),
     'these parts change their meaning on partitions (an item that is a total needs `owner: "summed"`), and `perPartition` lacks them':
       partitioning.unconfirmed,
+    "the module chooses these numbers itself, so two partitions could choose the same one: give the table a sequence, or, if that cannot happen, name them in `perPartition`":
+      partsWithChosenNumbers(bucketCount(storedPlace()?.count ?? 1)),
     "the data has these collections or indexes, which the module neither declares nor names in `dropped`":
       unknownNames(partsOfModule(dropped), skipped),
   };

@@ -64,7 +64,8 @@ export function plainKey(partitionKey: string | number | bigint): Owner {
 
 export interface RowOwnerOptions<K, V> {
   /**
-   * Says where a split puts each row. A row must keep its owner.
+   * Says where a split puts each row. A row must keep its owner. On several partitions, a write throws
+   * `Refusal.WRONG_PARTITION` if the owner belongs to another one.
    *
    * - `"key"`: the owner is the row's key, or the first part of a tuple.
    * - A function returns the owner. It may use only its arguments.

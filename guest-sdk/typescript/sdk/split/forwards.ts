@@ -18,7 +18,7 @@ import type { OwnedKeys } from "./declarations.ts";
 /** A forward's key is this prefix, the collection's name, a zero byte and the id. Its value is the hash, in decimal. */
 const FORWARDS = "quorate.moved\0";
 
-/** The maps and tables whose keys are ids, and which a function names with `idOf`. `guardIds` adds them. */
+/** The maps and tables whose keys are ids, and which a function names with `idOf`. `guardRows` adds them. */
 export const calledById = new Set<OwnedKeys>();
 
 /** Returns the prefix of the keys of a collection's forwards. */

@@ -1,4 +1,4 @@
-// Keeps new rows where calls find them, once a service has several partitions
+// Keeps rows and timers where calls find them, once a service has several partitions
 // (specified in guest-sdk/src/split/placement.rs).
 
 import type { Context } from "../context.ts";
@@ -14,11 +14,12 @@ import {
 } from "../place.ts";
 import { phase, registry } from "../registry.ts";
 import { type Bytes, host } from "../runtime.ts";
-import { findEditable } from "../store/editable.ts";
+import { type EditableRows, findEditable } from "../store/editable.ts";
+import { isBorrowed, mayChooseNumbers, numbersPart } from "./chosen-numbers.ts";
 import type { OwnedKeys } from "./declarations.ts";
-import { calledById, hasForward, hashOfKey, type IdOf } from "./forwards.ts";
+import { calledById, forwardOf, hasForward, hashOfKey, type IdOf } from "./forwards.ts";
 import { followChecked } from "./mistaken-ids.ts";
-import { follow, Origin, ownerOfEntry, partitionKeyIn, type Trail } from "./owners.ts";
+import { callPurely, follow, Origin, ownerOfEntry, partitionKeyIn, type Trail } from "./owners.ts";
 
 /** True while the handler of a message runs. */
 let isDelivering = false;
@@ -33,45 +34,122 @@ export function delivering<T>(handler: () => T): T {
   }
 }
 
+/** The methods with which a map or table writes. */
+interface RowWrites extends EditableRows {
+  insert?: unknown;
+}
+
 /**
- * Makes `set` refuse a new row whose id belongs to another partition: in the collections that functions name with `idOf`,
- * and in tables with a sequence. The method is replaced, so that all other collections write as fast as before.
+ * Makes maps and tables refuse a write that belongs to another partition. `names` are the collections that functions name
+ * with `idOf`. The methods are replaced, so that all other collections write as fast as before.
  */
-export function guardIds(names: IdOf[]): void {
+export function guardRows(names: IdOf[]): void {
   if (!partitioning.hasStrictKeys) return;
   for (const name of names) {
     const owned = name ? rowsWithOwners(name) : undefined;
     if (owned?.hasIds) calledById.add(owned);
   }
   for (const owned of registry.owned) {
-    if (owned.kind !== "rows" || !(calledById.has(owned) || owned.isNumbered)) continue;
+    // A set has no values, and makes the checks itself.
+    if (owned.kind !== "rows" || !owned.values || !(hasOwners(owned) || owned.isNumbered)) continue;
     const editable = findEditable(owned.name);
     if (!editable?.rows) continue;
-    const { rows } = editable;
-    const { set } = rows;
+    const rows: RowWrites = editable.rows;
     // A correction makes its own checks, after it has removed the old row.
-    editable.rows = { set, delete: (cx, key) => rows.delete(cx, key) };
-    const check = calledById.has(owned) ? checkId : checkNumber;
-    rows.set = (cx: Context, key: unknown, value: unknown) => {
-      const place = storedPlace();
-      if (isOneOfSeveral(place)) {
-        const stored = owned.keys.encode(key);
-        if (!host.has(stored)) check(place, owned, stored);
-      }
-      set(cx, key, value);
-    };
+    editable.rows = { set: rows.set, delete: rows.delete.bind(rows) };
+    guard(rows, owned, editable.rows);
   }
 }
 
-/** Throws if `rows` has a sequence, which can give out the number in this stored key in another partition. */
-function checkNumber(place: Place, rows: OwnedKeys, key: Bytes): void {
+function guard(rows: RowWrites, owned: OwnedKeys, { set, delete: remove }: EditableRows): void {
+  rows.set = (cx, key, value) => {
+    if (!partitioning.isAlone) checkWrite(owned, key, value);
+    set(cx, key, value);
+  };
+  if (owned.rule === "key") {
+    rows.delete = (cx, key) => {
+      if (!partitioning.isAlone) checkRemoval(owned, key);
+      remove(cx, key);
+    };
+  }
+  const { insert } = rows;
+  if (typeof insert !== "function" || !hasOwners(owned)) return;
+  // If a function gives the row, `insert` writes it through `set`.
+  rows.insert = (cx: Context, row: unknown) =>
+    insert.call(rows, cx, partitioning.isAlone || typeof row === "function" ? row : () => row);
+}
+
+/** Throws unless this partition may write the row or set the timer. `key` and `value` are as the author has given them. */
+export function checkWrite(owned: OwnedKeys, key: unknown, value?: unknown): void {
+  if (!hasOwners(owned) && !owned.isNumbered) return;
+  const place = storedPlace();
+  if (!isOneOfSeveral(place)) return;
+  const stored = owned.keys.encode(key);
+  const isNew = () => owned.kind === "timers" || !host.has(stored);
+  const trail = trailOfWrite(owned, stored, value);
+  if (trail) {
+    // A row may outlive the row that it follows, and a migration converts each row that it finds.
+    const mayStay = trail.origin === Origin.missingRow || phase.current === "migrating";
+    const hash = hashOfTrail(trail);
+    if (hash !== undefined && !ownsHash(place, hash) && (!mayStay || isNew())) {
+      throw foreignOwner(owned, hash, place);
+    }
+  }
+  if (calledById.has(owned)) {
+    if (isNew()) checkId(place, owned, stored);
+  } else if ((owned.isNumbered || mayChooseNumbers(owned)) && isNew()) {
+    checkNumber(place, owned, stored, trail);
+  }
+}
+
+/** Throws if the key belongs to another partition, where the row or timer would stay. A stray row can be removed. */
+export function checkRemoval(owned: OwnedKeys, key: unknown): void {
+  if (owned.rule !== "key") return;
+  const isStored = owned.kind === "rows" && host.has(owned.keys.encode(key));
+  if (!isStored) checkWrite(owned, key);
+}
+
+/** Returns `undefined` if the entry has no valid owner, which only a split reports. */
+function trailOfWrite(owned: OwnedKeys, stored: Bytes, value: unknown): Trail | undefined {
+  if (!hasOwners(owned)) return undefined;
+  const { rule } = owned;
+  // The author may have spelt the key differently, as a UUID in upper case.
+  const key = owned.keys.decode(stored);
+  try {
+    return follow(typeof rule === "function" ? callPurely(rule, key, value) : partitionKeyIn(owned, key));
+  } catch (error) {
+    if (error instanceof Refusal) return undefined;
+    throw error;
+  }
+}
+
+/** The id of a missing row leads where its forward does. */
+function hashOfTrail({ hash, origin, ids }: Trail): number | undefined {
+  if (origin !== Origin.missingRow) return hash;
+  return ids.map(forwardOf).find((forward) => forward !== undefined) ?? hash;
+}
+
+function foreignOwner({ kind, name }: OwnedKeys, hash: number, place: Place): Refusal {
+  const entry = kind === "timers" ? "timer" : "row";
+  return wrongPartition(
+    `the ${entry}'s owner belongs to ${partitionText(hash, place)}, so this partition cannot change it in ${name}: ask \`cx.owns\`, and send a message to the other partition`,
+  );
+}
+
+/** Throws if another partition can give the number in this stored key to a row of its own. */
+function checkNumber(place: Place, rows: OwnedKeys, key: Bytes, trail?: Trail): void {
   const mayCopyRows = isDelivering || phase.current === "migrating";
-  if (!rows.isNumbered || rows.rule === "shared" || mayCopyRows) return;
-  const number = rows.keys.decode(key) as number | bigint;
-  const hash = hashOf(`${number}`);
+  if (rows.rule === "shared" || mayCopyRows) return;
+  const text = partitionKeyIn(rows, rows.keys.decode(key)) as string;
+  const number = BigInt(text);
+  const hash = hashOf(text);
   if (number <= 0 || ownsHash(place, hash) || hasForward(number)) return;
+  if (!rows.isNumbered && trail && isBorrowed(hash, trail)) return;
+  const remedy = rows.isNumbered
+    ? "add the row with `insert`, and keep its earlier number in a field"
+    : `let a sequence draw the number, or, if no two partitions choose the same one, name "${numbersPart(rows)}" in \`perPartition\``;
   throw wrongPartition(
-    `${partitionText(hash, place)} can give the id ${number} to another row of ${rows.name}: add the row with \`insert\`, and keep its earlier number in a field`,
+    `${partitionText(hash, place)} can give the id ${number} to another row of ${rows.name}: ${remedy}`,
   );
 }
 
@@ -93,7 +171,7 @@ export function checkNewRow(name: string, key: Bytes, partitionKey: string | und
   const place = relyOnPlace();
   if (!isOneOfSeveral(place)) return;
   const declared = declaredRows(name);
-  if (declared && !calledById.has(declared)) checkNumber(place, declared, key);
+  if (declared?.isNumbered && !calledById.has(declared)) checkNumber(place, declared, key);
   const rows = rowsWithOwners(name);
   if (!rows) {
     if (partitionKey === undefined) {
@@ -130,8 +208,10 @@ function declaredRows(name: string): OwnedKeys | undefined {
 /** Returns the collection with this name, if each of its rows has an owner. */
 function rowsWithOwners(name: string): OwnedKeys | undefined {
   const rows = declaredRows(name);
-  return rows?.rule === "key" || typeof rows?.rule === "function" ? rows : undefined;
+  return rows && hasOwners(rows) ? rows : undefined;
 }
+
+const hasOwners = ({ rule }: OwnedKeys) => rule === "key" || typeof rule === "function";
 
 function checkOwner({ hash }: Trail, place: Place): void {
   if (hash === undefined || ownsHash(place, hash)) return;

@@ -23,6 +23,7 @@ import { isObject } from "../types/object.ts";
 import { nothing } from "../types/scalars.ts";
 import { refusingUnknown } from "../types/unknown-fields.ts";
 import { keysOf, valuesOf } from "./collection.ts";
+import { keepSums } from "./corrected-sums.ts";
 import { allowsEdits, type EditableRows, findEditable } from "./editable.ts";
 import { rowText, type Stored } from "./migration/stored.ts";
 import { keyFields } from "./migration/stored-type.ts";
@@ -115,6 +116,7 @@ function correctRow(cx: Context, rows: EditableRows, correction: Correction): vo
   checkUnchanged(stored, row, correction.seen);
   if (row) correctExistingRow(cx, rows, stored, row, correction);
   else createRow(cx, rows, stored, correction);
+  keepSums(name, ((row ?? findRow(correction)) as StoredRow).key, row?.value);
 }
 
 function correctExistingRow(

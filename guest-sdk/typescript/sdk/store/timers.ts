@@ -8,10 +8,12 @@ import { percentEncoded } from "../bytes.ts";
 import { type Context, type Ignored, synchronous } from "../context.ts";
 import { malformedState, refusalOf } from "../errors.ts";
 import { withKey } from "../ids.ts";
+import { partitioning } from "../place.ts";
 import { declare, registry } from "../registry.ts";
 import { type Bytes, host } from "../runtime.ts";
 import { declareOwnedKeys, type KeyOwnerOptions, type OwnedKeys } from "../split/declarations.ts";
 import { partitionKeyIn, trailOf } from "../split/owners.ts";
+import { checkRemoval, checkWrite } from "../split/placement.ts";
 import { BAD, wrongType } from "../types/mismatch.ts";
 import { toMicros } from "../types/numbers.ts";
 import type { KeyType } from "../types/type.ts";
@@ -77,11 +79,13 @@ export class Timers<K> {
   }
 
   cancel(_cx: Context, key: K): void {
+    if (partitioning.hasStrictKeys && !partitioning.isAlone) checkRemoval(this.owned, key);
     cancelTimer(this.keys.encode(key));
     if (this.aliases.length > 0) this.cancelAliases(key);
   }
 
   private replace(key: K, due: number | bigint, payload: Bytes): void {
+    if (partitioning.hasStrictKeys && !partitioning.isAlone) checkWrite(this.owned, key);
     setTimer(this.keys.encode(key), due, payload);
     if (this.aliases.length > 0) this.cancelAliases(key);
   }

@@ -10,7 +10,7 @@ const credits = map("credits", t.uint(), t.uint(), { owner: (_, customer) => pla
 
 export default defineModule({
   commands: {
-    greet: command({ usersOnly: true, key: "cx.user.id", handler() {} }),
+    greet: command({ usersOnly: true, allow: () => true, key: "cx.user.id", handler() {} }),
     storeTicket: command({
       args: { id: t.uint(), customer: t.string() },
       key: "customer",

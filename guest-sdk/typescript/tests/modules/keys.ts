@@ -60,6 +60,7 @@ export default defineModule({
     nextId: command({ returns: t.uint(), handler: (cx) => ids.next(cx) }),
     claim: command({
       usersOnly: true,
+      allow: () => true,
       key: "cx.user.id",
       handler(cx) {
         if (!coupons.add(cx, cx.user.id)) throw new Refusal(1, "only one");
@@ -70,6 +71,7 @@ export default defineModule({
   queries: {
     hasCoupon: query({
       usersOnly: true,
+      allow: () => true,
       key: "cx.user.id",
       returns: t.boolean(),
       handler: (cx) => coupons.has(cx, cx.user.id),

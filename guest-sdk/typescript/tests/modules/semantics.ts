@@ -89,7 +89,7 @@ export default defineModule({
     closed: command({ handler() {} }),
     // `allow` returns a truthy value other than `true`, which must not admit anybody.
     lax: command({ allow: () => "yes" as never, handler() {} }),
-    own: command({ usersOnly: true, returns: t.string(), handler: (cx) => cx.user.id }),
+    own: command({ usersOnly: true, allow: () => true, returns: t.string(), handler: (cx) => cx.user.id }),
   },
   queries: {
     sender: query({ public: true, returns: t.json(), handler: (cx) => [cx.isVisitor, cx.user?.id ?? null] }),

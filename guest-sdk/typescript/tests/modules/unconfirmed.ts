@@ -16,7 +16,7 @@ export default defineModule({
   perPartition: ["item total"],
   init() {},
   commands: {
-    claim: command({ usersOnly: true, handler() {} }),
+    claim: command({ usersOnly: true, allow: () => true, handler() {} }),
     sweep: command({ handler() {} }),
   },
   queries: {

@@ -217,7 +217,12 @@ const INVOICES: Map<u64, u64> =
 
 struct Desk;
 
-#[module(name = "desk", collections(TICKETS, CLAIMS, FEES, INVOICES, IDS), __strict_keys)]
+#[module(
+    name = "desk",
+    collections(TICKETS, CLAIMS, FEES, INVOICES, IDS),
+    per_partition("numbers tickets", "numbers claims"),
+    __strict_keys
+)]
 impl Desk {
     #[command(key = customer)]
     fn import(cx: &mut Context<Self>, customer: String, last: u64) -> Result<()> {
@@ -256,7 +261,12 @@ const CREDITS: Map<u64, u64> =
 /// Has customer numbers and users as partition keys.
 struct Numbered;
 
-#[module(name = "desk", collections(TICKETS, CLAIMS, PARENTS, LABELS, CREDITS), __strict_keys)]
+#[module(
+    name = "desk",
+    collections(TICKETS, CLAIMS, PARENTS, LABELS, CREDITS),
+    per_partition("numbers claims", "numbers parents"),
+    __strict_keys
+)]
 impl Numbered {
     #[query(key = customer, id_of = none)]
     fn credit(cx: &ReadContext, customer: u64) -> Result<Option<u64>> {
@@ -527,7 +537,12 @@ const DEBTS: Map<i16, String> =
 /// No function finds a row by its id, so a new row can have any id.
 struct Unnamed;
 
-#[module(name = "orders", collections(ORDERS, VOUCHERS, DEBTS), __strict_keys)]
+#[module(
+    name = "orders",
+    collections(ORDERS, VOUCHERS, DEBTS),
+    per_partition("numbers orders", "numbers debts"),
+    __strict_keys
+)]
 impl Unnamed {
     #[command(key = customer, id_of = none)]
     fn store(cx: &mut Context<Self>, customer: String, id: i16) -> Result<()> {

@@ -10,9 +10,9 @@
 //    `byCustomer` from the rows. With many rows, this takes several calls, or *steps*.
 
 import { NIL_SESSION } from "../../context.ts";
-import { checkActivation } from "../../place.ts";
 import { registry } from "../../registry.ts";
 import { type Bytes, host } from "../../runtime.ts";
+import { checkActivation } from "../../split/chosen-numbers.ts";
 import { BAD } from "../../types/mismatch.ts";
 import { t } from "../../types/t.ts";
 import type { IndexDescription, PreviousIndexes } from "../collection.ts";

@@ -117,6 +117,7 @@ export default defineModule({
       description: "Keeps a seat for the user, for two minutes.",
       args: { seat: t.string() },
       usersOnly: true,
+      allow: () => true,
       handler(cx, { seat }) {
         if (!PRICES.has(seat) || taken.has(cx, seat)) throw new SeatTaken();
         if (holds.byBuyer.keys(cx, { eq: cx.user.id }).toArray().length >= HOLDS_MAX)
@@ -130,6 +131,7 @@ export default defineModule({
     release: command({
       args: { seat: t.string() },
       usersOnly: true,
+      allow: () => true,
       handler(cx, { seat }) {
         endHold(cx, cx.user.id, seat);
         taken.delete(cx, seat);
@@ -141,6 +143,7 @@ export default defineModule({
         "Orders seats that the user holds. `card` is a token of the payment provider, never a number.",
       args: { seats: t.array(t.string()), card: t.string() },
       usersOnly: true,
+      allow: () => true,
       handler(cx, { seats, card }) {
         if (seats.length === 0) throw new NotHeld();
         for (const seat of seats) endHold(cx, cx.user.id, seat);
@@ -185,6 +188,7 @@ export default defineModule({
 
     cart: query({
       usersOnly: true,
+      allow: () => true,
       returns: t.array(Hold),
       handler: (cx) => holds.byBuyer.values(cx, { eq: cx.user.id }).toArray(),
     }),
@@ -193,6 +197,7 @@ export default defineModule({
     orders: query({
       args: { after: t.string().nullable(), until: t.string().nullable() },
       usersOnly: true,
+      allow: () => true,
       returns: t.page(Order),
       handler: (cx, { after, until }) =>
         orders.byBuyer.values(cx, { eq: cx.user.id }).descending().page(after, 5, until),
