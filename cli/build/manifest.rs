@@ -212,6 +212,10 @@ const LINTS: &str = r#"
 [lints.clippy]
 disallowed_types = "deny"
 disallowed_methods = "deny"
+# `300 as u8` would silently store 44. Write `u8::try_from(number)?` instead.
+cast_possible_truncation = "deny"
+cast_possible_wrap = "deny"
+cast_sign_loss = "deny"
 "#;
 
 fn parse(text: &str) -> Table {

@@ -302,6 +302,15 @@ mod tests {
     }
 
     #[test]
+    fn each_template_can_get_another_query() {
+        let rust = TEMPLATES.iter().flat_map(|template| template.files);
+        let typescript = TYPESCRIPT.iter().filter(|(path, _)| path.starts_with("templates/"));
+        for (path, text) in rust.chain(typescript).filter(|(path, _)| !path.contains("web/")) {
+            assert!(!text.contains("unnamed") && !text.contains(r#""json":null"#), "{path}");
+        }
+    }
+
+    #[test]
     fn ledger_has_its_web_page_in_both_languages() {
         let ledger =
             TEMPLATES.iter().find(|template| template.name == "ledger").expect("it exists");

@@ -92,7 +92,7 @@ async fn counters_of_all_languages_are_deployed_and_upgraded_with_equal_hashes()
     let programs = Programs::set_up();
     // Prepare two versions of the counter in each language. In TypeScript, the new one has `COMMANDS` too. In C and
     // Rust, the old one is from an earlier release.
-    let project = Project::of_template("counter");
+    let project = Project::like_built_in_counter();
     let typescript = project.path("first.wasm").display().to_string();
     fs::copy(project.build(), &typescript).unwrap();
     let source = fs::read_to_string(project.path("src/module.ts")).unwrap();

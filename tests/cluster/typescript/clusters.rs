@@ -80,7 +80,7 @@ async fn wait_for_value(events: &mut Lines<BufReader<TcpStream>>, value: u64) {
 #[tokio::test]
 #[ignore = "soak"]
 async fn counter_goes_from_rust_to_typescript_and_back_under_load() {
-    let project = Project::counter();
+    let project = Project::like_built_in_counter();
     let module = project.build();
     let cluster = start_counter().await;
     let value = Cell::new(0_u64);

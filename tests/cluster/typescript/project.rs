@@ -68,6 +68,14 @@ impl Project {
         Self::of_template("counter")
     }
 
+    /// Returns a counter that can replace the built-in one, whose query has no name.
+    pub(crate) fn like_built_in_counter() -> Self {
+        let project = Self::counter();
+        let source = fs::read_to_string(project.path("src/module.ts")).unwrap();
+        project.set_module(&source.replace("query({", "query({ unnamed: true,"));
+        project
+    }
+
     pub(crate) fn of_template(template: &str) -> Self {
         Self::without_packages(template).with_packages()
     }

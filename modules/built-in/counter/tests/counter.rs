@@ -40,7 +40,6 @@ fn payloads_are_json(start: fn() -> Sim<Counter>) {
     let mut sim = start();
     let session = sim.session(&[]);
     assert_eq!(sim.call_bytes(session, br#"{"add":5}"#).unwrap(), b"5");
-    assert_eq!(sim.query_bytes(b"null").unwrap(), b"5");
     assert_eq!(sim.call_bytes(session, br#""reset""#).unwrap(), b"0");
     let payload = sim.payload_from_json(PayloadKind::Command, r#"{"add":5}"#).unwrap();
     assert_eq!(payload, br#"{"add":5}"#);

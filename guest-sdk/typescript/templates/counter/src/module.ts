@@ -35,8 +35,6 @@ export default defineModule({
   queries: {
     value: query({
       description: "Returns the value.",
-      // The only query, so clients send `null`, and not `"value"`.
-      unnamed: true,
       returns: t.u64(),
       handler: (cx) => value.get(cx) ?? 0n,
     }),
