@@ -39,6 +39,9 @@ pub struct CorrectionRequest {
     /// Needed to create a row in a service with several partitions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partition_key: Option<String>,
+    /// The invariants that the correction may break, such as `invariant total-is-the-sum`. These are not run.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub accept: Vec<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -31,6 +31,7 @@
 mod activation;
 mod check;
 mod compile;
+pub mod correction_trial;
 pub mod dry_run;
 mod error;
 mod log;

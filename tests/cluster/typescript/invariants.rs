@@ -105,6 +105,35 @@ async fn deployment_and_dry_run_check_the_invariants() {
     assert_ends(&mut deploy("exact.wasm"), 0, "total-is-the-sum fails already");
 }
 
+#[tokio::test]
+#[ignore = "tools"]
+async fn correction_breaks_only_an_invariant_that_it_names() {
+    let project = Project::counter();
+    project.set_module(BANK);
+    let settings = Settings { nodes: 1, module: project.build(), ..Settings::default() };
+    let cluster = Cluster::start_with(settings).await.unwrap();
+    let quorate = |line: &str| {
+        let mut command = cluster.quorate_command(&["--timeout=5m", "--yes"]);
+        command.args(line.split(' '));
+        command
+    };
+    succeeded(&mut quorate("call deposit account=1 cents=250"));
+
+    let refusal = "would break the invariant total-is-the-sum: Error: the sum is";
+    for line in ["data patch accounts 1 cents=70", "data delete accounts 1", "data set total 70"] {
+        assert_ends(&mut quorate(line), 1, refusal);
+    }
+    assert_ends(&mut quorate("data get accounts 1"), 0, "250");
+    succeeded(&mut quorate(r#"data set accounts 2 {"cents":0}"#));
+
+    let mut first_step = quorate("data patch accounts 1 cents=70 --accept");
+    succeeded(first_step.arg("invariant total-is-the-sum"));
+    // The rule is broken already, so the further steps need no consent.
+    succeeded(&mut quorate("data patch accounts 2 cents=5"));
+    succeeded(&mut quorate("data set total 75"));
+    assert_ends(&mut quorate("data set total 76"), 1, refusal);
+}
+
 const TESTS: &str = r#"import assert from "node:assert/strict";
 import { test } from "node:test";
 import { simulate } from "quorate/test";

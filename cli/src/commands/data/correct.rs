@@ -78,6 +78,9 @@ struct TargetArgs {
     /// Fail unless the row still has this value, as `quorate data get` has printed it
     #[arg(long, value_name = "VALUE", allow_hyphen_values = true)]
     expect: Option<String>,
+    /// Correct the row although that breaks 'invariant NAME', as in the first of several corrections
+    #[arg(long, value_name = "INVARIANT")]
+    accept: Vec<String>,
 }
 
 pub(super) async fn set(args: &DataSetArgs, options: &GlobalArgs) -> Result {
@@ -132,6 +135,7 @@ pub(super) fn new_request(
         value: None,
         seen: None,
         partition_key: None,
+        accept: Vec::new(),
     })
 }
 
@@ -156,6 +160,7 @@ async fn correct_row(
         Some(expected) => Some(expected_value(expected, row)),
         None => row.map(seen_value),
     };
+    request.accept.clone_from(&target.accept);
     confirm(&one_line(&describe_change(&request, row)), options)?;
 
     let MadeCorrection { cluster, corrected } =

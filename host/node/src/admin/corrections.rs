@@ -8,6 +8,7 @@
 //! - Only an `OperatorCommand` reaches the module with the tag of a correction.
 //! - The library writes the row through its collection, and only if it has the value that the operator saw
 //!   (`guest-sdk/src/store/correction.rs`).
+//! - A correction is proposed only if it breaks no invariant of the module on a copy, or the operator has named it.
 
 use axum::http::StatusCode;
 use axum::{Extension, Json};
@@ -19,6 +20,7 @@ use quorate_core::records::half_hash;
 use quorate_core::result::{OperationResult, Refusal, Response, Shortage};
 use quorate_core::state::StateView;
 use quorate_core::{levels, query};
+use quorate_deployment::correction_trial::BrokenInvariant;
 use quorate_gateway::ProposalRefused;
 use quorate_protocol::v2::KeyLifetime;
 use quorate_rows::correction::{add_typed_key, check_times, from_request, has_seen_other_version};
@@ -60,6 +62,7 @@ pub(super) async fn correct(
     let name = operator.authenticated_name().unwrap_or_default();
     let key = correction::idempotency_key(&request.idempotency_key, name);
     let action = request.action;
+    let accepted = request.accept.clone();
     let view = group.state().view();
     let manager = group.modules().clone();
     let work = move || {
@@ -79,7 +82,9 @@ pub(super) async fn correct(
         position: None,
         link: None,
     };
-    match group.gateway().propose(Operation::OperatorCommand { header, payload }).await {
+    let operation = Operation::OperatorCommand { header, payload };
+    check_invariants(&admin, group, operation.clone(), accepted).await?;
+    match group.gateway().propose(operation).await {
         Ok(proposed) => outcome(proposed.result, action).map(Json),
         Err(ProposalRefused::NotLeader) => Err(group.consensus().not_leader().into()),
         Err(ProposalRefused::Busy) => Err(busy("the node is too busy")),
@@ -89,6 +94,24 @@ pub(super) async fn correct(
                 .hint("repeat the request with the same idempotency key"))
         }
     }
+}
+
+/// Fails if the correction would break an invariant of the module that is not `accepted`.
+async fn check_invariants(
+    admin: &Admin,
+    group: &RaftGroup,
+    correction: Operation,
+    accepted: Vec<String>,
+) -> Result<(), HttpError> {
+    let view = group.state().view();
+    let manager = group.modules().clone();
+    let work = move || manager.invariant_broken_by(view, correction, &accepted);
+    let Some(BrokenInvariant { place, message }) = admin.driver.blocking(work).await? else {
+        return Ok(());
+    };
+    Err(refused(&format!("the correction would break the {place}: {message}")).hint(&format!(
+        "use a command of the module, or, if further corrections restore the rule, repeat with --accept '{place}'"
+    )))
 }
 
 /// Checks and completes a correction. Fails if the module does not describe its collections: it is then too old for
