@@ -46,6 +46,7 @@ fn config(data: &Path) -> Config {
     config.listen.client = BindAddress(address(0));
     config.listen.raft = BindAddress(address(1));
     config.listen.admin = address(2);
+    config.cluster.form = true;
     config.cluster.peers = Peers(BTreeMap::from([(1, Endpoint::from(address(1)))]));
     config
 }
