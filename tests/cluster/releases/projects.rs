@@ -10,10 +10,11 @@ use quorate_tests::release;
 
 use crate::typescript::project::{Project, succeeded};
 
+const MODULE: &str = "src/module.ts";
 /// The test in each project that compares answers and stored bytes with those of its release.
 const FROZEN_TEST: &str = "tests/stored.test.ts";
-/// Compares stored data, but ignores the time in the key of a free worker. That time shifts after a deployment,
-/// because each log entry of the deployment takes a microsecond.
+/// Compares stored data, but ignores the time in the key of a free worker. That time shifts after a deployment and
+/// between releases, because log entries and calls each take a microsecond.
 const SAME_EXCEPT_MICROSECONDS: &str = r#"
 function same(actual: string[], expected: string[]): void {
   const masked = (line: string) => line.replace(/\\x00\\x06\*.*?(?=(\\x00){15}\\x01 = $)/, "<time>");
@@ -45,7 +46,39 @@ test("drops and logs", async () => {
 
 /// Unpacks the project of a release.
 fn project(version: &str) -> Project {
-    Project::unpack(&release::directory(version).join("project.tar.xz"))
+    let project = Project::unpack(&release::directory(version).join("project.tar.xz"));
+    let test = fs::read_to_string(project.path(FROZEN_TEST)).unwrap();
+    let test = test.replace("assert.deepEqual(await transcript(", "same(await transcript(");
+    let test = test.replace("assert.deepEqual(lines, ", "same(lines, ");
+    fs::write(project.path(FROZEN_TEST), test + SAME_EXCEPT_MICROSECONDS).unwrap();
+    project
+}
+
+/// Gives a project the current library, and takes the upgrade steps of the changelog.
+fn update(project: &Project) {
+    succeeded(&mut project.quorate(&["module", "update-sdk"]));
+    let source = fs::read_to_string(project.path(MODULE)).unwrap();
+    let source = source.replace(
+        "usersOnly: true,\n      handler",
+        "usersOnly: true, allow: () => true,\n      handler",
+    );
+    project.write(MODULE, &source);
+    if let Ok(recorded) = fs::read_to_string(project.path("split.txt")) {
+        project.write("split.txt", &with_corrected_revenue(&recorded));
+    }
+}
+
+/// An operator deletes an order of 200 cents. Releases up to 0.1.6 wrongly left the sum of all orders unchanged.
+fn with_corrected_revenue(recorded: &str) -> String {
+    let (old, new) = (r"revenue\x00 = 2100", r"revenue\x00 = 1900");
+    // The first and the last line that this step adds.
+    let first = r#"  + orders\x00\x00\x00\x00\x00\x00\x00\x00\x01 = v2 {"customer":"bob","day":1,"note":"\xc4"#;
+    let last =
+        r#"  + quorate.totals\x00orders-by-word\x00\x01\x00tea\x00\x01 = {"count":3,"sum":0}"#;
+    recorded
+        .replacen(&format!("  - {old}"), &format!("  - {new}"), 1)
+        .replacen(first, &format!("  - {old}\n{first}"), 1)
+        .replacen(last, &format!("{last}\n  + {new}"), 1)
 }
 
 #[test]
@@ -63,7 +96,7 @@ fn released_projects_build_with_their_own_library() {
 fn released_projects_store_the_same_bytes_with_the_new_library() {
     for version in release::versions_with("project.tar.xz") {
         let project = project(&version);
-        succeeded(&mut project.quorate(&["module", "update-sdk"]));
+        update(&project);
         let tested = succeeded(&mut project.quorate(&["module", "test"]));
         assert!(tested.contains("as in its release") && !tested.contains(WARNING), "{tested}");
     }
@@ -73,7 +106,7 @@ fn released_projects_store_the_same_bytes_with_the_new_library() {
 #[ignore = "tools"]
 fn released_project_that_drops_a_field_keeps_working_and_is_told() {
     let project = project("0.1.3");
-    succeeded(&mut project.quorate(&["module", "update-sdk"]));
+    update(&project);
     project.write("tests/modules/dropping.ts", DROPPING);
     project.write("tests/dropping.test.ts", DROPPING_TEST);
     let tested = succeeded(&mut project.quorate(&["module", "test"]));
@@ -85,17 +118,13 @@ fn released_project_that_drops_a_field_keeps_working_and_is_told() {
 fn new_builds_of_released_projects_replace_the_released_ones() {
     for version in release::versions_with("project.tar.xz") {
         let project = project(&version);
-        let test = fs::read_to_string(project.path(FROZEN_TEST)).unwrap();
-        let test = test.replace("assert.deepEqual(await transcript(", "same(await transcript(");
-        fs::write(project.path(FROZEN_TEST), test + SAME_EXCEPT_MICROSECONDS).unwrap();
-
         // Test twice: with the project's own library, and after `update-sdk` with the new one.
         for _library in ["its own", "the new one"] {
             let mut test = project.quorate(&["module", "test"]);
             // With this variable, the frozen test also deploys the new build over the data of the released one.
             let tested = succeeded(test.env("QUORATE_REPLACE_RELEASED", "1"));
             assert!(tested.contains("with the data of the other"), "{tested}");
-            succeeded(&mut project.quorate(&["module", "update-sdk"]));
+            update(&project);
         }
     }
 }
