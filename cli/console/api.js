@@ -9,10 +9,11 @@ const READ_MS_MAX = 8000;
 
 /** The answer of a node or of `quorate console` to a request that failed. */
 export class RequestError extends Error {
-  /** @param {{ code: string, message: string, hint?: string }} error */
-  constructor({ code, message, hint }) {
+  /** @param {{ code: string, message: string, hint?: string, objections?: import("./types.js").Objection[] }} error */
+  constructor({ code, message, hint, objections = [] }) {
     super(hint ? `${message}\n${hint}` : message);
     this.code = code;
+    this.objections = objections;
   }
 }
 

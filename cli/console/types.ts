@@ -137,22 +137,28 @@ export interface DataCheck {
   unlisted: string[];
   /** Advice about `error`. */
   hint?: string;
-  /** Data that the module would lose or reinterpret. `place` is a field path, such as `cards.remark`. */
-  changes?: { place: string; text: string; remedy: string }[];
   warnings?: string[];
   /** False if the check has ended before it had read all values. */
   complete: boolean;
 }
 
+/** A reason for which the leader refuses a module, unless the request accepts it by its name. */
+export interface Objection {
+  name: string;
+  kind: string;
+  text: string;
+  remedy: string;
+}
+
 /** The result of the check before an activation. */
 export interface ModuleCheck {
+  /** Absent if the leader is too old to give a verdict. */
+  objections?: Objection[];
   /** Changes of the schema at the field path `place`. With the impact "breaks" or "may-break", clients are at risk. */
   changes: { impact: string; place: string; text: string }[];
   data: DataCheck | null;
   /** The time for which commands will wait, and the number of steps of the activation. */
   pause?: { milliseconds: number; steps: number };
-  /** The module would get the stored data unchecked. */
-  "lacks-check"?: boolean;
   /** The conditions under which the data will refuse a rollback. */
   "closes-way-back"?: string[];
 }

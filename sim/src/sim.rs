@@ -347,8 +347,8 @@ impl<M> Sim<M> {
         expect_sound(self.machine.payload_to_json(kind, payload))
     }
 
-    /// Lets later upgrades lose or reinterpret the data at the field path `place`, such as `"cards.remark"`, as
-    /// `quorate module deploy --accept` does.
+    /// Lets later upgrades go on despite the objection with the name `place`, such as `"cards.remark"` or
+    /// `"unrun-init"`, as `quorate module deploy --accept` does.
     pub fn accept_change(&mut self, place: &str) {
         self.machine.accept_change(place);
     }

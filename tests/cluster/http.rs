@@ -455,8 +455,10 @@ async fn waiting_request_keeps_its_meaning_through_an_upgrade() {
         let session = RawStream::open(address, path, "", "").await.session_header();
 
         let new = write("new.wasm", new_conversion);
-        let deployed =
-            cluster.quorate_command(&["module", "deploy", &new, "--yes"]).output().unwrap();
+        let deployed = cluster
+            .quorate_command(&["module", "deploy", &new, "--accept=unchecked-data"])
+            .output()
+            .unwrap();
         assert!(deployed.status.success(), "{deployed:?}");
         RawStream::open(address, path, &session, "").await.read_until(".1\ndata: 7").await;
     }

@@ -17,6 +17,7 @@ mod row_upgrades;
 mod test_clusters;
 mod tools;
 mod values;
+mod verdicts;
 mod webhooks;
 mod workers;
 

@@ -5,7 +5,6 @@
 //! reads those, or expects 16 bytes and so can read only empty data.
 //!
 //! `client.call(1, b"a")` sends the first command of a session. Tally counts the name `a`, and so writes a value.
-//! The `&[]` in each check says that the operator accepts no loss of data.
 
 use std::time::Duration;
 
@@ -42,8 +41,7 @@ async fn start(value_bytes: u32) -> (Cluster, ClientConnection, ActivationReques
 
 /// Runs the check with all data, and expects it to find nothing.
 async fn assert_passes(manager: &ModuleManager, activation: &ActivationRequest) {
-    let checks_data = true;
-    let data = manager.check(activation, checks_data, &[]).await.unwrap().data.unwrap();
+    let data = manager.check(activation).await.unwrap().data.unwrap();
     assert!(data.complete && data.error.is_none(), "{data:?}");
 }
 
@@ -53,7 +51,7 @@ async fn value_that_arrives_after_the_check_refuses_the_activation() {
     let manager = at_leader(&cluster).await;
     assert_passes(&manager, &activation).await;
     client.call(1, b"a".to_vec()).await;
-    let error = manager.check_and_activate(&activation, &[]).await.unwrap_err();
+    let error = manager.check_and_activate(&activation).await.unwrap_err();
     assert_eq!(error.code(), "module-data-unreadable");
     assert!(matches!(client.call(2, b"a".to_vec()).await, Outcome::Success { .. }));
 }
@@ -95,42 +93,47 @@ async fn readable_values_that_arrive_during_the_check_pass() {
             assert!(matches!(outcome, Outcome::Success { .. }), "{outcome:?}");
         }
     };
-    let (activated, ()) = tokio::join!(manager.check_and_activate(&activation, &[]), write);
+    let (activated, ()) = tokio::join!(manager.check_and_activate(&activation), write);
     assert_eq!(activated.unwrap().hash, activation.hash);
     assert_eq!(manager.check_progress(), None);
 }
 
-/// Tally does not describe its types, which causes a warning only if it has data.
+/// Tally does not describe its types. So the check cannot follow its migration, which matters only if it has data.
 #[tokio::test(start_paused = true)]
-async fn new_warning_stops_an_activation_that_lists_the_known_ones() {
-    let (cluster, mut client, mut activation) = start(COMPATIBLE_BYTES).await;
+async fn objection_that_later_writes_cause_needs_consent_too() {
+    let (cluster, mut client, _) = start(COMPATIBLE_BYTES).await;
     let manager = at_leader(&cluster).await;
-    let warnings_of = async |activation: &ActivationRequest| {
-        manager.check(activation, true, &[]).await.unwrap().data.unwrap().warnings
-    };
-    activation.known_warnings = Some(warnings_of(&activation).await);
+    let code =
+        Tally { value_bytes: Some(COMPATIBLE_BYTES), migrates_from: vec![1], ..Tally::new(2, 2) };
+    let mut activation = request(manager.upload(code.wasm()).await.unwrap().hash);
+    assert_eq!(manager.check(&activation).await.unwrap().objections, Some(Vec::new()));
     client.call(1, b"a".to_vec()).await;
 
-    // The second request begins a check of its own, as it would after a long question or at a new leader.
+    // The second request begins a check of its own, as it would at a new leader.
     for _ in 0..2 {
-        let error = manager.check_and_activate(&activation, &[]).await.unwrap_err();
-        assert!(error.to_string().ends_with("the newest writes cause a new warning"), "{error}");
+        let error = manager.check_and_activate(&activation).await.unwrap_err();
+        assert!(error.hint().unwrap().ends_with("--accept unchecked-types"), "{error}");
     }
     assert!(matches!(client.call(2, b"a".to_vec()).await, Outcome::Success { .. }));
 
-    activation.known_warnings = Some(warnings_of(&activation).await);
-    client.call(3, b"b".to_vec()).await;
-    assert_eq!(manager.check_and_activate(&activation, &[]).await.unwrap().hash, activation.hash);
+    // The consent in a check does not count for somebody else's activation.
+    let without_consent = activation.clone();
+    activation.terms.accepted.push("unchecked-types".to_owned());
+    manager.check(&activation).await.unwrap();
+    let error = manager.check_and_activate(&without_consent).await.unwrap_err();
+    assert_eq!(error.code(), "module-loses-data");
+    assert_eq!(manager.check_and_activate(&activation).await.unwrap().hash, activation.hash);
 }
 
 #[tokio::test(start_paused = true)]
-async fn activation_without_known_warnings_goes_on_and_reports_a_new_one() {
-    let (cluster, mut client, activation) = start(COMPATIBLE_BYTES).await;
+async fn module_without_a_check_needs_consent_once_there_is_data() {
+    let (cluster, mut client, _) = start(COMPATIBLE_BYTES).await;
     let manager = at_leader(&cluster).await;
-    assert!(manager.check(&activation, true, &[]).await.unwrap().data.unwrap().warnings.is_empty());
+    let activation = request(manager.upload(Tally::new(2, 1).wasm()).await.unwrap().hash);
+    assert_eq!(manager.check(&activation).await.unwrap().objections, Some(Vec::new()));
     client.call(1, b"a".to_vec()).await;
-    let warnings = manager.check_and_activate(&activation, &[]).await.unwrap().warnings;
-    assert!(warnings[0].starts_with("neither module describes its types"), "{warnings:?}");
+    let error = manager.check_and_activate(&activation).await.unwrap_err();
+    assert!(error.hint().unwrap().ends_with("--accept unchecked-data"), "{error}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -143,7 +146,7 @@ async fn next_leader_checks_the_data_again() {
     let old_leader = cluster.leader().await;
     let disk = cluster.stop_node(old_leader).await;
     cluster.start_node(old_leader, disk).await;
-    let error = at_leader(&cluster).await.check_and_activate(&activation, &[]).await.unwrap_err();
+    let error = at_leader(&cluster).await.check_and_activate(&activation).await.unwrap_err();
     assert_eq!(error.code(), "module-data-unreadable");
 }
 
@@ -157,8 +160,8 @@ async fn rollback_at_a_new_leader_reads_only_the_rows_written_since() {
     }
     let manager = at_leader(&cluster).await;
     let next = manager.upload([KV, EMPTY_CUSTOM_SECTION].concat()).await.unwrap().hash;
-    assert!(manager.check(&request(next), true, &[]).await.unwrap().data.unwrap().values >= 20);
-    manager.check_and_activate(&request(next), &[]).await.unwrap();
+    assert!(manager.check(&request(next)).await.unwrap().data.unwrap().values >= 20);
+    manager.check_and_activate(&request(next)).await.unwrap();
     client.call(21, kv::set("1", "new")).await;
 
     drop(manager);
@@ -166,19 +169,21 @@ async fn rollback_at_a_new_leader_reads_only_the_rows_written_since() {
     cluster.stop_node(old_leader).await;
     let manager = cluster.hosts[&cluster.new_leader(old_leader).await].group.modules();
     let rollback = ActivationRequest { quorum: Quorum::Majority, ..request(hash_of(KV)) };
-    let values = manager.check(&rollback, true, &[]).await.unwrap().data.unwrap().values;
+    let values = manager.check(&rollback).await.unwrap().data.unwrap().values;
     assert!((1..=3).contains(&values), "{values}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn skipped_check_lets_the_activation_through() {
+async fn check_is_skipped_only_for_the_activation_that_says_so() {
     let (cluster, mut client, activation) = start(INCOMPATIBLE_BYTES).await;
     client.call(1, b"a".to_vec()).await;
     let manager = at_leader(&cluster).await;
-    // The operator skips the data in this check. The activation that follows it then skips the data too.
-    let checks_data = false;
-    assert_eq!(manager.check(&activation, checks_data, &[]).await.unwrap().data, None);
-    manager.check_and_activate(&activation, &[]).await.unwrap();
+    let mut skipping = activation.clone();
+    skipping.terms.skips_data_check = true;
+    assert_eq!(manager.check(&skipping).await.unwrap().data, None);
+    let error = manager.check_and_activate(&activation).await.unwrap_err();
+    assert_eq!(error.code(), "module-data-unreadable");
+    manager.check_and_activate(&skipping).await.unwrap();
 }
 
 /// Deploys version 2, while a client writes a value that this version cannot read, and the leader may die. All this
@@ -200,7 +205,7 @@ async fn race_of_a_write_and_a_deployment(seed: u64) -> bool {
         sleep(write_after).await;
         client.command(1, b"a".to_vec()).await;
     };
-    let deploy = manager.check_and_activate(&activation, &[]);
+    let deploy = manager.check_and_activate(&activation);
     let is_interrupted = timeout(kill_after, async { tokio::join!(deploy, write) }).await.is_err();
     drop(manager);
 
@@ -209,7 +214,7 @@ async fn race_of_a_write_and_a_deployment(seed: u64) -> bool {
         let disk = cluster.kill_node(first_leader).await;
         cluster.new_leader(first_leader).await;
         cluster.start_node(first_leader, disk).await;
-        if let Err(error) = at_leader(&cluster).await.check_and_activate(&activation, &[]).await {
+        if let Err(error) = at_leader(&cluster).await.check_and_activate(&activation).await {
             assert_eq!(error.code(), "module-data-unreadable", "seed {seed}: {error}");
         }
     }

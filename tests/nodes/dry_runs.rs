@@ -62,7 +62,10 @@ fn with_other_hash(module: Tally) -> Tally {
 
 /// Runs a dry run without an argument for the migration.
 async fn dry_run(manager: &ModuleManager, module: &Tally) -> DryRunReport {
-    manager.dry_run(module.wasm(), Mode::Auto, Vec::new(), CHECK_TIME).await.unwrap()
+    manager
+        .dry_run(module.wasm(), Mode::Auto, Vec::new(), CHECK_TIME, Default::default())
+        .await
+        .unwrap()
 }
 
 #[tokio::test(start_paused = true)]
@@ -271,22 +274,30 @@ async fn dry_run_fails_like_a_deployment() {
 
     // A module with a different name is refused, unless it may delete the data.
     let other = Tally { name: "other", ..Tally::new(9, 1) };
-    let error =
-        manager.dry_run(other.wasm(), Mode::Auto, Vec::new(), CHECK_TIME).await.unwrap_err();
+    let error = manager
+        .dry_run(other.wasm(), Mode::Auto, Vec::new(), CHECK_TIME, Default::default())
+        .await
+        .unwrap_err();
     assert_eq!(error.code(), "module-name");
-    let report =
-        manager.dry_run(other.wasm(), Mode::Reinstall, Vec::new(), CHECK_TIME).await.unwrap();
+    let report = manager
+        .dry_run(other.wasm(), Mode::Reinstall, Vec::new(), CHECK_TIME, Default::default())
+        .await
+        .unwrap();
     assert_eq!(report.transition, Transition::Reinstall);
     let migration = report.migration.unwrap();
     assert_eq!((migration.keys_before, migration.keys_after), (Some(1), Some(0)));
 
     // A module without a migration is refused, and so is a file that is not WebAssembly.
     let other_state = Tally::new(3, 3).wasm();
-    let error =
-        manager.dry_run(other_state.clone(), Mode::Auto, Vec::new(), CHECK_TIME).await.unwrap_err();
+    let error = manager
+        .dry_run(other_state.clone(), Mode::Auto, Vec::new(), CHECK_TIME, Default::default())
+        .await
+        .unwrap_err();
     assert_eq!(error.code(), "module-state-version");
-    let error =
-        manager.dry_run(b"no wasm".to_vec(), Mode::Auto, Vec::new(), CHECK_TIME).await.unwrap_err();
+    let error = manager
+        .dry_run(b"no wasm".to_vec(), Mode::Auto, Vec::new(), CHECK_TIME, Default::default())
+        .await
+        .unwrap_err();
     assert_eq!(error.code(), "module-rejected");
 
     // A dry run of the module that is already active succeeds, and has nothing to migrate.
@@ -295,7 +306,10 @@ async fn dry_run_fails_like_a_deployment() {
 
     let follower = &cluster.hosts[&cluster.follower(cluster.leader().await)];
     let manager = follower.group.modules();
-    let error = manager.dry_run(other_state, Mode::Auto, Vec::new(), CHECK_TIME).await.unwrap_err();
+    let error = manager
+        .dry_run(other_state, Mode::Auto, Vec::new(), CHECK_TIME, Default::default())
+        .await
+        .unwrap_err();
     assert_eq!(error.code(), "not-leader");
 }
 
@@ -348,10 +362,13 @@ async fn data_check_without_time_is_incomplete() {
     let (cluster, _client) = start(&["a", "b"], &Arc::default()).await;
     let manager = at_leader(&cluster).await;
     let module = Tally { value_bytes: Some(8), ..Tally::second() }.wasm();
-    let report = manager.dry_run(module, Mode::Auto, Vec::new(), Duration::ZERO).await.unwrap();
+    let report = manager
+        .dry_run(module, Mode::Auto, Vec::new(), Duration::ZERO, Default::default())
+        .await
+        .unwrap();
     let check = report.data_check.unwrap();
     // Even without time, the check reads one of the two values.
-    assert_eq!((check.values, check.complete, check.error), (1, false, None));
+    assert_eq!((check.values, check.complete, check.unreadable()), (1, false, None));
 }
 
 /// Code that sets the timer `t`, for the distant future.
@@ -419,8 +436,9 @@ async fn new_kind_of_request_breaks_clients_except_in_a_rollback() {
         manager.activate(&crate::modules::request(hash)).await.unwrap();
     };
     let worst_change = async || {
-        let report =
-            manager.dry_run(WITH_NEW_KIND.to_vec(), Mode::Auto, Vec::new(), CHECK_TIME).await;
+        let report = manager
+            .dry_run(WITH_NEW_KIND.to_vec(), Mode::Auto, Vec::new(), CHECK_TIME, Default::default())
+            .await;
         report.unwrap().changes[0].to_string()
     };
     deploy(FIRST).await;

@@ -413,7 +413,9 @@ async fn next_deployment_waits_for_the_last_steps_of_a_migration() {
     step.wait_for(|_| state_version(host) == 2).await.unwrap();
     assert!(next_step(host).is_some(), "the migration has ended too early for this test");
 
-    let activated = manager.check_and_activate(&request(correction), &[]).await.unwrap();
+    let mut request = request(correction);
+    request.terms.accepted = ["unchecked-data", "lower-version"].map(str::to_owned).into();
+    let activated = manager.check_and_activate(&request).await.unwrap();
     assert_eq!((activated.outcome, activated.hash), (ActivationOutcome::Activated, correction));
 }
 
@@ -434,10 +436,12 @@ async fn operator_aborts_a_migration_by_activating_the_active_module() {
         // The migration to `next` keeps the data, so it cannot stand in for a reinstall of that module.
         for refused in [request(hash(&other)), reinstall(&other), reinstall(&next)] {
             assert_eq!(manager.activate(&refused).await.unwrap_err(), Error::Migrating);
-            assert_eq!(manager.check(&refused, true, &[]).await.unwrap_err(), Error::Migrating);
+            assert_eq!(manager.check(&refused).await.unwrap_err(), Error::Migrating);
         }
         for module in [&other, &next] {
-            let dry_run = manager.dry_run(module.clone(), Mode::Auto, Vec::new(), CHECK_TIME).await;
+            let dry_run = manager
+                .dry_run(module.clone(), Mode::Auto, Vec::new(), CHECK_TIME, Default::default())
+                .await;
             assert_eq!(dry_run.unwrap_err(), Error::Migrating);
         }
         // Flush in the middle of the migration. The dry run at the end of this test starts its
@@ -459,7 +463,10 @@ async fn operator_aborts_a_migration_by_activating_the_active_module() {
     assert_not_migrated(&cluster);
 
     // Dry runs and activations work again. But the last flush was during the migration, so nothing can be replayed.
-    let report = manager.dry_run(other.clone(), Mode::Auto, Vec::new(), CHECK_TIME).await.unwrap();
+    let report = manager
+        .dry_run(other.clone(), Mode::Auto, Vec::new(), CHECK_TIME, Default::default())
+        .await
+        .unwrap();
     assert_eq!(report.migration.unwrap().outcome, MigrationOutcome::Success);
     let stopped_because = report.replay.unwrap().stopped_because.unwrap();
     assert_eq!(stopped_because, "on the state of the last flush, another migration is running");
@@ -478,7 +485,7 @@ async fn request_with_a_different_argument_does_not_join_a_migration() {
         .map(|argument| ActivationRequest { argument: argument.into(), ..request(hash(&next)) });
     let meanwhile = async {
         wait_for_step(host, 10).await;
-        let checked = manager.check(&dollars, true, &[]).await.unwrap_err();
+        let checked = manager.check(&dollars).await.unwrap_err();
         assert!(checked.to_string().contains("a different argument"), "{checked}");
         assert_eq!(manager.activate(&dollars).await.unwrap_err(), checked);
         tokio::try_join!(manager.activate(&euros), manager.activate(&none))
@@ -492,7 +499,8 @@ async fn dry_run_executes_all_steps_and_ends_with_its_caller() {
     let (cluster, _client) = start(KEEP_WHOLE_LOG).await;
     let host = &cluster.hosts[&cluster.leader().await];
     let manager = host.group.modules();
-    let dry_run = |module| manager.dry_run(module, Mode::Auto, Vec::new(), CHECK_TIME);
+    let dry_run =
+        |module| manager.dry_run(module, Mode::Auto, Vec::new(), CHECK_TIME, Default::default());
     let before = (host.last_entry(), host.state());
     let report = dry_run(with_steps(STEPS)).await.unwrap();
     let migration = report.migration.unwrap();

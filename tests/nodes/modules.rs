@@ -50,7 +50,7 @@ pub(crate) fn request(hash: ModuleHash) -> ActivationRequest {
         quorum: Quorum::MajorityOnceCompiled,
         wait: Duration::from_secs(60),
         argument: Vec::new(),
-        known_warnings: None,
+        terms: Default::default(),
     }
 }
 

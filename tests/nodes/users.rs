@@ -103,7 +103,9 @@ async fn dry_run_repeats_the_commands_of_users_and_not_their_queries() {
     // A dry run repeats recent calls with another module, and counts the answers that differ. A module without the
     // exports for users answers the command differently.
     for (module, differing) in [(with_version(&till(true), "3.0.0"), 0), (till(false), 1)] {
-        let report = manager.dry_run(module, Mode::Auto, Vec::new(), Duration::from_secs(10)).await;
+        let report = manager
+            .dry_run(module, Mode::Auto, Vec::new(), Duration::from_secs(10), Default::default())
+            .await;
         let replay = report.unwrap().replay.unwrap();
         // The report has two counts: `repeated` for the commands before the node's last flush, and `commands` for those
         // after it. The one command of this test may be in either.

@@ -27,7 +27,7 @@ export function dryRunView(report, problem) {
   const summary = facts({
     "New module": `${moduleName(report)}, state version ${report["state-version"]}, ${bytes(report.bytes)}`,
     "Active module": active && `${report["active-version"]} (${active.slice(0, 8)})`,
-    Data: TRANSITIONS[report.transition] ?? report.transition,
+    Data: !check?.error && (TRANSITIONS[report.transition] ?? report.transition),
     Migration: migration && report.transition !== "unchanged" && migrationText(migration),
     "Stored values": check && !check.error && `${count(check.values)} were read by the new module`,
     Compared:
@@ -88,7 +88,7 @@ function replayWarnings(replay) {
  * Says which data a check has left out.
  * @param {DataCheck | null | undefined} check
  */
-export function dataWarnings(check) {
+function dataWarnings(check) {
   if (!check || check.error) return [];
   const lines = [
     !check.complete && `Only ${count(check.values)} of the stored values were checked.`,

@@ -5,14 +5,15 @@
 
 /** @import { Cluster } from "../cluster.js" */
 /** @import { Content } from "../elements.js" */
-/** @import { Activation, ModuleCheck, ModuleName, ModuleOverview } from "../types.js" */
+/** @import { Activation, ModuleCheck, ModuleName, ModuleOverview, Objection } from "../types.js" */
 import { ask, button, requireLeader } from "../actions.js";
-import { getFromNode, hasCode, judgeDryRun, messageOf, postToNode } from "../api.js";
-import { badge, create, facts, heading, list, notice, panel, short, table } from "../elements.js";
+import { getFromNode, hasCode, judgeDryRun, messageOf, postToNode, RequestError } from "../api.js";
+import { badge, create, heading, notice, panel, short, table } from "../elements.js";
 import { count, dateAndTime, moduleName } from "../format.js";
 import { update } from "../update.js";
-import { dataWarnings, dryRunView } from "./dry-run.js";
+import { dryRunView } from "./dry-run.js";
 import { canAbortMigration, progressNotices } from "./module-progress.js";
+import { askToReplace } from "./module-verdict.js";
 
 /** Time for the nodes to compile a module. */
 const COMPILE_MS = 5 * 60_000;
@@ -53,7 +54,7 @@ class Deployment {
   /** @param {File} file */
   async dryRun(file) {
     this.#showStatus("The leader runs recent commands with this module, on a copy of the data.");
-    const report = await postToNode(this.cluster.leaderId(), "/v1/modules/dry-run", file);
+    const report = await postToNode(this.cluster.leaderId(), "/v1/modules/dry-run?deployment=true", file);
     this.output.replaceChildren(dryRunView(report, await judgeDryRun(report)));
   }
 
@@ -77,71 +78,48 @@ class Deployment {
     }
     const module = target ?? lastActivation(overview, overview.previous);
     if (!module) throw new Error("no other module was active before");
-    // A leader of 0.1.5 or earlier does not say whether the last activation was a rollback.
-    const isUndone =
-      active?.rollback ?? overview.history.slice(0, -1).some(({ hash }) => hash === overview.active);
-    if (!target && isUndone) {
+    if (!target && active?.rollback) {
       throw new Error("the last deployment is rolled back already; choose a module in the history");
     }
-    await this.#replace(overview, module, "Roll back to");
+    await this.#replace(overview, module, "Roll back");
   }
 
   /**
    * Checks a module, and activates it if the user agrees.
    * @param {ModuleOverview} overview
    * @param {ModuleName & { "state-version": number }} module
-   * @param {"Deploy" | "Roll back to"} verb
+   * @param {"Deploy" | "Roll back"} action
    */
-  async #replace(overview, module, verb) {
+  async #replace(overview, module, action) {
     if (module.hash === overview.active && !canAbortMigration(overview)) {
       return this.#showStatus(`${moduleName(module)} is active already.`);
     }
     this.#showStatus(`The leader checks ${moduleName(module)} against the clients and the data.`);
-    const check = await this.#check(module, overview.active);
-    // The leader sends advice in `hint` only if the module cannot decode a stored value. That advice changes the code.
+    // Without the mark, the cluster takes the return to an earlier module for a rollback.
+    const deployment = action === "Deploy" && lastActivation(overview, module.hash) !== undefined;
+    /** @type {ModuleCheck} */
+    const check = await this.#postWhenCompiled(module.hash, "check", overview.active, { deployment });
+    if (!check.objections) throw new Error("the leader is too old to give a verdict; upgrade the nodes first");
+    // The leader sends advice in `hint` only if the module cannot decode a stored value.
     if (check.data?.hint) {
-      const remedy = verb === "Deploy" ? check.data.hint : "correct such rows, or deploy a corrected module";
-      throw new Error(`${moduleName(module)} cannot read the data: ${check.data.error} (${remedy})`);
+      throw new Error(`${moduleName(module)} cannot read the data: ${check.data.error} (${check.data.hint})`);
     }
-    const agrees = await askToReplace(overview, module, check, verb);
-    if (!agrees) return this.#showStatus("Nothing was changed.");
-    // `place` is the path of a field whose data would be lost. An older leader reports none, and refuses the option.
-    const accept = check.data?.changes?.map(({ place }) => place);
-    // Without the mark, the cluster records the return to an earlier module as a rollback. An older leader refuses it.
-    const needsMark = verb === "Deploy" && lastActivation(overview, module.hash)?.rollback !== undefined;
-    const consent = { accept, deployment: needsMark || undefined };
-    try {
-      // The leader refuses the activation if rows that were written during the question cause a further warning.
-      const strict = { ...consent, "known-warnings": check.data?.warnings ?? [] };
-      return await this.#activate(module, overview.active, strict);
-    } catch (error) {
-      // A leader of 0.1.4 or earlier refuses the option, and only its message names the cause.
-      if (!messageOf(error).includes("unknown field `known-warnings`")) throw error;
-      return this.#activate(module, overview.active, consent);
+    const question = questionFor(overview, module, action);
+    /** @type {Objection[]} */
+    let objections = check.objections;
+    /** @type {string[]} */
+    const accept = [];
+    while (await askToReplace(question, check, objections)) {
+      accept.push(...objections.map(({ name }) => name));
+      try {
+        return await this.#activate(module, overview.active, { accept, deployment });
+      } catch (error) {
+        // The rest of a long check, or the rows that were written during the question, can add objections.
+        if (!(error instanceof RequestError) || error.objections.length === 0) throw error;
+        objections = error.objections;
+      }
     }
-  }
-
-  /**
-   * Lets the leader check a module. If the leader is too old for this, the result names that as a problem of the data,
-   * so that the user can still choose to go on.
-   * @param {ModuleName} module
-   * @param {string | null} expected
-   * @returns {Promise<ModuleCheck>}
-   */
-  async #check(module, expected) {
-    try {
-      return await this.#postWhenCompiled(module.hash, "check", expected);
-    } catch (error) {
-      // An old leader lacks the route for the check, and so answers "not-found".
-      if (!hasCode(error, "not-found")) throw error;
-      const data = {
-        error: "the leader is too old for this check",
-        unlisted: [],
-        values: "0",
-        complete: false,
-      };
-      return { changes: [], data };
-    }
+    this.#showStatus("Nothing was changed.");
   }
 
   /**
@@ -195,56 +173,21 @@ class Deployment {
 }
 
 /**
- * Shows the result of the check, and asks whether to go on. The check has found the `changes` of the schema that
- * clients will see, the problems with the stored `data`, and the `pause` for which commands will wait.
  * @param {ModuleOverview} overview
  * @param {ModuleName & { "state-version": number }} module
- * @param {ModuleCheck} check
- * @param {"Deploy" | "Roll back to"} verb
+ * @param {"Deploy" | "Roll back"} action
  */
-function askToReplace(overview, module, check, verb) {
-  const { changes, data, pause } = check;
-  /** @param {string} impact */
-  const clientChanges = (impact) =>
-    changes
-      .filter((change) => change.impact === impact)
-      .map(({ place, text }) => `Clients: ${place} ${text}`);
-  const problems = [...clientChanges("breaks"), ...dataProblems(data)];
-  const warnings = [...clientChanges("may-break"), ...dataWarnings(data)];
-  if (verb === "Deploy") {
-    warnings.push(
-      ...(check["closes-way-back"] ?? []).map((condition) => `This closes the way back ${condition}.`),
-    );
-  }
-  if (check["lacks-check"]) {
-    warnings.push("The stored data was not checked, because the module does not export quorate_check_data.");
-  }
-  if (overview.withdrawn?.includes(module.hash)) problems.push("A rollback has withdrawn this module.");
+function questionFor(overview, module, action) {
   const active = lastActivation(overview, overview.active);
   const earlier = lastActivation(overview, module.hash);
   const from = active?.["state-version"];
   const to = module["state-version"];
-  const action = verb === "Deploy" ? "Deploy" : "Roll back";
-  return ask(
-    `${verb} ${moduleName(module)}?`,
-    problems.length > 0 ? `${action} anyway` : action,
-    facts({
-      Replaces: active && moduleName(active),
-      "Last activated": earlier && dateAndTime(earlier.time),
-      Data: active && (from === to ? "stays as it is" : `is migrated from state version ${from} to ${to}`),
-      "Commands wait": pause && pause.steps > 1 && `about ${(pause.milliseconds / 1000).toFixed(1)} s`,
-    }),
-    problems.length > 0 && notice("bad", list(problems)),
-    warnings.length > 0 && notice("warning", list(warnings)),
-  );
-}
-
-/** @param {ModuleCheck["data"]} data */
-function dataProblems(data) {
-  if (data?.changes) {
-    return data.changes.map(({ place, text, remedy }) => `Data: ${place}: ${text} (${remedy})`);
-  }
-  return data?.error ? [`Data: ${data.error}`] : [];
+  return {
+    title: `${action === "Deploy" ? "Deploy" : "Roll back to"} ${moduleName(module)}?`,
+    action,
+    modules: { Replaces: active && moduleName(active), "Last activated": earlier && dateAndTime(earlier.time) },
+    data: from === to ? "stays as it is" : `is converted from state version ${from} to ${to}`,
+  };
 }
 
 /** @param {ModuleOverview["refused"]} refused */

@@ -30,6 +30,7 @@ mod plan;
 mod ports;
 mod project;
 mod record;
+mod refusal;
 mod running;
 mod rust_project;
 mod seed;
@@ -38,7 +39,6 @@ mod services_file;
 mod shared_ports;
 mod sources;
 mod split;
-mod start_empty;
 mod target;
 mod test_cluster;
 mod test_orders;
@@ -72,8 +72,8 @@ and the first client endpoint answer as long as a majority of the nodes runs.
 
 With --watch, run it in the directory of a module. Each saved file is then built and deployed over
 the data, and the clients that Cargo.toml or package.json names are generated again. The worker that
-they name runs too. If the data does not fit the new code, the command offers to start empty; --yes
-accepts that in advance.
+they name runs too. If the leader objects to a build, the command asks whether to accept that, as
+--accept does in advance. If the data does not fit, it offers to start empty, as --yes does.
 
 With directories or --partitions, each directory is a service, and a relay carries their messages.
 The command writes services.toml, so `quorate --service NAME` works here.

@@ -1,6 +1,6 @@
 //! `quorate module` and its subcommands.
 
-mod activation;
+pub(crate) mod activation;
 mod build;
 mod check;
 mod deploy;

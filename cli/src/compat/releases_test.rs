@@ -146,7 +146,14 @@ fn refusal_of_something_unknown_says_that_the_node_is_too_old() {
     let slug = |code: &str, message: &str| {
         let code = code.to_owned();
         let message = message.to_owned();
-        CliError::from(ErrorBody { code, message, hint: None, leader: None }).slug()
+        CliError::from(ErrorBody {
+            code,
+            message,
+            hint: None,
+            leader: None,
+            objections: Vec::new(),
+        })
+        .slug()
     };
     // An unknown path, or an unknown field in a request, means that the CLI is newer than the node.
     assert_eq!(slug("not-found", "no such path"), Slug::NodeTooOld);

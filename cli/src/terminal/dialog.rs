@@ -1,7 +1,5 @@
 //! Shows the progress, remarks and questions of a deployment on standard error.
 
-use std::io::{self, IsTerminal as _};
-
 use quorate_operator::Progress;
 use quorate_operator::deployment::Dialog;
 
@@ -33,11 +31,6 @@ impl Dialog for TerminalDialog<'_> {
 
     fn warn(&self, text: &str) {
         eprintln!("warning: {text}");
-    }
-
-    /// Returns true if a person is at the terminal, and has not already answered with `--yes`.
-    fn can_ask(&self) -> bool {
-        !self.options.yes && self.bar.is_shown() && io::stdin().is_terminal()
     }
 
     fn confirm(&self, action: &str) -> Result<()> {

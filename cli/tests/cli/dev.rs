@@ -283,13 +283,12 @@ fn outdated_module_needs_consent_and_a_rollback_undoes_its_deployment() {
     assert_eq!(roll_back(), "1.0.0");
     assert!(deploy(3, &[]).status.success());
 
-    for (version, reason) in [(2, "has withdrawn tally 2.0.0"), (1, "older than the active 3.0.0")]
-    {
+    for (version, name) in [(2, "withdrawn-module"), (1, "lower-version")] {
         let refused = deploy(version, &[]);
         let errors = String::from_utf8(refused.stderr).unwrap();
-        assert!(errors.contains(reason) && errors.contains("--yes"), "{errors}");
-        assert_eq!(refused.status.code(), Some(2));
-        assert!(deploy(version, &["--yes"]).status.success());
+        assert!(errors.contains(&format!("with --accept {name}\n")), "{errors}");
+        assert_eq!(refused.status.code(), Some(1));
+        assert!(deploy(version, &["--accept", name]).status.success());
         assert_eq!(roll_back(), "3.0.0");
     }
     let history = dev.json(&["module", "list"])["history"].clone();

@@ -183,9 +183,13 @@ fn deployment_checks_all_partitions_first_and_can_be_repeated() {
     // Partition 2 has run exactly one command, so its migration fails. A different partition key is refused too.
     let before = bank.active_hashes();
     bank.write("migrates.wasm", module(2, 2, "account"));
-    bank.check("module deploy migrates.wasm", 6, "error[module-migration-failed]: bank 2 of 2: ");
+    bank.check(
+        "module deploy migrates.wasm --accept unchecked-data",
+        6,
+        "error[module-migration-failed]: bank 2 of 2: ",
+    );
     bank.write("moves.wasm", module(2, 1, "memo"));
-    bank.check("module deploy moves.wasm", 1, "has `memo` as its key instead of `account`");
+    bank.check("module deploy moves.wasm", 6, "has `memo` as its key instead of `account`");
 
     // Every command notices a `services.toml` that swaps the partitions, or lacks one.
     for (wrong, place) in [(&[1, 0][..], " of 2 of bank"), (&[0], "partition 1 of 2 of bank")] {
@@ -207,7 +211,7 @@ fn deployment_checks_all_partitions_first_and_can_be_repeated() {
     bank.list_as_partitions(&[0, 1]);
     bank.check("call deposit account=carol", 0, "2\n");
     bank.check(
-        "module deploy migrates.wasm -o json --yes",
+        "module deploy migrates.wasm -o json --accept unchecked-data",
         0,
         r#"{"partition":2,"outcome":"activated""#,
     );
@@ -236,15 +240,19 @@ fn init_gets_the_place_and_list_shows_an_unfinished_deployment() {
 
     // The service is unhealthy as long as only one partition runs the new version.
     bank.write("v2.wasm", module(2, 1, "account"));
-    bank.check("module deploy v2.wasm --partition 1", 0, "is active since");
+    bank.check("module deploy v2.wasm --accept unchecked-data --partition 1", 0, "is active since");
     bank.check("service list", 5, "bank 2 of 2: it runs a different module from partition 1");
-    bank.check("module deploy v2.wasm", 0, "bank 2 of 2");
+    bank.check("module deploy v2.wasm --accept unchecked-data", 0, "bank 2 of 2");
     bank.check("service list", 0, "healthy");
 
     // The previous file takes all partitions back, and withdraws the new version.
-    bank.check("module deploy v1.wasm", 0, "bank 2 of 2: bank 1.0.0");
-    bank.check("module deploy v2.wasm", 2, "a rollback has withdrawn bank 2.0.0");
-    bank.check("module deploy v2.wasm --yes", 0, "bank 2 of 2: bank 2.0.0");
+    bank.check("module deploy v1.wasm --accept unchecked-data", 0, "bank 2 of 2: bank 1.0.0");
+    bank.check(
+        "module deploy v2.wasm --accept unchecked-data",
+        1,
+        "a rollback has withdrawn bank 2.0.0",
+    );
+    bank.check("module deploy v2.wasm --accept unchecked-data --yes", 0, "bank 2 of 2: bank 2.0.0");
 }
 
 #[tokio::test]

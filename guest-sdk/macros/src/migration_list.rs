@@ -1,5 +1,5 @@
 //! Describes a module's migrations to the host, each with a *fingerprint* of its code (specified in
-//! host/upgrade/src/description.rs). A deployment warns if a migration changes after it has run.
+//! host/upgrade/src/description.rs). A deployment objects if a migration changes after it has run.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,10 @@
-//! The check of a deployment warns of a new or changed migration that will never run.
+//! The check of a deployment objects to a new or changed migration or `init` that will never run.
 
 use quorate_guest::native::ExportedModule;
 use quorate_guest::prelude::*;
 use quorate_sim::Sim;
+
+use super::objections::objections;
 
 const POINTS: Map<u32, u32> = Map::new("points");
 
@@ -39,19 +41,66 @@ version!(Branch, |cx| POINTS.insert(cx, &1, &10));
 version!(SameMigration, |cx| POINTS.insert(cx, &1, &10,));
 version!(Merged, |cx| POINTS.insert(cx, &1, &10).and_then(|()| POINTS.insert(cx, &2, &500)));
 
-fn warnings<Old: ExportedModule, New: ExportedModule>() -> String {
-    Sim::native::<Old>().upgrade_to::<New>(b"").unwrap().machine().upgrade_warnings().join("\n")
+fn refusal<Old: ExportedModule, New: ExportedModule>() -> String {
+    objections::<_, New>(Sim::native::<Old>()).join("\n")
 }
 
 #[test]
 fn migration_that_has_changed_or_is_new_is_reported_if_it_will_not_run() {
-    assert!(warnings::<Branch, Merged>().contains("version 1 has changed, but will not run"));
-    assert!(warnings::<WithoutMigration, Merged>().contains("version 1 is new, but will not run"));
+    assert!(refusal::<Branch, Merged>().contains("version 1 has changed, but will not run"));
+    assert!(refusal::<WithoutMigration, Merged>().contains("version 1 is new, but will not run"));
 }
 
 #[test]
-fn migration_that_runs_stays_or_is_deleted_has_no_warning() {
-    assert_eq!(warnings::<First, Merged>(), "");
-    assert_eq!(warnings::<Branch, SameMigration>(), "");
-    assert_eq!(warnings::<Branch, WithoutMigration>(), "");
+fn migration_that_runs_stays_or_is_deleted_has_no_objection() {
+    assert_eq!(refusal::<First, Merged>(), "");
+    assert_eq!(refusal::<Branch, SameMigration>(), "");
+    assert_eq!(refusal::<Branch, WithoutMigration>(), "");
+}
+
+/// Defines a module whose `init` stores these points.
+macro_rules! installing {
+    ($name:ident, $points:literal) => {
+        struct $name;
+
+        #[module(name = "club", collections(POINTS))]
+        impl $name {
+            #[init]
+            fn init(cx: &mut Context<Self>) -> Result<()> {
+                POINTS.insert(cx, &1, &$points)
+            }
+        }
+    };
+}
+
+installing!(WithInit, 10);
+installing!(SameInit, 10);
+installing!(OtherInit, 20);
+
+#[test]
+fn init_is_reported_if_it_would_leave_other_data() {
+    assert!(refusal::<First, WithInit>().starts_with("unrun-init: the new init sets points, but"));
+    assert!(refusal::<WithInit, OtherInit>().starts_with("unrun-init: "));
+    assert_eq!(refusal::<WithInit, SameInit>(), "");
+    assert_eq!(refusal::<WithInit, First>(), "");
+}
+
+#[test]
+fn init_whose_work_a_migration_does_has_no_objection() {
+    struct Both;
+
+    #[module(name = "club", state_version = 2, collections(POINTS))]
+    impl Both {
+        #[init]
+        fn init(cx: &mut Context<Self>) -> Result<()> {
+            POINTS.insert(cx, &1, &10)
+        }
+
+        #[migrate(from = 1)]
+        fn up(cx: &mut Context<Self>) -> Result<()> {
+            Self::init(cx)
+        }
+    }
+
+    assert_eq!(refusal::<First, Both>(), "");
 }

@@ -271,7 +271,9 @@ fn rollback_is_refused_once_a_new_field_has_a_value() {
 
 #[test]
 fn sequences_jobs_and_timers_can_be_renamed() {
-    let mut sim = filled().upgrade_to::<Renamed>(b"").unwrap();
+    let mut sim = filled();
+    sim.accept_change("cards.remark");
+    let mut sim = sim.upgrade_to::<Renamed>(b"").unwrap();
     // `fill` has taken the id 1, so the renamed sequence continues with 2. The mail has become a letter.
     assert_eq!(sim.take_next(), Ok((2, "hello".to_owned())));
     assert!(sim.state().keys().all(|key| key.starts_with(b"letters\0") || key == b"numbers\0"));
@@ -369,9 +371,19 @@ impl<M: ExportedModule> ExportedModule for Released<M> {
     };
 }
 
+/// Returns the filled module, with the consent that its types are not compared.
+fn unchecked() -> Sim<First> {
+    let mut sim = filled();
+    sim.accept_change("unchecked-types");
+    sim
+}
+
+fn released() -> Sim<Released<First>> {
+    unchecked().upgrade_to::<Released<First>>(b"").unwrap()
+}
+
 #[test]
 fn loss_is_found_over_a_module_without_a_description() {
-    let released = || filled().upgrade_to::<Released<First>>(b"").unwrap();
     assert_eq!(refusal::<_, Bare>(released()), refusal::<_, Bare>(filled()));
     released().upgrade_to::<WithRank>(b"").unwrap();
     released().upgrade_to::<Renamed>(b"").unwrap();
@@ -385,24 +397,30 @@ fn loss_is_found_in_a_module_without_a_description() {
         "mails: the collection has data, and the new module lacks it",
         "cards.remark: the new module lacks this field, and would erase its values, at the key 12",
     ];
-    assert_eq!(changes(&refusal::<_, Released<Bare>>(filled())), expected);
+    assert_eq!(changes(&refusal::<_, Released<Bare>>(unchecked())), expected);
 }
 
 #[test]
-fn check_says_what_a_missing_description_hides() {
-    let released = || filled().upgrade_to::<Released<First>>(b"").unwrap();
+fn loss_is_found_between_two_modules_without_a_description() {
+    let refusal = refusal::<_, Released<Bare>>(released());
+    let names: Vec<_> =
+        changes(&refusal).into_iter().filter_map(|line| line.split(':').next()).collect();
+    assert_eq!(names, ["cards.remark", "ids", "mails"]);
+    released().upgrade_to::<Released<WithRank>>(b"").unwrap();
+}
+
+#[test]
+fn missing_description_is_an_objection() {
     assert_eq!(
-        released().upgrade_to::<Released<Bare>>(b"").unwrap().machine().upgrade_warnings(),
-        ["neither module describes its types, so the data was not searched for lost values"]
+        changes(&refusal::<_, Released<First>>(filled())),
+        [
+            "unchecked-types: the new module does not describe its types, so keys, units and timers were not compared"
+        ]
     );
     assert_eq!(
         released().upgrade_to::<WithRank>(b"").unwrap().machine().upgrade_warnings(),
         [
-            "the active module does not describe its types, so keys, units and removed rows were not compared"
+            "unchecked-types: the active module does not describe its types, so keys, units and removed rows were not compared"
         ]
-    );
-    assert_eq!(
-        released().machine().upgrade_warnings(),
-        ["the new module does not describe its types, so keys, units and timers were not compared"]
     );
 }

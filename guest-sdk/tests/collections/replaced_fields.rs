@@ -1,9 +1,11 @@
-//! The check of a deployment warns of a removed field if it cannot tell whether a new field has taken its place.
+//! The check of a deployment objects to a removed field if it cannot tell whether a new field has taken its place.
 
 use quorate_guest::Upgrade;
 use quorate_guest::native::ExportedModule;
 use quorate_guest::prelude::*;
 use quorate_sim::Sim;
+
+use super::objections::objections;
 
 #[derive(Serialize, Deserialize)]
 struct OldPatient {
@@ -59,15 +61,15 @@ fn without_history(OldPatient { name, address, .. }: OldPatient) -> Patient {
     Patient { name, address, ward: 3 }
 }
 
-fn warnings_of<N: ExportedModule>() -> Vec<String> {
+fn objections_to<N: ExportedModule>() -> Vec<String> {
     let mut sim = Sim::native::<First>();
     sim.fill().unwrap();
-    sim.upgrade_to::<N>(b"").unwrap().machine().upgrade_warnings().to_vec()
+    objections::<_, N>(sim)
 }
 
 fn replaced(path: &str) -> [String; 1] {
     [format!(
-        "the new module lacks {path}, and the check cannot tell whether new fields keep the values"
+        "{path}: the new module lacks this field, and the check cannot tell whether new fields keep its values"
     )]
 }
 
@@ -83,11 +85,11 @@ fn field_that_a_migration_forgets_beside_a_new_one_is_named() {
         }
     }
 
-    assert_eq!(warnings_of::<Forgetful>(), replaced("patients.history"));
+    assert_eq!(objections_to::<Forgetful>(), replaced("patients.history"));
 }
 
 #[test]
-fn dropped_field_has_no_warning() {
+fn dropped_field_has_no_objection() {
     struct Dropping;
 
     #[module(
@@ -103,11 +105,11 @@ fn dropped_field_has_no_warning() {
         }
     }
 
-    assert!(warnings_of::<Dropping>().is_empty());
+    assert!(objections_to::<Dropping>().is_empty());
 }
 
 #[test]
-fn moved_field_has_no_warning() {
+fn moved_field_has_no_objection() {
     struct Moving;
 
     #[module(name = "clinic", state_version = 2, collections(PATIENTS, HISTORIES))]
@@ -120,7 +122,7 @@ fn moved_field_has_no_warning() {
         }
     }
 
-    assert!(warnings_of::<Moving>().is_empty());
+    assert!(objections_to::<Moving>().is_empty());
 }
 
 #[test]
@@ -142,5 +144,5 @@ fn field_that_a_row_upgrade_may_ignore_is_named() {
     #[module(name = "clinic", state_version = 2, collections(UPGRADED))]
     impl Upgrading {}
 
-    assert_eq!(warnings_of::<Upgrading>(), replaced("patients.address"));
+    assert_eq!(objections_to::<Upgrading>(), replaced("patients.address"));
 }

@@ -316,7 +316,12 @@ const MIGRATED_USERS: Table<u32, User> = Table::new("users", &[&BY_NAME, &BY_AGE
 
 struct Migrating;
 
-#[module(name = "users", state_version = 2, collections(NOTES, MIGRATED_USERS))]
+#[module(
+    name = "users",
+    state_version = 2,
+    collections(NOTES, MIGRATED_USERS),
+    dropped("users.age")
+)]
 impl Migrating {
     /// Makes everybody a year older. The argument `map` undoes that, and bypasses the indexes. So does `row`, for the
     /// first user.

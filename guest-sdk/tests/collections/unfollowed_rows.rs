@@ -1,4 +1,4 @@
-//! The check of a deployment warns of a migration that removes rows, or changes binary ones.
+//! The check of a deployment objects to a migration that removes rows, or changes binary ones.
 
 use std::collections::BTreeMap;
 
@@ -6,6 +6,8 @@ use quorate_guest::Postcard;
 use quorate_guest::native::ExportedModule;
 use quorate_guest::prelude::*;
 use quorate_sim::Sim;
+
+use super::objections::names;
 
 #[derive(Serialize, Deserialize)]
 struct Patient {
@@ -86,16 +88,10 @@ fn move_patients<M: Module>(
     Ok(())
 }
 
-fn warnings_of<N: ExportedModule>() -> Vec<String> {
+fn objections_to<N: ExportedModule>() -> Vec<String> {
     let mut sim = Sim::native::<First>();
     sim.fill().unwrap();
-    sim.upgrade_to::<N>(b"").unwrap().machine().upgrade_warnings().to_vec()
-}
-
-fn missing(paths: &str) -> [String; 1] {
-    [format!(
-        "the migration removes rows of patients, and no other row gets their values of {paths}"
-    )]
+    names::<_, N>(sim)
 }
 
 #[test]
@@ -105,23 +101,23 @@ fn field_that_is_forgotten_in_a_move_is_named() {
             PEOPLE.insert(cx, &old.name.clone(), &Patient { history: None, ..old })
         })
     });
-    assert_eq!(warnings_of::<ToPeople>(), missing("patients.history"));
+    assert_eq!(objections_to::<ToPeople>(), ["patients.history"]);
 
     version!(Renumbered(), |cx| {
         move_patients(cx, |cx, id, old| {
             PATIENTS.insert(cx, &(id + 10_000), &Patient { visits: BTreeMap::new(), ..old })
         })
     });
-    assert_eq!(warnings_of::<Renumbered>(), missing("patients.visits.*.cents"));
+    assert_eq!(objections_to::<Renumbered>(), ["patients.visits.*.cents"]);
 }
 
 #[test]
-fn complete_move_has_no_warning() {
+fn complete_move_has_no_objection() {
     version!(Moved(), |cx| {
         IDS.next(cx)?;
         move_patients(cx, |cx, _, old| PEOPLE.insert(cx, &old.name, &old))
     });
-    assert!(warnings_of::<Moved>().is_empty());
+    assert!(objections_to::<Moved>().is_empty());
 }
 
 #[test]
@@ -131,17 +127,14 @@ fn row_that_is_overwritten_by_a_moved_one_is_named() {
         PATIENTS.remove(cx, &1)?;
         PATIENTS.insert(cx, &2, &moved)
     });
-    let expected = [
-        "the migration removes or overwrites rows of patients, and no other row gets their values of \
-        patients.name, patients.visits.*.cents",
-    ];
-    assert_eq!(warnings_of::<Colliding>(), expected);
+    let expected = ["patients.name", "patients.visits.*.cents"];
+    assert_eq!(objections_to::<Colliding>(), expected);
 
     // Each row takes the key of one that has moved before.
     version!(Shifted(), |cx| {
         move_patients(cx, |cx, id, old| PATIENTS.insert(cx, &(id - 1), &old))
     });
-    assert!(warnings_of::<Shifted>().is_empty());
+    assert!(objections_to::<Shifted>().is_empty());
 }
 
 #[test]
@@ -149,16 +142,16 @@ fn value_may_move_into_a_key_or_be_dropped() {
     version!(OnlyNames(dropped("patients.history", "patients.visits")), |cx| {
         move_patients(cx, |cx, _, old| NAMES.insert(cx, &old.name).map(drop))
     });
-    assert!(warnings_of::<OnlyNames>().is_empty());
+    assert!(objections_to::<OnlyNames>().is_empty());
 }
 
 #[test]
 fn deleted_row_is_named_unless_its_collection_is_dropped() {
     version!(Filtered(), |cx| { PATIENTS.remove(cx, &7).map(drop) });
-    assert_eq!(warnings_of::<Filtered>(), missing("patients.name, patients.visits.*.cents"));
+    assert_eq!(objections_to::<Filtered>(), ["patients.name", "patients.visits.*.cents"]);
 
     version!(Deleted(dropped("patients")), |cx| { cx.delete_collection("patients") });
-    assert!(warnings_of::<Deleted>().is_empty());
+    assert!(objections_to::<Deleted>().is_empty());
 }
 
 #[test]
@@ -168,13 +161,11 @@ fn rows_are_followed_into_a_renamed_collection() {
         cx.rename_collection("patients", "guests")?;
         GUESTS.remove(cx, &7).map(drop)
     });
-    assert_eq!(warnings_of::<Renamed>(), missing("patients.name, patients.visits.*.cents"));
+    assert_eq!(objections_to::<Renamed>(), ["patients.name", "patients.visits.*.cents"]);
 }
 
 #[test]
 fn changed_binary_rows_are_not_passed_in_silence() {
     version!(Halved(), |cx| { FEES.migrate(cx, |(first, _): (u64, u64)| (first, 0)) });
-    let expected =
-        ["the migration changes rows of fees, and only rows of JSON are searched for lost values"];
-    assert_eq!(warnings_of::<Halved>(), expected);
+    assert_eq!(objections_to::<Halved>(), ["fees"]);
 }

@@ -1,4 +1,4 @@
-//! The check of a rollback warns of the values that the way back erases, but keeps that way open.
+//! The check of a rollback objects to each value that the way back does not return.
 
 use std::time::Duration;
 
@@ -6,6 +6,8 @@ use quorate_guest::Upgrade;
 use quorate_guest::native::ExportedModule;
 use quorate_guest::prelude::*;
 use quorate_sim::Sim;
+
+use super::objections::names;
 
 #[derive(Serialize, Deserialize)]
 struct OldLoan {
@@ -58,24 +60,20 @@ macro_rules! version {
 }
 
 /// Deploys `N`, and rolls it back once its rows are converted.
-fn warnings_of_rollback<N: ExportedModule>() -> Vec<String> {
+fn objections_to_rollback<N: ExportedModule>() -> Vec<String> {
     let mut sim = Sim::native::<First>();
     sim.fill().unwrap();
     let mut sim = sim.upgrade_to::<N>(b"").unwrap();
     sim.advance(Duration::from_secs(60));
-    sim.upgrade_to::<First>(b"").unwrap().machine().upgrade_warnings().to_vec()
-}
-
-fn erased(path: &str) -> [String; 1] {
-    [format!("the way back erases values of {path}")]
+    names::<_, First>(sim)
 }
 
 #[test]
-fn complete_way_back_has_no_warning() {
+fn complete_way_back_has_no_objection() {
     version!(Complete, |cx| {
         OLD_LOANS.migrate(cx, |new: Loan| OldLoan { comment: new.remark, phone: new.phone })
     });
-    assert!(warnings_of_rollback::<Complete>().is_empty());
+    assert!(objections_to_rollback::<Complete>().is_empty());
 }
 
 #[test]
@@ -83,7 +81,7 @@ fn field_that_the_way_back_forgets_is_named() {
     version!(Forgetful, |cx| {
         OLD_LOANS.migrate(cx, |new: Loan| OldLoan { comment: new.remark, phone: None })
     });
-    assert_eq!(warnings_of_rollback::<Forgetful>(), erased("loans.phone"));
+    assert_eq!(objections_to_rollback::<Forgetful>(), ["loans.phone"]);
 }
 
 #[test]
@@ -91,27 +89,17 @@ fn renamed_field_that_comes_back_empty_is_named() {
     version!(Emptying, |cx| {
         OLD_LOANS.migrate(cx, |new: Loan| OldLoan { comment: String::new(), phone: new.phone })
     });
-    assert_eq!(
-        warnings_of_rollback::<Emptying>(),
-        [
-            "the new module lacks loans.remark, and the check cannot tell whether new fields keep the values"
-        ]
-    );
+    assert_eq!(objections_to_rollback::<Emptying>(), ["loans.remark"]);
 }
 
 #[test]
 fn row_that_the_way_back_removes_is_named() {
     version!(Removing, |cx| LOANS.remove(cx, &1).map(drop));
-    assert_eq!(
-        warnings_of_rollback::<Removing>(),
-        [
-            "the migration removes rows of loans, and no other row gets their values of loans.phone, loans.remark"
-        ]
-    );
+    assert_eq!(objections_to_rollback::<Removing>(), ["loans"]);
 }
 
 #[test]
-fn row_upgrade_that_restores_each_row_needs_no_warning_on_the_way_back() {
+fn row_upgrade_that_restores_each_row_needs_no_objection_on_the_way_back() {
     const REVERSE: Upgrade<OldLoan, Loan> = Upgrade::new(2, |old: OldLoan| Loan {
         remark: old.comment.chars().rev().collect(),
         phone: old.phone,
@@ -124,7 +112,7 @@ fn row_upgrade_that_restores_each_row_needs_no_warning_on_the_way_back() {
     #[module(name = "library", state_version = 2, collections(UPGRADED))]
     impl Reversing {}
 
-    assert_eq!(warnings_of_rollback::<Reversing>(), Vec::<String>::new());
+    assert_eq!(objections_to_rollback::<Reversing>(), Vec::<String>::new());
 }
 
 #[test]
@@ -138,5 +126,16 @@ fn field_that_the_way_back_of_a_row_upgrade_forgets_is_named() {
     #[module(name = "library", state_version = 2, collections(UPGRADED))]
     impl Upgrading {}
 
-    assert_eq!(warnings_of_rollback::<Upgrading>(), erased("loans.phone"));
+    assert_eq!(objections_to_rollback::<Upgrading>(), ["loans.phone"]);
+}
+
+#[test]
+fn value_that_the_way_back_changes_is_named() {
+    version!(Cutting, |cx| {
+        OLD_LOANS.migrate(cx, |new: Loan| OldLoan {
+            comment: new.remark.chars().take(2).collect(),
+            phone: new.phone,
+        })
+    });
+    assert_eq!(objections_to_rollback::<Cutting>(), ["loans.remark"]);
 }

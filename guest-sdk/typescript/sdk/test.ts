@@ -43,7 +43,7 @@ export interface ModuleOptions {
 }
 
 export interface UpgradeOptions extends ModuleOptions {
-  /** Collections and fields whose data this and later upgrades may lose or reinterpret, as with `--accept cards.remark`. */
+  /** The names of the objections despite which this and later upgrades go on, as with `--accept cards.remark`. */
   accept?: string[];
 }
 

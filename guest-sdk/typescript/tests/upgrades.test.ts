@@ -47,12 +47,13 @@ test("a large table is filled in steps, and an unchanged index causes no further
   assert.deepEqual([await sim.query.find("lot 3500"), await sim.timers()], [3500, []]);
 });
 
-test("an upgrade shows the warnings of its check", async () => {
+test("a possible loss stops an upgrade, until the test accepts it", async () => {
   const sim = await (await start(3)).upgrade(shop2, SECOND);
   assert.deepEqual(sim.upgradeWarnings, []);
-  await sim.upgrade(shop3, THIRD);
+  await assert.rejects(sim.upgrade(shop3, THIRD), /lots\.euros: /);
+  await sim.upgrade(shop3, { ...THIRD, accept: ["lots.euros"] });
   assert.deepEqual(sim.upgradeWarnings, [
-    "the new module lacks lots.euros, and the check cannot tell whether new fields keep the values",
+    "lots.euros: the new module lacks this field, and the check cannot tell whether new fields keep its values",
   ]);
 });
 

@@ -1,29 +1,33 @@
 //! The reports of the two ways to try a module before it is activated.
 //!
 //! A *dry run* activates the module on a copy of the state, and replays recent commands with it. The *check* precedes
-//! each deployment, and looks for changes that break clients or lose data.
+//! each deployment, and gives its verdict. A dry run has the same verdict.
 //!
 //! # Routes
 //!
-//! `POST /v1/modules/HASH/check[?data=false]` (leader) checks an uploaded module. It takes the same body as the
+//! `POST /v1/modules/HASH/check` (leader) checks an uploaded module. It takes the same body as the
 //! request that activates a module, and returns a [`CheckReport`]. If the check of this module is already running, the
 //! request waits for its result.
 //!
-//! `POST /v1/modules/dry-run[?mode=MODE][&argument-bytes=N][&wait-ms=M]` (leader) takes the file of a module, and
-//! returns a [`DryRunReport`]. To pass an argument to the module's migration, append it to the file, and set
+//! `POST /v1/modules/dry-run[?mode=MODE][&argument-bytes=N][&wait-ms=M][&max-pause-ms=P][&deployment=true]` (leader)
+//! takes the file of a module, and returns a [`DryRunReport`]. To pass an argument to the module's migration, append it to the file, and set
 //! `argument-bytes` to its length. `wait-ms` is the time for the check of the data: 10,000 by default, and at most
-//! 240,000.
+//! 240,000. `max-pause-ms` and `deployment` are as in an activation.
+
+use std::fmt;
 
 use quorate_schema::Change;
-pub use quorate_upgrade::DataChange;
 use serde::{Deserialize, Serialize};
 
-use crate::text;
+use crate::{Objection, text};
 
 /// The result of the check before an activation.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct CheckReport {
+    /// The verdict, with the objections that the request accepts. A long check answers early if it already has one that
+    /// is not accepted, and may later find more. Absent on nodes of 0.1.6 and older, which give no verdict.
+    pub objections: Option<Vec<Objection>>,
     /// Changes that clients of the active module notice, the worst first.
     pub changes: Vec<Change>,
     /// Null if the activation keeps no data, if the migration fails, or if the module does not export
@@ -36,7 +40,7 @@ pub struct CheckReport {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lacks_check: bool,
     /// The conditions under which the data will refuse a rollback, or need consent for it. Each continues the sentence
-    /// "this closes the way back". Absent if there are none, and on nodes of 0.1.5 and older.
+    /// "this closes the way back". Absent if there are none, and in a rollback.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub closes_way_back: Vec<String>,
 }
@@ -47,6 +51,18 @@ pub struct ExpectedPause {
     pub milliseconds: u64,
     /// Number of log entries that migrate the data and fill the indexes.
     pub steps: u32,
+}
+
+/// Writes a phrase such as "about 2.5 s, in 3 steps".
+impl fmt::Display for ExpectedPause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let seconds = self.milliseconds as f64 / 1000.0;
+        let decimals = usize::from(seconds < 10.0);
+        match self.steps {
+            1 => write!(f, "about {seconds:.decimals$} s, in one step"),
+            steps => write!(f, "about {seconds:.decimals$} s, in {steps} steps"),
+        }
+    }
 }
 
 /// The result of a dry run.
@@ -69,6 +85,8 @@ pub struct DryRunReport {
     /// Version of the active module.
     pub active_version: Option<String>,
     pub transition: Transition,
+    /// As in [`CheckReport`].
+    pub objections: Option<Vec<Objection>>,
     pub migration: Option<MigrationReport>,
     /// Null if the migration failed, or if the module does not export `quorate_check_data`.
     pub data_check: Option<DataCheckReport>,
@@ -115,9 +133,16 @@ pub struct MigrationReport {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
     pub milliseconds: f64,
-    /// The fuel that the module has used, and its limit. Fuel measures executed instructions.
+    /// The part of that time in which commands would wait.
+    #[serde(default)]
+    pub pause: ExpectedPause,
+    /// The fuel that the module has used in all steps. Fuel measures executed instructions.
     #[serde(with = "text")]
     pub fuel: u64,
+    /// The fuel of the costliest step.
+    #[serde(default, with = "text")]
+    pub step_fuel: u64,
+    /// The limit of fuel for one step.
     #[serde(with = "text")]
     pub fuel_max: u64,
     /// Keys that the module looked up or scanned.
@@ -168,34 +193,44 @@ pub struct DataCheckReport {
     /// The invariants that were checked, and hold.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub invariants: Vec<String>,
-    /// Data that the module would lose, or read with another meaning. A broken invariant has the place `invariant NAME`.
+    /// The objections that concern the data, and that the request has not accepted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub changes: Vec<DataChange>,
-    /// Says what was not compared with the active module.
+    /// Remarks that need no consent.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
-    /// True if the activation converts the data, and the warnings leave open whether it keeps all values.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub may_lose_data: bool,
+}
+
+/// An [`Objection`] that concerns the data.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DataChange {
+    /// The name of the objection.
+    pub place: String,
+    pub text: String,
+    pub remedy: String,
 }
 
 impl DataCheckReport {
-    /// Sets `changes`, and summarises them in `error`. CLIs of release 0.1.2 refuse a module only if `error` is set.
-    pub fn set_changes(&mut self, changes: Vec<DataChange>) {
-        let describe = |change: &DataChange| format!("{change} ({})", change.remedy);
-        let descriptions: Vec<String> = changes.iter().map(describe).collect();
-        self.error = if descriptions.is_empty() { None } else { Some(descriptions.join("; ")) };
-        self.changes = changes;
-    }
-
-    /// Removes the changes that an operator has accepted. `field_paths` names them, as in `cards.remark`.
-    pub fn accept(&mut self, field_paths: &[String]) {
-        // Without changes, `error` can be about a value that cannot be decoded. That error must stay.
-        if self.changes.is_empty() {
+    /// Sets `changes` to the objections about the data that are not `accepted`, and summarises them in `error`.
+    pub fn set_changes(&mut self, verdict: &[Objection], accepted: &[String]) {
+        if self.unreadable().is_some() {
             return;
         }
-        let refused = self.changes.iter().filter(|change| !field_paths.contains(&change.place));
-        self.set_changes(refused.cloned().collect());
+        self.changes.clear();
+        let mut summary = Vec::new();
+        for objection in verdict {
+            if objection.kind.concerns_data() && !objection.is_accepted(accepted) {
+                summary.push(format!("{objection} ({})", objection.remedy));
+                let Objection { name: place, text, remedy, .. } = objection.clone();
+                self.changes.push(DataChange { place, text, remedy });
+            }
+        }
+        self.error = if summary.is_empty() { None } else { Some(summary.join("; ")) };
+    }
+
+    /// Returns the error if a value cannot be decoded. No consent overrides that.
+    pub fn unreadable(&self) -> Option<&str> {
+        self.error.as_deref().filter(|_| self.changes.is_empty())
     }
 }
 

@@ -44,7 +44,7 @@ const OTHER_FILES: [&str; 6] = [
     "offer.rs",
     "../../schema/src/changes.rs",
     "../../upgrade/src/background.rs",
-    "../../upgrade/src/change.rs",
+    "../../upgrade/src/objection.rs",
     "../../upgrade/src/declared.rs",
     "../../../protocol/layout/src/place.rs",
 ];

@@ -18,9 +18,9 @@
 //! `module-superseded` if a different module is active. If the nodes have not compiled the module within `wait-ms`, the
 //! error is `module-not-ready`.
 //!
-//! An activation first checks the data, and may fail with `module-data-unreadable` or `module-loses-data`. It does not
-//! check whether clients break. If the module has passed a check in the last minute, the activation
-//! checks only the writes since then. If that check had `data=false`, the activation checks no data either.
+//! An activation first checks the module. It is refused unless `accept` names each [`Objection`] of the verdict. The
+//! field `objections` of the error lists the others. `module-data-unreadable` cannot be accepted. If the module has
+//! passed a check in the last minute, the activation checks only the writes since then.
 //!
 //! # Other routes
 //!
@@ -288,16 +288,16 @@ pub struct ActivationOptions {
     /// The argument of `quorate_init` or `quorate_migrate`, in hexadecimal.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub argument: Option<String>,
-    /// Field paths, such as `cards.remark`, whose data the module may lose or reinterpret.
+    /// The names of the objections despite which the module is activated, such as `cards.remark`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub accept: Vec<String>,
     /// Skips the check of the data: the node neither decodes the data nor compares its types.
     #[serde(default, skip_serializing_if = "is_default")]
     pub skip_data_check: bool,
-    /// The warnings that an earlier check has shown. If this is set, and newer rows cause any other warning, the module
-    /// is not activated.
+    /// A longer pause of commands is the objection `long-pause`. By default 5,000 for a deployment, and no limit for a
+    /// rollback.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub known_warnings: Option<Vec<String>>,
+    pub max_pause_ms: Option<u64>,
     /// Records the activation as a deployment, which a rollback undoes. Without this, a return to an earlier module is
     /// itself a rollback.
     #[serde(default, skip_serializing_if = "is_default")]

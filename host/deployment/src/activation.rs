@@ -21,6 +21,7 @@ use crate::compile::readiness::Quorum;
 use crate::error::{ActivationFailure, Error};
 use crate::log::ModuleLog;
 use crate::manager::ModuleManager;
+use crate::verdict::Terms;
 
 /// Interval at which `wait_until_not_migrating` looks at the state again.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -39,8 +40,7 @@ pub struct ActivationRequest {
     pub wait: Duration,
     /// The argument of the module's `init` or `migrate`.
     pub argument: Vec<u8>,
-    /// The only warnings that the check of the data may have. `None` allows all.
-    pub known_warnings: Option<Vec<String>>,
+    pub terms: Terms,
 }
 
 impl ActivationRequest {
@@ -100,7 +100,8 @@ impl Permit {
 }
 
 impl ModuleManager {
-    /// Activates a stored module on every node at the same log index.
+    /// Activates a stored module on every node at the same log index, without a verdict. Operators get
+    /// [`ModuleManager::check_and_activate`].
     ///
     /// If several requests expect the same active module, one of them succeeds. During a migration
     /// there are three cases: a request for its target waits for the end, a request for the active
@@ -154,11 +155,6 @@ impl ModuleManager {
         let operation = method.operation(expected, request.hash, request.argument.clone());
         let hook_name = hook(&operation);
         let Permit { hold, rebuild, warnings } = permit.await?;
-        if let Some(known) = &request.known_warnings
-            && warnings.iter().any(|warning| !known.contains(warning))
-        {
-            return Err(Error::CheckUnfinished("the newest writes cause a new warning"));
-        }
         let proposed = self.propose_activation(operation, hold, rebuild).await?;
         // The entry may have begun a migration. Release the lock before waiting for its end, so that another request
         // can abort it.

@@ -2,40 +2,40 @@
 //!
 //! For example, an operator deploys a module that drops the field `cards.remark`:
 //!
-//! 1. [`ModuleManager::check`] starts a check of all data, and waits for its result, the *verdict*. Here the verdict
-//!    has one finding: the remarks would be lost. The report also lists the changes that would break clients.
-//! 2. The operator allows this loss, by passing `cards.remark` in the list `accepted`.
-//! 3. [`ModuleManager::check_and_activate`] requires a verdict whose findings are all accepted. It waits until the
+//! 1. [`ModuleManager::check`] starts a check of all data, and waits for the verdict. Here that has one objection: the
+//!    remarks would be lost.
+//! 2. The operator allows this loss, by naming `cards.remark` in the [`Terms`] of the next request.
+//! 3. [`ModuleManager::check_and_activate`] requires that its own request accepts each objection. It waits until the
 //!    check has also covered the rows that were written meanwhile, and then activates the module.
 //!
 //! A check can take longer than a request may, so it runs on its own thread, as a [`CheckTask`]. A request can join it
-//! only if both have the same *subject*: the same active module, new module, and argument for the migration.
+//! only if both have the same *subject*: the same active module, new module, argument for the migration, and direction.
 
 pub(crate) mod candidate;
 mod check_task;
 pub(crate) mod client_changes;
 pub(crate) mod data_check;
-mod full_check;
+pub(crate) mod full_check;
 pub(crate) mod history;
 pub(crate) mod scratch_state;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_admin_api::{CheckProgress, CheckReport, ExpectedPause};
-use quorate_core::module::{Manifest, ModuleHash};
+use quorate_admin_api::{CheckProgress, CheckReport};
+use quorate_core::module::ModuleHash;
 use quorate_core::query;
 use quorate_core::records::ActiveModule;
 use quorate_core::state::Fault;
 use quorate_engine::THREAD_STACK_BYTES;
-use quorate_runtime::drive::Instant;
 
 use self::candidate::{Candidate, CompiledCandidate};
-use self::check_task::{CheckSubject, CheckTask, EXPIRY_TIME, Verdict};
-use self::client_changes::{ModuleChanges, ModuleVersion};
+use self::check_task::{CheckSubject, CheckTask};
 use self::full_check::FullCheck;
 use crate::activation::{ActivationMethod, Permit};
-use crate::{ActivatedModule, ActivationRequest, Error, ModuleManager};
+use crate::course::Course;
+use crate::verdict::{DataVerdict, ModuleChanges};
+use crate::{ActivatedModule, ActivationRequest, Error, ModuleManager, Terms};
 
 /// Interval at which a waiting request looks at the check.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -45,104 +45,117 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 pub(crate) struct Checks {
     /// The running or most recent check. Checks run one at a time.
     newest: Option<Arc<CheckTask>>,
-    /// The activations for which the operator has skipped the check of the data. A CLI of release 0.1.2 says so only in
-    /// its request to check, and not again in its request to activate.
-    skipped: Vec<SkippedCheck>,
-}
-
-#[derive(Debug)]
-struct SkippedCheck {
-    subject: CheckSubject,
-    requested_at: Instant,
-}
-
-impl SkippedCheck {
-    fn has_expired(&self, now: Instant) -> bool {
-        now.saturating_duration_since(self.requested_at) >= EXPIRY_TIME
-    }
 }
 
 /// A module that has passed admission (the static checks of its code), and would replace the active one.
 struct Replacement {
     subject: CheckSubject,
     active: ActiveModule,
-    /// The manifest of the new module.
-    manifest: Manifest,
-    /// False if the new module starts with empty data, so that there is none to check.
-    keeps_data: bool,
     candidate: Arc<Candidate>,
 }
 
+/// The two parts of a verdict.
+struct Examination {
+    changes: ModuleChanges,
+    data: DataVerdict,
+    /// `None` if the data is not kept, or its check is skipped.
+    task: Option<Arc<CheckTask>>,
+}
+
 impl ModuleManager {
-    /// Checks a stored module once the nodes have compiled it, and changes nothing. Without `checks_data`, it only
-    /// looks for changes that clients would notice.
+    /// Gives the verdict on a stored module once the nodes have compiled it, and changes nothing.
     ///
-    /// `accepted` lists the collections and fields that the operator allows to change, and the report leaves them out.
     /// Cancel-safe: a repeated request joins the check that has begun.
     ///
     /// # Errors
     /// Those that [`ModuleManager::activate`] returns before it proposes anything, [`Error::CheckUnfinished`], and
     /// [`Error::NotActivated`] if the activation would fail after several steps.
-    pub async fn check(
-        &self,
-        request: &ActivationRequest,
-        checks_data: bool,
-        accepted: &[String],
-    ) -> Result<CheckReport, Error> {
-        let mut report = CheckReport::default();
-        if checks_data {
-            // The *pause* is the time for which the activation will make commands wait. It is zero unless the check
-            // below measures one.
-            report.pause = Some(ExpectedPause::default());
+    pub async fn check(&self, request: &ActivationRequest) -> Result<CheckReport, Error> {
+        let terms = &request.terms;
+        let pause_of = |data: &DataVerdict| Some(data.pause).filter(|_| !terms.skips_data_check);
+        let Some(replacement) = self.prepare_replacement(request).await? else {
+            let pause = pause_of(&DataVerdict::default());
+            return Ok(CheckReport {
+                objections: Some(Vec::new()),
+                pause,
+                ..CheckReport::default()
+            });
+        };
+        let Examination { changes, mut data, task } =
+            self.examine(&replacement, terms, CheckTask::can_serve_check).await?;
+        if let Err(unfinished @ Error::CheckUnfinished(_)) = changes.require_consent(&data, terms) {
+            return Err(unfinished);
         }
-        let Some(replacement) = self.prepare_replacement(request).await? else { return Ok(report) };
-        self.set_skipped(&replacement.subject, !checks_data);
-        if checks_data && replacement.keeps_data {
-            let task = self
-                .join_or_start_check(&replacement, |task| task.can_serve_check(accepted))
-                .await?;
-            // `accepting` removes the accepted findings. A check with many findings stops early, so even if all are
-            // accepted, unchecked rows may have more. `accepting` fails in that case.
-            let verdict = self.wait_for_verdict(&task, accepted).await?.accepting(accepted)?;
-            // Empty data gets the warning too, because a command can write before the activation.
-            report.lacks_check = verdict.data.is_none();
-            report.data = verdict.data;
-            report.pause = Some(verdict.pause);
+        let objections = changes.verdict(&data, terms);
+        if let Some(report) = &mut data.report {
+            report.set_changes(&objections, &terms.accepted);
         }
-        // A module with a different name is a different service, with clients of its own.
-        if replacement.active.manifest.name == replacement.manifest.name {
-            let changes = self.compare_modules(replacement).await?;
-            report.changes = changes.for_clients;
-            report.closes_way_back = changes.closes_way_back;
-        }
-        Ok(report)
+        Ok(CheckReport {
+            objections: Some(objections),
+            changes: changes.for_clients,
+            pause: pause_of(&data),
+            lacks_check: task.is_some() && data.report.is_none(),
+            data: data.report,
+            closes_way_back: changes.closes_way_back,
+        })
     }
 
-    /// Like [`ModuleManager::activate`], but only if the data passes the check. Reuses a check that has just passed.
+    /// Like [`ModuleManager::activate`], but only if the request accepts each objection. Reuses a check that has just
+    /// passed.
     ///
     /// # Errors
-    /// Also [`Error::DataUnreadable`], [`Error::LosesData`], and those of [`ModuleManager::check`].
+    /// Also [`Error::DataUnreadable`], [`Error::Objections`], and those of [`ModuleManager::check`].
     pub async fn check_and_activate(
         &self,
         request: &ActivationRequest,
-        accepted: &[String],
     ) -> Result<ActivatedModule, Error> {
-        let needs_check = |replacement: &Replacement| {
-            replacement.keeps_data && !self.is_skipped(&replacement.subject)
+        let Some(replacement) = self.prepare_replacement(request).await? else {
+            // If a module has become active since, it needs a verdict, which the repeated request gets.
+            let first_module = async {
+                if self.active_module()?.is_none() {
+                    Ok(Permit::UNCHECKED)
+                } else {
+                    Err(Error::Busy)
+                }
+            };
+            return self.activate_after(request, first_module).await;
         };
-        let Some(replacement) = self.prepare_replacement(request).await?.filter(needs_check) else {
-            return self.activate(request).await;
-        };
-        let task = self
-            .join_or_start_check(&replacement, |task| task.can_serve_activation(accepted))
-            .await?;
-        let verdict = self.wait_for_verdict(&task, accepted).await?;
-        // The task has collected the `accepted` lists of this request and of the earlier ones for this check.
-        verdict.require_pass(&task.accepted())?;
+        let terms = &request.terms;
+        let Examination { changes, data, task } =
+            self.examine(&replacement, terms, CheckTask::can_serve_activation).await?;
+        changes.require_consent(&data, terms)?;
         // The verdict is valid only as long as the same module is active.
         let request =
             ActivationRequest { expected: Some(replacement.active.hash), ..request.clone() };
-        self.activate_after(&request, self.wait_for_permit(&task)).await
+        match task {
+            Some(task) => self.activate_after(&request, self.wait_for_permit(&task, terms)).await,
+            None => self.activate(&request).await,
+        }
+    }
+
+    /// Compares the modules, and waits for the check of the data. `can_join` says whether an earlier check will do.
+    async fn examine(
+        &self,
+        replacement: &Replacement,
+        terms: &Terms,
+        can_join: fn(&CheckTask, &Terms) -> bool,
+    ) -> Result<Examination, Error> {
+        if terms.skips_data_check || !replacement.candidate.keeps_data {
+            let changes = self.compare_modules(replacement).await?;
+            return Ok(Examination { changes, data: DataVerdict::default(), task: None });
+        }
+        let can_join =
+            |task: &CheckTask| task.subject == replacement.subject && can_join(task, terms);
+        let joined = self.checks.lock().newest.clone().filter(|task| can_join(task));
+        let task = match joined {
+            Some(task) => task,
+            None => {
+                let changes = self.compare_modules(replacement).await?;
+                self.join_or_start_check(replacement, &changes, can_join).await?
+            }
+        };
+        let data = self.wait_for_verdict(&task, terms).await?;
+        Ok(Examination { changes: task.changes.clone(), data, task: Some(task) })
     }
 
     /// Returns the progress of the check that this node runs.
@@ -188,21 +201,22 @@ impl ModuleManager {
         let method = self.activation_method(request.mode, Some(&active), &manifest)?;
         self.wait_until_ready(hash, request.quorum, request.wait).await?;
 
+        let keeps_data = method == ActivationMethod::Change;
+        let is_deployment = request.terms.is_deployment || !keeps_data;
         let candidate = Candidate {
             hash,
             code,
+            manifest,
+            argument: request.argument.clone(),
+            keeps_data,
+            course: Course::of(&*self.deps.state.view(), hash, is_deployment)?,
             operation: method.operation(Some(active.hash), hash, request.argument.clone()),
             active: Some(active.clone()),
             limits,
             check_time: None,
         };
-        Ok(Some(Replacement {
-            subject: CheckSubject::new(&active, request),
-            active,
-            manifest,
-            keeps_data: method == ActivationMethod::Change,
-            candidate: Arc::new(candidate),
-        }))
+        let subject = CheckSubject::new(&active, request);
+        Ok(Some(Replacement { subject, active, candidate: Arc::new(candidate) }))
     }
 
     /// Waits if `hash` would replace a module whose own migration is still cleaning up. These steps cannot be aborted,
@@ -216,53 +230,31 @@ impl ModuleManager {
         Ok(())
     }
 
-    /// Returns the changes that clients of the active module would notice, and those that close the way back.
-    async fn compare_modules(&self, replacement: Replacement) -> Result<ModuleChanges, Error> {
-        let Replacement { active, manifest, candidate, keeps_data, .. } = replacement;
-        let active_code = self.code(active.hash).await?;
+    async fn compare_modules(&self, replacement: &Replacement) -> Result<ModuleChanges, Error> {
+        let candidate = Arc::clone(&replacement.candidate);
+        if candidate.predecessor().is_none() {
+            return Ok(ModuleChanges::none(&candidate));
+        }
         // Only one such comparison runs at a time. It gets a thread of its own, so that the code of the modules does
         // not block the node. `watcher` tells it if the request has been dropped.
         let guard = Arc::clone(&self.client_check_turn).lock_owned().await;
         let deps = Arc::clone(&self.deps);
         self.on_own_thread(guard, move |watcher| async move {
-            let compiled = CompiledCandidate::new(&deps, &candidate, Arc::new(watcher)).await?;
-            let old =
-                ModuleVersion { hash: active.hash, manifest: &active.manifest, code: &active_code };
-            let new =
-                ModuleVersion { hash: candidate.hash, manifest: &manifest, code: &candidate.code };
-            compiled.compare_modules(old, new, keeps_data)
+            CompiledCandidate::new(&deps, &candidate, Arc::new(watcher)).await?.compare_modules()
         })
         .await
     }
 
-    /// Records whether the operator skips the check of the data for `subject`. Also drops the expired records.
-    fn set_skipped(&self, subject: &CheckSubject, is_skipped: bool) {
-        let now = self.deps.driver.now();
-        let mut checks = self.checks.lock();
-        checks.skipped.retain(|skipped| skipped.subject != *subject && !skipped.has_expired(now));
-        if is_skipped {
-            checks.skipped.push(SkippedCheck { subject: subject.clone(), requested_at: now });
-        }
-    }
-
-    fn is_skipped(&self, subject: &CheckSubject) -> bool {
-        let now = self.deps.driver.now();
-        let checks = self.checks.lock();
-        checks
-            .skipped
-            .iter()
-            .any(|skipped| skipped.subject == *subject && !skipped.has_expired(now))
-    }
-
-    /// Joins the newest check if it has the same subject, and `can_join` agrees. Otherwise starts a new check, which
+    /// Joins the newest check if `can_join` agrees. Otherwise starts a new check, which
     /// ends the newest one. If another deployment still needs that check, waits until it no longer does.
     async fn join_or_start_check(
         &self,
         replacement: &Replacement,
+        changes: &ModuleChanges,
         can_join: impl Fn(&CheckTask) -> bool,
     ) -> Result<Arc<CheckTask>, Error> {
         loop {
-            if let Some(task) = self.try_join_or_start_check(replacement, &can_join)? {
+            if let Some(task) = self.try_join_or_start_check(replacement, changes, &can_join)? {
                 return Ok(task);
             }
             self.mark_in_use(replacement.subject.hash);
@@ -275,12 +267,13 @@ impl ModuleManager {
     fn try_join_or_start_check(
         &self,
         replacement: &Replacement,
+        changes: &ModuleChanges,
         can_join: impl Fn(&CheckTask) -> bool,
     ) -> Result<Option<Arc<CheckTask>>, Error> {
         let now = self.deps.driver.now();
         let mut checks = self.checks.lock();
         if let Some(newest) = &checks.newest {
-            if newest.subject == replacement.subject && can_join(newest) {
+            if can_join(newest) {
                 return Ok(Some(Arc::clone(newest)));
             }
             if !newest.may_be_replaced_by(&replacement.subject, now) {
@@ -291,7 +284,7 @@ impl ModuleManager {
         if let Some(replaced) = checks.newest.take() {
             replaced.end(Err(Error::Busy));
         }
-        let task = self.start_check(replacement)?;
+        let task = self.start_check(replacement, changes.clone())?;
         checks.newest = Some(Arc::clone(&task));
         Ok(Some(task))
     }
@@ -307,8 +300,13 @@ impl ModuleManager {
     }
 
     /// Starts the thread that checks the data.
-    fn start_check(&self, replacement: &Replacement) -> Result<Arc<CheckTask>, Error> {
-        let task = Arc::new(CheckTask::new(replacement.subject.clone(), self.deps.driver.now()));
+    fn start_check(
+        &self,
+        replacement: &Replacement,
+        changes: ModuleChanges,
+    ) -> Result<Arc<CheckTask>, Error> {
+        let task =
+            Arc::new(CheckTask::new(replacement.subject.clone(), changes, self.deps.driver.now()));
         let task_of_thread = Arc::clone(&task);
         let candidate = Arc::clone(&replacement.candidate);
         let deps = Arc::clone(&self.deps);
@@ -325,15 +323,14 @@ impl ModuleManager {
         Ok(task)
     }
 
-    /// Waits for the findings of the check, and adds `accepted` to the changes that the task allows.
     async fn wait_for_verdict(
         &self,
         task: &CheckTask,
-        accepted: &[String],
-    ) -> Result<Verdict, Error> {
+        terms: &Terms,
+    ) -> Result<DataVerdict, Error> {
         loop {
             self.keep_check_alive(task)?;
-            if let Some(verdict) = task.deliver(accepted) {
+            if let Some(verdict) = task.deliver(terms) {
                 return verdict;
             }
             self.deps.driver.sleep(POLL_INTERVAL).await;
@@ -342,8 +339,8 @@ impl ModuleManager {
 
     /// Waits for the permit to propose the activation. The check gives it once it has also
     /// covered the writes since its verdict.
-    async fn wait_for_permit(&self, task: &CheckTask) -> Result<Permit, Error> {
-        let mut receiver = task.request_permit();
+    async fn wait_for_permit(&self, task: &CheckTask, terms: &Terms) -> Result<Permit, Error> {
+        let mut receiver = task.request_permit(terms);
         loop {
             self.keep_check_alive(task)?;
             tokio::select! {

@@ -19,8 +19,8 @@ mod trial_migration;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_admin_api::{DryRunReport, MigrationReport, Mode, Transition};
-use quorate_core::entry::{DataPolicy, Operation};
+use quorate_admin_api::{DryRunReport, ExpectedPause, MigrationReport, Mode, Transition};
+use quorate_core::entry::DataPolicy;
 use quorate_core::module::{Manifest, ModuleHash};
 use quorate_core::records::{ActiveModule, MigrationDirection};
 use quorate_core::{query, stored_modules};
@@ -29,10 +29,11 @@ use quorate_upgrade::{Findings, Rebuild, Scope, TrialState as _, WrittenCollecti
 use self::replay_comparison::ReplayComparison;
 use crate::activation::ActivationMethod;
 use crate::check::candidate::{Candidate, CompiledCandidate};
-use crate::check::client_changes::ModuleVersion;
-use crate::check::data_check::{CheckedData, report_of};
+use crate::check::data_check::CheckedData;
 use crate::check::scratch_state::ScratchState;
-use crate::{Error, ModuleManager};
+use crate::course::Course;
+use crate::verdict::DataVerdict;
+use crate::{Error, ModuleManager, Terms};
 
 /// Time for each migration of a dry run.
 const MIGRATION_TIME_MAX: Duration = Duration::from_secs(20);
@@ -55,6 +56,7 @@ impl ModuleManager {
         mode: Mode,
         argument: Vec<u8>,
         check_time: Duration,
+        terms: Terms,
     ) -> Result<DryRunReport, Error> {
         let guard = Arc::clone(&self.dry_run_turn).try_lock_owned().map_err(|_| Error::Busy)?;
         self.confirm_leader().await?;
@@ -74,17 +76,17 @@ impl ModuleManager {
         }
         let mut report =
             self.initial_report(hash, &code, &manifest, active.as_ref(), transition)?;
-        let mut replaced = None;
-        if let Some(active) = active
-            .clone()
-            .filter(|active| active.hash != hash && active.manifest.name == manifest.name)
-        {
-            replaced = Some((self.code(active.hash).await?, active));
-        }
+        let keeps_data = method == ActivationMethod::Change;
+        let course =
+            Course::of(&*self.deps.state.view(), hash, terms.is_deployment || !keeps_data)?;
         let candidate = Candidate {
             hash,
             code,
-            operation: method.operation(active_hash, hash, argument),
+            manifest,
+            keeps_data,
+            course,
+            operation: method.operation(active_hash, hash, argument.clone()),
+            argument,
             active,
             limits,
             check_time: Some(check_time),
@@ -92,15 +94,16 @@ impl ModuleManager {
         let deps = Arc::clone(&self.deps);
         self.on_own_thread(guard, move |watcher| async move {
             let compiled = CompiledCandidate::new(&deps, &candidate, Arc::new(watcher)).await?;
-            compiled.fill_report(&mut report).await?;
-            if let Some((code, active)) = &replaced {
-                let old = ModuleVersion { hash: active.hash, manifest: &active.manifest, code };
-                let new = ModuleVersion { hash, manifest: &manifest, code: &candidate.code };
-                let keeps_data = method == ActivationMethod::Change;
-                let changes = compiled.compare_modules(old, new, keeps_data)?;
-                report.changes = changes.for_clients;
-                report.closes_way_back = changes.closes_way_back;
+            let mut data = compiled.fill_report(&mut report).await?;
+            let changes = compiled.compare_modules()?;
+            let objections = changes.verdict(&data, &terms);
+            if let Some(check) = &mut data.report {
+                check.set_changes(&objections, &terms.accepted);
             }
+            report.objections = Some(objections);
+            report.data_check = data.report;
+            report.changes = changes.for_clients;
+            report.closes_way_back = changes.closes_way_back;
             Ok(report)
         })
         .await
@@ -128,6 +131,7 @@ impl ModuleManager {
             active: active.map(|active| active.hash.to_string()),
             active_version: active.map(|active| active.manifest.version.clone()),
             transition,
+            objections: None,
             migration: None,
             data_check: None,
             replay: None,
@@ -164,36 +168,39 @@ struct MigratedCopy<'a> {
 }
 
 impl CompiledCandidate<'_> {
-    /// Runs the steps of a dry run, and adds their results to `report`.
-    async fn fill_report(&self, report: &mut DryRunReport) -> Result<(), Error> {
+    /// Runs the steps of a dry run, and adds their results to `report`. Returns the result of the check of the data.
+    async fn fill_report(&self, report: &mut DryRunReport) -> Result<DataVerdict, Error> {
         let view = self.deps.state.view();
         if report.transition == Transition::None {
             // The candidate is active already, so it only reads its data.
             if query::migration(&*view)?.is_some() {
                 return Err(Error::Migrating);
             }
-            let findings =
-                self.check_everything(&ScratchState::new(view), &WrittenCollections::default())?;
-            report.data_check = findings.as_ref().map(report_of);
-            return Ok(());
+            let copy = ScratchState::new(view);
+            let findings = self.check_everything(&copy, &WrittenCollections::default())?;
+            return Ok(self.data_verdict(findings.as_ref(), &copy, ExpectedPause::default())?);
         }
         drop(view);
 
         let Some(mut migrated) = self.migrate_newest(&Rebuild::NONE, report).await? else {
-            return Ok(());
+            return Ok(DataVerdict::default());
         };
         let findings = self.check_everything(&migrated.copy, &migrated.written)?;
-        report.data_check = findings.as_ref().map(report_of);
+        let mut verdict =
+            self.data_verdict(findings.as_ref(), &*migrated.copy.base, ExpectedPause::default())?;
         let mut rebuild = Rebuild::NONE;
         if let Some(findings) = findings.filter(|findings| findings.needs_new_trial) {
             rebuild = findings.rebuild;
             let Some(with_indexes) = self.migrate_newest(&rebuild, report).await? else {
-                return Ok(());
+                return Ok(verdict);
             };
             migrated = with_indexes;
         }
         if self.candidate.active.is_none() {
-            return Ok(());
+            return Ok(verdict);
+        }
+        if let Some(migration) = report.migration.as_ref().filter(|_| self.candidate.keeps_data) {
+            verdict.pause = migration.pause;
         }
 
         let replay = report.replay.insert(self.replay_since_flush(&rebuild).await?);
@@ -202,7 +209,7 @@ impl CompiledCandidate<'_> {
         if replay.diverged_at.is_none() {
             self.repeat_on_newest_state(migrated.comparison, replay).await?;
         }
-        Ok(())
+        Ok(verdict)
     }
 
     /// Activates the candidate on a copy of the newest state. Returns `None` if that fails, and `report` says why.
@@ -227,9 +234,8 @@ impl CompiledCandidate<'_> {
         copy: &ScratchState,
         written: &WrittenCollections,
     ) -> Result<Option<Findings>, Error> {
-        let keeps_data = matches!(self.candidate.operation, Operation::Activate { .. });
         let without_past = ScratchState::new(copy.view());
-        let copy = if keeps_data { copy } else { &without_past };
+        let copy = if self.candidate.keeps_data { copy } else { &without_past };
         self.check_data(CheckedData {
             copy,
             written,

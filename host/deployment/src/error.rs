@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use quorate_admin_api::ErrorBody;
 use quorate_core::module::{ModuleHash, ModuleRejection, Trap};
 use quorate_core::records::NotActivated;
 use quorate_core::state::Fault;
@@ -55,8 +56,8 @@ pub enum Error {
     /// This error and the next two come from the check of the stored data that precedes an activation.
     #[error("the module cannot read the data: {0}")]
     DataUnreadable(String),
-    #[error("the module would lose or change stored data: {0}")]
-    LosesData(String),
+    #[error("{}", .0.message)]
+    Objections(Box<ErrorBody>),
     #[error("the check of the data did not finish, because {0}")]
     CheckUnfinished(&'static str),
     #[error("the data is being migrated")]
@@ -192,7 +193,7 @@ impl Error {
             Self::NotEmpty { .. } => "module-not-empty",
             Self::NoMigration { .. } => "module-state-version",
             Self::DataUnreadable(_) => "module-data-unreadable",
-            Self::LosesData(_) => "module-loses-data",
+            Self::Objections(refusal) => &refusal.code,
             Self::CheckUnfinished(_) => "module-check-unfinished",
             Self::Migrating | Self::OtherArgument => "module-migrating",
             Self::Splitting => "splitting",
@@ -205,7 +206,7 @@ impl Error {
     }
 
     /// Returns advice for the operator.
-    pub fn hint(&self) -> Option<&'static str> {
+    pub fn hint(&self) -> Option<&str> {
         Some(match self {
             Self::NotRunning | Self::Busy => "try again",
             Self::NoRoom => {
@@ -228,9 +229,7 @@ impl Error {
                  back from the active module; see \"Change the data\" in the manual"
             }
             Self::DataUnreadable(_) => "correct the module, or the rows that it cannot read",
-            Self::LosesData(_) => {
-                "the option `accept` lists the collections and fields that may change"
-            }
+            Self::Objections(refusal) => return refusal.hint.as_deref(),
             Self::CheckUnfinished(_) => {
                 "the cluster is unchanged; remove the cause, and deploy again"
             }

@@ -2,7 +2,7 @@
 //!
 //! 1. `upload`: the log carries the code to every node.
 //! 2. `compile`: each node compiles the code, and the leader asks who is ready.
-//! 3. `check`: the leader tries the module on a copy of the state, and refuses it if it would lose data.
+//! 3. `check`: the leader tries the module on a copy of the state, and gives its `verdict`.
 //! 4. `activation`: one log entry makes it the active module.
 //!
 //! A [`dry_run`] tries a module without deploying it.
@@ -16,8 +16,8 @@
 //!
 //! - An activation names the module that it replaces. If another module is active by then, nothing happens.
 //! - A failed migration or preparation leaves the old module active, and its data unchanged.
-//! - The leader proposes no activation that loses or reinterprets stored data, unless the module or the operator has
-//!   named its path, or the operator skips the check. The check is not replicated, so it needs no level.
+//! - The leader proposes an operator's activation only if that request names each objection of the verdict. No earlier
+//!   request gives consent for it. The check is not replicated, so it needs no level.
 //! - Without a migration, the data that has passed the check is the data at the activation. An unfinished check refuses
 //!   the module.
 //! - An upgrade applies to each row once, because the row says its version. No query reads an index that is not
@@ -32,6 +32,7 @@ mod activation;
 mod check;
 mod compile;
 pub mod correction_trial;
+mod course;
 pub mod dry_run;
 mod error;
 mod log;
@@ -40,14 +41,17 @@ mod manager;
 mod observer;
 mod splits;
 mod upload;
+mod verdict;
 
 pub use activation::{ActivatedModule, ActivationRequest};
 pub use check::history::History;
 pub use compile::loader::Loader;
 pub use compile::readiness::Quorum;
+pub use course::past_activations;
 pub use error::{ActivationFailure, Error, NodeReadiness};
 pub use log::{FailedActivation, LogLine, LogSelection, ModuleLog};
 pub use log_limiter::ModuleLogLimiter;
 pub use manager::{ManagerDeps, ModuleManager};
 pub use observer::ModuleObserver;
 pub use upload::UploadedModule;
+pub use verdict::Terms;

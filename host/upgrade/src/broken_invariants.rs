@@ -12,9 +12,9 @@ use std::sync::Arc;
 use quorate_core::query::{self, QueryTarget};
 use quorate_core::state::{Fault, StateView};
 
-use crate::change::DataChange;
 use crate::check::{Check, Findings, Scope, state_version};
 use crate::invariants::Invariants;
+use crate::objection::{Objection, ObjectionKind};
 use crate::supervisor::Stage;
 use crate::trial::TRIAL_INDEX;
 
@@ -50,7 +50,7 @@ pub(crate) fn find(check: &Check<'_>, findings: &mut Findings) -> Result<(), Fau
         }
         match outcome {
             Outcome::Holds => findings.valid_invariants.push(name),
-            Outcome::Refused(change) => findings.comparison.changes.push(change),
+            Outcome::Refused(objection) => findings.comparison.objections.push(objection),
             Outcome::Tolerated(warning) => findings.comparison.warnings.push(warning),
         }
     }
@@ -59,25 +59,18 @@ pub(crate) fn find(check: &Check<'_>, findings: &mut Findings) -> Result<(), Fau
 
 enum Outcome {
     Holds,
-    Refused(DataChange),
+    Refused(Objection),
     Tolerated(String),
 }
 
 fn judge_failure(check: &Check<'_>, name: &str, message: &str) -> Result<Outcome, Fault> {
     let refused = |when: &str, remedy: &str| {
         let text = format!("it fails{when}: {message}");
-        Outcome::Refused(DataChange {
-            place: invariant_place(name),
-            text,
-            remedy: remedy.to_owned(),
-        })
+        let kind = ObjectionKind::BrokenInvariant;
+        Outcome::Refused(Objection::new(kind, invariant_place(name), text, remedy))
     };
-    // In a deployment, the operator accepts a warning by its text, and the message may change with each write.
-    let reason = match check.scope {
-        Scope::Everything => format!(": {message}"),
-        _ => "; a dry run shows why".to_owned(),
-    };
-    let tolerated = |text: &str| Outcome::Tolerated(format!("the invariant {name} {text}{reason}"));
+    let tolerated =
+        |text: &str| Outcome::Tolerated(format!("the invariant {name} {text}: {message}"));
     let is_active = query::active_module(&**check.before)?.is_none_or(|old| old.hash == check.new);
     let (Some(before), false) = (invariants_in(check, check.before)?, is_active) else {
         return Ok(refused("", "correct the data, or the invariant"));

@@ -4,33 +4,14 @@
 //! A module converts its data with a *migration*, which runs at the activation, or with an *upgrade*, which converts an
 //! older row whenever it is read. Its *state version* is the number of its data's layout.
 
-use std::fmt;
-
-use serde::{Deserialize, Serialize};
+use crate::objection::ObjectionKind;
 
 /// Names a part of the stored data: a collection or a kind of timers, and then the fields in it, as in `cards.remark`.
 ///
 /// All items of a list have the path of the list. `*` stands for any key of a map: `cards.votes.*`.
 pub(crate) type DataPath = String;
 
-/// Stored data that the new module would lose, or read with a different meaning.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DataChange {
-    /// The path of the data: a collection or a kind of timers, and the fields in it, as in `cards.remark`.
-    pub place: String,
-    /// The effect on the data.
-    pub text: String,
-    /// Advice for the module's author on avoiding this effect.
-    pub remedy: String,
-}
-
-impl fmt::Display for DataChange {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.place, self.text)
-    }
-}
-
-/// A [`DataChange`] before it is put into words.
+/// An [`Objection`](crate::Objection) about the data, before it is put into words.
 #[derive(Debug)]
 pub(crate) struct Finding {
     pub(crate) path: DataPath,
@@ -76,6 +57,20 @@ pub(crate) enum Cause {
     /// An upgrade to this version would convert rows that already have the new layout. For example, the new module
     /// adds an upgrade to version 2, although the old module already has the state version 2.
     LateUpgrade(u32),
+    /// A converted row lacks this field, and has gained others, which may or may not hold its value.
+    Replaced,
+    /// A conversion gives the same result for different values of this field.
+    Rounded,
+    /// A migration removes or overwrites rows, and no other row gets their values of this field.
+    Unfollowed,
+    /// A migration changes rows that are not JSON.
+    NotJson,
+    /// Rows leave this field out, and its default could not be found.
+    UnknownDefault,
+    /// A value has changed after it was converted back, and forward again.
+    Returned { original: String, returned: String },
+    /// The same for a value or a row that is gone.
+    NotReturned,
 }
 
 impl Cause {
@@ -93,7 +88,17 @@ impl Cause {
                 | Self::RemovedField
                 | Self::Forgotten
                 | Self::Unchecked
+                | Self::Replaced
+                | Self::Rounded
         )
+    }
+
+    pub(crate) fn kind(&self) -> ObjectionKind {
+        match self {
+            Self::Replaced | Self::Rounded | Self::Unfollowed => ObjectionKind::PossibleLoss,
+            Self::NotJson | Self::UnknownDefault => ObjectionKind::Unchecked,
+            _ => ObjectionKind::Loss,
+        }
     }
 
     fn text(&self) -> String {
@@ -125,6 +130,21 @@ impl Cause {
             Self::LateUpgrade(version) => {
                 format!("the upgrade to version {version} would convert rows that are not older")
             }
+            Self::Replaced => {
+                "the new module lacks this field, and the check cannot tell whether new fields keep its values".into()
+            }
+            Self::Rounded => "the conversion gives different values of this field the same result".into(),
+            Self::Unfollowed => {
+                "the migration removes or overwrites rows, and no other row gets these values".into()
+            }
+            Self::NotJson => {
+                "the migration changes these rows, and only rows of JSON are searched for lost values".into()
+            }
+            Self::UnknownDefault => "rows leave this field out, and its default could not be compared".into(),
+            Self::Returned { original, returned } => {
+                format!("the way back changes {original}, which would return as {returned}")
+            }
+            Self::NotReturned => "the way back erases these values".into(),
         }
     }
 }

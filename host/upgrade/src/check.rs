@@ -3,23 +3,24 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use quorate_core::module::{ModuleHash, Modules};
+use quorate_core::module::{Manifest, ModuleHash, Modules};
 use quorate_core::query;
 use quorate_core::state::{Fault, StateView};
 
 use crate::broken_invariants;
-use crate::change::DataChange;
 use crate::comparison::Comparison;
 use crate::compat;
 use crate::deployment::{Deployment, RowSource};
 use crate::description::Collection;
 use crate::filled_fields::FilledFields;
-use crate::indexes::Rebuild;
+use crate::indexes::{Rebuild, is_previous_module};
+use crate::objection::{Objection, ObjectionKind};
 use crate::plan::Plan;
 use crate::reading;
 use crate::stray_ids;
 use crate::supervisor::Supervisor;
 use crate::trial::WrittenCollections;
+use crate::unrun;
 use crate::version::Version;
 use crate::views::ChangedView;
 
@@ -29,6 +30,9 @@ use crate::views::ChangedView;
 pub struct Check<'a> {
     pub modules: &'a dyn Modules,
     pub new: ModuleHash,
+    pub new_manifest: &'a Manifest,
+    /// The argument of the migration.
+    pub argument: &'a [u8],
     /// The state before the trial. If `new` is active here already, it only reads its data.
     pub before: &'a Arc<dyn StateView>,
     pub after: &'a Arc<dyn StateView>,
@@ -102,6 +106,8 @@ impl Scope<'_> {
 
 impl Check<'_> {
     /// Returns `None` if the new module does not export `quorate_check_data`. Blocks.
+    ///
+    /// [`Check::check_way_back`] must follow.
     pub fn run(&self) -> Result<Option<Findings>, Fault> {
         let Some(mut findings) = self.run_without_invariants()? else { return Ok(None) };
         if findings.unreadable.is_none() && findings.is_complete {
@@ -135,21 +141,50 @@ impl Check<'_> {
             && findings.unreadable.is_none()
         {
             let mut strays = stray_ids::find(self, &plan, &old.description, &new.description)?;
+            let mut of_modules = self.of_unlisted(&new, &findings.unknown)?;
+            if !self.scope.follows_a_check() {
+                of_modules.extend(unrun::init(self, &old, &new)?);
+            }
             let rows_of = |name: &str| plan.rows_to_compare(name);
             let mut comparison = self.deployment(&rows_of).compare(old, new)?;
             comparison.warnings.append(&mut findings.comparison.warnings);
-            comparison.changes.append(&mut strays.changes);
+            comparison.objections.append(&mut strays.changes);
+            of_modules.into_iter().for_each(|objection| comparison.object(objection));
             findings.is_complete &= strays.is_complete && !comparison.is_unfinished;
             findings.comparison = comparison;
         }
         Ok(Some(findings))
     }
 
+    /// Objects to the stored collections that a module may use, although its description lacks them. That is possible
+    /// only in a `Module` that is implemented by hand.
+    fn of_unlisted(
+        &self,
+        new: &Version<'_>,
+        unknown: &BTreeSet<String>,
+    ) -> Result<Vec<Objection>, Fault> {
+        let may_use_them = new.is_described && !new.description.lists_timers;
+        if !may_use_them || is_previous_module(&**self.before, self.new)? {
+            return Ok(Vec::new());
+        }
+        let objection = |name| {
+            let text = "the new module does not list this collection, so its rows were not checked";
+            Objection::new(
+                ObjectionKind::Unchecked,
+                name,
+                text,
+                "add it to COLLECTIONS, or to DROPPED",
+            )
+        };
+        let kept = unknown.iter().filter(|name| !new.description.dropped.contains(name));
+        Ok(kept.map(objection).collect())
+    }
+
     /// Returns the changes that the types prove by themselves. [`Check::run`] finds them too, but may take minutes.
-    pub fn compare_types(&self) -> Result<Vec<DataChange>, Fault> {
+    pub fn compare_types(&self) -> Result<Vec<Objection>, Fault> {
         let Some(old) = self.replaced_module()? else { return Ok(Vec::new()) };
         let new = Version::load(&**self.after, self.modules, self.new)?;
-        Ok(self.deployment(&|_| None).compare(old, new)?.changes)
+        Ok(self.deployment(&|_| None).compare(old, new)?.objections)
     }
 
     /// Returns the fields that have values before the migration, in the collections that it writes. With
@@ -184,7 +219,9 @@ impl Check<'_> {
     fn deployment<'u>(&'u self, rows_of: &'u RowSource<'u>) -> Deployment<'u> {
         Deployment {
             new: self.new,
+            argument: self.argument,
             before: &**self.before,
+            shared_before: self.before,
             after: &**self.after,
             is_written: self.is_written,
             written: self.written,

@@ -1,4 +1,4 @@
-//! Runs the check for data that a new module would lose or reinterpret, and turns its findings into errors and
+//! Runs the check for data that a new module would lose or reinterpret, and turns its findings into objections and
 //! warnings. The first step compares how the old and the new module (a [`Pair`]) describe their types. The second step
 //! compares what they read from the stored rows.
 
@@ -7,10 +7,11 @@ use std::sync::Arc;
 
 use quorate_core::state::{Fault, StateView};
 
-use crate::change::{Cause, DataChange, Finding};
+use crate::change::{Cause, Finding};
 use crate::collections;
 use crate::description::Collection;
 use crate::entries;
+use crate::objection::Objection;
 use crate::pair::Pair;
 use crate::remedy::remedy;
 use crate::rows::RowComparison;
@@ -20,16 +21,22 @@ use crate::unfollowed_rows::UnfollowedRows;
 /// The differences between the old and the new module.
 #[derive(Debug, Default)]
 pub struct Comparison {
-    /// Reasons to refuse the new module.
-    pub changes: Vec<DataChange>,
-    /// Says what was not compared.
+    pub objections: Vec<Objection>,
+    /// Remarks that need no consent.
     pub warnings: Vec<String>,
-    /// True if the activation converts the data, and the warnings leave open whether it keeps all values.
-    pub may_lose_data: bool,
     /// True if some rows were not compared, so a loss may be undetected.
     pub is_unfinished: bool,
     /// True if a migration that the module's author wrote runs. Otherwise the activation leaves all rows as they are.
     pub migrates: bool,
+}
+
+impl Comparison {
+    /// Adds an objection, unless there is one of its name.
+    pub(crate) fn object(&mut self, objection: Objection) {
+        if self.objections.iter().all(|known| known.name != objection.name) {
+            self.objections.push(objection);
+        }
+    }
 }
 
 /// A collection whose rows must be compared.
@@ -58,19 +65,6 @@ pub(crate) fn compare(pair: &Pair<'_>) -> Result<Comparison, Fault> {
     for RowSearch { old, new, rows, suspects } in searches {
         let rows = RowComparison::new(pair, old, new).run(&*rows)?;
         found.extend(rows.found);
-        for path in rows.unknown_defaults {
-            let warning = format!("rows leave out {path}, and its default could not be compared");
-            comparison.warnings.push(warning);
-        }
-        // Each field has its own warning, so that a check of only the newest rows repeats those of the full check.
-        for path in rows.replaced {
-            comparison.warnings.push(format!(
-                "the new module lacks {path}, and the check cannot tell whether new fields keep the values"
-            ));
-        }
-        for path in rows.erased {
-            comparison.warnings.push(format!("the way back erases values of {path}"));
-        }
         // A finished search has reported each suspect that has a value. After an unfinished one, assume the worst.
         if !rows.is_finished {
             found.extend(suspects);
@@ -80,7 +74,7 @@ pub(crate) fn compare(pair: &Pair<'_>) -> Result<Comparison, Fault> {
     for old in &pair.old.description.collections {
         let Some(mut rows) = UnfollowedRows::new(pair, old)? else { continue };
         if rows.search()? {
-            comparison.warnings.extend(rows.warning());
+            found.extend(rows.findings());
         } else if !unfinished.contains(&old.name.as_str()) {
             unfinished.push(&old.name);
         }
@@ -142,7 +136,9 @@ fn compare_descriptions<'a>(
 }
 
 /// Reports the first finding for each path, unless the new module drops this data on purpose.
-fn report_findings(pair: &Pair<'_>, found: Vec<Finding>, comparison: &mut Comparison) {
+fn report_findings(pair: &Pair<'_>, mut found: Vec<Finding>, comparison: &mut Comparison) {
+    // A certain loss takes the place of a possible one.
+    found.sort_by_key(|finding| finding.cause.kind());
     let mut reported_paths = BTreeSet::new();
     for finding in found {
         if pair.is_dropped(&finding) || reported_paths.contains(&finding.path) {
@@ -153,15 +149,12 @@ fn report_findings(pair: &Pair<'_>, found: Vec<Finding>, comparison: &mut Compar
         // warning if the old module was activated by a rollback: if version 2 was rolled back to 1, version 3 usually
         // wants the data that version 2 has written.
         let is_expected = finding.cause == Cause::Leftover && pair.follows_rollback;
-        let change = DataChange {
-            text: finding.text(),
-            remedy: remedy(&finding, &pair.new.description.language, pair.is_rollback),
-            place: finding.path,
-        };
+        let remedy = remedy(&finding, &pair.new.description.language, pair.is_rollback);
+        let objection = Objection::new(finding.cause.kind(), &finding.path, finding.text(), remedy);
         if is_expected {
-            comparison.warnings.push(change.to_string());
+            comparison.warnings.push(objection.to_string());
         } else {
-            comparison.changes.push(change);
+            comparison.objections.push(objection);
         }
     }
 }

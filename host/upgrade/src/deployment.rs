@@ -11,7 +11,7 @@ use quorate_core::state::{Fault, StateView};
 use quorate_core::{query, stored_modules};
 
 use crate::comparison::{self, Comparison};
-use crate::late_migrations;
+use crate::conversion::{Conversion, Release, runs_migration};
 use crate::pair::Pair;
 use crate::supervisor::Supervisor;
 use crate::trial::WrittenCollections;
@@ -25,7 +25,10 @@ pub(crate) type RowSource<'a> = dyn Fn(&str) -> Option<Arc<dyn StateView>> + Syn
 #[derive(Clone, Copy)]
 pub(crate) struct Deployment<'a> {
     pub(crate) new: ModuleHash,
+    pub(crate) argument: &'a [u8],
     pub(crate) before: &'a dyn StateView,
+    /// The same as `before`, for views that are built on it.
+    pub(crate) shared_before: &'a Arc<dyn StateView>,
     pub(crate) after: &'a dyn StateView,
     pub(crate) is_written: &'a (dyn Fn(&[u8]) -> bool + Sync),
     pub(crate) written: &'a WrittenCollections,
@@ -48,34 +51,22 @@ impl Deployment<'_> {
         let from = old_manifest.state_version;
         let to = new_manifest.state_version;
         let migrates = runs_migration(&new, from, to);
-        // A migration up is code of the new module, and a migration down is code of the old one.
-        let migrator = if new_manifest.migrates_from.contains(&from) { &new } else { &old };
-        // A module that refuses to jump over a state version needs no warning about that.
-        let refuses_jumps = migrator.description.refuses_jumps;
-        let jump = if refuses_jumps { None } else { jump_warning(old_manifest, &new_manifest) };
-        let has_data = !stored_modules::is_data_empty(self.before)?;
-        let uncompared = if has_data { undescribed::warning(&old, &new) } else { None };
-
-        // A module that was active before has the migrations of its own time.
-        let history = stored_modules::activations(self.before)?;
-        let mut late = Vec::new();
-        if history.iter().all(|(_, activation)| activation.hash != self.new) {
-            late = late_migrations::warnings(old_manifest, &old.description, &new.description);
+        let mut uncompared = Comparison::default();
+        if !stored_modules::is_data_empty(self.before)? {
+            uncompared = undescribed::limits(self, &old, &new, from != to)?;
         }
 
         let mut comparison = if from == to {
             // No migration has run, but the activation may have written rows after reading them with the new types.
             // Such a row may already lack a field, which would hide the loss. So compare the data from before.
             let untouched = Deployment { after: self.before, is_written: &|_| false, ..*self };
-            untouched.compare_data(old, new, &active, to)?
+            untouched.compare_data(old, new, &active, &new_manifest)?
         } else {
-            self.compare_data(old, new, &active, to)?
+            self.compare_data(old, new, &active, &new_manifest)?
         };
         comparison.migrates = migrates;
-        comparison.warnings.extend(uncompared);
-        comparison.warnings.extend(jump);
-        comparison.may_lose_data = from != to && !comparison.warnings.is_empty();
-        comparison.warnings.extend(late);
+        comparison.objections.extend(uncompared.objections);
+        comparison.warnings.extend(uncompared.warnings);
         Ok(comparison)
     }
 
@@ -86,7 +77,7 @@ impl Deployment<'_> {
         mut old: Version<'_>,
         mut new: Version<'_>,
         active: &ActiveModule,
-        new_state_version: u32,
+        new_manifest: &Manifest,
     ) -> Result<Comparison, Fault> {
         // Neither module describes its types, so there is nothing to compare.
         if !old.is_described && !new.is_described {
@@ -104,6 +95,8 @@ impl Deployment<'_> {
         let history = stored_modules::activations(self.before)?;
         let times_activated =
             |hash| history.iter().filter(|(_, activation)| activation.hash == hash).count();
+        let earlier = Release { module: &old, manifest: &active.manifest };
+        let later = Release { module: &new, manifest: new_manifest };
         let pair = Pair {
             deployment: self,
             old: &old,
@@ -111,7 +104,8 @@ impl Deployment<'_> {
             is_rollback: times_activated(self.new) > 0,
             follows_rollback: times_activated(active.hash) > 1,
             old_state_version: active.manifest.state_version,
-            new_state_version,
+            new_state_version: new_manifest.state_version,
+            conversion: Conversion::between(earlier, later, self.argument),
         };
         comparison::compare(&pair)
     }
@@ -123,30 +117,4 @@ impl Deployment<'_> {
         }
         Ok(query::active_module(self.after)?.map(|active| active.manifest))
     }
-}
-
-/// Returns true if the activation of `new` needs a migration to get from one state version to the other.
-pub(crate) fn runs_migration(new: &Version<'_>, from: u32, to: u32) -> bool {
-    // The state version can rise without a migration: the module's library then converts the rows in the background.
-    // `upgrades_from` is the oldest version from which it can do that.
-    let only_upgrades_rows =
-        new.description.upgrades_from.is_some_and(|oldest| (oldest..to).contains(&from));
-    from != to && !only_upgrades_rows
-}
-
-/// Warns if the activation jumps over a state version that has a migration of its own.
-///
-/// For example, an activation from version 1 to 3 runs only the migration from 1, and not the one from 2. That is right
-/// only if the first migration does the work of both, which this check cannot know.
-fn jump_warning(old: &Manifest, new: &Manifest) -> Option<String> {
-    let from = old.state_version;
-    let to = new.state_version;
-    // The versions that have a migration are listed by the new module on the way up, and otherwise by the old one.
-    let migratable =
-        if new.migrates_from.contains(&from) { &new.migrates_from } else { &old.migrates_down_to };
-    let is_between = |version: u32| from.min(to) < version && version < from.max(to);
-    let skipped = migratable.iter().find(|version| is_between(**version))?;
-    Some(format!(
-        "the migration of state version {skipped} does not run: one migration must take the data from version {from} to {to}"
-    ))
 }

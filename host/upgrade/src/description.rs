@@ -52,6 +52,7 @@
 //! `("ann", 12)`. The host compares these types as strings. The response is empty if the key cannot be decoded.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use quorate_schema::Type;
 use serde::Deserialize;
@@ -76,7 +77,7 @@ pub(crate) struct Description {
     #[serde(default)]
     pub(crate) lists_timers: bool,
     /// True if the module itself refuses a deployment that would skip one of its migrations. An example is a jump from
-    /// *state version* 1 of its data layout to 3, without the migration to 2. If false, the host warns of such a jump.
+    /// *state version* 1 of its data layout to 3, without the migration to 2. If false, the host objects to such a jump.
     #[serde(default)]
     pub(crate) refuses_jumps: bool,
     /// True if the module [lists the index entries](quorate_core::data_check) of rows, and rebuilds each index that the
@@ -141,6 +142,10 @@ pub(crate) struct Collection {
     /// Libraries before release 0.1.5 leave them out.
     #[serde(default)]
     pub(crate) formats: BTreeMap<String, String>,
+    /// The smallest and the largest value of each integer that has less than the range of its type. The key is the field
+    /// path without the collection, as in `{".seats":[0,10]}`. Only the library for TypeScript has such integers, and
+    /// lists them from release 0.2.0 on.
+    pub(crate) limits: Option<BTreeMap<String, [i64; 2]>>,
     /// The version in which rows are written. `None` stands for 1.
     version: Option<u32>,
     /// The conversions of older rows, such as `[{"version":2,"old":TYPE}]`.
@@ -186,6 +191,20 @@ impl Collection {
     /// Returns the first upgrade that the rows of `writer` need.
     pub(crate) fn upgrade_for(&self, writer: &Self) -> Option<&RowUpgrade> {
         self.upgrades.iter().find(|upgrade| upgrade.version > writer.version())
+    }
+
+    /// Returns the values that the integer at `path` can have, as far as they fit into 64 bits. Returns `None` if
+    /// `scalar`, the name of its type, is not that of an integer.
+    pub(crate) fn range_at(&self, path: &str, scalar: &str) -> Option<RangeInclusive<i128>> {
+        let (sign, bits) = scalar.split_at_checked(1)?;
+        let bits = bits.parse::<u32>().ok().filter(|bits| *bits > 0)?.min(64);
+        let limits = self.limits.as_ref().zip(path.strip_prefix(&self.name));
+        match (sign, limits.and_then(|(limits, field)| limits.get(field))) {
+            ("u" | "i", Some([min, max])) => Some(i128::from(*min)..=i128::from(*max)),
+            ("u", None) => Some(0..=(1 << bits) - 1),
+            ("i", None) => Some(-(1 << (bits - 1))..=(1 << (bits - 1)) - 1),
+            _ => None,
+        }
     }
 
     pub(crate) fn is_timers(&self) -> bool {

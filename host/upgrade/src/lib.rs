@@ -3,7 +3,7 @@
 //! whatever the module's language.
 //!
 //! The caller tries the [`Activation`] on a copy, runs a [`Check`], and lets its [`Rebuild`] complete the operation for
-//! the log. `plan.rs` decides which rows the check reads.
+//! the log. `plan.rs` decides which rows the check reads. Each reason to refuse the module is an [`Objection`].
 //!
 //! The host cannot decode a module's data itself. So it asks the *old* (active) and the *new* module, in three steps:
 //!
@@ -15,8 +15,10 @@
 //!
 //! A module can convert its data in two ways. A *migration* runs once, at the activation. An *upgrade of rows* is a
 //! function that converts a row of an older version whenever it is read. A conversion changes the types on purpose, so
-//! the check then only looks for fields that the conversion has forgotten. Only the author knows whether the converted
-//! values are right, so the check then also runs the module's invariants (`broken_invariants.rs`).
+//! the check then only looks for fields that the conversion has forgotten or rounded (`rounded_values.rs`). Only the
+//! author knows whether the converted values are right, so the check then also runs the module's invariants
+//! (`broken_invariants.rs`). A conversion back must return each value when it is converted forward again
+//! (`round_trip.rs`). `unrun.rs` finds a migration or an `init` that will not run.
 //!
 //! Without a conversion, the check refuses these changes of a collection that has data:
 //!
@@ -38,8 +40,8 @@
 //!
 //! - A large migration is tried on a copy. It is tried again for a later row only if that fills a field which no row
 //!   had filled (`filled_fields.rs`).
-//! - Only a row in JSON that keeps its key proves that a migration has forgotten a field. For other rows, the check
-//!   warns (`unfollowed_rows.rs`). It also only warns if the row has gained a field in place of the missing one.
+//! - Only a row in JSON that keeps its key proves that a migration has forgotten a field. In other rows, the loss
+//!   is only possible (`unfollowed_rows.rs`). So it is if the row has gained a field in place of the missing one.
 //! - The check recognises values that a migration moves to another collection (`moved_values.rs`). But if many rows
 //!   have the same number, and the migration stores it only once, the check wrongly reports a loss.
 //! - If rows omit a field that has its default (`skip_serializing_if`), the check can only guess that default, by
@@ -48,8 +50,6 @@
 //!   compared there. A timestamp in them counts as its number.
 //! - If a module implements `Module` by hand, without `#[module]`, only the collections and timers in its constant
 //!   `COLLECTIONS` are compared.
-//! - Such a module may also skip a migration: if the version of its data's layout jumps from 1 to 3, the migration to
-//!   version 2 does not run. The check only warns of that.
 //! - Less is known about a module that does not describe its types (`undescribed.rs`).
 //!
 //! This crate is internal: its API may change in any release.
@@ -62,6 +62,7 @@ mod check;
 mod collections;
 mod comparison;
 mod compat;
+mod conversion;
 pub mod declared;
 mod deployment;
 mod description;
@@ -70,22 +71,26 @@ mod filled_fields;
 mod indexes;
 mod invariants;
 mod json;
-mod late_migrations;
 mod moved_values;
 mod new_values;
+mod objection;
 mod omitted_fields;
 mod pair;
 mod plan;
 pub mod reader;
 mod reading;
 mod remedy;
+mod round_trip;
+mod rounded_values;
 mod rows;
+mod samples;
 mod stray_ids;
 mod supervisor;
 mod trial;
 mod types;
 mod undescribed;
 mod unfollowed_rows;
+mod unrun;
 mod unused_fields;
 mod values;
 mod version;
@@ -93,12 +98,13 @@ mod views;
 mod way_back;
 
 pub use broken_invariants::invariant_place;
-pub use change::DataChange;
 pub use check::{Check, DataChanges, Findings, Scope, Unreadable};
 pub use comparison::Comparison;
 pub use filled_fields::FilledFields;
 pub use indexes::{Rebuild, is_previous_module};
 pub use invariants::Invariants;
+pub use objection::{Objection, ObjectionKind};
 pub use supervisor::{Stage, Supervisor};
 pub use trial::{Activation, TRIAL_INDEX, TrialState, WrittenCollections};
+pub use unrun::unrun_migrations;
 pub use way_back::obstacles_to_rollback;

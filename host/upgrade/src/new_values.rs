@@ -2,11 +2,14 @@
 //!
 //! This is the opposite direction of `types.rs`, and it reports more: no row exists yet that could fail to decode.
 
+use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::RangeInclusive;
 
 use quorate_schema::{Field, Type};
 
 use crate::change::DataPath;
+use crate::description::Collection;
 
 /// A kind of value that only the new type has.
 #[derive(Debug, PartialEq, Eq)]
@@ -25,6 +28,8 @@ enum NewValueKind {
     Variant(String),
     /// Any other value, such as a larger number or null.
     Unreadable,
+    /// An integer outside these limits.
+    Outside(RangeInclusive<i128>),
 }
 
 impl NewValue {
@@ -34,6 +39,11 @@ impl NewValue {
 
     pub(crate) fn unreadable(path: &str) -> Self {
         Self::new(path, NewValueKind::Unreadable)
+    }
+
+    /// Returns true for a value of a field that both types have.
+    pub(crate) fn is_unfit(&self) -> bool {
+        matches!(self.kind, NewValueKind::Unreadable | NewValueKind::Outside(_))
     }
 
     pub(crate) fn is_absence(&self) -> bool {
@@ -64,6 +74,14 @@ impl fmt::Display for NewValue {
             NewValueKind::Unreadable => {
                 write!(f, "once {path} has a value that does not fit its old type")
             }
+            NewValueKind::Outside(range) => {
+                write!(
+                    f,
+                    "once {path} is outside its old limits, {} to {}",
+                    range.start(),
+                    range.end()
+                )
+            }
         }
     }
 }
@@ -87,6 +105,43 @@ pub(crate) fn find(new: &Type, old: &Type, path: &str) -> Vec<NewValue> {
         }
     }
     found
+}
+
+/// Finds the integers whose `min` is lower or whose `max` is higher in `new`, unless their path is in `found`.
+pub(crate) fn beyond_limits(
+    new: &Collection,
+    old: &Collection,
+    found: &[NewValue],
+) -> Vec<NewValue> {
+    // Without the list, each integer of the new module would seem to have the whole range of its type.
+    if new.limits.is_none() && old.limits.is_some() {
+        return Vec::new();
+    }
+    let new_ranges = ranges(new);
+    let mut beyond = Vec::new();
+    for (path, old) in ranges(old) {
+        let is_wider =
+            |new: &RangeInclusive<i128>| new.start() < old.start() || new.end() > old.end();
+        if new_ranges.get(&path).is_some_and(is_wider)
+            && found.iter().all(|value| value.path != path)
+        {
+            beyond.push(NewValue { path, kind: NewValueKind::Outside(old) });
+        }
+    }
+    beyond
+}
+
+/// Returns the range of each path that has integers. In a union, it covers all variants.
+fn ranges(collection: &Collection) -> BTreeMap<DataPath, RangeInclusive<i128>> {
+    let mut ranges = BTreeMap::<DataPath, RangeInclusive<i128>>::new();
+    collection.value.walk(&collection.name, &mut |path, part| {
+        let Some(own) = part.scalar_name().and_then(|name| collection.range_at(path, name)) else {
+            return;
+        };
+        let known = ranges.entry(path.to_owned()).or_insert_with(|| own.clone());
+        *known = *known.start().min(own.start())..=*known.end().max(own.end());
+    });
+    ranges
 }
 
 /// Like [`Type::alternatives`], but with the null of an optional type.

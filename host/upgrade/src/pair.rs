@@ -3,6 +3,7 @@
 //! The comparison finds stored data that the *new* module would lose. The *old* module is the active one.
 
 use crate::change::Finding;
+use crate::conversion::Conversion;
 use crate::deployment::Deployment;
 use crate::version::Version;
 
@@ -19,11 +20,18 @@ pub(crate) struct Pair<'a> {
     /// The *state version* is a number that the author raises for a new layout of the data.
     pub(crate) old_state_version: u32,
     pub(crate) new_state_version: u32,
+    /// The conversion that the trial has run.
+    pub(crate) conversion: Option<Conversion<'a>>,
 }
 
 impl Pair<'_> {
     pub(crate) fn are_both_described(&self) -> bool {
         self.old.is_described && self.new.is_described
+    }
+
+    /// Returns true if the data is converted to an earlier state version. `round_trip.rs` checks that conversion.
+    pub(crate) fn is_way_back(&self) -> bool {
+        self.new_state_version < self.old_state_version
     }
 
     /// Returns true if the new module declares that it drops this data on purpose.

@@ -55,6 +55,10 @@ pub(crate) fn remedy(finding: &Finding, language: &str, is_rollback: bool) -> St
         Cause::Forgotten => {
             format!("read it with the old type, and keep it. To drop it, add {dropped}")
         }
+        Cause::Replaced | Cause::Rounded | Cause::Unfollowed | Cause::NotJson => {
+            format!("check the conversion. If it is right, add {dropped}")
+        }
+        Cause::UnknownDefault => "keep the default of the field as it is".into(),
         // The new module would read data that some earlier module has left behind.
         Cause::Leftover => "use another name, or delete this data in a migration".into(),
         // An upgrade, which converts an old row when it is read, would convert rows that already have the new layout.
@@ -73,7 +77,12 @@ pub(crate) fn remedy(finding: &Finding, language: &str, is_rollback: bool) -> St
         Cause::Kind { .. } | Cause::Key { .. } => {
             "use a new name, and move the data there in a migration".into()
         }
-        Cause::Meaning { .. } | Cause::Value { .. } | Cause::Bytes | Cause::Uncompared => {
+        Cause::Meaning { .. }
+| Cause::Value { .. }
+| Cause::Bytes
+| Cause::Uncompared
+| Cause::Returned { .. }
+| Cause::NotReturned => {
             "keep the type with its defaults and aliases, or convert the values in a migration".into()
         }
     }

@@ -15,44 +15,45 @@
 //! that the old module upgrades the result to the same row again.
 //!
 //! A *migration* changes the stored rows at once, at the activation. The rows here come from a copy of the data on
-//! which it has already run. So a migrated row is first compared with its value before the migration.
+//! which it has already run. So a migrated row is first compared with its value before the migration. `round_trip.rs`
+//! does that for a migration back.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
+use quorate_core::memory::InMemoryState;
+use quorate_core::overlay::Writes;
 use quorate_core::state::{Fault, StateView, Value as StoredValue};
 use serde_json::Value;
 
 use crate::change::{Cause, DataPath, Finding};
+use crate::conversion::SmallCopy;
 use crate::description::Collection;
 use crate::entries::{self, Batches, Entry};
 use crate::json::{parse, version_of};
 use crate::moved_values::MovedValues;
 use crate::omitted_fields::OmittedFields;
 use crate::pair::Pair;
+use crate::rounded_values::{ConvertedRow, RoundedValues};
+use crate::trial::WrittenCollections;
 use crate::undescribed::FieldProbe;
 use crate::unused_fields::{UnusedFields, UpgradedRow};
 use crate::values::{ValueComparison, VanishedFields};
 use crate::version::{Rewritten, Side};
+use crate::views::BatchView;
 
 /// The search ends once it has findings for this many paths.
 const FINDINGS_MAX: usize = 100;
-/// At most this many fields of a collection get the same kind of warning. In untyped JSON, each row may have names of
-/// its own.
-const WARNED_PATHS_MAX: usize = 20;
+/// At most this many fields of a collection count as replaced. Further ones count as the collection, because in untyped
+/// JSON each row may have names of its own.
+const REPLACED_PATHS_MAX: usize = 20;
 
 #[derive(Debug)]
 pub(crate) struct RowFindings {
     pub(crate) found: Vec<Finding>,
     /// False if the search ended before the last row.
     pub(crate) is_finished: bool,
-    /// Fields that rows leave out, and whose default could not be found.
-    pub(crate) unknown_defaults: Vec<DataPath>,
-    /// See [`VanishedFields::replaced`].
-    pub(crate) replaced: Vec<DataPath>,
-    /// Fields whose values a migration to a lower state version has not kept. They cause only a warning: the way back
-    /// must stay open, and usually drops what the later version has added.
-    pub(crate) erased: Vec<DataPath>,
 }
 
 /// The key of a row, and its value in three forms.
@@ -130,8 +131,9 @@ pub(crate) struct RowComparison<'a> {
     moved: Option<MovedValues>,
     /// The first finding for each path.
     found: BTreeMap<DataPath, Finding>,
+    /// See [`VanishedFields::replaced`].
     replaced: BTreeSet<DataPath>,
-    erased: BTreeSet<DataPath>,
+    rounded: RoundedValues,
 }
 
 impl<'a> RowComparison<'a> {
@@ -166,7 +168,7 @@ impl<'a> RowComparison<'a> {
             moved: None,
             found: BTreeMap::new(),
             replaced: BTreeSet::new(),
-            erased: BTreeSet::new(),
+            rounded: RoundedValues::default(),
         }
     }
 
@@ -174,15 +176,12 @@ impl<'a> RowComparison<'a> {
     pub(crate) fn run(mut self, rows: &dyn StateView) -> Result<RowFindings, Fault> {
         let has_covered_all_rows = self.search_batches(rows)?;
         let is_finished = has_covered_all_rows && !self.has_enough_findings();
-        // A field that is certainly lost in some row needs no warning.
-        self.replaced.retain(|path| !self.found.contains_key(path));
-        Ok(RowFindings {
-            found: self.found.into_values().collect(),
-            is_finished,
-            unknown_defaults: self.omitted.map(|omitted| omitted.unknown).unwrap_or_default(),
-            replaced: self.replaced.into_iter().collect(),
-            erased: self.erased.into_iter().collect(),
-        })
+        let mut found: Vec<Finding> = self.found.into_values().collect();
+        found.extend(self.replaced.iter().map(|path| Cause::Replaced.at(path)));
+        found.extend(self.rounded.found.iter().map(|path| Cause::Rounded.at(path)));
+        let unknown_defaults = self.omitted.iter().flat_map(|omitted| &omitted.unknown);
+        found.extend(unknown_defaults.map(|path| Cause::UnknownDefault.at(path)));
+        Ok(RowFindings { found, is_finished })
     }
 
     /// Adds the findings of one batch after another. Returns false if it stops while rows are left to check.
@@ -234,7 +233,6 @@ impl<'a> RowComparison<'a> {
             return self.add(Cause::Uncompared.at(&self.new.name), first_key);
         };
 
-        let restored = self.upgrade_again(rows)?;
         let mut groups = RowGroups::default();
         for (index, (key, stored)) in rows.iter().enumerate() {
             let stored: &[u8] = stored;
@@ -242,7 +240,7 @@ impl<'a> RowComparison<'a> {
             // If the old module cannot rewrite the row, its stored bytes stand in for the result.
             let original_by_old = batch.by_old.get(index).unwrap_or(original);
             let is_migrated = original != stored;
-            if is_migrated && restored.get(index) != Some(original_by_old) {
+            if is_migrated && !self.pair.is_way_back() {
                 self.check_migration(key, original_by_old, stored)?;
             }
             self.check_undefined(key, stored)?;
@@ -257,15 +255,6 @@ impl<'a> RowComparison<'a> {
             }
         }
         self.check_groups(&groups)
-    }
-
-    /// Lets the old module upgrade the rows that a rollback has converted back. If a row then equals its original, the
-    /// way back has lost nothing. The result is empty for any other activation.
-    fn upgrade_again(&self, rows: &[Entry]) -> Result<Rewritten, Fault> {
-        if self.old.is_none_or(|old| old.upgrade_for(self.new).is_none()) {
-            return Ok(Rewritten::default());
-        }
-        self.rewrite_by_old(rows.iter().map(|(_, stored)| &**stored))
     }
 
     /// Only JSON can be compared field by field. With any other codec, the bytes must be equal.
@@ -307,13 +296,10 @@ impl<'a> RowComparison<'a> {
 
     /// Finds the values that a migration has carried neither into the row nor into another collection.
     fn check_migration(&mut self, key: &[u8], before: &[u8], after: &[u8]) -> Result<(), Fault> {
-        let is_way_back = self.pair.new_state_version < self.pair.old_state_version;
         // If the migration has lowered the row's version, the upgrade would convert the row a second time.
         let newest_version = self.new.version();
-        if !is_way_back
-            && version_of(after) < version_of(before)
-            && version_of(after) < newest_version
-        {
+        let old_version = version_of(before);
+        if version_of(after) < old_version && version_of(after) < newest_version {
             self.add(Cause::LateUpgrade(newest_version).at(&self.new.name), key)?;
         }
         let (Some(before), Some(after)) = (parse(before), parse(after)) else { return Ok(()) };
@@ -323,11 +309,12 @@ impl<'a> RowComparison<'a> {
             self.moved = Some(MovedValues::collect(self.pair, self.new)?);
             vanished = self.vanished_in_migration(&before, &after);
         }
-        if is_way_back {
-            add_warned_paths(
-                &mut self.erased,
-                vanished.forgotten.drain(..).map(|finding| finding.path),
-            );
+        // In a renamed collection, the row had another key.
+        if self.old.is_some_and(|old| old.name == self.new.name) {
+            let row =
+                ConvertedRow { collection: &self.new.name, old_version, old: &before, new: &after };
+            self.rounded
+                .try_row(&self.values, &row, |stored| migrate_row(self.pair, key, stored))?;
         }
         self.add_vanished(vanished, key)
     }
@@ -393,6 +380,12 @@ impl<'a> RowComparison<'a> {
             let mut vanished = self.values.vanished(&old, &new, &self.new.name, &is_excused);
             vanished.forgotten.extend(ignored_paths.iter().map(|path| Cause::Forgotten.at(path)));
             self.add_vanished(vanished, row.key)?;
+
+            let old_version = upgraded_row.old_version;
+            let converted =
+                ConvertedRow { collection: &self.new.name, old_version, old: &old, new: &new };
+            let upgrade = Side { module: self.pair.new, collection: self.new };
+            self.rounded.try_row(&self.values, &converted, |stored| upgrade.rewrite_one(stored))?;
         }
         Ok(())
     }
@@ -509,7 +502,11 @@ impl<'a> RowComparison<'a> {
     }
 
     fn add_vanished(&mut self, vanished: VanishedFields, key: &[u8]) -> Result<(), Fault> {
-        add_warned_paths(&mut self.replaced, vanished.replaced);
+        for path in vanished.replaced {
+            let has_room =
+                self.replaced.len() < REPLACED_PATHS_MAX || self.replaced.contains(&path);
+            self.replaced.insert(if has_room { path } else { self.new.name.clone() });
+        }
         self.add_all(vanished.forgotten, key)
     }
 
@@ -531,10 +528,12 @@ impl<'a> RowComparison<'a> {
     }
 }
 
-fn add_warned_paths(warned: &mut BTreeSet<DataPath>, paths: impl IntoIterator<Item = DataPath>) {
-    for path in paths {
-        if warned.len() < WARNED_PATHS_MAX {
-            warned.insert(path);
-        }
-    }
+/// Runs the migration with only this row in its scans. Returns all its writes, or `None` if it does not convert the row.
+fn migrate_row(pair: &Pair<'_>, key: &[u8], stored: &[u8]) -> Result<Option<Writes>, Fault> {
+    let Some(conversion) = pair.conversion else { return Ok(None) };
+    let whole = Arc::clone(pair.deployment.shared_before);
+    let row = InMemoryState([(key.to_vec(), stored.into())].into());
+    let copy = SmallCopy::new(Arc::new(BatchView { whole, batch: row }));
+    let has_succeeded = conversion.run_small(&copy, &mut WrittenCollections::default())?;
+    Ok(Some(copy.writes()).filter(|writes| has_succeeded && writes.contains_key(key)))
 }

@@ -14,10 +14,10 @@ use quorate_layout::key::{decode_bytes, flip_sign, stored_key};
 use quorate_layout::names::MOVED;
 use quorate_layout::place::{Place, key_hash, partition_of_hash};
 
-use crate::change::DataChange;
 use crate::check::Check;
 use crate::description::{Collection, Description, Namespace};
 use crate::entries::{self, Batches};
+use crate::objection::{Objection, ObjectionKind};
 use crate::plan::Plan;
 
 const REMEDY: &str = "give the function the row's owner as its partition key, or first store each such row under an id \
@@ -26,7 +26,7 @@ const REMEDY: &str = "give the function the row's owner as its partition key, or
 
 pub(crate) struct Strays {
     /// Names the first stray of each collection.
-    pub(crate) changes: Vec<DataChange>,
+    pub(crate) changes: Vec<Objection>,
     /// False if the supervisor has cut the search short.
     pub(crate) is_complete: bool,
 }
@@ -95,11 +95,11 @@ fn id_text(key_type: &str, mut encoded: &[u8]) -> Option<String> {
     }
 }
 
-fn change(collection: &str, id: &str, hash: u32, place: &Place) -> DataChange {
+fn change(collection: &str, id: &str, hash: u32, place: &Place) -> Objection {
     let Place { partition, count, .. } = place;
     let other = partition_of_hash(hash, *count);
     let text = format!(
         "calls with the id {id} would go to partition {other} of {count}, and miss its row in partition {partition}"
     );
-    DataChange { place: collection.to_owned(), text, remedy: REMEDY.to_owned() }
+    Objection::new(ObjectionKind::Loss, collection, text, REMEDY)
 }

@@ -71,7 +71,7 @@ impl WrittenCollections {
     /// In a module without collections, each key may look like a name. With this many, all names count as written.
     const NAMES_MAX: usize = 10_000;
 
-    fn add(&mut self, state_key: &[u8]) {
+    pub(crate) fn add(&mut self, state_key: &[u8]) {
         let Some(key) = keys::module_key_of(state_key) else { return };
         let name = collection_in(key);
         if self.0.len() < Self::NAMES_MAX
@@ -111,6 +111,8 @@ pub struct Activation<'a, S> {
     pub steps: u32,
     /// Fuel that these steps have used: about one unit for each WebAssembly instruction.
     pub fuel: u64,
+    /// The fuel of the costliest step.
+    pub step_fuel: u64,
     pub written: WrittenCollections,
     pub failure: Option<NotActivated>,
     /// The activation could not begin, because a migration to a different module is in progress.
@@ -126,6 +128,7 @@ impl<'a, S: TrialState> Activation<'a, S> {
             time_us,
             steps: 0,
             fuel: 0,
+            step_fuel: 0,
             written: WrittenCollections::default(),
             failure: None,
             is_refused: false,
@@ -142,6 +145,7 @@ impl<'a, S: TrialState> Activation<'a, S> {
         self.state.write(applied.writes);
         self.steps += 1;
         self.fuel += applied.stats.fuel;
+        self.step_fuel = self.step_fuel.max(applied.stats.fuel);
         match applied.results.pop() {
             Some(OperationResult::NotActivated(why)) => self.failure = Some(why),
             Some(OperationResult::Refused(_)) if self.steps == 1 => self.is_refused = true,

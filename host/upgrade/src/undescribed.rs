@@ -11,28 +11,111 @@ use quorate_schema::Type;
 use serde_json::{Value, json};
 
 use crate::change::{Cause, DataPath, Finding};
+use crate::comparison::Comparison;
 use crate::deployment::Deployment;
 use crate::description::{Collection, Namespace};
-use crate::entries::{self, Entry};
+use crate::entries::{self, Batches, Entry};
+use crate::indexes::is_previous_module;
 use crate::json::{is_empty, member_pointer, parse, to_row, version_of};
+use crate::objection::{Objection, ObjectionKind};
 use crate::values::ValueComparison;
 use crate::version::Version;
 
-/// Says what the check cannot compare. Returns `None` if both modules describe their types.
-pub(crate) fn warning(old: &Version<'_>, new: &Version<'_>) -> Option<String> {
+/// Without a type, the names in a row may be data. So only this many fields of a collection are tried.
+const UNDECLARED_FIELDS_MAX: usize = 100;
+
+/// Says what the check cannot compare, unless both modules describe their types. `converts` is true if the state version
+/// changes.
+pub(crate) fn limits(
+    deployment: &Deployment<'_>,
+    old: &Version<'_>,
+    new: &Version<'_>,
+    converts: bool,
+) -> Result<Comparison, Fault> {
+    let mut comparison = Comparison::default();
     let text = match (old.is_described, new.is_described) {
-        (true, true) => return None,
+        (true, true) => return Ok(comparison),
         (true, false) => {
             "the new module does not describe its types, so keys, units and timers were not compared"
         }
         (false, true) => {
             "the active module does not describe its types, so keys, units and removed rows were not compared"
         }
+        (false, false) if converts => {
+            "neither module describes its types, so the converted data was not searched for lost values"
+        }
         (false, false) => {
-            "neither module describes its types, so the data was not searched for lost values"
+            find_ignored_data(deployment, old, new, &mut comparison)?;
+            let text = "neither module describes its types, so only the collections and fields that they read were compared";
+            comparison.warnings.push(text.to_owned());
+            return Ok(comparison);
         }
     };
-    Some(text.to_owned())
+    let remedy = "a module that is built after `quorate module update-sdk` describes its types";
+    comparison.object(Objection::new(ObjectionKind::Unchecked, "unchecked-types", text, remedy));
+    Ok(comparison)
+}
+
+/// Finds the collections and the fields of JSON that `old` reads, and that `new` ignores.
+fn find_ignored_data(
+    deployment: &Deployment<'_>,
+    old: &Version<'_>,
+    new: &Version<'_>,
+    comparison: &mut Comparison,
+) -> Result<(), Fault> {
+    let mut object = |finding: Finding| {
+        let remedy = "keep this data in the new module";
+        comparison.object(Objection::new(
+            ObjectionKind::Loss,
+            &finding.path,
+            finding.text(),
+            remedy,
+        ));
+    };
+    let values = ValueComparison::default();
+    for name in entries::names(deployment.before, Namespace::Data)? {
+        let Some(state) = (deployment.rows_of)(&name) else { continue };
+        let Some(first) = entries::first(&*state, &entries::data_prefix(&name))? else { continue };
+        let knows = |module: &Version<'_>| {
+            let check = module.check_entry(first.clone())?;
+            Ok::<_, Fault>(check.is_some_and(|check| check.unknown.is_empty()))
+        };
+        if !knows(old)? || old.has_index(&name)? {
+            continue;
+        }
+        if !knows(new)? {
+            // As with described modules, a rollback leaves a collection for the next deployment.
+            if !is_previous_module(deployment.before, new.hash)? {
+                object(Cause::RemovedCollection.at(&name));
+            }
+            continue;
+        }
+        let mut tried = BTreeSet::new();
+        let mut rows = Batches::new(&*state, entries::data_range(&name));
+        while let Some(batch) = rows.take_one()?
+            && deployment.supervisor.goes_on(0)
+        {
+            for (key, stored) in &batch {
+                let Some(row) = parse(stored) else { continue };
+                let mut parts =
+                    vec![Part { value: &row, path: name.clone(), pointer: String::new() }];
+                while let Some(part) = parts.pop() {
+                    let ignores = |module| ignores_field(module, key, stored, &row, &part.pointer);
+                    let is_untried = tried.len() < UNDECLARED_FIELDS_MAX && !is_empty(part.value);
+                    if is_untried
+                        && tried.insert(part.path.clone())
+                        && ignores(new)?
+                        && !ignores(old)?
+                    {
+                        object(Cause::RemovedField.at(&part.path));
+                        continue;
+                    }
+                    part.push_children(&values, &mut parts);
+                }
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Adds to the description of `module` the stored collections and timers that it seems to know. `other` is the other
@@ -162,7 +245,7 @@ impl<'a> FieldProbe<'a> {
         while let Some(part) = parts.pop() {
             if !is_empty(part.value) && self.untried.contains(&part.path) {
                 self.untried.remove(&part.path);
-                if self.ignores_field(key, stored, &row, &part.pointer)? {
+                if ignores_field(self.module, key, stored, &row, &part.pointer)? {
                     found.push(Cause::RemovedField.at(&part.path));
                     self.skip_fields_inside(&part.path);
                 }
@@ -177,22 +260,22 @@ impl<'a> FieldProbe<'a> {
         let inside = format!("{path}.");
         self.untried.retain(|other| !other.starts_with(&inside));
     }
+}
 
-    /// Returns true if the module can decode a row with a wrong type at `pointer`. `row` is the parsed `stored`.
-    fn ignores_field(
-        &self,
-        key: &[u8],
-        stored: &[u8],
-        row: &Value,
-        pointer: &str,
-    ) -> Result<bool, Fault> {
-        // A stored row can begin with the version of its type, which the spoiled copy must keep.
-        let spoiled = to_row(version_of(stored), &with_wrong_type(row, pointer));
-        let entry: Entry = (key.to_vec(), spoiled.into());
-        let check = self.module.check_entry(entry)?;
-        // `check.values` counts the decoded values.
-        Ok(check.is_some_and(|check| check.values > 0))
-    }
+/// Returns true if the module can decode a row with a wrong type at `pointer`. `row` is the parsed `stored`.
+fn ignores_field(
+    module: &Version<'_>,
+    key: &[u8],
+    stored: &[u8],
+    row: &Value,
+    pointer: &str,
+) -> Result<bool, Fault> {
+    // A stored row can begin with the version of its type, which the spoiled copy must keep.
+    let spoiled = to_row(version_of(stored), &with_wrong_type(row, pointer));
+    let entry: Entry = (key.to_vec(), spoiled.into());
+    let check = module.check_entry(entry)?;
+    // `check.values` counts the decoded values.
+    Ok(check.is_some_and(|check| check.values > 0))
 }
 
 /// Returns the paths of all fields that can be probed: those whose type refuses at least some values.

@@ -1,4 +1,4 @@
-//! Warns of the rows that `rows.rs` cannot follow through a migration, because they are removed or are not JSON.
+//! Searches the rows that `rows.rs` cannot follow through a migration, because they are removed or are not JSON.
 //!
 //! For example, a migration gives the patients new keys, and forgets their histories. No row is left to compare with a
 //! removed one, so this file looks for its values in all rows that the migration has written.
@@ -6,14 +6,14 @@
 //! A removed row may have moved onto another, as when `Ann` becomes `ann`, who exists already. So if a collection has
 //! removed rows, the replaced values of its other rows are looked for too.
 //!
-//! A missing value is no reason to refuse the module: the migration may have converted it, or deleted it on purpose.
+//! A missing value is only a possible loss: the migration may have converted it, or deleted it on purpose.
 
 use std::collections::BTreeSet;
 
 use quorate_core::state::Fault;
 use serde_json::Value;
 
-use crate::change::{Cause, DataPath};
+use crate::change::{Cause, DataPath, Finding};
 use crate::collections;
 use crate::description::Collection;
 use crate::entries::{self, Batches};
@@ -45,13 +45,12 @@ pub(crate) struct UnfollowedRows<'a> {
     missing: BTreeSet<DataPath>,
     has_changed_binary_row: bool,
     has_overwritten_row: bool,
-    lacks_overwritten_value: bool,
 }
 
 impl<'a> UnfollowedRows<'a> {
     /// Returns `None` if `old` needs no search, or if one of the modules does not describe its types.
     pub(crate) fn new(pair: &'a Pair<'a>, old: &'a Collection) -> Result<Option<Self>, Fault> {
-        let is_migrated = pair.new_state_version != pair.old_state_version
+        let is_migrated = pair.new_state_version > pair.old_state_version
             && pair.deployment.written.contains(&old.name)
             && (pair.deployment.rows_of)(&old.name).is_some();
         if !is_migrated
@@ -70,7 +69,6 @@ impl<'a> UnfollowedRows<'a> {
             missing: BTreeSet::new(),
             has_changed_binary_row: false,
             has_overwritten_row: false,
-            lacks_overwritten_value: false,
         }))
     }
 
@@ -79,9 +77,7 @@ impl<'a> UnfollowedRows<'a> {
         let mut is_finished = self.scan(Pass::Removed)?;
         let has_removed_row = self.moved.is_some();
         if is_finished && has_removed_row && self.has_overwritten_row {
-            let missing_before = self.missing.len();
             is_finished = self.scan(Pass::Overwritten)?;
-            self.lacks_overwritten_value = self.missing.len() > missing_before;
         }
         Ok(is_finished)
     }
@@ -118,21 +114,11 @@ impl<'a> UnfollowedRows<'a> {
         Ok(true)
     }
 
-    pub(crate) fn warning(&self) -> Option<String> {
-        let name = &self.old.name;
+    pub(crate) fn findings(&self) -> Vec<Finding> {
         if self.has_changed_binary_row {
-            return Some(format!(
-                "the migration changes rows of {name}, and only rows of JSON are searched for lost values"
-            ));
+            return vec![Cause::NotJson.at(&self.old.name)];
         }
-        if self.missing.is_empty() {
-            return None;
-        }
-        let paths = Vec::from_iter(self.missing.iter().map(String::as_str)).join(", ");
-        let action = if self.lacks_overwritten_value { "removes or overwrites" } else { "removes" };
-        Some(format!(
-            "the migration {action} rows of {name}, and no other row gets their values of {paths}"
-        ))
+        self.missing.iter().map(|path| Cause::Unfollowed.at(path)).collect()
     }
 
     fn add_row(&mut self, before: &[u8], after: Option<&[u8]>) -> Result<(), Fault> {

@@ -42,12 +42,12 @@ pub(crate) struct UpgradedRow<'r> {
 }
 
 /// A part of a row that is still to be visited, before and after the upgrade.
-struct Part<'r> {
-    old: &'r Value,
-    new: &'r Value,
-    path: DataPath,
+pub(crate) struct Part<'r> {
+    pub(crate) old: &'r Value,
+    pub(crate) new: &'r Value,
+    pub(crate) path: DataPath,
     /// The JSON pointer to the part in its row.
-    pointer: String,
+    pub(crate) pointer: String,
 }
 
 pub(crate) struct UnusedFields<'a> {
@@ -161,7 +161,7 @@ impl<'a> UnusedFields<'a> {
 }
 
 /// Returns the items or fields of `part` in which a value may have vanished.
-fn inner_parts<'r>(values: &ValueComparison<'_>, part: &Part<'r>) -> Vec<Part<'r>> {
+pub(crate) fn inner_parts<'r>(values: &ValueComparison<'_>, part: &Part<'r>) -> Vec<Part<'r>> {
     let mut inner = Vec::new();
     match (part.old, part.new) {
         (Value::Array(old_items), Value::Array(new_items))

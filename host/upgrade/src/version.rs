@@ -7,16 +7,19 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use quorate_core::context::{Access, CallContext};
+use quorate_core::context::{Access, CallContext, Effect};
 use quorate_core::data_check::DataCheck;
 use quorate_core::memory::InMemoryState;
 use quorate_core::module::{Export, ModuleHash, ModuleLimits, ModuleReturn, Modules, Trap};
 use quorate_core::module_input::{CallHeader, tag};
-use quorate_core::query;
+use quorate_core::overlay::Writes;
 use quorate_core::state::{Fault, StateView};
+use quorate_core::step::StepKind;
+use quorate_core::{keys, query};
 
 use crate::description::{Collection, Description};
 use crate::entries::Entry;
+use crate::trial::TRIAL_INDEX;
 
 // The tags of the questions.
 const DESCRIBE_TYPES: u8 = 16;
@@ -47,10 +50,20 @@ pub(crate) struct Version<'a> {
     modules: &'a dyn Modules,
     pub(crate) hash: ModuleHash,
     limits: ModuleLimits,
+    /// The replicated time.
+    time_us: u64,
     /// False for a module of release 0.1.2 or earlier, and for one that uses neither the Rust nor the TypeScript
     /// library. `description` is then empty, until `undescribed.rs` adds guessed collections to it.
     pub(crate) is_described: bool,
     pub(crate) description: Description,
+}
+
+/// The result of [`Version::call_writing`].
+pub(crate) struct WritingCall {
+    pub(crate) outcome: Result<ModuleReturn, Trap>,
+    /// These have keys of the state.
+    pub(crate) writes: Writes,
+    pub(crate) effects: Vec<Effect>,
 }
 
 /// A key as a module decodes it.
@@ -124,7 +137,8 @@ impl<'a> Version<'a> {
         let limits =
             ModuleLimits { response_bytes_max: RESPONSE_BYTES_MAX, ..query::limits(state)?.module };
         let description = Description::default();
-        let mut this = Self { modules, hash, limits, is_described: false, description };
+        let time_us = query::meta(state)?.time_us;
+        let mut this = Self { modules, hash, limits, time_us, is_described: false, description };
         let response = this.ask(DESCRIBE_TYPES, &[], 1)?.unwrap_or_default();
         if let Ok(description) = serde_json::from_slice(&response) {
             this.is_described = true;
@@ -268,6 +282,34 @@ impl<'a> Version<'a> {
             }
         }
         Ok(None)
+    }
+
+    /// Calls `init`, or a step of a migration, and returns its changes without applying them. Calls with the same
+    /// `number` get the same random numbers.
+    pub(crate) fn call_writing(
+        &self,
+        export: Export,
+        tag: u8,
+        body: &[u8],
+        number: u32,
+        state: Arc<dyn StateView>,
+    ) -> Result<WritingCall, Fault> {
+        let header = CallHeader {
+            time_us: self.time_us,
+            index: TRIAL_INDEX,
+            seed: u128::from(number).to_le_bytes(),
+            shows_sessions: true,
+            ..CallHeader::default()
+        };
+        let mut input = header.input(tag, |input| input.extend_from_slice(body));
+        let mut context = CallContext::new(state, Access::Writes, self.limits.clone());
+        context.set_limits(&self.limits, StepKind::mark(&mut input));
+        let fuel = context.limits().fuel_per_command;
+        let mut instance = self.modules.instantiate(self.hash, &self.limits)?;
+        let outcome = instance.call(export, &input, fuel, &mut context)?.outcome;
+        let writes =
+            context.writes().map(|(key, value)| (keys::module_entry(key).into(), value.cloned()));
+        Ok(WritingCall { outcome, writes: writes.collect(), effects: context.effects().to_vec() })
     }
 
     /// A request names a collection by its position in the module's description. A collection that is not from

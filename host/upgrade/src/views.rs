@@ -1,10 +1,11 @@
-//! Views in which a scan shows only some keys, while a lookup finds any key.
+//! Views in which a scan shows only some keys, while a lookup finds any key. And a view with writes of its own.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
 
 use quorate_core::memory::InMemoryState;
+use quorate_core::overlay::{Overlay, get_through, scan_through};
 use quorate_core::state::{Fault, Order, StateView, Value, Visit};
 
 /// Shows entries that have been read already.
@@ -16,7 +17,10 @@ pub(crate) struct BatchView {
 
 impl StateView for BatchView {
     fn get(&self, key: &[u8]) -> Result<Option<Value>, Fault> {
-        self.whole.get(key)
+        match self.batch.get(key)? {
+            Some(value) => Ok(Some(value)),
+            None => self.whole.get(key),
+        }
     }
 
     fn scan(
@@ -67,5 +71,28 @@ impl StateView for ChangedView {
                 return Ok(());
             }
         }
+    }
+}
+
+/// Shows `base` after some writes.
+#[derive(Debug, Clone)]
+pub(crate) struct WrittenView {
+    pub(crate) base: Arc<dyn StateView>,
+    pub(crate) writes: Overlay,
+}
+
+impl StateView for WrittenView {
+    fn get(&self, key: &[u8]) -> Result<Option<Value>, Fault> {
+        get_through(&[&self.writes], &*self.base, key)
+    }
+
+    fn scan(
+        &self,
+        start: &[u8],
+        end: Option<&[u8]>,
+        order: Order,
+        visit: &mut dyn FnMut(&[u8], &Value) -> Visit,
+    ) -> Result<(), Fault> {
+        scan_through(&[&self.writes], &*self.base, start, end, order, visit).map(drop)
     }
 }

@@ -1,19 +1,26 @@
-//! Finds the ways in which a deployment can close the way back: data that the new module may write, and for which the
-//! check would refuse a rollback, or ask for consent.
+//! Finds the ways in which a deployment can close the way back: data that the new module may write, and to which the
+//! check of a rollback would object.
 //!
-//! Those rows do not exist yet, so this compares only what both modules declare. It cannot see limits such as a
-//! maximum length, nor the functions of indexes.
+//! Those rows do not exist yet. So this compares what both modules declare, and tries their functions with made-up rows
+//! (`samples.rs`): the conversion back, and the unique indexes.
 
-use quorate_core::module::{Manifest, ModuleHash, Modules};
+mod conversion_back;
+
+use std::sync::Arc;
+
+use quorate_core::data_check;
+use quorate_core::memory::InMemoryState;
+use quorate_core::module::{Manifest, ModuleHash, ModuleReturn, Modules};
 use quorate_core::query;
-use quorate_core::records::MigrationDirection;
 use quorate_core::state::{Fault, StateView};
 
-use crate::deployment::runs_migration;
-use crate::description::{Collection, Description};
+use self::conversion_back::TriedConversion;
+use crate::conversion::{Conversion, Release, runs_migration};
+use crate::description::{Collection, Description, Namespace};
+use crate::entries::Entry;
 use crate::new_values::NewValue;
-use crate::version::Version;
-use crate::{entries, new_values, types};
+use crate::version::{Fuel, Side, Version};
+use crate::{entries, new_values, samples, types};
 
 /// Returns the obstacles to a rollback from the module `new` to the active one. Each continues the sentence "this
 /// closes the way back". Blocks.
@@ -26,42 +33,49 @@ pub fn obstacles_to_rollback(
     let Some(active) = query::active_module(state)? else { return Ok(Vec::new()) };
     let from = active.manifest.state_version;
     let to = new_manifest.state_version;
-    if MigrationDirection::between(new_manifest, &active.manifest).is_err() {
+    let old = Version::load(state, modules, active.hash)?;
+    let new = Version::load(state, modules, new)?;
+    let earlier = Release { module: &old, manifest: &active.manifest };
+    let later = Release { module: &new, manifest: new_manifest };
+    if Conversion::between(later, earlier, &[]).is_none() {
         return Ok(vec![format!(
             "at once, because nothing converts the data from state version {to} back to {from}"
         )]);
     }
-    let old = Version::load(state, modules, active.hash)?;
-    let new = Version::load(state, modules, new)?;
     if !old.is_described || !new.is_described {
         let doubt = "at once, because the check cannot follow the conversion back";
         return Ok(if from == to { Vec::new() } else { vec![doubt.to_owned()] });
     }
     let way_back = WayBack {
-        old: &old.description,
-        new: &new.description,
+        old: &old,
+        new: &new,
         migrates: runs_migration(&new, from, to),
+        tried: if from == to { None } else { TriedConversion::run(earlier, later)? },
     };
     let mut obstacles = Vec::new();
-    for collection in &way_back.new.collections {
+    for collection in &new.description.collections {
         obstacles.extend(way_back.of_collection(collection));
     }
-    obstacles.extend(way_back.of_unique_indexes());
+    for index in old.description.collections.iter().filter(|index| is_unique(index)) {
+        obstacles.extend(way_back.of_unique_index(index)?);
+    }
     obstacles.extend(way_back.of_replaced_collections(state)?);
     Ok(obstacles)
 }
 
 struct WayBack<'a> {
-    old: &'a Description,
-    new: &'a Description,
+    old: &'a Version<'a>,
+    new: &'a Version<'a>,
     /// True if a migration leads back, which may convert any collection.
     migrates: bool,
+    /// `None` if nothing is converted, or if the conversion fails with made-up rows.
+    tried: Option<TriedConversion>,
 }
 
 impl WayBack<'_> {
     fn of_collection(&self, new: &Collection) -> Vec<String> {
         let name = &new.name;
-        let old = self.old.find(name, new.namespace());
+        let old = self.old.description.find(name, new.namespace());
         if new.is_timers() && old.is_none_or(|old| has_other_keys(old, new)) {
             return vec![format!(
                 "once a timer of {name} is set, which the old module cannot fire"
@@ -70,25 +84,25 @@ impl WayBack<'_> {
         if new.is_timers() || new.is_derived() {
             return Vec::new();
         }
-        // A rollback leaves a new collection stored, unless its migration deletes it.
-        let Some(old) = old else {
-            return if self.migrates { vec![unless_converted(name)] } else { Vec::new() };
-        };
-        let is_converted = self.migrates || old.version() != new.version();
-        let has_other_layout =
-            old.kind != new.kind || old.codec != new.codec || has_other_keys(old, new);
-        let found = if has_other_layout {
-            vec![NewValue::unreadable(name)]
-        } else if new.is_json() {
-            new_values::find(&new.value, &old.value, name)
-        } else {
-            let findings = types::compare(&new.codec, &new.value, &old.value, name);
-            findings.iter().map(|finding| NewValue::unreadable(&finding.path)).collect()
-        };
-        let obstacle = |value: &NewValue| {
-            if !is_converted {
-                Some(value.to_string())
-            } else if !value.is_absence() {
+        // A rollback leaves a new collection stored.
+        let found = old.map(|old| values_beyond(old, new)).unwrap_or_default();
+        let is_upgraded = old.is_some_and(|old| old.version() != new.version());
+        match self.tried.as_ref().filter(|tried| tried.has_rows_of(name)) {
+            Some(tried) if tried.converts(name) => tried.obstacles_in(name),
+            None if is_upgraded || self.migrates => self.doubts(old, new, &found),
+            _ => found.iter().map(NewValue::to_string).collect(),
+        }
+    }
+
+    /// Returns the obstacles in a collection whose conversion back could not be tried.
+    fn doubts(
+        &self,
+        old: Option<&Collection>,
+        new: &Collection,
+        found: &[NewValue],
+    ) -> Vec<String> {
+        let doubt = |value: &NewValue| {
+            if !value.is_absence() {
                 Some(unless_converted(&value.path))
             } else if self.migrates {
                 Some(format!("unless the conversion back restores {}", value.path))
@@ -97,20 +111,54 @@ impl WayBack<'_> {
                 None
             }
         };
-        found.iter().filter_map(obstacle).collect()
+        let mut doubts: Vec<String> = found.iter().filter_map(doubt).collect();
+        if doubts.is_empty() && old.is_none_or(|old| old.version() != new.version()) {
+            doubts.push(unless_converted(&new.name));
+        }
+        doubts
     }
 
-    fn of_unique_indexes(&self) -> impl Iterator<Item = String> {
-        let is_unique = |index: &Collection| {
-            index.index.as_ref().is_some_and(|options| options.unique && !options.staged)
+    fn of_unique_index(&self, old: &Collection) -> Result<Option<String>, Fault> {
+        let name = &old.name;
+        let new = self.new.description.find(name, old.namespace());
+        let Some(new) = new.filter(|new| is_unique(new)) else {
+            return Ok(Some(format!(
+                "once two rows have the same field in the unique index {name}"
+            )));
         };
-        let is_lifted = move |old: &&Collection| {
-            is_unique(old) && !self.new.find(&old.name, old.namespace()).is_some_and(is_unique)
+        let is_unchanged = old.fingerprint.is_some() && old.fingerprint == new.fingerprint;
+        if is_unchanged || !self.computes_other_entries(old)? {
+            return Ok(None);
+        }
+        Ok(Some(format!(
+            "once two rows have the same field in the unique index {name}, as the old module computes it"
+        )))
+    }
+
+    /// Returns true if the modules give a made-up row different entries in `index`.
+    fn computes_other_entries(&self, index: &Collection) -> Result<bool, Fault> {
+        let table = index.index.as_ref().map_or("", |options| &options.table);
+        let find = |module: &'_ Version<'_>| {
+            let collection = module.description.find(table, Namespace::Data);
+            collection.filter(|_| module.description.lists_entries).map(Collection::version)
         };
-        let lifted = self.old.collections.iter().filter(is_lifted);
-        lifted.map(|old| {
-            format!("once two rows have the same field in the unique index {}", old.name)
-        })
+        // The entries of an upgraded row differ because the row does.
+        let Some(collection) = self.old.description.find(table, Namespace::Data) else {
+            return Ok(false);
+        };
+        if find(self.old).is_none() || find(self.old) != find(self.new) {
+            return Ok(false);
+        }
+        for round in 0..samples::rounds(collection) {
+            let side = Side { module: self.old, collection };
+            let Some(row) = samples::row(side, round, &[])? else { continue };
+            let old = entries_of(self.old, table, index, &row)?;
+            let new = entries_of(self.new, table, index, &row)?;
+            if old.zip(new).is_some_and(|(old, new)| old != new) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// A rollback takes an empty collection that only the old module has for one that the new module has renamed
@@ -119,7 +167,9 @@ impl WayBack<'_> {
         if self.migrates {
             return Ok(Vec::new());
         }
-        for removed in only_in(self.old, self.new) {
+        let old = &self.old.description;
+        let new = &self.new.description;
+        for removed in only_in(old, new) {
             if entries::first(state, &removed.prefix())?.is_none() {
                 let obstacle = |added: &Collection| {
                     format!(
@@ -127,11 +177,56 @@ impl WayBack<'_> {
                         added.name, removed.name
                     )
                 };
-                return Ok(only_in(self.new, self.old).map(obstacle).collect());
+                return Ok(only_in(new, old).map(obstacle).collect());
             }
         }
         Ok(Vec::new())
     }
+}
+
+/// Returns the kinds of values that `new` can store, and that `old` would refuse or drop.
+fn values_beyond(old: &Collection, new: &Collection) -> Vec<NewValue> {
+    let name = &new.name;
+    if old.kind != new.kind || old.codec != new.codec || has_other_keys(old, new) {
+        return vec![NewValue::unreadable(name)];
+    }
+    if !new.is_json() {
+        let findings = types::compare(&new.codec, &new.value, &old.value, name);
+        return findings.iter().map(|finding| NewValue::unreadable(&finding.path)).collect();
+    }
+    let mut found = new_values::find(&new.value, &old.value, name);
+    found.extend(new_values::beyond_limits(new, old, &found));
+    found
+}
+
+/// Returns the keys that `row` of `table` has in `index`, or `None` if the module fails at the row.
+fn entries_of(
+    module: &Version<'_>,
+    table: &str,
+    index: &Collection,
+    (key, value): &Entry,
+) -> Result<Option<Vec<Vec<u8>>>, Fault> {
+    // A key of the state begins with a byte that the module does not see.
+    let input = data_check::rows_input(table, [(&key[1..], &**value)].into_iter());
+    let no_data = Arc::new(InMemoryState::default());
+    let Ok(ModuleReturn::Success(response)) =
+        module.check_data(&input, no_data, Fuel::ForRows(1))?
+    else {
+        return Ok(None);
+    };
+    let prefix = index.prefix();
+    let mut keys = Vec::new();
+    let listed = data_check::visit_entries(&response, |key, _| {
+        if key.starts_with(&prefix[1..]) {
+            keys.push(key.to_vec());
+        }
+    });
+    keys.sort();
+    Ok(listed.ok().map(|()| keys))
+}
+
+fn is_unique(index: &Collection) -> bool {
+    index.index.as_ref().is_some_and(|options| options.unique && !options.staged)
 }
 
 fn unless_converted(path: &str) -> String {

@@ -11,7 +11,7 @@ use quorate_admin_api::{
     AccessInfo, AccessRequest, ActivatedModuleInfo, ActivationOptions, ArchiveInfo, BackupReport,
     CheckReport, ClosedSession, Collections, ConversionRequest, ConversionResponse, Corrected,
     CorrectionRequest, DataAt, Done, Drain, DryRunReport, Entries, EntrySelection, ErrorCode,
-    Formed, HashAt, Invitation, JobPage, LimitChanges, LimitsInfo, MemberStatus, Mode, ModuleLines,
+    Formed, HashAt, Invitation, JobPage, LimitChanges, LimitsInfo, MemberStatus, ModuleLines,
     ModuleOverview, NewMember, OpenSeat, PauseChange, PauseList, PlanInfo, ReadinessInfo,
     ServiceInfo, SessionInfo, SessionPage, SizePage, SizeSelection, SnapshotInfo, SplitInfo,
     SplitReply, SplitRequest, Status, UploadedModuleInfo,
@@ -273,29 +273,33 @@ impl AdminClient {
     pub async fn dry_run(
         &self,
         code: &[u8],
-        mode: Mode,
+        options: &ActivationOptions,
         argument: &[u8],
         check_time: Duration,
     ) -> Result<DryRunReport> {
-        let mode = serde_json::to_value(mode).expect("a mode is a word");
+        let mode = serde_json::to_value(options.mode).expect("a mode is a word");
         let mode = mode.as_str().unwrap_or_default();
         // The body has the code and then the argument. The node splits it by the length of the argument.
         let bytes = argument.len();
         let wait_ms = check_time.as_millis();
-        let path =
+        let mut path =
             format!("/v1/modules/dry-run?mode={mode}&argument-bytes={bytes}&wait-ms={wait_ms}");
+        if options.deployment {
+            path += "&deployment=true";
+        }
+        if let Some(limit) = options.max_pause_ms {
+            path += &format!("&max-pause-ms={limit}");
+        }
         from_json(&self.request(Method::POST, &path, [code, argument].concat().into()).await?)
     }
 
-    /// Checks whether an uploaded module can be activated with these options. With `checks_data`, the module must also
-    /// read the stored data.
+    /// Gets the verdict on the activation of an uploaded module with these options.
     pub async fn check_module(
         &self,
         hash: &str,
         options: &ActivationOptions,
-        checks_data: bool,
     ) -> Result<CheckReport> {
-        self.post(&format!("/v1/modules/{hash}/check?data={checks_data}"), options).await
+        self.post(&format!("/v1/modules/{hash}/check"), options).await
     }
 
     pub async fn activate_module(

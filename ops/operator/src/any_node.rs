@@ -146,6 +146,7 @@ mod tests {
                 message: "too many snapshots".to_owned(),
                 hint: Some("try again".to_owned()),
                 leader: None,
+                objections: Vec::new(),
             };
             Err::<(), _>(NodeError::from(match admin.address.as_str() {
                 "busy" => RequestError::Refused(StatusCode::SERVICE_UNAVAILABLE, error),

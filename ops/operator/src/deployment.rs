@@ -3,17 +3,16 @@
 //! A deployment has four steps at each cluster (`deployer.rs`). A rollback begins at the second one.
 //!
 //! 1. Upload the module to the leader, which stores it in the log.
-//! 2. Let the leader check it against the clients and the data of the active module. `verdicts.rs` judges the report.
+//! 2. Get the leader's verdict on it, and show that (`verdict.rs`).
 //! 3. Activate it. `watch.rs` extends the deadline while a check or a migration makes progress.
 //! 4. Wait until the nodes that answer have applied the activation (`nodes.rs`).
 //!
-//! `course.rs` says whether the activation goes forward or back, which decides some of the verdicts.
+//! The leader has all rules, and applies them again at the activation. This code only passes on the user's consent.
 //!
 //! Each step finds out what an earlier run has done, so an interrupted deployment can be repeated.
 //!
 //! The entry points are in `single.rs`, `partitions.rs`, `rollback.rs`, and in `development.rs` for `quorate dev`.
 
-mod course;
 mod deployer;
 mod development;
 mod dialog;
@@ -25,24 +24,25 @@ mod partitions;
 mod places;
 mod rollback;
 mod single;
-mod verdicts;
+mod verdict;
 mod watch;
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_admin_api::{ActivationOutcome, Mode};
+use quorate_admin_api::{ActivationOptions, ActivationOutcome, Mode, ModuleOverview};
 use quorate_core::stored_modules::hash_of;
-use quorate_schema::{Change, Schema};
+use quorate_schema::Schema;
 use serde::Serialize;
 
-pub use self::development::{check_partition_keys, has_only_default_module, is_caused_by_data};
+pub use self::development::{has_only_default_module, is_caused_by_data};
 pub use self::dialog::Dialog;
 pub use self::dry_run::dry_run_problem;
 pub use self::lookup::find_module;
 pub use self::partitionable::{check_partitionable, partition_warnings};
 pub use self::partitions::{PartialDeployment, PartitionTarget, deploy_in_turn};
 pub use self::rollback::roll_back;
+pub use self::verdict::Consent;
 pub use self::watch::describe_step;
 
 /// A module, and the way in which it is to be activated. One value serves all partitions of a service.
@@ -67,6 +67,13 @@ impl Deployment<'_> {
         hash == Some(self.hash().as_str())
     }
 
+    /// Returns the options for a cluster with these modules. A return to an earlier module counts as a deployment.
+    fn options(&self, before: &ModuleOverview) -> ActivationOptions {
+        let is_return =
+            before.history.iter().any(|activation| self.has_hash(Some(&activation.hash)));
+        ActivationOptions { deployment: is_return, ..self.settings.options(self.mode, before) }
+    }
+
     /// Returns `None` if the module has no schema, or is invalid. For an invalid module, the leader reports the error.
     fn schema(&self) -> Option<Schema> {
         Schema::of_module(self.code).ok().flatten()
@@ -80,27 +87,31 @@ pub struct ActivationSettings {
     pub argument: Vec<u8>,
     /// Time for the nodes to compile the module, and then to apply the activation.
     pub wait: Duration,
-    /// Activates the module even if clients of the active module do not work with it.
-    pub break_clients: bool,
-    /// Field paths, such as `cards.remark`, whose data the module may lose or reinterpret.
-    pub accepted_paths: Vec<String>,
-    pub accepted_warnings: AcceptedWarnings,
-    /// Refuses a possible loss of data, instead of asking about it.
-    pub strict: bool,
-    /// False leaves out all that concerns earlier modules, such as the warning that a module is outdated.
-    pub minds_history: bool,
+    pub consent: Consent,
     /// Neither decodes the stored data nor compares its types.
     pub skip_data_check: bool,
-    /// The longest time for which commands may wait for a migration or for indexes. Without a limit, the user is
-    /// asked before a long pause.
+    /// The longest time for which commands may wait for a migration or for indexes, if not the leader's default.
     pub max_pause: Option<Duration>,
+    /// False leaves out the warning that a deployment closes the way back.
+    pub shows_way_back: bool,
 }
 
-/// The warnings about which the user is not asked, although they would need consent.
-#[derive(Debug, Clone)]
-pub enum AcceptedWarnings {
-    All,
-    Only(Vec<String>),
+impl ActivationSettings {
+    /// The leader refuses these options once a module other than that of `before` is active.
+    fn options(&self, mode: Mode, before: &ModuleOverview) -> ActivationOptions {
+        ActivationOptions {
+            mode,
+            expected: before.active.clone(),
+            // A majority is enough. `request_when_ready` still gives the other nodes time to compile.
+            force: true,
+            accept: self.consent.names.clone(),
+            skip_data_check: self.skip_data_check,
+            max_pause_ms: self
+                .max_pause
+                .map(|limit| u64::try_from(limit.as_millis()).unwrap_or(u64::MAX)),
+            ..ActivationOptions::default()
+        }
+    }
 }
 
 /// The result of a deployment or rollback at one cluster. The CLI prints it in this JSON form.
@@ -123,9 +134,6 @@ pub struct DeployedModule {
     /// The ids of the other members, which apply it later.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub behind: Vec<String>,
-    /// The changes that clients of the previous module notice.
-    #[serde(skip)]
-    pub changes: Vec<Change>,
 }
 
 impl DeployedModule {

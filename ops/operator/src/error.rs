@@ -2,7 +2,7 @@
 //!
 //! A *slug* is the name of an error, such as `no-leader`. Scripts can rely on it, and it has a page in docs/errors.
 
-use quorate_admin_api::{ApiError, ErrorBody, ErrorCode};
+use quorate_admin_api::{ApiError, ErrorBody, ErrorCode, Objection};
 use quorate_layout::place::partition_of_hash;
 use quorate_protocol::SessionId;
 
@@ -45,6 +45,8 @@ struct Details {
     /// Set if a split has moved the row of a call. It is the hash of the row's *owner*, the partition key to which the
     /// row belongs, and so says which partition has the row now.
     owner_hash: Option<u32>,
+    /// The objections to a deployment that nobody has accepted.
+    objections: Vec<Objection>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -59,7 +61,13 @@ struct Message {
 impl CliError {
     pub fn new(kind: ErrorKind, slug: Slug, text: impl Into<String>) -> Self {
         let message = Message { slug, text: text.into(), location: None, hint: None };
-        Self(Box::new(Details { kind, slug, messages: vec![message], owner_hash: None }))
+        Self(Box::new(Details {
+            kind,
+            slug,
+            messages: vec![message],
+            owner_hash: None,
+            objections: Vec::new(),
+        }))
     }
 
     pub fn refused(slug: Slug, text: impl Into<String>) -> Self {
@@ -74,6 +82,7 @@ impl CliError {
             slug: Slug::HostError,
             messages: Vec::new(),
             owner_hash: None,
+            objections: Vec::new(),
         }))
     }
 
@@ -133,6 +142,7 @@ impl CliError {
     /// Appends the messages of another error. Keeps the kind and the slug of `self`.
     pub fn and(mut self, other: Self) -> Self {
         self.0.messages.extend(other.0.messages);
+        self.0.objections.extend(other.0.objections);
         self
     }
 
@@ -157,6 +167,10 @@ impl CliError {
 
     pub fn slug(&self) -> Slug {
         self.0.slug
+    }
+
+    pub fn objections(&self) -> &[Objection] {
+        &self.0.objections
     }
 
     pub fn kind(&self) -> ErrorKind {
@@ -223,6 +237,7 @@ impl CliError {
             message: messages.join("\n"),
             hint: self.0.messages.iter().find_map(|message| message.hint.clone()),
             leader: None,
+            objections: self.0.objections.clone(),
         };
         let json = serde_json::to_string(&ApiError { error });
         escape_controls(&json.expect("strings can be written as JSON"))
@@ -251,7 +266,8 @@ impl From<ErrorBody> for CliError {
             Slug::NodeError => format!("{} ({})", error.message, error.code),
             _ => error.message,
         };
-        let failure = Self::new(kind, slug, text);
+        let mut failure = Self::new(kind, slug, text);
+        failure.0.objections = error.objections;
         match error.hint {
             Some(hint) => failure.hint(hint),
             None => failure,
@@ -303,6 +319,7 @@ mod tests {
                 message: "why".into(),
                 hint: None,
                 leader: None,
+                objections: Vec::new(),
             };
             let error = CliError::from(body);
             assert_eq!((error.slug(), error.exit()), (slug, exit), "{code}");

@@ -145,5 +145,6 @@ pub(crate) fn not_allowed(message: String, hint: &str) -> ErrorBody {
         message,
         hint: Some(hint.to_owned()),
         leader: None,
+        objections: Vec::new(),
     }
 }

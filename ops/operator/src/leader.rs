@@ -249,6 +249,7 @@ mod tests {
             message: code.to_owned(),
             hint: None,
             leader: leader.map(str::to_owned),
+            objections: Vec::new(),
         }
     }
 

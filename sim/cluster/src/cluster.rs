@@ -319,8 +319,8 @@ impl Cluster {
     /// Deploys another version of the module, as `quorate module deploy` does: checks the data, migrates it, and
     /// activates the module. Both versions need the same name. Clients stay connected.
     ///
-    /// A node that is down or cut off follows when it is back. As in the simulator, the check's warnings do not stop the
-    /// deployment, and neither does an outdated version.
+    /// A node that is down or cut off follows when it is back. Each objection of the leader stops the deployment, unless
+    /// [`Cluster::accept_change`] has named it.
     ///
     /// # Errors
     /// `build-failed`, or the reason for a refusal, such as `module-loses-data` or `breaks-clients`. The old module
@@ -353,13 +353,12 @@ impl Cluster {
     async fn activate(&mut self, command: &[&str]) -> Result<()> {
         self.wait_for_leader().await?;
         let mut arguments = command.to_vec();
-        arguments.push("--yes");
         arguments.extend(self.deployment_flags.iter().map(String::as_str));
         self.run(&arguments).await.map(drop)
     }
 
-    /// Lets later upgrades and rollbacks lose or reinterpret the data at the field path `place`, such as
-    /// `"cards.remark"`, as `quorate module deploy --accept` does.
+    /// Lets later upgrades and rollbacks go on despite the objection with the name `place`, such as `"cards.remark"` or
+    /// `"withdrawn-module"`, as `quorate module deploy --accept` does.
     pub fn accept_change(&mut self, place: &str) {
         self.deployment_flags.push(format!("--accept={place}"));
     }

@@ -11,9 +11,10 @@ use quorate_core::module::ModuleHash;
 use quorate_core::overlay::Writes;
 use quorate_core::records::NotActivated;
 use quorate_core::state::{StateView, Value};
+use quorate_core::{query, stored_modules};
 use quorate_upgrade::{
-    Activation, Check, Findings, Rebuild, Scope, Supervisor, TrialState, Unreadable,
-    WrittenCollections,
+    Activation, Check, Findings, Objection, Rebuild, Scope, Supervisor, TrialState, Unreadable,
+    WrittenCollections, unrun_migrations,
 };
 
 use super::SimMachine;
@@ -54,6 +55,7 @@ impl SimMachine {
         &mut self,
         new: ModuleHash,
         activation: Operation,
+        argument: &[u8],
     ) -> Result<Operation, StartError> {
         self.upgrade_warnings.clear();
         let before: Arc<dyn StateView> = self.state.clone();
@@ -69,9 +71,12 @@ impl SimMachine {
             return Err(self.refusal(why));
         }
         let written_keys = copy.written.take();
+        let manifest = query::load_module(&*before, &*self.library, new)?;
         let check = Check {
             modules: &*self.library,
             new,
+            new_manifest: &manifest,
+            argument,
             before: &before,
             after: &copy.view(),
             is_written: &|key| written_keys.contains(key),
@@ -80,9 +85,18 @@ impl SimMachine {
             rebuild: &Rebuild::NONE,
             supervisor: &self.supervisor(),
         };
-        let rebuild = match self.require_pass(check.run()?) {
+        let mut findings = check.run()?;
+        if let Some(findings) = &mut findings {
+            check.check_way_back(&copy, &|| Ok(()), findings)?;
+            let unrun = unrun_migrations(&*before, &*self.library, new, &manifest)?;
+            findings.comparison.objections.extend(unrun);
+        } else if !stored_modules::is_data_empty(&*before)? {
+            self.require_consent(&[Objection::of_missing_check()])?;
+        }
+        let rebuild = match self.require_pass(findings) {
             Ok(Some(findings)) => {
-                self.upgrade_warnings = findings.comparison.warnings;
+                let accepted = findings.comparison.objections.iter().map(Objection::to_string);
+                self.upgrade_warnings = accepted.chain(findings.comparison.warnings).collect();
                 findings.rebuild
             }
             // A test can go on with unreadable data, as after `--skip-data-check`. `check_all_data` reports it.
@@ -94,7 +108,8 @@ impl SimMachine {
         Ok(described)
     }
 
-    /// Returns the warnings of the last upgrade's check of the data, as `quorate module deploy` prints them.
+    /// Returns the accepted objections to the last upgrade, and the warnings of its check, as `quorate module deploy`
+    /// prints them.
     #[must_use]
     pub fn upgrade_warnings(&self) -> &[String] {
         &self.upgrade_warnings
@@ -116,9 +131,12 @@ impl SimMachine {
     /// A deployment skips unchanged collections, and so would miss damage in them.
     pub(super) fn check_all_data(&self) -> Result<(), StartError> {
         let state: Arc<dyn StateView> = self.state.clone();
+        let active = self.active()?;
         let check = Check {
             modules: &*self.library,
-            new: self.active()?.hash,
+            new: active.hash,
+            new_manifest: &active.manifest,
+            argument: &[],
             before: &state,
             after: &state,
             is_written: &|_| false,
@@ -141,10 +159,14 @@ impl SimMachine {
         if let Some(Unreadable { error, hint }) = &findings.unreadable {
             return Err(Problem::UnreadableData(format!("{error}\n  hint: {hint}")).into());
         }
-        let changes = findings.comparison.changes.iter();
-        let refused = changes.filter(|change| !self.accepted.contains(&change.place));
+        self.require_consent(&findings.comparison.objections)?;
+        Ok(Some(findings))
+    }
+
+    fn require_consent(&self, objections: &[Objection]) -> Result<(), StartError> {
+        let open = objections.iter().filter(|objection| !objection.is_accepted(&self.accepted));
         let lines: String =
-            refused.map(|change| format!("\n  {change}\n    {}", change.remedy)).collect();
-        if lines.is_empty() { Ok(Some(findings)) } else { Err(StartError::LosesData(lines)) }
+            open.map(|objection| format!("\n  {objection}\n    {}", objection.remedy)).collect();
+        if lines.is_empty() { Ok(()) } else { Err(StartError::LosesData(lines)) }
     }
 }

@@ -155,8 +155,8 @@ impl SimMachine {
         Ok(())
     }
 
-    /// Lets later upgrades lose or reinterpret the data at the field path `place`, such as `"cards.remark"`, as
-    /// `quorate module deploy --accept` does.
+    /// Lets later upgrades go on despite the objection with the name `place`, such as `"cards.remark"` or
+    /// `"unrun-init"`, as `quorate module deploy --accept` does.
     pub fn accept_change(&mut self, place: &str) {
         self.accepted.push(place.to_owned());
     }
@@ -235,7 +235,7 @@ impl SimMachine {
         let mut operation = Operation::Activate { expected, hash, argument: argument.to_vec() };
         if expected.is_some() {
             self.check_keys_on_partitions(hash)?;
-            operation = self.check_activation(hash, operation)?;
+            operation = self.check_activation(hash, operation, argument)?;
         }
         let mut applied = self.apply(operation)?;
         // A long migration takes several steps, each in an entry of its own.

@@ -76,6 +76,8 @@ fn counter_in_c_reads_the_data_of_the_counter_in_rust() {
     // different name.
     let code = |module| fs::read(prebuilt(module)).unwrap();
     let mut machine = Sim::code(&code("counter")).unwrap().into_machine();
+    machine.accept_change("unchecked-data");
+    machine.accept_change("unchecked-types");
     run(
         &mut machine,
         r#"{"session":{"name":"a"}}
@@ -181,6 +183,7 @@ fn trap_in_a_migration_changes_no_data() {
         assert_eq!(sim.state(), state);
         assert_eq!(sim.machine().snapshot().unwrap().len(), snapshot_bytes);
     }
+    sim.accept_change("unchecked-data");
     let mut sim = sim.upgrade_to_code::<()>(&with_migration("(call $success)"), b"").unwrap();
     assert_eq!(sim.state()[&b"key"[..]], [8], "the tag of a migration");
     sim.call_bytes(session, b"").unwrap();

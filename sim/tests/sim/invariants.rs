@@ -192,6 +192,7 @@ fn migration_that_breaks_an_invariant_is_refused_until_that_is_accepted() {
     let mut sim = Sim::native::<Bank>();
     sim.deposit(250).unwrap();
     sim.accept_change("invariant total-is-the-sum");
+    sim.accept_change("cents");
     let mut sim = sim.upgrade_to::<Rounding>(&[]).unwrap();
     assert_eq!(sim.machine().broken_invariants().unwrap().len(), 1);
 }

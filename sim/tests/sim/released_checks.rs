@@ -38,7 +38,8 @@ fn stale_entry_of_a_changed_row_is_found_although_nothing_has_written_it() {
     without_row.0.remove(&row);
 
     let engine = Engine::new(Config::default()).unwrap();
-    engine.load(hash_of(&code), &code, &ModuleLimits::default()).unwrap().unwrap();
+    let new_manifest =
+        engine.load(hash_of(&code), &code, &ModuleLimits::default()).unwrap().unwrap();
     // The check reads nothing for the module that is active already, so any other module must be.
     let other = read("tests/releases/0.1.4/modules/counter-c.wasm");
     let manifest = engine.load(hash_of(&other), &other, &ModuleLimits::default()).unwrap().unwrap();
@@ -51,6 +52,8 @@ fn stale_entry_of_a_changed_row_is_found_although_nothing_has_written_it() {
         let check = Check {
             modules: &engine,
             new: hash_of(&code),
+            new_manifest: &new_manifest,
+            argument: &[],
             before: &state,
             after: &state,
             is_written: &|_| false,

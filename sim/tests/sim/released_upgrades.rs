@@ -24,6 +24,9 @@ impl Cluster {
         let checks = Checks { twice: false, ..Checks::default() };
         let code = read(&format!("{directory}/{module}.wasm"));
         let mut sim = Sim::builder().checks(checks).code(&code).unwrap();
+        // The modules of these releases cannot say how they read their data.
+        sim.accept_change("unchecked-types");
+        sim.accept_change("unchecked-data");
         Self { client: sim.session(&[]), sim, module }
     }
 

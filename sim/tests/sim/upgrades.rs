@@ -78,6 +78,8 @@ fn probe_with_note() -> Sim<Probe> {
     let mut sim = Sim::native::<Probe>();
     let session = sim.session(&[]);
     sim.call(session, Command::Note("first".into())).unwrap();
+    // The later versions list no collections, and append to the note at each migration.
+    sim.accept_change("note");
     sim
 }
 

@@ -39,8 +39,8 @@ fn runnable(example: &str, hash: &str) -> String {
         .replace("0.1.0", "1.0.0")
         .replace("0.2.0", "2.0.0")
         .replace("3f2a09c1", &hash[..8])
-        .replace("deploy target/kv.wasm", "deploy target/kv.wasm --yes")
-        .replace("module rollback", "module rollback --yes")
+        .replace("deploy target/kv.wasm", "deploy target/kv.wasm --accept unchecked-data")
+        .replace("module rollback", "module rollback --accept unchecked-data")
         .replace("quorate snapshot", "rm -f today.snapshot; quorate snapshot")
         .replace(follow, &format!("timeout --preserve-status -s INT 10 {follow}"))
 }
@@ -98,7 +98,7 @@ async fn log_lines_are_selected_by_node_and_age() {
     let client = client(cluster.endpoints()).connect().await.unwrap();
     client.call_bytes(b"a".to_vec()).await.unwrap();
     let two = files.write("two.wasm", &Tally::second().wasm());
-    json(&cluster, &["module", "deploy", &two, "--yes"]);
+    json(&cluster, &["module", "deploy", &two, "--accept=unchecked-data"]);
     // The migration has logged a line on each node.
     let all = log_lines(&cluster, &[]);
     let nodes: Vec<&str> = all.iter().map(|line| line["node"].as_str().unwrap()).collect();
@@ -129,7 +129,8 @@ async fn progress_of_a_deployment_is_shown_only_on_a_terminal() {
         String::from_utf8_lossy(&shown).into_owned()
     });
     let two = files.write("two.wasm", &Tally::second().wasm());
-    let mut deploy = cluster.quorate_command(&["module", "deploy", &two, "--yes"]);
+    let mut deploy =
+        cluster.quorate_command(&["module", "deploy", &two, "--accept=unchecked-data"]);
     let deployed =
         deploy.env("TERM", "xterm").stdin(Stdio::null()).stderr(program_end).output().unwrap();
     // `deploy` still owns the program's end of the terminal. Close it, so that the reading ends.

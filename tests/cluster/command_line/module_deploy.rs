@@ -9,7 +9,6 @@
 //! invalid or fails a dry run.
 
 use std::fs::{self, File};
-use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::Stdio;
 
@@ -24,7 +23,6 @@ use tokio::sync::watch;
 
 use crate::clients::client;
 use crate::command_line::{assert_fails, command, json, run};
-use crate::terminal::terminal;
 
 /// The number of clients that send commands during the deployments.
 const SESSIONS: usize = 16;
@@ -152,19 +150,29 @@ async fn commands_are_answered_by_the_active_version_during_deploy_and_rollback(
     let second = files.write("two.wasm", &Tally::second().wasm());
     // Each response has the version, so the two modules respond differently. `--dry-run` would fail at this difference.
     // So use `--plan`, which also tries the module without deploying it.
-    let report = json_under_load(&cluster, &["module", "deploy", &second, "--plan"]).await;
+    let report = json_under_load(
+        &cluster,
+        &["module", "deploy", &second, "--plan", "--accept=unchecked-data"],
+    )
+    .await;
     assert_eq!(report["transition"], json!("migrate"));
     assert_eq!(report["migration"]["outcome"], json!("success"));
     // The data has one key for the name of each session.
     assert_eq!(report["migration"]["keys-before"], json!(SESSIONS.to_string()));
     // The replay of recent commands with the active module has reproduced the node's own data.
     assert_eq!(report["replay"].get("diverged-at"), Some(&Value::Null));
-    let deployed = json_under_load(&cluster, &["module", "deploy", &second, "--yes"]).await;
+    let deployed =
+        json_under_load(&cluster, &["module", "deploy", &second, "--accept=unchecked-data"]).await;
     assert_eq!(deployed["outcome"], json!("activated"));
     assert_eq!(deployed["nodes"].as_array().unwrap().len(), 3);
-    let rolled_back = json_under_load(&cluster, &["module", "rollback", "--yes"]).await;
+    let rolled_back =
+        json_under_load(&cluster, &["module", "rollback", "--accept=unchecked-data"]).await;
     assert_eq!(rolled_back["version"], json!("1.0.0"));
-    let again = json_under_load(&cluster, &["module", "rollback", "2.0.0", "--yes"]).await;
+    let again = json_under_load(
+        &cluster,
+        &["module", "rollback", "2.0.0", "--accept=withdrawn-module", "--accept=unchecked-data"],
+    )
+    .await;
     assert_eq!(again["hash"], deployed["hash"]);
     // This only waits for more commands, so that the last activation answers some too.
     json_under_load(&cluster, &["module", "list"]).await;
@@ -266,7 +274,7 @@ async fn panic_of_a_migration_is_reported_with_file_and_line() {
 
     // A migration that passes its check runs on all nodes.
     let second = files.write("second.wasm", &Tally::second().wasm());
-    json(&cluster, &["module", "deploy", &second, "--yes"]);
+    json(&cluster, &["module", "deploy", &second, "--accept=unchecked-data"]);
     log_follower.wait_for_line("info: moving", &[1, 2, 3]).await;
     log_follower.stop();
     client.close().await.unwrap();
@@ -321,7 +329,8 @@ async fn refused_deployment_tells_the_reason() {
     let follower = cluster.follower().await.unwrap();
     cluster.kill_node(follower).unwrap();
     let two = files.write("two.wasm", &Tally::second().wasm());
-    let deployed = json(&cluster, &["module", "deploy", &two, "--force", "--yes"]);
+    let deployed =
+        json(&cluster, &["module", "deploy", &two, "--force", "--accept=unchecked-data"]);
     assert_eq!(deployed["behind"], json!([follower.to_string()]));
     // The first byte of a response is the version. The node that was down then catches up.
     let applied = client.call_bytes(b"a".to_vec()).await.unwrap();
@@ -339,35 +348,21 @@ async fn refused_deployment_tells_the_reason() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn module_that_cannot_check_stored_data_has_a_warning_and_a_question() {
-    const WARNING: &str = "the new module does not export quorate_check_data";
+async fn module_that_cannot_check_stored_data_needs_consent_by_name() {
     let files = Files::new();
     let cluster = tally_cluster(&files).await;
-    let module = |version| files.write("next.wasm", &Tally::new(version, 1).wasm());
-    let script_is_warned = |version| {
-        let deployed = run(&cluster, &["module", "deploy", &module(version)]);
-        assert!(deployed.status.success(), "{deployed:?}");
-        String::from_utf8_lossy(&deployed.stderr).contains(WARNING)
+    let deploy = |version, flag| {
+        let module = files.write("next.wasm", &Tally::new(version, 1).wasm());
+        run(&cluster, &["module", "deploy", &module, flag])
     };
-    assert!(script_is_warned(2), "the first data could arrive before the activation");
+    assert!(deploy(2, "--mode=auto").status.success(), "there is no data yet");
     let client = client(cluster.endpoints()).connect().await.unwrap();
     client.call_bytes(b"a".to_vec()).await.unwrap();
-    assert!(script_is_warned(3));
 
-    // Only a conversion can lose data, so only that needs consent.
-    let second =
-        files.write("second.wasm", &Tally { migrates_from: vec![1], ..Tally::new(4, 2) }.wasm());
-    let refused = run(&cluster, &["module", "deploy", &second]);
-    assert_eq!(refused.status.code(), Some(6), "{refused:?}");
-    for (answer, count, version) in [("no", 2, 3), ("yes", 3, 4)] {
-        let (program_end, mut terminal) = terminal();
-        writeln!(terminal, "{answer}").unwrap();
-        let mut deploy = command(&cluster, &["module", "deploy", &second, "--max-pause=10m"]);
-        deploy.env("TERM", "xterm").stdin(program_end.try_clone().unwrap()).stderr(program_end);
-        assert_eq!(deploy.output().unwrap().status.success(), answer == "yes");
-        let applied = client.call_bytes(b"a".to_vec()).await.unwrap();
-        assert_eq!(applied.response, counted(version, count));
-    }
+    let errors = assert_fails(&deploy(3, "--yes"), 6, "module-loses-data");
+    assert!(errors.contains("repeat the command with --accept unchecked-data\n"), "{errors}");
+    assert!(deploy(3, "--accept=unchecked-data").status.success());
+    assert_eq!(client.call_bytes(b"a".to_vec()).await.unwrap().response, counted(3, 2));
     client.close().await.unwrap();
 }
 
@@ -390,19 +385,36 @@ async fn migration_and_its_dry_run_get_the_argument() {
     assert_fails(&failed, 6, "module-migration-failed");
     let failed = run(&cluster, &["module", "deploy", &picky, "--argument", "y", "--dry-run"]);
     assert_fails(&failed, 6, "module-migration-failed");
-    let planned = json(&cluster, &["module", "deploy", &picky, "--argument", "x", "--dry-run"]);
+    let planned = json(
+        &cluster,
+        &["module", "deploy", &picky, "--argument", "x", "--dry-run", "--accept=unchecked-data"],
+    );
     assert_eq!(planned["migration"]["outcome"], json!("success"));
     // An argument has at most 64 KiB.
     let longest = format!("@{}", files.write("longest", &[0x78; 64 << 10]));
-    let planned =
-        json(&cluster, &["module", "deploy", &picky, "--argument", &longest, "--dry-run"]);
+    let planned = json(
+        &cluster,
+        &[
+            "module",
+            "deploy",
+            &picky,
+            "--argument",
+            &longest,
+            "--dry-run",
+            "--accept=unchecked-data",
+        ],
+    );
     assert_eq!(planned["migration"]["outcome"], json!("success"));
     // A real deployment and a rollback take an argument too.
     let failed = run(&cluster, &["module", "deploy", &picky]);
     assert_fails(&failed, 1, "module-migration-failed");
-    let deployed = json(&cluster, &["module", "deploy", &picky, "--argument", &argument, "--yes"]);
+    let deployed = json(
+        &cluster,
+        &["module", "deploy", &picky, "--argument", &argument, "--accept=unchecked-data"],
+    );
     assert_eq!(deployed["outcome"], json!("activated"));
-    let rolled_back = json(&cluster, &["module", "rollback", "--argument", "z", "--yes"]);
+    let rolled_back =
+        json(&cluster, &["module", "rollback", "--argument", "z", "--accept=unchecked-data"]);
     assert_eq!(rolled_back["version"], json!("1.0.0"));
     // An argument that is too long, or whose file is missing, is wrong usage.
     let long = files.write("long", &[0x78; (64 << 10) + 1]);

@@ -187,8 +187,8 @@ async function useModules(page) {
   await dialog.waitFor(UNTIL_COMPILED);
   const activation = page.waitForRequest(/\/activate$/);
   await press("Deploy", dialog);
-  // The user has seen no warning, so the leader must allow none.
-  assert.deepEqual((await activation).postDataJSON()["known-warnings"], []);
+  // The user has seen no objection, so the request accepts none.
+  assert.deepEqual((await activation).postDataJSON().accept, []);
   await see("is active, as of log entry", UNTIL_COMPILED);
 
   // Cancel the first rollback. Start the second from the module's row in the history, and confirm it.
@@ -208,7 +208,7 @@ async function useModules(page) {
   const withoutCheck = code.toString("latin1").replaceAll("quorate_check_data", "renamed_check_data");
   await choose(Buffer.from(withoutCheck, "latin1"));
   await press("Deploy");
-  await dialog.getByText("The stored data was not checked").waitFor(UNTIL_COMPILED);
+  await dialog.getByText("the stored data was not checked").waitFor(UNTIL_COMPILED);
   await press("Cancel", dialog);
   await see("Nothing was changed.");
 }

@@ -1,14 +1,11 @@
-//! A deployment whose check can neither prove nor rule out a loss of data: a person is asked, and a script fails
-//! unless it has `--yes`.
+//! A deployment whose check can neither prove nor rule out a loss of data is refused, unless it names each such field.
 
-use std::fs::{self, File};
-use std::io::{Read as _, Write as _};
-use std::process::{Child, Command, Stdio};
+use std::fs;
+use std::process::Command;
 
 use quorate_tests::{Cluster, Settings};
 
-use super::project::{Project, succeeded};
-use crate::terminal::terminal;
+use super::project::{Project, run, succeeded};
 
 const FIRST: &str = r#"import { command, defineModule, map, query, t } from "quorate";
 
@@ -45,9 +42,6 @@ export default defineModule({
 });
 "#;
 
-const QUESTION: &str = "the check cannot rule out that stored data is lost or changed. Continue?";
-const HISTORY_WARNING: &str = "warning: the new module lacks patients.history, and";
-
 /// The service `clinic`, in a project that has both modules.
 struct Clinic<'a> {
     project: &'a Project,
@@ -73,7 +67,7 @@ impl<'a> Clinic<'a> {
         command
     }
 
-    /// With `--max-pause`, a slow machine causes no question about the pause.
+    /// With `--max-pause`, a slow machine causes no objection to the pause.
     fn deploy(&self, file: &str) -> Command {
         self.quorate(&[
             "module",
@@ -93,53 +87,18 @@ impl<'a> Clinic<'a> {
     }
 }
 
-/// A deployment of the forgetful module that waits at its question.
-struct OpenQuestion {
-    deployment: Child,
-    terminal: File,
-}
-
-impl OpenQuestion {
-    fn ask(clinic: &Clinic<'_>) -> Self {
-        let (program_end, mut terminal) = terminal();
-        let deployment = clinic
-            .deploy("forgetful.wasm")
-            .env("TERM", "xterm")
-            .stdin(program_end.try_clone().unwrap())
-            .stdout(Stdio::null())
-            .stderr(program_end)
-            .spawn()
-            .unwrap();
-        let mut shown = String::new();
-        while !shown.contains(QUESTION) {
-            let mut bytes = [0; 4096];
-            let length = terminal.read(&mut bytes).unwrap_or(0);
-            assert!(length > 0, "the deployment has ended without a question: {shown}");
-            shown += &String::from_utf8_lossy(&bytes[..length]);
-        }
-        assert!(shown.contains(HISTORY_WARNING), "{shown}");
-        Self { deployment, terminal }
-    }
-
-    /// Answers any further question with no. Returns what the deployment shows until it ends with `exit_code`.
-    fn answer(mut self, answer: &str, exit_code: i32) -> String {
-        write!(self.terminal, "{answer}\nno\n").unwrap();
-        let mut shown = Vec::new();
-        // Reading ends with an error once the deployment has closed the terminal.
-        let _ = self.terminal.read_to_end(&mut shown);
-        let shown = String::from_utf8_lossy(&shown).into_owned();
-        assert_eq!(self.deployment.wait().unwrap().code(), Some(exit_code), "{shown}");
-        shown
-    }
+/// Returns the output of a refused deployment of the forgetful module.
+fn refusal(clinic: &Clinic<'_>, flags: &[&str]) -> String {
+    let (code, shown) = run(clinic.deploy("forgetful.wasm").args(flags));
+    assert_eq!(code, Some(6), "{shown}");
+    clinic.assert_version("1");
+    shown
 }
 
 fn script_stops_only_at_a_possible_loss(clinic: &Clinic<'_>) {
-    for flags in [&[][..], &["--strict", "--yes"]] {
-        let output = clinic.deploy("forgetful.wasm").args(flags).output().unwrap();
-        let shown = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(output.status.code(), Some(6), "{shown}");
-        assert!(shown.contains(HISTORY_WARNING) && shown.contains("--yes"), "{shown}");
-        clinic.assert_version("1");
+    for flags in [&[][..], &["--yes"], &["--accept", "patients"]] {
+        let shown = refusal(clinic, flags);
+        assert!(shown.contains("repeat the command with --accept patients.history\n"), "{shown}");
     }
 
     // Now no patient has a history.
@@ -148,41 +107,23 @@ fn script_stops_only_at_a_possible_loss(clinic: &Clinic<'_>) {
     clinic.assert_version("2");
 }
 
-fn script_with_consent_goes_on(clinic: &Clinic<'_>) {
-    let printed = succeeded(clinic.deploy("forgetful.wasm").arg("--yes"));
-    assert!(printed.contains(HISTORY_WARNING), "{printed}");
-    clinic.assert_version("2");
-}
-
-/// A single cluster refuses the activation. Partitions are checked again, so the person gets a second question.
-fn consent_does_not_cover_a_field_that_is_filled_during_the_question(
-    clinic: &Clinic<'_>,
-    reaction: &str,
-) {
-    let question = OpenQuestion::ask(clinic);
+/// On partitions, Alice and Carol belong to different ones.
+fn consent_does_not_cover_a_field_that_is_filled_after_the_refusal(clinic: &Clinic<'_>) {
+    refusal(clinic, &[]);
     succeeded(&mut clinic.quorate(&["call", "admit", "name=alice", "note=срочно"]));
-    let shown = question.answer("yes", 1);
-    assert!(shown.contains(reaction), "{shown}");
-    clinic.assert_version("1");
+    let shown = refusal(clinic, &["--accept=patients.history"]);
+    assert!(shown.contains("repeat the command with --accept patients.note\n"), "{shown}");
 
-    let question = OpenQuestion::ask(clinic);
-    succeeded(&mut clinic.quorate(&["call", "admit", "name=bob", "note=позже"]));
-    question.answer("yes", 0);
-    clinic.assert_version("2");
-}
-
-fn person_is_asked_once_before_any_partition_changes(clinic: &Clinic<'_>) {
-    OpenQuestion::ask(clinic).answer("no", 1);
-    clinic.assert_version("1");
-    let shown = OpenQuestion::ask(clinic).answer("yes", 0);
-    assert!(!shown.contains(QUESTION), "{shown}");
+    let both = ["--accept=patients.history", "--accept=patients.note"];
+    let printed = succeeded(clinic.deploy("forgetful.wasm").args(both));
+    assert!(printed.contains("warning: accepted patients.history: "), "{printed}");
     clinic.assert_version("2");
 }
 
 /// The parts share the modules and the clusters, because compiling takes most of the time.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "tools"]
-async fn possible_loss_needs_the_consent_of_a_person() {
+async fn possible_loss_needs_consent_by_its_name() {
     let project = Project::counter();
     for (source, file) in [(FIRST, "first.wasm"), (FORGETFUL, "forgetful.wasm")] {
         project.set_module(source);
@@ -193,20 +134,10 @@ async fn possible_loss_needs_the_consent_of_a_person() {
         Cluster::start_with(settings).await.unwrap()
     };
 
-    let single = [start().await];
-    script_stops_only_at_a_possible_loss(&Clinic::install(&project, &single));
-    script_with_consent_goes_on(&Clinic::install(&project, &single));
-    consent_does_not_cover_a_field_that_is_filled_during_the_question(
-        &Clinic::install(&project, &single),
-        "the newest writes cause a new warning",
-    );
-    person_is_asked_once_before_any_partition_changes(&Clinic::install(&project, &single));
-
-    let partitions = [start().await, start().await];
-    script_stops_only_at_a_possible_loss(&Clinic::install(&project, &partitions));
-    person_is_asked_once_before_any_partition_changes(&Clinic::install(&project, &partitions));
-    consent_does_not_cover_a_field_that_is_filled_during_the_question(
-        &Clinic::install(&project, &partitions),
-        QUESTION,
-    );
+    for clusters in [vec![start().await], vec![start().await, start().await]] {
+        script_stops_only_at_a_possible_loss(&Clinic::install(&project, &clusters));
+        consent_does_not_cover_a_field_that_is_filled_after_the_refusal(&Clinic::install(
+            &project, &clusters,
+        ));
+    }
 }

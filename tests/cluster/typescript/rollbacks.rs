@@ -1,6 +1,6 @@
 //! Deploys random sequences of the changes that the manual teaches, with writes in between. After each deployment, a
-//! plain rollback must succeed unless the deployment has said that it closes the way back. The rows must always equal a
-//! model.
+//! plain rollback must succeed unless the deployment has said that it closes the way back. Some conversions round the
+//! values, on the way there or back. The rows must always equal a model, so no activation without consent loses a value.
 //!
 //! To run more sequences:
 //!
@@ -23,7 +23,7 @@ use self::design::{Change, Design, Row};
 use super::number;
 use super::project::{Project, run, succeeded};
 
-const CHANGES_PER_SEQUENCE: usize = 4;
+const CHANGES_PER_SEQUENCE: usize = 3;
 /// A write chooses one of this many ids, so some writes replace a row.
 const IDS: u64 = 6;
 
@@ -52,6 +52,10 @@ impl<'a> Sequence<'a> {
         sequence.deploy(&["--mode=reinstall", "--break-clients", "--yes"]);
         sequence.write_and_compare();
         let mut unused = Change::ALL.to_vec();
+        // Each sequence has a conversion that changes values in a way that the types do not show.
+        let first = Change::OF_VALUES[seed as usize % Change::OF_VALUES.len()];
+        unused.retain(|change| *change != first);
+        sequence.make(first);
         for _ in 0..CHANGES_PER_SEQUENCE {
             let position = sequence.random.next_u32() as usize % unused.len();
             sequence.make(unused.remove(position));
@@ -61,12 +65,20 @@ impl<'a> Sequence<'a> {
     fn make(&mut self, change: Change) {
         self.design.0.push(change);
         self.build();
-        let said = self.deploy(&[]);
+        let mut consent = Vec::new();
+        if change.rounds() {
+            let deploy = ["module", "deploy", "target/counter.wasm", "--wait=10m", "--yes"];
+            let (code, said) = run(&mut self.quorate(&deploy));
+            assert_eq!(code, Some(6), "{}\n{said}", self.case());
+            self.compare();
+            consent.push("--accept=cards.amount");
+        }
+        let said = self.deploy(&consent);
         self.model.values_mut().for_each(|row| change.convert(row));
         self.write_and_compare();
 
         // Each write uses all that is new, so no warning is a false alarm.
-        let (code, answer) = run(&mut self.quorate(&["module", "rollback"]));
+        let (code, answer) = run(&mut self.quorate(&["module", "rollback", "--yes"]));
         let is_closed = said.contains("closes the way back");
         assert_eq!(code != Some(0), is_closed, "{}\n{said}\n{answer}", self.case());
         if is_closed {
@@ -76,7 +88,11 @@ impl<'a> Sequence<'a> {
             self.model.values_mut().for_each(|row| change.convert_back(row));
             self.write_and_compare();
             self.design.0.push(change);
-            assert!(self.deploy(&["--yes"]).contains("has withdrawn"), "{}", self.case());
+            assert!(
+                self.deploy(&["--accept=withdrawn-module"]).contains("has withdrawn"),
+                "{}",
+                self.case()
+            );
             self.model.values_mut().for_each(|row| change.convert(row));
         }
         self.write_and_compare();
@@ -95,12 +111,16 @@ impl<'a> Sequence<'a> {
     }
 
     fn write_and_compare(&mut self) {
-        let id = self.random.next_u64() % IDS;
-        let row = self.design.row(self.random.next_u64() % 1000);
+        // The first row has the code that all rows get once the unique index allows that.
+        let id = if self.model.is_empty() { 0 } else { 1 + self.random.next_u64() % IDS };
+        let row = self.design.row(id, self.random.next_u64() % 1000);
         let put = json!({ "put": { "id": id, "row": row } }).to_string();
         succeeded(&mut self.quorate(&["call", &put]));
         self.model.insert(id, row);
+        self.compare();
+    }
 
+    fn compare(&self) {
         let output = self.quorate(&["query", "all"]).output().unwrap();
         let rows = serde_json::from_slice::<BTreeMap<u64, Row>>(&output.stdout);
         assert_eq!(rows.ok().as_ref(), Some(&self.model), "{}\n{output:?}", self.case());
@@ -122,7 +142,7 @@ impl<'a> Sequence<'a> {
 async fn rollback_succeeds_unless_the_deployment_has_closed_the_way_back() {
     let project = Project::counter();
     let first_seed = number("QUORATE_SEED", 0);
-    for seed in (0..number("QUORATE_CASES", 2)).map(|case| first_seed.wrapping_add(case)) {
+    for seed in (0..number("QUORATE_CASES", 4)).map(|case| first_seed.wrapping_add(case)) {
         let mut cluster = Cluster::start_module("counter").await.unwrap();
         if !seed.is_multiple_of(2) {
             let follower = cluster.follower().await.unwrap();
@@ -135,7 +155,7 @@ async fn rollback_succeeds_unless_the_deployment_has_closed_the_way_back() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "soak"]
 async fn node_of_the_last_release_follows_deployments_and_rollbacks() {
-    let commit = include_str!("../../releases/0.1.5/commit");
+    let commit = include_str!("../../releases/0.1.6/commit");
     let old = released_binary(commit.trim()).unwrap().expect("the history has the release");
     let settings =
         Settings { binary: Some(old), module: "counter".to_owned(), ..Settings::default() };
@@ -146,7 +166,7 @@ async fn node_of_the_last_release_follows_deployments_and_rollbacks() {
         cluster.restart_node(node).unwrap();
         cluster.wait_until_ready(node).await.unwrap();
     }
-    // Only a new leader says that a deployment closes the way back.
+    // Only a new leader gives a verdict.
     let lead = async || cluster.quorate(&["cluster", "lead", "1"]).unwrap().status.success();
     wait_until("node 1 leads", lead).await;
     let project = Project::counter();

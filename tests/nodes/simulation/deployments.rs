@@ -97,7 +97,7 @@ async fn deploy(manager: &ModuleManager, version: u64) -> Result<ActivatedModule
         quorum,
         wait: WAIT,
         argument: if is_last_version { FAILS.to_vec() } else { Vec::new() },
-        known_warnings: None,
+        terms: Default::default(),
     };
     manager.activate(&request).await
 }

@@ -46,6 +46,8 @@ const WITHDRAWN: &[Name<'static>] = &[
     // Consent to a deployment names one objection.
     Field("/data-check/may-lose-data"),
     Field("/data/may-lose-data"),
+    Usage("quorate module deploy --strict"),
+    Usage("quorate module rollback --strict"),
 ];
 
 /// Returns true if an answer may lack the field at this path, such as `/replay/cut`. In the answer to `GET /metrics`,

@@ -38,6 +38,7 @@ const FILES: &[(&str, &str)] = embed![
     "pages/jobs.js",
     "pages/limits.js",
     "pages/logs.js",
+    "pages/module-verdict.js",
     "pages/modules.js",
     "pages/nodes.js",
     "pages/overview.js",

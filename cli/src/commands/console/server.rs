@@ -19,7 +19,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{HeaderMap, Request, StatusCode};
 use hyper_util::rt::TokioIo;
-use quorate_operator::deployment::dry_run_problem;
+use quorate_operator::deployment::{Consent, dry_run_problem};
 use serde_json::json;
 use tokio::net::TcpStream;
 
@@ -113,7 +113,7 @@ fn judge_dry_run(report: &[u8]) -> Result<Answer> {
     let report = serde_json::from_slice(report).map_err(|error| {
         CliError::input(format!("this is not the report of a dry run: {error}"))
     })?;
-    let problem = dry_run_problem(&report).map(|error| error.message());
+    let problem = dry_run_problem(&report, &Consent::default()).map(|error| error.message());
     Ok(Answer::json(&json!(problem)))
 }
 

@@ -7,6 +7,7 @@ use clap::builder::ArgPredicate;
 use quorate_layout::place::PARTITIONS_MAX;
 use quorate_node::config::ModuleSource;
 
+use crate::commands::module::activation::ConsentArgs;
 use crate::options::Format;
 
 #[derive(Debug, Clone, Args)]
@@ -50,6 +51,8 @@ pub(crate) struct DevArgs {
     /// With --watch: do not download a compiler or crates
     #[arg(long, requires = "watch")]
     pub(super) offline: bool,
+    #[command(flatten)]
+    pub(super) consent: ConsentArgs,
     /// Run a cluster for a test: one process for each node, on free ports, until the parent process ends
     #[arg(long, conflicts_with_all = ["client_port", "data_dir", "seed", "secure", "watch"])]
     pub(super) test: bool,

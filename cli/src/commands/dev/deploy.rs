@@ -10,8 +10,8 @@ use bytes::Bytes;
 use quorate_admin_api::Mode;
 use quorate_layout::place::Place;
 use quorate_operator::deployment::{
-    ActivationSettings, DeployedModule, Deployment, PartialDeployment, PartitionTarget,
-    check_partition_keys, deploy_in_turn, has_only_default_module,
+    ActivationSettings, Consent, DeployedModule, Deployment, PartialDeployment, PartitionTarget,
+    deploy_in_turn, has_only_default_module,
 };
 use quorate_schema::Schema;
 
@@ -44,7 +44,11 @@ pub(super) struct ServiceDeployment<'a> {
 
 impl ServiceDeployment<'_> {
     /// Deploys to one partition after the other. Returns the result of the last one.
-    pub(super) async fn run(&self, policy: DataPolicy) -> Result<DeployedModule> {
+    pub(super) async fn run(
+        &self,
+        policy: DataPolicy,
+        consent: &Consent,
+    ) -> Result<DeployedModule> {
         let code = self.code_for(policy);
         let mut partitions = Vec::new();
         for target in self.targets {
@@ -57,8 +61,8 @@ impl ServiceDeployment<'_> {
             let target = &self.targets[index];
             target.running.wait_for_any().await;
             match policy {
-                DataPolicy::Keep => self.deploy_over_data(target, &code).await,
-                DataPolicy::Delete => self.deploy_as(Mode::Reinstall, target, &code).await,
+                DataPolicy::Keep => self.deploy_over_data(target, &code, consent).await,
+                DataPolicy::Delete => self.deploy_as(Mode::Reinstall, target, &code, consent).await,
             }
         };
         // The last argument is called after each partition, and has nothing to do here.
@@ -101,23 +105,26 @@ impl ServiceDeployment<'_> {
         }
     }
 
-    async fn deploy_over_data(&self, target: &Target<'_>, code: &Bytes) -> Result<DeployedModule> {
+    async fn deploy_over_data(
+        &self,
+        target: &Target<'_>,
+        code: &Bytes,
+        consent: &Consent,
+    ) -> Result<DeployedModule> {
         // Without the flag `--module`, a new cluster runs the built-in module `kv`. `Mode::Auto` would mistake a
         // project that is also named `kv` for an upgrade of it. So try `Mode::Install` first, and use `Mode::Auto` only
         // if the built-in module has data.
         let may_be_new = self.is_first && target.plan.args.module.is_none();
         if may_be_new && has_only_default_module(&target.cluster).await? {
-            match self.deploy_as(Mode::Install, target, code).await {
+            // This command has installed the built-in module, whose clients and version are not the developer's.
+            let replacing =
+                Consent { breaks_clients: true, is_outdated: true, ..Consent::default() };
+            match self.deploy_as(Mode::Install, target, code, &replacing).await {
                 Err(error) if error.slug() == Slug::ModuleNotEmpty => {}
                 installed => return installed,
             }
         }
-        if self.is_partitioned()
-            && let Some(schema) = self.schema
-        {
-            check_partition_keys(&target.cluster, schema).await?;
-        }
-        self.deploy_as(Mode::Auto, target, code).await
+        self.deploy_as(Mode::Auto, target, code, consent).await
     }
 
     /// Deploys to one cluster.
@@ -126,9 +133,10 @@ impl ServiceDeployment<'_> {
         mode: Mode,
         target: &Target<'_>,
         code: &Bytes,
+        consent: &Consent,
     ) -> Result<DeployedModule> {
         let place = self.place_to_store(target);
-        let settings = ActivationSettings::for_development();
+        let settings = ActivationSettings::for_development(consent.clone());
         let dialog = TerminalDialog::new(self.options);
         let deployment = Deployment { code, mode, settings: &settings, dialog: &dialog };
         deployment.replace_active(&target.cluster, place).await

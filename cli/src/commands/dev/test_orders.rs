@@ -47,8 +47,11 @@ enum Order {
     },
     /// Activate the previous module again
     Rollback,
-    /// Let later deployments lose or reinterpret the data at a field path
-    AcceptChange { place: String },
+    /// Let later deployments go on despite the objection with this name
+    AcceptChange {
+        #[arg(required = true)]
+        name: Vec<String>,
+    },
     /// Let later deployments break clients
     BreakClients,
     /// Check that all nodes have the same data
@@ -136,8 +139,8 @@ async fn execute(order: Order, cluster: &mut Cluster) -> quorate_cluster::Result
             cluster.rollback().await?;
             plain_event("rolled-back")
         }
-        Order::AcceptChange { place } => {
-            cluster.accept_change(&place);
+        Order::AcceptChange { name } => {
+            cluster.accept_change(&name.join(" "));
             plain_event("accepted")
         }
         Order::BreakClients => {

@@ -8,10 +8,9 @@
 
 use futures::future::try_join_all;
 use quorate_operator::deployment::{
-    DeployedModule, check_partitionable, is_caused_by_data, partition_warnings,
+    Consent, DeployedModule, check_partitionable, is_caused_by_data, partition_warnings,
 };
-use quorate_operator::escape::one_line;
-use quorate_schema::{Impact, Schema};
+use quorate_schema::Schema;
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -20,8 +19,8 @@ use super::clients::{self, ClientUpdate};
 use super::deploy::{DataPolicy, ServiceDeployment};
 use super::module_log;
 use super::project::Project;
+use super::refusal::{self, Decision};
 use super::sources::SourceState;
-use super::start_empty::{self, Decision};
 use super::target::{Target, partitions_of};
 use super::watch_group::WatchGroup;
 use super::worker::WorkerProgram;
@@ -92,7 +91,7 @@ impl WatchLoop<'_> {
         }
     }
 
-    /// Deploys a build, and offers to delete data that does not fit it. Reports all errors except a closed output.
+    /// Deploys a build, and asks how to go on if that is refused. Reports all errors except a closed output.
     async fn deploy(&mut self, build: &Build, mut started_at: Instant) -> Result<()> {
         // A module whose schema cannot be read counts here as one without a schema.
         let schema = Schema::of_module(&build.code).ok().flatten();
@@ -109,23 +108,30 @@ impl WatchLoop<'_> {
             options: self.group.options,
         };
         let has_messages = deployment.has_messages();
-        let result = match deployment.run(DataPolicy::Keep).await {
-            Err(error) if is_caused_by_data(&error) => match self.decide_about_data(error).await {
-                Decision::KeepData => return Ok(()),
-                Decision::StartEmpty => {
-                    // The printed time leaves out the wait for the user's answer.
-                    started_at = Instant::now();
-                    self.deploy_empty(&deployment).await
-                }
-            },
-            result => result,
-        };
-        let deployed = match result {
-            Ok(deployed) => deployed,
-            Err(error) => {
+        let mut consent = self.group.args.consent.consent(self.group.options);
+        let mut starts_empty = false;
+        let deployed = loop {
+            let result = if starts_empty {
+                self.deploy_empty(&deployment, &consent).await
+            } else {
+                deployment.run(DataPolicy::Keep, &consent).await
+            };
+            let error = match result {
+                Ok(deployed) => break deployed,
+                Err(error) => error,
+            };
+            if error.objections().is_empty() && (starts_empty || !is_caused_by_data(&error)) {
                 self.report_not_deployed(&error);
                 return Ok(());
             }
+            let decision = self.decide_about_refusal(&error).await;
+            if decision == Decision::NotDeployed {
+                return Ok(());
+            }
+            starts_empty |= decision == Decision::StartEmpty;
+            consent.names.extend(error.objections().iter().map(|objection| objection.name.clone()));
+            // The printed time leaves out the wait for the user's answer.
+            started_at = Instant::now();
         };
         self.finish_deployment(build, &deployed, started_at).await?;
         if has_messages {
@@ -148,16 +154,20 @@ impl WatchLoop<'_> {
         Ok(())
     }
 
-    /// Asks the user whether to delete the data that has caused `error`. Saving a file withdraws the question.
-    async fn decide_about_data(&self, error: CliError) -> Decision {
+    /// Asks the user how to go on. Saving a file withdraws the question.
+    async fn decide_about_refusal(&self, error: &CliError) -> Decision {
         let sources = self.project.sources();
         let file_saved = sources.wait_for_change(&self.built_sources);
-        start_empty::decide(error, self.group, &self.prefix, file_saved).await
+        refusal::decide(error, self.group, &self.prefix, file_saved).await
     }
 
     /// Deletes the data of the service, and installs the module.
-    async fn deploy_empty(&self, deployment: &ServiceDeployment<'_>) -> Result<DeployedModule> {
-        let result = deployment.run(DataPolicy::Delete).await;
+    async fn deploy_empty(
+        &self,
+        deployment: &ServiceDeployment<'_>,
+        consent: &Consent,
+    ) -> Result<DeployedModule> {
+        let result = deployment.run(DataPolicy::Delete, consent).await;
         let has_other_services = self.group.args.directories.len() > 1;
         if deployment.has_messages() && has_other_services {
             eprintln!(
@@ -177,10 +187,6 @@ impl WatchLoop<'_> {
         deployed: &DeployedModule,
         started_at: Instant,
     ) -> Result<()> {
-        // The first deployment may replace a built-in module, whose clients are of no interest.
-        if self.has_deployed {
-            self.warn_of_broken_clients(deployed);
-        }
         self.update_clients(build)?;
         self.service.worker_program.update(build);
         self.print_deployed(deployed, started_at)?;
@@ -194,13 +200,6 @@ impl WatchLoop<'_> {
             self.group.note_first_deployment()?;
         }
         Ok(())
-    }
-
-    fn warn_of_broken_clients(&self, deployed: &DeployedModule) {
-        for change in deployed.changes.iter().filter(|change| change.impact == Impact::Breaks) {
-            let text = one_line(&format!("{} {}", change.place, change.text));
-            eprintln!("{}warning: this breaks existing clients: {text}", self.prefix);
-        }
     }
 
     fn update_clients(&self, build: &Build) -> Result<()> {

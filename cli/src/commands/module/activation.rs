@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use quorate_admin_api::ActivationOutcome;
-use quorate_operator::deployment::{AcceptedWarnings, ActivationSettings, DeployedModule};
+use quorate_operator::deployment::{ActivationSettings, Consent, DeployedModule};
 
 use crate::error::Result;
 use crate::options::{GlobalArgs, parse_timeout};
@@ -23,39 +23,45 @@ pub(super) struct ActivationArgs {
     /// Deprecated: a majority of the nodes is always enough
     #[arg(long, hide = true)]
     force: bool,
-    /// Activate the module even if clients of the active one do not work with it
-    #[arg(long)]
-    break_clients: bool,
-    /// Activate the module even if it loses or reinterprets the data at this path, such as cards.remark, or breaks 'invariant NAME'
-    #[arg(long, value_name = "FIELD_PATH")]
-    accept: Vec<String>,
-    /// Deprecated: refuse a possible loss of data even at a terminal, or with --yes
-    #[arg(long, hide = true, conflicts_with = "skip_data_check")]
-    strict: bool,
+    #[command(flatten)]
+    consent: ConsentArgs,
     /// Neither decode the stored data nor compare its types
     #[arg(long)]
     skip_data_check: bool,
-    /// Refuse the module if commands would wait longer for its migration or indexes
+    /// Longest wait of commands for a migration or indexes; by default 5s, and any for a rollback
     #[arg(long, value_name = "TIME", value_parser = parse_timeout, conflicts_with = "skip_data_check")]
     max_pause: Option<Duration>,
+}
+
+/// The flags that accept objections to a deployment.
+#[derive(Debug, Clone, Default, Args)]
+pub(crate) struct ConsentArgs {
+    /// Go on despite the objection with this name, such as cards.remark; a refusal prints the names
+    #[arg(long, value_name = "NAME")]
+    accept: Vec<String>,
+    /// Accept each objection that a client of the active module would break
+    #[arg(long)]
+    break_clients: bool,
+}
+
+impl ConsentArgs {
+    pub(crate) fn consent(&self, options: &GlobalArgs) -> Consent {
+        Consent {
+            names: self.accept.clone(),
+            breaks_clients: self.break_clients,
+            is_outdated: options.yes,
+        }
+    }
 }
 
 impl ActivationArgs {
     /// Fails if the file that `--argument` names cannot be read, or if the argument is too long.
     pub(super) fn settings(&self, options: &GlobalArgs) -> Result<ActivationSettings> {
-        let accepted_warnings = if options.yes && !self.strict {
-            AcceptedWarnings::All
-        } else {
-            AcceptedWarnings::Only(Vec::new())
-        };
         Ok(ActivationSettings {
             argument: read_module_argument(self.argument.as_deref())?,
             wait: self.wait,
-            break_clients: self.break_clients,
-            accepted_paths: self.accept.clone(),
-            accepted_warnings,
-            strict: self.strict,
-            minds_history: true,
+            consent: self.consent.consent(options),
+            shows_way_back: true,
             skip_data_check: self.skip_data_check,
             max_pause: self.max_pause,
         })
@@ -98,7 +104,6 @@ mod tests {
                 chunks_sent: None,
                 nodes: (1..=count).map(|id: u32| id.to_string()).collect(),
                 behind: Vec::new(),
-                changes: Vec::new(),
             });
             assert!(text.ends_with(ending), "{text}");
         }

@@ -22,12 +22,10 @@ The module becomes active at one log position, when the nodes that answer have c
 majority is enough. Clients stay connected. You can repeat an interrupted deployment. If the module
 is already active, nothing happens.
 
-If clients of the active module would not work with the new one, the command says what breaks, and
-deploys it only with --break-clients. A module that would lose or reinterpret stored data is
-deployed only with --accept for each field path. One that cannot read the data is refused.
-
-The command asks you if a conversion may lose data, and if the module was withdrawn by a rollback,
-or has a lower version. In a script, the answer is no, unless you add --yes.
+The leader objects if the module would or may lose stored data, breaks clients, has a migration or
+init function that will not run, cannot be checked, is withdrawn or has a lower version, or makes
+commands wait for more than five seconds. The refusal prints an --accept for each objection. --yes
+accepts only a withdrawn module or a lower version. A module that cannot read the data is refused.
 
 In a service with partitions, the command checks all of them first. It then activates the module in
 one after the other, and gives each its partition number. The same command continues after an
@@ -51,10 +49,10 @@ pub(crate) struct ModuleDeployArgs {
     /// Compiled module
     file: PathBuf,
     /// Only try the migration and recent commands on a copy of the data; changes nothing
-    #[arg(long, conflicts_with = "strict")]
+    #[arg(long)]
     dry_run: bool,
     /// Deprecated: like --dry-run, but different answers are not an error
-    #[arg(long, hide = true, conflicts_with = "strict")]
+    #[arg(long, hide = true)]
     plan: bool,
     /// Treatment of the active module and its data
     #[arg(long, value_enum, default_value_t = DeployMode::Auto)]
@@ -86,8 +84,8 @@ impl From<DeployMode> for Mode {
 impl ModuleDeployArgs {
     /// Returns the error with which a dry run ends. With only the deprecated `--plan`, different answers are not an
     /// error.
-    fn problem_of(&self, report: &DryRunReport) -> Option<CliError> {
-        let problem = dry_run_problem(report)?;
+    fn problem_of(&self, report: &DryRunReport, deployment: Deployment<'_>) -> Option<CliError> {
+        let problem = dry_run_problem(report, &deployment.settings.consent)?;
         let is_tolerated = !self.dry_run && problem.slug() == Slug::ModuleAnswersDiffer;
         if is_tolerated { None } else { Some(problem) }
     }
@@ -128,7 +126,7 @@ async fn dry_run(
 ) -> Result {
     let report = deployment.dry_run(cluster).await?;
     print_result(&report, format_report, options)?;
-    match args.problem_of(&report) {
+    match args.problem_of(&report, deployment) {
         Some(problem) => Err(problem),
         None => Ok(Exit::OK),
     }
@@ -149,7 +147,7 @@ async fn dry_run_on_partitions(
 
     let mut problems = Vec::new();
     for (number, report) in (1..).zip(&reports) {
-        if let Some(problem) = args.problem_of(report) {
+        if let Some(problem) = args.problem_of(report, deployment) {
             problems.push(problem.about(&format!("partition {number}")));
         }
     }

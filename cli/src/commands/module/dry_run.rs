@@ -7,7 +7,6 @@ use quorate_admin_api::{
     AnswerDifference, DataCheckReport, DryRunReport, MigrationOutcome, MigrationReport,
     ReplayReport, Transition,
 };
-use quorate_schema::{Change, Impact};
 
 use crate::terminal::output::{format_fields, short_hash};
 
@@ -34,21 +33,13 @@ pub(super) fn format_report(report: &DryRunReport) -> String {
     if let Some(replay) = &report.replay {
         add_replay(replay, &mut fields);
     }
-    add_breaking_changes(&report.changes, &mut fields);
+    for objection in report.objections.iter().flatten() {
+        fields.push(("objection", objection.to_string()));
+    }
     for condition in &report.closes_way_back {
         fields.push(("way back", format!("closes {condition}")));
     }
     format_fields(&fields)
-}
-
-fn add_breaking_changes(changes: &[Change], fields: &mut Fields) {
-    let breaking = changes.iter().filter(|change| change.impact == Impact::Breaks);
-    let lines: Fields =
-        breaking.map(|change| ("", format!("{}: {}", change.place, change.text))).collect();
-    if !lines.is_empty() {
-        fields.push(("clients", "the deployment needs --break-clients".to_owned()));
-        fields.extend(lines);
-    }
 }
 
 fn describe_transition(transition: &Transition) -> &str {
@@ -64,7 +55,8 @@ fn describe_transition(transition: &Transition) -> &str {
 }
 
 fn add_migration(migration: &MigrationReport, fields: &mut Fields) {
-    let MigrationReport { as_of, outcome, milliseconds, fuel, fuel_max, .. } = migration;
+    let MigrationReport { as_of, outcome, milliseconds, pause, fuel, step_fuel, fuel_max, .. } =
+        migration;
     let MigrationReport { keys_read, keys_written, keys_deleted, .. } = migration;
     let size = |keys: Option<u64>, bytes: Option<u64>| match (keys, bytes) {
         (Some(keys), Some(bytes)) => format!("{keys} keys, {bytes} bytes"),
@@ -75,7 +67,8 @@ fn add_migration(migration: &MigrationReport, fields: &mut Fields) {
     fields.extend([
         ("outcome", format!("{outcome}, with the data of entry {as_of}")),
         ("time", format!("{milliseconds:.1} ms")),
-        ("fuel", format!("{fuel} of {fuel_max}")),
+        ("commands wait", pause.to_string()),
+        ("fuel", format!("{step_fuel} of {fuel_max} in the costliest step, {fuel} in all")),
         ("keys", format!("{keys_read} read, {keys_written} written, {keys_deleted} deleted")),
         ("data", format!("{before} -> {after}")),
     ]);
@@ -96,22 +89,17 @@ fn add_values(report: &DryRunReport, fields: &mut Fields) {
     }
 }
 
-/// Says how many stored values the new module has read. Then lists the data that it would lose or reinterpret
-/// (`changes`), and the stored collections that it does not declare (`unlisted`).
+/// Says how many stored values the new module has read, and lists the stored collections that it does not declare.
 fn add_data_check(check: &DataCheckReport, fields: &mut Fields) {
-    let DataCheckReport { values, error, unlisted, complete, changes, warnings, .. } = check;
-    // `error` describes a value that cannot be read. But if there are `changes`, it only repeats them, and is left out.
-    let result = match error {
-        Some(error) if changes.is_empty() => format!("NOT READABLE: {error}"),
+    let DataCheckReport { values, unlisted, complete, warnings, .. } = check;
+    let result = match check.unreadable() {
+        Some(error) => format!("NOT READABLE: {error}"),
         _ if *complete => format!("{values} can be read by the new module"),
         _ => format!("{values} can be read by the new module; there was no time for the others"),
     };
     fields.push(("values", result));
     if !check.invariants.is_empty() {
         fields.push(("invariants", format!("these hold: {}", check.invariants.join(", "))));
-    }
-    for change in changes {
-        fields.push(("", format!("NOT KEPT: {change}")));
     }
     for warning in warnings {
         fields.push(("", warning.clone()));
@@ -193,10 +181,15 @@ fn add_differences(shown: &[AnswerDifference], count: u64, fields: &mut Fields) 
 
 #[cfg(test)]
 mod tests {
-    use quorate_operator::deployment::dry_run_problem;
+    use quorate_admin_api::ExpectedPause;
+    use quorate_operator::deployment::{self, Consent};
 
     use super::*;
-    use crate::error::{Exit, Slug};
+    use crate::error::{CliError, Exit, Slug};
+
+    fn dry_run_problem(report: &DryRunReport) -> Option<CliError> {
+        deployment::dry_run_problem(report, &Consent::default())
+    }
 
     fn report() -> DryRunReport {
         DryRunReport {
@@ -210,13 +203,16 @@ mod tests {
             active: Some("cd".repeat(32)),
             active_version: Some("0.1.0".to_owned()),
             transition: Transition::Migrate,
+            objections: Some(Vec::new()),
             changes: Vec::new(),
             closes_way_back: Vec::new(),
             migration: Some(MigrationReport {
                 as_of: 1207,
                 outcome: MigrationOutcome::Success,
                 milliseconds: 12.34,
+                pause: ExpectedPause { milliseconds: 11, steps: 3 },
                 fuel: 5_000,
+                step_fuel: 2_000,
                 fuel_max: 1_000_000_000,
                 keys_read: 30,
                 keys_written: 20,

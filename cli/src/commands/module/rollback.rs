@@ -14,7 +14,7 @@ If both modules have the same state version, the data stays as it is. Otherwise 
 able to migrate the data back.
 
 Only the data can refuse a rollback to the previous module. The command lists what clients lose, and
-goes on.
+goes on. If a value would not return, the refusal prints the --accept for it.
 
 During a migration, this command aborts it, unless the migration leads back to the previous module.
 Name the active module to abort that one too.

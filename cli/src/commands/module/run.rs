@@ -52,6 +52,9 @@ pub(crate) struct ModuleRunArgs {
     /// Start with the data of this file from `quorate snapshot save`, and upgrade it to the module
     #[arg(long, value_name = "FILE")]
     snapshot: Option<PathBuf>,
+    /// Let upgrades go on despite the objection with this name
+    #[arg(long, value_name = "NAME")]
+    accept: Vec<String>,
     /// Write a flame graph of the script's fuel to this SVG file, and list the costliest functions
     #[arg(long, value_name = "FILE")]
     profile: Option<PathBuf>,
@@ -140,7 +143,13 @@ pub(crate) fn run(args: &ModuleRunArgs, options: &GlobalArgs) -> Result {
 
 impl ScriptRun<'_> {
     fn start(&self, builder: Builder) -> Result<SimMachine> {
-        start_simulation(builder, &self.args.file, &self.code, self.args.snapshot.as_deref())
+        start_simulation(
+            builder,
+            &self.args.file,
+            &self.code,
+            self.args.snapshot.as_deref(),
+            &self.args.accept,
+        )
     }
 
     /// Runs the script again, with each step once. Writes the flame graph, and returns the costliest functions.
@@ -200,24 +209,19 @@ pub(super) fn start_simulation(
     file: &Path,
     code: &[u8],
     snapshot: Option<&Path>,
+    accepted: &[String],
 ) -> Result<SimMachine> {
     let started = match snapshot {
-        None => builder.code(code).map(Sim::into_machine),
-        Some(snapshot) => upgraded_snapshot(builder, snapshot, code),
+        None => builder.code(code),
+        Some(snapshot) => builder.from_snapshot::<Untyped>(snapshot),
     };
-    started.map_err(|error| start_error(file, error))
-}
-
-/// Starts a simulation with the data and the module of a snapshot, and upgrades it to the module `code`.
-fn upgraded_snapshot(
-    builder: Builder,
-    snapshot: &Path,
-    code: &[u8],
-) -> Result<SimMachine, quorate_sim::StartError> {
-    let mut machine = builder.from_snapshot::<Untyped>(snapshot)?.into_machine();
-    let migration_argument = &[];
-    machine.upgrade(code, migration_argument)?;
-    print_upgrade_warnings(&machine);
+    let mut machine = started.map_err(|error| start_error(file, error))?.into_machine();
+    accepted.iter().for_each(|name| machine.accept_change(name));
+    if snapshot.is_some() {
+        let migration_argument = &[];
+        machine.upgrade(code, migration_argument).map_err(|error| start_error(file, error))?;
+        print_upgrade_warnings(&machine);
+    }
     Ok(machine)
 }
 

@@ -49,6 +49,9 @@ pub(crate) struct ModuleSearchArgs {
     /// Start with the data of this file from `quorate snapshot save`, and upgrade it to the module
     #[arg(long, value_name = "FILE")]
     snapshot: Option<PathBuf>,
+    /// Let upgrades go on despite the objection with this name
+    #[arg(long, value_name = "NAME")]
+    accept: Vec<String>,
 }
 
 #[derive(Debug, Clone)]
@@ -131,8 +134,13 @@ impl From<SearchReport> for SearchOutput {
 pub(crate) fn run(args: &ModuleSearchArgs, options: &GlobalArgs) -> Result {
     log_to_stderr(options);
     let code = read_module(&args.file)?;
-    let machine =
-        start_simulation(simulator_for(&code)?, &args.file, &code, args.snapshot.as_deref())?;
+    let machine = start_simulation(
+        simulator_for(&code)?,
+        &args.file,
+        &code,
+        args.snapshot.as_deref(),
+        &args.accept,
+    )?;
     // A script's paths are relative to its own directory, which is not known here.
     let upgrade = args.upgrade.as_deref().map(std::path::absolute).transpose();
     let upgrade = upgrade.map_err(|error| CliError::input(format!("--upgrade: {error}")))?;

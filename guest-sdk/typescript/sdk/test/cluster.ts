@@ -159,7 +159,8 @@ export class TestCluster<C extends Commands, Q extends Queries> extends ClusterC
   }
 
   /** Activates the previous module again. The value from before the upgrade has its types. */
-  async rollback(): Promise<void> {
+  async rollback(options: Pick<ClusterUpgradeOptions, "accept"> = {}): Promise<void> {
+    for (const name of options.accept ?? []) await this.order("accept-change", name);
     await this.order("rollback");
   }
 

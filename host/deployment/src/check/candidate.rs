@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_admin_api::CheckStage;
 use quorate_core::entry::Operation;
 use quorate_core::limits::Limits;
-use quorate_core::module::{ModuleHash, Modules, WithInstances};
+use quorate_core::module::{Manifest, ModuleHash, Modules, WithInstances};
 use quorate_core::records::{ActiveModule, NotActivated};
 use quorate_core::state::{Fault, StateView};
 use quorate_engine::{Engine, THREAD_STACK_BYTES};
@@ -15,12 +15,19 @@ use tokio::sync::{OwnedMutexGuard, oneshot};
 
 use super::scratch_state::ScratchState;
 use crate::activation::hook;
+use crate::course::Course;
 use crate::{ActivationFailure, Error, FailedActivation, ManagerDeps, ModuleLog, ModuleManager};
 
 /// The module that is tried out.
 pub(crate) struct Candidate {
     pub(crate) hash: ModuleHash,
     pub(crate) code: Vec<u8>,
+    pub(crate) manifest: Manifest,
+    /// The argument of its `init` or its migration.
+    pub(crate) argument: Vec<u8>,
+    /// False if the module starts with empty data.
+    pub(crate) keeps_data: bool,
+    pub(crate) course: Course,
     /// The operation that would activate the module.
     pub(crate) operation: Operation,
     /// The module that it would replace.

@@ -1,7 +1,7 @@
-//! Finds the changes that clients of the active module would notice after an activation, and those that close the
-//! way back.
+//! Compares two modules without their data: finds the changes that clients of the active module would notice, those
+//! that close the way back, and the migrations that will not run.
 //!
-//! `quorate_schema` does the comparison. Besides both schemas, it needs both modules to convert example payloads from
+//! `quorate_schema` compares what clients see. Besides both schemas, it needs both modules to convert example payloads from
 //! and to JSON. This file runs the modules for it.
 
 use std::cell::RefCell;
@@ -11,55 +11,85 @@ use quorate_core::library::stored_place;
 use quorate_core::module::{
     Export, Instance, Manifest, ModuleHash, ModuleReturn, PayloadKind, Trap,
 };
+use quorate_core::records::ActiveModule;
 use quorate_core::state::Fault;
+use quorate_core::stored_modules;
 use quorate_schema::ambiguous_keys::check_deployment;
 use quorate_schema::{Change, Converter, Interface, Schema};
-use quorate_upgrade::{is_previous_module, obstacles_to_rollback};
+use quorate_upgrade::{is_previous_module, obstacles_to_rollback, unrun_migrations};
 
-use super::candidate::CompiledCandidate;
+use super::candidate::{Candidate, CompiledCandidate};
 use crate::Error;
+use crate::course::Direction;
+use crate::verdict::{self, ModuleChanges};
 
 /// Fuel (a budget of WebAssembly instructions) for converting one example of a payload.
 const CONVERSION_FUEL: u64 = 50_000_000;
 
 /// One of the two modules that are compared.
 #[derive(Clone, Copy)]
-pub(crate) struct ModuleVersion<'a> {
-    pub(crate) hash: ModuleHash,
-    pub(crate) manifest: &'a Manifest,
-    pub(crate) code: &'a [u8],
+struct ModuleVersion<'a> {
+    hash: ModuleHash,
+    manifest: &'a Manifest,
+    code: &'a [u8],
 }
 
-/// The result of [`CompiledCandidate::compare_modules`].
-pub(crate) struct ModuleChanges {
-    /// The worst first.
-    pub(crate) for_clients: Vec<Change>,
-    pub(crate) closes_way_back: Vec<String>,
+impl ModuleChanges {
+    /// Returns the changes of a module that replaces none of its name. Another name is another service, with clients of
+    /// its own.
+    pub(crate) fn none(candidate: &Candidate) -> Self {
+        Self {
+            title: format!("{} {}", candidate.manifest.name, candidate.manifest.version),
+            direction: candidate.course.direction,
+            for_clients: Vec::new(),
+            closes_way_back: Vec::new(),
+            objections: Vec::new(),
+        }
+    }
+}
+
+impl Candidate {
+    /// Returns the active module, if the candidate is another version of it.
+    pub(crate) fn predecessor(&self) -> Option<&ActiveModule> {
+        let active = self.active.as_ref();
+        active
+            .filter(|active| active.hash != self.hash && active.manifest.name == self.manifest.name)
+    }
 }
 
 impl CompiledCandidate<'_> {
-    /// Returns the changes from `old` to `new`, which must be the candidate. Rejects a module that
-    /// adds an ambiguous key on several partitions, if it `keeps_data`.
-    pub(crate) fn compare_modules(
-        &self,
-        old: ModuleVersion<'_>,
-        new: ModuleVersion<'_>,
-        keeps_data: bool,
-    ) -> Result<ModuleChanges, Error> {
-        let for_clients = self.client_changes(old, new, keeps_data)?;
-        let mut closes_way_back = Vec::new();
-        if keeps_data {
-            let state = self.deps.state.view();
-            closes_way_back =
-                obstacles_to_rollback(&*state, &*self.modules, new.hash, new.manifest)?;
-            for change in for_clients.iter().filter(|change| change.misplaces_data) {
-                closes_way_back.push(format!(
-                    "at once, because the {} changes its partition key",
-                    change.place
-                ));
+    /// Returns the changes from the [predecessor](Candidate::predecessor) to the candidate. Rejects a module that keeps
+    /// the data, and adds an ambiguous key on several partitions.
+    pub(crate) fn compare_modules(&self) -> Result<ModuleChanges, Error> {
+        let Candidate { hash, manifest, code, keeps_data, course, .. } = self.candidate;
+        let mut changes = ModuleChanges::none(self.candidate);
+        let Some(active) = self.candidate.predecessor() else { return Ok(changes) };
+        let state = self.deps.state.view();
+        let active_code =
+            stored_modules::code(&*state, active.hash)?.ok_or(Error::Unknown(active.hash))?;
+        let old =
+            ModuleVersion { hash: active.hash, manifest: &active.manifest, code: &active_code };
+        let new = ModuleVersion { hash: *hash, manifest, code };
+        changes.for_clients = self.client_changes(old, new, *keeps_data)?;
+        changes.objections =
+            verdict::of_clients(&changes.for_clients, course.direction, *keeps_data);
+        changes.objections.extend(verdict::of_version(&active.manifest, manifest, *course));
+        if !keeps_data {
+            return Ok(changes);
+        }
+        changes.objections.extend(unrun_migrations(&*state, &*self.modules, *hash, manifest)?);
+        if course.direction == Direction::Forward {
+            changes.closes_way_back =
+                obstacles_to_rollback(&*state, &*self.modules, *hash, manifest)?;
+            for Change { place, .. } in
+                changes.for_clients.iter().filter(|change| change.misplaces_data)
+            {
+                changes
+                    .closes_way_back
+                    .push(format!("at once, because the {place} changes its partition key"));
             }
         }
-        Ok(ModuleChanges { for_clients, closes_way_back })
+        Ok(changes)
     }
 
     fn client_changes(

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_admin_api::{CheckStage, DataCheckReport};
+use quorate_admin_api::{CheckStage, DataCheckReport, ExpectedPause, Objection};
 use quorate_core::entry::Operation;
 use quorate_core::state::{Fault, StateView};
+use quorate_core::stored_modules::is_data_empty;
 use quorate_engine::THREAD_STACK_BYTES;
 use quorate_runtime::drive::{Driver, Instant};
 use quorate_upgrade::{
@@ -16,11 +17,17 @@ use quorate_upgrade::{
 
 use super::candidate::{CompiledCandidate, Watcher};
 use super::scratch_state::ScratchState;
+use crate::course::Direction;
 use crate::error::Error;
 use crate::log::ModuleLog;
+use crate::verdict::DataVerdict;
 
 /// Each thread needs an instance from the engine's pool.
 const THREADS_MAX: usize = 8;
+
+/// The code of an earlier module cannot change.
+const ROLLBACK_HINT: &str =
+    "correct such rows with `quorate data`, and roll back again; or deploy a corrected module";
 
 /// The data for a check. [`Check`] explains the fields.
 #[derive(Clone, Copy)]
@@ -42,9 +49,58 @@ impl CompiledCandidate<'_> {
     }
 
     /// Returns `None` if the candidate has no check. Fails with [`Error::Busy`] if the watcher stops the work.
+    ///
+    /// The check of a way back changes the copy, except in a dry run, which goes on with it.
     pub(crate) fn check_data(&self, data: CheckedData<'_>) -> Result<Option<Findings>, Error> {
-        let findings = self.with_check(data, |check| check.run())?;
+        let is_dry_run = matches!(data.scope, Scope::Everything);
+        let copy = if is_dry_run { ScratchState::new(data.copy.view()) } else { data.copy.clone() };
+        let make_room = || {
+            if copy.is_large() && !is_dry_run { copy.move_to_disk(&self.deps.disk) } else { Ok(()) }
+        };
+        let findings = self.with_check(data, |check| {
+            let mut findings = check.run()?;
+            if let Some(findings) = &mut findings {
+                check.check_way_back(&copy, &make_room, findings)?;
+            }
+            Ok::<_, Fault>(findings)
+        })?;
         if self.is_cancelled() { Err(Error::Busy) } else { Ok(findings) }
+    }
+
+    /// Returns the verdict for the result of [`Self::check_data`]. `before` is the data that the candidate would get.
+    pub(crate) fn data_verdict(
+        &self,
+        findings: Option<&Findings>,
+        before: &dyn StateView,
+        pause: ExpectedPause,
+    ) -> Result<DataVerdict, Fault> {
+        let mut verdict = DataVerdict { pause, ..DataVerdict::default() };
+        let Some(findings) = findings else {
+            if self.candidate.predecessor().is_some()
+                && self.candidate.keeps_data
+                && !is_data_empty(before)?
+            {
+                verdict.objections.push(Objection::of_missing_check());
+            }
+            return Ok(verdict);
+        };
+        let mut report = DataCheckReport {
+            values: findings.values,
+            complete: findings.is_complete,
+            unlisted: findings.unknown.iter().cloned().collect(),
+            invariants: findings.valid_invariants.clone(),
+            warnings: findings.comparison.warnings.clone(),
+            ..DataCheckReport::default()
+        };
+        if let Some(unreadable) = &findings.unreadable {
+            let is_rollback = self.candidate.course.direction != Direction::Forward;
+            report.error = Some(unreadable.error.clone());
+            report.hint =
+                Some(if is_rollback { ROLLBACK_HINT } else { unreadable.hint }.to_owned());
+        }
+        verdict.report = Some(report);
+        verdict.objections.clone_from(&findings.comparison.objections);
+        Ok(verdict)
     }
 
     pub(crate) fn with_check<T>(
@@ -65,6 +121,8 @@ impl CompiledCandidate<'_> {
         work(Check {
             modules: &*self.modules,
             new: self.candidate.hash,
+            new_manifest: &self.candidate.manifest,
+            argument: &self.candidate.argument,
             before: &copy.base,
             after: &copy.view(),
             is_written: &|key| copy.is_written(key),
@@ -74,24 +132,6 @@ impl CompiledCandidate<'_> {
             supervisor: &supervisor,
         })
     }
-}
-
-pub(crate) fn report_of(findings: &Findings) -> DataCheckReport {
-    let mut report = DataCheckReport {
-        values: findings.values,
-        complete: findings.is_complete,
-        unlisted: findings.unknown.iter().cloned().collect(),
-        invariants: findings.valid_invariants.clone(),
-        warnings: findings.comparison.warnings.clone(),
-        may_lose_data: findings.comparison.may_lose_data,
-        ..DataCheckReport::default()
-    };
-    report.set_changes(findings.comparison.changes.clone());
-    if let Some(unreadable) = &findings.unreadable {
-        report.error = Some(unreadable.error.clone());
-        report.hint = Some(unreadable.hint.to_owned());
-    }
-    report
 }
 
 struct NodeSupervisor {

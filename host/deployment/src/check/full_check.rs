@@ -27,13 +27,14 @@ use quorate_upgrade::{Activation, FilledFields, Rebuild, Scope, WrittenCollectio
 use tokio::task::yield_now;
 
 use super::candidate::{Candidate, CompiledCandidate, Watcher};
-use super::check_task::{CheckTask, Verdict};
-use super::data_check::{CheckedData, report_of};
+use super::check_task::CheckTask;
+use super::data_check::CheckedData;
 use super::history::PastData;
 use super::scratch_state::ScratchState;
 use crate::activation::{Permit, hook};
 use crate::manager::ManagerDeps;
-use crate::{ActivationFailure, Error, FailedActivation};
+use crate::verdict::DataVerdict;
+use crate::{ActivationFailure, Error, FailedActivation, Terms};
 
 /// The check fails after this many full passes.
 const FULL_PASSES_MAX: u32 = 10;
@@ -53,7 +54,7 @@ const IDLE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The result of a full pass, which the rounds keep up to date.
 struct FullPass {
-    verdict: Verdict,
+    verdict: DataVerdict,
     recheck: Recheck,
     /// The newest state that is checked.
     checked: Arc<PastData>,
@@ -69,9 +70,9 @@ enum Recheck {
     /// The activation has a migration, which may read any key. The data is small enough to try it all again.
     Everything,
     /// The migration is too long to try again. The rounds check the collections and indexes that it leaves alone.
-    /// In the others, they look for a field that no row of the trial had filled.
+    /// In the others, they look for a field that no row of the trial had filled, and try a way back on the changed rows.
     Unmigrated { tried: FilledFields },
-    /// The module exports no function that checks its data, so there are no rounds and no hold.
+    /// The operator must accept that the module cannot check its data. So there are no rounds and no hold.
     Nothing,
 }
 
@@ -141,26 +142,18 @@ impl<'a> FullCheck<'a> {
         let compiled = CompiledCandidate::new(deps, candidate, watcher.clone()).await?;
         let check = Self { deps, task, watcher };
         let mut rebuild = Rebuild::NONE;
-        let mut first_steps = None;
         for _ in 0..FULL_PASSES_MAX {
             let mut pass = check.full_pass(&compiled, rebuild).await?;
             task.publish(pass.verdict.clone());
-            check.wait_for_activation().await?;
-            // `accepted` has the field paths whose changes the operator allows, with `--accept`.
-            pass.verdict.clone().require_pass(&task.accepted())?;
-            // The operator has agreed to the pause of the first verdict. New rows may add a little to it.
-            let steps = pass.verdict.pause.steps;
-            let agreed_steps = *first_steps.get_or_insert(steps);
-            if steps > agreed_steps + agreed_steps / 10 {
-                return Err(Error::CheckUnfinished(
-                    "the newest writes need a longer pause than it has announced",
-                ));
-            }
+            let terms = check.wait_for_activation().await?;
+            task.changes.require_consent(&pass.verdict, &terms)?;
             if matches!(pass.recheck, Recheck::Nothing) {
                 return Ok(Permit::UNCHECKED);
             }
-            if let Some(hold) = check.check_later_writes(&compiled, &mut pass).await? {
-                let warnings = pass.verdict.data.map(|data| data.warnings).unwrap_or_default();
+            if let Some(hold) = check.check_later_writes(&compiled, &mut pass, &terms).await? {
+                task.publish(pass.verdict.clone());
+                let warnings =
+                    pass.verdict.report.map(|report| report.warnings).unwrap_or_default();
                 return Ok(Permit { hold: Some(hold), rebuild: pass.rebuild, warnings });
             }
             rebuild = pass.rebuild;
@@ -343,13 +336,16 @@ impl<'a> FullCheck<'a> {
         let data = CheckedData { copy: &state, written: &written, scope, rebuild: &rebuild };
         let is_small = is_small(&state)?;
         if !is_small {
-            let mut early = DataCheckReport::default();
-            early.set_changes(compiled.with_check(data, |check| check.compare_types())?);
-            self.task.publish_early(Verdict { data: Some(early), pause });
+            let objections = compiled.with_check(data, |check| check.compare_types())?;
+            let report = Some(DataCheckReport::default());
+            self.task.publish_early(DataVerdict { report, objections, pause });
         }
         let Some(findings) = compiled.check_data(data)? else {
-            let verdict = Verdict { data: None, pause };
-            return Ok(FullPass { verdict, recheck: Recheck::Nothing, checked, written, rebuild });
+            let verdict = compiled.data_verdict(None, &*checked, pause)?;
+            // Without an objection there is no data, but a command can write some before the activation.
+            let recheck =
+                if verdict.objections.is_empty() { Recheck::Everything } else { Recheck::Nothing };
+            return Ok(FullPass { verdict, recheck, checked, written, rebuild: Rebuild::Unproven });
         };
         // Only one copy at a time can move to the disk.
         drop(state);
@@ -363,25 +359,31 @@ impl<'a> FullCheck<'a> {
             };
         }
 
-        let mut report = report_of(&findings);
+        let mut verdict = compiled.data_verdict(Some(&findings), &*checked, pause)?;
         let recheck = if !findings.comparison.migrates {
             Recheck::ChangedKeys
         } else if is_small && Duration::from_millis(pause.milliseconds) <= LONGEST_LAST_ROUND {
             Recheck::Everything
         } else {
             let warning = "for a row from after the start of the check, the migration is tried again only if the row fills a new field";
-            report.warnings.push(warning.to_owned());
+            if let Some(report) =
+                verdict.report.as_mut().filter(|_| !is_way_back(compiled.candidate))
+            {
+                report.warnings.push(warning.to_owned());
+            }
             let copy = ScratchState::new(checked.clone());
             let data = CheckedData { copy: &copy, written: &written, scope, rebuild: &rebuild };
             Recheck::Unmigrated { tried: compiled.with_check(data, |check| check.filled_fields())? }
         };
-        let verdict = Verdict { data: Some(report), pause };
         Ok(FullPass { verdict, recheck, checked, written, rebuild: findings.rebuild })
     }
 
-    /// Step 2: waits until an activation asks for the permission to be proposed.
-    async fn wait_for_activation(&self) -> Result<(), Error> {
-        while !self.task.has_waiting_activation() {
+    /// Step 2: waits until an activation asks for the permission to be proposed, and returns its terms.
+    async fn wait_for_activation(&self) -> Result<Terms, Error> {
+        loop {
+            if let Some(terms) = self.task.waiting_activation() {
+                return Ok(terms);
+            }
             self.require_wanted()?;
             tokio::select! {
                 biased;
@@ -389,7 +391,6 @@ impl<'a> FullCheck<'a> {
                 () = self.deps.driver.sleep(IDLE_INTERVAL) => {}
             }
         }
-        Ok(())
     }
 
     /// Steps 3 and 4. Returns the hold under which the last round has passed, or `None` if a full pass is needed.
@@ -397,10 +398,11 @@ impl<'a> FullCheck<'a> {
         &self,
         compiled: &CompiledCandidate<'_>,
         pass: &mut FullPass,
+        terms: &Terms,
     ) -> Result<Option<ProposalHold>, Error> {
         // Only a check of single keys gets shorter from round to round. The other kinds have just the last round.
         if matches!(pass.recheck, Recheck::ChangedKeys | Recheck::Unmigrated { .. }) {
-            let has_caught_up = self.catch_up(compiled, pass).await?;
+            let has_caught_up = self.catch_up(compiled, pass, terms).await?;
             if !has_caught_up {
                 return Ok(None);
             }
@@ -409,7 +411,7 @@ impl<'a> FullCheck<'a> {
             ProposalRefused::NotLeader => self.deps.consensus.not_leader().into(),
             _ => Error::Busy,
         })?;
-        match self.round(compiled, pass).await? {
+        match self.round(compiled, pass, terms).await? {
             Round::Passed { .. } => Ok(Some(hold)),
             Round::NeedsFullPass => Ok(None),
         }
@@ -421,12 +423,13 @@ impl<'a> FullCheck<'a> {
         &self,
         compiled: &CompiledCandidate<'_>,
         pass: &mut FullPass,
+        terms: &Terms,
     ) -> Result<bool, Error> {
         let mut took = Duration::ZERO;
         let mut counted_rounds = 0;
         while counted_rounds < ROUNDS_MAX {
             let started_at = self.deps.driver.now();
-            let Round::Passed { changed_keys } = self.round(compiled, pass).await? else {
+            let Round::Passed { changed_keys } = self.round(compiled, pass, terms).await? else {
                 return Ok(false);
             };
             took = self.deps.driver.now().saturating_duration_since(started_at);
@@ -452,11 +455,12 @@ impl<'a> FullCheck<'a> {
         &self,
         compiled: &CompiledCandidate<'_>,
         pass: &mut FullPass,
+        terms: &Terms,
     ) -> Result<Round, Error> {
         if !matches!(pass.recheck, Recheck::Everything) {
-            return self.check_changed_keys(compiled, pass);
+            return self.check_changed_keys(compiled, pass, terms);
         }
-        let has_passed = self.repeat_trial(compiled, pass).await?;
+        let has_passed = self.repeat_trial(compiled, pass, terms).await?;
         Ok(if has_passed { Round::Passed { changed_keys: 0 } } else { Round::NeedsFullPass })
     }
 
@@ -465,6 +469,7 @@ impl<'a> FullCheck<'a> {
         &self,
         compiled: &CompiledCandidate<'_>,
         pass: &mut FullPass,
+        terms: &Terms,
     ) -> Result<bool, Error> {
         let newest = self.deps.history.remember();
         let Trial::Succeeded(copy) =
@@ -473,13 +478,14 @@ impl<'a> FullCheck<'a> {
             return Ok(false);
         };
         *pass = self.check_copy(compiled, newest, copy, pass.rebuild.clone()).await?;
-        Ok(pass.verdict.passes(&self.task.accepted()))
+        Ok(self.task.passes(&pass.verdict, terms))
     }
 
     fn check_changed_keys(
         &self,
         compiled: &CompiledCandidate<'_>,
         pass: &mut FullPass,
+        terms: &Terms,
     ) -> Result<Round, Error> {
         let newest = self.deps.history.remember();
         newest.release_view();
@@ -497,13 +503,18 @@ impl<'a> FullCheck<'a> {
             return Ok(Round::NeedsFullPass);
         }
         let Some(findings) = compiled.check_data(data)? else { return Ok(Round::NeedsFullPass) };
-        let verdict = Verdict { data: Some(report_of(&findings)), pause: pass.verdict.pause };
+        let verdict = compiled.data_verdict(Some(&findings), &*newest, pass.verdict.pause)?;
         pass.checked = newest;
         pass.rebuild = findings.rebuild;
-        if findings.needs_new_trial || !verdict.passes(&self.task.accepted()) {
+        // A way back that is tried on some rows can differ from that on all. A full pass would then never confirm it.
+        if is_way_back(compiled.candidate) && findings.unreadable.is_none() && findings.is_complete
+        {
+            self.task.changes.require_consent(&verdict, terms)?;
+        }
+        if findings.needs_new_trial || !self.task.passes(&verdict, terms) {
             return Ok(Round::NeedsFullPass);
         }
-        pass.verdict.add_warnings(findings.comparison.warnings);
+        pass.verdict.extend(verdict);
         Ok(Round::Passed { changed_keys: changes.keys.len() })
     }
 }
@@ -531,6 +542,11 @@ fn refusal(compiled: &CompiledCandidate<'_>, why: &NotActivated) -> Error {
     })
 }
 
+fn is_way_back(candidate: &Candidate) -> bool {
+    let active = candidate.active.as_ref();
+    active.is_some_and(|active| candidate.manifest.state_version < active.manifest.state_version)
+}
+
 fn is_small(state: &dyn StateView) -> Result<bool, Error> {
     let mut count = 0;
     let (start, end) = keys::module_data();
@@ -542,7 +558,7 @@ fn is_small(state: &dyn StateView) -> Result<bool, Error> {
 }
 
 /// Returns true if `copy` is in a step of a migration during which no command runs.
-fn commands_must_wait(copy: &ScratchState) -> Result<bool, Error> {
+pub(crate) fn commands_must_wait(copy: &ScratchState) -> Result<bool, Error> {
     Ok(query::migration(copy)?.as_ref().is_some_and(Migration::holds_events))
 }
 

@@ -3,7 +3,7 @@
 //! The copy is in memory, so the migration has limits on its time and on the bytes that it writes. The copy keeps
 //! these writes apart from its `base`, which is the state before the activation. This activation is called the *trial*.
 
-use quorate_admin_api::{MigrationOutcome, MigrationReport};
+use quorate_admin_api::{ExpectedPause, MigrationOutcome, MigrationReport};
 use quorate_core::records::NotActivated;
 use quorate_core::state::{Fault, Order, StateView, Value, Visit};
 use quorate_core::{keys, step};
@@ -13,6 +13,7 @@ use tokio::task::yield_now;
 use super::{KEYS_PER_STOP_CHECK, MIGRATION_TIME_MAX};
 use crate::Error;
 use crate::check::candidate::CompiledCandidate;
+use crate::check::full_check::commands_must_wait;
 use crate::check::scratch_state::ScratchState;
 
 /// A dry run gives up on a migration that has written more than this.
@@ -20,8 +21,14 @@ const MIGRATION_BYTES_MAX: u64 = 256 << 20;
 
 /// The result of an activation on a copy of the state.
 pub(super) enum TrialActivation {
-    /// The activation has succeeded or failed. `fuel` is the sum over all steps.
-    Ended { fuel: u64, failure: Option<NotActivated>, written: WrittenCollections },
+    /// The activation has succeeded or failed. `fuel` is the sum over all steps, and `step_fuel` their maximum.
+    Ended {
+        fuel: u64,
+        step_fuel: u64,
+        pause: ExpectedPause,
+        failure: Option<NotActivated>,
+        written: WrittenCollections,
+    },
     /// The migration exceeded a limit.
     Unfinished { steps: u32, bytes: u64 },
     /// The state is being migrated to another module.
@@ -46,8 +53,10 @@ impl CompiledCandidate<'_> {
         report.fuel_max = step::limits(&self.candidate.limits.module).fuel_per_command;
         report.keys_read = copy.keys_read();
         match activation {
-            TrialActivation::Ended { fuel, failure, written } => {
+            TrialActivation::Ended { fuel, step_fuel, pause, failure, written } => {
                 report.fuel = fuel;
+                report.step_fuel = step_fuel;
+                report.pause = pause;
                 self.measure(copy, report)?;
                 let Some(why) = failure else {
                     report.outcome = MigrationOutcome::Success;
@@ -75,7 +84,17 @@ impl CompiledCandidate<'_> {
     ) -> Result<TrialActivation, Error> {
         let deadline = self.deps.driver.now() + MIGRATION_TIME_MAX;
         let mut activation = Activation::new(copy, self.operation(&copy.view(), rebuild)?)?;
+        let started_at = self.deps.driver.now();
+        let pause_after = |steps| {
+            let took = self.deps.driver.now().saturating_duration_since(started_at);
+            ExpectedPause { milliseconds: took.as_millis() as u64, steps }
+        };
+        let mut pause = None;
         while activation.step(&*self.modules, self.deps.driver.random())? {
+            // Commands run again while the last steps clean up.
+            if pause.is_none() && !commands_must_wait(copy)? {
+                pause = Some(pause_after(activation.steps));
+            }
             if self.is_cancelled() {
                 return Err(Error::Busy);
             }
@@ -89,8 +108,9 @@ impl CompiledCandidate<'_> {
         if activation.is_refused {
             return Ok(TrialActivation::Migrating);
         }
-        let Activation { fuel, failure, written, .. } = activation;
-        Ok(TrialActivation::Ended { fuel, failure, written })
+        let Activation { steps, fuel, step_fuel, failure, written, .. } = activation;
+        let pause = pause.unwrap_or_else(|| pause_after(steps));
+        Ok(TrialActivation::Ended { fuel, step_fuel, pause, failure, written })
     }
 
     /// Adds the writes of the migration to `report`, and the size of the module's data before and after it.

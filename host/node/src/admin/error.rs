@@ -27,12 +27,17 @@ impl HttpError {
     /// For a failed upload, check or activation of a module. Such an error brings its own code, and needs no
     /// [`ErrorCode`].
     pub(super) fn of_module(status: StatusCode, error: &quorate_deployment::Error) -> Self {
-        Self::with_code(status, error.code(), error)
+        match error {
+            quorate_deployment::Error::Objections(refusal) => {
+                Self { status, body: (**refusal).clone() }
+            }
+            _ => Self::with_code(status, error.code(), error),
+        }
     }
 
     fn with_code(status: StatusCode, code: &str, message: impl fmt::Display) -> Self {
         let (code, message) = (code.to_owned(), message.to_string());
-        Self { status, body: ErrorBody { code, message, hint: None, leader: None } }
+        Self { status, body: ErrorBody { code, message, ..ErrorBody::default() } }
     }
 
     /// The request itself is wrong.

@@ -5,14 +5,13 @@ use std::sync::Arc;
 
 use axum::Json;
 use quorate_admin_api::{
-    ActivationKindInfo, FailedActivationInfo, KeptModule, KeptReadiness, ModuleActivation,
-    ModuleMigration, ModuleOverview, rfc3339,
+    FailedActivationInfo, KeptModule, KeptReadiness, ModuleMigration, ModuleOverview,
 };
 use quorate_core::module::{Manifest, ModuleHash};
-use quorate_core::records::{Activation, ActivationKind, Migration, MigrationPhase, ModuleRecord};
+use quorate_core::records::{Migration, MigrationPhase, ModuleRecord};
 use quorate_core::state::{Fault, StateView};
 use quorate_core::{query, stored_modules};
-use quorate_deployment::{FailedActivation, ModuleManager};
+use quorate_deployment::{FailedActivation, ModuleManager, past_activations};
 
 use super::error::Reply;
 use super::module_log::log_line;
@@ -44,33 +43,17 @@ fn read_overview(
     let kept = stored
         .iter()
         .map(|(hash, record)| kept_module(*hash, record, manifests.get(hash).copied(), manager));
-    let history = activations.iter().map(|(index, activation)| {
-        let is_stored = stored.iter().any(|(hash, _)| *hash == activation.hash);
-        let by = stored_modules::deployer(state, *index)?;
-        let is_marked = stored_modules::has_deployment_mark(state, *index)?;
-        Ok(ModuleActivation {
-            rollback: if is_marked { Some(false) } else { None },
-            ..module_activation(*index, activation, is_stored, by)
-        })
-    });
     let migration = query::migration(state)?;
-    let active = query::active_module(state)?;
-    let previous = stored_modules::previously_active_module(&activations);
     let failed_activations = manager.module_log().failed_activations();
-    let mut overview = ModuleOverview {
+    Ok(ModuleOverview {
         applied_index,
-        active: active.map(|active| active.hash.to_string()),
-        previous: previous.map(|hash| hash.to_string()),
         migration: migration.map(|migration| module_migration(&migration, manager)),
         check: manager.check_progress(),
         background: manager.background_work(view)?,
-        history: history.collect::<Result<_, Fault>>()?,
-        withdrawn: Vec::new(),
         kept: kept.collect(),
         refused: failed_activations.into_iter().map(failed_activation).collect(),
-    };
-    overview.find_rollbacks();
-    Ok(overview)
+        ..past_activations(state)?
+    })
 }
 
 fn kept_module(
@@ -109,33 +92,6 @@ fn module_migration(migration: &Migration, manager: &ModuleManager) -> ModuleMig
         step: migration.number,
         undoing: migration.phase == MigrationPhase::Undoing,
         steps: if is_forward { manager.expected_steps(hash) } else { None },
-    }
-}
-
-/// `index` is the log entry of the activation. `kept` says whether the cluster still stores the module's code.
-fn module_activation(
-    index: u64,
-    activation: &Activation,
-    kept: bool,
-    by: Option<String>,
-) -> ModuleActivation {
-    let activation_kind = match activation.kind {
-        ActivationKind::Install => ActivationKindInfo::Install,
-        ActivationKind::Change => ActivationKindInfo::Change,
-        ActivationKind::Reinstall => ActivationKindInfo::Reinstall,
-    };
-    ModuleActivation {
-        index,
-        time: rfc3339(activation.time_us),
-        hash: activation.hash.to_string(),
-        name: activation.manifest.name.clone(),
-        version: activation.manifest.version.clone(),
-        state_version: activation.manifest.state_version,
-        activation_kind,
-        replaced: activation.replaced.map(|hash| hash.to_string()),
-        kept,
-        by,
-        rollback: None,
     }
 }
 

@@ -16,7 +16,7 @@ use quorate_admin_api::{
 };
 use quorate_core::module::ModuleHash;
 use quorate_core::query;
-use quorate_deployment::{ActivationRequest, Error, Quorum};
+use quorate_deployment::{ActivationRequest, Error, Quorum, Terms};
 use quorate_schema::Schema;
 use serde::Deserialize;
 use tokio::sync::SemaphorePermit;
@@ -61,6 +61,9 @@ pub(super) struct DryRunParams {
     argument_bytes: usize,
     /// Time for the check of the data.
     wait_ms: Option<u64>,
+    max_pause_ms: Option<u64>,
+    #[serde(default)]
+    deployment: bool,
 }
 
 /// Tries the module in the body on a copy of the data, and reports the result. Stores and activates nothing.
@@ -84,7 +87,12 @@ pub(super) async fn dry_run(
     let code = require_level_for(&admin, group, code).await?;
     let check_time = params.wait_ms.map_or(CHECK_TIME_DEFAULT, Duration::from_millis);
     let check_time = check_time.min(CHECK_TIME_MAX);
-    Ok(Json(group.modules().dry_run(code, params.mode, argument, check_time).await?))
+    let terms = Terms {
+        pause_max: params.max_pause_ms.map(Duration::from_millis),
+        is_deployment: params.deployment,
+        ..Terms::default()
+    };
+    Ok(Json(group.modules().dry_run(code, params.mode, argument, check_time, terms).await?))
 }
 
 /// Returns `code` if all members support the level that the module needs. An older node would reject it.
@@ -107,22 +115,25 @@ async fn require_level_for(
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct CheckParams {
-    /// False leaves out the check of the data.
+    /// The CLI of 0.1.6 sends this. With false, it expects that its next request needs no `skip-data-check`.
     data: Option<bool>,
 }
 
-/// Reports whether activating a stored module would break clients or lose data. Changes nothing.
+/// Gives the verdict on a stored module. Changes nothing.
 pub(super) async fn check(
     admin: Admin,
     Path(hash): Path<String>,
     Params(params): Params<CheckParams>,
     JsonBody(options): JsonBody<ActivationOptions>,
 ) -> Reply<CheckReport> {
+    if params.data == Some(false) {
+        let hint = "set `skip-data-check` in the check and in the activation; for --skip-data-check, upgrade the CLI";
+        return Err(
+            HttpError::invalid("only an activation can skip its check of the data").hint(hint)
+        );
+    }
     let request = activation_request(&hash, &options)?;
-    let checks_data = params.data.unwrap_or(true) && !options.skip_data_check;
-    let modules = admin.group()?.modules();
-    // `accept` lists the field paths whose data the operator allows the module to lose or reinterpret.
-    Ok(Json(modules.check(&request, checks_data, &options.accept).await?))
+    Ok(Json(admin.group()?.modules().check(&request).await?))
 }
 
 fn activation_request(
@@ -147,7 +158,12 @@ fn activation_request(
         },
         wait: wait_time(options.wait_ms),
         argument,
-        known_warnings: options.known_warnings.clone(),
+        terms: Terms {
+            accepted: options.accept.clone(),
+            pause_max: options.max_pause_ms.map(Duration::from_millis),
+            is_deployment: options.deployment,
+            skips_data_check: options.skip_data_check,
+        },
     })
 }
 
@@ -159,11 +175,7 @@ pub(super) async fn activate(
 ) -> Reply<ActivatedModuleInfo> {
     let request = activation_request(&hash, &options)?;
     let modules = admin.group()?.modules();
-    let activated = if options.skip_data_check {
-        modules.activate(&request).await?
-    } else {
-        modules.check_and_activate(&request, &options.accept).await?
-    };
+    let activated = modules.check_and_activate(&request).await?;
     // After a leader change, the repeated request finds its module active, and may still have to mark it.
     if options.deployment && request.expected != Some(activated.hash) {
         modules.mark_deployment(activated.hash).await;
@@ -224,7 +236,7 @@ impl From<Error> for HttpError {
             | Error::NotEmpty { .. }
             | Error::NoMigration { .. }
             | Error::DataUnreadable(_)
-            | Error::LosesData(_)
+            | Error::Objections(_)
             | Error::CheckUnfinished(_)
             | Error::Migrating
             | Error::OtherArgument

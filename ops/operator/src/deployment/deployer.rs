@@ -8,20 +8,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_admin_api::{
-    ActivatedModuleInfo, ActivationOptions, ActivationOutcome, CheckReport, DryRunReport,
-    ExpectedPause, Mode, ModuleOverview,
+    ActivationOptions, ActivationOutcome, CheckReport, DryRunReport, Mode, ModuleOverview,
 };
 use quorate_core::stored_modules::{chunks, hash_of};
 use quorate_layout::place::{Place, placed_argument};
-use quorate_schema::{Interface, Schema};
 use tokio::time::{Instant, sleep};
 
-use super::course::Course;
 use super::dialog::Dialog;
 use super::nodes::NodeWait;
-use super::verdicts::{CheckedModule, describe_pause, get_consent, judge_check};
 use super::watch::ProgressWatch;
-use super::{AcceptedWarnings, ActivationSettings, DeployedModule, Deployment, dry_run};
+use super::{ActivationSettings, DeployedModule, Deployment, dry_run, verdict};
 use crate::escape::one_line;
 use crate::leader::LeaderClient;
 use crate::waiting::Wait;
@@ -33,8 +29,6 @@ use crate::{
 /// shows which nodes are not ready.
 const READY_POLL: Duration = Duration::from_secs(1);
 const UPLOAD_POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// If commands will wait longer than this, a user at a terminal is asked first.
-const PAUSE_WITHOUT_CONFIRMATION_MAX: Duration = Duration::from_secs(1);
 
 /// A module that the cluster has in its log.
 pub(super) struct StoredModule {
@@ -125,12 +119,12 @@ impl<'a> Deployer<'a> {
     pub(super) async fn deploy(
         &mut self,
         deployment: &Deployment<'_>,
-        course: &Course,
+        options: ActivationOptions,
     ) -> Result<DeployedModule> {
         let module = self.upload(deployment.code).await?;
         // During the last steps of its migration, an active module still has the outcome `Activated`.
-        let was_active_at_start = deployment.has_hash(course.before.active.as_deref());
-        let deployed = self.activate(module, deployment.mode, course).await?;
+        let was_active_at_start = deployment.has_hash(options.expected.as_deref());
+        let deployed = self.activate(module, options).await?;
         let was_active =
             was_active_at_start || deployed.outcome == ActivationOutcome::AlreadyActive;
         if deployment.mode == Mode::Reinstall && was_active {
@@ -139,43 +133,48 @@ impl<'a> Deployer<'a> {
         Ok(deployed)
     }
 
-    /// Runs the steps before the activation.
+    /// Runs the steps before the activation, and fails if the leader would refuse it.
     pub(super) async fn upload_and_check(
         &mut self,
         deployment: &Deployment<'_>,
-        course: &Course,
-    ) -> Result<CheckedModule> {
+        mut options: ActivationOptions,
+    ) -> Result<()> {
         let module = self.upload(deployment.code).await?;
-        let options = self.activation_options(deployment.mode, course);
         let ready_by = Instant::now() + self.settings.wait;
-        self.check(&module, course, &options, ready_by).await
+        self.check(&module, &mut options, ready_by).await.map(drop)
     }
 
     /// Lets the leader try the module on a copy of the data. This needs no upload, and changes nothing.
-    pub(super) async fn dry_run(&mut self, deployment: &Deployment<'_>) -> Result<DryRunReport> {
+    pub(super) async fn dry_run(
+        &mut self,
+        deployment: &Deployment<'_>,
+        options: &ActivationOptions,
+    ) -> Result<DryRunReport> {
         let _wait = Wait::for_work("the dry run");
-        dry_run::request(&mut self.leader, deployment, &self.argument).await
+        dry_run::request(&mut self.leader, deployment, options, &self.argument).await
     }
 
     /// Runs the steps after the upload: checks the module, activates it, and waits until the nodes have applied that.
     pub(super) async fn activate(
         &mut self,
         module: StoredModule,
-        mode: Mode,
-        course: &Course,
+        mut options: ActivationOptions,
     ) -> Result<DeployedModule> {
-        let was_active_at_start = course.before.active.as_ref() == Some(&module.hash);
-        let mut options = self.activation_options(mode, course);
+        let was_active_at_start = options.expected.as_ref() == Some(&module.hash);
         let ready_by = Instant::now() + self.settings.wait;
-        let checked = self.check(&module, course, &options, ready_by).await?;
-        let mut accepted = self.consult_user(&checked)?;
-        // Without a conversion, a warning about newer rows needs no consent.
-        if !course.converts(&module) && !self.settings.strict {
-            accepted = AcceptedWarnings::All;
+        let mut report = self.check(&module, &mut options, ready_by).await?;
+        if !self.settings.shows_way_back {
+            report.closes_way_back.clear();
         }
-        let report = checked.report;
-        options.deployment = course.needs_mark(&module);
-        let activated = self.request_activation(&module, options, accepted, ready_by).await?;
+        verdict::show(&module.title(), &report, self.dialog);
+
+        let unconfirmed = UnconfirmedPolicy::RetryThenUnknown(
+            "check with `quorate module list`; running the command again does no harm",
+        );
+        let activate = async |node: AdminClient, options: &ActivationOptions| {
+            node.activate_module(&module.hash, options).await
+        };
+        let activated = self.request_when_ready(&options, ready_by, unconfirmed, activate).await?;
         let shown = report.data.map(|data| data.warnings).unwrap_or_default();
         for warning in activated.warnings.iter().filter(|warning| !shown.contains(warning)) {
             self.dialog.warn(&one_line(warning));
@@ -210,37 +209,7 @@ impl<'a> Deployer<'a> {
             chunks_sent: module.chunks_sent,
             nodes: applied.ready.iter().map(ToString::to_string).collect(),
             behind: applied.behind.keys().map(ToString::to_string).collect(),
-            changes: report.changes,
         })
-    }
-
-    /// Lets the leader activate the module, unless the rows since the check cause a warning that is not `accepted`.
-    async fn request_activation(
-        &mut self,
-        module: &StoredModule,
-        options: ActivationOptions,
-        accepted: AcceptedWarnings,
-        ready_by: Instant,
-    ) -> Result<ActivatedModuleInfo> {
-        let unconfirmed = UnconfirmedPolicy::RetryThenUnknown(
-            "check with `quorate module list`; running the command again does no harm",
-        );
-        let activate = async |node: AdminClient, options: &ActivationOptions| {
-            node.activate_module(&module.hash, options).await
-        };
-        if let AcceptedWarnings::Only(warnings) = accepted {
-            let guarded = ActivationOptions { known_warnings: Some(warnings), ..options.clone() };
-            match self.request_when_ready(&guarded, ready_by, unconfirmed, activate).await {
-                // A leader of 0.1.4 or earlier refuses the option. Its check reports no possible loss either.
-                Err(error) if error.slug() == Slug::NodeTooOld => {
-                    if self.settings.strict {
-                        return Err(error.hint("upgrade the nodes, or leave out --strict"));
-                    }
-                }
-                answer => return answer,
-            }
-        }
-        self.request_when_ready(&options, ready_by, unconfirmed, activate).await
     }
 
     /// Sends the module to the leader, which skips the chunks that are already stored.
@@ -268,108 +237,38 @@ impl<'a> Deployer<'a> {
         })
     }
 
-    fn activation_options(&self, mode: Mode, course: &Course) -> ActivationOptions {
-        let argument =
-            if self.argument.is_empty() { None } else { Some(hex::encode(&self.argument)) };
-        ActivationOptions {
-            mode,
-            expected: course.before.active.clone(),
-            // A majority is enough. `request_when_ready` still gives the other nodes time to compile.
-            force: true,
-            argument,
-            accept: self.settings.accepted_paths.clone(),
-            ..ActivationOptions::default()
-        }
-    }
-
-    /// Lets the leader check the module. Fails if the module would break clients, lose data or hold up commands
-    /// for too long, unless the settings allow that.
+    /// Gets the leader's verdict, and completes `options` with the argument and the user's consent. Fails if the leader
+    /// would refuse the activation.
     async fn check(
         &mut self,
         module: &StoredModule,
-        course: &Course,
-        options: &ActivationOptions,
+        options: &mut ActivationOptions,
         ready_by: Instant,
-    ) -> Result<CheckedModule> {
-        // The activation needs no flag for a skipped data check, because the leader remembers it from this request.
-        let checks_data = !self.settings.skip_data_check;
-        let check = async |node: AdminClient, options: &ActivationOptions| {
-            node.check_module(&module.hash, options, checks_data).await
-        };
-        let checked =
-            self.request_when_ready(options, ready_by, UnconfirmedPolicy::Retry, check).await;
-        // A leader of an older release cannot check, so this process compares the schemas instead. That is pointless
-        // with `accept` (the fields whose data may be lost): such a leader refuses any activation with this option.
-        let suits_old_leader = options.accept.is_empty();
-        let report = match checked {
-            Err(error) if error.slug() == Slug::NodeTooOld && suits_old_leader => {
-                self.check_without_leader(options.expected.as_deref(), &module.hash).await?
-            }
-            checked => checked?,
-        };
-        judge_check(module, course, report, self.settings, self.dialog)
-    }
-
-    /// Compares the schemas of the active and the new module in this process, for a leader that is too old to check.
-    /// The report is empty if no module is active, or if the new one is active already.
-    async fn check_without_leader(
-        &mut self,
-        active_hash: Option<&str>,
-        new_hash: &str,
     ) -> Result<CheckReport> {
-        let mut report = CheckReport::default();
-        let Some(active_hash) = active_hash else { return Ok(report) };
-        if active_hash == new_hash {
-            return Ok(report);
+        if !self.argument.is_empty() {
+            options.argument = Some(hex::encode(&self.argument));
         }
-        self.dialog.warn(
-            "the leader is too old to check the data and binary codecs; --dry-run checks the data",
-        );
-        let active_schema = self.stored_schema(active_hash).await?;
-        let new_schema = self.stored_schema(new_hash).await?;
-        if let (Some(active), Some(new)) = (&active_schema, &new_schema)
-            && active.name == new.name
-        {
-            report.changes = json_interface(active).changes_to(&json_interface(new));
+        let check = async |node: AdminClient, options: &ActivationOptions| {
+            node.check_module(&module.hash, options).await
+        };
+        loop {
+            let report =
+                self.request_when_ready(options, ready_by, UnconfirmedPolicy::Retry, check).await?;
+            let objections = verdict::require_verdict(report.objections.as_deref())?;
+            let accepted = self.settings.consent.names_in(objections);
+            if let Some(refusal) =
+                verdict::refusal(&module.title(), report.data.as_ref(), objections, &accepted)
+            {
+                return Err(refusal);
+            }
+            // A long check answers early for an objection that the request has not named. The next request joins it.
+            let is_early = accepted != options.accept
+                && report.data.as_ref().is_some_and(|data| !data.complete);
+            options.accept = accepted;
+            if !is_early {
+                return Ok(report);
+            }
         }
-        Ok(report)
-    }
-
-    /// Gets the schema of a stored module, if it has one.
-    async fn stored_schema(&mut self, hash: &str) -> Result<Option<Schema>> {
-        let get_schema = async |node: AdminClient| node.module_schema(Some(hash)).await;
-        match self.leader.request(UnconfirmedPolicy::Retry, get_schema).await {
-            Ok(json) => Schema::parse(&json)
-                .map(Some)
-                .map_err(|error| CliError::host(format!("module {hash}: {error}"))),
-            Err(error) if matches!(error.slug(), Slug::NoSchema | Slug::NodeTooOld) => Ok(None),
-            Err(error) => Err(error),
-        }
-    }
-
-    /// Asks about the risks, and about a long pause. The time that the user takes to answer does not count.
-    fn consult_user(&self, checked: &CheckedModule) -> Result<AcceptedWarnings> {
-        let time_left = self.leader.deadline.get().saturating_duration_since(Instant::now());
-        let accepted = get_consent([checked], self.settings, self.dialog)?;
-        if let Some(pause) = checked.report.pause {
-            self.announce_pause(pause)?;
-        }
-        self.leader.deadline.allow(time_left);
-        Ok(accepted)
-    }
-
-    /// Tells the user how long commands will wait during the activation. A short pause of one step is not mentioned.
-    /// The user must confirm a long pause, if there is a user to ask who has not set a limit with `max_pause`.
-    fn announce_pause(&self, pause: ExpectedPause) -> Result<()> {
-        let is_long = Duration::from_millis(pause.milliseconds) > PAUSE_WITHOUT_CONFIRMATION_MAX;
-        let advice = if is_long { " (a `staged` index is filled without a pause)" } else { "" };
-        let text = format!("commands will wait {}{advice}", describe_pause(pause));
-        if is_long && self.settings.max_pause.is_none() && self.dialog.can_ask() {
-            self.dialog.confirm(&text)?;
-        } else if is_long || pause.steps > 1 {
-            self.dialog.inform(&text);
-        }
-        Ok(())
     }
 
     /// Sends a check or an activation, and repeats it while nodes are still compiling the module, until `ready_by`.
@@ -415,10 +314,6 @@ impl<'a> Deployer<'a> {
         progress.end();
         answer
     }
-}
-
-fn json_interface(schema: &Schema) -> Interface<'_> {
-    Interface { codec: "json", schema: Some(schema), converter: None }
 }
 
 /// Keeps the progress bar at the number of chunks that the leader has stored. Never returns.

@@ -14,9 +14,6 @@ pub trait Dialog: fmt::Debug {
     /// Shows one line as a warning.
     fn warn(&self, text: &str);
 
-    /// Returns true if a person is watching, and has not answered all questions in advance.
-    fn can_ask(&self) -> bool;
-
     /// Fails unless the user agrees. `action` is a clause, such as "this deletes the data of kv".
     fn confirm(&self, action: &str) -> Result<()>;
 }

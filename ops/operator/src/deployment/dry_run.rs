@@ -10,12 +10,10 @@
 use std::time::Duration;
 
 use quorate_admin_api::{
-    DataCheckReport, DryRunReport, MigrationOutcome, ReplayReport, Transition,
+    ActivationOptions, DataCheckReport, DryRunReport, MigrationOutcome, ReplayReport, Transition,
 };
 
-use super::Deployment;
-use super::course::Direction;
-use super::verdicts::data_problem;
+use super::{Consent, Deployment, verdict};
 use crate::leader::LeaderClient;
 use crate::{AdminClient, CliError, ErrorKind, Result, Slug, UnconfirmedPolicy};
 
@@ -27,12 +25,13 @@ const MIGRATION_AND_REPLAY_TIME: Duration = Duration::from_secs(72);
 pub(super) async fn request(
     leader: &mut LeaderClient,
     deployment: &Deployment<'_>,
+    options: &ActivationOptions,
     argument: &[u8],
 ) -> Result<DryRunReport> {
-    let Deployment { code, mode, settings, .. } = *deployment;
+    let Deployment { code, settings, .. } = *deployment;
     let dry_run = async |node: AdminClient| {
         let node = node.until(node.deadline + MIGRATION_AND_REPLAY_TIME);
-        node.dry_run(code, mode, argument, settings.wait).await
+        node.dry_run(code, options, argument, settings.wait).await
     };
     let answer = leader.request(UnconfirmedPolicy::Retry, dry_run).await;
     let mut report = answer.map_err(|error| match error.slug() {
@@ -42,23 +41,33 @@ pub(super) async fn request(
         }
         _ => error,
     })?;
-    // The user may have agreed to lose the data of some fields. The leader was not told, and has reported these losses
-    // as errors. So accept them here.
+    // The leader was not told what the user accepts.
+    let objections = verdict::require_verdict(report.objections.as_deref())?;
     if let Some(check) = &mut report.data_check {
-        check.accept(&settings.accepted_paths);
+        check.set_changes(objections, &settings.consent.names);
     }
     Ok(report)
 }
 
-/// Returns an error if the activation would fail, make data unreadable, or change answers to clients.
+/// Returns an error if the activation would fail or be refused, or would change answers to clients.
 /// An incomplete check of the data is an error too.
-pub fn dry_run_problem(report: &DryRunReport) -> Option<CliError> {
+pub fn dry_run_problem(report: &DryRunReport, consent: &Consent) -> Option<CliError> {
     if let Some(problem) = migration_problem(report) {
         return Some(problem);
     }
-    if let Some(check) = &report.data_check
-        && let Some(problem) = data_check_problem(check, &report.transition)
-    {
+    let objections = match verdict::require_verdict(report.objections.as_deref()) {
+        Ok(objections) => objections,
+        Err(too_old) => return Some(too_old),
+    };
+    let check = report.data_check.as_ref();
+    // An operator can do a dry run of the module that is already active, in order to find damaged data.
+    let problem = if report.transition == Transition::None {
+        check.and_then(damage)
+    } else {
+        let module = format!("{} {}", report.name, report.version);
+        verdict::refusal(&module, check, objections, &consent.names_in(objections))
+    };
+    if let Some(problem) = problem.or_else(|| check.and_then(unfinished)) {
         return Some(problem);
     }
     replay_problem(report.replay.as_ref()?)
@@ -78,30 +87,26 @@ pub(super) fn migration_problem(report: &DryRunReport) -> Option<CliError> {
     Some(CliError::new(kind, slug, message).hint("the cluster is unchanged"))
 }
 
-fn data_check_problem(check: &DataCheckReport, transition: &Transition) -> Option<CliError> {
-    // An operator can do a dry run of the module that is already active, in order to find damaged data.
-    let is_active_module = *transition == Transition::None;
-    if is_active_module && let Some(reason) = &check.error {
-        let text = format!("the data does not fit the active module: {reason}");
-        let error = CliError::new(ErrorKind::ModuleRejected, Slug::ModuleDataUnreadable, text);
-        // The active module changes nothing, so `changes` can only have its invariants.
-        if !check.changes.is_empty() {
-            return Some(error.hint("`quorate data` corrects single rows, and a migration many"));
-        }
-        return Some(error.hint(
-            "to repair an index, run `quorate module update-sdk`, and deploy a new build with a new version.\n\
-             If that is refused with the same error, give the index a new name",
-        ));
+fn damage(check: &DataCheckReport) -> Option<CliError> {
+    let text = format!("the data does not fit the active module: {}", check.error.as_ref()?);
+    let error = CliError::new(ErrorKind::ModuleRejected, Slug::ModuleDataUnreadable, text);
+    // The active module changes nothing, so `changes` can only have its invariants.
+    if !check.changes.is_empty() {
+        return Some(error.hint("`quorate data` corrects single rows, and a migration many"));
     }
-    if let Some(problem) = data_problem("the new module", check, Direction::Forward) {
-        return Some(problem);
+    Some(error.hint(
+        "to repair an index, run `quorate module update-sdk`, and deploy a new build with a new version.\n\
+         If that is refused with the same error, give the index a new name",
+    ))
+}
+
+fn unfinished(check: &DataCheckReport) -> Option<CliError> {
+    if check.complete {
+        return None;
     }
-    if !check.complete {
-        let text = format!("there was only time to check {} of the stored values", check.values);
-        let error = CliError::refused(Slug::ModuleDryRunUnfinished, text);
-        return Some(error.hint("give the check more time with --wait, at most 4m"));
-    }
-    None
+    let text = format!("there was only time to check {} of the stored values", check.values);
+    let error = CliError::refused(Slug::ModuleDryRunUnfinished, text);
+    Some(error.hint("give the check more time with --wait, at most 4m"))
 }
 
 fn replay_problem(replay: &ReplayReport) -> Option<CliError> {
@@ -126,6 +131,17 @@ fn replay_problem(replay: &ReplayReport) -> Option<CliError> {
 mod tests {
     use super::*;
     use crate::Exit;
+
+    fn dry_run_problem(report: &DryRunReport) -> Option<CliError> {
+        let with_verdict = DryRunReport { objections: Some(Vec::new()), ..report.clone() };
+        super::dry_run_problem(&with_verdict, &Consent::default())
+    }
+
+    #[test]
+    fn report_without_a_verdict_does_not_pass() {
+        let problem = super::dry_run_problem(&DryRunReport::default(), &Consent::default());
+        assert_eq!(problem.unwrap().slug(), Slug::NodeTooOld);
+    }
 
     fn report_with(check: DataCheckReport) -> DryRunReport {
         DryRunReport {

@@ -9,15 +9,13 @@
 //! The *place* of a cluster is its position among the partitions, such as `bank 2 of 4`. It is stored in the data.
 
 use futures::future::try_join_all;
-use quorate_admin_api::{DryRunReport, Mode};
+use quorate_admin_api::{ActivationOptions, DryRunReport, Mode, ModuleOverview};
 use quorate_layout::place::Place;
 
-use super::course::{Course, Direction};
 use super::deployer::Deployer;
 use super::dry_run::migration_problem;
 use super::places::{check_clusters_differ, check_place, warn_of_partition_risks};
-use super::verdicts::{CheckedModule, get_consent};
-use super::{ActivationSettings, DeployedModule, Deployment};
+use super::{DeployedModule, Deployment};
 use crate::{CliError, Cluster, ErrorKind, Result, Slug};
 
 /// A partition for [`deploy_in_turn`].
@@ -39,11 +37,9 @@ pub struct PartialDeployment {
 /// The state of a partition that has passed the check.
 struct CheckedPartition<'a> {
     cluster: &'a Cluster,
-    course: Course,
+    options: ActivationOptions,
     /// False if the partition already runs the module, or if an interrupted run may have begun its migration.
     is_untouched: bool,
-    /// Empty if the partition already runs the module.
-    module: CheckedModule,
 }
 
 /// Deploys to one partition after the other, and gives each its place. Stops at the first failure.
@@ -83,11 +79,6 @@ impl Deployment<'_> {
             checked.push(cluster.naming_errors(self.check_partition(cluster)).await?);
         }
         self.check_untouched(&checked).await?;
-        // Ask once, before any partition changes.
-        let modules = checked.iter().map(|partition| &partition.module);
-        let accepted_warnings = get_consent(modules, self.settings, self.dialog)?;
-        let settings = ActivationSettings { accepted_warnings, ..self.settings.clone() };
-        let confirmed = Deployment { settings: &settings, ..*self };
 
         let mut targets = Vec::new();
         for (&cluster, &place) in partitions.iter().zip(&places) {
@@ -95,8 +86,8 @@ impl Deployment<'_> {
         }
         let deploy = async |index: usize| {
             let partition = &checked[index];
-            let mut deployer = confirmed.deployer_for(partition.cluster).await?;
-            deployer.deploy(&confirmed, &partition.course).await
+            let mut deployer = self.deployer_for(partition.cluster).await?;
+            deployer.deploy(self, partition.options.clone()).await
         };
         let report_done =
             |index: usize, deployed: &DeployedModule| on_done(places[index], deployed);
@@ -135,21 +126,30 @@ impl Deployment<'_> {
         let before = deployer.overview_before(self).await?;
         let is_active = self.has_hash(before.active.as_deref());
         let is_untouched = !is_active && before.abortable_migration().is_none();
-        let mut course = Course::forward(before);
-        if matches!(self.mode, Mode::Auto | Mode::Upgrade) && course.is_undone_by(&self.hash()) {
-            course.direction = Direction::Undo;
-            self.dialog.warn("this is the previous module, so its deployment is a rollback");
+        if self.undoes_last_deployment(&before) {
+            self.dialog.inform("this is the previous module, so its deployment is a rollback");
         }
-        let mut module = CheckedModule::default();
+        let options = self.options_for_partition(&before);
         if !is_active {
-            let checked = deployer.upload_and_check(self, &course).await;
+            let checked = deployer.upload_and_check(self, options.clone()).await;
             // A failed migration has the same exit code here as in `try_migration`.
-            module = checked.map_err(|error| match error.slug() {
+            checked.map_err(|error| match error.slug() {
                 Slug::ModuleMigrationFailed => error.with_kind(ErrorKind::ModuleRejected),
                 _ => error,
             })?;
         }
-        Ok(CheckedPartition { cluster, course, is_untouched, module })
+        Ok(CheckedPartition { cluster, options, is_untouched })
+    }
+
+    fn undoes_last_deployment(&self, before: &ModuleOverview) -> bool {
+        matches!(self.mode, Mode::Auto | Mode::Upgrade)
+            && self.has_hash(before.before_last_deployment())
+    }
+
+    fn options_for_partition(&self, before: &ModuleOverview) -> ActivationOptions {
+        let mut options = self.options(before);
+        options.deployment &= !self.undoes_last_deployment(before);
+        options
     }
 
     /// Tries the migration in the partitions that no earlier run has touched. For a reinstall, asks the user before
@@ -165,7 +165,7 @@ impl Deployment<'_> {
         try_join_all(trials).await?;
         let count = checked
             .iter()
-            .filter(|partition| !self.has_hash(partition.course.before.active.as_deref()))
+            .filter(|partition| !self.has_hash(partition.options.expected.as_deref()))
             .count();
         if self.mode == Mode::Reinstall && count > 0 {
             self.dialog.confirm(&format!("this deletes the data of {count} partitions"))?;
@@ -187,7 +187,8 @@ impl Deployment<'_> {
 
     async fn dry_run_on_partition(&self, cluster: &Cluster) -> Result<DryRunReport> {
         let mut deployer = self.deployer_for(cluster).await?;
-        deployer.dry_run(self).await
+        let options = self.options_for_partition(&deployer.overview().await?);
+        deployer.dry_run(self, &options).await
     }
 
     /// Prepares the steps at one partition, with a deadline of their own.

@@ -2,7 +2,6 @@
 
 use quorate_admin_api::{Mode, ModuleActivation, ModuleOverview};
 
-use super::course::{Course, Direction};
 use super::deployer::{Deployer, StoredModule};
 use super::dialog::Dialog;
 use super::lookup::{find_module, unknown_module};
@@ -17,8 +16,7 @@ pub async fn roll_back(
     dialog: &dyn Dialog,
 ) -> Result<DeployedModule> {
     let mut deployer = Deployer::new(cluster, settings, dialog);
-    let mut course = Course::forward(deployer.overview().await?);
-    let before = &course.before;
+    let before = &deployer.overview().await?;
     let hash = match wanted {
         Some(wanted) => choose_named(before, wanted)?,
         None => choose_previous(before)?,
@@ -34,9 +32,7 @@ pub async fn roll_back(
         hash,
         chunks_sent: None,
     };
-    course.direction =
-        if course.is_undone_by(&module.hash) { Direction::Undo } else { Direction::Named };
-    deployer.activate(module, Mode::Upgrade, &course).await
+    deployer.activate(module, settings.options(Mode::Upgrade, before)).await
 }
 
 /// Returns the hash of the module that a rollback without an argument activates.

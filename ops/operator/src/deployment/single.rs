@@ -3,7 +3,6 @@
 
 use quorate_admin_api::{DryRunReport, Mode};
 
-use super::course::Course;
 use super::deployer::Deployer;
 use super::places::{check_place, warn_of_partition_risks};
 use super::{DeployedModule, Deployment};
@@ -28,7 +27,7 @@ impl Deployment<'_> {
             self.dialog.confirm(&format!("this deletes the data of {owner}"))?;
         }
 
-        let deployed = deployer.deploy(self, &Course::forward(before)).await?;
+        let deployed = deployer.deploy(self, self.options(&before)).await?;
         // An installation stores the place just before `init`. An upgrade runs no `init`, so the place may be missing.
         if let Some(place) = place {
             cluster.store_place(place).await?;
@@ -42,6 +41,7 @@ impl Deployment<'_> {
         let place = check_place(self, cluster).await?;
         warn_of_partition_risks(self, cluster);
         deployer.pass_place_to_init(self, place).await?;
-        deployer.dry_run(self).await
+        let options = self.options(&deployer.overview().await?);
+        deployer.dry_run(self, &options).await
     }
 }

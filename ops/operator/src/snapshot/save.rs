@@ -167,6 +167,7 @@ async fn confirm_old_leader(node: &AdminClient) -> Result<(), NodeError> {
             message: format!("no majority confirms that its data is current: {why}"),
             hint: None,
             leader: None,
+            objections: Vec::new(),
         })),
         Err(error) => Err(try_next(error)),
     }

@@ -29,10 +29,25 @@ pub(super) enum Change {
     RenameWithAlias,
     WidenInteger,
     DropField,
+    RaiseMax,
+    NarrowUniqueIndex,
+    /// Doubles `amount`, so the way back rounds an odd one.
+    UpgradeRowsToHalves,
+    MigrateToHalves,
+    /// Halves `amount`, and so rounds it.
+    UpgradeRowsToPairs,
+    MigrateToPairs,
 }
 
 impl Change {
-    pub(super) const ALL: [Self; 14] = [
+    pub(super) const OF_VALUES: [Self; 4] = [
+        Self::UpgradeRowsToHalves,
+        Self::MigrateToHalves,
+        Self::UpgradeRowsToPairs,
+        Self::MigrateToPairs,
+    ];
+
+    pub(super) const ALL: [Self; 20] = [
         Self::AddQuery,
         Self::AddIndex,
         Self::AddCollection,
@@ -47,19 +62,48 @@ impl Change {
         Self::RenameWithAlias,
         Self::WidenInteger,
         Self::DropField,
+        Self::RaiseMax,
+        Self::NarrowUniqueIndex,
+        Self::UpgradeRowsToHalves,
+        Self::MigrateToHalves,
+        Self::UpgradeRowsToPairs,
+        Self::MigrateToPairs,
     ];
 
+    /// Returns true if the deployment loses a part of each amount.
+    pub(super) fn rounds(self) -> bool {
+        matches!(self, Self::UpgradeRowsToPairs | Self::MigrateToPairs)
+    }
+
+    fn doubles(self) -> bool {
+        matches!(self, Self::UpgradeRowsToHalves | Self::MigrateToHalves)
+    }
+
     fn upgrades_rows(self) -> bool {
-        matches!(self, Self::UpgradeRows | Self::UpgradeRowsOneWay)
+        matches!(
+            self,
+            Self::UpgradeRows
+                | Self::UpgradeRowsOneWay
+                | Self::UpgradeRowsToHalves
+                | Self::UpgradeRowsToPairs
+        )
     }
 
     fn converts(self) -> bool {
-        self.upgrades_rows() || matches!(self, Self::Migrate | Self::MigrateOneWay)
+        self.upgrades_rows()
+            || matches!(
+                self,
+                Self::Migrate | Self::MigrateOneWay | Self::MigrateToHalves | Self::MigrateToPairs
+            )
     }
 
     /// Converts a row of the previous version, as the deployment does.
     pub(super) fn convert(self, row: &mut Row) {
-        if self.converts() {
+        if self.rounds() {
+            row.insert("amount".to_owned(), json!(amount(row) / 2));
+        } else if self.doubles() {
+            row.insert("amount".to_owned(), json!(amount(row) * 2));
+        } else if self.converts() {
             row.insert("amount".to_owned(), json!(amount(row) + OFFSET));
         }
         if self == Self::DropField {
@@ -107,6 +151,12 @@ impl Design {
         let mut fields = vec![
             field("amount", self.after(Change::WidenInteger, "t.uint()", "t.u32()")),
             field("state", states),
+            field(
+                "seats",
+                self.after(Change::RaiseMax, "t.uint({ max: 99 })", "t.uint({ max: 9 })"),
+            ),
+            text("code"),
+            field("archived", "t.boolean()"),
             self.after(Change::RenameInCode, note, text("note")),
             self.after(Change::RenameWithAlias, owner, text("owner")),
         ];
@@ -119,11 +169,15 @@ impl Design {
         fields
     }
 
-    /// Returns a row that uses all that this version allows.
-    pub(super) fn row(&self, number: u64) -> Row {
+    /// Returns a row that uses all that this version allows. Its amount is odd.
+    pub(super) fn row(&self, id: u64, number: u64) -> Row {
+        let number = 2 * number + 1;
         let value = |name| match name {
             "amount" => json!(10 * OFFSET + number + self.after(Change::WidenInteger, LARGE, 0)),
             "state" => json!(self.after(Change::AddVariant, "done", "open")),
+            "seats" => json!(self.after(Change::RaiseMax, 99, 9)),
+            "code" => json!(self.after(Change::NarrowUniqueIndex, 0, id).to_string()),
+            "archived" => json!(self.after(Change::NarrowUniqueIndex, true, false)),
             _ => json!(format!("{name} {number}")),
         };
         let names = self.fields().into_iter().map(|field| field.first_name);
@@ -144,11 +198,16 @@ impl Design {
     fn conversion(&self) -> [String; 2] {
         let version = self.version_after(Change::converts);
         let from = version - 1;
-        let forward = format!("(row) => ({{ ...row, amount: row.amount + {OFFSET} }})");
-        let back = format!("(row) => ({{ ...row, amount: row.amount - {OFFSET} }})");
+        let last = self.0.last().copied();
+        let halved = "Math.floor(row.amount / 2)".to_owned();
+        let [forward, back] = match last {
+            Some(change) if change.rounds() => [halved, String::new()],
+            Some(change) if change.doubles() => ["2 * row.amount".to_owned(), halved],
+            _ => [format!("row.amount + {OFFSET}"), format!("row.amount - {OFFSET}")],
+        }
+        .map(|amount| format!("(row) => ({{ ...row, amount: {amount} }})"));
         let up = format!("migrateFrom: {{ {from}: (cx) => cards.migrate(cx, Card, {forward}) }},");
         let down = format!("migrateDownTo: {{ {from}: (cx) => cards.migrate(cx, Card, {back}) }},");
-        let last = self.0.last().copied();
         let mut earlier = self.clone();
         earlier.0.pop_if(|change| change.upgrades_rows());
         let mut of_table = match earlier.version_after(Change::upgrades_rows) {
@@ -157,14 +216,14 @@ impl Design {
         };
         let mut of_module = format!("stateVersion: {version},");
         match last {
-            Some(Change::UpgradeRows) => {
+            Some(Change::UpgradeRows | Change::UpgradeRowsToHalves) => {
                 of_table += &format!(".upgrade({version}, Card, {forward}, {{ back: {back} }})")
             }
-            Some(Change::UpgradeRowsOneWay) => {
+            Some(Change::UpgradeRowsOneWay | Change::UpgradeRowsToPairs) => {
                 of_table += &format!(".upgrade({version}, Card, {forward})")
             }
-            Some(Change::Migrate) => of_module += &(up + &down),
-            Some(Change::MigrateOneWay) => of_module += &up,
+            Some(Change::Migrate | Change::MigrateToHalves) => of_module += &(up + &down),
+            Some(Change::MigrateOneWay | Change::MigrateToPairs) => of_module += &up,
             _ => {}
         }
         [of_table, of_module]
@@ -181,6 +240,13 @@ impl Design {
         let code_for = |change, code| self.after(change, code, "");
         let index =
             code_for(Change::AddIndex, r#".index("byAmount", t.uint(), (card) => card.amount)"#);
+        let code = self.after(
+            Change::NarrowUniqueIndex,
+            "card.archived ? undefined : card.code",
+            "card.code",
+        );
+        let unique =
+            format!(r#".index("byCode", t.string(), (card) => {code}, {{ unique: true }})"#);
         let query =
             code_for(Change::AddQuery, "hours: q.query({ returns: t.uint(), handler: () => 8 }),");
         let dropped = code_for(Change::DropField, r#"dropped: ["cards.legacy"],"#);
@@ -193,7 +259,7 @@ impl Design {
             r#"import * as q from "quorate";
             const {{ t }} = q;
             const Card = t.object({{ {types} }});
-            const cards = q.table("cards", t.uint(), Card){index}{of_table};
+            const cards = q.table("cards", t.uint(), Card){unique}{index}{of_table};
             {seen} {timers}
             const put = q.command({{
               args: {{ id: t.uint(), row: t.json() }},

@@ -1,7 +1,7 @@
 // Lists the parts that decide how each collection and index interprets its rows. The build hashes them, with all that
 // they reach, to a *fingerprint* (runtime/fingerprints.mjs). A deployment skips the rows if it has not changed.
 //
-// A migration has a fingerprint too, of only its own code. A deployment warns if that changes after it has run.
+// A migration has a fingerprint too, of only its own code. A deployment objects if that changes after it has run.
 
 import { registry } from "../../registry.ts";
 import { fit } from "../../types/fit.ts";

@@ -62,12 +62,33 @@ export function storedType(type: AnyType): StoredType {
   return convert(storedSchema(type), 0);
 }
 
-/** Returns the fields `value` and `formats` of a collection's description. */
-export function storedValue(type: AnyType): { value: StoredType; formats: Record<string, string> } {
+/** The smallest and the largest value of the integers at each field path, such as `.seats`. */
+type Limits = Record<string, [min: number, max: number]>;
+
+/** Returns the fields `value`, `formats` and `limits` of a collection's description. */
+export function storedValue(type: AnyType): { value: StoredType; formats: Record<string, string>; limits: Limits } {
   const schema = storedSchema(type);
   const parts = Object.entries((schema.properties ?? { "": schema }) as Record<string, JsonSchema>);
   const dates = parts.filter(([, part]) => isDate(part)).map(([name]) => [name, "date"]);
-  return { value: convert(schema, 0), formats: Object.fromEntries(dates) };
+  const limits: Limits = {};
+  addLimits(schema, "", 0, limits);
+  return { value: convert(schema, 0), formats: Object.fromEntries(dates), limits };
+}
+
+function addLimits(schema: JsonSchema, path: string, depth: number, limits: Limits): void {
+  if (depth > DEPTH_MAX) return;
+  const { minimum, maximum, properties = {}, additionalProperties } = schema;
+  if (typeof minimum === "number" && typeof maximum === "number") {
+    // The variants of a union share their path.
+    const [min, max] = limits[path] ?? [minimum, maximum];
+    limits[path] = [Math.min(min, minimum), Math.max(max, maximum)];
+  }
+  const add = (part: unknown, inner: string) => {
+    if (part instanceof Object) addLimits(part as JsonSchema, inner, depth + 1, limits);
+  };
+  for (const part of [schema.anyOf, schema.prefixItems, schema.items].flat()) add(part, path);
+  for (const [name, field] of Object.entries(properties as object)) add(field, `${path}.${name}`);
+  add(additionalProperties, `${path}.*`);
 }
 
 function storedSchema(type: AnyType): JsonSchema {
