@@ -29,17 +29,33 @@ mod v0_1_0 {
 #[allow(warnings, unused, unreachable_pub, clippy::all, reason = "it is frozen")]
 mod v0_1_1 {
     mod client;
-    mod layout;
     mod protocol;
     mod sim;
 
-    /// `guest.rs` reads the manifest of quorate-guest, by a path that is relative to that crate's tests.
     macro_rules! include_str {
+        // The first line has the manifest of a module, which has gained a field.
+        ("layout.txt") => {
+            std::include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/releases/0.1.1/layout.txt"))
+                .replacen(r#""sdk":"#, r#""reports-time":true,"sdk":"#, 1)
+                .leak()
+        };
+        // `guest.rs` reads the manifest of quorate-guest, by a path that is relative to that crate's tests.
         ("../../Cargo.toml") => {
             std::include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../guest-sdk/Cargo.toml"))
         };
     }
     mod guest;
+    mod layout;
+}
+
+/// Hides the time in the key of a free worker. It shifts between releases, because log entries and calls each take a
+/// microsecond.
+fn without_worker_time(line: &str) -> String {
+    let session = format!(r"{}\x01 =", r"\x00".repeat(15));
+    match line.split_once(r"\x00\x06*") {
+        Some((start, rest)) if rest.ends_with(&session) => format!("{start}<time>{session}"),
+        _ => line.to_owned(),
+    }
 }
 
 macro_rules! release {
@@ -55,6 +71,8 @@ macro_rules! release {
                 let released = include_str!(concat!($version, "/stored.txt"));
                 let current = stored::transcript();
                 for (number, (line, released)) in (1..).zip(current.lines().zip(released.lines())) {
+                    let line = crate::without_worker_time(line);
+                    let released = crate::without_worker_time(released);
                     assert_eq!(line, released, "line {number} of stored.txt");
                 }
                 assert_eq!(current.lines().count(), released.lines().count());
