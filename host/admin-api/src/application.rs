@@ -292,6 +292,8 @@ pub enum TimerKind {
     Job,
     /// The timer tells the module again that a session has ended.
     SessionEnd,
+    /// The timer tells the module again that a session has acknowledged requests.
+    Acknowledgement,
     /// The library continues some work, such as filling an index.
     Library,
 }

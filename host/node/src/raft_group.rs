@@ -153,6 +153,7 @@ impl RaftGroup {
             node: node.clone(),
             kept_log: peers.kept,
             gauges: Default::default(),
+            old_entries: Default::default(),
             is_drained: members.is_drained.subscribe(),
         };
         let checker = ConsistencyChecker { node: node.clone(), gateway: gateway_handle.clone() };
@@ -507,7 +508,10 @@ fn live_queries(node: &NodeContext, queries: Queries) -> (LiveQueries, BoxFuture
     let node = node.clone();
     let catch_up = move || -> BoxFuture<'static, bool> {
         let node = node.clone();
-        Box::pin(async move { health::catch_up(&node).await.is_ok() })
+        Box::pin(async move {
+            let (caught_up, ()) = tokio::join!(health::catch_up(&node), health::learn_time(&node));
+            caught_up.is_ok()
+        })
     };
     LiveQueries::new(deps, Box::new(catch_up))
 }

@@ -12,6 +12,7 @@ pub(crate) mod job_metrics;
 pub(crate) mod leadership;
 pub(crate) mod level_upgrade;
 mod log_purge;
+mod old_entries;
 pub(crate) mod maintenance;
 pub(crate) mod members;
 pub(crate) mod migration_steps;
