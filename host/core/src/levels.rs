@@ -147,7 +147,7 @@ pub const DEPLOYMENT_MARKS: u32 = 10;
 /// Level from which the responses of a session take its lowest free key, and not a new key for each entry.
 pub const RESPONSE_SLOTS: u32 = 10;
 
-/// Level from which each operation of an entry, and each further command, timer or hook that an operation runs,
+/// Level from which each operation of an entry but a chunk, and each further command, timer or hook that one runs,
 /// advances the replicated time by a microsecond. A batch of messages also leaves a microsecond for each handler.
 pub const DISTINCT_TIMES: u32 = 11;
 
