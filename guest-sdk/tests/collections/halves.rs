@@ -484,7 +484,9 @@ fn row_that_changes_its_owner_is_refused() {
 #[test]
 fn row_of_another_partition_is_refused() {
     let source = Data::half(1, 2);
-    source.sell(10, "carol", 1);
+    // A module without owners may have stored this row.
+    let key = [b"sales\0".as_slice(), &10_u64.to_be_bytes()].concat();
+    source.put(&key, br#"{"customer":"carol","receipt":1,"cents":1000}"#);
     assert_no_owner(Split::new(&source, 1, 2).carry_all(), "its owner belongs to partition 2");
 }
 

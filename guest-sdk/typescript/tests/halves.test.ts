@@ -11,6 +11,7 @@ import { test } from "node:test";
 import { item, query, Refusal, t } from "quorate";
 import { partitionOf, Services } from "quorate/test";
 import shop from "./modules/halves.ts";
+import unowned from "./modules/halves-unowned.ts";
 
 const CUSTOMERS = ["alice", "carol", "erin"];
 const IDS = Array.from({ length: 12 }, (_, at) => at + 1);
@@ -88,7 +89,10 @@ test("the messages of a key arrive once and in order over two doublings", async 
 test("a row whose owner belongs to another partition is refused", async () => {
   const services = new Services();
   const service = await services.add("shop", shop, { module: "halves", partitions: 2 });
-  await service.partition(1).call.sell({ id: 10, customer: "carol" });
+  const first = service.partition(1);
+  await first.upgrade(unowned, { module: "halves-unowned" });
+  await first.call.sell({ id: 10, customer: "carol" });
+  await first.upgrade(shop, { module: "halves" });
   await assert.rejects(
     services.split(service),
     /cannot split sales at the key 10: .* belongs to partition 2/,

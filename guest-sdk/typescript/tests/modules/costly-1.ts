@@ -6,6 +6,7 @@ import { costly, Note } from "../costly.ts";
 const notes = table("notes", t.uint(), Note, { owner: (_, { author, cost }) => costly(cost, author) });
 
 export default defineModule({
+  perPartition: ["numbers notes"],
   commands: {
     add: command({
       args: { id: t.uint(), author: t.string(), cost: t.uint() },

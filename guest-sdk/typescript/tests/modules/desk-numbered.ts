@@ -9,6 +9,7 @@ map("labels", t.uint(), t.uint(), { owner: (_, ticket) => `${ticket}` });
 const credits = map("credits", t.uint(), t.uint(), { owner: (_, customer) => plainKey(customer) });
 
 export default defineModule({
+  perPartition: ["numbers claims"],
   commands: {
     greet: command({ usersOnly: true, allow: () => true, key: "cx.user.id", handler() {} }),
     storeTicket: command({

@@ -12,6 +12,7 @@ const invoices = map("invoices", t.uint(), t.uint(), { owner: (_, ticket) => own
 const byId = { args: t.uint(), key: "", returns: t.uint() };
 
 export default defineModule({
+  perPartition: ["numbers tickets", "numbers claims"],
   commands: {
     adopt: command({
       args: t.string(),
