@@ -11,8 +11,8 @@ pub const HOLD_TIME: Duration = Duration::from_secs(120);
 const ROWS: std::ops::RangeInclusive<char> = 'A'..='M';
 const SEATS_PER_ROW: u32 = 20;
 
-/// Seats that are not free.
-const TAKEN: Table<String, Seat> = Table::new("taken", &[&BY_HOLDER, &BY_NAME]);
+/// Seats that are not free. Operators cannot correct them, because that would neither end a timer nor tell the watchers.
+const TAKEN: Table<String, Seat> = Table::new("taken", &[&BY_HOLDER, &BY_NAME]).without_edits();
 /// Finds the seats that a session holds.
 const BY_HOLDER: Index<SessionId, String, Seat> =
     Index::new("taken-by-holder", |seat| match seat {

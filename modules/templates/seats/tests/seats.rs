@@ -60,3 +60,13 @@ fn search_finds_no_bug() {
     // If a function needs special values, offer them with `Search::values`.
     assert_eq!(report.never_succeeded, []);
 }
+
+#[test]
+fn operator_cannot_free_a_seat_behind_its_holder() -> Result<(), Failure> {
+    let mut sim = Sim::native::<Seats>();
+    let ann = sim.session(&[]);
+    sim.by(ann).hold("A1")?;
+    assert!(sim.as_operator().delete("taken", &"A1".to_owned()).is_err());
+    assert_eq!(sim.seat("A1")?, Seat::Held(ann));
+    Ok(())
+}

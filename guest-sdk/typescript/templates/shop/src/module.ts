@@ -100,8 +100,15 @@ function endHold(cx: Context, buyer: string, seat: string): void {
 
 /** Ends the payment of an order, and sells or frees its seats. Only the first outcome counts. */
 function settle(cx: Context, id: number, isPaid: boolean): void {
-  if (orders.get(cx, id)?.state !== "paying") return;
-  const { seats, email, cents } = orders.patch(cx, id, { state: isPaid ? "paid" : "declined" });
+  const outcome = isPaid ? "paid" : "declined";
+  const state = orders.get(cx, id)?.state ?? "unknown";
+  if (state === outcome) return;
+  if (state !== "paying") {
+    // For example, the card was charged after somebody had given the order up. The seats may be sold again.
+    mails.submit(cx, { to: "office", text: `Order ${id} is ${state}, but its payment is ${outcome}.` });
+    return;
+  }
+  const { seats, email, cents } = orders.patch(cx, id, { state: outcome });
   if (!isPaid) {
     for (const seat of seats) taken.delete(cx, seat);
     return;
@@ -116,6 +123,7 @@ export default defineModule({
     hold: command({
       description: "Keeps a seat for the user, for two minutes.",
       args: { seat: t.string() },
+      // Everybody who has signed in may hold a seat, and no client may.
       usersOnly: true,
       allow: () => true,
       handler(cx, { seat }) {

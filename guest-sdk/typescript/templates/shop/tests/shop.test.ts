@@ -48,6 +48,16 @@ test("only a declined payment frees the seat", async () => {
   assert.equal(await state(), "free");
 });
 
+test("the office hears of a payment for an order that was given up", async () => {
+  const { sim, ann, state } = await start();
+  await ann.call.buy({ seats: ["A1"], card: "valid" });
+  await sim.call.settle({ order: 1, isPaid: false });
+  await sim.work(charges, () => ({ isPaid: true }));
+  assert.equal(await state(), "free");
+  const texts = (await sim.work(mails, () => {})).map((mail) => mail.text);
+  assert.deepEqual(texts, ["Order 1 is declined, but its payment is paid."]);
+});
+
 test("the staff sees the sum of the paid orders", async () => {
   const { sim, ann, bob } = await start();
   const staff = sim.asUser("sam", { role: "staff" });
