@@ -237,8 +237,7 @@ mod tests {
                        fn c() {\n    static C: OnceLock<u8> = OnceLock::new();\n}\n\
                        static PLAIN: &'static str = \"\";\n";
         assert_eq!(warnings(statics).len(), 3);
-        let expected =
-            "warning: the lazy static A at src/lib.rs:1 is built again for each call";
+        let expected = "warning: the lazy static A at src/lib.rs:1 is built again for each call";
         assert_eq!(
             warnings(&format!("{statics}constants!(AB, c());\nfn a() {{ A; }}")),
             [expected]
