@@ -22,7 +22,7 @@ use tempfile::TempDir;
 use tokio::sync::watch;
 
 use crate::clients::client;
-use crate::command_line::{assert_fails, command, json, run};
+use crate::command_line::{assert_fails, json, run};
 
 /// The number of clients that send commands during the deployments.
 const SESSIONS: usize = 16;

@@ -8,7 +8,7 @@ use clap::Args;
 use quorate_engine::Profile;
 use quorate_operator::escape::one_line;
 use quorate_sim::script::{self, StepReport};
-use quorate_sim::{Builder, ColdCall, Sim, SimMachine, Untyped};
+use quorate_sim::{Builder, ColdCall, SimMachine, Untyped};
 use serde::Serialize;
 
 use super::flame_graph::{self, FunctionFuel};

@@ -78,7 +78,8 @@ pub(super) fn through_cli(target: &Target, step: Step<'_>, accepted: &[&str]) ->
 
 pub(super) fn through_admin_api(target: &Target, step: Step<'_>, accepted: &[&str]) -> Vec<String> {
     let status = target.run(&["cluster", "status"]).unwrap();
-    let admin = status["nodes"][0]["admin"].as_str().unwrap_or_else(|| panic!("{status}"));
+    let admin =
+        status["nodes"][0]["members"][0]["admin"].as_str().unwrap_or_else(|| panic!("{status}"));
     let post = |path: &str, body: &str| -> Value {
         let url = format!("http://{admin}/v1/modules{path}");
         let mut curl = Command::new("curl");
