@@ -22,8 +22,7 @@ struct Correction {
 const BEFORE_0_1_5: &str = "an ended session can keep a lock, a changed index can give wrong rows, and a split can \
                             repeat an id or separate a row from its owner";
 
-const BEFORE_0_2_0: &str =
-    "failed jobs beyond 10,000 are deleted, a job can be retried after its refund, a write to another \
+const BEFORE_0_2_0: &str = "failed jobs beyond 10,000 are deleted, a job can be retried after its refund, a write to another \
      partition's row is lost, two partitions can choose the same number, and a correction leaves a sum wrong";
 
 static CORRECTIONS: [Correction; 4] = [

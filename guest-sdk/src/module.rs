@@ -297,6 +297,7 @@ pub trait Module: Sized + 'static {
     /// #     struct $name;
     /// #     impl Module for $name {
     /// #         const STATE_VERSION: u32 = $version;
+    /// #         const COLLECTIONS: Collections<Self> = &[&PRICES];
     /// #         type Codec = Json;
     /// #         type Command = (String, u64);
     /// #         type Response = ();

@@ -138,7 +138,7 @@ async fn series_are_those_of_the_active_module_and_a_dry_run_counts_nothing() {
 
     // A dry run and a deployment leave the counts alone.
     let deploy = |arguments: &[&str]| {
-        let mut command = cluster.quorate_command(&["--yes", "module", "deploy"]);
+        let mut command = cluster.quorate_command(&["module", "deploy", "--accept=unchecked-data"]);
         succeeds(command.args(arguments));
     };
     deploy(&[&next, "--dry-run"]);

@@ -133,6 +133,9 @@ async fn module_is_upgraded_and_rolled_back_while_a_node_is_down() {
     );
 
     let node = cluster.kill_leader().await.unwrap();
+    let unchecked = cluster.upgrade(file_of(&Tally::second(), &directory)).await;
+    assert_fails(unchecked, "module-loses-data", "--accept unchecked-data");
+    cluster.accept_change("unchecked-data");
     cluster.upgrade(file_of(&Tally::second(), &directory)).await.unwrap();
     assert_eq!(count().await, counted(2, 2));
     let logged = cluster.logged().await.unwrap();

@@ -475,6 +475,7 @@ async fn users_have_their_own_idempotency_keys_and_a_rollback_locks_them_out() {
         "deploy",
         closed.to_str().unwrap(),
         "--yes",
+        "--accept=unchecked-data",
         "--timeout=60s",
     ]);
     let deploy = tokio::task::spawn_blocking(move || deploy.output().unwrap());

@@ -33,12 +33,24 @@ export async function askToReplace({ title, action, modules, data }, check, obje
   const boxes = objections.map(() => create("input", { type: "checkbox" }));
   const choices = create(
     "div",
-    { class: "objections", onchange: () => goOn.toggleAttribute("disabled", !boxes.every((box) => box.checked)) },
+    {
+      class: "objections",
+      onchange: () => goOn.toggleAttribute("disabled", !boxes.every((box) => box.checked)),
+    },
     objections.map(({ name, text, remedy }, at) =>
-      create("label", {}, boxes[at], create("span", {}, create("code", {}, name), ": ", prose(`${text} (${remedy})`))),
+      create(
+        "label",
+        {},
+        boxes[at],
+        create("span", {}, create("code", {}, name), ": ", prose(`${text} (${remedy})`)),
+      ),
     ),
   );
-  const refusal = notice("bad", create("strong", {}, "The leader refuses this, unless you accept each objection"), choices);
+  const refusal = notice(
+    "bad",
+    create("strong", {}, "The leader refuses this, unless you accept each objection"),
+    choices,
+  );
   const cancel = create("button", { class: "main", autofocus: true }, "Cancel");
   const buttons = create("form", { method: "dialog", class: "buttons" }, cancel, goOn);
   return (await showDialog(title, {}, refusal, summary, ...remarks, buttons)) === "yes";
@@ -51,13 +63,17 @@ export async function askToReplace({ title, action, modules, data }, check, obje
  */
 function changesForClients({ changes }, objections) {
   const isObjected = objections.some(({ kind }) => kind === "broken-client");
-  const shown = changes.filter(({ impact }) => impact === "may-break" || (impact === "breaks" && !isObjected));
+  const shown = changes.filter(
+    ({ impact }) => impact === "may-break" || (impact === "breaks" && !isObjected),
+  );
   return shown.length > 0 && list(shown.map(({ place, text }) => `Clients: ${place} ${text}`));
 }
 
 /** @param {ModuleCheck} check */
 function warnings(check) {
-  const closings = (check["closes-way-back"] ?? []).map((condition) => `This closes the way back ${condition}.`);
+  const closings = (check["closes-way-back"] ?? []).map(
+    (condition) => `This closes the way back ${condition}.`,
+  );
   const lines = [...(check.data?.warnings ?? []), ...closings];
   return lines.length > 0 && notice("warning", list(lines));
 }

@@ -99,7 +99,8 @@ class Deployment {
     const deployment = action === "Deploy" && lastActivation(overview, module.hash) !== undefined;
     /** @type {ModuleCheck} */
     const check = await this.#postWhenCompiled(module.hash, "check", overview.active, { deployment });
-    if (!check.objections) throw new Error("the leader is too old to give a verdict; upgrade the nodes first");
+    if (!check.objections)
+      throw new Error("the leader is too old to give a verdict; upgrade the nodes first");
     // The leader sends advice in `hint` only if the module cannot decode a stored value.
     if (check.data?.hint) {
       throw new Error(`${moduleName(module)} cannot read the data: ${check.data.error} (${check.data.hint})`);
@@ -185,7 +186,10 @@ function questionFor(overview, module, action) {
   return {
     title: `${action === "Deploy" ? "Deploy" : "Roll back to"} ${moduleName(module)}?`,
     action,
-    modules: { Replaces: active && moduleName(active), "Last activated": earlier && dateAndTime(earlier.time) },
+    modules: {
+      Replaces: active && moduleName(active),
+      "Last activated": earlier && dateAndTime(earlier.time),
+    },
     data: from === to ? "stays as it is" : `is converted from state version ${from} to ${to}`,
   };
 }

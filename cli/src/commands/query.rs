@@ -8,7 +8,7 @@ use serde_json::value::RawValue;
 use tokio::time::Instant;
 
 use crate::call_args::{CallArgs, WrittenCall};
-use crate::error::{CliError, Exit, Result};
+use crate::error::{CliError, Exit, Result, Slug};
 use crate::options::{Format, GlobalArgs};
 use crate::payload::by_name;
 use crate::terminal::output::{print_partitions, print_result};
@@ -68,7 +68,7 @@ pub(crate) async fn run(args: &QueryArgs, options: &GlobalArgs) -> Result {
         return ask_all(args, &partitions, options, deadline).await;
     }
     let send =
-        async |query: WrittenCall, cluster: &Cluster| ask(args, query, cluster, deadline).await;
+        async |query: WrittenCall, cluster: &Cluster| ask_one(args, query, cluster, deadline).await;
     let reply = args.call.send_routed(CallKind::Query, &partitions, deadline, send).await?;
     print_result(&QueryOutput::new(&reply), |_| reply.payload.text(), options)?;
     if args.stale && options.output == Format::Text {
@@ -102,6 +102,23 @@ async fn ask_all(
     // Partitions are numbered from 1.
     let text_of = |partition: u32| replies[partition as usize - 1].payload.text();
     print_partitions(&outputs, |partition, _| text_of(partition), options)
+}
+
+/// Like [`ask`]. The endpoints of a partition choose it as `--partition` does, because a client may have no services file.
+async fn ask_one(
+    args: &QueryArgs,
+    query: WrittenCall,
+    cluster: &Cluster,
+    deadline: Instant,
+) -> Result<Reply> {
+    match ask(args, query.clone(), cluster, deadline).await {
+        Err(refusal) if refusal.slug() == Slug::WrongPlace && cluster.place().is_none() => {
+            let place = cluster.unsplit_place(deadline).await?.ok_or(refusal)?;
+            tracing::warn!("this is the answer of {place} alone; --service reaches all partitions");
+            ask(args, query, &cluster.clone().with_place(place), deadline).await
+        }
+        result => result,
+    }
 }
 
 async fn ask(

@@ -180,6 +180,15 @@ fn deployment_checks_all_partitions_first_and_can_be_repeated() {
 
     check_other_service_is_refused(&bank);
 
+    // The endpoints of a partition choose it for a query, but for no command.
+    let direct = |line: &[&str]| {
+        quorate_tests::quorate().args(["--endpoints", second]).args(line).output().unwrap()
+    };
+    let total = direct(&["query", "total"]);
+    assert_eq!(total.stdout, b"1\n");
+    assert!(String::from_utf8_lossy(&total.stderr).contains("the answer of bank 2 of 2 alone"));
+    assert_eq!(direct(&["call", "deposit", "account=carol"]).status.code(), Some(1));
+
     // Partition 2 has run exactly one command, so its migration fails. A different partition key is refused too.
     let before = bank.active_hashes();
     bank.write("migrates.wasm", module(2, 2, "account"));

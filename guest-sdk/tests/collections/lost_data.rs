@@ -273,6 +273,7 @@ fn rollback_is_refused_once_a_new_field_has_a_value() {
 fn sequences_jobs_and_timers_can_be_renamed() {
     let mut sim = filled();
     sim.accept_change("cards.remark");
+    sim.accept_change("cards.title");
     let mut sim = sim.upgrade_to::<Renamed>(b"").unwrap();
     // `fill` has taken the id 1, so the renamed sequence continues with 2. The mail has become a letter.
     assert_eq!(sim.take_next(), Ok((2, "hello".to_owned())));
@@ -410,7 +411,7 @@ fn loss_is_found_between_two_modules_without_a_description() {
 }
 
 #[test]
-fn missing_description_is_an_objection() {
+fn missing_description_is_an_objection_unless_the_deployment_adds_it() {
     assert_eq!(
         changes(&refusal::<_, Released<First>>(filled())),
         [
@@ -419,8 +420,6 @@ fn missing_description_is_an_objection() {
     );
     assert_eq!(
         released().upgrade_to::<WithRank>(b"").unwrap().machine().upgrade_warnings(),
-        [
-            "unchecked-types: the active module does not describe its types, so keys, units and removed rows were not compared"
-        ]
+        ["the active module does not describe its types, so keys and units were not compared"]
     );
 }

@@ -8,6 +8,7 @@ use quorate_core::{keys, levels, query, split, stored_modules};
 use quorate_layout::place::UNUSED_KEY;
 use quorate_protocol::limits::COMMAND_BYTES_MAX;
 use quorate_protocol::v2::Outcome;
+use quorate_raft::machine::known_splits::KnownSplits;
 use quorate_schema::Schema;
 use quorate_schema::description::{DescribedActivation, Description};
 
@@ -25,6 +26,7 @@ pub(crate) fn answer(state: &dyn StateView, cluster: [u8; 16]) -> Result<Outcome
         schema: schema.map(|schema| schema.document().clone()),
         place,
         undivided: lacks_place && is_used(state)?,
+        unsplit: KnownSplits::read(state)?.count_at(u64::MAX).is_none(),
         waiting: has_waiting_messages(state)?,
         // Older nodes omit this field, which then reads as false.
         converts: true,

@@ -23,6 +23,9 @@ pub struct Description {
     /// True if the module could run in partitions, but has stored data without a place, as the owner of all keys.
     #[serde(default)]
     pub undivided: bool,
+    /// True if the cluster has had its place from the beginning, and not from a split.
+    #[serde(default)]
+    pub unsplit: bool,
     /// True if messages to other services wait in the data, even if the active module knows nothing of them.
     #[serde(default)]
     pub waiting: bool,

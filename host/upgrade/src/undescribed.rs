@@ -38,8 +38,14 @@ pub(crate) fn limits(
         (true, false) => {
             "the new module does not describe its types, so keys, units and timers were not compared"
         }
-        (false, true) => {
+        (false, true) if converts => {
             "the active module does not describe its types, so keys, units and removed rows were not compared"
+        }
+        // This is the deployment with which a project begins to describe its types.
+        (false, true) => {
+            let text = "the active module does not describe its types, so keys and units were not compared";
+            comparison.warnings.push(text.to_owned());
+            return Ok(comparison);
         }
         (false, false) if converts => {
             "neither module describes its types, so the converted data was not searched for lost values"

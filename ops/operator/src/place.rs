@@ -43,6 +43,15 @@ impl Cluster {
         }
     }
 
+    /// Returns the stored place, unless it comes from a split. Endpoints from before a split stand for all the data.
+    ///
+    /// # Errors
+    /// If the cluster does not describe itself.
+    pub async fn unsplit_place(&self, deadline: Instant) -> Result<Option<Place>> {
+        let description = self.describe(self.endpoints().to_vec(), deadline).await?.description;
+        Ok(description.place.filter(|_| description.unsplit))
+    }
+
     /// Returns the part of the listed place that nodes check: its numbers, without the name of the service.
     pub(crate) fn expected_place(&self) -> Option<ExpectedPlace> {
         self.place().map(Place::expected)

@@ -130,7 +130,8 @@ impl Case {
     fn prepare(&self, target: &Target, project: &Project) {
         target.reinstall(&build(project, &[]));
         if let Some(active) = self.active {
-            target.run(&["module", "deploy", &build(project, active)]).unwrap();
+            // An earlier case may have withdrawn it.
+            target.run(&["module", "deploy", &build(project, active), "--yes"]).unwrap();
         }
         let put = format!(r#"{{"put":{{"row":{{"amount":{},"phone":"112"}}}}}}"#, self.amount);
         target.run(&["call", &put]).unwrap();

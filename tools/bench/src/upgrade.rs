@@ -163,8 +163,13 @@ impl Table<'_> {
 
     /// Runs `quorate module deploy`, and samples the memory until it has ended.
     async fn deploy(&mut self, version: Version, flags: &[&str]) -> Result<()> {
-        let mut command =
-            self.cluster.quorate_command(&["module", "deploy", "--wait", "1h", "--yes"]);
+        let mut command = self.cluster.quorate_command(&[
+            "module",
+            "deploy",
+            "--wait=1h",
+            "--max-pause=1h",
+            "--yes",
+        ]);
         command.arg(self.modules.file(version)).args(flags);
         let deploying = tokio::task::spawn_blocking(move || command.output());
         while !deploying.is_finished() {

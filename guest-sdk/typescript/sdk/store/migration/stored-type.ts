@@ -66,7 +66,11 @@ export function storedType(type: AnyType): StoredType {
 type Limits = Record<string, [min: number, max: number]>;
 
 /** Returns the fields `value`, `formats` and `limits` of a collection's description. */
-export function storedValue(type: AnyType): { value: StoredType; formats: Record<string, string>; limits: Limits } {
+export function storedValue(type: AnyType): {
+  value: StoredType;
+  formats: Record<string, string>;
+  limits: Limits;
+} {
   const schema = storedSchema(type);
   const parts = Object.entries((schema.properties ?? { "": schema }) as Record<string, JsonSchema>);
   const dates = parts.filter(([, part]) => isDate(part)).map(([name]) => [name, "date"]);
