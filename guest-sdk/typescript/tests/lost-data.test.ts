@@ -34,7 +34,8 @@ test("a rename overwrites nothing", async () => {
 });
 
 test("sequences, items, jobs and timers can be renamed", async () => {
-  const sim = await (await filled()).upgrade(board2, { module: "board-2" });
+  const accept = ["cards.remark", "cards.title"];
+  const sim = await (await filled()).upgrade(board2, { module: "board-2", accept });
   // `look` returns the next number of the sequence, the item, and the payload of the job. `fill` has already
   // taken the number 1.
   assert.deepEqual(await sim.call.look(), [2, "onwards", "hello"]);

@@ -21,7 +21,8 @@ import unmigrated from "./modules/shop-unmigrated.ts";
 import withUpgrade from "./modules/shop-upgraded.ts";
 
 // The options that name the compiled module of each version.
-const [FIRST, SECOND, THIRD] = [{ module: "shop-1" }, { module: "shop-2" }, { module: "shop-3" }];
+const [FIRST, SECOND] = [{ module: "shop-1" }, { module: "shop-2" }];
+const THIRD = { module: "shop-3", accept: ["lots.euros"] };
 
 /** Starts shop-1 with this many lots. Lot n has the title "lot n", and costs n euros. */
 async function start(lots: number) {
@@ -50,8 +51,8 @@ test("a large table is filled in steps, and an unchanged index causes no further
 test("a possible loss stops an upgrade, until the test accepts it", async () => {
   const sim = await (await start(3)).upgrade(shop2, SECOND);
   assert.deepEqual(sim.upgradeWarnings, []);
-  await assert.rejects(sim.upgrade(shop3, THIRD), /lots\.euros: /);
-  await sim.upgrade(shop3, { ...THIRD, accept: ["lots.euros"] });
+  await assert.rejects(sim.upgrade(shop3, { ...THIRD, accept: [] }), /lots\.euros: /);
+  await sim.upgrade(shop3, THIRD);
   assert.deepEqual(sim.upgradeWarnings, [
     "lots.euros: the new module lacks this field, and the check cannot tell whether new fields keep its values",
   ]);
@@ -146,7 +147,8 @@ test("a migration converts each value once, in steps, and a rollback converts it
 });
 
 test("a migration that bypasses the indexes after their conversion has them rebuilt", async () => {
-  const sim = await (await start(3)).upgrade(shop3, { ...THIRD, argument: "bypass" });
+  const accept = [...THIRD.accept, "lots.title"];
+  const sim = await (await start(3)).upgrade(shop3, { ...THIRD, accept, argument: "bypass" });
   const { dearest } = (await sim.query.summary()) as { dearest: unknown };
   assert.deepEqual(dearest, { title: "gold", cents: 999 });
 });
@@ -210,7 +212,7 @@ test("a migration that would skip another one is refused, unless it goes all the
     /the migration from 1 would skip the one from 2: deploy state version 2 first/,
   );
   const second = await sim.upgrade(shop3, THIRD);
-  await second.upgrade(shop4, { module: "shop-4" });
+  await second.upgrade(shop4, { module: "shop-4", accept: ["unrun-migration-1"] });
 });
 
 // In shop-upgraded, a migration leads from state version 1 to 2, and an upgrade of the rows from 2 to 3.

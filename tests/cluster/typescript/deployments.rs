@@ -145,8 +145,12 @@ impl Shop {
         &self,
         version: Version,
         action: &str,
-        options: Value,
+        mut options: Value,
     ) -> Result<String, String> {
+        // The tests go back and forth between the versions.
+        let mut accepted = options["accept"].as_array().cloned().unwrap_or_default();
+        accepted.push("withdrawn-module".into());
+        options["accept"] = accepted.into();
         let path = format!("/v1/modules/{}/{action}", self.hashes[&version]);
         let node = self.cluster.ids()[0];
         let (status, body) =
@@ -219,7 +223,7 @@ async fn accepting_a_loss_does_not_read_again(shop: &mut Shop) {
     shop.set([INVOICES + 1], PAID).await;
     let accepted = shop.check(Version::First, &["invoices.note"]).await;
     assert_eq!((accepted.values, accepted.error), (refused.values, None));
-    shop.activate(Version::First, json!({})).await;
+    shop.activate(Version::First, json!({ "accept": ["invoices.note"] })).await;
 }
 
 async fn rollback_does_not_wait_for_a_staged_index(shop: &mut Shop) {

@@ -49,6 +49,7 @@ export default defineModule({
       map("lots", t.uint(), OldLot).migrate(cx, Lot, ({ title, cents }) => ({ title, euros: cents / 100 }));
       map("old-notes", t.uint(), t.string()).renameFrom(cx, "notes");
       fee.migrate(cx, t.uint(), (cents) => cents / 100);
+      total.delete(cx);
     },
   },
 });
