@@ -20,7 +20,7 @@ pub async fn within_time_limit<T>(
     lease: Duration,
     work: impl Future<Output = T>,
 ) -> Result<T, TimeLimitExceeded> {
-    let limit = chosen.unwrap_or(DEFAULT_LIMIT.max(lease));
+    let limit = chosen.unwrap_or_else(|| DEFAULT_LIMIT.max(lease));
     tokio::time::timeout(limit, work).await.map_err(|_| TimeLimitExceeded(limit))
 }
 

@@ -16,7 +16,7 @@ pub(super) type Reply<T> = Result<Json<T>, HttpError>;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HttpError {
     status: StatusCode,
-    body: ErrorBody,
+    body: Box<ErrorBody>,
 }
 
 impl HttpError {
@@ -29,7 +29,7 @@ impl HttpError {
     pub(super) fn of_module(status: StatusCode, error: &quorate_deployment::Error) -> Self {
         match error {
             quorate_deployment::Error::Objections(refusal) => {
-                Self { status, body: (**refusal).clone() }
+                Self { status, body: refusal.clone() }
             }
             _ => Self::with_code(status, error.code(), error),
         }
@@ -37,7 +37,7 @@ impl HttpError {
 
     fn with_code(status: StatusCode, code: &str, message: impl fmt::Display) -> Self {
         let (code, message) = (code.to_owned(), message.to_string());
-        Self { status, body: ErrorBody { code, message, ..ErrorBody::default() } }
+        Self { status, body: Box::new(ErrorBody { code, message, ..ErrorBody::default() }) }
     }
 
     /// The request itself is wrong.
@@ -93,6 +93,6 @@ impl From<Fault> for HttpError {
 
 impl IntoResponse for HttpError {
     fn into_response(self) -> Response {
-        (self.status, Json(ApiError { error: self.body })).into_response()
+        (self.status, Json(ApiError { error: *self.body })).into_response()
     }
 }
