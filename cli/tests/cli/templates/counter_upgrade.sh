@@ -101,7 +101,7 @@ sed -i 's/^version = "0.1.0"/version = "0.2.0"/' Cargo.toml
 cargo test
 quorate module build
 cp target/counter.wasm v2.wasm
-quorate module run v1.wasm --script upgrade.jsonl
+quorate module run v1.wasm --script upgrade.jsonl --accept counters.adds
 
 start_users
 quorate module deploy v2.wasm --dry-run || echo "exit code $?"
@@ -110,7 +110,7 @@ quorate module deploy v2.wasm --break-clients
 quorate query '{"get":{"name":"visits"}}'
 
 sleep 1
-quorate module rollback
+quorate module rollback --accept counters.adds
 quorate query '{"get":{"name":"visits"}}'
 
 check_users
