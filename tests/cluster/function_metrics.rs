@@ -145,6 +145,6 @@ async fn series_are_those_of_the_active_module_and_a_dry_run_counts_nothing() {
     deploy(&[&next]);
     assert_eq!(calls(cluster).await, expected.concat());
     // A module without a schema has only `(other)`, for two kinds with three outcomes each.
-    deploy(&[&without_schema, "--break-clients"]);
+    deploy(&[&without_schema, "--break-clients", "--accept=lower-version"]);
     assert!(series(6).await.keys().all(|labels| labels.contains("(other)")));
 }
