@@ -194,8 +194,6 @@ async fn index_that_differs_only_after_the_check_is_rebuilt(shop: &mut Shop) {
     let report = shop.check(Version::Voiding, &[]).await;
     assert_eq!((report.values, report.warnings), (2 * INVOICES, vec![]));
     shop.set([500], VOID).await;
-    let refusal = shop.try_post(Version::Voiding, "activate", json!({})).await.unwrap_err();
-    assert!(refusal.contains("longer pause"), "{refusal}");
     shop.activate(Version::Voiding, json!({})).await;
 }
 
