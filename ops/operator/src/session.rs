@@ -1,6 +1,6 @@
 //! Calls the module: through a session that lasts for one CLI command, or with a stale query that needs none.
 //!
-//! That session finds the leader, and lets it check the partition. A command does not belong to it, because its locks
+//! The session finds the leader, and lets it check the partition. A command does not belong to it, because its locks
 //! would be free again at once. Instead, each command has an idempotency key.
 
 use std::time::Duration;

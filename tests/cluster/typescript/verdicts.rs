@@ -50,7 +50,7 @@ struct Case {
     title: &'static str,
     /// The version that is active, if not the first one.
     active: Option<Edits>,
-    /// That version stores this amount.
+    /// The amount that the active version stores.
     amount: u64,
     /// `None` rolls back to the first version.
     next: Option<Edits>,

@@ -80,7 +80,7 @@ struct TaskState {
     started_at: Instant,
     /// A request has fetched the verdict.
     is_delivered: bool,
-    /// That request could go on to an activation.
+    /// The request that got the verdict could go on to an activation.
     has_passed: bool,
     last_request_at: Instant,
     activation: Option<WaitingActivation>,
