@@ -38,6 +38,7 @@ pub(super) const CI: &[&str] = &[
     // Workers.
     "typescript::workers::",
     "command_line::work_command::",
+    "job_metrics::",
     // Killed nodes, and nodes with different data.
     "faults::crash::kill::",
     "consistency_checks::",
