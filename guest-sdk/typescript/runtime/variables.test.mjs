@@ -24,6 +24,7 @@ const { buildModule } = await import("./module.mjs");
 
 const HEADER = { bytes: 62, tagAt: 53 };
 const COMMAND = 1;
+const LIBRARY = "command, defineError, item, jobs, map, searchable, sequence, set, t, table, timers";
 
 /**
  * Builds a module with a command for each case, and runs each in a new instance. A case is top-level code, and behind
@@ -34,7 +35,7 @@ const COMMAND = 1;
 async function changing(cases) {
   for (const [at, text] of cases.entries()) {
     const [topLevel, body] = text.split("=>>");
-    const source = `import { command, defineError, map, t } from "quorate"; ${topLevel};
+    const source = `import { ${LIBRARY} } from "quorate"; ${topLevel};
       export const run${at} = command({ name: "${at}", handler(cx) { ${body}; } });`;
     writeFileSync(`src/case-${at}.ts`, source);
   }
@@ -54,6 +55,9 @@ function changesVariables(module, payload, text) {
   const imports = {
     store_get: () => -1n,
     store_put() {},
+    store_delete() {},
+    store_scan: () => 0n,
+    emit() {},
     log() {},
     abort: (/** @type {number} */ at, /** @type {number} */ length) =>
       assert.fail(`${text}: ${Buffer.from(memory.buffer, at, length)}`),
@@ -103,6 +107,7 @@ const LEAVE_SOMETHING = [
   "class Ids { static last = 0; static next() { this.last++; } } =>> Ids.next()",
   "class Ids { static #last = 0; static next() { Ids.#last++; } } =>> Ids.next()",
   "class Box { #value; fill() { this.#value = 1; } } const box = new Box() =>> box.fill()",
+  "let count = 0; class Ticket { number = ++count; } =>> new Ticket()",
   "class Box {} =>> Object.getPrototypeOf(new Box()).user = 'ann'",
   "function load() { load.cache = 1; } =>> load()",
   "const add = Array.prototype.push.bind([]) =>> add(1)",
@@ -118,6 +123,14 @@ const LEAVE_SOMETHING = [
 
 const LEAVE_NOTHING = [
   "const notes = map('notes', t.uint(), t.object({ a: t.string() })) =>> notes.set(cx, 1, { a: 'b' }); notes.get(cx, 1)",
+  "const log = table('log', sequence('ids'), t.object({ a: t.string() })) =>> log.insert(cx, { a: 'b' }); log.values(cx).toArray()",
+  `const sales = table('sales', t.uint(), t.object({ name: t.string(), cents: t.uint() }))
+     .index('byName', t.string(), (sale) => sale.name, { totals: { sum: (sale) => sale.cents, ranges: true } })
+     .indexEach('byWord', t.string(), searchable((sale) => sale.name))
+   =>> sales.set(cx, 1, { name: 'a b', cents: 1 }); sales.delete(cx, 2); sales.byWord.search(cx, 'a').page(null, 9)`,
+  "const tags = set('tags', t.string()); const last = item('last', t.uint()) =>> tags.add(cx, 'a'); last.set(cx, 1)",
+  "const alarms = timers('alarms', t.uint(), () => {}) =>> alarms.set(cx, 1, 2 ** 51)",
+  "const mails = jobs('mails', t.string()) =>> mails.submit(cx, 'a')",
   "let unused = 0; globalThis.change = () => unused++ =>> String(unused)",
   "const prices = new Map([['a', { cents: 1 }]]) =>> Array.from(prices, ([, price]) => price.cents)",
   "const rates = { de: [19, 7] } =>> JSON.stringify(rates); Object.entries(rates).map(([, all]) => [...all])",

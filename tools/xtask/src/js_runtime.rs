@@ -58,7 +58,9 @@ const PATCH: (&str, &str) = ("if (JS_CopyDataProperties(ctx, sp[", "if (spread(c
 
 /// The functions of QuickJS that our C files define. Each original stays, with the prefix `quickjs_`, and gets the
 /// cases that our function does not handle.
-const REPLACED: [&str; 10] = [
+const REPLACED: [&str; 11] = [
+    // src/bundle.c
+    "js_parse_function_class_fields_init",
     // src/pool.c
     "js_malloc",
     "js_malloc_rt",

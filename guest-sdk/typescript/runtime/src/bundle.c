@@ -37,6 +37,17 @@ static void share_sources(JSContext *ctx, JSFunctionBytecode *outer, const char 
     }
 }
 
+/* QuickJS gives no position to the function that initialises the fields of a class. The build needs one, to tell the
+ * library's code from the author's (heap.c).
+ */
+static JSFunctionDef *js_parse_function_class_fields_init(JSParseState *parser) {
+    JSFunctionDef *function = quickjs_js_parse_function_class_fields_init(parser);
+    if (!function) return NULL;
+    function->line_num = parser->token.line_num;
+    function->col_num = parser->token.col_num;
+    return function;
+}
+
 /* Returns the bytecode of `bundle_source`. `length` is that of the source, and afterwards that of the bytecode. */
 static uint8_t *compile_bundle(JSContext *ctx, size_t *length) {
     int flags = JS_EVAL_FLAG_STRICT | JS_EVAL_FLAG_COMPILE_ONLY;
