@@ -189,10 +189,9 @@ tokio = { version = "1", features = ["macros", "rt"] }
 
 const FEATURES: &str = r#"
 [features]
-# `strict` refuses an argument with an unknown field at any depth, and tells null from absence. With `strict-keys`,
-# new ids follow their partition key, and partitions need a module that is ready for them. With `strict-times`,
-# the HTTP API refuses a timestamp that looks like seconds or milliseconds.
-default = ["quorate-guest/strict", "quorate-guest/strict-keys", "quorate-guest/strict-times"]
+# With `strict-keys`, new ids follow their partition key, and partitions need a module that is ready for them.
+# With `strict-times`, the HTTP API refuses a timestamp that looks like seconds or milliseconds.
+default = ["quorate-guest/strict-keys", "quorate-guest/strict-times"]
 # With this feature, tests of `native_and_wasm!` also run the WebAssembly module. First build it with
 # `quorate module build`, then run `cargo test --features wasm`.
 wasm = ["quorate-sim/wasm"]

@@ -3,7 +3,7 @@
 //! The *library* is the SDK for modules, in Rust or TypeScript. Each project has its own copy of it, so installing a
 //! new `quorate` does not fix those bugs.
 //!
-//! The manifest also tells whether the module refuses unknown fields, whether it contains QuickJS, and how its
+//! The manifest also tells whether the module contains QuickJS, and how its
 //! generated clients show timestamps.
 
 use std::sync::Once;
@@ -43,15 +43,6 @@ static CORRECTIONS: [Correction; 4] = [
     Correction { release: Version::new(0, 2, 0), rust: BEFORE_0_2_0, typescript: BEFORE_0_2_0 },
 ];
 
-/// The next two constants warn a project that has a current library, but has not chosen whether it is *strict*, that
-/// is, whether it refuses unknown fields.
-const NOT_STRICT_RUST: &str = "\
-warning: the module drops unknown fields within its arguments, and reads null as absence
-  hint: to end this, add default = [\"quorate-guest/strict\"] to [features] in Cargo.toml";
-const NOT_STRICT_TYPESCRIPT: &str = "\
-warning: the module drops the unknown fields of rows and arguments, and only logs that
-  hint: to refuse them, add \"quorate\": { \"strict\": true } to package.json";
-
 /// The first release with a library for TypeScript. It is assumed if such a library does not name its release.
 pub(crate) const FIRST_TYPESCRIPT: Version = Version::new(0, 1, 2);
 
@@ -66,8 +57,6 @@ struct Manifest {
     sdk: Option<Version>,
     /// The version of QuickJS. Only a module in TypeScript has it.
     quickjs: Option<String>,
-    /// True if the module refuses unknown fields. `None` if its author has not chosen.
-    strict: Option<bool>,
 }
 
 /// Returns the manifest of a compiled module, as JSON.
@@ -97,10 +86,9 @@ pub(crate) fn warn_if_outdated(code: &[u8]) {
     }
 }
 
-/// Returns a warning about the known bugs of the library. If there are none, warns if the project has not chosen
-/// whether it is strict. A library that is not one of Quorate's gets no warning.
+/// Returns a warning about the known bugs of the library. A library that is not one of Quorate's gets no warning.
 fn warning(manifest: &[u8]) -> Option<String> {
-    let Manifest { sdk, quickjs, strict } = serde_json::from_slice(manifest).ok()?;
+    let Manifest { sdk, quickjs } = serde_json::from_slice(manifest).ok()?;
     let is_typescript = quickjs.is_some();
     let release = match sdk {
         Some(release) => release,
@@ -114,17 +102,13 @@ fn warning(manifest: &[u8]) -> Option<String> {
             known_bugs += &format!("  before {}, {symptoms}\n", correction.release);
         }
     }
-    if !known_bugs.is_empty() {
-        return Some(format!(
-            "warning: the project's copy of the library lacks corrections of wrong results\n\
-             {known_bugs}  hint: run `quorate module update-sdk`, and deploy the new build"
-        ));
-    }
-    if strict.is_some() {
+    if known_bugs.is_empty() {
         return None;
     }
-    let advice = if is_typescript { NOT_STRICT_TYPESCRIPT } else { NOT_STRICT_RUST };
-    Some(advice.to_owned())
+    Some(format!(
+        "warning: the project's copy of the library lacks corrections of wrong results\n\
+         {known_bugs}  hint: run `quorate module update-sdk`, and deploy the new build"
+    ))
 }
 
 #[cfg(test)]
@@ -136,15 +120,13 @@ mod tests {
         let warning = |manifest: &str| warning(manifest.as_bytes()).unwrap_or_default();
         assert!(warning(r#"{"sdk":"0.1.0"}"#).contains("before 0.1.3, a float"));
         assert!(warning(r#"{"quickjs":"0.11.0"}"#).contains("before 0.1.3, a union"));
-        assert!(warning(r#"{"sdk":"0.1.4","strict":true}"#).contains("before 0.1.5, an ended"));
+        assert!(warning(r#"{"sdk":"0.1.4"}"#).contains("before 0.1.5, an ended"));
         let current = env!("CARGO_PKG_VERSION");
-        assert_eq!(warning(&format!(r#"{{"sdk":"{current}"}}"#)), NOT_STRICT_RUST);
-        // No warning for a strict module with a current or later library, or for a library that is not one of
-        // Quorate's.
+        // No warning for a current or later library, or for a library that is not one of Quorate's.
         for manifest in [
-            &format!(r#"{{"sdk":"{current}","strict":true}}"#),
-            &format!(r#"{{"sdk":"{current}","quickjs":"0.11.0","strict":true}}"#),
-            r#"{"sdk":"0.10.0","strict":true}"#,
+            &format!(r#"{{"sdk":"{current}"}}"#),
+            &format!(r#"{{"sdk":"{current}","quickjs":"0.11.0"}}"#),
+            r#"{"sdk":"0.10.0"}"#,
             r#"{"sdk":"a library for Zig"}"#,
             "{}",
         ] {

@@ -46,19 +46,18 @@ pub struct ReadContext<'a> {
     /// The indexes whose table the migration has written through a different handle. `None` if reads are not guarded.
     pub(crate) bypassed_indexes: Option<Vec<Declaration>>,
     /// Panics if the module uses a handle that it does not list. A *handle* is a constant such as `USERS: Map<..>`, and
-    /// `#[module(collections(USERS))]` *lists* it, so that a deployment can check its data. Set only for a `#[module]`
-    /// with the feature `strict`. It is a function pointer, because this type has no parameter for the module.
+    /// `#[module(collections(USERS))]` *lists* it, so that a deployment can check its data. Set only for a `#[module]`,
+    /// outside a migration. It is a function pointer, because this type has no parameter for the module.
     assert_listed: Option<fn(&Declaration)>,
-    /// Tells whether the module lists a handle, and never panics. Set for every `#[module]`, strict or not.
+    /// Tells whether the module lists a handle, and never panics. Set for a `#[module]`, also in a migration.
     is_listed: Option<fn(&Declaration) -> bool>,
 }
 
 impl<'a> ReadContext<'a> {
     pub(crate) fn new<M: Module>(host: &'a dyn Host, header: Header) -> Self {
         // `__DEFINITION` is set only if `#[module]` has generated the module. A hand-written one is not checked.
-        let must_list_all = M::__IS_STRICT && M::__DEFINITION.is_some();
         let assert_listed: Option<fn(&Declaration)> =
-            if must_list_all { Some(assert_listed::<M>) } else { None };
+            if const { M::__DEFINITION.is_some() } { Some(assert_listed::<M>) } else { None };
         let is_listed: Option<fn(&Declaration) -> bool> =
             if const { M::__DEFINITION.is_some() } { Some(is_listed::<M>) } else { None };
         Self {
@@ -84,7 +83,7 @@ impl<'a> ReadContext<'a> {
     /// Returns the store, for an access to the collection that the constant `handle` declares.
     ///
     /// # Panics
-    /// With the feature `strict`, if the handle is not listed. The exception is a collection that the module names in
+    /// In a `#[module]`, if the handle is not listed. The exception is a collection that the module names in
     /// `dropped(..)` because it no longer needs the data: the module may still read or clear it.
     pub(crate) fn store_for(&self, handle: &Declaration) -> Store<'_> {
         if let Some(assert_listed) = self.assert_listed {
@@ -332,8 +331,8 @@ impl<'a, M: Module> Context<'a, M> {
         &mut self.read.bypassed_indexes
     }
 
-    /// Panics if a `#[module]` stores a value under a name that no listed collection has. This applies even without the
-    /// feature `strict`, but not in a migration.
+    /// Panics if a `#[module]` stores a value under a name that no listed collection has, such as a dropped one. A migration may
+    /// do that.
     pub(crate) fn assert_may_fill(&self, handle: &Declaration) {
         if const { M::__DEFINITION.is_some() } && !self.read.is_migrating {
             assert_name_listed::<M>(handle);

@@ -376,9 +376,9 @@ fn check_exact<M: Module, T>(json: &[u8], value: &T) -> Result<(), Malformed>
 where
     T: Serialize + DeserializeOwned,
 {
-    // A *strict* module refuses unknown fields at any depth, and tells null from an absent field. Only a module written
-    // without `#[module]` needs the check here. That macro sets `__DEFINITION`, and checks each argument itself.
-    if const { M::__IS_STRICT && M::__DEFINITION.is_none() } {
+    // Only a module written without `#[module]` needs the check for unknown fields here. That macro sets `__DEFINITION`,
+    // and checks each argument itself.
+    if const { M::__DEFINITION.is_none() } {
         codec::check_fields(json, value)?;
     }
     codec::check_numbers(json, value)
@@ -449,9 +449,9 @@ where
             let value = read_quickly::<M, T>(bytes).map_or_else(|| Json::decode(bytes), Ok);
             let value = value.map_err(malformed)?;
             check_exact::<M, T>(bytes, &value).map_err(malformed)?;
-            // A strict module must get the JSON as it was sent. Encoding the value again could turn an absent field
+            // The module must get the JSON as it was sent. Encoding the value again could turn an absent field
             // into null, or leave out a field that serde only reads.
-            if M::__IS_STRICT && M::Codec::NAME == Json::NAME {
+            if M::Codec::NAME == Json::NAME {
                 return Ok(bytes.to_vec());
             }
             encode::<M, T>(value)

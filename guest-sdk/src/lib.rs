@@ -24,10 +24,8 @@
 //!   nodes.
 //!
 //! The features `json-view` (tools can show payloads as JSON), `postcard` (the codec) and `uuid`
-//! are on by default. `bytes`, `chrono` and `decimal` add these types. New projects have three more features:
+//! are on by default. `bytes`, `chrono` and `decimal` add these types. New projects have two more features:
 //!
-//! - `strict` refuses an argument with an unknown field at any depth. It also lets an `Option<Option<T>>` tell a field
-//!   that is `null` from a missing one.
 //! - `strict-keys` prepares a module for *partitions*, several clusters that each have a part of the data. A new id
 //!   then stays in the partition of the call that has created it, even after a split.
 //! - `strict-times` makes the HTTP API refuse a timestamp that looks like seconds or milliseconds.
@@ -68,7 +66,6 @@
 mod allocator;
 mod calendar;
 mod codec;
-mod compat;
 mod constants;
 mod context;
 #[cfg(quorate_provides = "getrandom")]
@@ -107,8 +104,6 @@ pub use chrono;
 #[cfg(feature = "postcard")]
 pub use codec::Postcard;
 pub use codec::{Codec, CodecName, Json, Malformed, Raw};
-#[doc(hidden)]
-pub use compat::Progress;
 pub use context::{Context, ReadContext};
 pub use error::{Error, NamedError, Result};
 pub use functions::{Caller, ModuleFunctions, Payload, TypedCall, present};
@@ -302,8 +297,6 @@ pub mod prelude {
 
     #[cfg(feature = "postcard")]
     pub use crate::Postcard;
-    #[doc(hidden)]
-    pub use crate::Progress;
     #[cfg(feature = "uuid")]
     pub use crate::Uuid;
     pub use crate::{

@@ -16,9 +16,6 @@ pub struct Manifest {
     state: StateVersions,
     /// `json`, `postcard` or `raw`.
     codec: &'static str,
-    /// True if the module was built with the feature `strict`. It then refuses an argument with a field that would be
-    /// dropped, and tells null from absence.
-    is_strict: bool,
 }
 
 impl Manifest {
@@ -30,7 +27,7 @@ impl Manifest {
         assert!(is_name(name.as_bytes()), "a module name has 1 to 64 characters of a-z, 0-9 and -");
         assert!(M::STATE_VERSION > 0, "state versions start at 1");
         let codec = <M::Codec as CodecName>::NAME;
-        Self { name, version, state: StateVersions::of::<M>(), codec, is_strict: M::__IS_STRICT }
+        Self { name, version, state: StateVersions::of::<M>(), codec }
     }
 
     /// Length of the JSON in bytes.
@@ -70,7 +67,7 @@ impl Manifest {
             .text(self.codec)
             .text("\",\"reports-time\":true,\"sdk\":\"")
             .text(env!("CARGO_PKG_VERSION"))
-            .text(if self.is_strict { "\",\"strict\":true}" } else { "\"}" })
+            .text("\"}")
     }
 }
 
@@ -158,7 +155,6 @@ mod tests {
                 tables: &[],
             },
             codec: "raw",
-            is_strict: true,
         };
         const JSON: [u8; MANIFEST.json_bytes()] = MANIFEST.to_json();
         let parsed: serde_json::Value = serde_json::from_slice(&JSON).expect("valid JSON");
@@ -167,7 +163,7 @@ mod tests {
             serde_json::json!({
                 "name": "kv", "version": "0.1.0-rc.1", "abi": 1, "state-version": 4_294_967_295_u32,
                 "migrates-from": [1, 20], "migrates-down-to": [], "codec": "raw",
-                "sdk": env!("CARGO_PKG_VERSION"), "strict": true, "reports-time": true,
+                "sdk": env!("CARGO_PKG_VERSION"), "reports-time": true,
             })
         );
     }

@@ -131,10 +131,6 @@ pub trait Module: Sized + 'static {
     /// The handlers of messages. `None` unless the module has partition keys, messages or outboxes.
     #[doc(hidden)]
     const __MESSAGING: Option<crate::messages::Messaging<Self>> = None;
-    /// True if the module refuses arguments with unknown fields at any depth, and distinguishes null from a missing
-    /// field.
-    #[doc(hidden)]
-    const __IS_STRICT: bool = cfg!(feature = "strict");
     /// True if two rules for partitions apply. A generated id belongs to the same partition as the partition key of the
     /// call (`ids.rs`). And the module can be partitioned only if its author has listed everything that then holds only
     /// within each partition, such as a unique index (`per_partition.rs`).

@@ -104,15 +104,15 @@ mod dates {
         }
     }
 
-    /// With the feature `strict`, a time before 1970 panics. Without it, such a time becomes the start of 1970.
+    /// A time before 1970 panics.
     impl From<DateTime<Utc>> for Timestamp {
         fn from(time: DateTime<Utc>) -> Self {
-            let micros = u64::try_from(time.timestamp_micros());
-            assert!(
-                micros.is_ok() || !cfg!(feature = "strict"),
-                "a Timestamp cannot hold {time}, which is before 1970: keep the DateTime or NaiveDate"
-            );
-            Self::from_micros(micros.unwrap_or(0))
+            let Ok(micros) = u64::try_from(time.timestamp_micros()) else {
+                panic!(
+                    "a Timestamp cannot hold {time}, which is before 1970: keep the DateTime or NaiveDate"
+                );
+            };
+            Self::from_micros(micros)
         }
     }
 

@@ -30,13 +30,7 @@ pub(crate) fn module(module: &Module) -> TokenStream {
     let row_versions =
         collections.iter().map(|path| quote_spanned!(path.span()=> #path.__row_versions()));
 
-    // Only the library's own tests override these two constants. For other modules, they follow the Cargo features
-    // `strict` and `strict-keys`.
-    let strict = module.is_strict.then(|| {
-        quote!(
-            const __IS_STRICT: bool = true;
-        )
-    });
+    // Only modules of this workspace override this constant. For others, it follows the Cargo feature `strict-keys`.
     let strict_keys = module.has_strict_keys.then(|| {
         quote!(
             const __HAS_STRICT_KEYS: bool = true;
@@ -72,7 +66,6 @@ pub(crate) fn module(module: &Module) -> TokenStream {
                     errors: #errors,
                     timers: &[#(#timers.__declaration()),*],
                 });
-            #strict
             #strict_keys
             #messaging
             type Codec = ::quorate_guest::Json;

@@ -59,9 +59,6 @@ pub(crate) struct Module {
     pub(crate) per_partition: Vec<LitStr>,
     /// False if operators may not correct the data.
     pub(crate) allows_edits: bool,
-    /// Makes the module refuse unknown fields, as the feature `strict` does. Only the tests of the library set this,
-    /// because they need strict and other modules in one build.
-    pub(crate) is_strict: bool,
     /// Has the effect of the feature `strict-keys`, with which new ids stay in the partition of the call's key.
     pub(crate) has_strict_keys: bool,
     pub(crate) commands: Vec<Function>,
@@ -185,7 +182,6 @@ impl Module {
             relay: None,
             per_partition: Vec::new(),
             allows_edits: true,
-            is_strict: false,
             has_strict_keys: false,
             commands: Vec::new(),
             queries: Vec::new(),
@@ -229,7 +225,6 @@ impl Module {
             "request" => self.request = Some(option.value()?.parse()?),
             "relay" => self.relay = Some(option.value()?.parse()?),
             "edits" => self.allows_edits = option.value()?.parse::<syn::LitBool>()?.value,
-            "__strict" => self.is_strict = true,
             "__strict_keys" => self.has_strict_keys = true,
             "collections" => {
                 let list;

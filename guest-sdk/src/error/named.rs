@@ -60,8 +60,7 @@ impl Error {
         match serde_json::to_string(&FieldsJson {
             fields: variant.fields,
             values,
-            // Write each field, even if it is `None`.
-            is_strict: false,
+            omits_nested_none: false,
         }) {
             Ok(fields) => {
                 let details = Details { name: variant.name.to_owned(), fields };

@@ -12,8 +12,7 @@
 //! If the rooms are spread over several clusters (partitions), the room is the call's *partition key*. Its hash selects
 //! the partition, and `check_key` refuses the call in all others.
 //!
-//! A *strict* module, built with the feature `strict`, refuses unknown fields at any depth. It also distinguishes an
-//! argument that is `null` from one that is left out.
+//! An unknown field is refused at any depth. An argument that is `null` differs from one that is left out.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -59,7 +58,7 @@ impl<M: Module, const IS_QUERY: bool> Call<M, IS_QUERY> {
 
     /// Decodes a call in one pass. `None` leaves it to `Deserialize`, which knows all forms and has the errors.
     pub(crate) fn read_quickly(json: &[u8]) -> Option<Self> {
-        let call = quick_call::read(json, Self::FUNCTIONS, M::__IS_STRICT)?;
+        let call = quick_call::read(json, Self::FUNCTIONS)?;
         Some(Self::new(call.index, call.arguments))
     }
 
@@ -113,10 +112,10 @@ impl<M: Module, const IS_QUERY: bool> Call<M, IS_QUERY> {
             let options_sent = (ty.count_options)(&**sent);
             let cause = match options_received.cmp(&options_sent) {
                 Ordering::Less => "a `Some` of `None`, `()` or null would arrive as `None`",
-                Ordering::Greater if M::__IS_STRICT => {
+                Ordering::Greater => {
                     "a `None` would arrive as `Some`: check `default` and `skip_serializing_if`"
                 }
-                _ => continue,
+                Ordering::Equal => continue,
             };
             return Err(codec::not_json(&format_args!("{cause}, in the field `{name}`")));
         }
@@ -166,7 +165,7 @@ impl<M: Module, const IS_QUERY: bool> fmt::Debug for Call<M, IS_QUERY> {
 impl<M: Module, const IS_QUERY: bool> Serialize for Call<M, IS_QUERY> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let fields = self.function().parameters;
-        let arguments = FieldsJson { fields, values: &self.arguments, is_strict: M::__IS_STRICT };
+        let arguments = FieldsJson { fields, values: &self.arguments, omits_nested_none: true };
         serialize(self.function(), &arguments, serializer)
     }
 }
@@ -211,7 +210,7 @@ impl<'de, M: Module, const IS_QUERY: bool> Deserialize<'de> for Call<M, IS_QUERY
             functions => deserializer.deserialize_any(CallVisitor(functions))?,
         };
         // Decode the arguments outside of the visitor. Inside it, serde would add a misleading position to an error.
-        let arguments = decode(&Self::FUNCTIONS[index], &json, M::__IS_STRICT);
+        let arguments = decode(&Self::FUNCTIONS[index], &json);
         Ok(Self::new(index, arguments.map_err(de::Error::custom)?))
     }
 }
@@ -226,25 +225,19 @@ struct RawCall<'de> {
 /// The JSON of each parameter, in their order. A parameter that the client has left out is `None`, or beyond the end.
 type ArgumentsJson<'de> = Vec<Option<&'de RawValue>>;
 
-/// Decodes the arguments of a call. In a strict module, `decode_whole` also refuses unknown fields inside them.
-fn decode(
-    function: &Function,
-    json: &[Option<&RawValue>],
-    is_strict: bool,
-) -> Result<Vec<AnyValue>, String> {
+/// Decodes the arguments of a call. Refuses unknown fields inside them.
+fn decode(function: &Function, json: &[Option<&RawValue>]) -> Result<Vec<AnyValue>, String> {
     match (function.form, function.parameters, json) {
         (Form::Transparent | Form::Unnamed, [only], [Some(argument)]) => {
-            let decode_only = if is_strict { ValueType::decode_whole } else { ValueType::decode };
-            Ok(vec![decode_only(&only.ty, argument.get())?])
+            Ok(vec![only.ty.decode_whole(argument.get())?])
         }
         (_, parameters, _) => {
-            let decode_field = if is_strict { decode_present } else { ValueType::decode };
-            decode_fields(parameters, &|index| json.get(index).copied().flatten(), decode_field)
+            decode_fields(parameters, &|index| json.get(index).copied().flatten(), decode_present)
         }
     }
 }
 
-/// Decodes a named argument in a strict module. The client could have left it out, so an explicit `null` means
+/// Decodes a named argument. The client could have left it out, so an explicit `null` means
 /// something else: for an `Option<Option<T>>`, it is `Some(None)`.
 fn decode_present(ty: &ValueType, json: &str) -> Result<AnyValue, String> {
     if json == "null"

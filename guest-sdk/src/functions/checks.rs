@@ -6,16 +6,14 @@ use crate::store::declaration::check_distinct;
 
 /// Checks a module at each build, installation and deployment. Fails if two collections have the same name.
 ///
-/// With the Cargo feature `strict`, an `Option<Option<T>>` in an argument must be `None` for an absent field, and
+/// An `Option<Option<T>>` in an argument must be `None` for an absent field, and
 /// `Some(None)` for `null`. By default, serde reads both as `None`. So this also fails if an argument is read that way.
 pub(crate) fn check_module<M: Module>() -> Result<()> {
     check_distinct::<M>().map_err(Error::other)?;
     // The check for null needs much code. So it is only in native builds, which the simulator runs, and in the
     // extra build from which `quorate module build` takes the schema.
     #[cfg(any(feature = "schema", not(target_arch = "wasm32")))]
-    if let Some(definition) = M::__DEFINITION
-        && M::__IS_STRICT
-    {
+    if let Some(definition) = M::__DEFINITION {
         definition.commands.iter().chain(definition.queries).try_for_each(check_nulls)?;
     }
     Ok(())

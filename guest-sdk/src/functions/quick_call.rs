@@ -10,8 +10,8 @@ pub(super) struct QuickCall {
 }
 
 #[inline(never)]
-pub(super) fn read(json: &[u8], functions: &[Function], is_strict: bool) -> Option<QuickCall> {
-    let read_call = |reader: &mut Reader<'_>| CallReader { reader, is_strict }.call(functions);
+pub(super) fn read(json: &[u8], functions: &[Function]) -> Option<QuickCall> {
+    let read_call = |reader: &mut Reader<'_>| CallReader { reader }.call(functions);
     quick::read_with(json, read_call).or_else(|| {
         // An argument that keeps its JSON must keep the blanks too.
         let read_compact =
@@ -22,7 +22,6 @@ pub(super) fn read(json: &[u8], functions: &[Function], is_strict: bool) -> Opti
 
 struct CallReader<'a, 'de> {
     reader: &'a mut Reader<'de>,
-    is_strict: bool,
 }
 
 impl<'de> CallReader<'_, 'de> {
@@ -76,10 +75,9 @@ impl<'de> CallReader<'_, 'de> {
         Some(arguments)
     }
 
-    /// In a strict module, the `null` of a nested option is `Some(None)`.
+    /// The `null` of a nested option is `Some(None)`.
     fn named_argument(&mut self, ty: &ValueType) -> Option<AnyValue> {
-        if self.is_strict
-            && self.reader.rest().starts_with(b"n")
+        if self.reader.rest().starts_with(b"n")
             && let Some(value) = (ty.some_null)()
         {
             return if self.reader.take(b"null") { Some(value) } else { None };
@@ -90,7 +88,7 @@ impl<'de> CallReader<'_, 'de> {
     fn argument(&mut self, ty: &ValueType) -> Option<AnyValue> {
         let before = self.reader.rest();
         let value = (ty.read)(self.reader)?;
-        if self.is_strict && self.reader.may_have_dropped_field() {
+        if self.reader.may_have_dropped_field() {
             let json = &before[..before.len() - self.reader.rest().len()];
             ty.check_whole(str::from_utf8(json).ok()?, &*value).ok()?;
         }

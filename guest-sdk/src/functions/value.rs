@@ -201,8 +201,8 @@ pub(crate) fn decode_fields<'a>(
 pub(crate) struct FieldsJson<'a> {
     pub(crate) fields: &'a [Field],
     pub(crate) values: &'a [AnyValue],
-    /// True if the receiver distinguishes null from an absent field, as a module with the feature `strict` does.
-    pub(crate) is_strict: bool,
+    /// True if the receiver distinguishes null from an absent field, as a module does in its arguments.
+    pub(crate) omits_nested_none: bool,
 }
 
 impl Serialize for FieldsJson<'_> {
@@ -210,8 +210,8 @@ impl Serialize for FieldsJson<'_> {
         let mut object = serializer.serialize_map(None)?;
         for (field, value) in self.fields.iter().zip(self.values) {
             let json = field.ty.encode_raw(&**value).map_err(S::Error::custom)?;
-            // Omit the `None` of a nested option, because a strict receiver would read its null as `Some(None)`.
-            let is_left_out = self.is_strict
+            // Omit the `None` of a nested option, because the receiver would read its null as `Some(None)`.
+            let is_left_out = self.omits_nested_none
                 && json.get() == "null"
                 && (field.ty.count_options)(&**value) == 0
                 && (field.ty.some_null)().is_some();

@@ -62,7 +62,7 @@ pub(crate) fn is_listed<M: Module>(handle: &Declaration) -> bool {
     M::COLLECTIONS.iter().any(|collection| collection.declares(handle))
 }
 
-/// Panics if `M` uses a handle that it does not list. A module with the feature `strict` calls this at each access.
+/// Panics if `M` uses a handle that it does not list. A `#[module]` calls this at each access.
 pub(crate) fn assert_listed<M: Module>(handle: &Declaration) {
     // A module may still read or clear a collection that it has dropped.
     if !is_listed::<M>(handle) && !M::DROPPED.contains(&handle.name.0) {
@@ -70,7 +70,7 @@ pub(crate) fn assert_listed<M: Module>(handle: &Declaration) {
     }
 }
 
-/// Panics unless `M` lists any handle with this name. Each `#[module]`, strict or not, calls this before it stores a
+/// Panics unless `M` lists any handle with this name. A `#[module]` calls this before it stores a
 /// value. So a dropped collection cannot be filled again.
 pub(crate) fn assert_name_listed<M: Module>(handle: &Declaration) {
     if !M::COLLECTIONS.iter().any(|collection| collection.name() == handle.name.0) {

@@ -127,7 +127,7 @@ impl<T: Payload> Outbox<T> {
             messaging.outboxes.iter().any(|handler| handler.message.name == name)
         });
         assert!(has_handler, "the outbox {name:?} needs a function with #[refused]");
-        // Called only for its check. With the feature `strict`, it panics if this constant is not among the module's
+        // Called only for its check. It panics if this constant is not among the module's
         // collections. These include each outbox that a `#[refused(..)]` names.
         cx.store_for(&self.declaration);
 

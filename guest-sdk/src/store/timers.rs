@@ -129,7 +129,7 @@ impl<K: Key> Timers<K> {
     }
 
     /// Panics if the module has no `#[timer]` function for these timers. The check applies only if `needs_listed` is
-    /// true: in a `#[module]` with the feature `strict`, outside a migration.
+    /// true: in a `#[module]`, outside a migration.
     fn assert_handled<M: Module>(&self, cx: &Context<'_, M>) {
         let is_handled =
             M::__DEFINITION.is_some_and(|definition| definition.timers.contains(&self.declaration));

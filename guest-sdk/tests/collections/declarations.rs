@@ -39,14 +39,11 @@ listing!(SetAndIndex: SIZES, LIKE_AN_INDEX);
 // The timers and the jobs have the name `limits`. They collide, because jobs set timers under their name.
 listing!(TimersAndJobs: ALARMS, MAILS);
 
-/// A strict module, which must list each handle that it uses. It lists `QUOTAS` twice on purpose: a repeated handle
+/// A module must list each handle that it uses. It lists `QUOTAS` twice on purpose: a repeated handle
 /// does not count as a doubled name. The timers `ALARMS` may share the name of that map, because they store no entries.
-///
-/// An author makes a module strict with the crate's feature `strict`. The option `__strict` does the same for this
-/// module alone, so that one build can test both kinds.
 struct Book;
 
-#[module(name = "book", collections(QUOTAS, SIZES, ALARMS, QUOTAS), dropped("given-up"), __strict)]
+#[module(name = "book", collections(QUOTAS, SIZES, ALARMS, QUOTAS), dropped("given-up"))]
 impl Book {
     // `what` names the mistake to make. Any other word makes none.
     #[command]
@@ -106,27 +103,6 @@ fn first_use_of_an_unlisted_handle_fails() {
     }
     assert!(sim.last().unwrap_err().to_string().contains("unlisted"));
     assert_eq!(sim.state(), before);
-}
-
-/// A module that is not strict. It may read any collection, but write only to one whose name it lists.
-struct LenientBook;
-
-#[module(name = "book", collections(QUOTAS))]
-impl LenientBook {
-    #[command]
-    fn number(cx: &mut Context<Self>, takes_next: bool) -> Result<u64> {
-        // This succeeds, because `COPIED` has the same name as the listed `QUOTAS`.
-        COPIED.insert(cx, "ann", &1)?;
-        if takes_next { UNLISTED.next(cx) } else { UNLISTED.last(cx) }
-    }
-}
-
-#[test]
-fn module_without_strict_may_read_but_not_write_an_unlisted_collection() {
-    let mut sim = Sim::native::<LenientBook>();
-    // Reading the unlisted sequence succeeds. Taking its next number is a write, and fails.
-    assert_eq!(sim.number(false), Ok(0));
-    assert!(sim.number(true).unwrap_err().to_string().contains("unlisted"));
 }
 
 // The rest of this file belongs to the last test, in which `Hotel` replaces `OldHotel`. It shows three things:

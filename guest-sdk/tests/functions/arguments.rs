@@ -1,8 +1,7 @@
 //! Tests how a module reads the JSON arguments of a command.
 //!
-//! New projects have the Cargo feature `strict`. With it, a module refuses unknown fields, and tells a field that is
-//! null (`Some(None)`) from one that is absent (`None`). An older module, without the feature, ignores unknown fields,
-//! and reads null as `None`. The last test is about the forms in which a time can be sent.
+//! A module refuses unknown fields, and tells a field that is null (`Some(None)`) from one that is absent (`None`).
+//! The last test is about the forms in which a time can be sent.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +10,7 @@ use quorate_sim::{PayloadKind, Sim};
 use serde_json::Value;
 
 // `quorate_guest::present` makes serde read a null `note` as `Some(None)`. The names `items` and `password` appear only
-// in input, never in serialized output. A strict module must still accept them as known fields.
+// in input, never in serialized output. The module must still accept them as known fields.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 struct Patch {
     #[serde(
@@ -32,40 +31,36 @@ enum Line {
     Book { title: String, due: Option<Timestamp> },
 }
 
-/// Defines a module whose commands return the arguments that they have received, as text. A `transparent` command
-/// takes its only parameter directly: `{"patch":{"note":null}}` instead of `{"patch":{"patch":{"note":null}}}`.
-macro_rules! desk {
-    ($name:ident $(, $option:ident)?) => {
-        struct $name;
+/// Each command returns the arguments that it has received, as text. A `transparent` command takes its only parameter
+/// directly: `{"patch":{"note":null}}` instead of `{"patch":{"patch":{"note":null}}}`.
+struct Desk;
 
-        #[module(name = "desk" $(, $option)?)]
-        impl $name {
-            #[command]
-            fn edit(_: &mut Context<Self>, note: Option<Option<String>>, any: Option<Value>) -> Result<String> {
-                Ok(format!("{note:?} {any:?}"))
-            }
+#[module(name = "desk")]
+impl Desk {
+    #[command]
+    fn edit(
+        _: &mut Context<Self>,
+        note: Option<Option<String>>,
+        any: Option<Value>,
+    ) -> Result<String> {
+        Ok(format!("{note:?} {any:?}"))
+    }
 
-            #[command(transparent)]
-            fn patch(_: &mut Context<Self>, patch: Patch) -> Result<String> {
-                Ok(format!("{:?} {:?}", patch.note, patch.password))
-            }
+    #[command(transparent)]
+    fn patch(_: &mut Context<Self>, patch: Patch) -> Result<String> {
+        Ok(format!("{:?} {:?}", patch.note, patch.password))
+    }
 
-            #[command(transparent)]
-            fn times(_: &mut Context<Self>, times: BTreeMap<Timestamp, Timestamp>) -> Result<String> {
-                Ok(serde_json::to_string(&times)?)
-            }
-        }
-    };
+    #[command(transparent)]
+    fn times(_: &mut Context<Self>, times: BTreeMap<Timestamp, Timestamp>) -> Result<String> {
+        Ok(serde_json::to_string(&times)?)
+    }
 }
-
-// `__strict` stands for the feature `strict`, so that one build can have both kinds of modules.
-desk!(Strict, __strict);
-desk!(Older);
 
 /// Sends JSON as the HTTP API does: converts it to a payload, and calls the module with that. Returns the result, or
 /// the message of the refusal. Also checks that the same JSON is accepted or refused alike without the conversion.
-fn over_http<M: quorate_guest::native::ExportedModule>(json: &str) -> String {
-    let mut sim = Sim::native::<M>();
+fn over_http(json: &str) -> String {
+    let mut sim = Sim::native::<Desk>();
     let session = sim.session(&[]);
     let payload = sim.payload_from_json(PayloadKind::Command, json);
     let direct = sim.call_bytes(session, json.as_bytes());
@@ -85,12 +80,11 @@ fn null_is_not_absence() {
         (r#"{"patch":{"note":null}}"#, "Some(None) None"),
         (r#"{"patch":{"password":"secret"}}"#, r#"None Some("secret")"#),
     ] {
-        assert_eq!(over_http::<Strict>(json), received);
+        assert_eq!(over_http(json), received);
     }
-    let mut sim = Sim::native::<Strict>();
-    // `#[module]` generates the traits `StrictCalls` and `OlderCalls`. Both have `edit`, so a call must name its trait.
-    assert_eq!(StrictCalls::edit(&mut sim, None, None).unwrap(), "None None");
-    assert_eq!(StrictCalls::edit(&mut sim, Some(None), None).unwrap(), "Some(None) None");
+    let mut sim = Sim::native::<Desk>();
+    assert_eq!(sim.edit(None, None).unwrap(), "None None");
+    assert_eq!(sim.edit(Some(None), None).unwrap(), "Some(None) None");
 }
 
 #[test]
@@ -104,25 +98,12 @@ fn unknown_field_is_refused_at_any_depth() {
         ),
     ] {
         let json = format!(r#"{{"patch":{patch}}}"#);
-        let refusal = over_http::<Strict>(&json);
+        let refusal = over_http(&json);
         assert!(refusal.contains(&format!("unknown field `{field}`")), "{refusal}");
-        assert_eq!(over_http::<Older>(&json), "None None");
     }
 }
 
-/// The clients of a module without `strict` send null for `None`. So null must not arrive as `Some(None)` there.
-#[test]
-fn older_project_reads_null_as_before() {
-    assert_eq!(over_http::<Older>(r#"{"edit":{"note":null}}"#), "None None");
-}
-
-#[test]
-#[should_panic(expected = "would arrive as `None`, in the field `note`")]
-fn client_of_an_older_project_cannot_send_a_null_that_counts() {
-    drop(OlderCalls::edit(&mut Sim::native::<Older>(), Some(None), None));
-}
-
-// `remark` lacks `present`, so serde would read null as `None`. A strict module with this type must not start.
+// `remark` lacks `present`, so serde would read null as `None`. A module with this type must not start.
 #[derive(Serialize, Deserialize, JsonSchema)]
 struct CarelessPatch {
     title: Option<String>,
@@ -131,7 +112,7 @@ struct CarelessPatch {
 
 struct Careless;
 
-#[module(name = "desk", __strict)]
+#[module(name = "desk")]
 impl Careless {
     #[command]
     fn edit_all(_: &mut Context<Self>, _patches: Vec<CarelessPatch>) -> Result<()> {
@@ -159,22 +140,22 @@ fn times_have_the_values_and_errors_of_the_shared_list() {
     let cases: Cases = serde_json::from_str(list).unwrap();
     for (text, micros) in cases.times {
         // The command takes a map of times, so each text is tried as a key and as a value.
-        let read = over_http::<Older>(&format!(r#"{{"times":{{"{text}":7,"9":"{text}"}}}}"#));
+        let read = over_http(&format!(r#"{{"times":{{"{text}":7,"9":"{text}"}}}}"#));
         let expected = BTreeMap::from([(micros, 7), (9, micros)]);
         assert_eq!(read, serde_json::to_string(&expected).unwrap());
     }
     for (text, micros) in cases.cut {
-        let as_value = over_http::<Strict>(&format!(r#"{{"times":{{"9":"{text}"}}}}"#));
+        let as_value = over_http(&format!(r#"{{"times":{{"9":"{text}"}}}}"#));
         assert_eq!(as_value, format!(r#"{{"9":{micros}}}"#));
-        let as_key = over_http::<Strict>(&format!(r#"{{"times":{{"{text}":7}}}}"#));
+        let as_key = over_http(&format!(r#"{{"times":{{"{text}":7}}}}"#));
         assert!(as_key.contains("a key with at most six digits"), "{as_key}");
     }
     for (text, expected) in cases.errors {
-        let refusal = over_http::<Strict>(&format!(r#"{{"times":{{"9":"{text}"}}}}"#));
+        let refusal = over_http(&format!(r#"{{"times":{{"9":"{text}"}}}}"#));
         assert!(refusal.contains(&format!("expected {expected}")), "{refusal}");
     }
     // A time as text is also accepted inside an enum with a tag.
     let tagged =
         r#"{"patch":{"lines":[{"kind":"Book","title":"a","due":"2020-01-02T03:04:05Z"}]}}"#;
-    assert_eq!(over_http::<Strict>(tagged), "None None");
+    assert_eq!(over_http(tagged), "None None");
 }

@@ -12,7 +12,7 @@ use quorate_sim::{PayloadKind, Sim};
 
 struct Auction;
 
-#[module(name = "auction", __strict)]
+#[module(name = "auction")]
 impl Auction {
     #[cfg(not(test))]
     #[command]

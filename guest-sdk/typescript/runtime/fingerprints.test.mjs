@@ -269,7 +269,7 @@ test("settings, built-ins and the library change each fingerprint", async () => 
   }
   const all = [
     plain.fingerprints[0],
-    await fingerprintWith({ strict: true }),
+    await fingerprintWith({ strictKeys: true }),
     await fingerprintWith({ before: "Object.getPrototypeOf([].values()).skip = Math.floor;" }),
   ];
   appendFileSync("sdk/store/table.ts", "// A change.");

@@ -40,7 +40,7 @@ export class EncodingError extends BuildError {}
  * @property {boolean} [separateRuntime] True if a new client imports its runtime from a file of its own.
  * @property {string[]} tests The directories with the tests.
  * @property {string} [worker] The program that `quorate dev --watch` runs.
- * @property {boolean} [strict] Whether the module refuses unknown fields.
+ * @property {true} [strict] Only a project's library from before 0.2.0 reads this, and then refuses unknown fields.
  * @property {boolean} [strictKeys] Whether an id that a call generates stays with the call's partition key. It also
  *   makes a deployment refuse a module that would change its meaning on several partitions.
  * @property {boolean} [strictTimes] Whether the HTTP API refuses a timestamp that seems to have the wrong unit.
@@ -74,18 +74,20 @@ export function readPackage() {
     throw invalid('"name" must have 1 to 64 of a-z, 0-9 and -', hint);
   }
   if (typeof version !== "string") throw invalid('"version" is missing', 'add "version": "0.1.0"');
+  if ((strict ?? true) !== true) {
+    throw invalid('"strict" cannot be turned off', "remove it: a module always refuses an unknown field");
+  }
   const areValid =
     isStringList(clients) &&
     isStringList(tests) &&
     typeof (separateRuntime ?? true) === "boolean" &&
     typeof (worker ?? "") === "string" &&
-    typeof (strict ?? true) === "boolean" &&
     typeof (strictKeys ?? true) === "boolean" &&
     typeof (strictTimes ?? true) === "boolean" &&
     Object.keys(unknown).length === 0;
   if (!areValid) {
     const hint =
-      'it may be { "name": "shop", "strict": true, "strictKeys": true, "strictTimes": true, "clients": ["web/client.ts"], "separateRuntime": true, "worker": "worker/main.ts", "tests": ["tests"] }';
+      'it may be { "name": "shop", "strictKeys": true, "strictTimes": true, "clients": ["web/client.ts"], "separateRuntime": true, "worker": "worker/main.ts", "tests": ["tests"] }';
     throw invalid('"quorate" is invalid', hint);
   }
   const checks = { strict, strictKeys, strictTimes };

@@ -23,7 +23,7 @@ import { BAD, inside, reason, wrongType } from "./types/mismatch.ts";
 import { isObject, kebabCase } from "./types/object.ts";
 import type { Shape } from "./types/shape.ts";
 import { encodeJson, Type } from "./types/type.ts";
-import { convertWhole } from "./types/unknown-fields.ts";
+import { refusingUnknown } from "./types/unknown-fields.ts";
 
 const { fromJsonAs, inputCall, toJsonAs } = host;
 
@@ -154,7 +154,7 @@ export class Calls {
     // A newer worker or relay may add fields to the calls of the library.
     const args = callee.name.startsWith("quorate.")
       ? callee.args.read(given)
-      : convertWhole(callee.args.read, given, `a call of ${callee.name}`);
+      : refusingUnknown(callee.args.read, given);
     // Look for an unknown name first. A misspelt field is also a missing one, but the misspelling is the better hint.
     if (!isValue && isObject(content)) {
       const names = Object.keys(content);

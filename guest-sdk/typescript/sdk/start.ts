@@ -16,15 +16,12 @@ import { guardRows } from "./split/placement.ts";
 import { StateVersions } from "./state-versions.ts";
 import { moduleEdits } from "./store/editable.ts";
 import { requestFingerprints } from "./store/migration/stored-fingerprints.ts";
-import { project } from "./types/unknown-fields.ts";
 import { VERSION } from "./version.ts";
 
 /** The settings of package.json. */
 interface Settings {
   name: string;
   version: string;
-  /** Whether the module refuses unknown fields. Absent if the author has not chosen. */
-  strict?: boolean;
   /**
    * Prepares the module for splits. An id that a call generates then stays in the same partition as the partition key
    * of that call.
@@ -35,7 +32,7 @@ interface Settings {
 }
 
 /** Checks the declarations, sets the library's global settings, and registers the module. */
-export function start(module: Module, { name, version, strict, strictKeys, strictTimes }: Settings): void {
+export function start(module: Module, { name, version, strictKeys, strictTimes }: Settings): void {
   if (!Array.isArray(module?.errors)) throw new TypeError("the default export must be defineModule({ ... })");
   checkDeclarations();
   const commands = new Calls("command", module.commands);
@@ -55,7 +52,6 @@ export function start(module: Module, { name, version, strict, strictKeys, stric
   // Add the library's own commands and queries. `relay` names the only authenticated client that may carry messages.
   if (partitioning.isUsed) reserveCalls(commands, queries, handlers, module.relay ?? "relay");
   const versions = new StateVersions(module);
-  project.isStrict = strict === true;
   // Operators may correct rows with `quorate data`, unless the module forbids it.
   moduleEdits.areAllowed = module.edits !== false;
   // From here on, declaring a collection outside a migration is an error (registry.ts).
@@ -70,7 +66,6 @@ export function start(module: Module, { name, version, strict, strictKeys, stric
       "migrates-down-to": versions.migratesDownTo,
       codec: "json",
       sdk: VERSION,
-      strict,
     },
     schema: schemaOf(commands, queries, handlers, strictTimes),
     exports: exportsOf(module, versions, commands, queries),

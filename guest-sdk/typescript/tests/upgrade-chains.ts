@@ -52,7 +52,7 @@ export function rightUpgrades(): Table<number, Row>[] {
   inSteps.upgrade(3, Middle, fromMiddle);
   return [
     inSteps,
-    // A project that is not strict may leave an old field in the row.
+    // tsc lets a spread leave an old field in the row. Only the write refuses that.
     rows().upgrade(2, Old, (old) => ({ ...old, price: old.euros }), { back: (row) => row }),
     rows().upgrade(2, Old, ({ name }) => ({
       name,

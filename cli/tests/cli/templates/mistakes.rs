@@ -58,8 +58,7 @@ fn built_module_has_the_checks_of_its_tests() {
     let code = fs::read(target_dir().join(format!("{CRATE}.wasm"))).unwrap();
     let mut sim = Sim::code(&code).unwrap();
     let session = sim.session(&[]);
-    // The third command is a mistake of the caller. New projects have the feature `strict`, which refuses an unknown
-    // field in an argument.
+    // The third command is a mistake of the caller. A module refuses an unknown field in an argument.
     for (command, cause) in [
         (r#"{"withdraw":{"amount":5}}"#, "attempt to subtract with overflow"),
         (r#"{"withdraw":{"amount":0}}"#, "nothing to withdraw"),

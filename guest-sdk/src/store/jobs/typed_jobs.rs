@@ -326,7 +326,7 @@ impl<J: Payload, R: Payload> TypedJobs<J, R> {
             Some(json) if wants_result => json.get(),
             _ => "null",
         };
-        let result = read_result::<M, R>(json.as_bytes())
+        let result = read_result::<R>(json.as_bytes())
             .map_err(|malformed| Error::malformed_payload("result", &malformed))?;
         if !report.later {
             return self.complete(cx, job, result);
@@ -426,14 +426,11 @@ impl<J: Payload, R: Payload, M: Module> JobsInterface<M> for TypedJobs<J, R> {
     }
 }
 
-/// Decodes a worker's result. Fails if that would round a number. With the feature `strict`, it also fails if that
-/// would drop a field.
-fn read_result<M: Module, R: Payload>(json: &[u8]) -> Result<R, Malformed> {
+/// Decodes a worker's result. Fails if that would round a number, or drop a field.
+fn read_result<R: Payload>(json: &[u8]) -> Result<R, Malformed> {
     let result = from_json(json)?;
     check_numbers(json, &result)?;
-    if M::__IS_STRICT {
-        check_fields(json, &result)?;
-    }
+    check_fields(json, &result)?;
     Ok(result)
 }
 

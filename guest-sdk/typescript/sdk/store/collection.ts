@@ -13,7 +13,7 @@ import { fit } from "../types/fit.ts";
 import { BAD, type Bad, reason, wrongType } from "../types/mismatch.ts";
 import { Kind, OTHER, type Shape } from "../types/shape.ts";
 import type { AnyType, KeyCodec, KeyType } from "../types/type.ts";
-import { convertWhole, refusingUnknown } from "../types/unknown-fields.ts";
+import { refusingUnknown } from "../types/unknown-fields.ts";
 import type { Budget } from "./migration/budget.ts";
 import type { Span } from "./range.ts";
 import type { CapabilityList } from "./session-hooks.ts";
@@ -221,7 +221,7 @@ export function valuesOf<V>(name: string, type: AnyType<V>): Values<V> {
     let json: unknown;
     fit.isStoring = true;
     try {
-      json = convertWhole(write, value, `a write to ${name}`);
+      json = refusingUnknown(write, value);
     } finally {
       fit.isStoring = false;
     }

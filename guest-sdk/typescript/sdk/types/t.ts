@@ -71,7 +71,7 @@ export const t = {
   enum: <const S extends [string, ...string[]]>(...values: S): KeyType<S[number]> => oneOfStrings(values),
 
   /**
-   * An object with these fields. With `strict` in package.json, an argument or a write with another field is refused.
+   * An object with these fields. An argument or a write with another field is refused.
    */
   object: <F extends Fields>(fields: F): Type<ObjectOf<F>> & RequiredFields<RequiredNames<F>> =>
     object(fields),

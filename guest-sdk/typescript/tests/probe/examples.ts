@@ -9,7 +9,6 @@ import { type Context, item, type Json, jobs, map, type Type, t, table } from "q
 import { host } from "quorate/runtime";
 import { BAD } from "quorate/types/mismatch";
 import type { AnyType } from "quorate/types/type";
-import { project } from "quorate/types/unknown-fields";
 import { expect, expectError, record, throughStore } from "./checks.ts";
 import { compareRanges } from "./ranges.ts";
 
@@ -74,15 +73,6 @@ export const examples: Record<string, (cx: Context) => void> = {
     for (const [type, value] of cases) expect(throughStore(cx, type, value), value);
     const Tagged = t.union(t.object({ kind: t.literal("a") }), t.object({ kind: t.literal("b"), x: t.u8() }));
     expectError(() => throughStore(cx, Tagged, { kind: "a", x: 1 }), /unknown field `x`/);
-    // A project without the setting `strict` drops the unknown field.
-    project.isStrict = false;
-    try {
-      expect(throughStore(cx, Tagged, { kind: "a", x: 1 }), { kind: "a" });
-      const Size = t.union(t.object({ größe: t.u8() }), t.object({ länge: t.u8(), höhe: t.u8() }));
-      expectError(() => throughStore(cx, Size, { größe: 1, länge: 2 }), /`höhe`/);
-    } finally {
-      project.isStrict = true;
-    }
   },
 
   "numbers are read as their writer meant them"(cx) {

@@ -23,7 +23,7 @@ import { BAD, reason } from "../../types/mismatch.ts";
 import { kebabCase, object } from "../../types/object.ts";
 import { t } from "../../types/t.ts";
 import { type AnyType, encodeJson, type Infer } from "../../types/type.ts";
-import { convertWhole } from "../../types/unknown-fields.ts";
+import { refusingUnknown } from "../../types/unknown-fields.ts";
 import { type Values, valuesOf } from "../collection.ts";
 import type { EditOptions } from "../editable.ts";
 import type { CapabilityList } from "../session-hooks.ts";
@@ -134,7 +134,7 @@ class TypedScheduler<J, R> extends JobScheduler<J> {
     { job: id, result, error = "", later }: Infer<typeof Report>,
   ): void {
     const { returns } = this.options;
-    const value = (returns ? convertWhole(returns.read, result, `a result of ${this.name}`) : undefined) as R;
+    const value = (returns ? refusingUnknown(returns.read, result) : undefined) as R;
     if (value === BAD) throw malformedPayload("result", reason());
     if (!later) {
       this.finish(cx, job, value);
