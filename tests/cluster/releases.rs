@@ -3,7 +3,6 @@
 
 mod data;
 mod interfaces;
-mod larger_modules;
 mod projects;
 mod rolling;
 mod rolling_application;

@@ -1,37 +1,18 @@
-//! Compiles the programs of each release with today's crates. `cargo xtask freeze` adds a line at the end.
+//! Compiles frozen programs with today's crates. The program of the last release uses the whole API, and the modules of
+//! each release must store the same bytes. `cargo xtask freeze` adds a release.
 
 #![allow(clippy::unwrap_used, reason = "a failed test panics")]
 
-#[macro_use]
-extern crate quorate_tests;
+use quorate_guest::Error;
 
-use quorate_tests::declare;
-
-#[path = "0.1.0"]
+#[path = "0.1.6/api.rs"]
 #[allow(warnings, unused, unreachable_pub, clippy::all, reason = "it is frozen")]
-mod v0_1_0 {
-    mod client;
-    mod guest;
-    mod guest_common;
-    mod protocol;
-    mod sim;
-
-    /// `sim_common.rs` names a module by a path outside this directory.
-    macro_rules! concat {
-        ($_directory:expr, "/../modules/releases/386b63d/counter.wasm") => {
-            std::concat!(env!("CARGO_MANIFEST_DIR"), "/releases/0.1.1/modules/counter.wasm")
-        };
-    }
-    mod sim_common;
-}
+#[rustfmt::skip]
+mod api;
 
 #[path = "0.1.1"]
 #[allow(warnings, unused, unreachable_pub, clippy::all, reason = "it is frozen")]
 mod v0_1_1 {
-    mod client;
-    mod protocol;
-    mod sim;
-
     macro_rules! include_str {
         // The first line has the manifest of a module, which has gained a field.
         ("layout.txt") => {
@@ -39,13 +20,36 @@ mod v0_1_1 {
                 .replacen(r#""sdk":"#, r#""reports-time":true,"sdk":"#, 1)
                 .leak()
         };
-        // `guest.rs` reads the manifest of quorate-guest, by a path that is relative to that crate's tests.
-        ("../../Cargo.toml") => {
-            std::include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../guest-sdk/Cargo.toml"))
-        };
     }
-    mod guest;
     mod layout;
+}
+
+/// Deployed modules return these numbers, and stored responses contain them.
+#[test]
+fn error_codes_keep_their_numbers() {
+    let codes = [
+        Error::RESERVED,
+        Error::MALFORMED_PAYLOAD,
+        Error::MALFORMED_STATE,
+        Error::NOT_ENCODABLE,
+        Error::KEY_TOO_LONG,
+        Error::VALUE_TOO_LARGE,
+        Error::NO_MIGRATION,
+        Error::SEQUENCE_EXHAUSTED,
+        Error::NO_SESSION,
+        Error::NOT_UNIQUE,
+        Error::NOT_ASSIGNED,
+        Error::INVALID_CAPABILITY,
+    ];
+    assert!(codes.into_iter().eq(0xffff_0000..=0xffff_000b_u32));
+}
+
+#[test]
+fn features_keep_their_names() {
+    let manifest = include_str!("../../guest-sdk/Cargo.toml");
+    for feature in ["json-view", "postcard", "schema", "uuid"] {
+        assert!(manifest.contains(&format!("\n{feature} = [")), "{feature}");
+    }
 }
 
 /// Hides the time in the key of a free worker. It shifts between releases, because log entries and calls each take a
@@ -63,7 +67,6 @@ macro_rules! release {
         #[path = $version]
         #[allow(warnings, unused, unreachable_pub, clippy::all, reason = "it is frozen")]
         mod $name {
-            mod api;
             mod stored;
 
             #[test]

@@ -10,7 +10,6 @@
 pub mod authority;
 mod binary;
 mod cluster;
-pub mod declare;
 pub mod events;
 pub mod fuzz;
 pub mod judge;

@@ -3,6 +3,8 @@
 //! `cargo xtask freeze` records what a release writes and offers in `tests/releases/VERSION/`
 //! (docs/internals/releasing.md). [`Replay`] repeats the recorded commands and requests with this build, and
 //! [`missing`] compares the answers. [`withdrawn`] lists the names that may be missing.
+//!
+//! Tests of data read all [`versions`]. Tests of programs read only the [`last`] release.
 
 mod comparison;
 mod corrections;
@@ -57,25 +59,33 @@ pub fn versions_with(file: &str) -> Vec<String> {
     versions
 }
 
+/// Returns the version of the last release.
+///
+/// # Panics
+/// Panics if there is none.
+#[must_use]
+pub fn last() -> String {
+    versions().pop().expect("there is a release")
+}
+
 /// Returns the `quorate` of the last release. The first call builds it, as [`released_binary`] does.
 ///
 /// # Panics
 /// Panics if the git history lacks its commit, or if the build fails.
 #[must_use]
 pub fn last_binary() -> PathBuf {
-    let commit = texts("commit").pop().expect("there is a release");
-    let binary = released_binary(commit.trim()).expect("the last release can be built");
+    let binary =
+        released_binary(last_text("commit").trim()).expect("the last release can be built");
     binary.expect("the history has the last release")
 }
 
-/// Returns the text of this file in each frozen release.
+/// Returns the text of a file of the last release.
 ///
 /// # Panics
-/// Panics if a release lacks the file.
+/// Panics if the release lacks the file.
 #[must_use]
-pub fn texts(file: &str) -> Vec<String> {
-    let read = |version: &String| fs::read_to_string(directory(version).join(file));
-    versions().iter().map(read).collect::<Result<_, _>>().expect("each release has the file")
+pub fn last_text(file: &str) -> String {
+    fs::read_to_string(directory(&last()).join(file)).expect("the last release has the file")
 }
 
 /// Unpacks a `.tar.xz` file into a directory.

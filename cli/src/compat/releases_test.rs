@@ -1,9 +1,9 @@
-//! Checks that the command line and the names of errors are compatible with each release.
+//! Checks that the command line and the names of errors are compatible with the last release.
 //!
 //! The files in `tests/releases/` come from the help and the explanations that the
-//! released programs printed. They never change. Hidden aliases count, so a renamed flag passes only if its old name works.
+//! released program printed. They never change. Hidden aliases count, so a renamed flag passes only if its old name works.
 //!
-//! A *fact* is one line about the command line, such as `quorate call --hex takes a value`. Each fact of a release must
+//! A *fact* is one line about the command line, such as `quorate call --hex takes a value`. Each fact of the release must
 //! still hold.
 
 use std::collections::BTreeSet;
@@ -81,14 +81,8 @@ fn details_of(argument: &clap::Arg) -> Vec<String> {
 #[test]
 fn released_commands_flags_variables_defaults_and_values_exist() {
     let current = facts_of(Cli::command());
-    let old_syntax = facts_of(OldCli::command());
-    let releases = release::texts("command-line.txt");
-    // `OldCli` is a second parser, for old syntax that `Cli` no longer accepts. It excuses only facts of the first
-    // release. All other facts must hold for `Cli` itself.
-    let of_first_release = releases[0].lines().filter(|fact| !old_syntax.contains(*fact));
-    let of_later_releases = releases[1..].iter().flat_map(|file| file.lines());
-    let released =
-        of_first_release.chain(of_later_releases).filter(|fact| !withdrawn::is_usage(fact));
+    let text = release::last_text("command-line.txt");
+    let released = text.lines().filter(|fact| !withdrawn::is_usage(fact));
     let missing: Vec<_> = released.filter(|fact| !current.contains(*fact)).collect();
     assert!(missing.is_empty(), "released, and now gone: {missing:#?}");
 }
@@ -96,7 +90,7 @@ fn released_commands_flags_variables_defaults_and_values_exist() {
 /// Fails if a command has gained a required argument, or no longer accepts a form of a value.
 #[test]
 fn released_examples_are_accepted() {
-    for line in release::texts("examples.jsonl").iter().flat_map(|file| file.lines()) {
+    for line in release::last_text("examples.jsonl").lines() {
         let words: Vec<String> = serde_json::from_str(line).expect("a list of words");
         if withdrawn::is_usage(&words.join(" ")) {
             continue;
@@ -109,7 +103,7 @@ fn released_examples_are_accepted() {
 
 #[test]
 fn released_errors_keep_their_names_and_exit_codes() {
-    for line in release::texts("errors.txt").iter().flat_map(|file| file.lines()) {
+    for line in release::last_text("errors.txt").lines() {
         // A line has the name of an error, and perhaps its exit code.
         let (name, exit) = line.split_once(' ').unwrap_or((line, ""));
         let page = explain::page(name).unwrap_or_else(|| panic!("the error {name} is gone"));

@@ -1,4 +1,4 @@
-//! Tests the replicated list of clients when nodes fail, lose their data, are restored, or run an older release.
+//! Tests the replicated list of clients when nodes fail, lose their data, or are restored.
 //!
 //! The setup and most helpers are in `access.rs`. *The list* is the one that `quorate access` changes. *The file* is
 //! a node's own file `clients`. The number in `assert_fails` is the exit code: 1 if the cluster refuses a change, and 5
@@ -10,9 +10,7 @@
 use std::fs;
 
 use quorate_protocol::NodeId;
-use quorate_tests::{
-    Cluster, Process, Settings, quorate_binary, released_binary, wait_for, wait_until,
-};
+use quorate_tests::{Cluster, Process, Settings, wait_until};
 
 use super::*;
 
@@ -350,47 +348,4 @@ async fn repaired_cluster_keeps_the_list() {
     .await;
     assert_admitted(&cluster, &[NodeId(1)], "shop", true).await;
     assert_admitted(&cluster, &[NodeId(1)], "keys/billing", false).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "soak"]
-async fn node_of_the_last_release_is_named() {
-    let commit = include_str!("../../releases/0.1.2/commit");
-    let old = released_binary(commit.trim()).unwrap().expect("the history has the release");
-    let new = quorate_binary();
-    let settings = Settings { binary: Some(old), secure: true, http: true, ..Settings::default() };
-    let mut cluster = Cluster::start_with(settings).await.unwrap();
-    let run_new = |cluster: &Cluster, line: &str| {
-        let mut command = Command::new(&new);
-        command.args(line.split(' ')).current_dir(cluster.folder());
-        command.env("QUORATE_ENDPOINTS", cluster.endpoints().join(","));
-        command.env("QUORATE_IDENTITY", "keys/admin").output().unwrap()
-    };
-
-    // A leader of the old release cannot make the change, and the new CLI reports its address.
-    let revoke = "access revoke billing --timeout 60s";
-    let leader = cluster.wait_for_leader().await.unwrap();
-    let address = cluster.admin_address(leader).to_string();
-    assert_fails(&run_new(&cluster, revoke), 1, &["node-too-old", &address]);
-
-    // Upgrade one node after another.
-    for node in cluster.ids() {
-        cluster.stop_node(node).await.unwrap();
-        cluster.set_binary(node, &new);
-        cluster.restart_node(node).unwrap();
-        cluster.wait_until_ready(node).await.unwrap();
-        // Only node 3 is old now. Even a leader of the new release refuses the change.
-        if node == NodeId(2) {
-            // `cluster lead 1` makes the upgraded node 1 the leader.
-            let leads = async || run_new(&cluster, "cluster lead 1").status.success().then_some(());
-            wait_for("node 1 leads", leads).await.unwrap();
-            assert_fails(&run_new(&cluster, revoke), 1, &["node-too-old", "node 3 has an older"]);
-            // Nodes compare the hashes of their files `clients`, and are unhealthy if these differ. So a healthy
-            // cluster shows that both releases compute the same hash.
-            wait_until("healthy", async || run_new(&cluster, "cluster status").status.success())
-                .await;
-        }
-    }
-    succeeded(run_new(&cluster, revoke));
-    assert_admitted(&cluster, &cluster.ids(), "keys/billing", false).await;
 }

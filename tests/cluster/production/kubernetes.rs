@@ -107,12 +107,12 @@ fn restore_leaves_the_old_volumes_of_five_pods_alone() {
 
 #[test]
 #[ignore = "soak"]
-fn three_pods_are_upgraded_from_the_chart_of_0_1_3() {
+fn three_pods_are_upgraded_from_the_chart_of_the_last_release() {
     run("upgrades", 3, &CONTAINERS);
 }
 
 #[test]
 #[ignore = "soak"]
-fn five_pods_are_upgraded_from_the_chart_of_0_1_3() {
+fn five_pods_are_upgraded_from_the_chart_of_the_last_release() {
     run("upgrades", 5, &CONTAINERS);
 }

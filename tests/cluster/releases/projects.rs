@@ -1,4 +1,5 @@
-//! Each release has created a TypeScript project. Checks that these projects still work with the current CLI.
+//! Each release has created a TypeScript project. Checks that a new build of each project stores the same bytes, and
+//! that the project of the last release also builds with its own library.
 //!
 //! Each project is in `tests/releases/VERSION/project.tar.xz`, with its own copy of the library. Its module calls
 //! each function of the library, `tests/names.ts` names each export, and its test compares answers and stored bytes
@@ -11,6 +12,8 @@ use quorate_tests::release;
 use crate::typescript::project::{Project, succeeded};
 
 const MODULE: &str = "src/module.ts";
+/// Names each export of the library. Only the names of the last release must stay.
+const NAMES: &str = "tests/names.ts";
 /// The test in each project that compares answers and stored bytes with those of its release.
 const FROZEN_TEST: &str = "tests/stored.test.ts";
 /// Compares stored data, but ignores the time in the key of a free worker. That time shifts after a deployment and
@@ -23,26 +26,6 @@ function same(actual: string[], expected: string[]): void {
 "#;
 /// The CLI prints this for a project whose copy of the library is outdated.
 const WARNING: &str = "hint: run `quorate module update-sdk`";
-/// A module that stores a person in a type without the field `last`, and so drops that field.
-const DROPPING: &str = r#"
-import { command, defineModule, item, t } from "quorate";
-const name = item("name", t.object({ first: t.string() }));
-const args = { person: t.object({ first: t.string(), last: t.string() }) };
-export default defineModule({ commands: { set: command({ args, handler: (cx, { person }) => name.set(cx, person) }) } });
-"#;
-/// Expects that unknown fields are dropped and logged, and not refused.
-const DROPPING_TEST: &str = r#"
-import assert from "node:assert/strict";
-import { test } from "node:test";
-import { simulate } from "quorate/test";
-import dropping from "./modules/dropping.ts";
-test("drops and logs", async () => {
-  const sim = await simulate(dropping, { module: "dropping" });
-  await sim.send("call", '{"set":{"person":{"first":"a","last":"b","age":1}}}');
-  assert.equal((await sim.data())[0]?.[1], '{"first":"a"}');
-  assert.match(JSON.stringify(sim.logs), /unknown field `person.age`.*unknown field `last`/);
-});
-"#;
 
 /// Unpacks the project of a release.
 fn project(version: &str) -> Project {
@@ -51,6 +34,9 @@ fn project(version: &str) -> Project {
     let test = test.replace("assert.deepEqual(await transcript(", "same(await transcript(");
     let test = test.replace("assert.deepEqual(lines, ", "same(lines, ");
     fs::write(project.path(FROZEN_TEST), test + SAME_EXCEPT_MICROSECONDS).unwrap();
+    if version != release::last() {
+        fs::remove_file(project.path(NAMES)).unwrap();
+    }
     project
 }
 
@@ -83,12 +69,10 @@ fn with_corrected_revenue(recorded: &str) -> String {
 
 #[test]
 #[ignore = "tools"]
-fn released_projects_build_with_their_own_library() {
-    for version in release::versions_with("project.tar.xz") {
-        let project = project(&version);
-        let built = succeeded(&mut project.quorate(&["module", "build"]));
-        assert!(version != "0.1.2" || built.contains(WARNING), "{built}");
-    }
+fn project_of_the_last_release_builds_with_its_own_library() {
+    let project = project(&release::last());
+    let built = succeeded(&mut project.quorate(&["module", "build"]));
+    assert!(built.contains(WARNING), "{built}");
 }
 
 #[test]
@@ -103,28 +87,21 @@ fn released_projects_store_the_same_bytes_with_the_new_library() {
 }
 
 #[test]
-#[ignore = "tools"]
-fn released_project_that_drops_a_field_keeps_working_and_is_told() {
-    let project = project("0.1.3");
-    update(&project);
-    project.write("tests/modules/dropping.ts", DROPPING);
-    project.write("tests/dropping.test.ts", DROPPING_TEST);
-    let tested = succeeded(&mut project.quorate(&["module", "test"]));
-    assert!(tested.contains("drops and logs") && tested.contains("\"strict\": true"), "{tested}");
-}
-
-#[test]
 #[ignore = "soak"]
 fn new_builds_of_released_projects_replace_the_released_ones() {
     for version in release::versions_with("project.tar.xz") {
         let project = project(&version);
-        // Test twice: with the project's own library, and after `update-sdk` with the new one.
-        for _library in ["its own", "the new one"] {
-            let mut test = project.quorate(&["module", "test"]);
-            // With this variable, the frozen test also deploys the new build over the data of the released one.
-            let tested = succeeded(test.env("QUORATE_REPLACE_RELEASED", "1"));
-            assert!(tested.contains("with the data of the other"), "{tested}");
-            update(&project);
+        if version == release::last() {
+            replace_released_module(&project);
         }
+        update(&project);
+        replace_released_module(&project);
     }
+}
+
+fn replace_released_module(project: &Project) {
+    let mut test = project.quorate(&["module", "test"]);
+    // With this variable, the frozen test also deploys the new build over the data of the released one.
+    let tested = succeeded(test.env("QUORATE_REPLACE_RELEASED", "1"));
+    assert!(tested.contains("with the data of the other"), "{tested}");
 }

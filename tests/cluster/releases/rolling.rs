@@ -1,17 +1,14 @@
-//! A cluster of release 0.1.1 (commit 386b63d) is upgraded node by node, while clients increment a counter.
+//! A cluster of the last release is upgraded node by node, while clients increment a counter: in a session, over HTTP,
+//! and with the old CLI.
 //!
-//! Unlike the last release, it has lower feature levels, an older revision of the session protocol, and fewer kinds
-//! of calls between nodes. A *feature level* is a version of the replicated behaviour. The leader raises it once all
-//! nodes support the new one.
+//! A *feature level* is a version of the replicated behaviour. The leader raises it once all nodes support the new one.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use quorate_client::Client;
 use quorate_client::protocol::NodeId;
-use quorate_tests::{
-    Cluster, Settings, quorate_binary, released_binary, skipped, wait_for, wait_until,
-};
+use quorate_tests::{Cluster, Settings, quorate_binary, release, wait_for, wait_until};
 
 use crate::http;
 
@@ -19,15 +16,11 @@ const ADD: &str = r#"{"add":1}"#;
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "soak"]
-async fn cluster_of_386b63d_is_upgraded_node_by_node_under_load() {
-    let Some(old) = released_binary("386b63d").unwrap() else {
-        return skipped("the history of this repository lacks commit 386b63d");
-    };
+async fn cluster_of_the_last_release_is_upgraded_node_by_node_under_load() {
+    let old = release::last_binary();
     let new = quorate_binary();
     let (module, binary) = ("counter".to_owned(), Some(old.clone()));
-    // That release lacks `cluster.form`, and always forms a cluster.
-    let settings =
-        Settings { module, binary, http: true, cluster: String::new(), ..Settings::default() };
+    let settings = Settings { module, binary, http: true, ..Settings::default() };
     let mut cluster = Cluster::start_with(settings).await.unwrap();
     let client = Client::builder(cluster.endpoints()).connect().await.unwrap();
     let session_commands = AtomicU64::new(0);
@@ -83,8 +76,10 @@ struct Upgrade<'a> {
 
 impl Upgrade<'_> {
     fn has_raised_levels(&self) -> bool {
-        let mut logs = self.cluster.ids().into_iter().map(|node| self.cluster.log(node));
-        logs.any(|log| log.contains("raised the feature levels"))
+        let level = format!("core: {}", quorate_core::levels::NEWEST);
+        let is_raise =
+            |line: &str| line.contains("raised the feature levels") && line.contains(&level);
+        self.cluster.ids().into_iter().any(|node| self.cluster.log(node).lines().any(is_raise))
     }
 
     async fn restart(&mut self, node: NodeId, binary: &Path) {

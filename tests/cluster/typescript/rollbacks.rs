@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::process::Command;
 
 use quorate_protocol::NodeId;
-use quorate_tests::{Cluster, Settings, quorate_binary, released_binary, wait_until};
+use quorate_tests::{Cluster, Settings, quorate_binary, release, wait_until};
 use rand_chacha::ChaCha12Rng;
 use rand_core::{Rng as _, SeedableRng as _};
 use serde_json::json;
@@ -155,8 +155,7 @@ async fn rollback_succeeds_unless_the_deployment_has_closed_the_way_back() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "soak"]
 async fn node_of_the_last_release_follows_deployments_and_rollbacks() {
-    let commit = include_str!("../../releases/0.1.6/commit");
-    let old = released_binary(commit.trim()).unwrap().expect("the history has the release");
+    let old = release::last_binary();
     let settings =
         Settings { binary: Some(old), module: "counter".to_owned(), ..Settings::default() };
     let mut cluster = Cluster::start_with(settings).await.unwrap();

@@ -13,15 +13,7 @@ struct Correction {
 /// that release wrongly admitted her again. The right answer has her among the revoked clients instead.
 const RESTORE_OF_SEATS: &str = "backup restore --from archive --key archive.key --entry $LAST";
 
-/// The end of a command for the work queue of 0.1.0, which traps unless the caller names a session.
-const SUBMIT_OF_0_1_0: &str = r#"\"version\":\"v1\",\"payload\":\"a\"}}"#;
-
 const CORRECTIONS: &[Correction] = &[
-    Correction {
-        step: SUBMIT_OF_0_1_0,
-        wrong: r#"}}","code""#,
-        right: r#"}} --session $SESSION:$SECRET","code""#,
-    },
     Correction {
         step: RESTORE_OF_SEATS,
         wrong: r#"{"added-by":"admin","from":"cluster","name":"alice","public-key":"","rights":"viewer"},"#,
@@ -67,11 +59,4 @@ pub(super) fn correct(line: &str) -> String {
     let corrections = CORRECTIONS.iter().filter(|correction| line.contains(correction.step));
     corrections
         .fold(line.to_owned(), |line, correction| line.replace(correction.wrong, correction.right))
-}
-
-/// Returns the step that the correction of `line` needs before it, if any.
-pub(super) fn step_before(line: &str) -> Option<&'static str> {
-    const NEW_SESSION: &str =
-        r#"{"run":"session new","save":{"SESSION":"/id","SECRET":"/secret"},"code":0,"answer":{}}"#;
-    if line.contains(SUBMIT_OF_0_1_0) { Some(NEW_SESSION) } else { None }
 }

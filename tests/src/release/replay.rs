@@ -52,7 +52,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::comparison::{families, has_values_of, missing};
-use super::corrections::{correct, step_before};
+use super::corrections::correct;
 use super::{MODULES, unpack};
 use crate::tls::operator_client;
 use crate::{Cluster, DEADLINE, Settings, free_ports, quorate, wait_for};
@@ -107,9 +107,6 @@ impl Replay {
         let (setup, steps) = text.split_once('\n').unwrap();
         let mut replay = Self::start(&parse(setup), recording, None).await;
         for step in steps.lines() {
-            if let Some(earlier) = step_before(step) {
-                replay.check(earlier, recording).await;
-            }
             replay.check(step, recording).await;
         }
     }

@@ -19,15 +19,10 @@ enum Name<'a> {
 }
 
 const WITHDRAWN: &[Name<'static>] = &[
-    // Nodes do not relay the messages of clients.
-    Metric("quorate_relays_open"),
-    Metric("quorate_relayed_connections"),
-    Metric("quorate_relay_messages_dropped"),
     // Second names, from 0.1.0.
     Metric("quorate_module_upgrades"),
     Metric("quorate_module_upgrade_duration_seconds"),
     ConfigKey("raft", "checkpoint-interval"),
-    Field("/checkpoint"),
     Field("/limits/least"),
     Field("/limits/most"),
     Field("/in-force"),
@@ -36,9 +31,6 @@ const WITHDRAWN: &[Name<'static>] = &[
     Field("/way"),
     Field("/replay/unfaithful"),
     Field("/replay/cut"),
-    Field("/replay/differences/index"),
-    Field("/replay/differences/position"),
-    Usage("quorate module deploy --plan"),
     // Join tokens, which seats replace.
     ConfigKey("cluster", "join"),
     // Nodes wait for `quorate cluster form` by default.

@@ -6,10 +6,9 @@
 use std::fs;
 use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
-use std::path::PathBuf;
 use std::process::Command;
 
-use quorate_tests::{Cluster, Settings, release, released_binary, succeed};
+use quorate_tests::{Cluster, Settings, succeed};
 
 use super::super::environment::Environment;
 use super::project::{Project, prebuilt, source};
@@ -53,31 +52,17 @@ async fn generated_clients_use_the_tls_of_a_node_and_close_their_sessions() {
 #[tokio::test]
 #[ignore = "soak"]
 async fn concurrent_calls_share_requests() {
-    let batches = count_batches(None).await;
-    // The programs make thousands of calls. The exact number of their batches depends on timing.
-    assert!((50..150).contains(&batches), "{batches}");
-}
-
-#[tokio::test]
-#[ignore = "soak"]
-async fn calls_go_alone_to_a_node_that_is_too_old() {
-    let commit = fs::read_to_string(release::directory("0.1.2").join("commit")).unwrap();
-    let old = released_binary(commit.trim()).unwrap().expect("the history has the release");
-    assert_eq!(count_batches(Some(old)).await, 0);
-}
-
-/// Runs programs with many concurrent calls, against a node of this `binary` or of the current code. Returns the
-/// number of batches that the node has accepted at `/v1/calls`.
-async fn count_batches(binary: Option<PathBuf>) -> u64 {
     let project = Project::new();
     project.generate("client", &prebuilt("counter"), &[]);
     project.copy(&["gathering.ts", "gathering.py"]);
     let module = "counter".to_owned();
-    let settings = Settings { nodes: 1, http: true, module, binary, ..Settings::default() };
+    let settings = Settings { nodes: 1, http: true, module, ..Settings::default() };
     let cluster = Cluster::start_with(settings).await.unwrap();
     project.check_and_run("gathering", &urls(&cluster));
     let metrics = cluster.metrics(cluster.ids()[0]).await.unwrap();
-    metrics.get("quorate_http_requests_total{route=\"calls\",status=\"200\"}")
+    let batches = metrics.get("quorate_http_requests_total{route=\"calls\",status=\"200\"}");
+    // The programs make thousands of calls. The exact number of their batches depends on timing.
+    assert!((50..150).contains(&batches), "{batches}");
 }
 
 #[test]

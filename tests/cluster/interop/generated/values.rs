@@ -9,7 +9,7 @@ use std::fs;
 use quorate_tests::{Cluster, Settings, succeed};
 
 use super::super::environment::Environment;
-use super::project::{Project, prebuilt};
+use super::project::Project;
 use super::random::Module;
 use super::urls;
 
@@ -71,28 +71,13 @@ async fn clients_of_random_schemas_compile_and_carry_every_value() {
 
 #[tokio::test]
 #[ignore = "soak"]
-async fn programs_for_released_clients_work_with_these_and_with_new_ones() {
+async fn loose_clients_refuse_a_number_that_they_would_round() {
     let project = Project::new();
-    // The clients that release 0.1.1 generated, and programs that use them.
-    let release = quorate_tests::release::directory("0.1.1").join("clients");
-    for file in fs::read_dir(&release).unwrap() {
-        project.copy(&[file.unwrap().path().to_str().unwrap()]);
-    }
+    project.copy(&["shop.json", "limits.ts", "limits.py"]);
     let shop = write_echo(&project, "shop.wasm", "shop", "shop.json");
-    let clusters = [start("kv").await, start("work-queue").await, start(&shop).await];
-    let urls: Vec<String> = clusters.iter().flat_map(urls).collect();
-    project.check_and_run("main", &urls);
-
-    // The same programs work with newly generated clients.
-    project.generate("kv", &prebuilt("kv"), &[]);
-    project.generate("work_queue", &prebuilt("work-queue"), &[]);
     project.generate("shop", &shop, &[]);
-    project.check_and_run("main", &urls);
-
-    project.copy(&["limits.ts", "limits.py"]);
-    // Each cluster has one node, and `shop` runs in the last cluster.
-    let shop_urls = &urls[2..];
-    project.check_and_run("limits", shop_urls);
+    let cluster = start(&shop).await;
+    project.check_and_run("limits", &urls(&cluster));
 }
 
 /// Returns a project with `bank.wasm`, and the programs that check its results.

@@ -807,8 +807,10 @@ def restores_with_key(operator: Operator, archive: Path) -> None:
 
 
 def upgrades(host: Host, pods: int) -> None:
-    """Upgrades a release that has the chart of 0.1.3. Both charts run the same image."""
-    commit = (SOURCES / "tests/releases/0.1.3/commit").read_text().strip()
+    """Upgrades an installation that has the chart of Quorate's last release. Both charts run the same image."""
+    commits = SOURCES.glob("tests/releases/*/commit")
+    last = max(commits, key=lambda file: [int(number) for number in file.parent.name.split(".")])
+    commit = last.read_text().strip()
     Path("old").mkdir()
     run("git", "-C", SOURCES, "archive", "--output", Path("old.tar").absolute(), commit, "packaging")
     run("tar", "-xf", "old.tar", "-C", "old")
@@ -829,14 +831,7 @@ def upgrades(host: Host, pods: int) -> None:
     operator.type("apply --reuse-values && kubectl -n shop rollout status statefulset/orders")
     wait_for_members(host, seats(pods))
     assert addresses.isdisjoint(host.services["orders"])
-    # Pods of 0.1.3 mount the ConfigMap `orders-config`, and need it until the rollout replaces them. So the new chart
-    # leaves it as it was installed, without the new setting.
-    assert host.api.objects("configmaps")["orders-config"]["data"] == {"quorate.toml": ""}
-
-    # The operator may now delete that ConfigMap. The next upgrade must not bring it back.
-    operator.type("kubectl -n shop delete configmap orders-config")
     operator.follow("Upgrade")
-    assert "orders-config" not in host.api.objects("configmaps")
     assert host.claims == claims and not host.restarts, host.restarts
     writer.stop()
 

@@ -1,15 +1,13 @@
-//! Tests that the configuration keys of each release still work, in a file and as environment variables.
+//! Tests that the configuration keys of the last release still work, in a file and as environment variables.
 //!
-//! The keys come from the `default.toml` of each release.
+//! The keys come from its `default.toml`.
 
 use std::time::Duration;
 
 use quorate_node::config::{Config, Error, Layers, environment, load};
-use quorate_tests::release::withdrawn;
+use quorate_tests::release::{self, withdrawn};
 use quorate_tests::{Cluster, Settings};
 use serde_json::Value;
-
-use super::golden;
 
 /// The keys of the table `users` have an effect only together with these.
 const NEEDED_FOR_USERS: [(&str, &str); 3] = [
@@ -55,31 +53,29 @@ fn without_withdrawn_keys(text: &str) -> String {
 
 #[test]
 fn every_released_key_works_in_a_file_and_as_a_variable() {
-    for release in quorate_tests::release::versions() {
-        let text = golden(&release, "default.toml");
-        read(&without_withdrawn_keys(&text), &[]).unwrap();
-        assert!(keys(&text).len() >= 29);
-        for (table, key, value) in keys(&text) {
-            if withdrawn::is_config_key(table, key) {
-                continue;
-            }
-            // The key `b-c` in the table `a` has the variable `QUORATE_A__B_C`.
-            let name = format!("QUORATE_{}__{key}", table.replace('.', "__"));
-            let name = name.replace('-', "_").to_uppercase();
-            // A key of `users` needs those variables, except for its own, which would override the file.
-            let needed =
-                NEEDED_FOR_USERS.into_iter().filter(|entry| table == "users" && entry.0 != name);
-            let mut variables: Vec<_> = needed.collect();
-            // Make the path absolute. A relative path would be resolved differently in a file and in a variable.
-            let value = value.replace("jwks.json", "/jwks.json");
-            let from_file = read(&format!("[{table}]\n{key} = {value}\n"), &variables).unwrap();
-            // A variable cannot have a list.
-            if !value.starts_with('[') {
-                // A variable has neither the quotes of TOML, nor its `_` between digits.
-                let value = value.trim_matches('"').replace('_', "");
-                variables.push((&name, &value));
-                assert_eq!(read("", &variables).unwrap(), from_file, "{release}: {name}");
-            }
+    let text = release::last_text("default.toml");
+    read(&without_withdrawn_keys(&text), &[]).unwrap();
+    assert!(keys(&text).len() >= 29);
+    for (table, key, value) in keys(&text) {
+        if withdrawn::is_config_key(table, key) {
+            continue;
+        }
+        // The key `b-c` in the table `a` has the variable `QUORATE_A__B_C`.
+        let name = format!("QUORATE_{}__{key}", table.replace('.', "__"));
+        let name = name.replace('-', "_").to_uppercase();
+        // A key of `users` needs those variables, except for its own, which would override the file.
+        let needed =
+            NEEDED_FOR_USERS.into_iter().filter(|entry| table == "users" && entry.0 != name);
+        let mut variables: Vec<_> = needed.collect();
+        // Make the path absolute. A relative path would be resolved differently in a file and in a variable.
+        let value = value.replace("jwks.json", "/jwks.json");
+        let from_file = read(&format!("[{table}]\n{key} = {value}\n"), &variables).unwrap();
+        // A variable cannot have a list.
+        if !value.starts_with('[') {
+            // A variable has neither the quotes of TOML, nor its `_` between digits.
+            let value = value.trim_matches('"').replace('_', "");
+            variables.push((&name, &value));
+            assert_eq!(read("", &variables).unwrap(), from_file, "{name}");
         }
     }
 }
@@ -102,7 +98,7 @@ fn old_name_of_the_check_interval_is_the_same_setting() {
 
 #[tokio::test]
 async fn node_starts_with_the_largest_memory_of_ed451dc() {
-    let module = quorate_tests::release::directory("0.1.1").join("modules/counter-c.wasm");
+    let module = release::directory("0.1.1").join("modules/counter-c.wasm");
     let module = module.display().to_string();
     let genesis = "memory-max = '4GiB'".to_owned();
     let settings = Settings { nodes: 1, module, genesis, ..Settings::default() };

@@ -1,4 +1,4 @@
-//! Repeats the recorded requests of each release at real nodes.
+//! Repeats the recorded requests of releases at real nodes.
 //!
 //! A *recording* is a file with CLI commands and HTTP requests, and the results that a release gave. The current code
 //! must give compatible results.
@@ -8,8 +8,8 @@ use quorate_tests::release::{self, Replay};
 /// These files have JSON lines too, but other tests read them.
 const NOT_RECORDINGS: [&str; 2] = ["examples.jsonl", "idempotency.jsonl"];
 
-/// Declares a test for each file of `tests/freeze/recordings/`, which runs it for all releases that have it. The
-/// tests need `tar` and `xz` for the modules and the data.
+/// Declares a test for each file of `tests/freeze/recordings/`, which runs it for all releases that have it. Only
+/// the last release has the recordings without data. The tests need `tar` and `xz` for the modules and the data.
 macro_rules! frozen {
     ($($name:ident: $recording:literal;)+) => {
         $(#[tokio::test]

@@ -6,10 +6,8 @@
 
 use std::fs;
 
-use quorate_tests::{Cluster, Settings};
+use quorate_tests::{Cluster, Settings, release};
 use serde_json::{Value, json};
-
-use super::golden;
 
 /// Sends the recorded commands of `client`, and looks for their hashes in the log file. `None` is an anonymous client.
 async fn check_hashes(client: Option<&str>) {
@@ -21,7 +19,7 @@ async fn check_hashes(client: Option<&str>) {
         let token = fs::read_to_string(cluster.keys().join(client).join("curve.key")).unwrap();
         format!("Authorization: Bearer {}\r\n", token.trim())
     });
-    let cases = golden("0.1.1", "idempotency.jsonl");
+    let cases = fs::read_to_string(release::directory("0.1.1").join("idempotency.jsonl")).unwrap();
     let cases = cases.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
     let cases: Vec<Value> = cases.filter(|case| case["client"] == json!(client)).collect();
     assert_eq!(cases.len(), 3);

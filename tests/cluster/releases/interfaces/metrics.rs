@@ -4,10 +4,8 @@ use quorate_runtime::metrics::{
     ClientName, Entry, File, Function, HttpOutcome, HttpRoute, InStage, LineClass, Metrics,
     ModuleInfo, Peer, Reason, RequestKind, RequestOutcome, Slug, TrapCode, UpgradeOutcome,
 };
-use quorate_tests::release::{families, missing};
+use quorate_tests::release::{self, families, missing};
 use serde_json::{Value, json};
-
-use super::golden;
 
 #[test]
 fn released_metrics_keep_their_names_types_and_labels() {
@@ -42,16 +40,14 @@ fn released_metrics_keep_their_names_types_and_labels() {
         module_traps: TrapCode { code: slug };
     }
     let current = families(&metrics.encode());
-    for release in quorate_tests::release::versions() {
-        let mut released = json!({});
-        // A line has the name, the type and the labels.
-        for line in golden(&release, "metrics.txt").lines() {
-            let mut words = line.split(' ');
-            let (name, kind) = (words.next().unwrap(), words.next().unwrap());
-            let labels: Value = words.map(|label| (label, true)).collect();
-            released[name] = json!({ "type": kind, "labels": labels });
-        }
-        // `missing` lists what the current metrics lack. That list must be empty.
-        assert_eq!(missing(&released, &current, ""), [""; 0], "{release}");
+    let mut released = json!({});
+    // A line has the name, the type and the labels.
+    for line in release::last_text("metrics.txt").lines() {
+        let mut words = line.split(' ');
+        let (name, kind) = (words.next().unwrap(), words.next().unwrap());
+        let labels: Value = words.map(|label| (label, true)).collect();
+        released[name] = json!({ "type": kind, "labels": labels });
     }
+    // `missing` lists what the current metrics lack. That list must be empty.
+    assert_eq!(missing(&released, &current, ""), [""; 0]);
 }

@@ -1,28 +1,23 @@
-//! Tests that the JSON types of the admin API let the CLI talk to nodes of earlier and later releases.
+//! Tests that the JSON types of the admin API let the CLI talk to nodes of the last release, and of later ones.
 //!
-//! The answers of earlier nodes were recorded for each release. For later nodes, the test adds unknown fields to them.
+//! The answers of the last release are recorded. For later nodes, the test adds unknown fields to them.
 
 use quorate_admin_api::{
     ActivatedModuleInfo, ActivationOptions, ApiError, DryRunReport, HashAt, Invitation, LimitsInfo,
     MemberStatus, ModuleLines, ModuleOverview, NewMember, Role, SessionPage, SnapshotInfo, Status,
     UploadedModuleInfo,
 };
-use quorate_tests::release::missing;
+use quorate_tests::release::{self, missing};
 use serde_json::{Value, from_value, json};
 
-use super::golden;
-
-/// Returns the recorded answers of all releases to a request, such as `GET /v1/status`.
+/// Returns the recorded answers of the last release to a request, such as `GET /v1/status`.
 ///
 /// Failed answers are left out, except for `GET /v1/sessions/none`. That request always fails, and so serves as the
 /// example of an error.
 fn answers(request: &str) -> Vec<Value> {
-    let files = quorate_tests::release::versions()
-        .into_iter()
-        .map(|version| ["kv.jsonl", "modules.jsonl", "members.jsonl"].map(|f| golden(&version, f)));
-    let files: Vec<_> = files.collect();
+    let files = ["kv.jsonl", "modules.jsonl", "members.jsonl"].map(release::last_text);
     // Each line records one step. A step for the admin API has its request in `admin`, and its HTTP status in `code`.
-    let steps = files.iter().flatten().flat_map(|file| file.lines());
+    let steps = files.iter().flat_map(|file| file.lines());
     let steps = steps.map(|line| serde_json::from_str::<Value>(line).unwrap());
     let steps = steps.filter(|step| {
         let path = step["admin"].as_str().and_then(|line| line.split('?').next());
@@ -80,21 +75,6 @@ fn answers_of_earlier_and_later_nodes_are_read() {
         "POST /v1/snapshots": SnapshotInfo,
     }
     assert_eq!(from_value::<Role>(json!("witness")).unwrap(), Role::Unknown);
-}
-
-/// A renamed field is read under either name, and written under both. `checkpoint` and `cut` are the old names.
-#[test]
-fn optional_fields_have_both_names() {
-    let mut status = answers("GET /v1/status").remove(0);
-    let check = json!({ "index": "7", "outcome": "agrees" });
-    status["checkpoint"] = check.clone();
-    let status = json!(from_value::<Status>(status).unwrap());
-    assert_eq!([&status["checkpoint"], &status["consistency-check"]], [&check; 2]);
-
-    let mut report = answers("POST /v1/modules/dry-run").remove(0);
-    report["replay"]["stopped-because"] = "why".into();
-    let replay = &json!(from_value::<DryRunReport>(report).unwrap())["replay"];
-    assert_eq!([&replay["cut"], &replay["stopped-because"]], ["why"; 2]);
 }
 
 #[test]

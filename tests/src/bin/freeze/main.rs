@@ -102,20 +102,24 @@ async fn main() -> Result<()> {
     libraries::freeze_rust(&release)?;
     libraries::freeze_typescript(&release)?;
 
+    let previous = release::last();
     copy_directory(&release.frozen, &destination)?;
-    register_programs(version)?;
+    register_programs(&previous, version)?;
     eprintln!("froze {version} in {}", destination.display());
     Ok(())
 }
 
 /// Adds the release to `tests/releases/programs.rs`, so that the tests compile its frozen Rust programs.
-fn register_programs(version: &str) -> Result<()> {
+/// Its `api.rs` replaces that of the `previous` release.
+fn register_programs(previous: &str, version: &str) -> Result<()> {
     let programs = release::directory("programs.rs");
     let line = format!("release!(v{}, \"{version}\");\n", version.replace('.', "_"));
     let text = fs::read_to_string(&programs)?;
+    let mut text = text.replace(&format!("{previous}/api.rs"), &format!("{version}/api.rs"));
     if !text.contains(&line) {
-        fs::write(programs, text + &line)?;
+        text += &line;
     }
+    fs::write(programs, text)?;
     Ok(())
 }
 

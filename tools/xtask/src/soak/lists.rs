@@ -25,7 +25,6 @@ pub(super) const CI: &[&str] = &[
     "interop::generated::live::clients_agree_with_a_model",
     "interop::generated::faults::",
     "interop::generated::values::clients_of_random_schemas",
-    "interop::generated::values::programs_for_released_clients",
     "interop::generated::released::",
     "interop::generated::connections::generated_clients_say_not_applied",
     "interop::generated::streams_of_generated_clients",
@@ -61,8 +60,6 @@ pub(super) const SIMULATION: &str = "simulation::many_seeds";
 pub(super) const LONGEST: &[&str] = &[
     "templates::",
     "releases::rolling",
-    "access::recovery::node_of_the_last_release",
-    "interop::generated::connections::calls_go_alone",
     "typescript::library_passes_its_tests",
     SIMULATION,
     "production::",
@@ -74,14 +71,8 @@ pub(super) const LONGEST: &[&str] = &[
 pub(super) const GROUPS: &[&[&str]] = &[
     // These share a directory, and would wait for its lock.
     &["templates::"],
-    // These may have to build an earlier release of Quorate.
-    &[
-        "releases::rolling",
-        "releases::larger_modules::",
-        "typescript::rollbacks::node_of_the_last_release",
-        "access::recovery::node_of_the_last_release",
-        "interop::generated::connections::calls_go_alone",
-    ],
+    // These may have to build the last release of Quorate.
+    &["releases::rolling", "typescript::rollbacks::node_of_the_last_release"],
     // Each of these starts a control plane of Kubernetes.
     &["production::kubernetes::"],
 ];
