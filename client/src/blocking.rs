@@ -17,8 +17,6 @@ use std::sync::Arc;
 use quorate_protocol::{RequestId, SessionId, SessionSecret};
 use tokio::runtime::Runtime;
 
-#[doc(hidden)]
-pub use crate::compat::blocking::*;
 use crate::{
     AppliedCommand, CallError, ClientBuilder, CloseError, ConnectError, ConnectionState,
     QueryAnswer, ServerRequest, SessionDeadline, Topology,

@@ -44,7 +44,6 @@
 pub mod blocking;
 mod builder;
 mod client;
-mod compat;
 mod error;
 mod events;
 mod handlers;
@@ -71,8 +70,6 @@ pub mod worker_loop;
 
 pub use builder::ClientBuilder;
 pub use client::{AppliedCommand, Client, ConnectionState, QueryAnswer, Topology};
-#[doc(hidden)]
-pub use compat::*;
 pub use error::{
     AttemptError, CallError, CallRejection, CloseError, ConnectError, KeyFileError,
     NotAppliedReason, SessionEndReason, StaleQueryError, TransportError,

@@ -9,8 +9,6 @@ use crate::entry;
 use crate::module::Module;
 use crate::store::migration::current_row::locate_panic;
 
-// `compat::native` has the deprecated names of earlier releases, such as `Ended` for `CallAborted`.
-pub use crate::compat::native::*;
 pub use crate::entry::Export;
 pub use crate::host::{Entry, Host, KeyRange, Parts};
 

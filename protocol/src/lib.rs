@@ -15,7 +15,6 @@
 #![deny(missing_docs)]
 
 mod capabilities;
-mod compat;
 mod error;
 mod frame;
 mod ids;
@@ -27,8 +26,6 @@ pub mod v2;
 mod wire;
 
 pub use capabilities::{Capabilities, CapabilitiesError};
-#[doc(hidden)]
-pub use compat::*;
 pub use error::{DecodeError, EncodeError};
 pub use frame::{Version, peek_version};
 pub use ids::{

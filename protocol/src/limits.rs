@@ -10,9 +10,6 @@
 //! - If a command's response, a query's answer or an application error exceeds the cluster's limit, by default 1 MiB,
 //!   the operation *traps*: it fails as if the module had crashed, and changes no data.
 
-#[doc(hidden)]
-pub use crate::compat::limits::*;
-
 /// Length of a frame. Longer frames are not decoded.
 pub const FRAME_BYTES_MAX: usize = 2 * MIB;
 

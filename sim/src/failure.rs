@@ -266,10 +266,6 @@ pub enum StartError {
     /// The file is not a valid snapshot, or does not fit the module.
     #[error("cannot use the snapshot: {0}")]
     Snapshot(String),
-    #[doc(hidden)]
-    #[deprecated = "the simulator never returns this"]
-    #[error("the limits are refused: {0}")]
-    Limits(String),
     /// The module breaks a rule, or the simulation itself failed.
     #[error(transparent)]
     Problem(#[from] Problem),

@@ -60,7 +60,6 @@
 mod both;
 mod builder;
 mod calls;
-mod compat;
 mod divergence;
 mod failure;
 mod library;
@@ -80,8 +79,6 @@ mod work;
 
 pub use builder::Builder;
 pub use calls::{SessionCaller, UserCaller};
-#[doc(hidden)]
-pub use compat::*;
 pub use divergence::Divergence;
 pub use failure::{Failure, ModuleError, Problem, StartError, Trapped};
 pub use machine::{
