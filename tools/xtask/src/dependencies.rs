@@ -11,12 +11,13 @@ use crate::workspace;
 
 /// These licences ask only for a notice, which `packaging/notices` writes. So users may link Quorate's
 /// libraries into any program.
-const LICENCES: [&str; 11] = [
+const LICENCES: [&str; 12] = [
     "Apache-2.0",
     "BSD-2-Clause",
     "BSD-3-Clause",
     "BSL-1.0",
     "CC0-1.0",
+    "CDLA-Permissive-2.0",
     "ISC",
     "MIT",
     "MIT-0",

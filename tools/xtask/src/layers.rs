@@ -25,7 +25,7 @@ const PERMITTED: &[(&str, &str)] = &[
     ("schema", "core layout"),
     ("upgrade", "core layout schema"),
     ("engine", "core protocol"),
-    ("runtime", ""),
+    ("runtime", "protocol"),
     ("network", "core protocol runtime zmtp"),
     ("storage", "core runtime"),
     ("raft", "core network runtime storage zmtp"),
