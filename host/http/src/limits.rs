@@ -15,7 +15,7 @@ const CONNECTIONS_MIN: usize = 8;
 /// A node holds a session at the leader for each stream of `/v1/stream`. While the leader changes, these sessions are
 /// connected to several nodes at once. So they may use this many times the connections that one leader would need.
 const LEADER_CHANGE_FACTOR: usize = 4;
-/// A leader of an older release needs a separate connection for each stream. So always allow this many connections.
+/// Connections to other nodes that are allowed even with few streams.
 const TO_NODES_MIN: usize = 512;
 
 /// Numbers of connections. Each one needs a file descriptor.

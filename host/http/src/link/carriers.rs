@@ -9,8 +9,8 @@
 //! time, which lasts until their first answer.
 //!
 //! Each carrier has a task. It connects, offers channels, and then copies frames in both directions. It ends with its
-//! last channel, with its socket, or when a different node leads. If an older node declines the offer, each channel
-//! gets a socket of its own instead. A channel whose carrier ends is simply closed, and its client connects again.
+//! last channel, with its socket, or when a different node leads. A channel whose carrier ends is simply closed,
+//! and its client connects again.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -90,17 +90,6 @@ struct AddedChannel {
     channel: Channel,
     /// From [`CarrierHandle::permits`].
     permit: OwnedSemaphorePermit,
-}
-
-/// The reason why a carrier has ended.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum CarrierEnd {
-    /// The carrier has carried channels, until its socket or its last channel ended.
-    Finished,
-    /// An older node has declined the offer of channels.
-    Declined,
-    /// There was no socket, the node has not answered the offer, or a different node leads.
-    Failed,
 }
 
 impl std::fmt::Debug for Carriers {
@@ -212,66 +201,29 @@ impl Carriers {
     }
 
     /// The task of one carrier: connects, offers channels, and serves those that arrive in `added`.
-    async fn run_carrier(
-        self: &Arc<Self>,
-        endpoint: &str,
-        mut added: mpsc::UnboundedReceiver<AddedChannel>,
-    ) {
+    async fn run_carrier(&self, endpoint: &str, mut added: mpsc::UnboundedReceiver<AddedChannel>) {
         let carrying =
             self.with_socket(endpoint, |socket| offer_and_carry(socket, &mut added, &self.driver));
-        let end = carrying.await.unwrap_or(CarrierEnd::Failed);
-        if end == CarrierEnd::Failed {
-            // The clients connect again as soon as their channels are dropped below, so back off first.
+        if carrying.await.is_none() {
+            // The clients connect again as soon as their channels are dropped with `added`, so back off first.
             self.driver.sleep(LEADER_INTERVAL).await;
         }
-        // Take no more channels, and empty the queue. Dropping a channel makes its client connect again.
-        added.close();
-        while let Some(AddedChannel { channel, .. }) = added.recv().await {
-            if end == CarrierEnd::Declined {
-                self.give_own_socket(endpoint.to_owned(), channel);
-            }
-        }
-    }
-
-    /// Serves a channel as an ordinary connection, for an older node that knows no channels.
-    fn give_own_socket(self: &Arc<Self>, endpoint: String, channel: Channel) {
-        let this = Arc::clone(self);
-        self.driver.task(async move {
-            this.with_socket(&endpoint, |socket| copy_over_own_socket(socket, channel)).await;
-        });
     }
 }
 
-/// Copies frames between a channel and a socket of its own. Returns `None` when one of them ends.
-async fn copy_over_own_socket(mut socket: NodeConnection, channel: Channel) -> Option<()> {
-    let Channel { mut from_client, to_client, opening_permit } = channel;
-    let mut opening_permit = Some(opening_permit);
-    loop {
-        tokio::select! {
-            biased;
-            frame = socket.incoming.recv() => {
-                // The first answer ends the opening.
-                drop(opening_permit.take());
-                to_client.send(frame?).await.ok()?;
-            }
-            frame = from_client.recv() => socket.outgoing.send(frame?).await.ok()?,
-        }
-    }
-}
-
-/// Offers channels to a node, and carries them if it accepts. Returns `None` if the node does not answer.
+/// Offers channels to a node, and carries them if it accepts. Returns `None` if it does not.
 async fn offer_and_carry(
     mut socket: NodeConnection,
     added: &mut mpsc::UnboundedReceiver<AddedChannel>,
     driver: &Driver,
-) -> Option<CarrierEnd> {
+) -> Option<()> {
     socket.outgoing.send(offer_channels()).await.ok()?;
     let answer = timeout(ANSWER_TIME_MAX, socket.incoming.recv()).await.ok().flatten()?;
     if answer != CHANNELS_ACCEPTED {
-        return Some(CarrierEnd::Declined);
+        return None;
     }
     carry(socket, added, driver).await;
-    Some(CarrierEnd::Finished)
+    Some(())
 }
 
 /// Copies frames between a carrier and its channels, until the carrier or the last channel ends.
@@ -409,14 +361,15 @@ fn events_of(
 mod tests {
     use super::*;
 
-    /// Connects to a node that answers the offer with `answer`, and sends all other frames back, except `Open`.
-    fn echo_node(answer: &'static [u8]) -> Connecting {
+    /// Connects to a node that accepts the offer, and sends all other frames back, except `Open`.
+    fn echo_node() -> Connecting {
         let (outgoing, mut received) = mpsc::channel::<Vec<u8>>(1024);
         let (answers, incoming) = mpsc::channel(1024);
         quorate_runtime::drive::spawn(async move {
             while let Some(frame) = received.recv().await {
                 if !matches!(ChannelFrame::decode(&frame), Some(ChannelFrame::Open(_))) {
-                    let frame = if frame == offer_channels() { answer.to_vec() } else { frame };
+                    let frame =
+                        if frame == offer_channels() { CHANNELS_ACCEPTED.to_vec() } else { frame };
                     let _ = answers.send(frame).await;
                 }
             }
@@ -425,8 +378,8 @@ mod tests {
     }
 
     /// Returns carriers that may open three sockets, each to an `echo_node`.
-    fn carriers(answer: &'static [u8], leader: LeaderAddress) -> Arc<Carriers> {
-        Carriers::new(Box::new(move |_| echo_node(answer)), leader, Driver::node().unwrap(), 3)
+    fn carriers(leader: LeaderAddress) -> Arc<Carriers> {
+        Carriers::new(Box::new(|_| echo_node()), leader, Driver::node().unwrap(), 3)
     }
 
     /// Opens a channel, and sends `number` over it. Returns the connection if the frame comes back.
@@ -437,33 +390,21 @@ mod tests {
         Some(connection)
     }
 
-    /// Returns the number of connections that fit into three sockets. The first one that needs a fourth socket is
-    /// closed without an answer, which ends the loop.
-    async fn connections_within_three(answer: &'static [u8]) -> usize {
-        let carriers = carriers(answer, Box::new(|| Some("tcp://node:1".to_owned())));
+    /// The first channel that needs a fourth socket is closed without an answer, which ends the loop.
+    #[tokio::test]
+    async fn channels_share_connections() {
+        let carriers = carriers(Box::new(|| Some("tcp://node:1".to_owned())));
         let mut open = Vec::new();
         while let Some(connection) = connect(&carriers, open.len()).await {
             open.push(connection);
         }
-        open.len()
-    }
-
-    #[tokio::test]
-    async fn channels_share_connections() {
-        assert_eq!(connections_within_three(CHANNELS_ACCEPTED).await, 3 * CHANNELS_MAX);
-    }
-
-    #[tokio::test]
-    async fn older_node_gets_a_connection_for_each_client() {
-        // An older node takes the offer for a request for its topology, and answers with that.
-        assert_eq!(connections_within_three(b"topology").await, 3);
+        assert_eq!(open.len(), 3 * CHANNELS_MAX);
     }
 
     #[tokio::test]
     async fn channel_ends_when_another_node_leads() {
         let (leader, known) = tokio::sync::watch::channel("tcp://node:1");
-        let carriers =
-            carriers(CHANNELS_ACCEPTED, Box::new(move || Some((*known.borrow()).to_owned())));
+        let carriers = carriers(Box::new(move || Some((*known.borrow()).to_owned())));
         let mut connection = connect(&carriers, 1).await.unwrap();
         leader.send_replace("tcp://node:2");
         assert_eq!(connection.incoming.recv().await, None);
