@@ -19,6 +19,7 @@ mod forming;
 mod genesis;
 mod health;
 mod keyed_commands;
+mod levels;
 mod limits;
 mod live;
 mod logs;

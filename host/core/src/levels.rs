@@ -14,22 +14,22 @@
 //! | 6 | commands of users; see [`USERS`] |
 //! | 7 | sequences of commands, and idempotency keys that are filed by the minute; see [`SEQUENCES`] |
 //! | | the list of clients; see [`ACCESS`] |
-//! | | certificates for seats; see [`SEATS`] |
+//! | | certificates for seats |
 //! | 8 | a migration can say that it has changed nothing; see [`EMPTY_MIGRATIONS`] |
 //! | | a repeat whose response has expired is refused; see [`SEQUENCE_MEMORY`] |
 //! | | corrections by operators; see [`CORRECTIONS`] |
 //! | | splits of a partition; see [`SPLITS`] |
 //! | 9 | paused functions; see [`PAUSES`] |
 //! | | the names of those who deploy; see [`DEPLOYERS`] |
-//! | | request ids between nodes; see [`TRACE_IDS`] |
+//! | | request ids between nodes |
 //! | | steps that end by their work; see [`STEPS`] |
 //! | | the leader says which indexes are valid; see [`VALID_INDEXES`] |
 //! | | a module can ask whether a session lives; see [`LIVE_SESSIONS`] |
 //! | | chains of commands; see [`CHAINS`] |
 //! | | an activation is remembered while a request of its module waits; see [`KEPT_SENDERS`] |
 //! | | the addresses of a new partition can change; see [`ANNOUNCEMENTS`] |
-//! | 10 | modules with larger functions and a larger stack; see [`LARGER_MODULES`] |
-//! | | a module can ask for a new instance; see [`DISCARDED_INSTANCES`] |
+//! | 10 | modules with larger functions and a larger stack |
+//! | | a module can ask for a new instance |
 //! | | a deployment of an earlier module differs from a rollback; see [`DEPLOYMENT_MARKS`] |
 //! | | a session reuses the keys of its responses; see [`RESPONSE_SLOTS`] |
 //! | 11 | each command, timer and hook has a time of its own; see [`DISTINCT_TIMES`] |
@@ -49,9 +49,12 @@
 /// - A session can be created again after its client has used it.
 pub const FIRST: u32 = 1;
 
-/// Level that is supported by every release that can share a cluster with this release. A new leader raises the cluster
-/// to this level before it serves clients, even if a member does not answer.
-pub const COMMON: u32 = 3;
+/// Level that is supported by every release that can share a cluster with this release. A node does not serve beside a
+/// member below this level, and a new leader raises the cluster to it before it serves clients.
+pub const COMMON: u32 = 10;
+
+/// The first release with the level [`COMMON`].
+pub const COMMON_RELEASE: &str = "0.1.6";
 
 /// Level that adds these rules for commands with an idempotency key:
 ///
@@ -78,10 +81,6 @@ pub const USERS: u32 = 6;
 
 /// Level that adds the operation `ChangeAccess`.
 pub const ACCESS: u32 = 7;
-
-/// Level from which all members accept the certificate of a seat, so that a leader may admit a node to one. A seat is a
-/// stable position in a cluster, whose node gets a new id with each new data directory.
-pub const SEATS: u32 = 7;
 
 /// Level that adds these rules for commands without a session:
 ///
@@ -110,9 +109,6 @@ pub const PAUSES: u32 = 9;
 /// Level that adds the operation `NameDeployer`.
 pub const DEPLOYERS: u32 = 9;
 
-/// Level from which all members accept a forwarded call with its [`TraceId`](quorate_protocol::v2::TraceId).
-pub const TRACE_IDS: u32 = 9;
-
 /// Level that adds the operation `ActivateDescribed`.
 pub const VALID_INDEXES: u32 = 9;
 
@@ -134,12 +130,6 @@ pub const CHAINS: u32 = 9;
 
 /// Level that adds the action `Announce` of a split.
 pub const ANNOUNCEMENTS: u32 = 9;
-
-/// Level from which all members admit modules with the higher limits of docs/internals/module-abi.md.
-pub const LARGER_MODULES: u32 = 10;
-
-/// Level from which all members admit a module that imports `discard_instance`.
-pub const DISCARDED_INSTANCES: u32 = 10;
 
 /// Level that adds the operation `MarkDeployment`.
 pub const DEPLOYMENT_MARKS: u32 = 10;

@@ -70,7 +70,7 @@ fn logs_of_ed451dc_give_the_same_state() {
 fn logs_of_386b63d_give_the_same_state() {
     let kinds = replay(include_str!("../../../tests/releases/0.1.1/core.histories"));
     assert_eq!(kinds.len(), 20);
-    assert!(kinds.iter().all(|operation| operation.level() <= levels::COMMON));
+    assert!(kinds.iter().all(|operation| operation.level() <= 3));
 }
 
 #[test]
@@ -82,7 +82,7 @@ fn timers_of_the_first_level_fire_after_the_level_was_raised() {
     let actions =
         timers.map(|(due_us, key)| Action::SetTimer(due_us, key.to_vec(), payload(due_us)));
     machine.apply(vec![create(1), command(1, 1, &actions)]);
-    machine.one(raise_level(levels::COMMON));
+    machine.one(raise_level(3));
     for (due_us, key) in timers {
         let expected = Timer { due_us, first_due_us: due_us, payload: payload(due_us) };
         assert_eq!(machine.timer(TimerEvent::Module(key)), Some(expected));

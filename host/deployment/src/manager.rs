@@ -149,7 +149,7 @@ impl ModuleManager {
         }
     }
 
-    /// Records that the newest activation was no rollback. This fails while a node of 0.1.5 is a member.
+    /// Records that the newest activation was no rollback.
     pub async fn mark_deployment(&self, hash: ModuleHash) {
         if let Err(error) = self.propose(Operation::MarkDeployment { hash }).await {
             tracing::debug!(%error, %hash, "the activation was not marked as a deployment");

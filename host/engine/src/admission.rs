@@ -1,7 +1,6 @@
 //! Admission: the checks that a WebAssembly module must pass before nodes compile or run it.
 //!
-//! The result depends only on the code of the module and on replicated limits. So it is the same on all nodes that
-//! support the module's [`core_level`], and a leader stores no module above the cluster's level.
+//! The result depends only on the code of the module and on replicated limits. So it is the same on all nodes.
 //! docs/internals/module-abi.md has the rules. They also limit the cost of compiling a module, and ensure that it can
 //! always be instantiated.
 
@@ -11,7 +10,6 @@ mod manifest;
 mod parsed_module;
 mod rules;
 
-use quorate_core::levels;
 use quorate_core::module::{Manifest, ModuleLimits, ModuleRejection};
 use wasmparser::{Chunk, Parser, Payload};
 
@@ -41,13 +39,6 @@ pub(crate) fn check(code: &[u8], limits: &ModuleLimits) -> Result<Manifest, Modu
     let manifest = manifest::parse(&module.manifests)?;
     rules::check_manifest(&module, &manifest)?;
     Ok(manifest)
-}
-
-/// Returns the core level that a cluster needs for a module. Nodes of a lower level would reject it.
-///
-/// For code that is not a module, this is the first level, because admission rejects it at each level.
-pub fn core_level(code: &[u8]) -> u32 {
-    ParsedModule::parse(code).map_or(levels::FIRST, |module| rules::core_level(&module))
 }
 
 /// Returns true if the live queries of a module report whether they read the time.

@@ -21,8 +21,6 @@ pub struct ActingFor {
 
 impl ActingFor {
     /// Returns the messages with which the connection begins: one with the key, if there is one, and one with the name.
-    ///
-    /// The name must come last. A leader of an older release reads every `ActFor` as a name, and keeps the last one.
     pub fn messages(&self) -> impl Iterator<Item = ClientMessage> + use<> {
         let mut messages = Vec::new();
         if let Some(key) = self.key {

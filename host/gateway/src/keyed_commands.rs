@@ -18,7 +18,6 @@ use quorate_runtime::drive::Instant;
 use super::Gateway;
 use super::batcher::Requester;
 use super::client_socket::ConnectionId;
-use super::clients::OVERLOADED;
 use super::connections::CommandId;
 use super::leader::Leader;
 use super::monitor::RequestName;
@@ -114,11 +113,6 @@ impl Leader<'_> {
             }
             KeyedSender::User(user) => Operation::UserCommand { header, user, payload },
         };
-        // If the cluster lacked the core level of this operation, `core` would refuse the whole entry, including the
-        // commands of other clients. The outcome `overloaded` makes the client try again later.
-        if !self.has_level(operation.level()) {
-            return Err(OVERLOADED);
-        }
         Ok(operation)
     }
 
@@ -130,17 +124,6 @@ impl Leader<'_> {
             return active.hash;
         }
         named
-    }
-
-    /// Returns true if the cluster has at least this core level, the version of the replicated behaviour. Levels never
-    /// fall, so the last known one is cached.
-    fn has_level(&mut self, needed: u32) -> bool {
-        if self.state.known_level < needed
-            && let Ok(levels) = query::levels(&*self.deps.state.view())
-        {
-            self.state.known_level = levels.core;
-        }
-        self.state.known_level >= needed
     }
 
     /// Checks that the client may use the session that its command names.

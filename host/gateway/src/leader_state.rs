@@ -36,8 +36,6 @@ pub(super) struct LeaderState {
     pub(super) pauses: Pauses,
     /// Decides when idempotency keys expire.
     pub(super) key_expiry: KeyExpiry,
-    /// The cluster's feature level for `core` when it was last read, or 0 before that. It may have risen since.
-    pub(super) known_level: u32,
     /// True while a ReadIndex runs, which must confirm this leader before sessions expire.
     pub(super) is_confirming_expiry: bool,
     /// Enforces [`UNKNOWN_SESSIONS_PER_SECOND`].
@@ -80,7 +78,6 @@ impl LeaderState {
             functions: functions.known(loaded.module),
             pauses: loaded.pauses,
             key_expiry: KeyExpiry::new(now),
-            known_level: 0,
             is_confirming_expiry: false,
             unknown_sessions: RateLimit::new(UNKNOWN_SESSIONS_PER_SECOND, now),
         }

@@ -282,7 +282,6 @@ impl Leader<'_> {
 fn check_capabilities(capabilities: &Capabilities) -> Result<(), String> {
     let mut chosen = capabilities.0.keys().filter(|key| *key != PLACE_CAPABILITY);
     if let Some(key) = chosen.find(|key| key.starts_with(RESERVED_PREFIX)) {
-        // Do not change the words "which is reserved": the CLI of release 0.1.3 recognises this error by them.
         return Err(format!("{key:?} begins with {RESERVED_PREFIX:?}, which is reserved"));
     }
     capabilities.check().map_err(|error| error.to_string())

@@ -32,7 +32,8 @@ const NO_TIME: u64 = 0;
 
 /// Asks the members of the cluster which levels they support.
 pub trait MemberLevels: Debug + Send + Sync {
-    /// Returns the newest core level that all members support, or `None` if one does not answer in time.
+    /// Returns the core level with which a new leader may begin, which is at least [`levels::COMMON`]. Returns `None`
+    /// if a member is too old for that, or too few have answered.
     fn shared_core_level(&self) -> BoxFuture<'_, Option<u32>>;
 }
 
@@ -44,7 +45,7 @@ pub(super) struct Takeover {
 
 #[derive(Debug)]
 pub(super) enum TakeoverError {
-    /// No quorum has confirmed that this node leads. Try again while it does.
+    /// No quorum has confirmed that this node leads, or the members lack the level. Try again while it leads.
     NotConfirmed,
     /// Genesis is impossible with the configuration of this node.
     Genesis,
@@ -78,14 +79,14 @@ async fn attempt(deps: &GatewayDeps) -> Result<LoadedState, TakeoverError> {
 }
 
 /// Raises the core level if it is below [`levels::COMMON`], the minimum for serving clients. This happens in a new
-/// cluster, and with data from release 0.1.0.
+/// cluster, and with the data of an older release.
 ///
 /// A background task does all later upgrades. Here, they would make each takeover wait for members that do not answer.
 async fn raise_first_level(deps: &GatewayDeps) -> Result<(), TakeoverError> {
     let current = query::levels(&*deps.state.view()).map_err(TakeoverError::Fault)?;
     if current.core < levels::COMMON {
-        // If a member does not answer, use the minimum, which every release that can join this cluster supports.
-        let core = deps.member_levels.shared_core_level().await.unwrap_or(levels::COMMON);
+        let core = deps.member_levels.shared_core_level().await;
+        let core = core.ok_or(TakeoverError::NotConfirmed)?;
         let raise = Operation::RaiseLevels(FeatureLevels { core, ..current });
         let proposed = deps.consensus.propose_operation(raise).await;
         proposed.map_err(|_| TakeoverError::NotConfirmed)?;
@@ -126,17 +127,11 @@ fn next_operations(deps: &GatewayDeps) -> Result<Option<Vec<Operation>>, Fault> 
     Ok(Some(expiries.collect()))
 }
 
-/// Returns the next operation of [`split::restored`]. With the data of an earlier release, it may have to raise the
-/// level first. No other member has to be asked, because none can join before this node has its own plan.
+/// Returns the next operation of [`split::restored`].
 fn leave_splits(state: &dyn StateView) -> Result<Option<Operation>, Fault> {
     let Some(operation) = split::restored::next_operation(&split::status(state)?) else {
         return Ok(None);
     };
-    let current = query::levels(state)?;
-    let needed = operation.action.level();
-    if current.core < needed {
-        return Ok(Some(Operation::RaiseLevels(FeatureLevels { core: needed, ..current })));
-    }
     if operation.action == SplitAction::Cancel {
         tracing::warn!("undoing the unfinished split of the old cluster");
     } else {

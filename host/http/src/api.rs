@@ -4,13 +4,13 @@
 //! exist from the beginning. [`Api::set_started`] adds those that need the running node.
 
 use std::net::SocketAddr;
-use std::sync::atomic::AtomicU32;
+use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use quorate_core::{levels, query};
+use quorate_core::query;
 use quorate_gateway::client_socket::Caller;
 use quorate_network::server;
 use quorate_network::tls::Tls;
@@ -97,8 +97,8 @@ pub struct Api {
     pub(crate) batched_calls: Semaphore,
     /// Keeps the numbered commands of a client in order on their way to the leader.
     pub(crate) turns: Arc<Turns>,
-    /// The cluster's core level when it was last read. It never falls.
-    known_level: AtomicU32,
+    /// Caches the result of [`Api::has_data`], once it is true.
+    has_data: AtomicBool,
     /// People with a token of the login provider.
     pub(crate) users: Users,
     /// People who have not signed in.
@@ -125,7 +125,7 @@ impl Api {
             body_bytes: Arc::new(Semaphore::new(BODY_BYTES_TOTAL)),
             batched_calls: Semaphore::new(RUNNING_CALLS_MAX),
             turns: Arc::default(),
-            known_level: AtomicU32::new(0),
+            has_data: AtomicBool::new(false),
             users: Users::start(&options.users, options.limits, &options.metrics, &driver),
             visitors: Arc::new(Visitors::new(options.limits)),
             started: OnceLock::new(),
@@ -152,19 +152,15 @@ impl Api {
         self.users.problem()
     }
 
-    /// Returns true if all members support [numbered commands](crate::sequences).
-    pub(crate) fn has_sequences(&self) -> bool {
-        self.has_level(levels::SEQUENCES)
-    }
-
-    pub(crate) fn has_level(&self, level: u32) -> bool {
-        if self.known_level.load(Relaxed) >= level {
-            return true;
+    /// Returns true if this node has applied the first entries of its cluster.
+    pub(crate) fn has_data(&self) -> bool {
+        if !self.has_data.load(Relaxed)
+            && let Some(started) = self.started.get()
+            && let Ok(Some(_)) = query::genesis_mark(&*started.cluster.state.view())
+        {
+            self.has_data.store(true, Relaxed);
         }
-        let Some(started) = self.started.get() else { return false };
-        let Ok(current) = query::levels(&*started.cluster.state.view()) else { return false };
-        self.known_level.fetch_max(current.core, Relaxed);
-        current.core >= level
+        self.has_data.load(Relaxed)
     }
 
     /// Waits until this node has applied every command that was acknowledged before. Fails if no leader confirms that
@@ -344,9 +340,8 @@ mod tests {
     #[tokio::test]
     async fn gathered_calls_have_their_own_problems_and_limits() {
         let (server, api, _stop) = start(ApiLimits::new(1)).await;
-        // Pretend that the cluster supports numbered commands. Until a node knows that, it refuses a batch with
-        // commands as a whole.
-        api.known_level.store(levels::SEQUENCES, Relaxed);
+        // A node without data would refuse a batch with commands as a whole.
+        api.has_data.store(true, Relaxed);
         let batch = async |headers: &str, calls: &str| post_calls(&server, headers, calls).await;
         let calls =
             r#"[{"path":"/v1/call/a","key":"k"},{"path":"/v1/call/a"},{"path":"/v1/close"}]"#;

@@ -16,7 +16,6 @@ use std::time::Duration;
 use quorate_client::sessionless::{
     FailedAttempt, FailureKind, Frame, LEADER_CHANGING, NodeAnswer, SILENT,
 };
-use quorate_core::levels;
 use quorate_core::module::{ModuleHash, PayloadKind};
 use quorate_gateway::acting_for::ActingFor;
 use quorate_protocol::v2::Outcome;
@@ -92,10 +91,8 @@ impl<'a> Attempts<'a> {
         request: &RequestJson,
         make_message: impl Fn(u64, ModuleHash, Vec<u8>) -> Frame + Send + Sync,
     ) -> Result<NodeAnswer, RequestError> {
-        let is_traced = api.has_level(levels::TRACE_IDS);
         let make_message = |correlation, module, payload| {
-            let call = make_message(correlation, module, payload)?;
-            if is_traced { trace.id.encode(&call) } else { Ok(call) }
+            trace.id.encode(&make_message(correlation, module, payload)?)
         };
         tokio::select! {
             biased;

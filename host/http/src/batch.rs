@@ -17,6 +17,7 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::body::{Body, Bytes};
 use axum::http::{HeaderValue, StatusCode, header};
@@ -27,6 +28,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 use tokio::sync::SemaphorePermit;
 use tokio::task::coop::unconstrained;
+use tokio::time::timeout;
 
 use crate::api::Api;
 use crate::calls::{Answer, Call, CallKind, CommandOptions};
@@ -37,7 +39,7 @@ use crate::place::NamedPlace;
 use crate::problem::{EarlierSender, Problem};
 use crate::routes::{ApiPath, ApiRequest, Route, UNBUFFERED};
 use crate::sender::Sender;
-use crate::sequences::{self, SequenceParams, Turn};
+use crate::sequences::{SequenceParams, Turn};
 use crate::session_header::SESSION_HEADER;
 use crate::trace::Trace;
 
@@ -162,10 +164,8 @@ async fn queue_calls(api: &Api, request: &ApiRequest<'_>) -> Result<Vec<QueuedCa
         Some(params) => Some(SequenceParams::read(params, request.sender)?),
         None => None,
     };
-    // The cluster's feature level says whether it supports numbered commands. If this node's data says no, that data
-    // may be out of date. So catch up with the leader first.
-    if !api.has_sequences() && calls.iter().any(BatchedCall::is_command) {
-        sequences::learn_level(api).await?;
+    if !api.has_data() && calls.iter().any(BatchedCall::is_command) {
+        wait_for_data(api).await?;
     }
     let mut queued = Vec::with_capacity(calls.len());
     for (position, call) in calls.into_iter().enumerate() {
@@ -173,6 +173,18 @@ async fn queue_calls(api: &Api, request: &ApiRequest<'_>) -> Result<Vec<QueuedCa
         queued.push(QueuedCall { position, call, turn });
     }
     Ok(queued)
+}
+
+/// Fails if the node is starting, or gets no data within a moment. The client then tries another node with its whole
+/// batch, instead of waiting until each command fails.
+async fn wait_for_data(api: &Api) -> Result<(), Problem> {
+    const WAIT_MAX: Duration = Duration::from_secs(1);
+    match timeout(WAIT_MAX, api.started()?.cluster.catch_up()).await {
+        Ok(true) => Ok(()),
+        Ok(false) | Err(_) => {
+            Err(Problem::unavailable("this node does not have the data of its cluster yet"))
+        }
+    }
 }
 
 impl BatchedCall {

@@ -105,9 +105,6 @@ async fn run_command(
         RequestJson::read(PayloadKind::Command, name, body)?.sent_by(sender).sent_to(place);
     // Only a *numbered* command has a position: the id of its client's sequence of commands, and its number in it.
     let position = options.turn.as_ref().map(|turn| turn.position);
-    if position.is_some() && !api.has_sequences() {
-        return Err(Problem::unavailable("numbered commands need a newer release on some nodes"));
-    }
     let is_identified_by_number = position.is_some_and(|position| !position.has_key);
     let key = if is_identified_by_number {
         IdempotencyKey::NONE

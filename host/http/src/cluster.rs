@@ -10,7 +10,7 @@ use std::time::Duration;
 use quorate_client::Transport;
 use quorate_client::curve::SecretKey;
 use quorate_core::records::ActivationKind;
-use quorate_core::{levels, query, stored_modules};
+use quorate_core::stored_modules;
 use quorate_gateway::converter::Converter;
 use quorate_gateway::live_queries::LiveQueries;
 use quorate_gateway::local_connections::LocalConnections;
@@ -47,6 +47,8 @@ pub struct Cluster {
     pub apply_status: Arc<ApplyStatus>,
     /// Has an explanation while this node has been without a majority for longer than an election takes.
     pub lost_majority: watch::Receiver<Option<String>>,
+    /// Has an explanation while this node does not serve, because other members are too old.
+    pub old_members: watch::Receiver<Option<String>>,
     /// `None` if connections are not encrypted.
     pub key: Option<ClusterKey>,
     /// Connections to the gateway of this node. `None` in tests without sockets, which use `transport`.
@@ -114,16 +116,6 @@ impl Cluster {
     /// Returns an explanation if this node has lost the majority, so that a request should not wait for a leader.
     pub(crate) fn lost_majority(&self) -> Option<String> {
         self.lost_majority.borrow().clone()
-    }
-
-    /// Returns true if the cluster's feature level allows users: people with a token of the login provider.
-    pub(crate) fn supports_users(&self) -> bool {
-        query::levels(&*self.state.view()).is_ok_and(|levels| levels.core >= levels::USERS)
-    }
-
-    /// Returns true if the cluster's feature level allows splits.
-    pub(crate) fn supports_splits(&self) -> bool {
-        query::levels(&*self.state.view()).is_ok_and(|levels| levels.core >= levels::SPLITS)
     }
 
     /// Returns the client address of the leader, if this node knows it.

@@ -108,10 +108,6 @@ fn bearer_token(headers: &HeaderMap) -> Option<Cow<'_, str>> {
 
 async fn identify_user(api: &Api, token: &str) -> Result<Sender, Problem> {
     let user = api.users.identify(token).await?;
-    if !api.started()?.cluster.supports_users() {
-        return Err(Problem::unavailable(
-            "users need a newer release on some nodes, or the cluster is starting",
-        ));
-    }
+    api.started()?;
     Ok(Sender::User(user))
 }

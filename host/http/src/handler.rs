@@ -62,8 +62,8 @@ impl<Peer: Sync> Handler<Peer> for ApiHandler {
         }
         let id = HeaderValue::from_str(trace.id.as_str()).expect("an id is visible ASCII");
         response.headers_mut().insert(REQUEST_ID_HEADER, id);
-        // If the cluster supports numbered commands (*sequences*), which run in order, offer them to the client.
-        if matches!(route, Some(Route::Call | Route::Calls)) && api.has_sequences() {
+        // Offer numbered commands (*sequences*), which run in order, to the client.
+        if matches!(route, Some(Route::Call | Route::Calls)) {
             response.headers_mut().insert(sequences::OFFER_HEADER, HeaderValue::from_static("1"));
         }
         api.count_request(route, response.status(), trace.began);

@@ -179,6 +179,11 @@ pub(crate) async fn dispatch(
     if !route.accepts(&head.method) {
         return Ok(method_not_allowed(route));
     }
+    if let Ok(started) = api.started()
+        && let Some(reason) = &*started.cluster.old_members.borrow()
+    {
+        return Err(Problem::unavailable(reason));
+    }
     let name = path.decoded_name()?;
     let place = NamedPlace::read(&head.headers)?;
     let request = &ApiRequest {

@@ -42,39 +42,18 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::http::{HeaderName, StatusCode};
 use parking_lot::Mutex;
 use quorate_core::user;
 use quorate_protocol::v2::SequencePosition;
 use tokio::sync::watch;
-use tokio::time::timeout;
 
-use crate::api::Api;
 use crate::problem::{Applied, Problem};
 use crate::sender::Sender;
 
-/// Tells a client that the cluster supports numbered commands.
+/// Tells a client that its batch has reached a node, which takes numbered commands.
 pub(crate) const OFFER_HEADER: HeaderName = HeaderName::from_static("quorate-sequences");
-
-/// Time in which a node must learn if its cluster supports numbered commands.
-const LEARN_TIME_MAX: Duration = Duration::from_secs(1);
-
-/// Waits until this node knows the feature level of its cluster. Fails if the node is starting, has no data, or is cut
-/// off.
-///
-/// The level says whether the cluster supports numbered commands, and a node must not guess that. If a successful
-/// response lacks [`OFFER_HEADER`], the client stops numbering its commands, and their order is no longer guaranteed.
-pub(crate) async fn learn_level(api: &Api) -> Result<(), Problem> {
-    let cluster = &api.started()?.cluster;
-    match timeout(LEARN_TIME_MAX, cluster.catch_up()).await {
-        Ok(true) => Ok(()),
-        Ok(false) | Err(_) => {
-            Err(Problem::unavailable("this node does not have the data of its cluster yet"))
-        }
-    }
-}
 
 type SequenceId = [u8; 16];
 

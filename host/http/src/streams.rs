@@ -272,10 +272,7 @@ async fn connect_at_place(
     mut builder: ClientBuilder,
     place: NamedPlace,
 ) -> Result<Client, Problem> {
-    // Send the capability only if the cluster supports splits. Otherwise its leader may be too old to know it.
-    if let Some(expected) = place.expected
-        && api.started()?.cluster.supports_splits()
-    {
+    if let Some(expected) = place.expected {
         builder = builder.capability(PLACE_CAPABILITY, expected.to_string());
     }
     match builder.connect().await {

@@ -30,7 +30,7 @@ use tokio::sync::watch;
 use crate::context::NodeContext;
 use crate::stalls::Stall;
 use crate::tasks::members::NOBODY;
-pub(crate) use read_index::{NotCurrent, catch_up, learn_time, prove_current};
+pub(crate) use read_index::{catch_up, learn_time, prove_current};
 pub(crate) use reporting::report;
 
 /// Observations that background tasks record for the verdict and the status.
@@ -48,6 +48,8 @@ pub(crate) struct HealthSigns {
     pub(crate) has_sessions_max: AtomicBool,
     /// Set once the node has lacked a majority for a while. The HTTP API then refuses requests with this message.
     pub(crate) lost_majority: watch::Sender<Option<String>>,
+    /// Set while members of a release that is too old answer. The message names them.
+    pub(crate) old_members: watch::Sender<Option<String>>,
 }
 
 /// The health of this node at one moment.
@@ -68,6 +70,8 @@ pub(crate) enum Problem {
     NoCluster {
         obstacle: Option<String>,
     },
+    /// Has the message of [`HealthSigns::old_members`].
+    OldMembers(String),
     NoMajority(VoterCount),
     NoLeader(VoterCount),
     /// A consistency check has found a difference.
@@ -119,6 +123,9 @@ pub(crate) fn verdict(node: &NodeContext) -> Verdict {
     if voters.is_empty() {
         let obstacle = node.health_signs.obstacle.lock().clone();
         return cannot_serve(Problem::NoCluster { obstacle });
+    }
+    if let Some(message) = node.health_signs.old_members.borrow().clone() {
+        return cannot_serve(Problem::OldMembers(message));
     }
     if !has_majority {
         return cannot_serve(Problem::NoMajority(count));
@@ -208,10 +215,10 @@ impl fmt::Display for Problem {
             Self::NoCluster { obstacle: None } => {
                 f.write_str("the node is not part of a cluster yet")
             }
-            // CLIs of 0.1.3 find the obstacle by the words before it, so these words must stay.
             Self::NoCluster { obstacle: Some(obstacle) } => {
                 write!(f, "the node is not part of a cluster yet: {obstacle}")
             }
+            Self::OldMembers(message) => f.write_str(message),
             Self::NoMajority(count) => write!(f, "no majority: {count}"),
             Self::NoLeader(count) => write!(f, "no contact with a leader, although {count}"),
             Self::DataDiffers => f.write_str("the data of the nodes differs"),

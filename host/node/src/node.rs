@@ -317,6 +317,7 @@ fn cluster_for_http(
         state: group.state().clone(),
         apply_status: Arc::clone(group.apply_status()),
         lost_majority: group.lost_majority(),
+        old_members: group.old_members(),
         schemas: quorate_http::SchemaCache::default(),
         key: identity.map(cluster_key),
         local_connections: Some(Arc::clone(&client_socket.local)),

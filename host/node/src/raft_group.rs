@@ -253,6 +253,11 @@ impl RaftGroup {
         self.node.health_signs.lost_majority.subscribe()
     }
 
+    /// Watches for members of a release that is too old. The value is the message with which this node refuses to serve.
+    pub fn old_members(&self) -> tokio::sync::watch::Receiver<Option<String>> {
+        self.node.health_signs.old_members.subscribe()
+    }
+
     /// Waits until this node has applied every command that was acknowledged before the call.
     ///
     /// # Errors

@@ -111,8 +111,8 @@ pub fn is_previous_module(state: &dyn StateView, hash: ModuleHash) -> Result<boo
     Ok(newest.is_some_and(|(_, activation)| activation.replaced == Some(hash)))
 }
 
-/// Returns false while the cluster has a node of release 0.1.4 or earlier.
-pub(crate) fn can_describe(state: &dyn StateView) -> Result<bool, Fault> {
+/// Returns false for a state of release 0.1.4 or earlier, on which a replay of an archive may try a module.
+fn can_describe(state: &dyn StateView) -> Result<bool, Fault> {
     Ok(query::levels(state)?.core >= levels::VALID_INDEXES)
 }
 

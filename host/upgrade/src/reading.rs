@@ -9,14 +9,14 @@ use quorate_core::data_check::{self, DataCheck};
 use quorate_core::memory::InMemoryState;
 use quorate_core::module::{ModuleReturn, Trap};
 use quorate_core::state::{Fault, StateView};
-use quorate_core::{keys, levels, query};
+use quorate_core::keys;
 use quorate_layout::codes::MALFORMED_STATE;
 
 use crate::balances::Balances;
 use crate::check::{Check, Findings, Unreadable};
 use crate::comparison::Comparison;
 use crate::entries::{self, Batches, Entry};
-use crate::indexes::{self, Rebuild};
+use crate::indexes::Rebuild;
 use crate::plan::{Plan, RowState, Section, Task, is_staged};
 use crate::remedy::unreadable_hint;
 use crate::supervisor::Stage;
@@ -60,7 +60,7 @@ pub(crate) fn read(
     reader.findings.is_complete =
         if new.is_described { reader.read_sections()? } else { reader.read_undescribed()? };
     if reader.findings.is_complete && new.description.lists_entries {
-        reader.judge_indexes(query::levels(&**check.before)?.core >= levels::PREPARATION);
+        reader.judge_indexes();
     }
     Ok(Some(reader.findings))
 }
@@ -192,8 +192,7 @@ impl Reader<'_> {
         // The libraries up to 0.1.4 refuse an index that differs, and can rebuild only all indexes at once.
         let may_rebuild_all = !self.new.description.lists_entries
             && self.plan.replaces_module
-            && !scope.follows_a_check()
-            && indexes::can_describe(&**self.check.before)?;
+            && !scope.follows_a_check();
         if may_rebuild_all && let Ok(read) = self.read_batch(section, batch, false)? {
             self.add(section, read);
             self.findings.rebuild = Rebuild::Unproven;
@@ -326,8 +325,8 @@ impl Reader<'_> {
         read
     }
 
-    /// Adds each index that is not valid to the findings. `can_rebuild` is false beside a node of 0.1.1.
-    fn judge_indexes(&mut self, can_rebuild: bool) {
+    /// Adds each index that is not valid to the findings.
+    fn judge_indexes(&mut self) {
         let Rebuild::Named(rebuilt) = &mut self.findings.rebuild else { return };
         for index in
             self.new.description.collections.iter().filter(|collection| collection.is_index())
@@ -340,7 +339,7 @@ impl Reader<'_> {
             let differs = is_compared && (is_incomplete || !self.balances.is_zero(name));
             // A staged index may be incomplete, and commands do not wait for it.
             let would_be_read = differs && !is_staged(index);
-            if self.plan.is_unchanged(name) || !can_rebuild {
+            if self.plan.is_unchanged(name) {
                 // The activation would leave this index as it is.
                 if would_be_read {
                     let error = format!("the index {name} does not match its table");

@@ -80,6 +80,8 @@ struct State {
     lost_calls: Option<Kind>,
     /// All calls of this kind are refused.
     unknown_calls: Option<Kind>,
+    /// The core levels that nodes claim to support instead of their own.
+    claimed_levels: BTreeMap<u64, u32>,
     /// The next response to a call of this kind is lost.
     lost_response: Option<Kind>,
     /// The next call of this kind arrives twice.
@@ -294,6 +296,15 @@ impl Network {
     /// Refuses all calls of this kind, as the nodes of a release do that does not know it.
     pub fn refuse_calls(&self, kind: Kind) {
         self.state().unknown_calls = Some(kind);
+    }
+
+    /// Makes a node tell the others that it supports only this core level, as an older release does.
+    pub fn claim_level(&self, node: u64, level: u32) {
+        self.state().claimed_levels.insert(node, level);
+    }
+
+    pub(super) fn claimed_level(&self, node: u64) -> Option<u32> {
+        self.state().claimed_levels.get(&node).copied()
     }
 
     /// Loses the next response to a call of this kind.

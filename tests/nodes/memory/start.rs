@@ -190,6 +190,7 @@ impl Host {
             state: group.state().clone(),
             apply_status: Arc::clone(group.apply_status()),
             lost_majority: group.lost_majority(),
+            old_members: group.old_members(),
             schemas: quorate_http::SchemaCache::default(),
             key: None,
             local_connections: None,

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt as _};
+use quorate_core::codec::RecordWriter;
 use quorate_raft::encoding::to_stored_vote;
 use quorate_raft::network::{Caller, Lane, Link, LinkError, Transport};
 use quorate_raft::rpc::{self, Envelope, Kind};
@@ -159,7 +160,15 @@ impl MemoryLink {
         if !self.network.arrives(Party::Node(node), Party::Node(self.from), bytes).await {
             return self.silence().await;
         }
-        answer.map_err(|refused| self.broken(refused.reason))
+        let answer = answer.map_err(|refused| self.broken(refused.reason))?;
+        if kind == Kind::Levels
+            && let Some(core) = self.network.claimed_level(node)
+        {
+            let mut levels = RecordWriter::new();
+            levels.u32(core).u32(quorate_engine::LEVEL);
+            return Ok(levels.finish().into());
+        }
+        Ok(answer)
     }
 
     /// Reports a granted vote to the simulation's checks. The node has voted, even if its answer is then lost.

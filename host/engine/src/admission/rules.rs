@@ -1,6 +1,5 @@
 //! Admission rules for the parts of a module. docs/internals/module-abi.md describes them.
 
-use quorate_core::levels;
 use quorate_core::module::{Manifest, ModuleLimits, ModuleRejection};
 use wasmparser::{ExternalKind, FuncType, RefType, TypeRef, ValType};
 
@@ -8,7 +7,7 @@ use super::parsed_module::{Maximum, PAGE_BYTES, ParsedModule, Segment, SegmentOf
 use super::reject;
 use crate::compiled_module::{EXPORTS, INITIALIZE};
 use crate::config::{MEMORY_BYTES_CEILING, TABLE_ELEMENTS_MAX};
-use crate::imports::{DISCARD_INSTANCE, NAMESPACE, SIGNATURES};
+use crate::imports::{NAMESPACE, SIGNATURES};
 
 /// Maximum number of functions, including imported ones.
 const FUNCTIONS_MAX: usize = 20_000;
@@ -24,33 +23,14 @@ const BRANCH_TARGETS_MAX: u32 = 8_192;
 const GLOBALS_MAX: usize = 10_000;
 const EXPORTS_MAX: usize = 10_000;
 const ELEMENT_SEGMENTS_MAX: usize = 10_000;
-
-/// The limits that depend on the core level of the cluster.
-struct LevelLimits {
-    /// *Joins* of one function, estimated as its locals times its blocks. At a join, the compiler merges the values that
-    /// a local has in several branches.
-    function_joins: usize,
-    /// Joins of all functions together.
-    joins: usize,
-    data_segments: usize,
-    /// Size of the *shadow stack*, which compiled languages keep in the module's memory.
-    shadow_stack_bytes: u32,
-}
-
-const FIRST_LIMITS: LevelLimits = LevelLimits {
-    function_joins: 64 << 10,
-    joins: 2 << 20,
-    data_segments: 10_000,
-    shadow_stack_bytes: 256 << 10,
-};
-
-/// The limits from [`levels::LARGER_MODULES`] on.
-const LIMITS: LevelLimits = LevelLimits {
-    function_joins: 256 << 10,
-    joins: 8 << 20,
-    data_segments: 20_000,
-    shadow_stack_bytes: 8 << 20,
-};
+const DATA_SEGMENTS_MAX: usize = 20_000;
+/// *Joins* of one function, estimated as its locals times its blocks. At a join, the compiler merges the values that
+/// a local has in several branches.
+const FUNCTION_JOINS_MAX: usize = 256 << 10;
+/// Joins of all functions together.
+const JOINS_MAX: usize = 8 << 20;
+/// Size of the *shadow stack*, which compiled languages keep in the module's memory.
+const SHADOW_STACK_BYTES_MAX: u32 = 8 << 20;
 
 /// The export by whose name a module declares its version of the ABI, the interface between modules and the host.
 const ABI_EXPORT: &str = "quorate_abi_v1";
@@ -73,21 +53,6 @@ pub(super) fn check(
     check_memory(module, limits)?;
     check_table(module)?;
     check_shadow_stack(module)
-}
-
-/// Returns the lowest core level at which all nodes admit the module, if this node does.
-pub(super) fn core_level(module: &ParsedModule<'_>) -> u32 {
-    let is_larger = module.function_joins.size > FIRST_LIMITS.function_joins
-        || module.joins > FIRST_LIMITS.joins
-        || module.data.len() > FIRST_LIMITS.data_segments
-        || shadow_stack_bytes(module) > Some(FIRST_LIMITS.shadow_stack_bytes);
-    if is_larger {
-        levels::LARGER_MODULES
-    } else if module.imports.iter().any(|(_, name, _)| *name == DISCARD_INSTANCE) {
-        levels::DISCARDED_INSTANCES
-    } else {
-        levels::FIRST
-    }
 }
 
 /// Checks that the module has the exports for the migrations in its manifest.
@@ -114,7 +79,7 @@ fn check_sizes(module: &ParsedModule<'_>) -> Result<(), ModuleRejection> {
         ("bytes in one function", module.body_bytes, BODY_BYTES_MAX),
         ("locals in one function", module.locals, LOCALS_MAX as usize),
         ("targets of one br_table", module.branch_targets, BRANCH_TARGETS_MAX as usize),
-        ("locals times blocks in one function", module.function_joins, LIMITS.function_joins),
+        ("locals times blocks in one function", module.function_joins, FUNCTION_JOINS_MAX),
     ] {
         if size > max {
             let name = module.function_name(function);
@@ -131,9 +96,9 @@ fn check_sizes(module: &ParsedModule<'_>) -> Result<(), ModuleRejection> {
         ("parameters or results of one type", parameters, PARAMETERS_MAX),
         ("globals", module.globals.len(), GLOBALS_MAX),
         ("exports", module.exports.len(), EXPORTS_MAX),
-        ("data segments", module.data.len(), LIMITS.data_segments),
+        ("data segments", module.data.len(), DATA_SEGMENTS_MAX),
         ("element segments", module.elements.len(), ELEMENT_SEGMENTS_MAX),
-        ("locals times blocks in all functions", module.joins, LIMITS.joins),
+        ("locals times blocks in all functions", module.joins, JOINS_MAX),
     ] {
         if size > max {
             return Err(reject(
@@ -363,7 +328,7 @@ pub(super) fn shadow_stack_bytes(module: &ParsedModule<'_>) -> Option<u32> {
 }
 
 fn check_shadow_stack(module: &ParsedModule<'_>) -> Result<(), ModuleRejection> {
-    let max = LIMITS.shadow_stack_bytes;
+    let max = SHADOW_STACK_BYTES_MAX;
     match shadow_stack_bytes(module) {
         Some(bytes) if bytes > max => Err(reject(
             "module-stack",

@@ -1,8 +1,5 @@
 //! Small modules that would take the compiler gigabytes and hours.
 
-use quorate_core::levels;
-use quorate_engine::core_level;
-
 use crate::admission::rejected;
 use crate::common::{apply_function, assemble, check, module, module_with};
 
@@ -42,29 +39,4 @@ fn locals_times_blocks_are_limited() {
     let body = format!("{} {}", apply_function("(i64.const 0)"), nested(512, 512));
     let wat = module_with(import, "(memory (export \"memory\") 1 1024)", &body);
     assert!(check(&assemble(&wat)).is_ok());
-}
-
-#[test]
-fn module_beyond_the_limits_of_older_nodes_needs_a_level() {
-    let level = |imports: &str, body: &str| {
-        let body = format!("{} {body}", apply_function("(i64.const 0)"));
-        let code = assemble(&module_with(imports, "(memory (export \"memory\") 16 16)", &body));
-        assert!(check(&code).is_ok());
-        core_level(&code)
-    };
-    let stack = |bytes: u32| {
-        format!("(global (mut i32) (i32.const {bytes})) (data (i32.const {bytes}) \"x\")")
-    };
-    let segments = |count: usize| "(data \"\")".repeat(count);
-    for (within, beyond) in [
-        (nested(256, 256), nested(257, 256)),
-        (nested(256, 256).repeat(32), nested(256, 256).repeat(33)),
-        (stack(262_144), stack(262_145)),
-        (segments(10_000), segments(10_001)),
-    ] {
-        assert_eq!(level("", &within), levels::FIRST);
-        assert_eq!(level("", &beyond), levels::LARGER_MODULES);
-    }
-    let import = "(import \"quorate\" \"discard_instance\" (func))";
-    assert_eq!(level(import, ""), levels::DISCARDED_INSTANCES);
 }

@@ -5,9 +5,8 @@
 
 use std::time::Duration;
 
-use axum::http::{StatusCode, header};
+use axum::http::header;
 use axum::response::{IntoResponse as _, Response};
-use quorate_core::levels;
 use quorate_gateway::reserved::deadline_query;
 use quorate_protocol::v2::{ClientMessage, Consistency, Outcome};
 
@@ -24,11 +23,6 @@ pub(crate) async fn deadline(api: &Api, request: &ApiRequest<'_>) -> Result<Resp
     client.require(|caller| caller.may_query)?;
     let claim = read_session(request.headers.get(SESSION_HEADER))?;
     let claim = claim.ok_or_else(|| Problem::invalid("the header Quorate-Session is missing"))?;
-    // An older leader would pass the query to the module.
-    if !api.has_level(levels::LIVE_SESSIONS) {
-        let detail = "a deadline needs an upgrade of all nodes";
-        return Err(Problem::new(StatusCode::NOT_FOUND, "not-found", "no such path", detail));
-    }
 
     let message = |correlation| {
         let consistency = Consistency::Linearizable;

@@ -19,7 +19,6 @@ use super::state::{Admin, AdminState};
 use crate::access::{ProposedChange, admitted, describe};
 use crate::identity::NodeIdentity;
 use crate::raft_group::RaftGroup;
-use crate::tasks::level_upgrade::older_members;
 
 /// Returns the list. Unless the request has `stale`, first waits until the data of this node is current.
 pub(super) async fn show(admin: Admin, Params(params): Params<Freshness>) -> Reply<AccessInfo> {
@@ -85,9 +84,6 @@ impl RaftGroup {
         let added: Vec<_> = change.add.iter().map(|client| client.name.clone()).collect();
         let revoked: Vec<_> = change.revoke.iter().map(|key| key.name.clone()).collect();
         let operation = Operation::ChangeAccess(change);
-        if query::levels(&*self.state().view())?.core < operation.level() {
-            return Err(self.level_missing(operation.level()).await);
-        }
         // Propose through the gateway, and not directly to Raft, so that the gateway learns which keys it must refuse
         // from now on. The gateway also gives the entry a timestamp, which a point-in-time restore needs.
         match self.gateway().propose(operation).await {
@@ -106,18 +102,6 @@ impl RaftGroup {
                 Err(HttpError::unavailable(ErrorCode::OutcomeUnknown, message))
             }
         }
-    }
-
-    /// Explains why the cluster has not reached the feature level `needed`, which the list of clients requires.
-    async fn level_missing(&self, needed: u32) -> HttpError {
-        let reasons = older_members(&self.node, &self.members().announced, needed).await;
-        if reasons.is_empty() {
-            let message = "the cluster has not raised its level after the upgrade yet";
-            return HttpError::unavailable(ErrorCode::Busy, message).hint("try again");
-        }
-        let message = format!("all nodes must support the list of clients: {}", reasons.join("; "));
-        HttpError::conflict(ErrorCode::NodeTooOld, message)
-            .hint("upgrade and start all nodes; until then, use `quorate identity`")
     }
 }
 

@@ -16,10 +16,10 @@ use quorate_admin_api::{Corrected, CorrectionAction, CorrectionRequest, ErrorCod
 use quorate_core::correction::{self, CONFIRMATION, Correction, UNSUPPORTED, VALUE_CHANGED};
 use quorate_core::entry::{KeyedCommandHeader, Operation};
 use quorate_core::module::ModuleHash;
+use quorate_core::query;
 use quorate_core::records::half_hash;
 use quorate_core::result::{OperationResult, Refusal, Response, Shortage};
 use quorate_core::state::StateView;
-use quorate_core::{levels, query};
 use quorate_deployment::correction_trial::BrokenInvariant;
 use quorate_gateway::ProposalRefused;
 use quorate_protocol::v2::KeyLifetime;
@@ -32,7 +32,6 @@ use super::error::{HttpError, Reply};
 use super::request::JsonBody;
 use super::state::Admin;
 use crate::raft_group::RaftGroup;
-use crate::tasks::level_upgrade::older_members;
 
 /// Longest payload that is proposed, as for the command of a client. The limits of a cluster can be lower.
 const PAYLOAD_BYTES_MAX: u64 = 1 << 20;
@@ -58,7 +57,6 @@ pub(super) async fn correct(
     if !group.gateway().is_serving() {
         return Err(group.consensus().not_leader().into());
     }
-    require_level(group, levels::CORRECTIONS, "corrections").await?;
     let name = operator.authenticated_name().unwrap_or_default();
     let key = correction::idempotency_key(&request.idempotency_key, name);
     let action = request.action;
@@ -199,23 +197,6 @@ fn check_confirmed(response: Response, action: CorrectionAction) -> Result<(), H
                 .hint("`quorate module logs` may show the cause"))
         }
     }
-}
-
-/// Explains why the cluster has not reached the feature level that corrections need.
-pub(super) async fn require_level(
-    group: &RaftGroup,
-    level: u32,
-    feature: &str,
-) -> Result<(), HttpError> {
-    if query::levels(&*group.state().view())?.core >= level {
-        return Ok(());
-    }
-    let reasons = older_members(&group.node, &group.members().announced, level).await;
-    if reasons.is_empty() {
-        return Err(busy("the cluster has not raised its level after the upgrade yet"));
-    }
-    let message = format!("all nodes must support {feature}: {}", reasons.join("; "));
-    Err(HttpError::conflict(ErrorCode::NodeTooOld, message).hint("upgrade and start all nodes"))
 }
 
 fn refused(message: &str) -> HttpError {

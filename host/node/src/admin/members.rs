@@ -38,7 +38,7 @@ const WITHOUT_SEATS: &str =
 
 pub(super) async fn list(admin: Admin) -> Reply<Vec<MemberStatus>> {
     let mut members = admin.group()?.members().list().await?;
-    // CLIs of 0.1.4 know no pauses, but their status prints the note of each member.
+    // The leader's note also names the pauses, which hold on all nodes.
     let status = admin.status();
     if let Some(leader) = members.iter_mut().find(|member| member.id == status.node_id) {
         let pauses = status.paused.iter().map(|pause| format!("on all nodes, {pause}"));
@@ -220,9 +220,6 @@ impl Members {
         seat: u64,
         until_us: u64,
     ) -> Result<(), HttpError> {
-        // Fail if the cluster does not have the feature level for seats yet.
-        self.check_seat_level()
-            .map_err(|error| HttpError::unavailable(ErrorCode::Busy, error.to_string()))?;
         let members = self.node.consensus.members();
         // A seat has two nodes while one replaces the other. The last is the newer one.
         if let Some(node) = seats::occupants(plan, &members, seat).last() {
@@ -345,9 +342,7 @@ impl Members {
         let plan = query::membership_plan(&*self.node.state.view())?;
         // Restored data still has the plan of the old cluster.
         plan.filter(|plan| plan.cluster == self.node.local_node.cluster()).ok_or_else(|| {
-            let message = "the cluster has just begun, or some nodes run an older release";
-            HttpError::unavailable(ErrorCode::Busy, message)
-                .hint("try again when all nodes are upgraded")
+            HttpError::unavailable(ErrorCode::Busy, "the cluster has just begun").hint("try again")
         })
     }
 

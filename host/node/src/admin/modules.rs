@@ -22,7 +22,6 @@ use serde::Deserialize;
 use tokio::sync::SemaphorePermit;
 
 use super::access::Operator;
-use super::corrections::require_level;
 use super::error::{HttpError, Reply};
 use super::request::{JsonBody, Params, wait_time};
 use super::state::{Admin, AdminState};
@@ -39,7 +38,6 @@ pub(super) async fn upload(admin: Admin, body: Body) -> Reply<UploadedModuleInfo
     // Only the body of a dry run has an argument after the module.
     let argument_bytes = 0;
     let code = module_bytes(group, body, argument_bytes).await?;
-    let code = require_level_for(&admin, group, code).await?;
     let uploaded = group.modules().upload(code).await?;
     Ok(Json(UploadedModuleInfo {
         hash: uploaded.hash.to_string(),
@@ -84,7 +82,6 @@ pub(super) async fn dry_run(
         return Err(HttpError::invalid(message));
     };
     let argument = code.split_off(code_bytes);
-    let code = require_level_for(&admin, group, code).await?;
     let check_time = params.wait_ms.map_or(CHECK_TIME_DEFAULT, Duration::from_millis);
     let check_time = check_time.min(CHECK_TIME_MAX);
     let terms = Terms {
@@ -93,23 +90,6 @@ pub(super) async fn dry_run(
         ..Terms::default()
     };
     Ok(Json(group.modules().dry_run(code, params.mode, argument, check_time, terms).await?))
-}
-
-/// Returns `code` if all members support the level that the module needs. An older node would reject it.
-async fn require_level_for(
-    admin: &AdminState,
-    group: &RaftGroup,
-    code: Vec<u8>,
-) -> Result<Vec<u8>, HttpError> {
-    let (level, code) =
-        admin.driver.blocking(move || (quorate_engine::core_level(&code), code)).await;
-    require_level(
-        group,
-        level,
-        "the size of this module's stack or functions, or its random numbers",
-    )
-    .await?;
-    Ok(code)
 }
 
 #[derive(Deserialize)]

@@ -8,13 +8,12 @@ use quorate_core::entry::Operation;
 use quorate_core::function::{FunctionKind, FunctionName};
 use quorate_core::keys::{self, TimerEvent};
 use quorate_core::pauses::Pauses;
+use quorate_core::query;
 use quorate_core::result::OperationResult;
 use quorate_core::state::{Fault, Order, StateView, Visit};
-use quorate_core::{levels, query};
 use quorate_layout::names::{RESERVED_PREFIX, SCHEDULE_PREFIX};
 
 use super::access::Operator;
-use super::corrections::require_level;
 use super::error::{HttpError, Reply};
 use super::request::JsonBody;
 use super::state::Admin;
@@ -39,7 +38,6 @@ impl RaftGroup {
         if !self.gateway().is_serving() {
             return Err(self.consensus().not_leader().into());
         }
-        require_level(self, levels::PAUSES, "pauses").await?;
         let function = choose(&self.pausable_functions().await?, change)?;
         let operation = if change.paused {
             Operation::Pause { function, operator: operator.to_owned() }

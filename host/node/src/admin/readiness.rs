@@ -6,12 +6,12 @@
 use axum::Json;
 use axum::http::StatusCode;
 use quorate_admin_api::{FailedCheck, Health, ReadinessInfo, Status};
-use quorate_core::{levels, query};
 
 use super::request::Params;
 use super::state::{Admin, AdminState, STILL_APPLYING};
-use crate::health::{self, NotCurrent, Problem, Verdict};
+use crate::health::{self, Problem, Verdict};
 use crate::raft_group::RaftGroup;
+use crate::tasks::level_upgrade::find_old_members;
 
 pub(super) const PATH: &str = "/v1/status/readiness";
 /// A node that has more committed entries than this to apply is not ready.
@@ -106,6 +106,12 @@ async fn run_checks(admin: &AdminState) -> Vec<Check> {
     let Some(group) = admin.started() else {
         return vec![Check::new(LEADER_CHECK, Health::starting().problem.as_deref())];
     };
+    // A node that has just started may know its leader before the background task has asked the members.
+    if health::verdict(&group.node).leader.is_some()
+        && let Err(fault) = find_old_members(&group.node, &group.members().announced).await
+    {
+        group.node.failure.set(fault);
+    }
     let status = admin.status();
 
     // The node's health names at most one problem. If the node has no leader, the check `leader` reports this problem.
@@ -122,7 +128,7 @@ async fn run_checks(admin: &AdminState) -> Vec<Check> {
     let new_clients_failure = new_clients_problem.or_else(|| client_list_failure(admin));
     let leader_failure = leader_problem.or_else(|| serving_failure(group));
 
-    let read_failure = linearizable_read_failure(group, &status).await;
+    let read_failure = linearizable_read_failure(group).await;
     let fault = group.failure().get().map(|fault| fault.message);
     vec![
         Check::new(LEADER_CHECK, leader_failure),
@@ -156,19 +162,7 @@ fn serving_failure(group: &RaftGroup) -> Option<&'static str> {
 }
 
 /// Tries a ReadIndex, and returns the reason if it fails.
-async fn linearizable_read_failure(group: &RaftGroup, status: &Status) -> Option<String> {
-    let Some(leader) = status.leader else {
-        return Some(NotCurrent::Unconfirmed.to_string());
-    };
-    let is_leader = leader == status.node_id;
-    // Older releases do not answer a follower's ReadIndex. Once the cluster has reached the feature level `SEATS`, all
-    // its members are new enough.
-    let followers_can_ask =
-        query::levels(&*group.state().view()).is_ok_and(|current| current.core >= levels::SEATS);
-    if !is_leader && !followers_can_ask {
-        // The check is impossible, and counts as passed.
-        return None;
-    }
+async fn linearizable_read_failure(group: &RaftGroup) -> Option<String> {
     match health::prove_current(&group.node).await {
         Ok(()) => None,
         Err(_) if group.leads_and_is_applying() => Some(STILL_APPLYING.to_owned()),

@@ -13,12 +13,12 @@ use axum::response::{IntoResponse as _, Response};
 use axum::{Extension, Json};
 use quorate_admin_api::{ErrorCode, PlanInfo, SplitInfo, SplitReply, SplitRequest, read_split_id};
 use quorate_core::entry::Operation;
+use quorate_core::query;
 use quorate_core::result::{OperationResult, Refusal};
 use quorate_core::split::{
     self, PARCEL_BYTES_MAX, SplitAction, SplitOperation, SplitPlan, SplitStatus,
 };
 use quorate_core::state::StateView;
-use quorate_core::{levels, query};
 use quorate_gateway::ProposalRefused;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -116,7 +116,6 @@ impl RaftGroup {
     /// Fails if this cluster could not begin the split as its source.
     pub async fn check_split(&self, plan: SplitPlan) -> Result<(), HttpError> {
         confirm_leader(self).await?;
-        require_level(self, levels::SPLITS).await?;
         let view: Arc<dyn StateView> = self.state().view();
         let modules = Arc::clone(&self.node.modules);
         let check = move || split::check(&view, &*modules, &plan);

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::access::AccessList;
+use quorate_core::query;
 use quorate_core::state::Fault;
-use quorate_core::{levels, query};
 use quorate_raft::membership::SavedMembership;
 use tokio::sync::watch;
 
@@ -64,7 +64,7 @@ async fn publish_versions(
         node.driver.sleep(JOINING_POLL_INTERVAL).await;
     }
     if may_have_missed_changes(node)? {
-        catch_up_if_possible(node).await?;
+        catch_up_if_possible(node).await;
     }
     let mut published_version = None;
     loop {
@@ -90,10 +90,10 @@ fn may_have_missed_changes(node: &NodeContext) -> Result<bool, Fault> {
 ///
 /// Gives up after two election timeouts in which the node has no leader, or has one but makes no progress. The node
 /// then uses the list that it has. That list may be old, but without one, operators could not connect in an emergency.
-async fn catch_up_if_possible(node: &NodeContext) -> Result<(), Fault> {
+async fn catch_up_if_possible(node: &NodeContext) {
     let leader_wait = 2 * node.settings.timing.election_max;
     let mut deadline = node.driver.now() + leader_wait;
-    while node.driver.now() < deadline && can_ask_leader(node)? {
+    while node.driver.now() < deadline {
         if health::catch_up(node).await.is_ok() {
             break;
         }
@@ -105,13 +105,6 @@ async fn catch_up_if_possible(node: &NodeContext) -> Result<(), Fault> {
             deadline = node.driver.now() + leader_wait;
         }
     }
-    Ok(())
-}
-
-/// Returns true if the leader's release is new enough to tell this node how far it must catch up. The feature level
-/// [`levels::SEATS`] guarantees that. A cluster below this level has no list of clients, so there is no need to ask.
-fn can_ask_leader(node: &NodeContext) -> Result<bool, Fault> {
-    Ok(query::levels(&*node.state.view())?.core >= levels::SEATS)
 }
 
 /// Returns true if the node belongs to a cluster, but has not applied the entry that made it a member.

@@ -15,7 +15,7 @@ pub(crate) async fn ask_while_clients_wait(node: NodeContext) {
         if let Some(leader) = leadership.leader.filter(|_| !leadership.is_leader)
             && let Some(member) = consensus.members().remove(&leader)
         {
-            // A leader of an older release refuses the call. Clients then wait a few milliseconds longer.
+            // If the call fails, clients wait a few milliseconds longer.
             let _ = ask_to_hurry(&local_node, &*transport, leader, &member).await;
         }
         // The next request arrives before this one expires.

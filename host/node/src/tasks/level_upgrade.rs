@@ -5,6 +5,15 @@
 //!
 //! This file also asks members for their levels on behalf of others: for a new leader's gateway, before a node gets a
 //! vote, and to tell an operator which members are too old.
+//!
+//! # Members that are too old
+//!
+//! A node does not serve while a member answers that it lacks [`levels::COMMON`]. The level then stays, so the node can
+//! still go back to its earlier release.
+//!
+//! A silent member may be down for good, so it does not keep the leader from raising the level. If that member returns
+//! with a release that is too old, it stops at the entry that has raised the level. The leader goes on only with a
+//! majority that is known to support the level, so such a stop never costs the majority.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,7 +35,7 @@ use crate::context::NodeContext;
 const PAUSE: Duration = Duration::from_millis(500);
 /// Pause between two attempts while a new leader takes over. It is short, because clients are waiting.
 const TAKEOVER_PAUSE: Duration = Duration::from_millis(50);
-/// Time for the answer of a member.
+/// Time for the answer of a member. A new leader also waits this long for a member that is down.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// The reason why a member is not known to support the levels of the cluster.
@@ -50,17 +59,20 @@ pub(crate) struct LevelUpgrader {
 impl LevelUpgrader {
     pub(crate) async fn run(self) {
         loop {
-            self.node.driver.sleep(PAUSE).await;
-            let nobody_is_lost = |_| false;
-            if let Err(fault) = self.raise_levels(nobody_is_lost).await {
+            if let Err(fault) = self.round().await {
                 return self.node.failure.set(fault);
             }
         }
     }
 
-    /// Makes one attempt to raise the levels. Every member must answer, except those for which `is_lost` is true.
-    /// Without this exception, a dead member would block the levels that are needed to replace it (`members/seats.rs`).
-    pub(crate) async fn raise_levels(&self, is_lost: impl Fn(NodeId) -> bool) -> Result<(), Fault> {
+    async fn round(&self) -> Result<(), Fault> {
+        find_old_members(&self.node, &self.announced).await?;
+        self.node.driver.sleep(PAUSE).await;
+        self.raise_levels().await
+    }
+
+    /// Makes one attempt to raise the levels. Every member must answer.
+    async fn raise_levels(&self) -> Result<(), Fault> {
         if !self.node.consensus.leadership().is_leader {
             return Ok(());
         }
@@ -83,9 +95,7 @@ impl LevelUpgrader {
             return Ok(());
         }
         let members = self.node.consensus.members();
-        let mut asked = members.clone();
-        asked.retain(|node, _| !is_lost(*node));
-        let supported = match ask(&self.node, &self.announced, &asked).await {
+        let supported = match ask(&self.node, &self.announced, &members).await {
             Ok(supported) => supported,
             Err(reason) => {
                 tracing::debug!(%reason, "levels are not raised: a node does not answer");
@@ -109,27 +119,58 @@ impl LevelUpgrader {
 }
 
 impl MemberLevels for LevelUpgrader {
-    /// Returns the highest core level that all members support, or `None` if one does not answer in time. The gateway
-    /// calls this when a new leader takes over.
     fn shared_core_level(&self) -> BoxFuture<'_, Option<u32>> {
         let Self { node, announced } = self;
-        // A member of a new cluster may answer only after it has heard from the leader.
-        let ask_until_all_answer = async move {
-            loop {
-                if let Ok(supported) = ask(node, announced, &node.consensus.members()).await {
-                    return supported.iter().map(|levels| levels.core).min();
-                }
-                node.driver.sleep(TAKEOVER_PAUSE).await;
-            }
-        };
         Box::pin(async move {
-            tokio::select! {
-                biased;
-                level = ask_until_all_answer => level,
-                () = node.driver.sleep(ANSWER_TIME_MAX) => None,
+            let deadline = node.driver.now() + ANSWER_TIME_MAX;
+            loop {
+                let membership = node.consensus.membership();
+                let answers = core_levels(node, announced, &membership.members).await;
+                let lowest = answers.values().copied().min()?;
+                if lowest < levels::COMMON {
+                    node.driver.sleep(PAUSE).await;
+                    return None;
+                }
+                if answers.len() == membership.members.len() {
+                    return Some(lowest);
+                }
+                if node.driver.now() >= deadline {
+                    let has_majority =
+                        membership.voters.is_quorum(|voter| answers.contains_key(voter));
+                    // A silent member may have the last release.
+                    return if has_majority { Some(levels::COMMON) } else { None };
+                }
+                // A member of a new cluster may answer only after it has heard from the leader.
+                node.driver.sleep(TAKEOVER_PAUSE).await;
             }
         })
     }
+}
+
+/// Looks for members that are too old, and updates [`HealthSigns::old_members`](crate::health::HealthSigns).
+pub(crate) async fn find_old_members(
+    node: &NodeContext,
+    announced: &AnnouncedAddresses,
+) -> Result<(), Fault> {
+    let mut names = Vec::new();
+    // At a higher level, such a member stops by itself.
+    if query::levels(&*node.state.view())?.core < levels::COMMON {
+        let answers = core_levels(node, announced, &node.consensus.members()).await;
+        let too_old = answers.iter().filter(|(_, level)| **level < levels::COMMON);
+        names.extend(too_old.map(|(id, _)| format!("node {id}")));
+    }
+    let problem = if names.is_empty() {
+        None
+    } else {
+        Some(format!(
+            "this node does not serve beside a release before {}: {}. Upgrade or stop each such node, or put \
+             the earlier release back on this one",
+            levels::COMMON_RELEASE,
+            names.join(", ")
+        ))
+    };
+    node.health_signs.old_members.send_replace(problem);
+    Ok(())
 }
 
 /// Checks that nodes support the levels of the cluster. A node that does not would stop soon after it got
@@ -155,13 +196,14 @@ pub(crate) async fn older_members(
     announced: &AnnouncedAddresses,
     level: u32,
 ) -> Vec<String> {
-    let reasons = node.consensus.members().into_iter().map(async |(id, member)| {
-        match ask(node, announced, &BTreeMap::from([(id, member)])).await {
-            Ok(supported) if supported.iter().all(|levels| levels.core >= level) => None,
-            Ok(_) => Some(format!("node {id} has an older release")),
-            Err(error) => Some(error.to_string()),
-        }
-    });
+    let reasons =
+        node.consensus.members().into_iter().map(async |(id, member)| {
+            match ask_member(node, announced, id, &member).await {
+                Ok(supported) if supported.core >= level => None,
+                Ok(_) => Some(format!("node {id} has an older release")),
+                Err(error) => Some(error.to_string()),
+            }
+        });
     join_all(reasons).await.into_iter().flatten().collect()
 }
 
@@ -171,20 +213,41 @@ async fn ask(
     announced: &AnnouncedAddresses,
     members: &BTreeMap<NodeId, Member>,
 ) -> Result<Vec<FeatureLevels>, LevelError> {
-    let NodeContext { driver, local_node, transport, .. } = node;
-    let answers = members.iter().map(async |(id, member)| {
-        if *id == node.id() {
-            return Ok(query::supported_levels(&*node.modules));
-        }
-        // The membership may not have the newest addresses yet.
-        let member = announced.newest(*id, member);
-        let answer = tokio::select! {
-            answer = ask_levels(local_node, &**transport, *id, &member) => answer,
-            () = driver.sleep(ANSWER_TIME_MAX) => Err(PeerError::Late),
-        };
-        answer.map_err(|error| LevelError::Unanswered { node: *id, error })
-    });
+    let answers = members.iter().map(|(id, member)| ask_member(node, announced, *id, member));
     join_all(answers).await.into_iter().collect()
+}
+
+/// Returns the core level of each member that answers.
+async fn core_levels(
+    node: &NodeContext,
+    announced: &AnnouncedAddresses,
+    members: &BTreeMap<NodeId, Member>,
+) -> BTreeMap<NodeId, u32> {
+    let answers = members.iter().map(async |(id, member)| {
+        let supported = ask_member(node, announced, *id, member).await.ok()?;
+        Some((*id, supported.core))
+    });
+    join_all(answers).await.into_iter().flatten().collect()
+}
+
+async fn ask_member(
+    node: &NodeContext,
+    announced: &AnnouncedAddresses,
+    id: NodeId,
+    member: &Member,
+) -> Result<FeatureLevels, LevelError> {
+    let NodeContext { driver, local_node, transport, .. } = node;
+    if id == node.id() {
+        return Ok(query::supported_levels(&*node.modules));
+    }
+    // The membership may not have the newest addresses yet.
+    let member = announced.newest(id, member);
+    let answer = tokio::select! {
+        biased;
+        answer = ask_levels(local_node, &**transport, id, &member) => answer,
+        () = driver.sleep(ANSWER_TIME_MAX) => Err(PeerError::Late),
+    };
+    answer.map_err(|error| LevelError::Unanswered { node: id, error })
 }
 
 /// Returns the highest levels that all members support, but never less than `current`. `supported` has an item for each

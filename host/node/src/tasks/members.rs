@@ -60,8 +60,6 @@ pub(crate) enum MembersError {
     NoSuccessor,
     #[error("cluster.name is {name:?} on the leader")]
     OtherClusterName { name: String },
-    #[error("the cluster has just begun, or some nodes run a release without seats")]
-    NoSeatLevel,
     #[error("the seat is not open. `quorate cluster seat open {seat}` admits this node")]
     SeatClosed { seat: u64 },
     #[error("node {node} is replaced when it has been silent for {} s", silence.as_secs())]

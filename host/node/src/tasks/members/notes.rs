@@ -17,9 +17,6 @@ pub(crate) struct Note {
     /// Describes the change for programs.
     pub(crate) state: MemberState,
     /// Describes the change for people.
-    ///
-    /// CLIs of release 0.1.3 take the state from the first word of this text. So the texts of `SeatOpen` and
-    /// `TakingSeat` must begin with "seat ", and that of `Spare` with "spare". No other text may begin like this.
     pub(crate) text: String,
 }
 

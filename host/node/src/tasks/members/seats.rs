@@ -16,12 +16,12 @@
 //! A node can also join without a seat, by an invitation with a token. The plan tells the two kinds apart by the field
 //! `join_key`: for a node in a seat, it is the constant [`SEAT_KEY`].
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use quorate_core::query;
 use quorate_core::records::MembershipPlan;
 use quorate_core::seat::{SEAT_KEY, reserve, seat_of};
-use quorate_core::{levels, query};
 use quorate_raft::membership::{Membership, MembershipChange};
 use quorate_raft::network::acknowledged::DurableLogEnd;
 use quorate_raft::rpc::{NodeName, SeatAnswer, SeatRequest};
@@ -29,7 +29,6 @@ use quorate_raft::types::{Member, NodeId};
 
 use super::{Members, MembersError, NOBODY};
 use crate::health::{self, Problem, Verdict};
-use crate::tasks::level_upgrade::LevelUpgrader;
 
 /// A node that waits for its seat asks again within this time.
 const REQUEST_INTERVAL_MAX: Duration = Duration::from_secs(10);
@@ -87,7 +86,6 @@ impl Members {
         // Confirm the leadership and apply all committed entries, so that the plan below is the newest one.
         consensus.read_index().await?;
         let silent = self.silence.silent_members(&self.node);
-        self.ensure_seat_level(&silent).await?;
         let plan = self.plan_of_this_cluster()?;
         let membership = consensus.membership();
         // A membership that is not committed could still be lost with this leader. A joint one is in the middle of a
@@ -140,23 +138,6 @@ impl Members {
     fn refuse_closed_seat(&self, seat: u64) -> MembersError {
         self.node.health_signs.closed_seats.lock().insert(seat, self.node.driver.now());
         MembersError::SeatClosed { seat }
-    }
-
-    /// Raises the cluster to the feature level that seats need, if it is not there yet.
-    ///
-    /// A *feature level* is the version of the behaviour that all nodes share. It usually rises only after all members
-    /// have confirmed their support. A member that has lost its data right after the cluster was formed never
-    /// confirms, and so would block its own replacement.
-    async fn ensure_seat_level(&self, silent: &BTreeSet<NodeId>) -> Result<(), MembersError> {
-        if self.check_seat_level().is_ok() {
-            return Ok(());
-        }
-        let upgrader = LevelUpgrader { node: self.node.clone(), announced: self.announced.clone() };
-        // If the cluster uses seats, all its nodes support this level. So the silent members need not be asked.
-        let uses_seats = self.node.settings.seat.is_some();
-        let is_lost = |node| uses_seats && silent.contains(&node);
-        upgrader.raise_levels(is_lost).await?;
-        self.check_seat_level()
     }
 
     /// Fails in a new cluster that has no plan yet, and in a restored one that still has the plan of its origin.
@@ -221,15 +202,6 @@ impl Members {
                 && planned.replaces == NOBODY
                 && planned.join_until_us >= self.passed_us()
         })
-    }
-
-    /// Fails unless the cluster has the feature level that seats need.
-    pub(crate) fn check_seat_level(&self) -> Result<(), MembersError> {
-        let levels = query::levels(&*self.node.state.view())?;
-        if levels.core >= levels::SEATS {
-            return Ok(());
-        }
-        Err(MembersError::NoSeatLevel)
     }
 }
 
