@@ -11,7 +11,7 @@ use quorate_core::entry::{DescriptionPart, Operation};
 use quorate_core::memory::InMemoryState;
 use quorate_core::module::{ModuleHash, Modules};
 use quorate_core::state::{Fault, StateView};
-use quorate_core::{levels, query, stored_modules};
+use quorate_core::stored_modules;
 use quorate_layout::key::STRING_END;
 use quorate_layout::names::VALID_INDEX;
 
@@ -41,7 +41,6 @@ impl Rebuild {
         modules: &dyn Modules,
     ) -> Result<Operation, Fault> {
         if let Operation::Activate { expected: Some(expected), hash, argument } = &operation
-            && can_describe(&**state)?
             && let Some(description) = self.description(*expected, *hash, state, modules)?
         {
             let argument = argument.clone();
@@ -109,11 +108,6 @@ impl Rebuild {
 pub fn is_previous_module(state: &dyn StateView, hash: ModuleHash) -> Result<bool, Fault> {
     let newest = stored_modules::activations(state)?.pop();
     Ok(newest.is_some_and(|(_, activation)| activation.replaced == Some(hash)))
-}
-
-/// Returns false for a state of release 0.1.4 or earlier, on which a replay of an archive may try a module.
-fn can_describe(state: &dyn StateView) -> Result<bool, Fault> {
-    Ok(query::levels(state)?.core >= levels::VALID_INDEXES)
 }
 
 /// Encodes the record `(table, index, false)` of a description.

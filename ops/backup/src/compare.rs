@@ -11,10 +11,10 @@ use std::sync::Arc;
 use quorate_core::entry::{Entry, Operation};
 use quorate_core::key::Key;
 use quorate_core::module::{Manifest, ModuleHash, ModuleLimits};
-use quorate_core::records::NotActivated;
+use quorate_core::records::{FeatureLevels, NotActivated, Record as _};
 use quorate_core::result::Response;
 use quorate_core::state::{StateView, Value};
-use quorate_core::{query, split, stored_modules};
+use quorate_core::{keys, levels, query, split, stored_modules};
 use quorate_deployment::dry_run::answers::{Comparison, PayloadText, is_event, is_request};
 use quorate_upgrade::{Activation, Rebuild, TrialState};
 
@@ -226,6 +226,10 @@ impl Trial<'_> {
         replaced: ModuleHash,
     ) -> Result<Option<NotActivated>> {
         scratch.store_module(hash, self.candidate.code);
+        // The candidate never runs below this level, and its library needs that level to work in steps.
+        let current = query::levels(&*TrialState::view(scratch))?;
+        let raised = FeatureLevels { core: current.core.max(levels::COMMON), ..current };
+        scratch.write([(keys::LEVELS, Some(raised.to_bytes().into()))]);
         let argument = self.candidate.argument.to_vec();
         let operation = Operation::Activate { expected: Some(replaced), hash, argument };
         let operation = Rebuild::Unproven.describe(
