@@ -112,9 +112,10 @@ impl<'a> ReadContext<'a> {
         self.header.is_frozen
     }
 
-    /// Asks the host whether this step has done its share of work. Returns `None` if the host cannot say.
-    pub(crate) fn is_step_spent(&self) -> Option<bool> {
-        if self.header.is_step { Some(self.host.is_step_spent()) } else { None }
+    /// Returns true if this call is a step of some long work, and has done its share. Ask once before each unit of work.
+    /// The first answer is always false.
+    pub(crate) fn is_step_spent(&self) -> bool {
+        self.header.is_step && self.host.is_step_spent()
     }
 
     /// Returns true if a session may own something. An older host cannot be asked, so its sessions count as live outside

@@ -172,8 +172,8 @@ fn change<M: Module>(
             cx.begin_migration();
             migration::migrate_down(cx, step)
         }
-        (Export::CheckData, Call::CheckData { start, compares_indexes }) => {
-            check::check_data::<M>(cx.store(), start, compares_indexes).map(Returned::Response)
+        (Export::CheckData, Call::CheckData { start }) => {
+            check::check_data::<M>(cx.store(), start).map(Returned::Response)
         }
         (Export::CheckData, Call::ListEntries { table, rows }) => {
             check::list_entries::<M>(table, rows).map(Returned::Response)

@@ -78,7 +78,6 @@ pub(crate) enum Call<'a> {
     },
     /// Check that the stored data can be decoded, from the key `start` on. This precedes a deployment.
     CheckData {
-        compares_indexes: bool,
         start: &'a [u8],
     },
     /// Check some rows of a table, and list their index entries.
@@ -268,11 +267,10 @@ pub(crate) fn decode_input(input: &[u8]) -> Option<(Header, Call<'_>)> {
             let step = MigrationStep { from, to, number, cursor, argument: reader.rest() };
             Call::Migrate { step, description }
         }
-        10 => Call::CheckData { start: reader.rest(), compares_indexes: true },
+        10 | 14 => Call::CheckData { start: reader.rest() },
         11 => Call::Prepare { description: reader.bytes()?, cursor: reader.rest() },
         12 => Call::SessionExists { capabilities: reader.capabilities()? },
         13 => Call::SessionGone,
-        14 => Call::CheckData { start: reader.rest(), compares_indexes: false },
         15 => Call::Describe,
         16 => Call::DescribeTypes,
         17 | 20 => Call::RewriteValues {

@@ -16,7 +16,6 @@ use crate::store::declaration::Declaration;
 use crate::store::division::Division;
 use crate::store::jobs::typed_jobs::JobsInterface;
 use crate::store::migration::activation::{IndexDescription, PreviousIndexes};
-use crate::store::migration::budget::Budget;
 use crate::store::migration::stored::Stored;
 use crate::store::sealed::Sealed;
 
@@ -86,12 +85,6 @@ pub trait Collection<M: Module>: Sealed {
         false
     }
 
-    /// Fails if this stored entry, which may be of any collection, shows that an index does not match the rows.
-    #[doc(hidden)]
-    fn check_indexes(&self, _store: Store<'_>, _stored: &[u8], _value: &[u8]) -> Result<()> {
-        Ok(())
-    }
-
     /// Checks a stored row, and appends its index entries to the response of `check::list_entries`.
     #[doc(hidden)]
     fn list_entries(&self, stored: &[u8], value: &[u8], response: &mut Vec<u8>) -> Result<()> {
@@ -101,19 +94,14 @@ pub trait Collection<M: Module>: Sealed {
 
     /// Runs a step of the background work. Returns true if no work is left, and otherwise sets the timer again.
     #[doc(hidden)]
-    fn background_step(
-        &self,
-        cx: &mut Context<'_, M>,
-        payload: &[u8],
-        budget: &mut Budget,
-    ) -> Result<bool> {
-        let _ = (cx, payload, budget);
+    fn background_step(&self, cx: &mut Context<'_, M>, payload: &[u8]) -> Result<bool> {
+        let _ = (cx, payload);
         Ok(true)
     }
 
     /// Adapts the data of the previous module to this one. For example, a table fills a new index.
     ///
-    /// Begins at the position `from`, which is empty in the first step. If `budget` runs out first, returns the
+    /// Begins at the position `from`, which is empty in the first step. If the step is spent first, returns the
     /// position at which the next step continues. Must not set timers or send requests.
     #[doc(hidden)]
     fn prepare(
@@ -121,9 +109,8 @@ pub trait Collection<M: Module>: Sealed {
         cx: &mut Context<'_, M>,
         previous: &PreviousIndexes,
         from: &[u8],
-        budget: &mut Budget,
     ) -> Result<Option<Vec<u8>>> {
-        let _ = (cx, previous, from, budget);
+        let _ = (cx, previous, from);
         Ok(None)
     }
 

@@ -370,7 +370,7 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
         let entries = store.scan(&start, &end, Order::Ascending, limit, STEP_BYTES)?;
         let mut last = None;
         for (key, value) in entries {
-            if cx.is_step_spent() == Some(true) && last.is_some() {
+            if cx.is_step_spent() && last.is_some() {
                 break;
             }
             each(cx, self.name().decode_key(&key)?, self.name().decode_value::<V, C>(&value)?)?;

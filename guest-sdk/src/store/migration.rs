@@ -35,7 +35,7 @@ use crate::split::forwards;
 use crate::state_versions::StateVersions;
 use crate::store::declaration::Declaration;
 use crate::store::migration::activation::PreviousIndexes;
-use crate::store::migration::budget::{Budget, visit, visit_prefix};
+use crate::store::migration::budget::{visit, visit_prefix};
 use crate::store::table::leftovers::{delete_with_totals, first_key, prefix_of};
 use crate::store::table::removed_indexes::is_declared_index;
 use crate::store::table::table_background::still_converting;
@@ -111,7 +111,6 @@ pub(crate) struct Conversions {
     called: Vec<&'static str>,
     /// The module's tables whose indexes a conversion has rebuilt, and no later conversion can have changed.
     pub(super) rebuilt: Vec<&'static str>,
-    budget: Budget,
     /// Once this is set, all further conversions of the step do nothing, and return the same error.
     stop: Option<Stop>,
 }
@@ -259,7 +258,7 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
         C: Codec<W>,
     {
         // A map has no indexes to rebuild.
-        self.convert(cx, convert, |_, _, _| Ok(None))
+        self.convert(cx, convert, |_, _| Ok(None))
     }
 
     /// Converts all values, and then lets a table `rebuild` its indexes. `rebuild` gets the key at which to begin, and
@@ -268,19 +267,19 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
         &self,
         cx: &mut Context<'_, M>,
         mut convert: impl FnMut(&ReadContext<'_>, K, W) -> Result<V>,
-        rebuild: impl FnOnce(&mut Context<'_, M>, &[u8], &mut Budget) -> Result<Option<Vec<u8>>>,
+        rebuild: impl FnOnce(&mut Context<'_, M>, &[u8]) -> Result<Option<Vec<u8>>>,
     ) -> Result<()>
     where
         C: Codec<W>,
     {
         let name = self.name();
-        run(cx, name, |cx, position, budget| {
+        run(cx, name, |cx, position| {
             let mut from = position.next_key;
             if !position.is_converted {
                 require_one_version(cx, name)?;
                 // `visit` passes each stored key and value to the closure. If the budget ends first, it returns the key
                 // at which to continue.
-                let next = visit(cx, name, &from, budget, |cx, stored, value| {
+                let next = visit(cx, name, &from, |cx, stored, value| {
                     let old = decode_any_version::<W, C>(name, value)?;
                     let new = convert(cx, name.decode_key(stored)?, old)?;
                     let new = self.versions.encode::<V, C>(name, &new)?.bytes;
@@ -295,7 +294,7 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
                 // The rebuild of the indexes starts at the beginning.
                 from.clear();
             }
-            let next = rebuild(cx, &from, budget)?;
+            let next = rebuild(cx, &from)?;
             Ok(next.map(|next_key| Position { is_converted: true, next_key }))
         })
     }
@@ -341,9 +340,9 @@ impl<M: Module> Context<'_, M> {
             state.note_change::<M>(new);
         }
         note_indexes_built(self, new.0, false);
-        run(self, old, |cx, position, budget| {
+        run(self, old, |cx, position| {
             if !position.is_converted {
-                let next = visit(cx, old, &position.next_key, budget, |cx, stored, value| {
+                let next = visit(cx, old, &position.next_key, |cx, stored, value| {
                     bypass::set_bypassed(cx, old.0, true);
                     bypass::set_bypassed(cx, new.0, true);
                     let moved = moved_key(cx, stored, old, new)?;
@@ -355,7 +354,7 @@ impl<M: Module> Context<'_, M> {
                 }
                 table_record::delete(cx, old)?;
             }
-            let next = copy_forwards(cx, old, new, &position.next_key, budget)?;
+            let next = copy_forwards(cx, old, new, &position.next_key)?;
             Ok(next.map(|next_key| Position { is_converted: true, next_key }))
         })
     }
@@ -369,9 +368,9 @@ impl<M: Module> Context<'_, M> {
     /// As [`Context::rename_collection`].
     pub fn delete_collection(&mut self, name: &'static str) -> Result<()> {
         let name = Name::new(name);
-        run(self, name, |cx, position, budget| {
+        run(self, name, |cx, position| {
             bypass::set_bypassed(cx, name.0, true);
-            let next = delete_with_totals(cx, name.0, &position.next_key, budget, |_| true)?;
+            let next = delete_with_totals(cx, name.0, &position.next_key, |_| true)?;
             if let Some(next_key) = next {
                 return Ok(Some(Position { is_converted: false, next_key }));
             }
@@ -389,11 +388,10 @@ fn copy_forwards<M: Module>(
     old: Name,
     new: Name,
     from: &[u8],
-    budget: &mut Budget,
 ) -> Result<Option<Vec<u8>>> {
     let old_prefix = forwards::prefix(old.0);
     let new_prefix = forwards::prefix(new.0);
-    visit_prefix(cx, &old_prefix, from, budget, |cx, key, hash| {
+    visit_prefix(cx, &old_prefix, from, |cx, key, hash| {
         cx.store_mut().put(&[&new_prefix, &key[old_prefix.len()..]].concat(), hash)
     })
 }
@@ -423,8 +421,8 @@ pub(super) fn each_entry<M: Module>(
     name: Name,
     each: impl FnMut(&mut Context<'_, M>, &[u8], &[u8]) -> Result<()>,
 ) -> Result<()> {
-    run(cx, name, |cx, position, budget| {
-        if let Some(next_key) = visit(cx, name, &position.next_key, budget, each)? {
+    run(cx, name, |cx, position| {
+        if let Some(next_key) = visit(cx, name, &position.next_key, each)? {
             return Ok(Some(Position { is_converted: false, next_key }));
         }
         table_record::delete(cx, name)?;
@@ -437,7 +435,7 @@ pub(super) fn each_entry<M: Module>(
 fn run<M: Module>(
     cx: &mut Context<'_, M>,
     name: Name,
-    work: impl FnOnce(&mut Context<'_, M>, Position, &mut Budget) -> Result<Option<Position>>,
+    work: impl FnOnce(&mut Context<'_, M>, Position) -> Result<Option<Position>>,
 ) -> Result<()> {
     // Take the state out of the context while `work` borrows the context. It is put back at the end.
     let Some(mut state) = cx.conversions.take() else {
@@ -452,7 +450,7 @@ fn run<M: Module>(
             // and would repeat that write. Fail even if one step is enough, so that small tests show the mistake.
             Err(misuse(format!("migrate {} before all other changes of the migration", name.0)))
         } else {
-            work(cx, std::mem::take(&mut state.position), &mut state.budget)
+            work(cx, std::mem::take(&mut state.position))
         };
         // The conversion's own writes must not count as changes by the author.
         cx.has_written = false;
@@ -528,7 +526,6 @@ fn migration_step<M: Module>(
         invalid: Vec::new(),
         called: Vec::new(),
         rebuilt: Vec::new(),
-        budget: Budget::STEP,
         stop: None,
     });
     let result = migrate(cx, MigrationStep { number: author_step, cursor: &author_cursor, ..step });

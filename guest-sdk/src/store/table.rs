@@ -452,9 +452,9 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         let none_valid = PreviousIndexes::default();
         let is_own = is_listed::<M>(&self.entries.declaration)
             && self.indexes.iter().all(|index| is_listed::<M>(&index.declaration()));
-        self.entries.convert(cx, convert, |cx, from, budget| {
+        self.entries.convert(cx, convert, |cx, from| {
             bypass::set_bypassed(cx, self.entries.name().0, !is_own);
-            self.rebuild(cx, &none_valid, from, budget)
+            self.rebuild(cx, &none_valid, from)
         })?;
         if is_own
             && !self.indexes.is_empty()

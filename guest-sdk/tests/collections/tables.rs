@@ -3,7 +3,6 @@
 //! The first tests deploy one version of a module over another. They compare the data with that of a cluster in which
 //! the new version has written all rows itself. The later tests read rows and pages, through the module `Lists`.
 
-use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use quorate_guest::native::ExportedModule;
@@ -221,73 +220,6 @@ fn duplicates_of_a_staged_index_do_not_count_after_its_function_has_changed() {
     let writes = [users(0, &["ann", "amy"])];
     let sim = written_by::<Initials>(&writes).upgrade_to::<Unique>(b"").unwrap();
     assert_eq!(sim.state(), written_by::<Unique>(&writes).state());
-}
-
-/// The store of a node of an older release, which does not let a new module fill its indexes. On such a node, the
-/// module's check of the data must find an index that does not match the rows.
-struct OldNode(BTreeMap<Vec<u8>, Vec<u8>>);
-
-mod old_node {
-    use quorate_guest::native::{Entry, Host, KeyRange, Parts};
-    use quorate_guest::{Level, Order};
-
-    impl Host for super::OldNode {
-        fn get(&self, key: &[u8]) -> Option<Vec<u8>> {
-            self.0.get(key).cloned()
-        }
-
-        /// Returns all entries from the start of the range on. The end, the order and the limits are ignored.
-        fn scan(&self, range: KeyRange<'_>, _: Order, _: Parts, _: u32, _: usize) -> Vec<Entry> {
-            let entries = self.0.range(range.start.to_vec()..);
-            entries.map(|(key, value)| (key.clone(), value.clone())).collect()
-        }
-
-        fn put(&self, _: &[u8], _: &[u8]) {
-            unreachable!("the check only reads");
-        }
-
-        fn delete(&self, _: &[u8]) {
-            unreachable!("the check only reads");
-        }
-
-        fn delete_range(&self, _: KeyRange<'_>, _: u32) -> u32 {
-            unreachable!("the check only reads");
-        }
-
-        fn emit(&self, _: &[u8]) {
-            unreachable!("the check only reads");
-        }
-
-        fn log(&self, _: Level, _: &str) {}
-    }
-}
-
-/// Returns the input with which a node asks a module to check its data (docs/internals/module-abi.md, "Input").
-fn check_data_input() -> Vec<u8> {
-    const HEADER_BYTES: usize = 62;
-    const TAG_OFFSET: usize = 53;
-    const TAG_CHECK_DATA: u8 = 10;
-    let mut input = vec![0; HEADER_BYTES];
-    input[TAG_OFFSET] = TAG_CHECK_DATA;
-    input
-}
-
-#[test]
-fn check_of_the_data_finds_an_index_that_was_not_prepared() {
-    use quorate_guest::native::{Export, call};
-
-    let writes = [users(0, &["ann"])];
-    let mut without_row = written_by::<Indexed>(&writes).state();
-    // The last stored key is the row, so its index entries remain.
-    without_row.pop_last();
-    let unfilled = written_by::<Plain>(&writes).state();
-    let other_function = written_by::<Capitals>(&writes).state();
-    for data in [unfilled, other_function, without_row] {
-        let input = check_data_input();
-        let outcome = call::<Indexed>(&OldNode(data), Export::CheckData, &input).unwrap();
-        let text = String::from_utf8_lossy(&outcome);
-        assert!(text.contains("does not match its table"), "{text}");
-    }
 }
 
 #[test]

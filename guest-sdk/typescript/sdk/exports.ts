@@ -49,8 +49,6 @@ const Tag = {
   acknowledged: 4,
   timer: 5,
   migrationStep: 9,
-  /** Check the data, and also compare the indexes with their tables. */
-  checkData: 10,
   /** After a deployment: this session exists, but the module's data may lack it. */
   sessionExists: 12,
   /** After a deployment: the module's data has this session, but it has ended. */
@@ -267,7 +265,7 @@ export function exportsOf(
     quorate_check_data: hook((tag, input) => {
       try {
         if (tag === Tag.listEntries) return `\0${listEntries(input.bytes(), input.rest())}`;
-        return `\0${checkData(input.rest(), tag === Tag.checkData)}`;
+        return `\0${checkData(input.rest())}`;
       } catch (error) {
         throw errorOfCheck(error);
       }

@@ -10,11 +10,11 @@
 //!
 //! The host adds a record to the description for each index whose stored entries it knows to equal those that the new
 //! module computes. An index is *valid* if it has such a record, and the old module has kept it with the same options.
-//! The new module rebuilds all other indexes. Nodes up to release 0.1.4 add no records.
+//! The new module rebuilds all other indexes.
 //!
 //! If the new module has a migration, that runs first. It may change rows without their indexes, so the host adds no
-//! record for the tables and indexes that it has written. Older nodes then pass an empty description. If a step fails,
-//! the old module stays active, and the migration is undone too.
+//! record for the tables and indexes that it has written. If a step fails, the old module stays active, and the
+//! migration is undone too.
 //!
 //! # The calls
 //!
@@ -52,7 +52,6 @@ use crate::context::Context;
 use crate::error::Result;
 use crate::module::Module;
 use crate::session::SessionId;
-use crate::store::migration::budget::Budget;
 use crate::store::migration::stored_type::quoted;
 use crate::store::session_hooks::session_after;
 use crate::store::table::{leftovers, removed_indexes, table_record};
@@ -161,9 +160,8 @@ pub(crate) fn prepare<M: Module>(
     // `decode` removes the position from the cursor, and leaves the key. The cursor of the first step is empty.
     let first = u32::decode(&mut cursor).unwrap_or(0);
     let mut from_key = cursor;
-    let mut budget = Budget::STEP;
     for (position, collection) in (0_u32..).zip(M::COLLECTIONS).skip(first as usize) {
-        if let Some(next_key) = collection.prepare(cx, &previous, from_key, &mut budget)? {
+        if let Some(next_key) = collection.prepare(cx, &previous, from_key)? {
             return Ok(Returned::More([&position.to_be_bytes(), &*next_key].concat()));
         }
         // The next collection starts at its first key.

@@ -1,46 +1,16 @@
 //! Splits long work, such as a migration or the filling of an index, into steps. Each step is an operation of the log,
 //! and ends when the host says so (docs/internals/module-abi.md, "Steps").
 
-use crate::context::{Context, ReadContext};
+use crate::context::Context;
 use crate::error::Result;
 use crate::host::Order;
 use crate::module::Module;
 use crate::store::Name;
 use crate::store::cursor::{after, past};
-use crate::store::migration::byte_limit::ByteLimit;
 
 /// Limits of one scan in [`visit`].
 const SCAN_ENTRIES: u32 = 128;
 const SCAN_BYTES: usize = 16 << 10;
-
-/// The work that a step may still do. The host decides this, from the fuel and the writes so far.
-#[derive(Debug, Clone, Copy)]
-pub struct Budget {
-    /// Ends the step on a node of an older release, which cannot be asked.
-    fallback: ByteLimit,
-}
-
-impl Budget {
-    /// For a step of a deployment, during which commands wait.
-    pub(super) const STEP: Self = Self { fallback: ByteLimit::new(64 << 10) };
-
-    /// For a step while commands run, which they must hardly notice.
-    pub(in crate::store) const BACKGROUND: Self = Self { fallback: ByteLimit::new(16 << 10) };
-
-    /// Returns true if the step must end. Ask once before each unit of work. The first answer is always false.
-    pub(in crate::store) fn is_spent(&mut self, cx: &ReadContext<'_>) -> bool {
-        self.is_spent_before(cx, &[])
-    }
-
-    /// As [`Self::is_spent`], for a unit that handles a stored value.
-    pub(in crate::store) fn is_spent_before(&mut self, cx: &ReadContext<'_>, value: &[u8]) -> bool {
-        cx.is_step_spent().unwrap_or_else(|| {
-            let is_spent = self.fallback.is_reached();
-            self.fallback.count(value.len());
-            is_spent
-        })
-    }
-}
 
 /// Calls `each` with the stored keys and values of a collection, in order. Begins at `from` if this key belongs to the
 /// collection, and otherwise at the first key. Returns the key at which to continue, if the budget ends first.
@@ -48,10 +18,9 @@ pub(in crate::store) fn visit<M: Module>(
     cx: &mut Context<'_, M>,
     name: Name,
     from: &[u8],
-    budget: &mut Budget,
     each: impl FnMut(&mut Context<'_, M>, &[u8], &[u8]) -> Result<()>,
 ) -> Result<Option<Vec<u8>>> {
-    visit_prefix(cx, &name.prefix(), from, budget, each)
+    visit_prefix(cx, &name.prefix(), from, each)
 }
 
 /// As [`visit`], for the stored keys with any prefix.
@@ -59,7 +28,6 @@ pub(in crate::store) fn visit_prefix<M: Module>(
     cx: &mut Context<'_, M>,
     prefix: &[u8],
     from: &[u8],
-    budget: &mut Budget,
     mut each: impl FnMut(&mut Context<'_, M>, &[u8], &[u8]) -> Result<()>,
 ) -> Result<Option<Vec<u8>>> {
     let mut start = if from.starts_with(prefix) { from.to_vec() } else { prefix.to_vec() };
@@ -70,7 +38,7 @@ pub(in crate::store) fn visit_prefix<M: Module>(
         let Some((last, _)) = batch.last() else { break };
         start = after(last.clone());
         for (key, value) in batch {
-            if budget.is_spent_before(cx, &value) {
+            if cx.is_step_spent() {
                 return Ok(Some(key));
             }
             each(cx, &key, &value)?;

@@ -22,29 +22,17 @@ use crate::wire::Reader;
 /// Limits of one call of [`check_data`].
 const CHECKED_ENTRIES: u32 = 1000;
 const CHECKED_BYTES: usize = 1 << 20;
-/// A call that also runs the functions of indexes takes fewer entries.
-const COMPARED_ENTRIES: u32 = 64;
 /// Maximum length of the name of an unknown collection, in bytes. The rest is cut off.
 const NAME_BYTES_MAX: usize = 64;
 
 /// Decodes the stored entries from the key `start` on, until it reaches a limit.
-///
-/// Only nodes up to 0.1.4 ask for `compares_indexes`. On those of 0.1.1, which rebuild no index, it is the only guard.
-pub(crate) fn check_data<M: Module>(
-    store: Store<'_>,
-    start: &[u8],
-    compares_indexes: bool,
-) -> Result<Vec<u8>> {
-    let entries_max = if compares_indexes { COMPARED_ENTRIES } else { CHECKED_ENTRIES };
-    let entries = store.scan(start, &[], Order::Ascending, entries_max, CHECKED_BYTES)?;
+pub(crate) fn check_data<M: Module>(store: Store<'_>, start: &[u8]) -> Result<Vec<u8>> {
+    let entries = store.scan(start, &[], Order::Ascending, CHECKED_ENTRIES, CHECKED_BYTES)?;
     let mut decoded_count = 0_u32;
     let mut unknown_names = Vec::new();
     // The first key after the last index that was found.
     let mut skipped_until = Vec::new();
     for (key, value) in &entries {
-        if compares_indexes {
-            M::COLLECTIONS.iter().try_for_each(|table| table.check_indexes(store, key, value))?;
-        }
         if *key < skipped_until {
             continue;
         }
@@ -62,9 +50,7 @@ pub(crate) fn check_data<M: Module>(
             continue;
         }
         let text = String::from_utf8_lossy(name);
-        if compares_indexes && is_declared_index::<M>(&text) {
-            decoded_count += 1;
-        } else if is_declared_index::<M>(&text) || is_clearing(store, &text) {
+        if is_declared_index::<M>(&text) || is_clearing(store, &text) {
             skipped_until = [name, &[1]].concat();
         } else {
             note_unknown_name(&mut unknown_names, name);
@@ -73,9 +59,7 @@ pub(crate) fn check_data<M: Module>(
 
     // The check is complete when a call finds no more entries. An empty key tells that to the host.
     let next_key = match entries.last() {
-        Some((last_key, _)) if compares_indexes || *last_key >= skipped_until => {
-            after(last_key.clone())
-        }
+        Some((last_key, _)) if *last_key >= skipped_until => after(last_key.clone()),
         _ => skipped_until,
     };
     Ok(encode_response(decoded_count, &next_key, &unknown_names))

@@ -13,7 +13,7 @@ use crate::host::{KeyRange, Order, Parts};
 use crate::module::Module;
 use crate::store::Store;
 use crate::store::cursor::past;
-use crate::store::migration::budget::{Budget, visit_prefix};
+use crate::store::migration::budget::visit_prefix;
 use crate::store::table::duplicates::prefix_of_notes;
 use crate::store::table::totals::{TOTALS, is_value_of_entry};
 
@@ -42,14 +42,10 @@ pub(in crate::store) fn is_clearing(store: Store<'_>, index: &str) -> bool {
 }
 
 /// Deletes keys until the budget is spent. Returns true if none are left.
-pub(super) fn continue_clearing<M: Module>(
-    cx: &mut Context<'_, M>,
-    index: &str,
-    budget: &mut Budget,
-) -> Result<bool> {
+pub(super) fn continue_clearing<M: Module>(cx: &mut Context<'_, M>, index: &str) -> Result<bool> {
     let marker = marker_of(index);
     let Some(from) = cx.store().get(&marker)? else { return Ok(true) };
-    let next = delete_with_totals(cx, index, &from, budget, is_value_of_entry)?;
+    let next = delete_with_totals(cx, index, &from, is_value_of_entry)?;
     match &next {
         Some(next) => cx.store_mut().put(&marker, next)?,
         None => cx.store_mut().delete(&marker)?,
@@ -63,13 +59,12 @@ pub(in crate::store) fn delete_with_totals<M: Module>(
     cx: &mut Context<'_, M>,
     name: &str,
     from: &[u8],
-    budget: &mut Budget,
     may_delete: fn(&[u8]) -> bool,
 ) -> Result<Option<Vec<u8>>> {
     let ranges = ranges_of(name);
     let current = ranges.iter().position(|prefix| from.starts_with(prefix)).unwrap_or(0);
     for (at, prefix) in ranges.iter().enumerate().skip(current) {
-        let next = visit_prefix(cx, prefix, from, budget, |cx, stored, value| {
+        let next = visit_prefix(cx, prefix, from, |cx, stored, value| {
             let is_entry = at == 0;
             if is_entry && !may_delete(value) {
                 let message = format!(

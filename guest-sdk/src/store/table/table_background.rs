@@ -56,7 +56,6 @@ use crate::log;
 use crate::module::{Module, Timer};
 use crate::store::cursor::{after, past};
 use crate::store::migration::activation::{PreviousIndexes, resumable};
-use crate::store::migration::budget::Budget;
 use crate::store::migration::stored_type::quoted;
 use crate::store::table::table_record;
 use crate::store::table::{duplicates, leftovers, removed_indexes};
@@ -131,16 +130,13 @@ pub(in crate::store) fn timer<M: Module>(
 }
 
 fn step<M: Module>(cx: &mut Context<'_, M>, table: &[u8], payload: &[u8]) -> Result<()> {
-    let mut budget = Budget::BACKGROUND;
     for collection in M::COLLECTIONS {
-        if collection.name().as_bytes() == table
-            && !collection.background_step(cx, payload, &mut budget)?
-        {
+        if collection.name().as_bytes() == table && !collection.background_step(cx, payload)? {
             return Ok(());
         }
     }
     for index in removed_indexes::list::<M>(cx.store()) {
-        if !leftovers::continue_clearing(cx, &index, &mut budget)? {
+        if !leftovers::continue_clearing(cx, &index)? {
             begin_later(cx, table);
             break;
         }
@@ -241,7 +237,6 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         &self,
         cx: &mut Context<'_, M>,
         payload: &[u8],
-        budget: &mut Budget,
     ) -> Result<bool> {
         let table = self.entries.name();
         let record = table_record::read(cx.store(), table)?.filter(TableRecord::has_work);
@@ -249,11 +244,11 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         let mut position = Position::decode(payload).unwrap_or_default();
         let mut is_cleared = true;
         for index in self.filling_indexes(&record) {
-            is_cleared = is_cleared && leftovers::continue_clearing(cx, index.name(), budget)?;
+            is_cleared = is_cleared && leftovers::continue_clearing(cx, index.name())?;
         }
         let is_done = is_cleared
-            && self.count_rows(cx, &mut record, &mut position, budget)
-            && self.update_rows(cx, &mut record, &mut position, budget)?;
+            && self.count_rows(cx, &mut record, &mut position)
+            && self.update_rows(cx, &mut record, &mut position)?;
         if is_done {
             let newest = record.newest;
             record = TableRecord { oldest: newest, newest, filling: Vec::new(), done: 0, total: 0 };
@@ -277,7 +272,6 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         cx: &ReadContext<'_>,
         record: &mut TableRecord,
         position: &mut Position,
-        budget: &mut Budget,
     ) -> bool {
         if position.stage != COUNTING {
             return true;
@@ -289,7 +283,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
             position.end = after(last_key(cx.store(), &prefix).unwrap_or_else(|| prefix.clone()));
         }
         while position.next < position.end {
-            if budget.is_spent(cx) {
+            if cx.is_step_spent() {
                 return false;
             }
             let mut batch = position.scan(cx.store(), Parts::Keys);
@@ -308,7 +302,6 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         cx: &mut Context<'_, M>,
         record: &mut TableRecord,
         position: &mut Position,
-        budget: &mut Budget,
     ) -> Result<bool> {
         let done_max = record.done + u64::from(self.rows_per_step);
         while position.next < position.end {
@@ -317,7 +310,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
                 break;
             }
             for (key, value) in batch {
-                if record.done == done_max || budget.is_spent_before(cx, &value) {
+                if record.done == done_max || cx.is_step_spent() {
                     position.next = key;
                     return Ok(false);
                 }

@@ -19,7 +19,7 @@ use crate::store::division::Division;
 use crate::store::migration::activation::{
     IndexDescription, PreviousIndexes, resumable, unfinished,
 };
-use crate::store::migration::budget::{Budget, visit};
+use crate::store::migration::budget::visit;
 use crate::store::migration::check::with_key;
 use crate::store::migration::current_row::at_row;
 use crate::store::migration::each_entry;
@@ -79,7 +79,6 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         cx: &mut Context<'_, M>,
         previous: &PreviousIndexes,
         position: &[u8],
-        budget: &mut Budget,
     ) -> Result<Option<Vec<u8>>> {
         let mut position = position.to_vec();
         if position.is_empty() {
@@ -99,11 +98,11 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         let chosen = self.indexes.iter().zip(choice).filter(|(_, flag)| **flag == 1);
         let chosen = chosen.map(|(index, _)| *index);
         for index in chosen.clone() {
-            if !leftovers::continue_clearing(cx, index.name(), budget)? {
+            if !leftovers::continue_clearing(cx, index.name())? {
                 return Ok(Some(choice.to_vec()));
             }
         }
-        let next = visit(cx, self.entries.name(), from, budget, |cx, stored, value| {
+        let next = visit(cx, self.entries.name(), from, |cx, stored, value| {
             // The check of the data reports an unreadable row. An error here would prevent a rollback in an emergency.
             let Ok(row) = self.decode_row(stored, value) else { return Ok(()) };
             chosen.clone().try_for_each(|index| self.fill(cx, index, stored, &row))
@@ -302,27 +301,6 @@ impl<K: Key, V, C: Codec<V>, M: Module> Collection<M> for Table<K, V, C> {
         self.entries.check_entry(key, value)
     }
 
-    fn check_indexes(&self, store: Store<'_>, stored: &[u8], value: &[u8]) -> Result<()> {
-        let is_row = self.entries.name().strip(stored).is_some();
-        for index in self.readable_indexes() {
-            let is_entry = stored.split(|byte| *byte == 0).next() == Some(index.name().as_bytes());
-            let mut matches = !is_entry || self.computes(store, index, stored);
-            if is_row && let Ok(row) = self.decode_row(stored, value) {
-                for entry in self.checked_entries(index, stored, &row)? {
-                    matches &= store.get(&entry.stored)? == Some(entry.value());
-                }
-            }
-            if !matches {
-                let message = format!(
-                    "the index {} does not match its table: upgrade the nodes",
-                    index.name()
-                );
-                return Err(Error::reserved(Error::MALFORMED_STATE, message));
-            }
-        }
-        Ok(())
-    }
-
     fn list_entries(&self, stored: &[u8], value: &[u8], response: &mut Vec<u8>) -> Result<()> {
         let row = self.decode_row(stored, value).map_err(|error| self.at_row(stored, &error))?;
         for index in self.indexes {
@@ -339,7 +317,6 @@ impl<K: Key, V, C: Codec<V>, M: Module> Collection<M> for Table<K, V, C> {
         cx: &mut Context<'_, M>,
         previous: &PreviousIndexes,
         from: &[u8],
-        budget: &mut Budget,
     ) -> Result<Option<Vec<u8>>> {
         if from.is_empty() {
             self.check_row_versions(cx.store())?;
@@ -350,7 +327,7 @@ impl<K: Key, V, C: Codec<V>, M: Module> Collection<M> for Table<K, V, C> {
                 return Ok(None);
             }
         }
-        let Some(next) = self.rebuild(cx, previous, from, budget)? else { return Ok(None) };
+        let Some(next) = self.rebuild(cx, previous, from)? else { return Ok(None) };
         // The author has staged an index to avoid a pause, so commands wait for at most this one step.
         if let Some(index) = self.readable_indexes().find(|index| previous.is_filling(index.name()))
         {
@@ -364,12 +341,7 @@ impl<K: Key, V, C: Codec<V>, M: Module> Collection<M> for Table<K, V, C> {
         self.begin_background_work(cx, previous)
     }
 
-    fn background_step(
-        &self,
-        cx: &mut Context<'_, M>,
-        payload: &[u8],
-        budget: &mut Budget,
-    ) -> Result<bool> {
-        self.continue_background_work(cx, payload, budget)
+    fn background_step(&self, cx: &mut Context<'_, M>, payload: &[u8]) -> Result<bool> {
+        self.continue_background_work(cx, payload)
     }
 }

@@ -14,7 +14,6 @@ import { BAD, type Bad, reason, wrongType } from "../types/mismatch.ts";
 import { Kind, OTHER, type Shape } from "../types/shape.ts";
 import type { AnyType, KeyCodec, KeyType } from "../types/type.ts";
 import { refusingUnknown } from "../types/unknown-fields.ts";
-import type { Budget } from "./migration/budget.ts";
 import type { Span } from "./range.ts";
 import type { CapabilityList } from "./session-hooks.ts";
 import { checkKey, past, VALUE_BYTES_MAX, valueTooLarge } from "./store.ts";
@@ -63,21 +62,19 @@ export interface Collection {
   readonly sessionsPrefix?: Bytes;
   /** Decodes a stored entry of the collection. */
   checkEntry(key: Bytes, value: Bytes): void;
-  /** Throws if this stored entry, which may be of any collection, shows that an index does not match the rows. */
-  checkIndexes?(key: Bytes, value: Bytes): void;
   /** Only for a table: checks these rows, and returns their index entries (check.ts). */
   listEntries?(rows: Bytes): Bytes;
   /** Describes the indexes for the next version of the module. */
   describeIndexes?(): { kept: IndexDescription[]; filling: IndexDescription[] };
   /**
    * Fits the data to this module at a deployment, for example by filling a new index. Begins at the position `from`,
-   * which is empty at first. Returns the position at which to continue if `budget` ends first.
+   * which is empty at first. Returns the position at which to continue if the step ends first.
    */
-  prepare?(previous: PreviousIndexes, from: Bytes, budget: Budget): Bytes | undefined;
+  prepare?(previous: PreviousIndexes, from: Bytes): Bytes | undefined;
   /** Runs when all collections are prepared. Unlike `prepare`, it may set timers. */
   activate?(previous: PreviousIndexes): void;
   /** Only for a table: its work between commands (table-background.ts). */
-  readonly background?: { step(payload: Bytes, budget: Budget): boolean; describe(): object | undefined };
+  readonly background?: { step(payload: Bytes): boolean; describe(): object | undefined };
   /** In a migration: converts the rows back to the state version `target`, if the upgrades can. */
   undoUpgrades?(target: number): void;
   /** Adds a session. Returns false if the collection has it already, or does not need it. */

@@ -33,22 +33,21 @@ export function cursor(start: Bytes, end: Bytes, flags = 0, firstBatch?: number)
 }
 
 /**
- * Calls `each` for the entries in `[start, end)`. Returns the key at which to continue, if the budget ends first. This
+ * Calls `each` for the entries in `[start, end)`. Returns the key at which to continue, if `mustEnd` says so. This
  * is much cheaper than a cursor, but `each` must not change later keys of the range.
  */
 export function walk(
   start: Bytes,
   end: Bytes,
-  budget: { isSpentBefore(value: Bytes): boolean },
+  mustEnd: () => boolean,
   each: (key: Bytes, value: Bytes) => void,
 ): Bytes | undefined {
   while (start < end) {
     const batch = host.scan(start, end, 0, WALKED_BATCH);
     if (batch.length === 0) break;
     for (let at = 0; at < batch.length; at += 2) {
-      const value = batch[at + 1] as Bytes;
-      if (budget.isSpentBefore(value)) return batch[at];
-      each(batch[at] as Bytes, value);
+      if (mustEnd()) return batch[at];
+      each(batch[at] as Bytes, batch[at + 1] as Bytes);
     }
     start = after(batch[batch.length - 2] as Bytes);
   }

@@ -47,7 +47,7 @@ export abstract class Keyed<K> {
    * (migration.ts).
    */
   protected convert(prefix: Bytes, each: (key: Bytes, value: Bytes) => void, then: Pass[] = []): void {
-    const pass: Pass = (from, budget) => visit(prefix, from, budget, each);
+    const pass: Pass = (from) => visit(prefix, from, each);
     convert(this.name, [pass, ...then, ...this.passesAfterConversion()]);
   }
 

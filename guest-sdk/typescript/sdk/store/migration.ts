@@ -15,7 +15,7 @@ import { type Bytes, host } from "../runtime.ts";
 import { forwardsOf } from "../split/forwards.ts";
 import { type IndexDescription, namedInMigration, type PreviousIndexes, prefixOf } from "./collection.ts";
 import { firstKey } from "./cursor.ts";
-import { Budget, STEP_BYTES, visit } from "./migration/budget.ts";
+import { visit } from "./migration/budget.ts";
 import { changes, checkKey, put, remove } from "./store.ts";
 import { deleteWithTotals } from "./table/leftovers.ts";
 import { deleteRecord, noteRebuilds, requireOneVersion } from "./table/table-record.ts";
@@ -36,7 +36,7 @@ export interface MigrationStep {
 export type Migration = (cx: Context, step: MigrationStep) => void | { cursor: string };
 
 /** A part of a conversion. Begins at a stored key, and returns the key at which to continue. */
-export type Pass = (from: Bytes, budget: Budget) => Bytes | undefined;
+export type Pass = (from: Bytes) => Bytes | undefined;
 
 /** The part of the state that is saved between two steps, as JSON. */
 interface Progress {
@@ -63,7 +63,6 @@ interface StepState {
   from: Bytes;
   /** The names of the conversions that the author's function has called in this step. */
   called: string[];
-  budget: Budget;
   /** The value of `changeCount()` when the last conversion ended. It shows whether the author has written since. */
   expectedChanges: number;
   /** True while a conversion runs, because conversions must not nest. */
@@ -179,7 +178,7 @@ export function rename(oldName: string, name: string, then: Pass[] = []): void {
     put(moved, value);
     remove(key);
   };
-  const moveAll: Pass = (from, budget) => visit(old, from, budget, move);
+  const moveAll: Pass = (from) => visit(old, from, move);
   const passes = [moveAll, copyForwards(oldName, name), forgetVersions(oldName), ...then];
   bypassing(oldName, () => convert(name, passes));
 }
@@ -191,13 +190,13 @@ export function rename(oldName: string, name: string, then: Pass[] = []): void {
 function copyForwards(oldName: string, name: string): Pass {
   const old = forwardsOf(oldName);
   const copy = (key: Bytes, hash: Bytes) => put(checkKey(forwardsOf(name) + key.slice(old.length)), hash);
-  return (from, budget) => visit(old, from, budget, copy);
+  return (from) => visit(old, from, copy);
 }
 
 /** In a migration: deletes all entries of a collection or index of another version. The rules of `migrate` apply. */
 export function deleteCollection(_cx: Context, name: string): void {
   const prefix = prefixOf(name);
-  const removeAll: Pass = (from, budget) => deleteWithTotals(name, from || prefix, budget);
+  const removeAll: Pass = (from) => deleteWithTotals(name, from || prefix);
   bypassing(name, () => convert(name, [removeAll, forgetVersions(name)]));
 }
 
@@ -212,7 +211,7 @@ function runPasses(state: StepState, name: string, passes: Pass[]): boolean {
   }
   const effects = changes.effects;
   for (const pass of passes.slice(state.progress.pass)) {
-    const next = pass(state.from, state.budget);
+    const next = pass(state.from);
     if (changes.effects !== effects)
       throw misuse(`the conversion of ${name} cannot set timers or send requests`);
     // The next step continues this pass at `next`. Without such a key, the next pass begins at its start.
@@ -244,7 +243,6 @@ export function runStep(
     guardsIndexes: previous !== undefined,
     from: saved.slice(end + 1),
     called: [],
-    budget: new Budget(STEP_BYTES),
     expectedChanges: changeCount(),
     isConverting: false,
   };

@@ -97,8 +97,8 @@ export abstract class JobList<J> {
     const { name, jobsPrefix, values } = this.records;
     const oldValues = valuesOf(name, jobType(old));
     // Converts jobs from the key `from` on, until the step's budget is spent. Returns the key at which to continue.
-    const pass: Pass = (from, budget) =>
-      visit(jobsPrefix, from, budget, (key, value) => {
+    const pass: Pass = (from) =>
+      visit(jobsPrefix, from, (key, value) => {
         const job = oldValues.decode(value);
         const bytes = values.encode({ ...job, payload: synchronous(toNew(job.payload)) });
         put(key, bytes);

@@ -22,7 +22,6 @@ import { isClearing } from "../table/leftovers.ts";
 import { checkRemovedIndexes, markRemovedIndexes, removedIndexes } from "../table/removed-indexes.ts";
 import { continueLater } from "../table/table-background.ts";
 import { forgetEarlierRebuilds, forgetRebuilds } from "../table/table-record.ts";
-import { Budget, STEP_BYTES } from "./budget.ts";
 
 /** Takes the place of the table in the records that the host adds to a description. */
 const VALID = "quorate.valid";
@@ -109,11 +108,10 @@ export function readDescription(description: Bytes): PreviousIndexes {
  */
 function prepareCollections(previous: PreviousIndexes, cursor: Bytes): Bytes | undefined {
   const first = cursor === "" ? 0 : Number(host.fromIntegerKey(cursor, 0, 4, false));
-  const budget = new Budget(STEP_BYTES);
   for (const [position, collection] of registry.collections.entries()) {
     if (position < first) continue;
     const fromKey = position === first ? cursor.slice(4) : "";
-    const nextKey = collection.prepare?.(previous, fromKey, budget);
+    const nextKey = collection.prepare?.(previous, fromKey);
     if (nextKey !== undefined) return `${host.toIntegerKey(position, 4, false)}${nextKey}`;
   }
   return undefined;

@@ -16,20 +16,13 @@ import { TOTALS } from "../table/totals.ts";
 import { atRow } from "./stored.ts";
 
 const ENTRIES_MAX = 1000;
-/** A call that also runs the functions of indexes takes fewer entries. */
-const COMPARED_ENTRIES_MAX = 16;
 /** The name of an unknown collection is cut to this length. */
 const NAME_BYTES_MAX = 64;
 
-/**
- * Decodes one part of the data, from the key `start` on. Throws a `Refusal` at the first entry that is invalid.
- *
- * Only nodes up to 0.1.4 ask for `comparesIndexes`. On those of 0.1.1, which rebuild no index, it is the only guard.
- */
-export function checkData(start: Bytes, comparesIndexes: boolean): Bytes {
+/** Decodes one part of the data, from the key `start` on. Throws a `Refusal` at the first entry that is invalid. */
+export function checkData(start: Bytes): Bytes {
   // Scans to the end of the store (""), without flags. In the result, keys and values alternate.
-  const entries = host.scan(start, "", 0, comparesIndexes ? COMPARED_ENTRIES_MAX : ENTRIES_MAX);
-  if (comparesIndexes) compareIndexes(entries);
+  const entries = host.scan(start, "", 0, ENTRIES_MAX);
   const unknown = new Set<Bytes>();
   let decoded = 0;
   // Stays empty only if the scan has found nothing, which ends the check.
@@ -53,7 +46,7 @@ export function checkData(start: Bytes, comparesIndexes: boolean): Bytes {
     }
     next = after(entries[at - 2] as Bytes);
     if (owner) decoded += (at - firstAt) / 2;
-    else if (hasName && isIndex(name)) next = comparesIndexes ? next : end;
+    else if (hasName && isIndex(name)) next = end;
     else if (!belongsToLibrary(first)) unknown.add(name.slice(0, NAME_BYTES_MAX));
   }
   // The result: the number of decoded entries, the next key with its length, and the names of unknown collections.
@@ -74,14 +67,6 @@ export function listEntries(table: string, rows: Bytes): Bytes {
 /** Changes the code of a failed function, because the host answers `MALFORMED_STATE` with advice about types. */
 export function errorOfCheck(error: unknown): unknown {
   return error instanceof FunctionFailed ? new Refusal(Refusal.NOT_ENCODABLE, error.message) : error;
-}
-
-function compareIndexes(entries: Bytes[]): void {
-  for (let at = 0; at < entries.length; at += 2) {
-    for (const table of registry.collections) {
-      table.checkIndexes?.(entries[at] as Bytes, entries[at + 1] as Bytes);
-    }
-  }
 }
 
 /** Returns true if the module declares this index, or is clearing it. */

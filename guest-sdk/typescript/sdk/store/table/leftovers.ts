@@ -7,7 +7,7 @@
 import { Refusal } from "../../errors.ts";
 import { type Bytes, host } from "../../runtime.ts";
 import { firstKey, walk } from "../cursor.ts";
-import type { Budget } from "../migration/budget.ts";
+import { isStepSpent } from "../migration/budget.ts";
 import { past, put, remove } from "../store.ts";
 import { NOTES } from "./duplicates.ts";
 import { isValueOfEntry, prefixOfTotals } from "./totals.ts";
@@ -30,11 +30,11 @@ export function isClearing(index: string): boolean {
 }
 
 /** Deletes keys until the budget ends. Returns true if none are left. */
-export function continueClearing(index: string, budget: Budget): boolean {
+export function continueClearing(index: string): boolean {
   const marker = prefixOfTotals(index);
   const from = host.get(marker);
   if (from === undefined) return true;
-  const next = deleteWithTotals(index, from, budget, removeEntry);
+  const next = deleteWithTotals(index, from, removeEntry);
   if (next === undefined) remove(marker);
   else put(marker, next);
   return next === undefined;
@@ -47,14 +47,18 @@ export function continueClearing(index: string, budget: Budget): boolean {
 export function deleteWithTotals(
   name: string,
   from: Bytes,
-  budget: Budget,
   deleteEntry: (key: Bytes, value: Bytes) => void = remove,
 ): Bytes | undefined {
   const prefixes = prefixesOf(name);
   const current = prefixes.findIndex((prefix) => from.startsWith(prefix));
   for (const [at, prefix] of prefixes.entries()) {
     if (at < current) continue;
-    const next = walk(at === current ? from : prefix, past(prefix), budget, at === 0 ? deleteEntry : remove);
+    const next = walk(
+      at === current ? from : prefix,
+      past(prefix),
+      isStepSpent,
+      at === 0 ? deleteEntry : remove,
+    );
     if (next !== undefined) return next;
   }
   return undefined;

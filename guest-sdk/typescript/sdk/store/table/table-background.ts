@@ -17,7 +17,7 @@ import { registry } from "../../registry.ts";
 import { type Bytes, host } from "../../runtime.ts";
 import type { FiredTimer, Keys, PreviousIndexes } from "../collection.ts";
 import { DESCENDING, KEYS_ONLY, walk } from "../cursor.ts";
-import { BACKGROUND_BYTES, Budget } from "../migration/budget.ts";
+import { isStepSpent } from "../migration/budget.ts";
 import { atRow, keyText } from "../migration/stored.ts";
 import { after, past, put, setTimer } from "../store.ts";
 import { beginClearing, continueClearing, isClearing } from "./leftovers.ts";
@@ -67,11 +67,9 @@ export function fireBackgroundTimer({ key, payload }: FiredTimer): boolean {
   if (!key.startsWith(BACKGROUND_TIMER)) return key.startsWith(REPAIR_TIMER);
   const name = key.slice(BACKGROUND_TIMER.length);
   const table = registry.collections.find((collection) => collection.name === name)?.background;
-  const budget = new Budget(BACKGROUND_BYTES);
   try {
-    const isTableDone = table?.step(payload, budget) ?? true;
-    if (isTableDone && !removedIndexes().every((index) => continueClearing(index, budget)))
-      continueLater(name);
+    const isTableDone = table?.step(payload) ?? true;
+    if (isTableDone && !removedIndexes().every((index) => continueClearing(index))) continueLater(name);
   } catch (error) {
     // The cluster repeats a timer that fails. Log the cause, so that an operator can fix it.
     if (error instanceof Refusal) console.error(error.message);
@@ -131,16 +129,16 @@ export class TableBackground<K, V> {
   }
 
   /** Runs a step. Returns true if no work is left, and otherwise sets the timer again. */
-  step(payload: Bytes, budget: Budget): boolean {
+  step(payload: Bytes): boolean {
     const { name } = this.#keys;
     const record = readRecord(name);
     if (!record || !hasWork(record)) return true;
     const position = decodePosition(payload);
     const filling = this.#indexes.filter((index) => index.isStaged && record.filling.includes(index.name));
     const isDone =
-      filling.every((index) => continueClearing(index.name, budget)) &&
-      this.#countRows(record, position, budget) &&
-      this.#updateRows(record, position, budget, filling);
+      filling.every((index) => continueClearing(index.name)) &&
+      this.#countRows(record, position) &&
+      this.#updateRows(record, position, filling);
     const { newest } = record;
     writeRecord(name, isDone ? { oldest: newest, newest, filling: [], done: 0, total: 0 } : record);
     if (!isDone) continueLater(name, position);
@@ -148,7 +146,7 @@ export class TableBackground<K, V> {
   }
 
   /** Returns true if all rows are counted. */
-  #countRows(record: TableRecord, position: Position, budget: Budget): boolean {
+  #countRows(record: TableRecord, position: Position): boolean {
     if (position.stage !== Stage.counting) return true;
     const { prefix } = this.#keys;
     if (position.end === "") {
@@ -157,7 +155,7 @@ export class TableBackground<K, V> {
       position.end = after(lastKey(prefix) ?? prefix);
     }
     while (position.next < position.end) {
-      if (budget.isSpent) return false;
+      if (isStepSpent()) return false;
       // Keys and values alternate.
       const batch = host.scan(position.next, position.end, KEYS_ONLY, COUNTED_ROWS);
       if (batch.length === 0) break;
@@ -173,17 +171,12 @@ export class TableBackground<K, V> {
    * Upgrades rows, and adds their entries to the indexes in `filling`. Returns true if no row is left. After an
    * exception, the cluster repeats the step until someone corrects the cause.
    */
-  #updateRows(
-    record: TableRecord,
-    position: Position,
-    budget: Budget,
-    filling: StoredIndex<unknown, K, V>[],
-  ): boolean {
+  #updateRows(record: TableRecord, position: Position, filling: StoredIndex<unknown, K, V>[]): boolean {
     const versions = this.#versions;
     const fill = filling.length > 0 ? fillerOf(this.#indexes, filling) : undefined;
     const hasOldRows = isConverting(record);
     const hasVersions = versions.newest > 1;
-    const next = walk(position.next, position.end, limited(budget, this.rowsPerStep), (key, value) => {
+    const next = walk(position.next, position.end, limited(this.rowsPerStep), (key, value) => {
       record.done++;
       let row: V;
       try {
@@ -227,11 +220,11 @@ function hasBegun(table: string, { oldest, newest, filling }: TableRecord): bool
   return begun.filling.join("\0") === filling.join("\0") && removedIndexes().length === 0;
 }
 
-/** Returns a budget that also ends after this many rows, if a number is given. */
-function limited(budget: Budget, rows: number | undefined): Pick<Budget, "isSpentBefore"> {
-  if (rows === undefined) return budget;
+/** As `isStepSpent`, but the step also ends after this many rows, if a number is given. */
+function limited(rows: number | undefined): () => boolean {
+  if (rows === undefined) return isStepSpent;
   let left = rows;
-  return { isSpentBefore: (value) => left-- === 0 || budget.isSpentBefore(value) };
+  return () => left-- === 0 || isStepSpent();
 }
 
 /** The payload has the stage and the length of `next`, in four bytes each, and then `next` and `end`. */

@@ -9,7 +9,7 @@ import { Refusal } from "../../errors.ts";
 import { type Bytes, host } from "../../runtime.ts";
 import type { Collection, Keys, PreviousIndexes, Values } from "../collection.ts";
 import { walk } from "../cursor.ts";
-import { type Budget, visit } from "../migration/budget.ts";
+import { isStepSpent, visit } from "../migration/budget.ts";
 import { atRow } from "../migration/stored.ts";
 import { convert, forgetVersions, noteBuilt, type Pass } from "../migration.ts";
 import { KEY_BYTES_MAX, put } from "../store.ts";
@@ -19,7 +19,6 @@ import type { RowVersions } from "./row-versions.ts";
 import { TableBackground } from "./table-background.ts";
 import { FieldTaken, fillerOf, type StoredIndex } from "./table-index.ts";
 import { readRecord, wasRebuiltByMigration } from "./table-record.ts";
-import { valueOfEntry } from "./totals.ts";
 
 const { fromLittleEndian } = host;
 
@@ -49,21 +48,6 @@ export class TableRebuild<K, V> implements Collection {
   checkEntry(key: Bytes, value: Bytes): void {
     this.keys.decode(key);
     this.values.decode(value);
-  }
-
-  checkIndexes(key: Bytes, value: Bytes): void {
-    const row = key.startsWith(this.keys.prefix) ? this.tryDecode(key, value) : undefined;
-    for (const index of this.indexes) {
-      const entries = row === undefined ? [] : index.entriesOf(key, row);
-      const amount = entries.length > 0 ? index.amountOf(row as V) : 0;
-      if (index.isStaged) continue;
-      const isStored = (entry: Bytes) =>
-        host.get(entry) === (index.totals ? valueOfEntry(amount, index.fieldBytes(entry, key)) : "");
-      const matches = key.startsWith(index.prefix) ? this.computes(index, key) : entries.every(isStored);
-      if (matches) continue;
-      const message = `the index ${index.name} does not match its table: upgrade the nodes`;
-      throw new Refusal(Refusal.MALFORMED_STATE, message);
-    }
   }
 
   listEntries(rows: Bytes): Bytes {
@@ -108,8 +92,8 @@ export class TableRebuild<K, V> implements Collection {
   /** In a migration: converts the rows back to the state version `target`, if all later upgrades can be undone. */
   undoUpgrades(target: number): void {
     if (!this.versions.goesBackTo(target)) return;
-    const undo: Pass = (from, budget) =>
-      visit(this.keys.prefix, from, budget, (key, value) => {
+    const undo: Pass = (from) =>
+      visit(this.keys.prefix, from, (key, value) => {
         try {
           const undone = this.versions.undone(value, target);
           if (undone !== undefined) put(key, undone);
@@ -120,14 +104,14 @@ export class TableRebuild<K, V> implements Collection {
     convert(this.name, [undo, forgetVersions(this.name)]);
   }
 
-  prepare(previous: PreviousIndexes, from: Bytes, budget: Budget): Bytes | undefined {
-    if (from !== "") return this.continueRebuilding(from, budget);
+  prepare(previous: PreviousIndexes, from: Bytes): Bytes | undefined {
+    if (from !== "") return this.continueRebuilding(from);
     this.background.checkRowVersions();
     for (const index of this.indexes) this.checkChange(index, previous);
     if (wasRebuiltByMigration(this.name)) return undefined;
 
     const position = this.beginRebuilding((index) => !previous.isValid(this.name, index));
-    const next = this.continueRebuilding(position, budget);
+    const next = this.continueRebuilding(position);
     // The author has staged an index to avoid a pause, so commands wait for at most this one step.
     const unfinished = this.indexes.find((index) => !index.isStaged && previous.isFilling(index));
     if (next === undefined || !unfinished) return next;
@@ -140,8 +124,8 @@ export class TableRebuild<K, V> implements Collection {
   }
 
   /** Rebuilds all readable indexes in a migration, whose later code may read them. */
-  readonly rebuildAll: Pass = (from, budget) => {
-    const next = this.continueRebuilding(from === "" ? this.beginRebuilding(() => true) : from, budget);
+  readonly rebuildAll: Pass = (from) => {
+    const next = this.continueRebuilding(from === "" ? this.beginRebuilding(() => true) : from);
     if (next === undefined) noteBuilt(this.indexes);
     return next;
   };
@@ -161,15 +145,15 @@ export class TableRebuild<K, V> implements Collection {
   }
 
   /** Returns the position for the next step, or `undefined` at the end. */
-  private continueRebuilding(position: Bytes, budget: Budget): Bytes | undefined {
+  private continueRebuilding(position: Bytes): Bytes | undefined {
     const { keys, indexes } = this;
     const choice = position.slice(0, indexes.length);
     const chosen = indexes.filter((_, at) => choice[at] === "\x01");
     if (chosen.length === 0) return undefined;
-    if (!chosen.every((index) => continueClearing(index.name, budget))) return choice;
+    if (!chosen.every((index) => continueClearing(index.name))) return choice;
 
     const fill = fillerOf(indexes, chosen);
-    const next = walk(position.slice(choice.length) || keys.prefix, keys.end, budget, (key, value) => {
+    const next = walk(position.slice(choice.length) || keys.prefix, keys.end, isStepSpent, (key, value) => {
       const row = this.tryDecode(key, value);
       if (row !== undefined) fill(key, row);
     });
