@@ -5,7 +5,7 @@
 
 /** @import { Cluster } from "./cluster.js" */
 /** @import { Fields } from "./json-text.js" */
-/** @import { Catalog, Collection, CollectionSize, Collections, DataSource, Entries, Entry, SizePage } from "./types.js" */
+/** @import { Catalog, CollectionSize, DataSource, Entries, Entry, SizePage } from "./types.js" */
 import { showError } from "./actions.js";
 import { getFromNode, hasCode, queryText } from "./api.js";
 import { create, notice, panel, placeholder } from "./elements.js";
@@ -30,33 +30,12 @@ export function readData(cluster, path, parameters = {}) {
  * @param {Cluster} cluster
  * @returns {Promise<Catalog>}
  */
-export async function readCatalog(cluster) {
-  try {
-    return await readData(cluster, "/v1/data/catalog");
-  } catch (error) {
-    if (!hasCode(error, "not-found")) throw error;
-    return readCatalogOfOldNode(cluster);
-  }
+export function readCatalog(cluster) {
+  return readData(cluster, "/v1/data/catalog");
 }
 
 /**
- * A node of release 0.1.3 or older knows only the names of the collections.
- * @param {Cluster} cluster
- * @returns {Promise<Catalog>}
- */
-async function readCatalogOfOldNode(cluster) {
-  /** @type {Collections} */
-  const answer = await readData(cluster, "/v1/data").catch((error) => {
-    throw hasCode(error, "not-found") ? new Error("this node is too old to show its data") : error;
-  });
-  const unknown = { kind: "unknown", key: null, codec: "", version: 1, editable: false };
-  const collections = answer.collections.map((named) => ({ ...named, ...unknown, columns: [], indexes: [] }));
-  return { ...answer, described: "old-node", collections };
-}
-
-/**
- * Counts the rows and bytes of each collection and index that has data. Returns null if the node is too old, or if the
- * result is no longer wanted.
+ * Counts the rows and bytes of each collection and index that has data. Returns null if the result is no longer wanted.
  * @param {Cluster} cluster
  * @param {() => boolean} isWanted
  */
@@ -66,12 +45,9 @@ export async function readSizes(cluster, isWanted) {
   /** @type {string | undefined} */
   let from;
   do {
-    /** @type {SizePage | null} */
-    const page = await readData(cluster, "/v1/data/sizes", { rows: "true", from }).catch((error) => {
-      if (hasCode(error, "not-found")) return null;
-      throw error;
-    });
-    if (!page || !isWanted()) return null;
+    /** @type {SizePage} */
+    const page = await readData(cluster, "/v1/data/sizes", { rows: "true", from });
+    if (!isWanted()) return null;
     for (const [name, size] of Object.entries(page.sizes)) {
       const total = totals.get(name) ?? { keys: 0, bytes: 0 };
       totals.set(name, { keys: total.keys + size.keys, bytes: total.bytes + size.bytes });
@@ -115,17 +91,6 @@ export function decodeEntry({ format, value, read, cut }) {
   }
   const text = `${format === "hex" ? "0x" : ""}${read ?? value}${cut ? "…" : ""}`;
   return { version: 1, text, isJson: false, fields: null };
-}
-
-/**
- * Says why a row is not shown as the module reads it. Returns `undefined` for any other row.
- * @param {Collection} collection
- * @param {Entry} entry
- */
-export function readingProblem(collection, entry) {
-  if (entry.unreadable !== undefined) return `This row is unreadable: ${entry.unreadable}`;
-  const isOld = decodeEntry(entry).version < collection.version;
-  return isOld ? "This row is not converted yet, and the node is too old to show it." : undefined;
 }
 
 /**

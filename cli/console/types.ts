@@ -84,7 +84,7 @@ export interface Activation extends ModuleName {
   kept: boolean;
   /** The operator who deployed the module. */
   by?: string;
-  /** The activation has undone a deployment. Absent on nodes of 0.1.5 and older. */
+  /** The activation has undone a deployment. */
   rollback?: boolean;
 }
 
@@ -284,14 +284,6 @@ export interface DataSource {
   stale: boolean;
 }
 
-/** The answer of `/v1/data`: only the names and sizes of the collections. `Catalog` also has their types. */
-export interface Collections extends DataSource {
-  /** False if the search has ended early, so that there may be other collections. */
-  complete: boolean;
-  /** `more` says that the collection has more keys than were counted. */
-  collections: { name: string; keys: number; more?: boolean }[];
-}
-
 /** A key and value of the module's data, as stored. A `Row` has the value taken apart for a table. */
 export interface Entry {
   collection: string;
@@ -327,8 +319,8 @@ export interface SizePage extends DataSource {
 
 /** The collections of the application. */
 export interface Catalog extends DataSource {
-  /** How much the module says about its collections. The console sets "old-node" if the node has no catalog. */
-  described: "fully" | "partly" | "no" | "old-node";
+  /** How much the module says about its collections. */
+  described: "fully" | "partly" | "no";
   /** False if there may be other collections. */
   complete: boolean;
   collections: Collection[];

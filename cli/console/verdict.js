@@ -49,7 +49,6 @@ export function verdictOf({ report, leader, failure, checkedAt }) {
  * @param {boolean} isHealthy
  */
 function describeFaultTolerance({ "node-id": id, health }, isHealthy) {
-  // An older release does not report its voters.
   if (!health) return `Node ${id} leads.`;
   const { voters, "voters-answering": answering } = health;
   const spare = answering - (Math.floor(voters / 2) + 1);

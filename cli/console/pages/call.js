@@ -85,7 +85,7 @@ async function sendCall(cluster, kind, json) {
  */
 function activeSchema(cluster) {
   return getFromNode(cluster.readerId(), "/v1/modules/active/schema").catch((error) => {
-    if (!hasCode(error, "no-schema") && !hasCode(error, "not-found")) throw error;
+    if (!hasCode(error, "no-schema")) throw error;
     return null;
   });
 }

@@ -13,7 +13,7 @@ import { askForCorrection } from "../correction.js";
 import { create, detail, panel } from "../elements.js";
 import { count, indented, isJson } from "../format.js";
 import { joinObject } from "../json-text.js";
-import { decodeEntry, readCatalog, readingProblem } from "../stored.js";
+import { decodeEntry, readCatalog } from "../stored.js";
 import { columnOf, entryView, timeOf } from "../values.js";
 import { collectionTitle } from "./data-rows.js";
 
@@ -46,7 +46,7 @@ export function correctionsFor(collection, entry) {
   // A row with columns can be edited field by field, or replaced. For any other row, "Edit" replaces the whole value.
   if (canStoreRows(collection) && entry.unreadable !== undefined) {
     corrections.push({ title: "Replace", ask: replaceRow });
-  } else if (canStoreRows(collection) && collection.kind !== "set" && !readingProblem(collection, entry)) {
+  } else if (canStoreRows(collection) && collection.kind !== "set") {
     const hasColumns = collection.columns.length > 0 && decodeEntry(entry).fields !== null;
     if (hasColumns) corrections.push({ title: "Edit", ask: patchRow });
     corrections.push({ title: hasColumns ? "Replace" : "Edit", ask: replaceRow });

@@ -5,7 +5,7 @@
 import { button, needsLeader, showDialog, showError } from "../actions.js";
 import { create, notice, panel, placeholder, soft } from "../elements.js";
 import { bytes, indented } from "../format.js";
-import { decodeEntry, readEntry, readingProblem } from "../stored.js";
+import { decodeEntry, readEntry } from "../stored.js";
 import { entryView } from "../values.js";
 import { correctionsFor, rowTitle } from "./data-edit.js";
 import { historyView } from "./data-history.js";
@@ -61,7 +61,7 @@ export async function showRow(cluster, collection, key, onCorrected) {
 function rowView(collection, entry, buttons) {
   // `fields` is null unless the row is an object in JSON.
   const { text, isJson, fields } = decodeEntry(entry);
-  const problem = readingProblem(collection, entry);
+  const problem = entry.unreadable === undefined ? undefined : `This row is unreadable: ${entry.unreadable}`;
   const json = create(
     "details",
     { class: "soft" },

@@ -3,7 +3,7 @@
 // A row that is a JSON object has `cells`, with the JSON of each field. Any other row has a single `value`. Cells and
 // values have the form `{ text, cut }`, where `cut` says that `text` is only the beginning.
 //
-// A row's `version` is that of its collection, unless the row is unreadable, or the node is too old to upgrade it.
+// A row's `version` is that of its collection, unless the row is unreadable.
 
 /** @import { Cluster } from "../cluster.js" */
 /** @import { Column as TableColumn, Content } from "../elements.js" */
@@ -104,7 +104,7 @@ function openClickedRow({ target }) {
 function columnsFor(collection, selection, rows, openRow) {
   /** @type {TableColumn<Row>[]} */
   const columns = [
-    { title: "Key", remark: collection.key?.join(","), value: (row) => keyView(collection, row, openRow) },
+    { title: "Key", remark: collection.key?.join(","), value: (row) => keyView(row, openRow) },
   ];
   // If the user searches through an index, a further column shows `row.field`, the value by which the row was found.
   if (selection.index !== undefined) {
@@ -124,19 +124,15 @@ function columnsFor(collection, selection, rows, openRow) {
 
 /**
  * Shows the key as a button that opens the row. A row that the module has not read gets a badge.
- * @param {Collection} collection
  * @param {Row} row
  * @param {(key: string) => unknown} openRow
  * @returns {Content}
  */
-function keyView(collection, row, openRow) {
+function keyView(row, openRow) {
   // A collection with a single value has an empty key, but the button needs a title.
   const title = row["key-parts"]?.join(", ") || row.key || "Open";
   const open = create("button", { type: "button", class: "link", onclick: () => openRow(row.key) }, title);
-  if (row.unreadable !== undefined) return [open, " ", badge("warning", "unreadable")];
-  const isJson = row.cells !== undefined || row.format === "json";
-  const isOld = isJson && row.version < collection.version;
-  return [open, isOld && " ", isOld && badge("unknown", "unconverted")];
+  return row.unreadable === undefined ? open : [open, " ", badge("warning", "unreadable")];
 }
 
 /** @param {Row} row */

@@ -23,7 +23,6 @@ import { collectionTitle, rowListing } from "./data-rows.js";
 const LIMITATIONS = new Map([
   ["partly", "The module's library is too old to describe its indexes. Run `quorate module update-sdk`."],
   ["no", "The module does not describe its collections, so this page shows only keys and values."],
-  ["old-node", "This node is too old to describe the collections, so this page shows only keys and values."],
 ]);
 
 /** @param {Collection} collection */

@@ -25,17 +25,8 @@ const STATES = [
   { name: "pausing", title: "Retrying", empty: "No job waits for its next attempt." },
   { name: "failed", title: "Failed", empty: "No job has failed." },
 ];
-/**
- * Explains an empty list of queues if the module may have jobs that the catalog cannot show. The key is
- * `Catalog.described`, which says how much the module tells about its collections.
- */
-const UNKNOWN_QUEUES = new Map([
-  [
-    "no",
-    "The module does not describe its collections, so its jobs are unknown. Run `quorate module update-sdk`.",
-  ],
-  ["old-node", "This node is too old to show jobs, schedules and timers."],
-]);
+const UNKNOWN_QUEUES =
+  "The module does not describe its collections, so its jobs are unknown. Run `quorate module update-sdk`.";
 
 /**
  * @param {HTMLElement} main
@@ -93,9 +84,7 @@ class JobsPage {
     this.#source.show(catalog);
     // Only a queue has `jobs`, the counts of its jobs and workers.
     this.#queues = catalog.collections.flatMap(({ jobs, ...rest }) => (jobs ? [{ ...rest, jobs }] : []));
-    // A node that is too old to have a catalog cannot list timers either.
-    const hasTimerRoute = catalog.described !== "old-node";
-    await Promise.all([this.#showQueues(catalog), hasTimerRoute && this.#timers.reload()]);
+    await Promise.all([this.#showQueues(catalog), this.#timers.reload()]);
   }
 
   /**
@@ -104,7 +93,7 @@ class JobsPage {
    */
   async #showQueues({ described }) {
     if (this.#queues.length === 0) {
-      const text = UNKNOWN_QUEUES.get(described) ?? "The module has no jobs.";
+      const text = described === "no" ? UNKNOWN_QUEUES : "The module has no jobs.";
       this.#overview.replaceChildren(create("p", { class: "empty" }, prose(text)));
       return this.#list.replaceChildren();
     }
