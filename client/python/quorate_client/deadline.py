@@ -55,13 +55,7 @@ class _Deadline:
         self._asking_link.token = token
         self._limit = limit
         self._is_over = False
-        try:
-            self._confirmed_time = self._ask()
-        except QuorateError as error:
-            if error.type != "not-found":
-                raise
-            message = "a deadline needs an upgrade of all nodes"
-            raise QuorateError("node-too-old", message, "no") from error
+        self._confirmed_time = self._ask()
         _threading.Thread(target=self._keep_extending, daemon=True).start()
 
     def has_passed(self) -> bool:

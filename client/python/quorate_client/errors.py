@@ -89,7 +89,6 @@ def _error_of(types: _ModuleTypes, problem: dict[str, Any]) -> QuorateError:
         return error
     named = types.errors[code](slug, message, applied, code)
     named.request_id = problem.get("request")
-    # Old nodes send no fields.
     fields = problem.get("fields", {})
     named.fields = _decode(types, fields, types.shapes.get(f"error/{code}", "any"))
     return cast("QuorateError", named)
@@ -107,7 +106,7 @@ class _Refusal(_typing.NamedTuple):
     is_of_node: bool
     #: The URLs of the partitions that were split off the cluster, by their places.
     split_off: abc.Mapping[str, list[str]]
-    #: Proxies and old nodes send no id.
+    #: Proxies send no id.
     request_id: str | None = None
 
 

@@ -271,7 +271,6 @@ class _Link:
         """Takes the outcome of `close_call`, and raises its error if that matters."""
         if self._finalizer is not None:
             self._finalizer.detach()
-        # With `not-found`, the node is too old to close sessions. The session expires instead.
         # With `wrong-place`, a split has ended the session.
-        if error is not None and error.type not in ("not-found", "wrong-place"):
+        if error is not None and error.type != "wrong-place":
             raise error

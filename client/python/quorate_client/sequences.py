@@ -8,7 +8,7 @@
 # its outcome. Each batch also names the lowest pending number. The cluster can then forget the
 # responses below that number, and never runs a late copy of a command that the client has dropped.
 #
-# Old nodes and some proxies refuse batches. A command then goes *singly* to its own path, such as
+# Some proxies refuse batches. A command then goes *singly* to its own path, such as
 # `/v1/call/set`, where only an idempotency key identifies it. So commands get such a key too, until
 # a response shows that the cluster takes numbers.
 
@@ -158,7 +158,7 @@ def _check_batch_refusal(request: _HttpRequest, status: int, *, call_count: int)
     # and 429 a user's rate limit.
     would_fail_singly = status >= 500 or status in (401, 412, 429) or is_call_too_large
     if not would_fail_singly:
-        # The node is too old for batches, or a proxy lacks their path. No call has run.
+        # A proxy lacks the path of batches. No call has run.
         request.link.note_refused_batch(request.url)
         raise _NotSentError(f"{request.url} refuses `/v1/calls` with the status {status}")
 

@@ -235,7 +235,7 @@ class CallRequest {
 
     const failure = readErrorResponse(link.types, status, this.unread, head.header("retry-after"));
     if (this.wouldFailUnbatched(status)) throw failure;
-    // The node is too old for batches, or a proxy lacks their path. No call has run, and the next
+    // A proxy lacks the path of batches. No call has run, and the next
     // attempts at this node send each call on its own.
     link.noteRefusedBatch(this.node);
     // "attempt" means that only this attempt has failed, so the calls are retried.

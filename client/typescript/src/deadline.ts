@@ -58,8 +58,7 @@ class MovingDeadline implements QuorateDeadline {
       await this.extend();
     } catch (error) {
       this.pass();
-      if (!(error instanceof QuorateError) || error.type !== "not-found") throw error;
-      throw new QuorateError("node-too-old", "a deadline needs an upgrade of all nodes", "no");
+      throw error;
     }
     this.watchClocks();
   }

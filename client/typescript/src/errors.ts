@@ -80,7 +80,7 @@ class AttemptFailure {
   retryAfter: number | undefined;
   /** The status of a response that does not come from a node, but from a proxy. */
   proxyStatus: number | undefined;
-  /** The id of the request, if a node has answered it. Old nodes send none. */
+  /** The id of the request, if a node has answered it. */
   requestId: string | undefined;
   /** True if a new token may succeed. */
   needsToken = false;
@@ -214,7 +214,7 @@ function readProblem(
     const namedError = code === undefined ? undefined : types.errors[code];
     if (namedError === undefined) return new QuorateError(type, message, applied, code);
     // `problem` comes from `JSON.parse`, which rounds large integers. So parse the text again with the
-    // exact parser. Old nodes send no fields.
+    // exact parser.
     const { fields = {} } = parse(text) as { fields?: unknown };
     return Object.assign(new namedError(type, message, applied, code), {
       fields: decode(types, fields, shapeOf(types, `error/${code}`), applied),

@@ -314,11 +314,8 @@ async function endSession(link: ClusterLink, id: string): Promise<void> {
   try {
     await tryEachNode(link, { timeout: CLOSE_TIME_MAX }, attempt);
   } catch (error) {
-    const type = error instanceof QuorateError ? error.type : undefined;
-    // An old node cannot close sessions, so the session expires instead.
-    const isOldNode = type === "not-found";
-    const wasEndedBySplit = type === "wrong-place";
-    if (!isOldNode && !wasEndedBySplit) throw error;
+    const wasEndedBySplit = error instanceof QuorateError && error.type === "wrong-place";
+    if (!wasEndedBySplit) throw error;
   }
 }
 

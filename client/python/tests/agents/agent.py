@@ -51,7 +51,7 @@ def check_blocking() -> None:
             session.close_session()
     assert seen == SEEN, seen
 
-    assert error_type(opened("old").session_deadline) == "node-too-old"
+    assert error_type(opened("no-path").session_deadline) == "not-found"
     assert opened("buffering").session_deadline().has_passed()
     opened("cut-off").session_deadline().wait()
     first = session.session_deadline()

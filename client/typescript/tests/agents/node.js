@@ -31,7 +31,7 @@ const server = createServer(({ url, headers }, response) => {
     response.write((mode === "jobs" ? [JOB] : EVENTS).map(withId).slice(handled).join(""));
   } else if (route === "calls") response.end('{"call":0,"status":200,"index":"1","body":null}\n');
   else if (route !== "deadline") response.end("null");
-  else if (mode === "old") refuse("not-found");
+  else if (mode === "no-path") refuse("not-found");
   else if (mode === "buffering") setTimeout(lasts, 200, 200);
   else if (mode !== "cut-off") lasts(HOUR);
   else if (!askedSessions.has(session)) {
@@ -77,7 +77,7 @@ async function checkDeadlines(url) {
     await session.requests().next();
     return session.sessionDeadline();
   };
-  await rejects(deadlineAt("old"), { type: "node-too-old" });
+  await rejects(deadlineAt("no-path"), { type: "not-found" });
   same((await deadlineAt("buffering")).hasPassed(), true);
   const { signal } = await deadlineAt("cut-off");
   if (!signal.aborted) await once(signal, "abort");
