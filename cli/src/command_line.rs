@@ -15,7 +15,6 @@ use crate::commands::{
     generate, identity, limits, man_pages, mirror, module, new, pair, probe, query, relay, repair,
     serve, service, session, snapshot, stream, version, work,
 };
-use crate::compat;
 use crate::options::GlobalArgs;
 
 /// A host for replicated state machines, written as WebAssembly modules in Rust or TypeScript.
@@ -69,12 +68,6 @@ pub(crate) enum Command {
     /// Print the requests that the module sends to a session, until Ctrl-C
     #[command(after_help = stream::HELP)]
     Stream(CallArgs),
-    /// Deprecated: use `quorate stream watch key=KEY`
-    #[command(hide = true)]
-    Watch(compat::WatchArgs),
-    // `quorate repair skip INDEX:POSITION` of release 0.1.0. Only `parse_line` creates this variant.
-    #[command(skip)]
-    OldSkip(compat::OldSkipArgs),
     /// Run jobs of the module, until Ctrl-C or SIGTERM
     #[command(after_help = work::HELP)]
     Work(work::WorkArgs),
@@ -162,15 +155,7 @@ impl Cli {
                 command = command.mut_arg(argument, |argument| argument.env(Resettable::Reset));
             }
         }
-        let words: Vec<OsString> = words.into_iter().map(Into::into).collect();
-        let matches = match groups::with_grouped_help(command).try_get_matches_from(&words) {
-            Ok(matches) => matches,
-            Err(error) => {
-                // One command of release 0.1.0 has a syntax that needs its own parser.
-                let (options, args) = compat::parse_old_line(&words).ok_or(error)?;
-                return Ok(Self { options, command: Command::OldSkip(args) });
-            }
-        };
+        let matches = groups::with_grouped_help(command).try_get_matches_from(words)?;
         let mut cli = Self::from_arg_matches(&matches)?;
         cli.options.sources = Sources::of(&matches);
         Ok(cli)
@@ -179,3 +164,5 @@ impl Cli {
 
 #[cfg(test)]
 mod manual_test;
+#[cfg(test)]
+mod releases_test;

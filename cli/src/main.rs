@@ -84,9 +84,6 @@ fn run(command: &Command, options: &GlobalArgs) -> Result {
         Command::Query(args) => online(query::run(args, options), options),
         Command::Generate(args) => online(generate::run(args, options), options),
         Command::Stream(args) => online(stream::run(args, options), options),
-        // This command and the next are deprecated forms of release 0.1.0.
-        Command::Watch(args) => online(compat::watch(args, options), options),
-        Command::OldSkip(args) => online(compat::repair_skip(args, options), options),
         Command::Work(args) => online(work::run(args, options), options),
         Command::Session(command) => session::run(command, options),
         Command::Cluster(command) => cluster::run(command, options),

@@ -554,7 +554,7 @@ async fn node_that_missed_a_deployment_uses_the_new_module() {
     cluster.stop_node(follower).await.unwrap();
     let counter = concat!(env!("CARGO_MANIFEST_DIR"), "/../modules/prebuilt/counter.wasm");
     let deploy = ["module", "deploy", counter, "--mode", "reinstall", "--yes"];
-    let flags = ["--break-clients", "--force", "--wait", "3m"];
+    let flags = ["--break-clients", "--wait", "3m"];
     let deployed = cluster.quorate_command(&deploy).args(flags).output().unwrap();
     assert!(deployed.status.success(), "{deployed:?}");
     assert_eq!(post(&cluster, leader, "/v1/call/add", "", "5").await, (200, json!(5)));

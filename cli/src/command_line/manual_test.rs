@@ -68,7 +68,6 @@ fn help_teaches_no_older_way() {
         "identity operator",
         "identity remove",
         "access import",
-        "snapshot restore",
     ] {
         assert!(!page.contains(older), "{older}");
     }

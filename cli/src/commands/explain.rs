@@ -3,7 +3,6 @@
 use clap::Args;
 use quorate_operator::{page_of, page_of_rule};
 
-use crate::compat;
 use crate::error::{CliError, ErrorKind, Exit, Result, Slug};
 use crate::terminal::output::print;
 
@@ -33,10 +32,9 @@ pub(crate) fn run(args: &ExplainArgs) -> Result {
     Ok(Exit::OK)
 }
 
-/// `name` is the slug of an error (`no-leader`), an old slug, or a rule that modules must follow (`module-import`).
+/// `name` is the slug of an error (`no-leader`), or a rule that modules must follow (`module-import`).
 pub(crate) fn page(name: &str) -> Option<&'static str> {
-    let slug = Slug::of(name).or_else(|| compat::renamed_slug(name));
-    slug.and_then(page_of).or_else(|| page_of_rule(name))
+    Slug::of(name).and_then(page_of).or_else(|| page_of_rule(name))
 }
 
 /// Replaces the links of `page`, because an installed program lacks their files. A link to another error becomes the

@@ -22,7 +22,7 @@ pub(crate) enum SnapshotCommand {
     #[command(after_help = inspect::HELP)]
     Inspect(SnapshotInspectArgs),
     /// Start a new cluster with a snapshot
-    #[command(hide = true, after_help = restore::HELP)]
+    #[command(after_help = restore::HELP)]
     Restore(SnapshotRestoreArgs),
 }
 

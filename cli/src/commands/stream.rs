@@ -37,29 +37,16 @@ struct RequestOutput<'a> {
     request: &'a RawValue,
 }
 
-/// Decides how a stream is printed. The deprecated `quorate watch` also calls [`stream`], with a different printer.
-pub(crate) struct RequestPrinter<'a> {
-    /// Tells the user that the stream has begun.
-    pub(crate) waiting_message: &'a str,
-    /// Prints a request, with the JSON of its payload.
-    pub(crate) print: fn(&ServerRequest, &RawValue, Format) -> Result<()>,
-    pub(crate) format: Format,
-}
-
 pub(crate) async fn run(args: &CallArgs, options: &GlobalArgs) -> Result {
     let deadline = Instant::now() + options.timeout;
     let session_option = args.session.as_deref();
-    let printer = RequestPrinter {
-        waiting_message: "waiting for requests of the module",
-        print: print_request,
-        format: options.output,
-    };
     if !args.payload.is_empty() {
         let partitions = options.partitions().await?;
         // `send_routed` calls this with the partition that owns the command's partition key. `naming_errors` adds that
         // partition to an error.
         let send = async |command: WrittenCall, cluster: &Cluster| {
-            let streaming = stream(cluster, Some(command), session_option, &printer, deadline);
+            let streaming =
+                stream(cluster, Some(command), session_option, options.output, deadline);
             cluster.naming_errors(streaming).await
         };
         return args.send_routed(CallKind::Command, &partitions, deadline, send).await;
@@ -76,16 +63,16 @@ pub(crate) async fn run(args: &CallArgs, options: &GlobalArgs) -> Result {
         let schema = cluster.active_schema(deadline).await?;
         return by_name::list(&schema, CallKind::Command, options);
     }
-    cluster.naming_errors(stream(&cluster, None, session_option, &printer, deadline)).await
+    cluster.naming_errors(stream(&cluster, None, session_option, options.output, deadline)).await
 }
 
 /// Opens a session, or resumes that of `--session`. Sends the command, and prints requests until a signal or an error.
 /// `deadline` is for the start of the stream.
-pub(crate) async fn stream(
+async fn stream(
     cluster: &Cluster,
     command: Option<WrittenCall>,
     session_option: Option<&str>,
-    printer: &RequestPrinter<'_>,
+    format: Format,
     deadline: Instant,
 ) -> Result {
     let credentials = read_credentials(session_option)?;
@@ -100,7 +87,7 @@ pub(crate) async fn stream(
     }
     let session = discovery.session(credentials, deadline).await?;
     let result = tokio::select! {
-        failure = print_requests(cluster, &session, command_bytes, printer, deadline) => {
+        failure = print_requests(cluster, &session, command_bytes, format, deadline) => {
             // `print_requests` never returns `Ok`, so this pattern always matches.
             let Err(error) = failure;
             Err(error)
@@ -132,7 +119,7 @@ async fn print_requests(
     cluster: &Cluster,
     session: &Session,
     command: Option<Vec<u8>>,
-    printer: &RequestPrinter<'_>,
+    format: Format,
     deadline: Instant,
 ) -> Result<Infallible> {
     let mut requests = session.client.requests().expect("this is the only receiver");
@@ -143,13 +130,13 @@ async fn print_requests(
             call_error(&session.converter, session.client.session_id(), error, deadline).await
         );
     }
-    eprintln!("{} - press Ctrl+C to stop", printer.waiting_message);
+    eprintln!("waiting for requests of the module - press Ctrl+C to stop");
     while let Some(request) = requests.next().await {
         let converter = &session.converter;
         let json = converter
             .to_json(PayloadKind::Request, &request.payload, None, cluster.deadline())
             .await?;
-        (printer.print)(&request, &json, printer.format)?;
+        print_request(&request, &json, format)?;
         request.ack();
     }
     Err(CliError::refused(Slug::SessionEnded, session.describe_end().await))
@@ -168,7 +155,7 @@ fn print_request(request: &ServerRequest, json: &RawValue, format: Format) -> Re
 
 /// Formats milliseconds since the Unix epoch. Times outside of the years 1970 to 9999 become the
 /// nearest time inside.
-pub(crate) fn format_time(milliseconds: i64) -> String {
+fn format_time(milliseconds: i64) -> String {
     const END_OF_YEAR_9999: u64 = 253_402_300_799_999;
     let milliseconds = u64::try_from(milliseconds).unwrap_or(0).min(END_OF_YEAR_9999);
     format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(milliseconds)).to_string()

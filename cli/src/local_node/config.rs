@@ -67,8 +67,7 @@ pub(crate) fn parse_log_filter(filter: &str) -> Result<EnvFilter> {
     // The node logs their real errors itself.
     let quiet = "openraft::raft=off,openraft::core=off,openraft::storage::callback=off,";
     let quiet = if filter.split(',').any(|part| part == "openraft=error") { quiet } else { "" };
-    // `compat::log_filter` adds the current names for a crate name of an old release.
-    let parsed = EnvFilter::try_new(format!("{quiet}{}", crate::compat::log_filter(filter)))
+    let parsed = EnvFilter::try_new(format!("{quiet}{filter}"))
         .map_err(|error| CliError::input(format!("log.filter is {filter:?}: {error}")))?;
     Ok(parsed.add_directive(NO_REQUEST_WARNINGS.parse().expect("the directive is valid")))
 }

@@ -67,7 +67,7 @@ impl fmt::Display for ExpectedPause {
 
 /// The result of a dry run.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(remote = "Self", rename_all = "kebab-case")]
+#[serde(rename_all = "kebab-case")]
 pub struct DryRunReport {
     pub hash: String,
     pub name: String,
@@ -91,7 +91,7 @@ pub struct DryRunReport {
     /// Null if the migration failed, or if the module does not export `quorate_check_data`.
     pub data_check: Option<DataCheckReport>,
     pub replay: Option<ReplayReport>,
-    /// As in [`CheckReport`]. Absent if there are none, and on nodes of 0.1.4 and older.
+    /// As in [`CheckReport`]. Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub changes: Vec<Change>,
     /// As in [`CheckReport`].
@@ -241,7 +241,7 @@ impl DataCheckReport {
 /// entries after it. To compare more answers, the dry run then *repeats* other recent commands and queries on the
 /// newest state.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(remote = "Self", rename_all = "kebab-case")]
+#[serde(rename_all = "kebab-case")]
 pub struct ReplayReport {
     /// The first entry after the newest flush.
     #[serde(with = "text")]
@@ -291,8 +291,7 @@ pub struct ReplayReport {
 }
 
 /// The answers of both modules to one command or query.
-// `compat.rs` implements `Serialize`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AnswerDifference {
     /// The call that was answered: an operation as `INDEX:POSITION` in the log, a query as the module displays it, or
     /// the description of a timer or hook that has not run yet.

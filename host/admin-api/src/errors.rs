@@ -127,8 +127,6 @@ codes! {
         NotFormed = "not-formed",
         NotFound = "not-found",
         NotLeader = "not-leader",
-        // The only answer to `/v1/repair/skip`, with which release 0.1.0 skipped an operation on a running node.
-        NotPoisoned = "not-poisoned",
         NotRunning = "not-running",
         OtherCluster = "other-cluster",
         // The seat to open already has a member. A seat is a stable position in the cluster, which one node holds at a

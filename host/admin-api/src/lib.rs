@@ -4,8 +4,7 @@
 //! routes in its top comment. A test writes these comments, and those of the types, to docs/internals/admin-json.md. So
 //! doc comments speak only of the JSON, and remarks on the Rust code are plain comments.
 //!
-//! `with = "text"` writes a number as a string, because many JSON readers round large numbers. `remote = "Self"` marks
-//! a type with renamed fields, whose serde traits `compat.rs` implements.
+//! `with = "text"` writes a number as a string, because many JSON readers round large numbers.
 //!
 //! The CLI and the node may be of different releases. So a new field always has a default. A request leaves out fields
 //! that have their default, because a node refuses fields that it does not know. A reader of a response ignores unknown
@@ -16,7 +15,6 @@
 mod access;
 mod application;
 mod backup;
-pub mod compat;
 mod corrections;
 mod dry_run;
 mod entries;

@@ -25,7 +25,7 @@ pub struct LimitsInfo {
 
 /// A limit of the cluster, with its value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(remote = "Self", rename_all = "kebab-case")]
+#[serde(rename_all = "kebab-case")]
 pub struct LimitInfo {
     pub name: String,
     pub value: u64,

@@ -44,7 +44,7 @@ pub const ARGUMENT_BYTES_MAX: usize = 64 << 10;
 
 /// The modules of the cluster, as one node sees them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(remote = "Self", rename_all = "kebab-case")]
+#[serde(rename_all = "kebab-case")]
 pub struct ModuleOverview {
     /// The node has applied the log at least up to this index.
     #[serde(with = "text")]
@@ -151,7 +151,7 @@ impl fmt::Display for CheckProgress {
 
 /// An entry that activated a module.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(remote = "Self", rename_all = "kebab-case")]
+#[serde(rename_all = "kebab-case")]
 pub struct ModuleActivation {
     #[serde(with = "text")]
     pub index: u64,
@@ -169,7 +169,7 @@ pub struct ModuleActivation {
     /// The operator who has deployed the module. Absent if that is not known, as in a cluster that is not secure.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by: Option<String>,
-    /// True if the activation has undone one or more deployments. Absent on nodes of 0.1.5 and older.
+    /// True if the activation has undone one or more deployments.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollback: Option<bool>,
 }
@@ -275,7 +275,7 @@ pub struct ActivationOptions {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expected: Option<String>,
     /// Goes ahead with a majority even if other nodes are still compiling the module after `wait_ms`. A node that does
-    /// not answer is never waited for, except by a leader of 0.1.5 or earlier without this option.
+    /// not answer is never waited for.
     #[serde(default, skip_serializing_if = "is_default")]
     pub force: bool,
     /// Matters only with `force`. If a node is still compiling the module after `wait_ms`, the request fails instead of

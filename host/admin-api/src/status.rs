@@ -14,13 +14,11 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Offer, PausedFunction, ReceivedBackupReport};
-use crate::{compat, text};
+use crate::text;
 
 /// The node as it sees itself.
-// With `remote = "Self"`, serde derives plain functions instead of its traits. `compat.rs` implements the traits with
-// these functions, because a field had a different name in older releases.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(remote = "Self", rename_all = "kebab-case")]
+#[serde(rename_all = "kebab-case")]
 pub struct Status {
     #[serde(with = "text")]
     pub node_id: u64,
@@ -135,7 +133,7 @@ pub struct BusyStatus {
 }
 
 impl BusyStatus {
-    /// Returns the verdict as a [`Health::problem`], the only field in which CLIs of 0.1.4 can see it.
+    /// Returns the verdict as a [`Health::problem`].
     pub fn to_problem(&self) -> String {
         format!("busy: {}", self.message)
     }
@@ -217,8 +215,7 @@ pub struct Health {
     /// The reason why the node is not healthy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
-    /// The part of `problem` that says why the node belongs to no cluster. Nodes of 0.1.3 and older never send it.
-    // Read it with the method `obstacle`, which also understands these nodes.
+    /// The part of `problem` that says why the node belongs to no cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub obstacle: Option<String>,
     pub voters: usize,
@@ -227,14 +224,6 @@ pub struct Health {
 }
 
 impl Health {
-    /// Returns why the node belongs to no cluster, if it has found a reason.
-    pub fn obstacle(&self) -> Option<&str> {
-        match &self.obstacle {
-            Some(obstacle) => Some(obstacle.as_str()),
-            None => compat::obstacle_in_problem(self.problem.as_deref()?),
-        }
-    }
-
     pub fn starting() -> Self {
         Self { problem: Some("the node is still starting".to_owned()), ..Self::default() }
     }

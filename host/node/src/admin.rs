@@ -34,11 +34,11 @@ mod tunnel;
 
 use std::sync::Arc;
 
+use axum::Router;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::IntoResponse;
 use axum::routing::{get, post};
-use axum::{Json, Router};
-use quorate_admin_api::{ErrorCode, compat};
+use quorate_admin_api::ErrorCode;
 use quorate_runtime::metrics::{CLASSIC_CONTENT_TYPE, CONTENT_TYPE};
 
 pub use error::HttpError;
@@ -109,10 +109,6 @@ pub(crate) fn router(state: Arc<AdminState>) -> Router {
         .route("/v1/snapshots", post(snapshots::begin))
         .route("/v1/snapshots/{id}", get(snapshots::show).delete(snapshots::end))
         .route("/v1/snapshots/{id}/{chunk}", get(snapshots::chunk))
-        // The last three paths are those of release 0.1.0.
-        .route(compat::VIEW_PATH, post(payloads::convert))
-        .route(compat::PLAN_PATH, post(old_dry_run))
-        .route(compat::SKIP_PATH, post(refuse_skip))
         .with_state(state)
         .merge(health)
         .merge(hashes)
@@ -138,23 +134,6 @@ async fn unknown_path() -> HttpError {
 async fn wrong_method() -> HttpError {
     let message = "the path does not accept this method";
     HttpError::new(StatusCode::METHOD_NOT_ALLOWED, ErrorCode::MethodNotAllowed, message)
-}
-
-/// Serves a dry run under the path and in the format of release 0.1.0.
-async fn old_dry_run(
-    admin: Admin,
-    params: request::Params<modules::DryRunParams>,
-    body: axum::body::Body,
-) -> Result<impl IntoResponse, HttpError> {
-    let Json(report) = modules::dry_run(admin, params, body).await?;
-    Ok(Json(compat::into_plan(report)))
-}
-
-/// In release 0.1.0, this path told a node to skip the operation at which it had panicked. Now such a node exits, so a
-/// node that can answer has nothing to skip, and always refuses.
-async fn refuse_skip() -> HttpError {
-    HttpError::conflict(ErrorCode::NotPoisoned, "this node has not stopped at an operation")
-        .hint("a node that panics exits; run `quorate repair skip --data-dir` on its host")
 }
 
 /// Updates the metrics that are measured only on demand, and returns all metrics in the format that the scraper wants.

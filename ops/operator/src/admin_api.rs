@@ -6,24 +6,21 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::Method;
-use quorate_admin_api::compat::VIEW_PATH;
 use quorate_admin_api::{
     AccessInfo, AccessRequest, ActivatedModuleInfo, ActivationOptions, ArchiveInfo, BackupReport,
     CheckReport, ClosedSession, Collections, ConversionRequest, ConversionResponse, Corrected,
-    CorrectionRequest, DataAt, Done, Drain, DryRunReport, Entries, EntrySelection, ErrorCode,
-    Formed, HashAt, Invitation, JobPage, LimitChanges, LimitsInfo, MemberStatus, ModuleLines,
-    ModuleOverview, NewMember, OpenSeat, PauseChange, PauseList, PlanInfo, ReadinessInfo,
-    ServiceInfo, SessionInfo, SessionPage, SizePage, SizeSelection, SnapshotInfo, SplitInfo,
-    SplitReply, SplitRequest, Status, UploadedModuleInfo,
+    CorrectionRequest, DataAt, Done, Drain, DryRunReport, Entries, EntrySelection, Formed, HashAt,
+    Invitation, JobPage, LimitChanges, LimitsInfo, MemberStatus, ModuleLines, ModuleOverview,
+    NewMember, OpenSeat, PauseChange, PauseList, PlanInfo, ReadinessInfo, ServiceInfo, SessionInfo,
+    SessionPage, SizePage, SizeSelection, SnapshotInfo, SplitInfo, SplitReply, SplitRequest,
+    Status, UploadedModuleInfo,
 };
 use quorate_core::split::SplitId;
-use quorate_layout::tables::{VersionedRow, split_version};
 use quorate_protocol::SessionId;
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use tokio::time::Instant;
 
-use crate::compat::is_too_old;
 use crate::http::{Connector, RequestError};
 use crate::waiting::Wait;
 
@@ -65,12 +62,9 @@ impl AdminClient {
         self.get("/v1/status").await
     }
 
-    /// Has the node run the checks of `/readyz`. Returns `None` for a node before 0.1.6, which lacks this request.
-    pub(crate) async fn readiness(&self) -> Result<Option<ReadinessInfo>> {
-        match self.get("/v1/status/readiness").await {
-            Err(RequestError::Refused(_, error)) if is_too_old(&error) => Ok(None),
-            answer => answer.map(Some),
-        }
+    /// Has the node run the checks of `/readyz`.
+    pub(crate) async fn readiness(&self) -> Result<ReadinessInfo> {
+        self.get("/v1/status/readiness").await
     }
 
     /// Gets the hash of the node's data: the newest one, or the one at the log index `index`. The node waits until it
@@ -82,14 +76,9 @@ impl AdminClient {
         self.get(&format!("/v1/hash?index={index}&wait-ms={wait_ms}")).await
     }
 
-    /// Converts a payload to JSON or back. An old node has this route under a different path.
+    /// Converts a payload to JSON or back.
     pub async fn convert(&self, request: &ConversionRequest) -> Result<ConversionResponse> {
-        match self.post("/v1/payloads/convert", request).await {
-            Err(RequestError::Refused(_, error)) if is_too_old(&error) => {
-                self.post(VIEW_PATH, request).await
-            }
-            answer => answer,
-        }
+        self.post("/v1/payloads/convert", request).await
     }
 
     pub async fn sessions(&self, limit: usize, after: Option<&str>) -> Result<SessionPage> {
@@ -118,33 +107,6 @@ impl AdminClient {
     pub async fn entries(&self, selection: &EntrySelection) -> Result<DataAt<Entries>> {
         let query = serde_urlencoded::to_string(selection).expect("the selection is flat");
         self.get(&format!("/v1/data/entries?{query}")).await
-    }
-
-    /// As [`AdminClient::entries`], for people. A node of release 0.1.4 runs no upgrade for this request, so its
-    /// unconverted rows are marked as unreadable.
-    pub async fn rows(&self, selection: &EntrySelection) -> Result<DataAt<Entries>> {
-        let mut page = self.entries(selection).await?;
-        if page.data.interpreted || page.data.entries.is_empty() {
-            return Ok(page);
-        }
-        let path = format!("/v1/data/catalog?stale={}", selection.stale);
-        let catalog: serde_json::Value = match self.get(&path).await {
-            Err(error) if error.is_refused_with(ErrorCode::NotFound) => return Ok(page),
-            answer => answer?,
-        };
-        let mut collections = catalog["collections"].as_array().into_iter().flatten();
-        let table = collections.find(|table| table["name"] == selection.collection);
-        let Some(table) = table.filter(|table| table["version"] != 1) else { return Ok(page) };
-        for entry in &mut page.data.entries {
-            let VersionedRow { version, json } = split_version(entry.value.as_bytes());
-            if table["version"] == version {
-                entry.read = Some(String::from_utf8_lossy(json).into_owned());
-            } else {
-                let cause = "the row is not converted yet, and the node is too old to show it";
-                entry.unreadable = Some(cause.to_owned());
-            }
-        }
-        Ok(page)
     }
 
     pub(crate) async fn failed_jobs(
@@ -177,14 +139,10 @@ impl AdminClient {
         self.get("/v1/service").await
     }
 
-    /// Waits until the node has applied everything that the cluster has acknowledged. Passes for a node before 0.1.3,
-    /// which cannot tell.
+    /// Waits until the node has applied everything that the cluster has acknowledged.
     pub(crate) async fn catch_up(&self) -> Result<()> {
         // This route waits for a ReadIndex, is cheap, and is open to each role.
-        match self.service().await {
-            Err(RequestError::Refused(_, error)) if is_too_old(&error) => Ok(()),
-            answer => answer.map(drop),
-        }
+        self.service().await.map(drop)
     }
 
     pub(crate) async fn split_status(&self) -> Result<SplitInfo> {

@@ -27,11 +27,8 @@ pub struct HashComparison {
 }
 
 /// The answer of one node: a hash or an error.
-///
-/// With `remote = "Self"`, serde derives a function `serialize` instead of the trait. `compat.rs` implements the trait
-/// with this function, and also writes `consistency_check` under its old name.
 #[derive(Debug, Serialize)]
-#[serde(remote = "Self", rename_all = "kebab-case")]
+#[serde(rename_all = "kebab-case")]
 pub struct NodeHash {
     pub node_id: String,
     #[serde(skip_serializing_if = "Option::is_none")]

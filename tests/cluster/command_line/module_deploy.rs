@@ -122,6 +122,11 @@ async fn count_until(
 
 /// Waits for 20 more log entries, and then runs the CLI.
 async fn json_under_load(cluster: &Cluster, arguments: &[&str]) -> Value {
+    wait_for_commands(cluster).await;
+    tokio::task::block_in_place(|| json(cluster, arguments))
+}
+
+async fn wait_for_commands(cluster: &Cluster) {
     // `hashes` has a pair of id and hash for each node, all at the highest applied index. So any of them will do.
     let before = cluster.hashes().await.unwrap()[0].1.index;
     wait_for("commands are applied", async || {
@@ -130,7 +135,6 @@ async fn json_under_load(cluster: &Cluster, arguments: &[&str]) -> Value {
     })
     .await
     .unwrap();
-    tokio::task::block_in_place(|| json(cluster, arguments))
 }
 
 /// Each command must take effect once. The version that was active at its log index must answer it.
@@ -148,13 +152,12 @@ async fn commands_are_answered_by_the_active_version_during_deploy_and_rollback(
     let counting: Vec<_> = counting.collect();
 
     let second = files.write("two.wasm", &Tally::second().wasm());
-    // Each response has the version, so the two modules respond differently. `--dry-run` would fail at this difference.
-    // So use `--plan`, which also tries the module without deploying it.
-    let report = json_under_load(
-        &cluster,
-        &["module", "deploy", &second, "--plan", "--accept=unchecked-data"],
-    )
-    .await;
+    wait_for_commands(&cluster).await;
+    let dry_run = ["module", "deploy", &second, "--dry-run", "--accept=unchecked-data", "-o=json"];
+    let output = tokio::task::block_in_place(|| run(&cluster, &dry_run));
+    // Each response has the version, so the two modules can respond differently. The dry run then fails after its report.
+    let mut printed = serde_json::Deserializer::from_slice(&output.stdout).into_iter::<Value>();
+    let report = printed.next().unwrap().unwrap();
     assert_eq!(report["transition"], json!("migrate"));
     assert_eq!(report["migration"]["outcome"], json!("success"));
     // The data has one key for the name of each session.
@@ -325,12 +328,11 @@ async fn refused_deployment_tells_the_reason() {
     let planned = ["module", "deploy", &skipping, "--dry-run"];
     assert_fails(&run(&cluster, &planned), 6, "module-state-version");
 
-    // While a node is down, a deployment names it, and goes on. Released scripts pass `--force` for that.
+    // While a node is down, a deployment names it, and goes on.
     let follower = cluster.follower().await.unwrap();
     cluster.kill_node(follower).unwrap();
     let two = files.write("two.wasm", &Tally::second().wasm());
-    let deployed =
-        json(&cluster, &["module", "deploy", &two, "--force", "--accept=unchecked-data"]);
+    let deployed = json(&cluster, &["module", "deploy", &two, "--accept=unchecked-data"]);
     assert_eq!(deployed["behind"], json!([follower.to_string()]));
     // The first byte of a response is the version. The node that was down then catches up.
     let applied = client.call_bytes(b"a".to_vec()).await.unwrap();

@@ -2,7 +2,7 @@
 //! the HTTP API.
 //!
 //! The directory of the last release in `tests/releases/` has what its program printed and answered.
-//! `cli/src/compat/releases_test.rs` checks the command line and the names of errors.
+//! `cli/src/command_line/releases_test.rs` checks the command line and the names of errors.
 
 mod configuration;
 mod exchanges;

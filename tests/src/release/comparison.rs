@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 use super::withdrawn;
 
 /// Programs decide by the values of these fields, so not only their types must stay, but their values too.
-const FIXED_VALUES: &str = "activation-kind applied code content-type equal healthy key manner name ok \
-                            outcome status transition type unit way";
+const FIXED_VALUES: &str = "activation-kind applied code content-type equal healthy key name ok \
+                            outcome status transition type unit";
 
 /// Parses the text of `/metrics` into `{"NAME": {"type": "counter", "labels": {"LABEL": true}}}`.
 #[must_use]

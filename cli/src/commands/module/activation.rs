@@ -20,9 +20,6 @@ pub(super) struct ActivationArgs {
     /// Time for the nodes to compile the module, and then to apply the activation
     #[arg(long, value_name = "TIME", default_value = "1m", value_parser = parse_timeout)]
     wait: Duration,
-    /// Deprecated: a majority of the nodes is always enough
-    #[arg(long, hide = true)]
-    force: bool,
     #[command(flatten)]
     consent: ConsentArgs,
     /// Neither decode the stored data nor compare its types

@@ -11,7 +11,7 @@ use quorate_operator::deployment::{DeployedModule, Deployment, dry_run_problem};
 
 use super::activation::{ActivationArgs, format_deployed};
 use super::dry_run::format_report;
-use crate::error::{CliError, Exit, Result, Slug};
+use crate::error::{CliError, Exit, Result};
 use crate::module_file::read_module;
 use crate::options::{Format, GlobalArgs};
 use crate::terminal::dialog::TerminalDialog;
@@ -51,9 +51,6 @@ pub(crate) struct ModuleDeployArgs {
     /// Only try the migration and recent commands on a copy of the data; changes nothing
     #[arg(long)]
     dry_run: bool,
-    /// Deprecated: like --dry-run, but different answers are not an error
-    #[arg(long, hide = true)]
-    plan: bool,
     /// Treatment of the active module and its data
     #[arg(long, value_enum, default_value_t = DeployMode::Auto)]
     mode: DeployMode,
@@ -81,16 +78,6 @@ impl From<DeployMode> for Mode {
     }
 }
 
-impl ModuleDeployArgs {
-    /// Returns the error with which a dry run ends. With only the deprecated `--plan`, different answers are not an
-    /// error.
-    fn problem_of(&self, report: &DryRunReport, deployment: Deployment<'_>) -> Option<CliError> {
-        let problem = dry_run_problem(report, &deployment.settings.consent)?;
-        let is_tolerated = !self.dry_run && problem.slug() == Slug::ModuleAnswersDiffer;
-        if is_tolerated { None } else { Some(problem) }
-    }
-}
-
 pub(crate) async fn run(args: &ModuleDeployArgs, options: &GlobalArgs) -> Result {
     let mode = args.mode.into();
     let partitions = match mode {
@@ -106,27 +93,21 @@ pub(crate) async fn run(args: &ModuleDeployArgs, options: &GlobalArgs) -> Result
     }
     let dialog = TerminalDialog::new(options);
     let deployment = Deployment { code: &code, mode, settings: &settings, dialog: &dialog };
-    let is_dry_run = args.dry_run || args.plan;
     match clusters[..] {
-        [cluster] if is_dry_run => dry_run(deployment, cluster, args, options).await,
+        [cluster] if args.dry_run => dry_run(deployment, cluster, options).await,
         [cluster] => {
             let deployed = deployment.deploy(cluster).await?;
             print_result(&deployed, format_deployed, options)
         }
-        _ if is_dry_run => dry_run_on_partitions(deployment, &clusters, args, options).await,
+        _ if args.dry_run => dry_run_on_partitions(deployment, &clusters, options).await,
         _ => deploy_to_partitions(deployment, &clusters, options).await,
     }
 }
 
-async fn dry_run(
-    deployment: Deployment<'_>,
-    cluster: &Cluster,
-    args: &ModuleDeployArgs,
-    options: &GlobalArgs,
-) -> Result {
+async fn dry_run(deployment: Deployment<'_>, cluster: &Cluster, options: &GlobalArgs) -> Result {
     let report = deployment.dry_run(cluster).await?;
     print_result(&report, format_report, options)?;
-    match args.problem_of(&report, deployment) {
+    match dry_run_problem(&report, &deployment.settings.consent) {
         Some(problem) => Err(problem),
         None => Ok(Exit::OK),
     }
@@ -136,7 +117,6 @@ async fn dry_run(
 async fn dry_run_on_partitions(
     deployment: Deployment<'_>,
     partitions: &[&Cluster],
-    args: &ModuleDeployArgs,
     options: &GlobalArgs,
 ) -> Result {
     let reports = deployment.dry_run_on_partitions(partitions).await?;
@@ -147,7 +127,7 @@ async fn dry_run_on_partitions(
 
     let mut problems = Vec::new();
     for (number, report) in (1..).zip(&reports) {
-        if let Some(problem) = args.problem_of(report, deployment) {
+        if let Some(problem) = dry_run_problem(report, &deployment.settings.consent) {
             problems.push(problem.about(&format!("partition {number}")));
         }
     }

@@ -22,10 +22,8 @@ pub(crate) struct ModuleShowArgs {
     module: String,
 }
 
-// `remote = "Self"` makes serde derive a plain method instead of the trait. `compat.rs` implements `Serialize` with
-// that method, and adds the old name of a field to the output.
 #[derive(Debug, Serialize)]
-#[serde(remote = "Self", rename_all = "kebab-case")]
+#[serde(rename_all = "kebab-case")]
 pub(crate) struct ModuleDetails {
     hash: String,
     active: bool,

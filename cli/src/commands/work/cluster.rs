@@ -4,12 +4,10 @@
 use std::future::pending;
 
 use quorate_client::{CallError, ClientBuilder};
-use quorate_core::module::PayloadKind;
 pub(super) use quorate_operator::Session;
-use quorate_operator::{Cluster, GrowingService, UserPayload, call_error};
+use quorate_operator::{Cluster, GrowingService, call_error};
 use quorate_schema::Schema;
 
-use crate::compat::OldJob;
 use crate::error::{CliError, Result};
 use crate::options::GlobalArgs;
 
@@ -88,8 +86,7 @@ impl ServedCluster {
             .await
     }
 
-    /// Returns the schema of the active module. Returns `None` if this identity may not read it, or
-    /// if the module is the built-in work-queue of release 0.1.0, which has no schema.
+    /// Returns the schema of the active module. Returns `None` if this identity may not read it.
     pub(super) async fn module_schema(&self) -> Result<Option<Schema>> {
         // The schema comes from the admin API, which only operators can use.
         if self.cluster.check_operator().is_err() {
@@ -97,17 +94,6 @@ impl ServedCluster {
         }
         let deadline = self.cluster.deadline();
         let discovery = self.cluster.discover_members(deadline).await?;
-        let no_schema_error = match discovery.active_schema(deadline).await {
-            Ok(schema) => return Ok(Some(schema)),
-            Err(error) if error.is_missing_schema() => error,
-            Err(error) => return Err(error),
-        };
-        // The module has no schema, which is acceptable only for the old work-queue. To recognise that module, ask it
-        // to encode a command that no other module has. The command is not run.
-        let probe = serde_json::from_str(OldJob::PROBE).expect("the probe is JSON");
-        let converter = discovery.converter();
-        let encoded =
-            converter.to_bytes(PayloadKind::Command, UserPayload::Json(probe), deadline).await;
-        if encoded.is_ok() { Ok(None) } else { Err(no_schema_error) }
+        discovery.active_schema(deadline).await.map(Some)
     }
 }

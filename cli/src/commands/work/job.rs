@@ -10,7 +10,6 @@ use quorate_operator::escape::one_line;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::compat::OldJob;
 use crate::error::{CliError, Result, Slug};
 use crate::options::Format;
 use crate::terminal::output::{print, print_json};
@@ -50,17 +49,13 @@ pub(super) enum JobKind {
     /// A job of `Jobs`. The module has its own commands for the reports.
     #[default]
     Capability,
-    /// A job of the work-queue of release 0.1.0, whose commands and output have an older format.
-    Old(OldJob),
 }
 
 impl Job {
     /// Parses a request of the module. `typed_name` is the name of the jobs, if the worker takes
     /// typed ones.
     pub(super) fn parse(request: &[u8], typed_name: Option<&str>) -> Result<Self> {
-        let parsed = Self::parse_plain(request)
-            .or_else(|| Self::parse_tagged(request))
-            .or_else(|| Self::parse_old(request));
+        let parsed = Self::parse_plain(request).or_else(|| Self::parse_tagged(request));
         let Some(mut job) = parsed else {
             let text = "the module sent a request that is not a job";
             return Err(CliError::refused(Slug::NotApplied, text));
@@ -83,13 +78,6 @@ impl Job {
         by_tag.into_values().next()
     }
 
-    /// Parses a job in the format of release 0.1.0.
-    fn parse_old(request: &[u8]) -> Option<Self> {
-        let old = OldJob::parse(request)?;
-        let job = Self::deserialize(old.current()).ok()?;
-        Some(Self { kind: JobKind::Old(old), ..job })
-    }
-
     /// Returns the payload as the shell command gets it: a string without its quotation marks, and any
     /// other value as JSON.
     pub(super) fn payload_text(&self) -> String {
@@ -108,10 +96,9 @@ impl Job {
 
     /// Prints the job with its payload.
     pub(super) fn print(&self, format: Format) -> Result<()> {
-        match (format, &self.kind) {
-            (Format::Text, _) => print(&one_line(&self.line())),
-            (Format::Json, JobKind::Old(old)) => print_json(old),
-            (Format::Json, _) => print_json(self),
+        match format {
+            Format::Text => print(&one_line(&self.line())),
+            Format::Json => print_json(self),
         }
     }
 
@@ -159,9 +146,7 @@ mod tests {
             r#"{{"id":1,"attempt":1,"capability":"a=1","lease-seconds":5,"payload":{payload}}}"#
         );
         let tagged = format!(r#"{{"pay":{plain}}}"#);
-        let old = r#"{"job":{"job":"1","attempt":1,"capability":"a","version":"1","lease-seconds":5,"payload":"x"}}"#;
         assert_eq!(payload_text(&plain), payload);
         assert_eq!(payload_text(&tagged), payload);
-        assert_eq!(payload_text(old), "x");
     }
 }

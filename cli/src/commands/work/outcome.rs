@@ -3,9 +3,8 @@
 
 use quorate_operator::escape::one_line;
 use serde::Serialize;
-use serde_json::json;
 
-use super::job::{Job, JobKind};
+use super::job::Job;
 use crate::error::Result;
 use crate::options::Format;
 use crate::terminal::output::{print, print_json};
@@ -84,16 +83,11 @@ fn print_end_as_text(job: &Job, end: &JobEnd) -> Result<()> {
 }
 
 fn print_end_as_json(job: &Job, end: &JobEnd) -> Result<()> {
-    let output = JobEndOutput {
+    print_json(&JobEndOutput {
         partition: job.partition,
         job: job.id,
         attempt: job.attempt,
         outcome: end.outcome,
         error: end.error.as_deref(),
-    };
-    match &job.kind {
-        // For the work-queue of release 0.1.0, the output keeps its old form, with the id of the job as a string.
-        JobKind::Old(old) => print_json(&old.identify(json!(output))),
-        JobKind::Typed { .. } | JobKind::Capability => print_json(&output),
-    }
+    })
 }

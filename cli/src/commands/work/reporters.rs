@@ -6,7 +6,7 @@
 //!
 //! - For typed jobs (`quorate work NAME`), [`TypedReporter`] sends commands that the module's library handles.
 //! - For a worker that names what it can do (`--capability resize=v1`), [`CommandReporter`] sends the module's own
-//!   commands. The module `work-queue` of release 0.1.0 needs them in an older format.
+//!   commands.
 
 use std::time::Duration;
 
@@ -24,7 +24,6 @@ use tokio::time::sleep;
 
 use super::job::Job;
 use super::outcome::{JobEnd, JobOutcome};
-use crate::compat::OldJob;
 use crate::error::{CliError, Result, Slug};
 
 /// Pause before a report is sent again, while a split holds commands.
@@ -99,13 +98,6 @@ fn candidate_results(output: &str) -> Vec<Box<RawValue>> {
 pub(super) struct CommandReporter<'a> {
     pub(super) client: &'a Client,
     pub(super) job: &'a Job,
-    pub(super) format: CommandFormat<'a>,
-}
-
-pub(super) enum CommandFormat<'a> {
-    Current,
-    /// The format of the work-queue of release 0.1.0.
-    Old(&'a OldJob),
 }
 
 impl Reporter for CommandReporter<'_> {
@@ -167,12 +159,9 @@ impl CommandReporter<'_> {
 
     /// Sends a command to the module, which runs it exactly once.
     async fn send(&self, name: &str, fields: Value) -> Result<(), CallError> {
-        let command = match self.format {
-            CommandFormat::Current => json!({ name: fields }),
-            CommandFormat::Old(old) => old.command(name, fields),
-        };
+        let command = json!({ name: fields });
         let client = self.client.with_call_timeout(REPORT_TIMEOUT);
-        let applied = loop {
+        loop {
             match client.call_bytes(command.to_string().into_bytes()).await {
                 // The cluster is frozen for a split, and has not run the command. The loop ends when the freeze does,
                 // or when the split ends this session.
@@ -182,21 +171,9 @@ impl CommandReporter<'_> {
                 }) => {
                     sleep(FROZEN_PAUSE).await;
                 }
-                result => break result?,
+                result => return result.map(drop),
             }
-        };
-
-        // If the worker has lost the job, the old module answers with a normal response. Turn that into the error that
-        // the current module returns.
-        if matches!(self.format, CommandFormat::Old(_)) && applied.response == OldJob::LATE {
-            let code = quorate_guest::Error::NOT_ASSIGNED;
-            return Err(CallError::Rejected {
-                request_id: Some(applied.request_id),
-                commit_index: Some(applied.commit_index),
-                rejection: CallRejection::Application { code, payload: applied.response },
-            });
         }
-        Ok(())
     }
 }
 

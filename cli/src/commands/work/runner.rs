@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use super::command;
 use super::job::{Job, JobKind};
 use super::outcome::{JobEnd, JobOutcome, WorkResult};
-use super::reporters::{CommandFormat, CommandReporter, Failure, ResultReporter};
+use super::reporters::{CommandReporter, Failure, ResultReporter};
 use super::webhook::Webhook;
 use crate::error::Result;
 use crate::options::Format;
@@ -63,12 +63,7 @@ impl JobRunner<'_> {
             }
             // The module has declared the job with `Jobs`, and defines the commands for the reports itself.
             JobKind::Capability => {
-                let reporter = CommandReporter { client, job, format: CommandFormat::Current };
-                self.run_with(client, job, &reporter).await
-            }
-            // The work-queue of release 0.1.0 has such commands too, in an older format.
-            JobKind::Old(old) => {
-                let reporter = CommandReporter { client, job, format: CommandFormat::Old(old) };
+                let reporter = CommandReporter { client, job };
                 self.run_with(client, job, &reporter).await
             }
         }

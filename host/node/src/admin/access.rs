@@ -15,7 +15,7 @@ use axum::extract::Request;
 use axum::http::{Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
-use quorate_admin_api::{ErrorCode, compat};
+use quorate_admin_api::ErrorCode;
 use quorate_core::access::ClientKey;
 use tokio::sync::watch;
 
@@ -25,8 +25,8 @@ use super::{backup, split, tunnel};
 use crate::access::Certificate;
 use crate::identity::CurveAccess;
 
-/// These paths change nothing. They have the method POST only because they need a body.
-const CONVERT_PATHS: [&str; 2] = ["/v1/payloads/convert", compat::VIEW_PATH];
+/// This path changes nothing. It has the method POST only because it needs a body.
+const CONVERT_PATH: &str = "/v1/payloads/convert";
 /// A node answers for these paths even before it has the replicated list of clients.
 const STATUS_PATHS: [&str; 5] =
     ["/livez", "/metrics", "/readyz", "/v1/status", super::readiness::PATH];
@@ -209,8 +209,7 @@ fn forbidden(message: String) -> HttpError {
 }
 
 fn is_change(request: &Request) -> bool {
-    !matches!(*request.method(), Method::GET | Method::HEAD)
-        && !CONVERT_PATHS.contains(&request.uri().path())
+    !matches!(*request.method(), Method::GET | Method::HEAD) && request.uri().path() != CONVERT_PATH
 }
 
 /// The data and the log are sensitive: they have the payloads of all clients, and the keys with which new nodes may

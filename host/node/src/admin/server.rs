@@ -10,7 +10,7 @@ use axum::http::StatusCode;
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use axum::{Router, middleware};
-use quorate_admin_api::{ErrorCode, compat};
+use quorate_admin_api::ErrorCode;
 use quorate_http::cors::{check_host, check_origin};
 use quorate_network::server::{ByteStream, Handshake, HttpServer, ServerOptions, TimedRouter};
 use quorate_runtime::drive::Driver;
@@ -66,8 +66,8 @@ pub(crate) async fn serve_at_most(
     };
     let router = TimedRouter {
         router,
-        // A dry run may take longer than the time limit for requests. `PLAN_PATH` is its path in release 0.1.0.
-        slow_paths: &["/v1/modules/dry-run", compat::PLAN_PATH],
+        // A dry run may take longer than the time limit for requests.
+        slow_paths: &["/v1/modules/dry-run"],
         timeout: || {
             let message = "the request took too long";
             HttpError::new(StatusCode::REQUEST_TIMEOUT, ErrorCode::Timeout, message).into_response()

@@ -12,10 +12,9 @@ use clap::{ArgAction, CommandFactory as _};
 use quorate_admin_api::ErrorBody;
 use quorate_tests::release::{self, withdrawn};
 
-use super::*;
-use crate::command_line::{Cli, Command};
+use super::Cli;
 use crate::commands::explain;
-use crate::error::Exit;
+use crate::error::{CliError, Exit, Slug};
 
 /// Returns the facts about a whole command line, in the form of `command-line.txt`.
 fn facts_of(mut cli: clap::Command) -> BTreeSet<String> {
@@ -123,17 +122,6 @@ fn released_errors_keep_their_names_and_exit_codes() {
     assert_eq!(exits.map(|exit| exit.0), [0, 1, 2, 3, 4, 5, 6, 78]);
 }
 
-#[tokio::test]
-async fn old_skip_without_a_directory_is_refused_with_the_new_command() {
-    let line = "quorate repair skip 1207:3 --whole --absent 2 --yes".split(' ');
-    let Ok(Cli { command: Command::OldSkip(args), options }) = Cli::parse_line(line) else {
-        panic!("the line is not accepted");
-    };
-    let error = repair_skip(&args, &options).await.expect_err("no node was changed");
-    assert_eq!((error.slug(), error.exit()), (Slug::SkipRefused, Exit::REFUSED));
-    assert!(error.text(false).contains("quorate repair skip --data-dir DIR 1207 3 --whole"));
-}
-
 #[test]
 fn refusal_of_something_unknown_says_that_the_node_is_too_old() {
     // Returns the name of the error that the CLI shows for this refusal of the admin API.
@@ -155,13 +143,4 @@ fn refusal_of_something_unknown_says_that_the_node_is_too_old() {
     // These are mistakes of the user, although the second one also names something unknown.
     assert_eq!(slug("invalid-request", "name at least one limit to set"), Slug::NotApplied);
     assert_eq!(slug("view-refused", "unknown variant `sett`"), Slug::NotApplied);
-}
-
-/// The crate `quorate_host` was divided into several crates. A log level for the old name must apply to them too.
-#[test]
-fn level_of_the_old_crate_applies_to_its_parts() {
-    assert_eq!(log_filter("info,openraft=error"), "info,openraft=error");
-    let filter = log_filter("info,quorate_host=debug");
-    assert!(filter.contains("quorate_gateway=debug,") && filter.ends_with("quorate_host=debug"));
-    assert_eq!(log_filter("quorate_node=off"), "quorate_deployment=off,quorate_node=off");
 }
