@@ -6,8 +6,8 @@
 //! This crate is internal: its API may change in any release.
 
 pub mod build;
-mod compat;
 pub mod drive;
 pub mod error_chain;
 pub mod metrics;
 mod process;
+pub mod text;

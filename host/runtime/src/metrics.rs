@@ -22,7 +22,6 @@ use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 
 use crate::build::BuildInfo;
-use crate::compat;
 use crate::process::ProcessCollector;
 
 /// Media type of [`Metrics::encode`].
@@ -279,12 +278,8 @@ macro_rules! metrics {
                 root.register_collector(Box::new(ProcessCollector));
                 let registry = root.sub_registry_with_prefix("quorate");
                 $(let $field: $type = $make; registry.register($name, $help, $field.clone());)*
-                // `compat` registers some metrics again under their old names, and needs a `Metrics` for that. So build
-                // one with an empty registry first, and put the real registry into it at the end.
-                let metrics = Self { registry: Arc::default(), $($field,)* };
                 registry.register("build", "The binary", Info::new(BuildInfo::current()));
-                compat::register(&metrics, registry);
-                Self { registry: Arc::new(root), ..metrics }
+                Self { registry: Arc::new(root), $($field,)* }
             }
 
             /// Makes every metric appear in the output, also those that have no value yet.
