@@ -29,7 +29,7 @@ use self::direction::Direction;
 pub use self::round_trip::Converter;
 use crate::ambiguous_keys::AmbiguousKey;
 use crate::payload_kind::CALL_KINDS;
-use crate::{Schema, Type, compat};
+use crate::{Schema, Type};
 
 /// Effect of a change on the clients of the old module. The worst effect sorts first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -51,9 +51,9 @@ pub struct Change {
     pub place: String,
     /// Continues the sentence that `place` begins, such as `is gone`.
     pub text: String,
-    /// True if users or visitors can newly call the function. Nodes of release 0.1.3 and older omit this field.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    opens_access: Option<bool>,
+    /// True if users or visitors can newly call the function.
+    #[serde(default)]
+    pub opens_access: bool,
     /// True if a partition key changes, so that calls would look for stored data in the wrong partition.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub misplaces_data: bool,
@@ -64,18 +64,7 @@ impl Change {
     pub fn of_inherited_key(key: &AmbiguousKey) -> Self {
         let place = "on several partitions:".to_owned();
         let text = key.to_string();
-        Self {
-            impact: Impact::MayBreak,
-            place,
-            text,
-            opens_access: Some(false),
-            misplaces_data: false,
-        }
-    }
-
-    /// Returns true if more callers reach a function than before.
-    pub fn opens_access(&self) -> bool {
-        self.opens_access.unwrap_or_else(|| compat::text_opens_access(self))
+        Self { impact: Impact::MayBreak, place, text, opens_access: false, misplaces_data: false }
     }
 }
 
@@ -225,7 +214,6 @@ impl Changes {
     fn add(&mut self, noun: &str, name: &str, finding: impl Into<Option<Finding>>) {
         let Some(Finding { impact, text, opens_access }) = finding.into() else { return };
         let place = format!("{noun} {name}").trim_end().to_owned();
-        let opens_access = Some(opens_access);
         self.list.push(Change { impact, place, text, opens_access, misplaces_data: false });
     }
 }

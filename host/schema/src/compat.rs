@@ -1,13 +1,5 @@
 //! Recognises facts by the wording of a message, where an older release has no field for them.
 
-use crate::{Change, Impact};
-
-/// Returns true if a change lets more callers reach a function. Nodes of release 0.1.3 and older
-/// send no field `opens-access`, and say this only in the text.
-pub(crate) fn text_opens_access(change: &Change) -> bool {
-    change.impact == Impact::Safe && change.text.contains("open to ")
-}
-
 /// Returns true if a module has refused a payload because it does not know the variant's name. A
 /// module gives only a sentence as its reason. These are serde's words, which the libraries of
 /// release 0.1.3 also use.

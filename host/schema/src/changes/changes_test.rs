@@ -530,20 +530,6 @@ fn opened_access_is_a_value_and_only_old_nodes_need_the_text() {
     let closing = interface(&open).changes_to(&interface(&closed)).remove(0);
     assert_eq!(json!(opening)["opens-access"], true);
     assert_eq!(json!(closing)["opens-access"], false);
-    // The CLI of release 0.1.3 looks for these words.
-    assert!(opening.text.contains("open to "));
-
-    // The field `opens-access` decides. Old nodes do not send it, and only then does the text count.
-    for (mut change, expected) in [
-        (json!({ "impact": "safe", "text": "other words", "opens-access": true }), true),
-        (json!({ "impact": "safe", "text": "open to users", "opens-access": false }), false),
-        (json!({ "impact": "safe", "text": "is now open to users" }), true),
-        (json!({ "impact": "breaks", "text": "is no longer open to users" }), false),
-    ] {
-        change["place"] = json!("command a");
-        let change: Change = serde_json::from_value(change).unwrap();
-        assert_eq!(change.opens_access(), expected, "{change}");
-    }
 }
 
 #[test]

@@ -97,7 +97,7 @@ fn show_client_changes(module: &str, changes: &[&Change], dialog: &dyn Dialog) {
         text += &format!("\n  {}", one_line(&change.to_string()));
     }
     // A change opens access if users or visitors can newly call a function.
-    let is_risky = |change: &&Change| change.opens_access() || change.impact == Impact::MayBreak;
+    let is_risky = |change: &&Change| change.opens_access || change.impact == Impact::MayBreak;
     if changes.iter().any(is_risky) {
         tracing::warn!("{text}");
     } else if changes.iter().any(|change| change.impact == Impact::Breaks) {
