@@ -27,7 +27,6 @@ mod upkeep;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use bytes::Bytes;
 use quorate_runtime::drive::{Driver, Instant};
 use quorate_storage::segment::LogPart;
 use tokio::sync::watch;
@@ -40,10 +39,10 @@ pub use self::status::{CopyStatus, NewestEntry};
 use self::upkeep::Upkeep;
 use crate::contents::Contents;
 use crate::error::{Error, Result, StoreAction};
-use crate::names::{ClusterId, FENCE, TimelineId};
+use crate::names::{ClusterId, TimelineId};
 use crate::owner::Owner;
 use crate::source::{Contact, Source};
-use crate::store::{self, Store};
+use crate::store::Store;
 use crate::tip::time_of;
 
 /// Longest backoff after the store has refused a write. Each attempt makes a node write a whole snapshot.
@@ -151,11 +150,6 @@ impl Copier<'_> {
         }
         if diverged == Some(timeline) || ends_overlap {
             timeline.number += 1;
-            if ledger.contents().catalogs.contains_key(&first) {
-                // The CLI of release 0.1.2 reads only the first timeline, and would restore its end as the newest
-                // state. `FENCE` is an empty object with a huge log index. It tells that CLI that later entries exist.
-                store::put(self.store, &FENCE.path(first), Bytes::new()).await?;
-            }
         }
         // Record how long the timeline is kept, and the public keys for which it is encrypted.
         let record = settings::record_for(ledger, timeline).await?;

@@ -20,9 +20,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The name of an empty segment with a huge index, which is added to a cluster's first timeline once there is a later
-/// one. Release 0.1.2 reads only the first timeline, and would otherwise mistake its end for the newest state. Later
-/// releases ignore this segment.
+/// The name of an empty segment with a huge index. Releases 0.1.3 to 0.1.6 added it to a cluster's first timeline once
+/// there was a later one. Readers skip it, and it is deleted with its timeline.
 pub(crate) const FENCE: Name =
     Name::Segment(SegmentName { first: u64::MAX - 1, last: u64::MAX - 1, time_us: 0 });
 

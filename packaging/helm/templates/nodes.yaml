@@ -6,16 +6,6 @@
 {{- fail "exceptSeat needs stopped=true" }}
 {{- end }}
 {{- $probes := .Values.probes | default dict }}
-{{- with lookup "v1" "ConfigMap" .Release.Namespace (print .Release.Name "-config") }}
-# Only pods of the chart 0.1.3 mount this. They need it unchanged until they are replaced, and then you may delete it.
-apiVersion: v1
-kind: ConfigMap
-metadata:
-  name: {{ .metadata.name }}
-  {{- include "quorate.metadata" $node | nindent 2 }}
-data: {{ toJson .data }}
----
-{{- end }}
 # The peers are no part of the pods, so that a change of `replicas` restarts no node. With three of five members left,
 # each restart would be an outage.
 apiVersion: v1

@@ -102,7 +102,7 @@ async fn delete_before(ledger: &Ledger<'_>, timeline: TimelineId, base: Upload) 
 
 async fn delete_timeline(ledger: &Ledger<'_>, timeline: TimelineId) -> Result<()> {
     let mut obsolete = objects_before(ledger, timeline, AFTER_ALL_OBJECTS);
-    // The first timeline of a cluster may have a fence, an empty object that only release 0.1.2 reads. The catalog, the
+    // The first timeline of a cluster may have a fence, an empty object of an older release. The catalog, the
     // list of the timeline's objects, leaves it out, so add it here.
     if timeline.number == 1 {
         obsolete.push(FENCE);
