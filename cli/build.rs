@@ -294,8 +294,7 @@ impl Embedder<'_> {
             let source = folder.join(source).display().to_string();
             format!("    ({path:?}, include_str!({source:?})),\n")
         };
-        let mut entries: String = files.iter().map(|file| entry(file, file)).collect();
-        entries.extend(released_paths::MOVED_IN_STORE.map(released_store_file));
+        let entries: String = files.iter().map(|file| entry(file, file)).collect();
         // `host.d.ts` declares the runtime's functions. A new project has no `runtime/`, so the file goes into `sdk/`.
         entries + &entry("sdk/host.d.ts", "runtime/host.d.ts")
     }
@@ -366,14 +365,6 @@ impl Embedder<'_> {
         assert!(has_name, "{folder} does not name its module in `#[module]`");
         entries
     }
-}
-
-/// Returns the entry for the released path of a file that is in a directory below `sdk/store/`.
-fn released_store_file(moved: &str) -> String {
-    let (_, name) = moved.split_once('/').expect("the file is in a directory");
-    let path = format!("sdk/store/{name}");
-    let text = format!("// Keeps imports of this path working.\n\nexport * from \"./{moved}\";\n");
-    format!("    ({path:?}, {text:?}),\n")
 }
 
 /// Returns the text of a file of the template `name`, as a new project needs it.

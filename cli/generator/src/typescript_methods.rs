@@ -28,9 +28,6 @@ use crate::{key_path_entries, returned};
 /// Members that every client has. The method for a command with one of these names ends with `_`.
 const RESERVED_MEMBERS: &[&str] =
     &["constructor", "query", "session", "requests", "stream", "call", "ask"];
-/// An early release reserved these names too. For programs that call `send_`, a command `send` has both methods.
-const ALIASED_MEMBERS: &[&str] =
-    &["send", "open", "acknowledge", "exchange", "headers", "node", "urls"];
 
 /// A way to call the queries of a module.
 struct QueryMode {
@@ -116,10 +113,6 @@ fn may_be_empty_object(types: &TypeScriptTypes<'_>, ty: &Type) -> bool {
     if !types.schema.fields(ty).is_some_and(are_optional) {
         return false;
     }
-    // Without `--exact` or `--dates`, the generated type leaves out the flattened fields, so they do not matter.
-    if !types.precision.is_exact() {
-        return true;
-    }
     // `merge` joins the own and the flattened fields into one object, or into one for each variant of a flattened enum.
     // `{}` fits if any of these objects has no required field.
     let forms = merge(types.schema, ty);
@@ -151,12 +144,6 @@ fn commands(types: &TypeScriptTypes<'_>, names: &mut Scope) -> String {
         let signature = Signature::of(types, PayloadKind::Command, command, "Options");
         let name = names.add(identifier(&command.name.to_lower_camel_case(), RESERVED_MEMBERS));
         text += &command_method(&name, command.variant.description.as_deref(), &signature);
-        if ALIASED_MEMBERS.contains(&name.as_str()) {
-            // The name is taken by now, so `add` appends the `_`.
-            let alias = names.add(name.as_str());
-            let description = format!("@deprecated Use `{name}`.");
-            text += &command_method(&alias, Some(&description), &signature);
-        }
     }
     text
 }

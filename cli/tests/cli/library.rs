@@ -5,10 +5,9 @@
 //! tests of old releases build their projects after an update.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Output};
 
-use quorate_tests::release;
 use serde_json::Value;
 
 /// Runs a command line of the CLI in `directory`, with JSON output.
@@ -58,27 +57,6 @@ fn update_restores_the_library_and_keeps_what_it_replaces() {
             assert_eq!(fs::read_to_string(kept).unwrap(), "mine");
         }
     }
-}
-
-#[test]
-fn update_keeps_each_path_that_a_project_in_typescript_can_import() {
-    let directory = tempfile::tempdir().unwrap();
-    let project = directory.path().join("mine");
-    fs::create_dir(&project).unwrap();
-    release::unpack(&release::directory("0.1.5").join("project.tar.xz"), &project).unwrap();
-    let released = files_below(&project.join("sdk"));
-    assert!(released.contains(&project.join("sdk/store/words.ts")));
-
-    update(directory.path());
-    let missing: Vec<_> = released.iter().filter(|file| !file.exists()).collect();
-    assert!(missing.is_empty(), "{missing:?}");
-}
-
-fn files_below(path: &Path) -> Vec<PathBuf> {
-    if path.is_file() {
-        return vec![path.to_owned()];
-    }
-    fs::read_dir(path).unwrap().flat_map(|entry| files_below(&entry.unwrap().path())).collect()
 }
 
 #[test]

@@ -343,11 +343,6 @@ export class Simulation<C extends Commands, Q extends Queries> extends Client<C,
     }
   }
 
-  /** @deprecated Call `Services.split` instead. */
-  async sendSplitStep(partitions: readonly Simulation<C, Q>[], action: object): Promise<unknown> {
-    return this.step({ step: "split", sims: partitions.map(({ cluster }) => cluster.id), action });
-  }
-
   /** For the library: tests call `simulate` instead. */
   static async start<C extends Commands, Q extends Queries>(
     module: Module<C, Q>,

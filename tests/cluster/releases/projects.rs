@@ -7,7 +7,7 @@
 
 use std::fs;
 
-use quorate_tests::release;
+use quorate_tests::release::{self, withdrawn};
 
 use crate::typescript::project::{Project, succeeded};
 
@@ -49,6 +49,11 @@ fn update(project: &Project) {
         "usersOnly: true, allow: () => true,\n      handler",
     );
     project.write(MODULE, &source);
+    if let Ok(names) = fs::read_to_string(project.path(NAMES)) {
+        let kept: Vec<_> =
+            names.lines().filter(|line| !withdrawn::is_typescript_name(line)).collect();
+        project.write(NAMES, &kept.join("\n"));
+    }
     if let Ok(recorded) = fs::read_to_string(project.path("split.txt")) {
         project.write("split.txt", &with_corrected_revenue(&recorded));
     }

@@ -3,7 +3,7 @@
 //! The frozen files never change, so the tests skip these names when they read them. The changelog has the upgrade step
 //! for each name that is gone.
 
-use self::Name::{ConfigKey, Field, Metric, Usage};
+use self::Name::{ConfigKey, Field, Metric, TypeScript, Usage};
 
 #[derive(PartialEq, Eq)]
 enum Name<'a> {
@@ -16,9 +16,13 @@ enum Name<'a> {
     ConfigKey(&'a str, &'a str),
     /// A command or one of its flags, as a line of `command-line.txt` begins.
     Usage(&'a str),
+    /// A line of `tests/names.ts` in the frozen project, without its comma.
+    TypeScript(&'a str),
 }
 
 const WITHDRAWN: &[Name<'static>] = &[
+    // `Services.split` drives a split.
+    TypeScript(r#"testing.Simulation<any, any>["sendSplitStep"]"#),
     // Second names, from 0.1.0.
     Metric("quorate_module_upgrades"),
     Metric("quorate_module_upgrade_duration_seconds"),
@@ -53,6 +57,12 @@ pub fn is_field(path: &str) -> bool {
 #[must_use]
 pub fn is_config_key(table: &str, key: &str) -> bool {
     WITHDRAWN.contains(&ConfigKey(table, key))
+}
+
+/// Returns true if a line of `tests/names.ts` has a name that the library for TypeScript may lack.
+#[must_use]
+pub fn is_typescript_name(line: &str) -> bool {
+    WITHDRAWN.contains(&TypeScript(line.trim().trim_end_matches(',')))
 }
 
 /// Returns true if a line of `command-line.txt`, or the words of an example, use a withdrawn command or flag.
