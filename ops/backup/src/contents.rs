@@ -103,7 +103,7 @@ impl Contents {
 
         let mut has_accepted_losses = false;
         let mut add = |path: &str, bytes| match Name::parse(path) {
-            // Ignore this object, which has no entries. It only tells release 0.1.2 that a later timeline exists.
+            // Ignore this object, which has no entries.
             Some((_, FENCE)) => {}
             Some((timeline, name)) => {
                 contents.catalogs.entry(timeline).or_default().add(name, bytes)

@@ -71,8 +71,6 @@ pub(super) fn describe_new(schema: &Value) -> Option<Finding> {
 }
 
 /// Returns a finding that admits more callers.
-///
-/// `text` must contain the words "open to ". The CLI of release 0.1.3 warns only if it finds them.
 fn opened(text: &str) -> Finding {
     Finding { impact: Impact::Safe, text: text.to_owned(), opens_access: true }
 }
