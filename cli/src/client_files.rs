@@ -4,7 +4,7 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use quorate_generator::{ClientOptions, is_runtime_file, runtime_file};
+use quorate_generator::{ClientOptions, Precision, is_runtime_file, runtime_file};
 use quorate_schema::Schema;
 
 use crate::error::{CliError, Result};
@@ -30,6 +30,18 @@ pub(crate) fn generate(
         .map_err(|error| CliError::input(format!("{}: {error}", path.display())))?;
     files.push(GeneratedFile { path: path.to_owned(), source });
     Ok(files)
+}
+
+/// Returns the precision of the client in `path`, whose content is `source`. `None` for any other file.
+///
+/// Fails if a new client would have other types, which a program in Python or JavaScript notices only when it runs.
+pub(crate) fn precision_of(path: &Path, source: &str) -> Result<Option<Precision>> {
+    Precision::of_client(source).map_err(|cause| {
+        CliError::input(format!("{} is not replaced: {cause}", path.display())).hint(
+            "run `quorate generate` once with --dates, or with --exact to keep timestamps as microseconds. \
+             Then adapt the callers: 64-bit integers are bigint in TypeScript, and tuples are tuples in Python",
+        )
+    })
 }
 
 /// Fails if writing the runtime would destroy another file.

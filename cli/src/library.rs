@@ -3,8 +3,7 @@
 //! The *library* is the SDK for modules, in Rust or TypeScript. Each project has its own copy of it, so installing a
 //! new `quorate` does not fix those bugs.
 //!
-//! The manifest also tells whether the module contains QuickJS, and how its
-//! generated clients show timestamps.
+//! The manifest also tells whether the module contains QuickJS.
 
 use std::sync::Once;
 
@@ -46,10 +45,6 @@ static CORRECTIONS: [Correction; 4] = [
 /// The first release with a library for TypeScript. It is assumed if such a library does not name its release.
 pub(crate) const FIRST_TYPESCRIPT: Version = Version::new(0, 1, 2);
 
-/// Projects with the library of this release or a later one expect timestamps as date objects in their generated
-/// clients, and not as numbers.
-const FIRST_WITH_DATES: Version = Version::new(0, 1, 3);
-
 /// The fields of a module's manifest that describe its library.
 #[derive(Deserialize)]
 struct Manifest {
@@ -68,13 +63,6 @@ fn manifest_of(code: &[u8]) -> Option<Vec<u8>> {
 pub(crate) fn quickjs_version(code: &[u8]) -> Option<String> {
     let manifest: serde_json::Value = serde_json::from_slice(&manifest_of(code)?).ok()?;
     Some(manifest.get("quickjs")?.as_str()?.to_owned())
-}
-
-/// Returns true if the project of this module expects dates in its generated clients.
-pub(crate) fn expects_dates(code: &[u8]) -> bool {
-    let Some(json) = manifest_of(code) else { return false };
-    let Ok(manifest) = serde_json::from_slice::<Manifest>(&json) else { return false };
-    manifest.sdk.is_some_and(|release| release >= FIRST_WITH_DATES)
 }
 
 /// Warns on standard error about a module that was just built, at most once in a process.

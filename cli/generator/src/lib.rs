@@ -5,8 +5,8 @@
 //! The *generated code* has the module's types, and a method for each command and query. Both parts are in one
 //! file, unless the client has a [`RuntimeImport`].
 //!
-//! A program must compile with every later client of the same module. So a name or a type that a
-//! release has generated stays, and better types come only with a higher [`Precision`].
+//! A program must compile with the next release's client of the same module and [`Precision`]. So a name or a type that
+//! a release has generated stays.
 
 mod check;
 mod merge;
@@ -73,37 +73,39 @@ impl Language {
     }
 }
 
-/// Choice of types in a generated client.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// The type of timestamps in a generated client.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Precision {
-    /// Integers are `number`, tuples are lists in Python, and flattened parts (`#[serde(flatten)]`) are not checked.
-    Loose,
-    /// Integers that can exceed 2^53 are `bigint`, and tuples and flattened parts have their own types.
+    /// An integer of microseconds.
     Exact,
-    /// Like [`Self::Exact`], and a timestamp is a `Date` or a `datetime`.
+    /// A `Date` or a `datetime`.
+    #[default]
     Dates,
 }
 
+/// A generated client names no [`Precision`], so it has `number` for wide integers and lists for tuples.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("it was generated without --dates or --exact, and a new client has other types")]
+pub struct NoPrecision;
+
 impl Precision {
     /// Returns the precision of a generated client, or `None` if `source` is any other file.
-    pub fn of_client(source: &str) -> Option<Self> {
-        let arguments = heading_arguments(source)?;
+    ///
+    /// # Errors
+    /// The heading of the client has no flag for a precision.
+    pub fn of_client(source: &str) -> Result<Option<Self>, NoPrecision> {
+        let Some(arguments) = heading_arguments(source) else { return Ok(None) };
         // In the heading, a backtick ends the command right after the flag.
         let has_flag = |precision: &Self| arguments.contains(&format!("{}`", precision.flag()));
-        Some([Self::Dates, Self::Exact].into_iter().find(has_flag).unwrap_or(Self::Loose))
+        [Self::Dates, Self::Exact].into_iter().find(has_flag).map(Some).ok_or(NoPrecision)
     }
 
     /// Returns the flag of `quorate generate` that chooses this precision, with a space before it.
     fn flag(self) -> &'static str {
         match self {
-            Self::Loose => "",
             Self::Exact => " --exact",
             Self::Dates => " --dates",
         }
-    }
-
-    fn is_exact(self) -> bool {
-        self != Self::Loose
     }
 
     /// Returns true if `definition` is a timestamp that the client shows as a date, and not as an integer.
@@ -173,24 +175,6 @@ pub fn client(schema: &Schema, options: &ClientOptions) -> Result<String, NoClie
         Language::TypeScript | Language::React => typescript::client(schema, options),
         Language::Python => python::client(schema, options),
     })
-}
-
-/// Returns the field paths, such as `Job.id`, that get an imprecise type with [`Precision::Loose`].
-pub fn loose_places(schema: &Schema, language: Language) -> Vec<String> {
-    let mut paths: Vec<String> = Vec::new();
-    visit(schema, &mut |path, ty| {
-        let is_loose = match ty {
-            // A type with flattened parts.
-            Type::All(_) => true,
-            Type::Tuple(_) => language == Language::Python,
-            // Integers in Python have no limit.
-            _ => language != Language::Python && is_wide(ty),
-        };
-        if is_loose && !paths.iter().any(|known| known == path) {
-            paths.push(path.to_owned());
-        }
-    });
-    paths
 }
 
 fn roots(schema: &Schema) -> Vec<Root<'_>> {
@@ -307,22 +291,6 @@ mod tests {
     }
 
     #[test]
-    fn loose_places_depend_on_the_language() {
-        let wide = json!({ "type": "integer", "format": "uint64" });
-        let job = json!({ "type": "object", "properties": {
-            "id": wide,
-            "attempt": { "type": "integer", "format": "int64", "minimum": 0, "maximum": 9 },
-            "pair": { "type": "array", "prefixItems": [true, true] },
-            "tags": { "type": "object", "properties": { "a": true }, "additionalProperties": true },
-            "next": { "$ref": "#/$defs/Job" },
-        } });
-        let schema = schema(json!({ "anyOf": [wide, wide] }), json!({ "Job": job }));
-        // `tags` has both fields and further keys, so it counts as a type with a flattened map.
-        assert_eq!(loose_places(&schema, Language::TypeScript), ["command", "Job.id", "Job.tags"]);
-        assert_eq!(loose_places(&schema, Language::Python), ["Job.pair", "Job.tags"]);
-    }
-
-    #[test]
     fn schema_without_a_client_is_refused_with_the_cause() {
         let named = json!({ "$ref": "#/$defs/A" });
         let object = |field: &Value| json!({ "type": "object", "properties": { "a": field } });
@@ -337,14 +305,14 @@ mod tests {
             (&json!({ "enum": ["a", ".."] }), json!({}), "a URL cannot have the name `..`"),
         ] {
             let client =
-                single_file(&schema(command.clone(), types), Language::Python, Precision::Loose);
+                single_file(&schema(command.clone(), types), Language::Python, Precision::Dates);
             let error = client.err().map(|error| error.to_string()).unwrap_or_default();
             assert!(error.contains(cause), "{cause}: {error}");
         }
     }
 
     #[test]
-    fn only_the_timestamps_of_the_libraries_become_dates_and_only_if_asked_for() {
+    fn only_the_timestamps_of_the_libraries_become_dates() {
         // A library marks its type for timestamps by a fixed description, which must be in its source.
         let libraries = [
             include_str!("../../../guest-sdk/src/session.rs"),
@@ -360,7 +328,6 @@ mod tests {
             // `time` is a piece of the source for `Time`, which has the library's description. `own` is a piece of the
             // source for the module's own `Timestamp`, which stays an integer.
             for (language, precision, time, own) in [
-                (Language::TypeScript, Precision::Loose, "Time = number;", "Timestamp = number;"),
                 (Language::TypeScript, Precision::Exact, "Time = bigint;", "Timestamp = bigint;"),
                 (Language::TypeScript, Precision::Dates, "Time = QuorateDate;", "stamp = bigint;"),
                 (Language::Python, Precision::Exact, "Time: TypeAlias = \"int", "Alias = \"int"),
@@ -370,7 +337,7 @@ mod tests {
                 assert!(client.contains(time) && client.contains(own), "{time}");
                 // Only a client with dates tells its runtime to convert this type.
                 assert_eq!(client.contains("\"#Time\": \"date\""), precision == Precision::Dates);
-                assert_eq!(Precision::of_client(&client), Some(precision));
+                assert_eq!(Precision::of_client(&client), Ok(Some(precision)));
             }
         }
     }
@@ -383,7 +350,7 @@ mod tests {
             (Language::TypeScript, "  live(options?: Options)", "  live_(query: "),
             (Language::Python, "def live(\n        self,\n        *,", "def live_("),
         ] {
-            let client = single_file(&schema, language, Precision::Loose).expect("it has a client");
+            let client = single_file(&schema, language, Precision::Dates).expect("it has a client");
             assert!(client.contains(command) && client.contains(query), "{language:?}");
         }
     }

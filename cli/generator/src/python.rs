@@ -144,12 +144,12 @@ fn module_types(schema: &Schema, precision: Precision, errors: &[String]) -> Str
 }
 
 /// Returns true if the runtime must convert any values. Python's `json` decodes all types but two: it returns a list
-/// for a tuple, and an integer for a date. `precision` says whether the client promises these two types.
+/// for a tuple, and an integer for a date. `precision` says whether the client has dates.
 fn needs_shapes(schema: &Schema, precision: Precision) -> bool {
     let mut has_tuples = false;
     visit(schema, &mut |_, ty| has_tuples |= matches!(ty, Type::Tuple(_)));
     let has_dates = schema.types.values().any(|definition| precision.is_date(definition));
-    has_dates || (has_tuples && precision.is_exact())
+    has_dates || has_tuples
 }
 
 /// The content of a client's class, which is the same in both styles: blocking and asyncio.

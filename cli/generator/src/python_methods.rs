@@ -304,25 +304,16 @@ struct ArgumentObject {
 
 impl ArgumentObject {
     fn of(types: &PythonTypes<'_>, argument: &Type) -> Option<Self> {
-        let own_fields = types.schema.fields(argument)?;
+        types.schema.fields(argument)?;
         // `merge` adds the parts from `#[serde(flatten)]`. A flattened enum gives one form for each of its variants,
         // and a single list of parameters cannot express those.
         let forms = merge(types.schema, argument);
-        let with_flattened_parts = match &forms[..] {
+        match &forms[..] {
             [Form { ty: Type::Object(fields), other_keys }] => {
                 Some(Self { fields: fields.clone(), other_keys: other_keys.clone() })
             }
             _ => None,
-        };
-        if types.precision.is_exact() {
-            return with_flattened_parts;
         }
-        // A loose client (one generated without `--exact` or `--dates`) knows only the object's own
-        // fields. It takes the parts from `#[serde(flatten)]` unchecked, as other keys.
-        let is_plain = with_flattened_parts
-            .is_some_and(|whole| whole.fields == own_fields && whole.other_keys.is_none());
-        let other_keys = if is_plain { None } else { Some(Type::Any) };
-        Some(Self { fields: own_fields.to_vec(), other_keys })
     }
 }
 

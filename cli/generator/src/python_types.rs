@@ -3,10 +3,6 @@
 //! Python has no anonymous type with fields. So each object inside another type becomes a `TypedDict`
 //! of its own, with a name that is derived from its surroundings, such as `JobPayloadItem`. These
 //! definitions pile up while types are written, and [`PythonTypes::take_definitions`] returns them.
-//!
-//! A client that is generated with `--exact` or `--dates` has *exact* types. Other clients get simpler ones in two
-//! cases. A tuple becomes a list, so `tuple[int, str]` is `list[int | str]`. And a type with `#[serde(flatten)]` is
-//! reduced to its *outline*, which leaves out the flattened parts.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -77,12 +73,10 @@ impl<'a> PythonTypes<'a> {
     /// Defines a named type of the schema, and its alias if it has one.
     fn define(&mut self, name: &str, definition: &Definition) {
         if self.precision.is_date(definition) {
-            // With `--dates`, a timestamp is a `datetime`. Leave out its description, which calls it microseconds.
+            // Leave out the description of a timestamp, which calls it microseconds.
             self.define_alias(name, "_datetime.datetime");
         } else {
-            let ty =
-                if self.precision.is_exact() { &definition.ty } else { definition.ty.outline() };
-            let source = match ty {
+            let source = match &definition.ty {
                 Type::Object(fields) => self.typed_dict(name, fields),
                 other => format!("{name}: TypeAlias = {}\n", quoted(&self.inline(other, name))),
             };
@@ -147,12 +141,11 @@ impl<'a> PythonTypes<'a> {
     /// Returns a type as an expression. Also defines a `TypedDict` for each object in it, with a name that
     /// begins with `name_hint`.
     pub(super) fn inline(&mut self, ty: &Type, name_hint: &str) -> String {
-        let is_exact = self.precision.is_exact();
         match ty {
             Type::Any | Type::Optional(_) | Type::Enum(_) => "Any".to_owned(),
             Type::Null => "None".to_owned(),
             Type::Boolean => "bool".to_owned(),
-            Type::Integer { min, max } if is_exact && min == max => format!("Literal[{min}]"),
+            Type::Integer { min, max } if min == max => format!("Literal[{min}]"),
             Type::Integer { .. } => "int".to_owned(),
             Type::Number => "float".to_owned(),
             Type::Text => "str".to_owned(),
@@ -176,19 +169,16 @@ impl<'a> PythonTypes<'a> {
                 any_of(variants.iter().map(|variant| self.variant(variant, name_hint)))
             }
             // This type has flattened parts. `merge` lists the plain objects that it can be, its *forms*.
-            Type::All(_) if is_exact => {
+            Type::All(_) => {
                 let forms = merge(self.schema, ty);
                 any_of(forms.iter().map(|form| self.form(form, name_hint)))
             }
-            Type::All(_) => self.inline(ty.outline(), name_hint),
         }
     }
 
     fn tuple(&mut self, items: &[Type], name_hint: &str) -> String {
         let items: Vec<String> = items.iter().map(|item| self.inline(item, name_hint)).collect();
-        if !self.precision.is_exact() {
-            format!("list[{}]", any_of(items))
-        } else if items.is_empty() {
+        if items.is_empty() {
             format!("{TUPLE}[()]")
         } else {
             format!("{TUPLE}[{}]", items.join(", "))

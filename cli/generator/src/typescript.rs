@@ -206,7 +206,6 @@ fn module_types(schema: &Schema, precision: Precision, error_classes: &[Declared
     let errors: Vec<String> =
         errors.map(|(error, class)| format!("{}: {}", error.code, class.name)).collect();
     let fields = [
-        format!("isExact: {}", precision.is_exact()),
         format!("shapes: {}", table(&shapes::entries(schema, Language::TypeScript, precision))),
         format!("keyPaths: {}", table(&key_path_entries(schema))),
         format!("requestKinds: {}", table(shapes::request_kinds(schema).as_slice())),

@@ -1,10 +1,7 @@
 //! Writes the types of a module in TypeScript, for a generated client.
 //!
-//! A client is *exact* if it is generated with `--exact` or `--dates`, and *loose* otherwise. They differ in two ways:
-//!
-//! - A *wide* integer, which may exceed 2^53, is a `bigint` in an exact client, and a `number` in a loose one.
-//! - A type with `#[serde(flatten)]`, or an enum that is written as a number, is a union of its possible values in an
-//!   exact client. A loose client accepts other values too.
+//! A *wide* integer, which may exceed 2^53, is a `bigint`. A type with `#[serde(flatten)]`, or an enum that is written as
+//! a number, is a union of its possible values.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -38,7 +35,7 @@ impl TypeScriptTypes<'_> {
         for (schema_name, definition) in &self.schema.types {
             let Declared { export, name } = &self.names[schema_name.as_str()];
             if self.precision.is_date(definition) {
-                // With `--dates`, a timestamp is a `Date`. Leave out its description, which calls it microseconds.
+                // Leave out the description of a timestamp, which calls it microseconds.
                 let _ = write!(text, "{export}type {name} = QuorateDate;\n\n");
             } else {
                 let comment = doc_comment(definition.description.as_deref(), "");
@@ -74,13 +71,12 @@ impl TypeScriptTypes<'_> {
 
     /// Writes a type on one line.
     pub(super) fn inline(&self, ty: &Type) -> String {
-        let is_exact = self.precision.is_exact();
         match ty {
             Type::Any | Type::Optional(_) | Type::Enum(_) => "unknown".to_owned(),
             Type::Null => "null".to_owned(),
             Type::Boolean => "boolean".to_owned(),
-            Type::Integer { .. } if is_exact && is_wide(ty) => "bigint".to_owned(),
-            Type::Integer { min, max } if is_exact && min == max => min.to_string(),
+            Type::Integer { .. } if is_wide(ty) => "bigint".to_owned(),
+            Type::Integer { min, max } if min == max => min.to_string(),
             Type::Integer { .. } | Type::Number => "number".to_owned(),
             Type::Text => "string".to_owned(),
             Type::Constant(text) => quoted(text),
@@ -106,14 +102,6 @@ impl TypeScriptTypes<'_> {
         for form in merge(self.schema, ty) {
             alternatives.push(match &form.ty {
                 Type::Object(fields) => self.object(fields, form.other_keys.as_ref()),
-                other => self.inline(other),
-            });
-        }
-        // A loose client does not insist on the flattened parts. `outline` returns the type without them.
-        if !self.precision.is_exact() {
-            alternatives.push(match ty.outline() {
-                // This allows the same values as `unknown`, but editors still suggest the fields.
-                Type::Any => "NonNullable<unknown> | null | undefined".to_owned(),
                 other => self.inline(other),
             });
         }

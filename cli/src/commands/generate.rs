@@ -1,7 +1,4 @@
 //! `quorate generate`: writes a typed client in another language.
-//!
-//! The *precision* of a client is its choice of types. `Loose` uses plain numbers, and lists for tuples in Python.
-//! `Exact` has bigint for wide integers, and types for tuples and flattened fields. `Dates` adds dates for timestamps.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -21,7 +18,7 @@ use crate::terminal::output::{print, print_result};
 
 pub(crate) const HELP: &str = "\
 The client has no dependencies, and uses the HTTP API. Without --runtime, it is a single file.
-`react` writes the client in TypeScript with dates, and adds React hooks.
+`react` writes the client in TypeScript, and adds React hooks.
 
 Examples:
   quorate generate ts --out src/kv.ts --runtime ./quorate-runtime.js
@@ -43,10 +40,10 @@ pub(crate) struct GenerateArgs {
     /// Compiled module; by default the active one of the cluster
     #[arg(long, value_name = "FILE")]
     module: Option<PathBuf>,
-    /// Use bigint for wide integers, and exact types for tuples and flattened fields
+    /// Keep timestamps as integers of microseconds; a file that has them keeps them
     #[arg(long)]
     exact: bool,
-    /// Like --exact, and use Date or datetime for timestamps; a file that has them keeps them
+    /// Use Date or datetime for timestamps, as a new file does by default
     #[arg(long)]
     dates: bool,
     /// Change nothing, and fail if a file is not up to date
@@ -77,21 +74,19 @@ impl GenerateArgs {
             ),
             None => RuntimeImport::of_client(&existing, language),
         };
-        Ok(ClientOptions { language, precision: self.precision(&existing), runtime })
+        Ok(ClientOptions { language, precision: self.precision(&existing)?, runtime })
     }
 
     /// `existing` is the content that the file of `--out` already has.
-    fn precision(&self, existing: &str) -> Precision {
-        // A file with dates keeps them even without `--dates`. `quorate dev --watch` may have written that file, and
-        // its user would then not know the flag.
-        let has_dates = Precision::of_client(existing) == Some(Precision::Dates);
-        if self.dates || self.language == LanguageName::React || has_dates {
-            Precision::Dates
-        } else if self.exact {
-            Precision::Exact
-        } else {
-            Precision::Loose
+    fn precision(&self, existing: &str) -> Result<Precision> {
+        if self.dates || self.language == LanguageName::React {
+            return Ok(Precision::Dates);
         }
+        if self.exact {
+            return Ok(Precision::Exact);
+        }
+        let Some(out) = &self.out else { return Ok(Precision::default()) };
+        Ok(client_files::precision_of(out, existing)?.unwrap_or_default())
     }
 }
 
@@ -133,9 +128,6 @@ pub(crate) async fn run(args: &GenerateArgs, options: &GlobalArgs) -> Result {
             partitions.current_schema(Instant::now() + options.timeout).await?
         }
     };
-    if client_options.precision == Precision::Loose && !args.check {
-        warn_of_loose_types(&schema, client_options.language);
-    }
     let Some(out) = args.out_file() else {
         let client = quorate_generator::client(&schema, &client_options);
         print(&client.map_err(|error| CliError::input(error.to_string()))?)?;
@@ -170,23 +162,6 @@ fn is_up_to_date(file: &GeneratedFile) -> bool {
     // An editor may have saved the same text with more bytes, for example as UTF-16.
     let bytes_max = 4 * file.source.len() as u64;
     read_text(&file.path, bytes_max).is_ok_and(|text| text == file.source)
-}
-
-/// Lists the fields whose types a client without `--exact` cannot express.
-fn warn_of_loose_types(schema: &Schema, language: Language) {
-    let loose_fields = quorate_generator::loose_places(schema, language);
-    let limits = match language {
-        Language::TypeScript | Language::React => {
-            "a call with an integer above 2^53 fails, and flattened fields are not checked; \
-             --exact uses bigint and exact types"
-        }
-        Language::Python => {
-            "tuples are lists, and flattened fields are not checked; --exact uses exact types"
-        }
-    };
-    if !loose_fields.is_empty() {
-        eprintln!("warning: {limits} for: {}", loose_fields.join(", "));
-    }
 }
 
 impl GeneratedOutput<'_> {

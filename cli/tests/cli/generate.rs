@@ -42,35 +42,40 @@ fn check_accepts_only_the_client_of_the_module() {
 }
 
 #[test]
-fn warning_names_the_wide_integers_and_the_flag_for_bigint() {
-    // Returns the generated client, and the warning on standard error.
-    let run = |flags| {
-        let output = generate("ts", "work-queue", flags);
-        [output.stdout, output.stderr].map(text)
-    };
-    // Job ids have 64 bits, which a JavaScript `number` cannot hold. `--exact` makes them `bigint`.
-    let [client, warning] = run(&[]);
-    assert!(client.contains("done(args: { job: number;"));
-    assert!(warning.contains("--exact") && warning.contains("Command.done.job"), "{warning}");
-    let [client, warning] = run(&["--exact"]);
+fn wide_integers_are_bigint() {
+    let client = text(generate("ts", "work-queue", &[]).stdout);
     assert!(client.contains("done(args: { job: bigint;"));
-    assert_eq!(warning, "");
 }
 
 #[test]
-fn file_with_dates_keeps_them() {
+fn file_keeps_its_timestamps_unless_a_flag_chooses() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("client.ts");
     let out = file.to_str().unwrap();
-    // The first line of a client names the flag that it was generated with. Once the file has `--dates` (timestamps as
-    // date objects), a later `--exact` keeps that.
-    for (flag, heading) in
-        [("--exact", "--exact`"), ("--dates", "--dates`"), ("--exact", "--dates`")]
-    {
-        assert!(generate("ts", "kv", &["--out", out, flag]).status.success());
+    // The first line of a client names the flag for its timestamps.
+    for (flags, heading) in [
+        (&[][..], "--dates`"),
+        (&["--exact"], "--exact`"),
+        (&[], "--exact`"),
+        (&["--dates"], "--dates`"),
+    ] {
+        assert!(generate("ts", "kv", &[&["--out", out], flags].concat()).status.success());
         let client = std::fs::read_to_string(&file).unwrap();
-        assert!(client.lines().next().unwrap().contains(heading), "{flag}");
+        assert!(client.lines().next().unwrap().contains(heading), "{flags:?}");
     }
+}
+
+#[test]
+fn client_with_other_types_is_replaced_only_with_a_flag() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("kv.py");
+    let out = file.to_str().unwrap();
+    let old = r#""""Client of kv 0.1.6, written by `quorate generate py`. Do not edit.""""#;
+    std::fs::write(&file, old).unwrap();
+    let refusal = text(generate("py", "kv", &["--out", out]).stderr);
+    assert!(refusal.contains("is not replaced") && refusal.contains("--exact"), "{refusal}");
+    assert_eq!(std::fs::read_to_string(&file).unwrap(), old);
+    assert!(generate("py", "kv", &["--out", out, "--exact"]).status.success());
 }
 
 #[test]

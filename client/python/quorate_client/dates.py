@@ -1,4 +1,4 @@
-# Converts timestamps to dates and back, for clients that were generated with `--dates`. In JSON, a
+# Converts timestamps to dates and back, unless the client was generated with `--exact`. In JSON, a
 # timestamp is microseconds since 1970.
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
-"""Checks that a client that was generated without `--exact` can send null, and the keys of a flattened map.
+"""Checks that a client can send null, and the keys of a flattened map.
 
 values.rs starts it with the URL of a node. The module `shop` returns each command as its response.
-With `--exact`, `quorate generate` would write exact types for tuples and flattened fields.
 """
 
 import sys

@@ -1,9 +1,9 @@
 # Checks that each result and each named error has its own type in the generated clients. values.rs starts it.
 #
 # The argument is the URL of a node with bank.wat, which answers each query with 5, and refuses each command with the
-# error `too-low`. The client `bank` was generated with `--exact`, and `loose` without it.
+# error `too-low`. `second` is another client of the same module.
 #
-# The error has the fields `{"available":7,"account":["ann",1]}`. Only `bank` turns that array into a tuple.
+# The error has the fields `{"available":7,"account":["ann",1]}`. A client turns that array into a tuple.
 
 import asyncio
 import copy
@@ -12,7 +12,7 @@ import sys
 from typing import assert_type
 
 import bank
-import loose
+import second
 
 client = bank.Bank(*sys.argv[1:])
 assert assert_type(client.query.balance(), int) == 5
@@ -34,10 +34,10 @@ except bank.TooLowError as error:
             assert vars(clone) == vars(original)
 
 try:
-    asyncio.run(loose.AsyncBank(*sys.argv[1:]).withdraw())
+    asyncio.run(second.AsyncBank(*sys.argv[1:]).withdraw())
     raise AssertionError("the module refuses each command")
-except loose.TooLowError as other:
-    assert other.fields == {"available": 7, "account": ["ann", 1]}
+except second.TooLowError as other:
+    assert other.fields == {"available": 7, "account": ("ann", 1)}
 
 # The module's command keeps its name, and the client's own method gives way.
 client.close_session_()

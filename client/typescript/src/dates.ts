@@ -1,4 +1,4 @@
-// Converts timestamps to dates and back, for clients that were generated with `--dates`.
+// Converts timestamps to dates and back, unless the client was generated with `--exact`.
 //
 // In JSON, a timestamp is microseconds since 1970, but a `Date` has only milliseconds. So a date from
 // the module carries the rest in a further property, and loses nothing when it is sent back.

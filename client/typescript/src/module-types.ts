@@ -6,8 +6,6 @@ import type { QuorateError } from "./errors.ts";
 import type { JsonShape } from "./shapes.ts";
 
 interface ModuleTypes {
-  /** True if wide integers have the type `bigint`, as with `quorate generate ts --exact`. */
-  readonly isExact: boolean;
   /** The shapes of the module, by keys such as `command/set`. */
   readonly shapes: Record<string, JsonShape>;
   /**
@@ -26,7 +24,6 @@ interface ModuleTypes {
 
 /** Serves for values that belong to no module. */
 const NO_TYPES: ModuleTypes = {
-  isExact: false,
   shapes: {},
   keyPaths: {},
   requestKinds: {},

@@ -89,7 +89,7 @@ function decode(
 ): unknown {
   const shape = selectShape(types, value, declared);
   if (shape === "date" && isInteger(value)) return dateOf(value, applied);
-  if (typeof value === "bigint") return decodeInteger(types, value, shape, applied);
+  if (typeof value === "bigint") return decodeInteger(value, shape);
   if (Array.isArray(value)) {
     return value.map((item, position) => decode(types, item, innerShape(shape, position), applied));
   }
@@ -100,18 +100,10 @@ function decode(
   return Object.fromEntries(fields);
 }
 
-function decodeInteger(
-  types: ModuleTypes,
-  value: bigint,
-  shape: JsonShape,
-  applied: "yes" | "no",
-): number | bigint {
+function decodeInteger(value: bigint, shape: JsonShape): number | bigint {
   if (shape === "float") return Number(value);
-  if (types.isExact && shape === "wide") return value;
-  if (Number.isSafeInteger(Number(value))) return Number(value);
-  // A `number` would round this integer.
-  if (types.isExact) return value;
-  throw largeNumber(types, value, applied);
+  // An integer of an unknown type stays a `bigint` if a `number` would round it.
+  return shape === "wide" || !Number.isSafeInteger(Number(value)) ? value : Number(value);
 }
 
 /** Writes JSON. */
@@ -130,7 +122,7 @@ function encode(
   const shape = selectShape(types, value, declared);
   if (shape === "date") return microsOf(value, applied);
   if (typeof value === "bigint") return String(value);
-  if (typeof value === "number") return encodeNumber(types, value, shape, applied);
+  if (typeof value === "number") return encodeNumber(value, shape, applied);
   if (Array.isArray(value)) {
     // Unlike `map`, `Array.from` also visits the holes of an array.
     const items = Array.from(value, (item, position) => {
@@ -149,35 +141,25 @@ function encode(
   return `{${fields.join(",")}}`;
 }
 
-function encodeNumber(
-  types: ModuleTypes,
-  value: number,
-  shape: JsonShape,
-  applied: QuorateError["applied"],
-): string {
+function encodeNumber(value: number, shape: JsonShape, applied: QuorateError["applied"]): string {
   if (!Number.isFinite(value)) {
     throw new QuorateError("invalid-payload", `JSON has no number ${value}`, applied);
   }
   if (!Number.isInteger(value)) return String(value);
   if (shape === "integer" || shape === "wide") {
-    if (!Number.isSafeInteger(value)) throw largeNumber(types, value, applied);
+    if (!Number.isSafeInteger(value)) throw largeNumber(value, applied);
     return String(value);
   }
   // This is a whole number that is not declared as an integer. The module would read plain digits as an
-  // integer, so write `1e+21` and `-0.0`. An ordinary float is written as `1.0` only with `isExact`.
+  // integer, so write `1e+21`, `-0.0` and `1.0`.
   if (!Number.isSafeInteger(value)) return value.toExponential();
   if (shape === "float" && Object.is(value, -0)) return "-0.0";
-  if (shape === "float" && types.isExact) return `${value}.0`;
+  if (shape === "float") return `${value}.0`;
   return String(value);
 }
 
-function largeNumber(
-  types: ModuleTypes,
-  value: number | bigint,
-  applied: QuorateError["applied"],
-): QuorateError {
-  const remedy = types.isExact ? "pass a `bigint`" : "`quorate generate ts --exact` uses `bigint`";
-  const message = `the integer ${value} is too large for a \`number\`; ${remedy}`;
+function largeNumber(value: number, applied: QuorateError["applied"]): QuorateError {
+  const message = `the integer ${value} is too large for a \`number\`; pass a \`bigint\``;
   return new QuorateError("large-number", message, applied);
 }
 
@@ -221,7 +203,7 @@ function selectShape(types: ModuleTypes, value: unknown, shape: JsonShape): Json
 }
 
 function fits(types: ModuleTypes, value: unknown, shape: JsonShape, match: ShapeMatch): boolean {
-  if (typeof shape === "string") return fitsScalar(types, value, shape, match);
+  if (typeof shape === "string") return fitsScalar(value, shape, match);
   switch (shape[0]) {
     case "constant":
       return value === shape[1];
@@ -239,12 +221,7 @@ function fits(types: ModuleTypes, value: unknown, shape: JsonShape, match: Shape
   }
 }
 
-function fitsScalar(
-  types: ModuleTypes,
-  value: unknown,
-  shape: JsonShape & string,
-  match: ShapeMatch,
-): boolean {
+function fitsScalar(value: unknown, shape: JsonShape & string, match: ShapeMatch): boolean {
   if (shape === "any") return true;
   if (shape === "null") return value === null;
   if (shape === "boolean" || shape === "string") return typeof value === shape;
@@ -257,9 +234,8 @@ function fitsScalar(
   if (shape === "float") return typeof value === "number";
   // Only a float can be -0.
   if (Object.is(value, -0)) return false;
-  if (shape === "wide" && typeof value === "bigint") return true;
-  // With `isExact`, a wide integer is always a `bigint`. So a `number` belongs to another variant.
-  if (shape === "wide" && types.isExact) return false;
+  // A wide integer is always a `bigint`. So a `number` belongs to another variant.
+  if (shape === "wide") return typeof value === "bigint";
   return Number.isSafeInteger(Number(value));
 }
 

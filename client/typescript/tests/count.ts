@@ -7,6 +7,6 @@ import { Counter } from "./client";
 
 async function main(): Promise<void> {
   const counter = new Counter(process.argv.slice(2));
-  while (readSync(0, new Uint8Array(1)) > 0) console.log(await counter.add(1));
+  while (readSync(0, new Uint8Array(1)) > 0) console.log(String(await counter.add(1n)));
 }
 main();

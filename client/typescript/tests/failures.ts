@@ -13,7 +13,8 @@ const [closed = "", proxy = "", busy = "", refusing = "", silent = ""] = process
 
 /** Sends a command that fails, trying `urls` in turn, and returns the error's `type` and `applied`. */
 function failure(urls: string[], options: Options = {}, amount = 1): Promise<unknown> {
-  const call = new Counter(urls).add(amount, { timeout: 1000, ...options });
+  // Plain JavaScript can pass a `number` for a `bigint`.
+  const call = new Counter(urls).add(amount as unknown as bigint, { timeout: 1000, ...options });
   return call.catch(({ type, applied }) => `${type} ${applied}`);
 }
 

@@ -94,7 +94,7 @@ before(() => fetch("data:,"));
 
 test("calls keep the prefix of their path", async (context) => {
   const server = await serve(context);
-  same(await new Counter(server.url).add(1), 1);
+  same(await new Counter(server.url).add(1), 1n);
   same(await new Counter(`${server.url}/a b/`, { token: "secret\n" }).add("€"), "€");
   const { url, headers } = server.requests[1];
   same(url.split("?")[0], "/a%20b/v1/calls");
@@ -124,10 +124,10 @@ testEachWay("a result is delivered before the rest of its batch", async (context
   const server = await serve(context, [(request) => request.socket.write(head + chunk(firstLine(request)))]);
   const counter = clientOf(server.url);
   const [first, second] = [counter.add(1), counter.add(2)];
-  same(await first, 1);
+  same(await first, 1n);
   const [request] = server.requests;
   request.socket.write(`${chunk(results(request).slice(firstLine(request).length))}0\r\n\r\n`);
-  same([await second, server.requests.length], [2, 1]);
+  same([await second, server.requests.length], [2n, 1]);
 });
 
 testEachWay("after a broken response, the command is repeated with its number", async (context, clientOf) => {
@@ -162,16 +162,16 @@ testEachWay("a cancelled call closes its connection", async (context, clientOf) 
 testEachWay("an interim response is skipped", async (context, clientOf) => {
   const hint = (request) => request.socket.write(`HTTP/1.1 103 Early Hints\r\n\r\n${withLength(OK, results(request))}`);
   const server = await serve(context, [hint]);
-  same([await clientOf(server.url).add(1), server.requests.length], [1, 1]);
+  same([await clientOf(server.url).add(1), server.requests.length], [1n, 1]);
 });
 
 testEachWay("a command is repeated if its kept connection turns out to be closed", async (context, clientOf) => {
   const server = await serve(context, [echo, ({ socket }) => socket.resetAndDestroy()]);
   const counter = clientOf(server.url);
-  same(await counter.add(1), 1);
+  same(await counter.add(1), 1n);
   // The connection becomes free in the next turn of the event loop.
   await nextTurn();
-  same(await counter.add(2), 2);
+  same(await counter.add(2), 2n);
   const [first, lost, repeat] = server.requests;
   same([lost.socket === first.socket, repeat.calls], [true, lost.calls]);
 });
@@ -198,7 +198,7 @@ test("after a redirect, calls go through `fetch`", async (context) => {
   const redirect = ({ socket }) => socket.write(withLength("HTTP/1.1 307 \r\nlocation: /moved\r\n", "moved"));
   const server = await serve(context, [redirect, redirect, echo, redirect]);
   const counter = new Counter(server.url);
-  same([await counter.add(1), await counter.add(2)], [1, 2]);
+  same([await counter.add(1), await counter.add(2)], [1n, 2n]);
   const seen = server.requests.map(({ url, isOfFetch }) => `${url.split("?")[0]} ${isOfFetch}`);
   same(seen, ["/v1/calls false", "/v1/calls true", "/moved true", "/v1/calls true", "/moved true"]);
 });
@@ -262,7 +262,7 @@ test("calls use the option `fetch`, or else the current global one", async (cont
 test("a clock that starts at 0 gets a sequence", async (context) => {
   const server = await serve(context);
   context.mock.method(Date, "now", () => 0);
-  same(await new Counter(server.url).add(1), 1);
+  same(await new Counter(server.url).add(1), 1n);
   match(server.requests[0].url, /sequence=[0-9a-f]{32}&/);
 });
 

@@ -1,5 +1,4 @@
-// Checks a client that was generated without `--exact`, and so has `number` for wide integers. A number must arrive
-// unchanged, or the call must fail.
+// Checks that a number arrives unchanged, or that the call fails.
 //
 // values.rs starts it with the URL of a node. The module `shop` returns each command as its response.
 
@@ -8,15 +7,12 @@ import { Shop } from "./shop";
 
 async function main(): Promise<void> {
   const shop = new Shop(process.argv.slice(2));
-  // `weigh` takes a float, so 1e16 passes although it is above 2 ** 53. `amount` is an integer, which the client
-  // refuses to send from 2 ** 53 on, because a `number` may already have been rounded there.
+  // `weigh` takes a float, so 1e16 passes although it is above 2 ** 53.
   same([await shop.open({ name: "a" }), await shop.weigh(1e16)], [{ name: "a" }, 1e16]);
-  await rejects(shop.send({ amount: 2 ** 53 }), { type: "large-number", applied: "no" });
-  // A `bigint` is sent with all its digits, so the command takes effect. But its response does not fit a `number`.
-  await rejects(shop.sum(18455751272964304953n as unknown as number), {
-    type: "large-number",
-    applied: "yes",
-    message: /18455751272964304953 .* --exact/,
-  });
+  same(await shop.sum(18455751272964304953n), 18455751272964304953n);
+  // Plain JavaScript can pass a `number` for a wide integer. From 2 ** 53 on, that may already have been rounded.
+  const send = (amount: number) => shop.send({ amount: amount as unknown as bigint });
+  same(await send(2 ** 53 - 1), { amount: 2n ** 53n - 1n });
+  await rejects(send(2 ** 53), { type: "large-number", applied: "no" });
 }
 main();

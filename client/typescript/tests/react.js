@@ -18,7 +18,7 @@ async function useHooks(browser) {
   renameSync("page/module.ts", "src/module.ts");
   quorate("module", "build");
   quorate("generate", "react", "--module", "target/shop.wasm", "--out", "page/client.tsx");
-  quorate("generate", "py", "--dates", "--module", "target/shop.wasm", "--out", "page/client.py");
+  quorate("generate", "py", "--module", "target/shop.wasm", "--out", "page/client.py");
 
   // Check the types of the page, and bundle it.
   const options = "--ignoreConfig --strict --noEmit --skipLibCheck --jsx react-jsx --target es2022";

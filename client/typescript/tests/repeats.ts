@@ -12,7 +12,7 @@ async function main(): Promise<void> {
     // A command with such a long timeout gets an idempotency key, and the others get only numbers.
     // With `ordered: false`, a command may overtake others of this client.
     for (const options of [{}, { ordered: false }, { timeout: 300_000 }]) {
-      const add = async () => console.log(await counter.add(1, options));
+      const add = async () => console.log(String(await counter.add(1n, options)));
       // Five commands one after another, and then ten at once.
       for (let count = 0; count < 5; count++) await add();
       await Promise.all(Array.from({ length: 10 }, add));

@@ -102,7 +102,7 @@ function buildProject() {
   enterProject("shop");
   quorate("module", "test");
   quorate("module", "build");
-  const flags = ["--dates", "--module", "target/shop.wasm", "--runtime", "./quorate-runtime.js"];
+  const flags = ["--module", "target/shop.wasm", "--runtime", "./quorate-runtime.js"];
   quorate("generate", "react", ...flags, "--out", "web/src/client.tsx");
   quorate("generate", "ts", ...flags, "--out", "worker/client.ts");
   for (const part of ["web", "worker"]) run("typescript/bin/tsc", ["-p", part]);

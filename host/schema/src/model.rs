@@ -49,8 +49,6 @@ pub enum Type {
 impl Type {
     /// Returns the *outline*, a simpler type that allows at least the same values. For [`Type::All`], this is the first
     /// part, such as a struct without its `#[serde(flatten)]` fields. Any other type is its own outline.
-    ///
-    /// Generated clients use the outline, unless `quorate generate` has the flag `--exact` or `--dates`.
     pub fn outline(&self) -> &Self {
         match self {
             Self::All(parts) => match parts.first() {

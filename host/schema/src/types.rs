@@ -4,8 +4,7 @@
 //! schemars and the TypeScript library write. Keywords that begin with `x-` are Quorate's own, and `lib.rs` lists them.
 //!
 //! A value can have several types at once. A struct that includes a map with `#[serde(flatten)]` becomes
-//! `All([Object(..), Map(..)])`. The first part is the *outline*. By default, a generated client uses only the outline,
-//! here the struct's own fields. A client that is generated with `--exact` uses all parts.
+//! `All([Object(..), Map(..)])`. The first part is the *outline*, here the struct's own fields.
 
 use std::ops::RangeInclusive;
 

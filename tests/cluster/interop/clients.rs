@@ -25,7 +25,7 @@ export async function main(): Promise<void> {
   for await (const change of kv.stream({ watch: { key: "a" } })) {
     if ("value" in change) console.log(value, entries, more, change.value.key);
   }
-  const total: number = await new Counter("http://127.0.0.1:7450").add(5, { key: "once" });
+  const total: bigint = await new Counter("http://127.0.0.1:7450").add(5n, { key: "once" });
   const worker = new WorkQueue("http://127.0.0.1:7450").session({ resize: "v1" });
   for await (const job of worker.requests()) {
     await worker.done({ job: job.id, result: `${total}` });

@@ -23,7 +23,7 @@ async fn signed_webhook_takes_effect_once_and_a_time_needs_the_right_unit() {
     project.set_module(&module);
     let module = project.build();
     project.write("worker/webhook.ts", &server);
-    let client = ["generate", "ts", "--dates", "--module", &module, "--out", "worker/client.ts"];
+    let client = ["generate", "ts", "--module", &module, "--out", "worker/client.ts"];
     succeeded(&mut project.quorate(&client));
     project.write("worker/deliveries.js", include_str!("webhooks/deliveries.js"));
     project.write(

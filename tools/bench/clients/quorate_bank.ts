@@ -5,5 +5,10 @@ import { run } from "./transfers.ts";
 
 await run((address) => {
   const bank = new Bank(`http://${address}`);
-  return { open: () => bank.open(), transfer: (transfer) => bank.transfer(transfer), total: () => bank.query.total() };
+  return {
+    open: () => bank.open(),
+    transfer: (transfer) => bank.transfer(transfer),
+    // The module in Rust returns a `bigint`.
+    total: () => bank.query.total().then(Number),
+  };
 });

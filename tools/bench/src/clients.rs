@@ -60,7 +60,7 @@ pub(crate) fn generated(language: Language, cluster: &Cluster) -> Result<Driver>
 /// Like [`generated`] in TypeScript, for a cluster that runs the module `bank` or `wholesale`.
 pub(crate) fn generated_for(module: &str, cluster: &Cluster) -> Result<Driver> {
     let file = format!("{DIRECTORY}/{module}.ts");
-    run(&mut cluster.quorate_command(&["generate", "ts", "--out", &file]))?;
+    run(&mut cluster.quorate_command(&["generate", "ts", "--exact", "--out", &file]))?;
     driver(Language::TypeScript, &format!("quorate_{module}"))
 }
 

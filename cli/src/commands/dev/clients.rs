@@ -4,8 +4,7 @@
 //! existing client, so the new version keeps these properties of the old one:
 //!
 //! - Its hooks for React, if it has any.
-//! - Its *precision*. `Loose` has plain numbers, `Exact` has bigint for wide integers, and `Dates` also has dates for
-//!   timestamps.
+//! - Its [`Precision`], the type of its timestamps.
 //! - The import of its runtime, if that is a file of its own.
 
 use std::fs;
@@ -18,7 +17,6 @@ use quorate_schema::Schema;
 use super::build::Build;
 use crate::client_files;
 use crate::error::{CliError, Result};
-use crate::library::expects_dates;
 use crate::module_file::schema::no_schema;
 
 #[derive(Debug, PartialEq, Eq)]
@@ -29,23 +27,14 @@ pub(super) enum ClientUpdate {
 
 /// Writes the client of a built module to `file`, whose extension chooses the language.
 pub(super) fn update(file: &Path, build: &Build) -> Result<ClientUpdate> {
-    let code = &build.code;
-    let Ok(Some(schema)) = Schema::of_module(code) else {
+    let Ok(Some(schema)) = Schema::of_module(&build.code) else {
         return Err(no_schema(&format!("{} needs a module with a schema", file.display())));
     };
-    let precision = if expects_dates(code) { Precision::Dates } else { Precision::Exact };
-    let defaults = NewClient { precision, has_separate_runtime: build.has_separate_runtime };
-    write_client(file, &schema, defaults)
+    write_client(file, &schema, build.has_separate_runtime)
 }
 
-/// The choices for a file that is new or empty.
-#[derive(Clone, Copy)]
-struct NewClient {
-    precision: Precision,
-    has_separate_runtime: bool,
-}
-
-fn write_client(file: &Path, schema: &Schema, defaults: NewClient) -> Result<ClientUpdate> {
+/// `has_separate_runtime` applies only to a file that is new or empty.
+fn write_client(file: &Path, schema: &Schema, has_separate_runtime: bool) -> Result<ClientUpdate> {
     let name = file.display();
     let failed = |error| CliError::host(format!("cannot write {name}: {error}"));
     let mut language = language_of(file)?;
@@ -57,17 +46,15 @@ fn write_client(file: &Path, schema: &Schema, defaults: NewClient) -> Result<Cli
     if Language::is_react_client(&old) {
         language = Language::React;
     }
-    let precision = match Precision::of_client(&old) {
+    let precision = match client_files::precision_of(file, &old)? {
         Some(precision) => precision,
         None if !old.trim().is_empty() => {
             let text = format!("{name} is not a generated client, so it is not replaced");
             return Err(CliError::input(text).hint("name another file in `clients`"));
         }
-        // As with `quorate generate react`, a new client with hooks always has dates.
-        None if language == Language::React => Precision::Dates,
-        None => defaults.precision,
+        None => Precision::default(),
     };
-    let runtime = if old.trim().is_empty() && defaults.has_separate_runtime {
+    let runtime = if old.trim().is_empty() && has_separate_runtime {
         Some(RuntimeImport::usual(language))
     } else {
         RuntimeImport::of_client(&old, language)
@@ -113,39 +100,34 @@ mod tests {
             quorate_generator::client(&schema, &options).expect("a client")
         };
         let client = |precision| single_file(Language::TypeScript, precision);
-        let write = |file: &Path, precision| {
-            write_client(file, &schema, NewClient { precision, has_separate_runtime: false })
-        };
+        let write = |file: &Path| write_client(file, &schema, false);
         let directory = tempfile::tempdir().expect("a directory");
         let file = directory.path().join("web/counter.ts");
         let read = || fs::read_to_string(&file).expect("a file");
 
-        for (precision, other) in
-            [(Precision::Dates, Precision::Exact), (Precision::Exact, Precision::Dates)]
-        {
-            assert_eq!(write(&file, precision), Ok(ClientUpdate::Written));
-            assert_eq!(read(), client(precision));
-            // The file exists now, so a different default has no effect.
-            assert_eq!(write(&file, other), Ok(ClientUpdate::Unchanged));
-            fs::remove_file(&file).expect("a file");
-        }
+        assert_eq!(write(&file), Ok(ClientUpdate::Written));
+        assert_eq!(read(), client(Precision::Dates));
+        assert_eq!(write(&file), Ok(ClientUpdate::Unchanged));
 
         // An outdated client is replaced, and keeps its precision.
-        fs::write(&file, client(Precision::Loose) + "outdated").expect("a write");
-        assert_eq!(write(&file, Precision::Dates), Ok(ClientUpdate::Written));
-        assert_eq!(read(), client(Precision::Loose));
+        fs::write(&file, client(Precision::Exact) + "outdated").expect("a write");
+        assert_eq!(write(&file), Ok(ClientUpdate::Written));
+        assert_eq!(read(), client(Precision::Exact));
 
-        // A `.ts` file with hooks keeps them. A new `.tsx` file gets hooks and dates.
+        // A `.ts` file with hooks keeps them. A new `.tsx` file gets hooks.
         let hooks = single_file(Language::React, Precision::Dates);
         fs::write(&file, &hooks).expect("a write");
-        assert_eq!(write(&file, Precision::Exact), Ok(ClientUpdate::Unchanged));
+        assert_eq!(write(&file), Ok(ClientUpdate::Unchanged));
         let new = file.with_extension("tsx");
-        assert_eq!(write(&new, Precision::Exact), Ok(ClientUpdate::Written));
+        assert_eq!(write(&new), Ok(ClientUpdate::Written));
         assert_eq!(fs::read_to_string(new).expect("a file"), hooks);
 
-        fs::write(&file, "my own work").expect("a write");
-        assert!(write(&file, Precision::Dates).is_err());
-        assert_eq!(read(), "my own work");
+        let without_precision = client(Precision::Exact).replacen(" --exact`", "`", 1);
+        for kept in ["my own work", &without_precision] {
+            fs::write(&file, kept).expect("a write");
+            assert!(write(&file).is_err());
+            assert_eq!(read(), kept);
+        }
     }
 
     #[test]
@@ -154,8 +136,7 @@ mod tests {
         let schema = Schema::of_module(module).ok().flatten().expect("it has a schema");
         let directory = tempfile::tempdir().expect("a directory");
         let write = |name: &str, has_separate_runtime| {
-            let defaults = NewClient { precision: Precision::Dates, has_separate_runtime };
-            write_client(&directory.path().join(name), &schema, defaults)
+            write_client(&directory.path().join(name), &schema, has_separate_runtime)
         };
         let runtime = directory.path().join("web/quorate-runtime.ts");
 

@@ -46,7 +46,7 @@ fn clients_route_the_golden_keys_to_their_partitions() {
     let module = include_str!("echo.wat").replace("NAME", "keys");
     project.write("keys.wasm", wat::parse_str(module).unwrap());
     project.quorate(&["module", "schema", "keys.wasm", "--from", "keys.json"]);
-    project.generate("keys", "keys.wasm", &["--dates"]);
+    project.generate("keys", "keys.wasm", &[]);
 
     // One server plays all partitions, each below a path of its own.
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();

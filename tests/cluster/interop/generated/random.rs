@@ -3,9 +3,6 @@
 //! `values.rs` generates clients from each schema, and runs programs that send these values to a module that echoes
 //! them. The names and texts are awkward on purpose: keywords, names that the clients use themselves, and characters
 //! that need escaping.
-//!
-//! The parameter `is_exact` is true if the client was generated with `--exact`. Such a client has `bigint` for integers
-//! of 64 bits or more in TypeScript, and precise types for tuples and flattened fields.
 
 use rand_chacha::ChaCha8Rng;
 use rand_core::{Rng as _, SeedableRng as _};
@@ -380,12 +377,10 @@ impl Module {
         }
     }
 
-    /// Returns a list of values for each of the commands `echo0`, `echo1` and so on. Without `is_exact`, the integers
-    /// in TypeScript fit into a `number`.
-    pub(crate) fn values(&mut self, is_exact: bool) -> Vec<Literal> {
+    /// Returns a list of values for each of the commands `echo0`, `echo1` and so on.
+    pub(crate) fn values(&mut self) -> Vec<Literal> {
         let list = |at| {
-            let values: Vec<_> =
-                (0..6).map(|_| self.value(&Type::Named(at), 2, is_exact)).collect();
+            let values: Vec<_> = (0..6).map(|_| self.value(&Type::Named(at), 2)).collect();
             Literal::join(values, ['[', ']'])
         };
         (0..TYPES).map(list).collect()
@@ -393,7 +388,7 @@ impl Module {
 
     /// Draws a value. A list or map has at most `depth` items, which are drawn with `depth - 1`. So at depth 0 it is
     /// empty, which ends the recursion.
-    fn value(&mut self, ty: &Type, depth: usize, is_exact: bool) -> Literal {
+    fn value(&mut self, ty: &Type, depth: usize) -> Literal {
         let count = self.below(depth + 1);
         match ty {
             Type::Null => Literal::new("null", "None"),
@@ -405,45 +400,43 @@ impl Module {
                 let text = format!("{:?}", FLOATS[self.below(FLOATS.len())]);
                 Literal::new(&text, &text)
             }
-            Type::Integer { is_signed, bits } => self.integer(*is_signed, *bits, is_exact),
+            Type::Integer { is_signed, bits } => self.integer(*is_signed, *bits),
             Type::Codes => Literal::new("-1", "-1"),
-            Type::Any if is_exact => Literal::new("[18446744073709551615n, 3]", "[2**64 - 1, 3]"),
+            Type::Any if self.below(2) == 0 => {
+                Literal::new("[18446744073709551615n, 3]", "[2**64 - 1, 3]")
+            }
             Type::Any => Literal::new("{ a: [1e300, 3] }", "{'a': [1e300, 3]}"),
-            Type::Named(at) => self.value(&self.types[*at].clone(), depth, is_exact),
+            Type::Named(at) => self.value(&self.types[*at].clone(), depth),
             Type::Option(inner) => {
                 let ty = if self.below(3) == 0 { &Type::Null } else { inner };
-                self.value(ty, depth, is_exact)
+                self.value(ty, depth)
             }
             Type::List(item) => {
-                Literal::join((0..count).map(|_| self.value(item, depth - 1, is_exact)), ['[', ']'])
+                Literal::join((0..count).map(|_| self.value(item, depth - 1)), ['[', ']'])
             }
             Type::Tuple(items) => {
-                let items = items.iter().map(|item| self.value(item, depth, is_exact));
-                Literal::join(items, if is_exact { ['(', ')'] } else { ['[', ']'] })
+                let items = items.iter().map(|item| self.value(item, depth));
+                Literal::join(items, ['(', ')'])
             }
             Type::Map(value) => {
                 let keys = self.distinct_words("a|__proto__|7||größe", count).into_iter();
-                Literal::object(
-                    keys.map(|key| (key, self.value(value, depth - 1, is_exact))).collect(),
-                )
+                Literal::object(keys.map(|key| (key, self.value(value, depth - 1))).collect())
             }
             Type::Enum(keyword, variants) => {
                 let variant = &variants[self.below(variants.len())];
-                let mut value = self.value(variant, depth, is_exact);
+                let mut value = self.value(variant, depth);
                 if *keyword == "anyOf" {
                     // mypy refuses a variant whose fields include those of another one.
                     value.python = format!("cast(Any, {})", value.python);
                 }
                 value
             }
-            Type::Struct(_) | Type::Flattened { .. } => {
-                Literal::object(self.entries(ty, depth, is_exact))
-            }
+            Type::Struct(_) | Type::Flattened { .. } => Literal::object(self.entries(ty, depth)),
         }
     }
 
     /// Draws an integer of a type with this many `bits`, mostly an extreme one.
-    fn integer(&mut self, is_signed: bool, bits: u32, is_exact: bool) -> Literal {
+    fn integer(&mut self, is_signed: bool, bits: u32) -> Literal {
         let magnitude_bits = if is_signed { bits - 1 } else { bits };
         let max = u128::MAX >> (128 - magnitude_bits);
         let random = u128::from(self.random.next_u64()) << 64 | u128::from(self.random.next_u64());
@@ -451,7 +444,7 @@ impl Module {
         let inexact: u128 = (1 << 53) + 1;
         let magnitude = [0, max, random & max, inexact & max, 7][self.below(5)];
         let sign = if is_signed && magnitude > 0 && self.below(2) == 0 { "-" } else { "" };
-        let typescript = if is_exact && bits >= 64 {
+        let typescript = if bits >= 64 {
             format!("{sign}{magnitude}n")
         } else {
             format!("{sign}{}", magnitude.min(SAFE_INTEGER_MAX.unsigned_abs()))
@@ -460,28 +453,28 @@ impl Module {
     }
 
     /// Draws the fields of a struct, including the flattened ones.
-    fn entries(&mut self, ty: &Type, depth: usize, is_exact: bool) -> Vec<(&'static str, Literal)> {
+    fn entries(&mut self, ty: &Type, depth: usize) -> Vec<(&'static str, Literal)> {
         let mut entries = Vec::new();
         match ty {
             Type::Struct(fields) => {
                 for Field { name, ty, is_required } in fields {
                     if *is_required || self.below(2) == 0 {
-                        entries.push((*name, self.value(ty, depth, is_exact)));
+                        entries.push((*name, self.value(ty, depth)));
                     }
                 }
             }
             Type::Flattened { own, enums, map_values } => {
                 for part in std::iter::once(&**own).chain(enums) {
-                    entries.extend(self.entries(part, depth, is_exact));
+                    entries.extend(self.entries(part, depth));
                 }
                 if let Some(map_values) = map_values {
-                    entries.push(("other", self.value(map_values, depth, is_exact)));
+                    entries.push(("other", self.value(map_values, depth)));
                 }
             }
-            Type::Named(at) => return self.entries(&self.types[*at].clone(), depth, is_exact),
+            Type::Named(at) => return self.entries(&self.types[*at].clone(), depth),
             Type::Enum(_, variants) => {
                 let variant = &variants[self.below(variants.len())];
-                return self.entries(variant, depth, is_exact);
+                return self.entries(variant, depth);
             }
             _ => unreachable!("only structs and enums are flattened"),
         }
@@ -492,7 +485,7 @@ impl Module {
     /// unless they come back.
     ///
     /// In the program for Python, the caller must replace `CLASS` with the name of the client's class.
-    pub(crate) fn programs(&mut self, file: &str, is_exact: bool) -> Literal {
+    pub(crate) fn programs(&mut self, file: &str) -> Literal {
         let mut typescript = format!(
             "import * as file from \"./{file}\";\nimport {{ callUnnamed, connect, same }} from \"./echo\";\n\
              export async function run(): Promise<void> {{\n  const client = connect(file);\n"
@@ -501,13 +494,11 @@ impl Module {
             "from typing import Any, cast\nimport {file} as file\nfrom echo import URL, call_unnamed, same\n\
              client = file.CLASS(URL)\n"
         );
-        for (at, value) in self.values(is_exact).iter().enumerate() {
+        for (at, value) in self.values().iter().enumerate() {
             let Literal { typescript: ts, python: py } = value;
-            // Without `--exact`, the types in Python lack flattened parts.
-            let typed = if is_exact { py.clone() } else { format!("cast(Any, {py})") };
             for client in ["client", "client.query"] {
                 typescript += &format!("  same(await {client}.echo{at}({ts}), {ts});\n");
-                python += &format!("same({client}.echo{at}({typed}), {py})\n");
+                python += &format!("same({client}.echo{at}({py}), {py})\n");
             }
         }
         // The methods of the other commands may have been renamed, so the helpers in `echo.ts` and `echo.py` find them.

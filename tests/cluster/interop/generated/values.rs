@@ -1,7 +1,6 @@
 //! Tests that generated clients have the right types, and carry values unchanged.
 //!
-//! Most tests use `echo.wat`, a module that returns its input, with a schema from a file or from `random.rs`. A client
-//! is *exact* if it was generated with `--exact`, which gives it `bigint` for wide integers, and *loose* otherwise.
+//! Most tests use `echo.wat`, a module that returns its input, with a schema from a file or from `random.rs`.
 //! `project.check_and_run("main", ..)` checks the programs `main.ts` and `main.py`, and runs both with these arguments.
 
 use std::fs;
@@ -42,23 +41,21 @@ async fn clients_of_random_schemas_compile_and_carry_every_value() {
         let mut module = Module::new(seed);
         project.write("schema.json", module.schema().to_string());
         let echo = write_echo(&project, &format!("{seed}.wasm"), module.name, "schema.json");
-        for (kind, flags) in [("loose", &[][..]), ("exact", &["--exact"])] {
-            let file = format!("{kind}_{seed}");
-            if seed % 2 == 0 {
-                project.generate(&file, &echo, flags);
-            } else {
-                project.generate_with_runtime(&file, &echo, flags);
-            }
-            // The generator derives the name of the Python class from the module's, so read it from the client.
-            let client = fs::read_to_string(project.path(&format!("{file}.py"))).unwrap();
-            let mut classes = client.lines().filter_map(|line| line.strip_prefix("class "));
-            let (class, _) = classes.find_map(|line| line.split_once("(Quorate[")).unwrap();
-            let programs = module.programs(&file, kind == "exact");
-            project.write(&format!("use_{file}.ts"), programs.typescript);
-            project.write(&format!("use_{file}.py"), programs.python.replace("CLASS", class));
-            typescript += &format!("await (await import(\"./use_{file}\")).run();\n");
-            python += &format!("import use_{file}\n");
+        let file = format!("client_{seed}");
+        if seed % 2 == 0 {
+            project.generate(&file, &echo, &[]);
+        } else {
+            project.generate_with_runtime(&file, &echo, &[]);
         }
+        // The generator derives the name of the Python class from the module's, so read it from the client.
+        let client = fs::read_to_string(project.path(&format!("{file}.py"))).unwrap();
+        let mut classes = client.lines().filter_map(|line| line.strip_prefix("class "));
+        let (class, _) = classes.find_map(|line| line.split_once("(Quorate[")).unwrap();
+        let programs = module.programs(&file);
+        project.write(&format!("use_{file}.ts"), programs.typescript);
+        project.write(&format!("use_{file}.py"), programs.python.replace("CLASS", class));
+        typescript += &format!("await (await import(\"./use_{file}\")).run();\n");
+        python += &format!("import use_{file}\n");
         echoes.push(echo);
     }
     project.write("main.ts", format!("(async () => {{\n{typescript}}})();\n"));
@@ -71,7 +68,7 @@ async fn clients_of_random_schemas_compile_and_carry_every_value() {
 
 #[tokio::test]
 #[ignore = "soak"]
-async fn loose_clients_refuse_a_number_that_they_would_round() {
+async fn clients_refuse_a_number_that_they_would_round() {
     let project = Project::new();
     project.copy(&["shop.json", "limits.ts", "limits.py"]);
     let shop = write_echo(&project, "shop.wasm", "shop", "shop.json");
@@ -94,7 +91,7 @@ fn bank_project() -> Project {
 async fn clients_share_a_runtime_of_their_own_release() {
     let project = bank_project();
     project.generate_with_runtime("bank", "bank.wasm", &["--exact"]);
-    project.generate_with_runtime("loose", "bank.wasm", &[]);
+    project.generate_with_runtime("second", "bank.wasm", &[]);
     let cluster = start(&project.path("bank.wasm").display().to_string()).await;
     project.check_and_run("results", &urls(&cluster));
 
@@ -115,7 +112,7 @@ async fn clients_share_a_runtime_of_their_own_release() {
 async fn results_and_named_errors_have_their_own_types() {
     let project = bank_project();
     project.generate("bank", "bank.wasm", &["--exact"]);
-    project.generate("loose", "bank.wasm", &[]);
+    project.generate("second", "bank.wasm", &[]);
     let cluster = start(&project.path("bank.wasm").display().to_string()).await;
     project.check_and_run("results", &urls(&cluster));
     validate_openapi(&cluster);

@@ -69,7 +69,6 @@ async fn users_see_their_own_money_live_while_the_leader_dies_and_tokens_expire(
     project.quorate(&[
         "generate",
         "ts",
-        "--dates",
         "--module",
         &module,
         "--out",
