@@ -25,8 +25,8 @@ const SETTLE_TIME: Duration = Duration::from_secs(5);
 /// Starts an idle cluster with this many voters, which node 1 leads.
 async fn start(voters: u64) -> Cluster {
     let mut cluster = Cluster::start().await;
-    while (cluster.hosts.len() as u64) < voters {
-        cluster.join(None).await;
+    for seat in 4..=voters {
+        cluster.join(seat).await;
     }
     cluster.wait_for_members(&Vec::from_iter(1..=voters)).await;
     cluster.make_leader(1).await;

@@ -3,7 +3,7 @@
 //! The setting keeps nodes that have lost their disks from starting a second, empty cluster. The nodes are in memory,
 //! and time is virtual. A *founder* is a node that the configuration lists as one of the first members.
 //!
-//! `cluster.join(None)` invites and starts an additional node. `fail_node` waits until a node fails by itself, and then
+//! `cluster.join(4)` opens seat 4, and starts a node in it. `fail_node` waits until a node fails by itself, and then
 //! stops it.
 
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use quorate_runtime::drive::Driver;
 use quorate_storage::memory_disk::MemoryDisk;
 
 use crate::forks::save_snapshot;
-use crate::memory::{Cluster, Host, NodeSetup, done, get, set, value, wait_until};
+use crate::memory::{Cluster, Host, NodeSetup, done, get, set, value};
 
 /// Starts nodes without data. Those in `may_form` have `cluster.form = true`.
 async fn start(nodes: &[NodeId], may_form: &'static [NodeId]) -> Cluster {
@@ -110,8 +110,8 @@ async fn founders_without_data_listen_for_the_members_that_joined_later() {
         let mut cluster = start(&[1, 2, 3], &[]).await;
         form(&cluster, 1).await.unwrap();
         cluster.wait_for_members(&[1, 2, 3]).await;
-        cluster.join(None).await;
-        cluster.join(None).await;
+        cluster.join(4).await;
+        cluster.join(5).await;
         cluster.wait_for_members(&[1, 2, 3, 4, 5]).await;
 
         // All three founders lose their disks. Nodes 4 and 5 are not in their configuration, but keep calling them.
@@ -133,8 +133,8 @@ async fn single_node_waits_too_and_listens_for_its_old_cluster() {
     cluster.try_start_node(1, MemoryDisk::new(), alone).await.unwrap();
     assert_no_cluster(&cluster).await;
     assert!(form(&cluster, 1).await.unwrap());
-    cluster.join(None).await;
-    cluster.join(None).await;
+    cluster.join(2).await;
+    cluster.join(3).await;
     cluster.wait_for_members(&[1, 2, 3]).await;
 
     // The founder loses its disk, and hears from the two members that have joined it.
@@ -164,15 +164,11 @@ async fn directory_in_which_a_node_has_waited_counts_as_empty() {
     restore(Arc::new(first.clone()), &driver, 1, snapshot.as_slice()).await.unwrap();
     assert!(restore(Arc::new(first.clone()), &driver, 1, snapshot.as_slice()).await.is_err());
     cluster.start_node(1, first).await;
-    let consensus = cluster.hosts[&1].group.consensus();
-    // A join token lists the addresses of the members, so wait until the restored node has written its own.
-    wait_until("the node has an address", || !consensus.members()[&1].raft.is_empty()).await;
 
-    // The second directory accepts a join.
-    let token = cluster.invite(None).await;
-    let node = token.node;
-    let join = |setup: &mut NodeSetup| setup.settings.join = Some(token);
-    cluster.try_start_node(node, second, join).await.unwrap();
+    // The second directory accepts a new id. Seat 3 is opened first, so that the id 2 is used up.
+    cluster.open_seat(3).await;
+    cluster.open_seat(2).await;
+    assert_eq!(cluster.take_seat(2, second).await, 1002);
     cluster.wait_until_equal().await;
     let (mut client, _) = cluster.create_session().await;
     assert_eq!(client.call(1, get("a")).await, value("1"));

@@ -68,8 +68,8 @@ async fn restarted_node_does_not_believe_in_the_leader_that_it_remembers() {
 #[tokio::test(start_paused = true)]
 async fn heartbeats_of_a_leader_without_a_majority_do_not_make_a_follower_healthy() {
     let mut cluster = Cluster::start().await;
-    cluster.join(None).await;
-    cluster.join(None).await;
+    cluster.join(4).await;
+    cluster.join(5).await;
     cluster.wait_for_members(&[1, 2, 3, 4, 5]).await;
     wait_until_healthy(&cluster).await;
 

@@ -4,14 +4,11 @@
 //! quorum` has turned into a cluster of its own. The tests do this through [`Survivor`].
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use quorate_node::StartError;
 use quorate_node::repair::new_cluster::{Survivor, restore};
 use quorate_raft::network::other_cluster::Sighting;
-use quorate_raft::rpc::Kind;
 use quorate_runtime::drive::Driver;
-use quorate_storage::disk::Disk as _;
 use quorate_storage::memory_disk::{Fault, MemoryDisk};
 
 use crate::forks::save_snapshot;
@@ -20,9 +17,8 @@ use crate::memory::{Cluster, Host, NodeSetup, done, get, set, value, wait_until}
 /// Returns a cluster that began with node 1 alone, and has grown to three voters.
 async fn grown_cluster() -> Cluster {
     let mut cluster = Cluster::start_alone().await;
-    let replaces = None;
-    cluster.join(replaces).await;
-    cluster.join(replaces).await;
+    cluster.join(2).await;
+    cluster.join(3).await;
     cluster.wait_for_members(&[1, 2, 3]).await;
     cluster
 }
@@ -30,33 +26,6 @@ async fn grown_cluster() -> Cluster {
 /// Configures node 1 as the only founding member.
 fn alone(setup: &mut NodeSetup) {
     setup.settings.peers.retain(|node, _| *node == 1);
-}
-
-#[tokio::test(start_paused = true)]
-async fn joined_node_that_lost_its_log_does_not_join_again() {
-    let mut cluster = Cluster::start().await;
-    let replaces = Some(3);
-    let token = cluster.invite(replaces).await;
-    let disk = MemoryDisk::new();
-    let join = |setup: &mut NodeSetup| setup.settings.join = Some(token.clone());
-    // Node 4 joins in place of node 3. Its first attempt gets no response, so its directory has a random id, but no log
-    // yet. Keep a copy of that. The second attempt succeeds.
-    cluster.network.lose_response(Kind::Join);
-    let first = cluster.try_start_node(4, disk.clone(), join);
-    assert!(tokio::time::timeout(Duration::from_millis(500), first).await.is_err());
-    let before_the_log = disk.copy();
-    cluster.try_start_node(4, disk, join).await.unwrap();
-    cluster.wait_for_members(&[1, 2, 4]).await;
-
-    // Node 4 now loses its log, in two ways: its files are deleted, or the early copy is put back.
-    let without_log = cluster.stop_node(4).await;
-    for file in ["raft.redb", "state.redb"] {
-        without_log.remove(file).unwrap();
-    }
-    for disk in [without_log, before_the_log] {
-        let error = cluster.try_start_node(4, disk, join).await.unwrap_err();
-        assert!(matches!(error, StartError::NotInvited { .. }), "{error}");
-    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,14 +1,13 @@
 //! Tests how nodes join, are replaced, leave, and move to new addresses.
 //!
 //! The nodes are in memory with the module kv, and time is virtual. `call(1, ..)` sends the command with request id 1.
-//! A *token* is the join token that `invite` returns. The argument of `invite` and `join` is the node that the new one
-//! replaces. `fail_node` waits until a node fails by itself, and then stops it.
+//! `join(4)` opens seat 4, and starts a node in it. The first three nodes have no seats; `seats.rs` tests a cluster
+//! in which they do. `fail_node` waits until a node fails by itself, and then stops it.
 //!
 //! The last tests cover a node that is kept from leading, and one that poses as another.
 
 use crate::memory;
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use memory::{Cluster, NODES, NodeSetup, done, set, value, wait_until};
@@ -41,8 +40,8 @@ async fn a_new_node_takes_the_place_of_a_dead_one() {
     let dead = cluster.follower(leader);
     let disk = cluster.kill_node(dead).await;
 
-    let new = cluster.join(Some(dead)).await;
-    assert_eq!(new, 4);
+    let new = cluster.take_seat(dead, MemoryDisk::new()).await;
+    assert_eq!(new, 1000 + dead);
     let left = (1..=NODES).filter(|node| *node != dead);
     cluster.wait_for_members(&left.chain([new]).collect::<Vec<_>>()).await;
     assert_eq!(client.call(2, set("a", "2")).await, done());
@@ -63,12 +62,12 @@ async fn two_learners_become_voters_together() {
     let (mut client, _) = cluster.create_session().await;
     assert_eq!(client.call(1, set("a", "1")).await, done());
     // A second node stays a learner, because the number of voters must be odd.
-    cluster.join(None).await;
+    cluster.join(2).await;
     cluster.wait_until_equal().await;
     tokio::time::sleep(Duration::from_secs(10)).await;
     let membership = cluster.hosts[&1].group.consensus().membership();
     assert_eq!(membership.voters.newest(), [1].into());
-    cluster.join(None).await;
+    cluster.join(3).await;
     cluster.wait_for_members(&[1, 2, 3]).await;
     // Nodes 2 and 3 can elect a leader only if both of them vote.
     cluster.kill_node(1).await;
@@ -144,8 +143,8 @@ async fn removing_a_node_must_leave_a_majority() {
     let leader = cluster.leader().await;
     let others: Vec<NodeId> = (1..=NODES).filter(|node| *node != leader).collect();
     let [dead, alive] = others[..] else { unreachable!() };
-    // An invited node that never starts does not count towards the majority.
-    cluster.invite(None).await;
+    // An open seat does not count towards the majority.
+    cluster.open_seat(4).await;
     cluster.kill_node(dead).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
     // Without `alive`, the voters would be the leader and the dead node, and only one of these two
@@ -157,81 +156,48 @@ async fn removing_a_node_must_leave_a_majority() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_token_is_valid_for_one_node() {
-    let mut cluster = Cluster::start().await;
-    let token = cluster.invite(None).await;
-    let mut forged = token.clone();
-    forged.secret[0] ^= 1;
-    // A forged token is refused. The real one works once.
-    for (token, is_valid) in [(forged, false), (token.clone(), true), (token, false)] {
-        let node = token.node;
-        let join = |setup: &mut NodeSetup| setup.settings.join = Some(token);
-        let started = cluster.try_start_node(node, MemoryDisk::new(), join).await;
-        match started {
-            Ok(()) => assert!(is_valid),
-            Err(error) => {
-                assert!(!is_valid && matches!(error, StartError::NotInvited { .. }), "{error}")
-            }
-        }
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_token_expires_by_the_clocks_of_a_majority() {
+async fn an_open_seat_closes_by_the_clocks_of_a_majority() {
     const DAY_US: i64 = 24 * 3600 * 1_000_000;
-    // A token is valid for an hour. The leader's clock jumps a day ahead: at first alone, and in
+    // A seat is open for an hour. The leader's clock jumps a day ahead: at first alone, and in
     // the second round together with that of a follower, which makes a majority.
-    for (wrong_clocks, is_valid) in [(1, true), (2, false)] {
+    for (wrong_clocks, is_open) in [(1, true), (2, false)] {
         let mut cluster = Cluster::start().await;
         let leader = cluster.leader().await;
-        let token = cluster.invite(None).await;
+        cluster.open_seat(4).await;
         for node in [leader, cluster.follower(leader)].into_iter().take(wrong_clocks) {
             cluster.hosts[&node].driver.shift_wall_clock(DAY_US);
         }
         tokio::time::sleep(Duration::from_secs(5)).await;
-        let node = token.node;
-        let join = |setup: &mut NodeSetup| setup.settings.join = Some(token);
-        let started = cluster.try_start_node(node, MemoryDisk::new(), join).await;
-        assert_eq!(started.is_ok(), is_valid, "{started:?}");
+        cluster.start_in_seat(4, MemoryDisk::new()).await;
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        assert_eq!(cluster.hosts[&4].has_cluster(), is_open);
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_id_is_never_used_again() {
     let mut cluster = Cluster::start().await;
-    let removed = cluster.join(None).await;
+    let removed = cluster.join(4).await;
     cluster.remove(removed).await.unwrap();
     cluster.wait_for_members(&[1, 2, 3]).await;
-    assert!(cluster.invite(None).await.node > removed);
+    assert_eq!(cluster.open_seat(4).await, 1004);
 }
 
 /// The answer to the request may get lost after the leader has added the node.
 #[tokio::test(start_paused = true)]
 async fn a_node_joins_although_the_answer_was_lost() {
     let mut cluster = Cluster::start().await;
-    cluster.leader().await;
-    cluster.network.lose_response(Kind::Join);
-    let new = cluster.join(None).await;
+    // The new node asks node 1 first.
+    cluster.make_leader(1).await;
+    cluster.kill_node(3).await;
+    tokio::time::sleep(Duration::from_secs(40)).await;
+    cluster.network.lose_response(Kind::TakeSeat);
+    let new = cluster.take_seat(3, MemoryDisk::new()).await;
+    assert_eq!(new, 1003);
     assert!(cluster.network.has_lost_response());
     // The first value of `state` is the applied index.
     wait_until("the new node has the data", || cluster.hosts[&new].state().0 > 0).await;
     cluster.wait_until_equal().await;
-}
-
-/// The node stops after the leader has added it, but before it knows that.
-#[tokio::test(start_paused = true)]
-async fn a_node_that_stopped_while_joining_uses_its_token_again() {
-    let mut cluster = Cluster::start().await;
-    cluster.leader().await;
-    cluster.network.lose_response(Kind::Join);
-    let token = cluster.invite(None).await;
-    let disk = MemoryDisk::new();
-    let node = token.node;
-    let join = |setup: &mut NodeSetup| setup.settings.join = Some(token.clone());
-    let first = cluster.try_start_node(node, disk.clone(), join);
-    // The timeout drops the first start, which has not completed because its answer was lost.
-    assert!(tokio::time::timeout(Duration::from_millis(500), first).await.is_err());
-    cluster.try_start_node(node, disk, join).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -314,69 +280,21 @@ async fn a_wrong_address_can_be_taken_back() {
     cluster.wait_until_equal().await;
 }
 
-/// Nodes that have joined have no configured peers. They know only the addresses in their token.
-#[tokio::test(start_paused = true)]
-async fn all_nodes_can_move_at_once_after_replacements() {
-    let mut cluster = Cluster::start_alone().await;
-    let mut tokens = BTreeMap::new();
-    for node in [2, 3] {
-        let token = cluster.invite(None).await;
-        tokens.insert(node, token.clone());
-        let join = |setup: &mut NodeSetup| setup.settings.join = Some(token);
-        cluster.try_start_node(node, MemoryDisk::new(), join).await.unwrap();
-    }
-    cluster.wait_for_members(&[1, 2, 3]).await;
-    let mut disks = Vec::new();
-    for node in 1..=NODES {
-        disks.push((node, cluster.stop_node(node).await));
-    }
-    for (node, disk) in disks {
-        // The operator writes the new addresses into the token, as `moved_address` gives them.
-        let token = tokens.get(&node).map(|token| token.to_string().replace("10.0.0.", "10.0.9."));
-        let move_away = |setup: &mut NodeSetup| {
-            setup.settings.member.raft = moved_address(node);
-            setup.settings.peers = [(node, moved_address(node))].into();
-            setup.settings.join = token.map(|token| token.parse().unwrap());
-        };
-        cluster.try_start_node(node, disk, move_away).await.unwrap();
-    }
-    let (mut client, _) = cluster.create_session().await;
-    assert_eq!(client.call(1, set("a", "1")).await, done());
-    cluster.wait_until_equal().await;
-}
-
 #[tokio::test(start_paused = true)]
 async fn a_new_node_gets_no_vote_until_it_has_the_data() {
     let mut cluster = Cluster::start_alone().await;
     let (mut client, _) = cluster.create_session().await;
-    let new = cluster.join(Some(1)).await;
-    // The node answers heartbeats, but its disk takes no entries.
-    let hours = Duration::from_secs(3600);
-    cluster.hosts[&new].driver.slow_disk(hours..=hours);
+    // Nodes 2 and 3 answer heartbeats, but get no entries.
+    cluster.network.lose_calls(Some(Kind::AppendStream));
+    cluster.join(2).await;
+    cluster.join(3).await;
     for request in 1..20 {
         assert_eq!(client.call(request, set("a", "1")).await, done());
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
     assert_eq!(cluster.hosts[&1].group.consensus().membership().voters.all(), [1].into());
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_removed_node_stops_although_it_has_no_entry() {
-    let mut cluster = Cluster::start().await;
-    let token = cluster.invite(None).await;
-    let join = |setup: &mut NodeSetup| setup.settings.join = Some(token.clone());
-    cluster.try_start_node(4, MemoryDisk::new(), join).await.unwrap();
-    // Node 4 is killed before it gets an entry, and is then removed. It restarts in isolation, so that it cannot learn
-    // of the removal at its start.
-    let disk = cluster.kill_node(4).await;
-    cluster.remove(4).await.unwrap();
+    cluster.network.lose_calls(None);
     cluster.wait_for_members(&[1, 2, 3]).await;
-    cluster.network.isolate(4);
-    cluster.try_start_node(4, disk, join).await.unwrap();
-    assert!(cluster.hosts[&4].group.consensus().members().is_empty());
-    cluster.network.heal();
-    let (fault, _) = cluster.fail_node(4).await;
-    assert!(fault.message.contains("removed"), "{fault}");
 }
 
 /// An operator drains a node to keep it from leading.

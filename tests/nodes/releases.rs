@@ -10,12 +10,11 @@ use std::time::Duration;
 use quorate_core::entry::Operation;
 use quorate_core::query;
 use quorate_core::records::FeatureLevels;
-use quorate_node::config::JoinToken;
 use quorate_protocol::v2::{ClientMessage, ServerMessage};
 use quorate_raft::ProposeError;
 use quorate_storage::memory_disk::MemoryDisk;
 
-use crate::memory::{Cluster, ModuleFaults, NodeSetup, nonce, wait_until};
+use crate::memory::{Cluster, ModuleFaults, nonce, wait_until};
 
 #[tokio::test(start_paused = true)]
 async fn operation_above_the_level_of_the_cluster_is_not_proposed() {
@@ -52,13 +51,11 @@ async fn new_node_of_an_older_release_gets_no_vote() {
     })
     .await;
     // Node 4 joins and gets the whole log. It has no vote yet, because the number of voters must stay odd.
-    let node_4 = cluster.join(None).await;
+    cluster.join(4).await;
     cluster.wait_until_equal().await;
     // Node 4 now claims only its real level (0 turns the fault off). Then node 5 joins. Normally both would get a vote.
     node_4_faults.level_max.store(0, Ordering::Relaxed);
-    let token = cluster.invite(None).await;
-    let join = |setup: &mut NodeSetup| setup.settings.join = Some(token);
-    cluster.try_start_node(node_4 + 1, MemoryDisk::new(), join).await.unwrap();
+    cluster.join(5).await;
     tokio::time::sleep(Duration::from_secs(30)).await;
     let membership = cluster.hosts[&1].group.consensus().membership();
     assert_eq!(membership.voters.newest(), [1, 2, 3].into());
@@ -81,14 +78,4 @@ async fn client_of_ed451dc_continues_its_session() {
     client.send_frame(frame).await;
     let answer = client.next().await;
     assert!(matches!(answer, ServerMessage::SessionContinued { .. }), "{answer:?}");
-}
-
-/// A node derives a key from its join token. That derivation must not change, or older nodes would disagree.
-#[test]
-fn join_token_of_386b63d_has_the_same_key() {
-    let token: JoinToken = "4-000102030405060708090a0b0c0d0e0f@10.0.0.1:7401".parse().unwrap();
-    assert_eq!(
-        blake3::Hash::from(token.key()).to_hex().as_str(),
-        "a6a492965517a830cb75fdb713465aa465f2f098233896fea44c1d98268bf9e3"
-    );
 }

@@ -10,7 +10,7 @@
 //! The nodes are in memory with the module kv, and time is virtual.
 //!
 //! `fail_node` waits until a node fails by itself, and then stops it. `missing_vote` returns a reason while a node
-//! lacks a vote that it should have. An *invited* node joins with a token instead of a seat.
+//! lacks a vote that it should have.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -109,10 +109,6 @@ async fn each_seat_in_turn_replaces_itself() {
         cluster.wait_for_members(&voters).await;
     }
     assert_has_data(&cluster, 3002).await;
-    // An invited node does not get 3003, because that id belongs to seat 3.
-    let invitation = cluster.hosts[&3002].group.members().invite(None).await.unwrap();
-    assert_eq!(invitation.node_id, 3004);
-    assert!(invitation.warning.unwrap().contains("has no seat"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -248,6 +244,23 @@ async fn removed_node_stays_out_until_its_seat_is_opened() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn removed_node_stops_although_it_has_no_entry() {
+    let mut cluster = start().await;
+    wipe(&mut cluster, 2).await;
+    let (node, disk) = stop_once_admitted(&mut cluster, 2).await;
+    cluster.remove(node).await.unwrap();
+    cluster.wait_for_members(&[1, 2, 3]).await;
+
+    // The node restarts in isolation, so that it cannot learn of the removal at its start.
+    cluster.network.isolate(node);
+    cluster.start_node(node, disk).await;
+    assert!(cluster.hosts[&node].group.consensus().members().is_empty());
+    cluster.network.heal();
+    let (fault, _) = cluster.fail_node(node).await;
+    assert!(fault.message.contains("removed"), "{fault}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn cluster_grows_by_open_seats() {
     let mut cluster = start().await;
     // The ids 4 and 5 are still unused, so the new nodes get the numbers of their seats as ids.
@@ -318,12 +331,10 @@ async fn repair_opens_the_seats_of_a_cluster_that_has_only_seats() {
     assert_eq!(members.open_seat(2).await.unwrap().node_id, 1002);
     // Seat 3 was never open, because its node has survived.
     assert_eq!(members.open_seat(3).await.unwrap_err().code(), "seat-taken");
-    // An invited node would have no seat, and so could not replace itself.
-    assert_eq!(members.invite(Some(3)).await.unwrap_err().code(), "seats-only");
 }
 
 #[tokio::test(start_paused = true)]
-async fn two_repaired_seats_notice_each_other_and_a_token_takes_no_seat() {
+async fn two_repaired_seats_notice_each_other() {
     let mut cluster = start().await;
     cluster.wait_until_equal().await;
     let mut disks = Vec::new();
@@ -338,12 +349,6 @@ async fn two_repaired_seats_notice_each_other_and_a_token_takes_no_seat() {
     }
     let notices = |seat| cluster.hosts[&seat].group.other_cluster().is_some();
     wait_until("each seat notices the other cluster", || notices(1) && notices(2)).await;
-    sleep(LONG_SILENCE).await;
-
-    // An invited node gets an id outside the three seats.
-    let members = cluster.hosts[&1].group.members();
-    members.open_seat(2).await.unwrap();
-    assert!(seat_of(members.invite(None).await.unwrap().node_id) > 3);
 }
 
 #[tokio::test(start_paused = true)]

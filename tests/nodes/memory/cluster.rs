@@ -4,11 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use quorate_core::query;
+use quorate_core::seat::seat_of;
 use quorate_core::state::Fault;
 use quorate_gateway::client_socket::Caller;
-use quorate_node::StartError;
-use quorate_node::config::JoinToken;
+use quorate_node::{StartError, id_in_seat};
 use quorate_protocol::v2::{RejectReason, ServerMessage, SessionCloseReason};
 use quorate_raft::types::NodeId;
 use quorate_storage::memory_disk::MemoryDisk;
@@ -118,12 +119,34 @@ impl Cluster {
         failed
     }
 
-    /// Invites a new node, which may replace an existing one, and starts it with an empty disk. Returns its id.
-    pub async fn join(&mut self, replaces: Option<NodeId>) -> NodeId {
-        let token = self.invite(replaces).await;
-        let node = token.node;
-        let join = |setup: &mut NodeSetup| setup.settings.join = Some(token);
-        self.try_start_node(node, MemoryDisk::new(), join).await.unwrap();
+    /// Opens a seat, and starts a node with an empty disk in it. Returns the node's id.
+    pub async fn join(&mut self, seat: u64) -> NodeId {
+        self.open_seat(seat).await;
+        self.take_seat(seat, MemoryDisk::new()).await
+    }
+
+    /// Starts a node that asks for a seat, and does not wait for the answer.
+    pub async fn start_in_seat(&mut self, node: NodeId, disk: MemoryDisk) {
+        let in_seat = |setup: &mut NodeSetup| {
+            setup.settings.seat = Some(seat_of(node));
+            setup.settings.may_form = false;
+        };
+        self.try_start_node(node, disk, in_seat).await.unwrap();
+    }
+
+    /// Starts a node without data in a seat, and waits until it is a member. Returns its id. If the id differs from the
+    /// seat, the node restarts, as in `quorate serve`.
+    pub async fn take_seat(&mut self, seat: u64, disk: MemoryDisk) -> NodeId {
+        self.start_in_seat(seat, disk).await;
+        let host = &self.hosts[&seat];
+        let has_new_id = || host.group.formation().admitted().now_or_never().is_some();
+        wait_until("the node takes its seat", || has_new_id() || host.has_cluster()).await;
+        if host.has_cluster() {
+            return seat;
+        }
+        let disk = self.stop_node(seat).await;
+        let node = id_in_seat(&disk, seat).unwrap();
+        self.start_in_seat(node, disk).await;
         node
     }
 
@@ -149,13 +172,12 @@ impl Cluster {
         }
     }
 
-    /// Returns a join token for a new node.
-    pub async fn invite(&self, replaces: Option<NodeId>) -> JoinToken {
+    /// Asks the leader to open a seat. Returns the id that its node will get.
+    pub async fn open_seat(&self, seat: u64) -> NodeId {
         loop {
             let leader = self.leader().await;
-            let invited = self.hosts[&leader].group.members().invite(replaces).await;
-            match invited {
-                Ok(invitation) => return invitation.join.parse().unwrap(),
+            match self.hosts[&leader].group.members().open_seat(seat).await {
+                Ok(opened) => return opened.node_id,
                 Err(error) => assert!(TRANSIENT_ERRORS.contains(&error.code()), "{error:?}"),
             }
             tokio::time::sleep(Duration::from_millis(100)).await;

@@ -118,6 +118,11 @@ pub struct Host {
 }
 
 impl Host {
+    /// Returns true if the node belongs to a cluster. An id of all zeros means that it does not.
+    pub fn has_cluster(&self) -> bool {
+        self.group.local_node().cluster() != [0; 16]
+    }
+
     /// Starts a cluster of one node, and waits until it serves.
     pub async fn start(disk: MemoryDisk) -> Self {
         Self::start_with(disk, |_| ()).await.unwrap()

@@ -28,7 +28,6 @@ use quorate_deployment::ModuleLog;
 use quorate_engine::Engine;
 use quorate_gateway::genesis::Genesis;
 use quorate_node::admin::HttpError;
-use quorate_node::config::JoinToken;
 use quorate_node::{Members, RaftGroup, Settings, StartError, Tuning};
 use quorate_raft::membership::Membership;
 use quorate_raft::runtime::seed_thread;
@@ -58,14 +57,12 @@ pub const APPLY_LAG_MAX: u64 = 8;
 const DRIFT_PPM_MAX: i64 = 500;
 /// Time for a leader to transfer its leadership, as in `quorate serve`.
 const TRANSFER_TIME: Duration = Duration::from_secs(3);
-/// Time for a node to start, or to join the cluster.
+/// Time for a node to start.
 const START_TIME: Duration = Duration::from_secs(10);
 /// Time for a leader to change the membership plan.
 const CHANGE_TIME: Duration = Duration::from_secs(2);
 /// Number of leaders that an operator asks for a change, one after the other.
 const CHANGE_ATTEMPTS: u32 = 10;
-/// Limit on the first nodes and the invited ones together, so that a run stays short.
-const NODES_MAX: u64 = 7;
 /// The choice with which [`MemoryDisk::lose_power`] keeps a write that was not synced.
 const KEEP_WRITE: usize = 1;
 
@@ -84,8 +81,8 @@ pub struct Cluster {
     nodes: BTreeMap<u64, Node>,
     /// Nodes without data that wait for an id, by seat.
     waiting: BTreeMap<u64, seats::Waiting>,
-    /// Number of nodes that may still be invited.
-    invitations_left: u64,
+    /// Number of hosts so far: those of the first nodes, and those that an operator has added.
+    host_count: u64,
     /// The start of the simulation.
     begin: tokio::time::Instant,
     /// For each node that was killed or lost power, the index after its last entry at that time.
@@ -101,12 +98,8 @@ struct Node {
     disk: MemoryDisk,
     /// Address for other nodes.
     raft: String,
-    /// Invitation of a node that did not form the cluster.
-    join: Option<JoinToken>,
-    /// The seat, if this node replaces one that has lost its disk.
+    /// The seat, unless this is one of the first nodes.
     seat: Option<u64>,
-    /// The node was killed while it joined. The cluster may know it, and refuse it from now on.
-    was_killed_joining: bool,
     /// Difference between the node's wall clock and the clock of the simulation.
     wall_offset_us: i64,
     /// Drift of the wall clock, in parts per million.
@@ -115,14 +108,12 @@ struct Node {
 }
 
 impl Node {
-    fn new(id: u64, join: Option<JoinToken>, random: &mut ChaCha12Rng) -> Self {
+    fn new(id: u64, seat: Option<u64>, random: &mut ChaCha12Rng) -> Self {
         // The offset and the drift are spread evenly around 0.
         Self {
             disk: MemoryDisk::new(),
             raft: raft_address(id),
-            join,
-            seat: None,
-            was_killed_joining: false,
+            seat,
             wall_offset_us: i64::from(random.next_u32()) % WALL_SKEW_US - WALL_SKEW_US / 2,
             drift_ppm: i64::from(random.next_u32()) % (2 * DRIFT_PPM_MAX) - DRIFT_PPM_MAX,
             running: None,
@@ -168,7 +159,7 @@ impl Cluster {
         }));
         let cluster = Self {
             waiting: BTreeMap::new(),
-            invitations_left: NODES_MAX - nodes.len() as u64,
+            host_count: nodes.len() as u64,
             nodes,
             random,
             network,
@@ -193,16 +184,11 @@ impl Cluster {
     }
 
     pub async fn start(&mut self, id: u64) {
-        self.start_within(id, START_TIME).await;
-    }
-
-    /// Starts a node, and kills it if it has not started after `time_max`.
-    pub async fn start_within(&mut self, id: u64, time_max: Duration) {
         let Some(node) = self.nodes.get(&id) else {
             return;
         };
         let name = Party::Node(id);
-        let (driver, started) = self.start_on(id, node.disk.clone(), time_max).await;
+        let (driver, started) = self.start_on(id, node.disk.clone()).await;
         let host = match started {
             Some(Ok(host)) => host,
             Some(Err(error)) => {
@@ -211,7 +197,7 @@ impl Cluster {
             }
             None => {
                 self.abandon_start(id, driver).await;
-                return self.judge_slow_start(id);
+                return self.trace.violation(format!("{name} does not start in time"));
             }
         };
         self.trace.event(name, format_args!("started at {}", host.address));
@@ -243,28 +229,10 @@ impl Cluster {
         driver.switch_off().await;
     }
 
-    /// A start that took too long is a violation, except for a node that joins.
-    fn judge_slow_start(&mut self, id: u64) {
-        let name = Party::Node(id);
-        let node = self.nodes.get_mut(&id).expect("a node of the cluster");
-        if node.join.is_some() {
-            node.was_killed_joining = true;
-            self.trace.event(name, "was killed before it had joined");
-        } else {
-            self.trace.violation(format!("{name} does not start in time"));
-        }
-    }
-
     /// A failed start is a violation, unless the cluster has a reason to refuse the node. That node is then forgotten.
     fn judge_start_error(&mut self, id: u64, error: StartError) {
         let name = Party::Node(id);
-        let node = self.nodes.get(&id).expect("a node of the cluster");
         match error {
-            // The node may have used up its join token before it was killed.
-            StartError::NotInvited { reason } if node.was_killed_joining => {
-                self.trace.event(name, format_args!("needs another token: {reason}"));
-                self.nodes.remove(&id);
-            }
             StartError::Removed => {
                 self.trace.event(name, "was removed");
                 self.invariants.node_removed(id);
@@ -285,7 +253,7 @@ impl Cluster {
         }
         self.trace.event(name, "starts as a copy");
         let disk = self.nodes[&id].disk.copy();
-        let (driver, started) = self.start_on(id, disk, START_TIME).await;
+        let (driver, started) = self.start_on(id, disk).await;
         match &started {
             Some(Err(StartError::RunsElsewhere { node, .. })) if *node == id => {}
             // The original was removed from the cluster, which also keeps its copy from starting.
@@ -315,8 +283,9 @@ impl Cluster {
         let mut settings = start::settings(id, generated_peers);
         settings.peers = self.peers();
         settings.member.raft.clone_from(&node.raft);
-        settings.join.clone_from(&node.join);
         settings.seat = node.seat;
+        // A later node must not form a new cluster while it waits for its seat.
+        settings.may_form = node.seat.is_none();
         settings.log_keep_bytes = 8 << 10;
         settings.gateway.request_retry_interval = Duration::from_secs(2);
         settings.gateway.accepts_test_users = true;
@@ -329,19 +298,17 @@ impl Cluster {
         &mut self,
         id: u64,
         disk: MemoryDisk,
-        time_max: Duration,
     ) -> (Driver, Option<Result<Host, StartError>>) {
-        self.start_with(self.settings(id), self.nodes[&id].wall_offset_us, disk, time_max).await
+        self.start_with(self.settings(id), self.nodes[&id].wall_offset_us, disk).await
     }
 
     /// Starts a node with these settings. Returns its driver, and the result of the start unless that took over
-    /// `time_max`.
+    /// [`START_TIME`].
     async fn start_with(
         &mut self,
         settings: Settings,
         wall_offset_us: i64,
         disk: MemoryDisk,
-        time_max: Duration,
     ) -> (Driver, Option<Result<Host, StartError>>) {
         let elapsed = self.begin.elapsed().as_micros() as u64;
         let driver = Driver::simulation(self.random.next_u64(), WALL_START_US + elapsed);
@@ -351,7 +318,7 @@ impl Cluster {
         let genesis = self.genesis.clone();
         let modules = (engine, ModuleLog::new(driver.clone()));
         let setup = NodeSetup::new(settings, driver.clone(), disk, &self.network, modules, genesis);
-        (driver, tokio::time::timeout(time_max, setup.start()).await.ok())
+        (driver, tokio::time::timeout(START_TIME, setup.start()).await.ok())
     }
 
     /// Ends a node like `kill -9`. The disk keeps all writes, synced or not.
@@ -581,27 +548,6 @@ impl Cluster {
 
 /// Changes of the members, as an operator makes them.
 impl Cluster {
-    /// Invites a node, but does not start it. Returns its id, or `None` if there is no plan yet, no invitation is left,
-    /// or no leader answers.
-    pub async fn invite(&mut self, replaces: Option<u64>) -> Option<u64> {
-        if self.plan().is_none() || self.invitations_left == 0 {
-            return None;
-        }
-        self.invitations_left -= 1;
-        if let Some(old) = replaces {
-            self.invariants.expect_removal(old);
-        }
-        let invited = self.ask_leader(async |members| members.invite(replaces).await).await?;
-        let id = invited.node_id;
-        self.trace.event(Party::Node(id), format_args!("is invited, and replaces {replaces:?}"));
-        let token = invited.join.parse().expect("a token");
-        let mut node = Node::new(id, Some(token), &mut self.random);
-        node.wall_offset_us += self.jumped_us;
-        self.nodes.insert(id, node);
-        self.update_good_clocks();
-        Some(id)
-    }
-
     pub async fn remove(&self, id: u64) {
         self.invariants.expect_removal(id);
         let is_leader = self.leader() == Some(id);
@@ -650,11 +596,11 @@ impl Cluster {
 
     /// Returns true if a node certainly has the list of members. A node without it could not find the others after they
     /// have all changed their addresses. A stopped node cannot be asked, so it counts only if it is one of the
-    /// cluster's first nodes, which have neither a join token nor a seat.
+    /// cluster's first nodes, which have no seat.
     pub fn knows_members(&self, id: u64) -> bool {
         match self.group(id) {
             Some(group) => !group.consensus().members().is_empty(),
-            None => self.nodes[&id].join.is_none() && self.nodes[&id].seat.is_none(),
+            None => self.nodes[&id].seat.is_none(),
         }
     }
 
@@ -684,13 +630,14 @@ impl Cluster {
         Some(self.group(self.leader()?)?.consensus().membership())
     }
 
-    /// Checks that the plan, Raft's membership and the nodes of the simulation (`servers`) all agree. First removes the
-    /// planned members that will never start, as an operator would.
+    /// Checks that the plan, Raft's membership and the nodes of the simulation (`servers`) all agree. First gives up the
+    /// nodes that will never join, as an operator would.
     ///
     /// # Errors
     /// If they differ.
-    pub async fn check_members(&self) -> Result<(), String> {
+    pub async fn check_members(&mut self) -> Result<(), String> {
         let plan = self.plan().ok_or("no plan")?;
+        self.switch_off_in_closed_seats(&plan).await;
         self.remove_never_starting(&plan).await;
         let servers: BTreeMap<u64, &str> =
             self.nodes.iter().map(|(id, node)| (*id, &*node.raft)).collect();
@@ -708,8 +655,8 @@ impl Cluster {
         Err(format!("{voters:?}, members {addresses:?}, plan {planned:?}, servers {servers:?}"))
     }
 
-    /// Removes the invited nodes that will never start, because the answer with their token was lost, or the token was
-    /// used up. Keeps a node that has lost its disk: the cluster must replace that one by itself, through its seat.
+    /// Removes the planned members that will never start, because the operator has given up their hosts. Keeps a node
+    /// that has lost its disk: the cluster must replace that one by itself, through its seat.
     async fn remove_never_starting(&self, plan: &MembershipPlan) {
         for &id in plan.members.keys() {
             if !self.nodes.contains_key(&id) && !self.heals_itself(id) {

@@ -16,7 +16,7 @@ pub struct Coverage(BTreeMap<String, u64>);
 ///
 /// A *seat* is a position in the cluster. A node that is *wiped* loses its disk, and a *successor* with a new id then
 /// takes its seat. A *gathered* command is sent in one HTTP request together with another call.
-const REQUIRED: [(&str, u64); 62] = [
+const REQUIRED: [(&str, u64); 63] = [
     ("answered: add", 1_000),
     ("answered: broadcast", 500),
     ("answered: fail", 100),
@@ -56,6 +56,7 @@ const REQUIRED: [(&str, u64); 62] = [
     ("live: stream ended", 50),
     ("log purged", 1_000),
     ("module activated", 150),
+    ("node added in a new seat", 10),
     ("node stopped after its disk failed", 2),
     ("outcome unknown", 5),
     ("power lost right after a confirmed revocation", 5),

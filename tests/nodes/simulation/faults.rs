@@ -288,7 +288,7 @@ impl Faults {
         let sound = LinkFaults::default();
         match fault {
             Fault::Partition(shape) => self.partition(shape, cluster).await,
-            Fault::Members(change) => self.change_members(change, cluster).await,
+            Fault::Members(change) => Box::pin(self.change_members(change, cluster)).await,
             Fault::WipeSeat(wipe) => Box::pin(self.wipe_seat(wipe, cluster)).await,
             Fault::Loss => self.disturb_links(LinkFaults { loss_percent: 50, ..sound }).await,
             Fault::Delay => self.disturb_links(LinkFaults { delay_ms: (25, 125), ..sound }).await,
@@ -580,7 +580,7 @@ impl Faults {
     /// Moves the wall clocks of all nodes, once or twice. Each jump is longer than the five minutes for which an
     /// idempotency key must be kept, to show that it does not make these keys expire early.
     async fn shift_all_clocks(&mut self, cluster: &mut Cluster) {
-        // A node that is about to join has an invitation, which the jump would make expire. So start all nodes first.
+        // A node that is about to join has an open seat, which the jump would close. So start all nodes first.
         self.heal(cluster).await;
         for _ in 0..=self.below(2) {
             let minutes = [-180, 15, 180, 180, 3 * 24 * 60][self.below(5) as usize];

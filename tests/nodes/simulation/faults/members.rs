@@ -2,16 +2,19 @@
 
 use std::time::Duration;
 
+use quorate_core::seat::seat_of;
+use tokio::time::Instant;
+
 use super::Faults;
 use crate::simulation::cluster::Cluster;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Change {
-    /// A node joins.
+    /// A node joins in a new seat.
     Join,
     /// A node is killed while it joins, or soon after that.
     KillJoining,
-    /// A node is dead, and a new one takes its place.
+    /// A node is dead, and a new host takes its seat.
     ReplaceDead,
     /// The leader, or a random node, is killed while the voters change.
     KillLeader,
@@ -29,6 +32,8 @@ pub(super) enum Change {
 
 /// Longest time until the voters change after a node has joined.
 const CHANGE_TIME_MAX: Duration = Duration::from_secs(8);
+/// Longest time until a new node has taken its seat.
+const JOIN_TIME_MAX: Duration = Duration::from_secs(10);
 /// A node joins in about this many milliseconds.
 const JOIN_MS: u64 = 60;
 
@@ -39,7 +44,7 @@ impl Faults {
         let node = self.leader_or_any(cluster);
         match change {
             Change::Join => {
-                self.join(None, cluster).await;
+                self.join(cluster).await;
             }
             Change::KillJoining => self.kill_joining_node(cluster).await,
             Change::ReplaceDead => self.replace_dead_node(node, cluster).await,
@@ -47,7 +52,7 @@ impl Faults {
             Change::Interrupt => self.interrupt_replacement(node, cluster).await,
             Change::Remove => {
                 // At least three nodes must remain. So if the membership plan has only three, a node joins first.
-                if cluster.planned() > 3 || self.join(None, cluster).await {
+                if cluster.planned() > 3 || self.join(cluster).await {
                     cluster.remove(node).await;
                 }
             }
@@ -61,47 +66,46 @@ impl Faults {
         self.wait(100, 4_000).await;
     }
 
-    /// Kills a new node while it joins, or soon afterwards. `start_within` kills it if the join outlasts a random time.
+    /// Kills a new node while it joins, or soon afterwards.
     async fn kill_joining_node(&mut self, cluster: &mut Cluster) {
-        // With `None`, the new node replaces no other node. `below` returns a random number below its argument.
-        let Some(joining) = cluster.invite(None).await else { return };
-        let time = Duration::from_millis(self.below(JOIN_MS));
-        cluster.start_within(joining, time).await;
-        self.wait(0, 1_500).await;
+        let Some(joining) = cluster.add_seat().await else { return };
+        let time_max_ms = if self.one_in(2) { JOIN_MS } else { 1_500 };
+        self.wait(0, time_max_ms).await;
+        // The node runs under the number of its seat until it has restarted with its id.
+        cluster.lose_power_in_seat(seat_of(joining)).await;
         cluster.kill(joining).await;
     }
 
     /// Kills `node`, and lets a new node take its place.
     async fn replace_dead_node(&mut self, node: u64, cluster: &mut Cluster) {
-        cluster.kill(node).await;
         let is_replaced = |cluster: &Cluster| {
             cluster.membership().is_some_and(|membership| !membership.voters.contains(node))
         };
-        if self.join(Some(node), cluster).await && wait_until(cluster, is_replaced).await {
+        if self.replace(node, cluster).await && wait_until(cluster, is_replaced).await {
             self.trace.count("dead node replaced");
         }
     }
 
-    /// Lets a new node replace `node`, and kills the leader or a random node while the voters change.
+    /// Replaces `node`, and kills the leader or a random node while the voters change.
     async fn kill_during_replacement(&mut self, node: u64, cluster: &mut Cluster) {
         // Raft's configuration is *joint* while it has both the old and the new voters.
         let is_changing = |cluster: &Cluster| {
             cluster.membership().is_some_and(|membership| membership.voters.is_joint())
         };
-        if self.join(Some(node), cluster).await && wait_until(cluster, is_changing).await {
+        if self.replace(node, cluster).await && wait_until(cluster, is_changing).await {
             self.wait(0, 12).await;
             let victim = self.leader_or_any(cluster);
             cluster.kill(victim).await;
         }
     }
 
-    /// Lets a new node replace `node`, and kills the leader as soon as two other nodes have the joint configuration.
+    /// Replaces `node`, and kills the leader as soon as two other nodes have the joint configuration.
     async fn interrupt_replacement(&mut self, node: u64, cluster: &mut Cluster) {
         let has_spread = |cluster: &Cluster| {
             let memberships = cluster.running().map(|(_, group)| group.consensus().membership());
             memberships.filter(|membership| membership.voters.is_joint()).count() >= 3
         };
-        if self.join(Some(node), cluster).await
+        if self.replace(node, cluster).await
             && wait_until(cluster, has_spread).await
             && let Some(leader) = cluster.leader()
         {
@@ -109,14 +113,30 @@ impl Faults {
         }
     }
 
-    /// Invites and starts a new node, which may replace an existing one. Returns true if it has joined.
-    async fn join(&mut self, replaces: Option<u64>, cluster: &mut Cluster) -> bool {
-        let Some(node) = cluster.invite(replaces).await else {
+    /// Starts a node in a new seat. Returns true if it has joined.
+    async fn join(&mut self, cluster: &mut Cluster) -> bool {
+        let Some(node) = cluster.add_seat().await else {
             self.trace.event("fault", "no node can join");
             return false;
         };
-        cluster.start(node).await;
-        cluster.is_running(node)
+        let has_joined = wait_for_seat(cluster, |cluster| cluster.has_joined(node)).await;
+        if has_joined {
+            self.trace.count("node added in a new seat");
+        }
+        has_joined
+    }
+
+    /// Kills `node`, and starts a new host in its seat. Returns true if that host has taken the seat.
+    async fn replace(&mut self, node: u64, cluster: &mut Cluster) -> bool {
+        let seat = seat_of(node);
+        let former = cluster.successor_in(seat);
+        if !cluster.replace_host(node).await {
+            self.trace.event("fault", "no node can be replaced");
+            return false;
+        }
+        let is_taken = wait_for_seat(cluster, |cluster| cluster.successor_in(seat) > former).await;
+        cluster.end_replacement(seat).await;
+        is_taken
     }
 }
 
@@ -131,6 +151,25 @@ async fn move_nodes(cluster: &mut Cluster, is_selected: impl Fn(&Cluster, u64) -
     for node in moving {
         cluster.start(node).await;
     }
+    // A node that has not joined yet knows only the addresses in its configuration, so it needs the new ones.
+    for node in cluster.joining() {
+        cluster.kill(node).await;
+        cluster.start(node).await;
+    }
+}
+
+/// Lets waiting nodes take their seats, but starts no other node. Returns false if the condition does not become true
+/// in time.
+async fn wait_for_seat(cluster: &mut Cluster, condition: impl Fn(&Cluster) -> bool) -> bool {
+    let deadline = Instant::now() + JOIN_TIME_MAX;
+    while !condition(cluster) {
+        if Instant::now() > deadline {
+            return false;
+        }
+        tokio::time::sleep(Duration::from_millis(20)).await;
+        Box::pin(cluster.tend_seats()).await;
+    }
+    true
 }
 
 /// Returns false if the condition does not become true in time.
