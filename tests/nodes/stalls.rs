@@ -112,9 +112,8 @@ async fn leader_with_a_hung_thread_names_it_and_gives_way() {
     }
 }
 
-/// Nodes of 0.1.5 refuse the call `Progress`.
 #[tokio::test(start_paused = true)]
-async fn stalled_leader_gives_way_to_nodes_of_an_older_release() {
+async fn stalled_leader_gives_way_to_nodes_that_give_no_report() {
     let served = start().await;
     served.cluster.network.refuse_calls(Kind::Progress);
     lose_large_messages(&served.cluster, 1);

@@ -10,7 +10,7 @@
 //!  "revoke":[{"name":"old","public-key":"..."}]}
 //! ```
 //!
-//! It returns the new list, or status 409 with `access-superseded`, `access-refused` or `node-too-old`. The change is
+//! It returns the new list, or status 409 with `access-superseded` or `access-refused`. The change is
 //! in force everywhere once each of the `nodes` reports the list's `version`, or a later one, as `access-version` in
 //! its status.
 //!

@@ -13,7 +13,7 @@
 //! The module's *verdict* is its final answer: success, `value-changed` or `correction-refused`. After
 //! `outcome-unknown` or no answer, repeat the same request until you get a verdict. That is safe, because for at least
 //! an hour, the same operator gets the first verdict for the same idempotency key. This key has 1 to 255 bytes. Other
-//! errors, such as `migrating`, `module-too-old`, `node-too-old` and `too-large`, say only that this attempt has
+//! errors, such as `migrating`, `module-too-old` and `too-large`, say only that this attempt has
 //! changed nothing.
 
 use serde::{Deserialize, Serialize};

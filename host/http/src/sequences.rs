@@ -25,7 +25,7 @@
 //!   A command without this field is not ordered.
 //!
 //! If a command also has an idempotency `key`, that key identifies it, and the number only gives its order. A response
-//! with the header `Quorate-Sequences` shows that the cluster supports numbers. Until a client has seen this header,
+//! with the header `Quorate-Sequences` to a batch shows that no proxy refuses batches. Until a client has seen this header,
 //! it sends both a key and a number. So it can fall back to `/v1/call`, which knows only keys.
 //!
 //! # What a client gets

@@ -293,7 +293,7 @@ impl Network {
         self.state().lost_calls = kind;
     }
 
-    /// Refuses all calls of this kind, as the nodes of a release do that does not know it.
+    /// Refuses all calls of this kind.
     pub fn refuse_calls(&self, kind: Kind) {
         self.state().unknown_calls = Some(kind);
     }

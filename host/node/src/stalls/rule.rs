@@ -38,8 +38,7 @@ impl Stall {
     /// A voter that has itself stalled as the leader reports that wait. So if the fault follows the leadership, each
     /// leader waits longer than the one before.
     ///
-    /// A voter without a report has an older release, or its answers are lost. It counts as having waited for
-    /// the patience.
+    /// A voter whose report is lost counts as having waited for the patience.
     pub(super) fn is_outdone_by(&self, report: Option<ProgressReport>, patience: Duration) -> bool {
         if self.part == Part::Replication && report.is_some_and(|report| report.is_occupied) {
             return false;

@@ -38,7 +38,7 @@ pub(super) async fn is_majority_of_others<Test: Future<Output = bool>>(
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Answer {
     Report(ProgressReport),
-    /// The voter has an older release, or the call or its answer was lost.
+    /// The call was refused or lost, or its answer was lost.
     NoReport,
     /// No process accepts the connection.
     Down,

@@ -46,7 +46,7 @@ impl HurriedPeers {
 /// Asks the leader to hurry for this node.
 ///
 /// # Errors
-/// If the leader does not answer, or its release does not know the call.
+/// If the leader does not answer.
 pub async fn ask_to_hurry(
     local_node: &LocalNode,
     transport: &dyn Transport,

@@ -613,7 +613,7 @@ pub async fn ask_digest(
 /// Asks the leader for an index that includes all commands that were acknowledged before the call.
 ///
 /// # Errors
-/// If the node does not lead, no majority confirms that, or its release does not know the call.
+/// If the node does not lead, or no majority confirms that.
 pub async fn ask_read_index(
     local_node: &LocalNode,
     transport: &dyn Transport,
@@ -657,7 +657,7 @@ pub async fn ask_levels(
 /// Asks a member how long its own work has had to wait.
 ///
 /// # Errors
-/// If the member does not answer, or its release does not know the call.
+/// If the member does not answer.
 pub async fn ask_progress(
     local_node: &LocalNode,
     transport: &dyn Transport,
