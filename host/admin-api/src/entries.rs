@@ -62,7 +62,7 @@ pub struct CollectionInfo {
     pub keys: u64,
     /// True if the collection has more keys than were counted.
     pub more: bool,
-    /// Size of the counted keys and their values. Absent if the node is too old.
+    /// Size of the counted keys and their values.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bytes: Option<u64>,
 }
@@ -120,7 +120,7 @@ impl Default for EntrySelection {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entries {
     pub entries: Vec<Entry>,
-    /// False for a node of release 0.1.4 or older, which shows all rows as they are stored.
+    /// Always true. The CLI of 0.1.6 reads it.
     #[serde(default)]
     pub interpreted: bool,
     /// The `after` of the next page. Absent on the last one.

@@ -32,7 +32,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{compat, text};
+use crate::text;
 
 // A voter that lacks more log entries than this is far behind.
 pub const LAG_MAX: u64 = 1024;
@@ -49,7 +49,7 @@ pub struct MemberStatus {
     /// Number of log entries that the node lacks. Null for an invited node.
     #[serde(with = "text::option")]
     pub behind: Option<u64>,
-    /// The change of this member that is under way. Absent if there is none. Nodes of 0.1.3 and older never send it.
+    /// The change of this member that is under way. Absent if there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<MemberState>,
     /// Describes that change for people, and says what it waits for. The leader's note also names paused functions.
@@ -82,18 +82,12 @@ impl MemberStatus {
     /// Returns true if a seat is open for this member, or the member is taking over a seat. The note then names the
     /// seat and its nodes.
     pub fn is_about_seat(&self) -> bool {
-        match &self.state {
-            Some(state) => matches!(state, MemberState::SeatOpen | MemberState::TakingSeat),
-            None => self.note.as_deref().is_some_and(compat::is_note_about_seat),
-        }
+        matches!(self.state, Some(MemberState::SeatOpen | MemberState::TakingSeat))
     }
 
     /// Returns true for a learner that has caught up, and waits for another node to join or leave.
     pub fn is_spare(&self) -> bool {
-        match &self.state {
-            Some(state) => *state == MemberState::Spare,
-            None => self.note.as_deref().is_some_and(compat::is_note_about_spare),
-        }
+        self.state == Some(MemberState::Spare)
     }
 }
 
@@ -173,13 +167,5 @@ mod tests {
         assert!(member(Some("spare"), "other words").is_spare());
         assert!(!member(Some("joining"), "seat 4").is_about_seat());
         assert!(!member(Some("of-a-later-release"), "spare").is_spare());
-    }
-
-    #[test]
-    fn note_decides_for_a_node_that_sends_no_state() {
-        assert!(member(None, "seat 4: open for node 4").is_about_seat());
-        assert!(member(None, "spare: votes when another node joins or leaves").is_spare());
-        assert!(!member(None, "leaves").is_about_seat());
-        assert!(!member(None, "leaves").is_spare());
     }
 }

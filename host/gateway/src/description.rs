@@ -28,7 +28,7 @@ pub(crate) fn answer(state: &dyn StateView, cluster: [u8; 16]) -> Result<Outcome
         undivided: lacks_place && is_used(state)?,
         unsplit: KnownSplits::read(state)?.count_at(u64::MAX).is_none(),
         waiting: has_waiting_messages(state)?,
-        // Older nodes omit this field, which then reads as false.
+        // The CLI of 0.1.6 reads this field, and `chains`.
         converts: true,
         frozen: split::current(state)?.is_some_and(|split| split.holds_commands()),
         chains: query::levels(state)?.core >= levels::CHAINS,

@@ -91,19 +91,9 @@ impl Cluster {
             key: Some(request.key.clone().unwrap_or_default()),
             ..EntrySelection::default()
         };
-        let ask = async |node: AdminClient| node.rows(&selection).await;
+        let ask = async |node: AdminClient| node.entries(&selection).await;
         let mut found: DataAt<Entries> = self.ask_leader(UnconfirmedPolicy::Retry, ask).await?;
-        let row = found.data.entries.pop();
-        // An old node does not refuse a value that was written for the old version of the row.
-        if let Some(Entry { unreadable: Some(cause), .. }) = &row
-            && !found.data.interpreted
-            && request.value.is_some()
-        {
-            return Err(CliError::refused(Slug::NodeTooOld, cause.clone()).hint(
-                "wait for the conversion, which `quorate module list` shows, or upgrade the nodes",
-            ));
-        }
-        Ok(row)
+        Ok(found.data.entries.pop())
     }
 
     /// Returns the ids of the failed jobs of a collection, oldest first.

@@ -111,10 +111,9 @@ impl Discovery {
 }
 
 impl CliError {
-    /// Returns true if a request for a schema has failed because the module has none, or because the node is too old to
-    /// know schemas.
+    /// Returns true if a request for a schema has failed because the module has none.
     pub fn is_missing_schema(&self) -> bool {
-        matches!(self.slug(), Slug::NoSchema | Slug::NodeTooOld)
+        self.slug() == Slug::NoSchema
     }
 }
 

@@ -28,7 +28,7 @@ pub use self::service_list::{ClusterHealth, ClusterSummary, ListedPartition, Ser
 pub use self::watch::ClusterWatch;
 use crate::leader::LeaderClient;
 use crate::survey::Survey;
-use crate::{AdminClient, Cluster, RequestError, Result, Slug, UnconfirmedPolicy};
+use crate::{AdminClient, Cluster, RequestError, Result, UnconfirmedPolicy};
 
 /// Time limit for each request to the leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -62,10 +62,6 @@ impl Cluster {
         let leader = || self.leader(Instant::now() + timeout).at(leader_admin.clone());
         let members = match list_members(leader()).await {
             Ok(members) => members,
-            // An old leader lacks this request, and one of 0.1.2 refuses it to an identity with the role `backup`.
-            Err(error) if matches!(error.slug(), Slug::NodeTooOld | Slug::NotAllowed) => {
-                return Ok(report_without_members(survey));
-            }
             Err(error) => return Ok(ClusterReport::new(survey, Err(error.message()))),
         };
         let verdict = service::verdict(leader(), self.place()).await;

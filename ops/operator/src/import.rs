@@ -214,7 +214,7 @@ fn refuse_unfinished(file: &CommandFile, pasts: &[Past<'_>]) -> Result<()> {
 async fn find_schema(partitions: &Partitions, deadline: Instant) -> Result<Option<Schema>> {
     match partitions.described_schema(deadline).await {
         Ok(schema) => Ok(Some(schema)),
-        // A module may have no schema, and a node of an old release does not describe it.
+        // A module may have no schema, and an identity may lack the right to ask for it.
         Err(error) if partitions.count() == 1 && !error.is_unreachable() => Ok(None),
         Err(error) => Err(error),
     }

@@ -30,17 +30,11 @@ impl Cluster {
     /// counts as the only partition.
     pub(crate) async fn service_size(&self, deadline: Instant) -> Result<ServiceSize> {
         let endpoints = self.discover(deadline).await?.session_endpoints();
-        match self.describe(endpoints, deadline).await {
-            Ok(described) => Ok(ServiceSize {
-                partition_count: described.description.place.map_or(1, |place| place.count),
-                is_frozen: described.description.frozen,
-            }),
-            // The node runs an old release, which has neither places nor splits.
-            Err(error) if error.slug() == Slug::NodeTooOld => {
-                Ok(ServiceSize { partition_count: 1, is_frozen: false })
-            }
-            Err(error) => Err(error),
-        }
+        let description = self.describe(endpoints, deadline).await?.description;
+        Ok(ServiceSize {
+            partition_count: description.place.map_or(1, |place| place.count),
+            is_frozen: description.frozen,
+        })
     }
 
     /// Returns the stored place, unless it comes from a split. Endpoints from before a split stand for all the data.
@@ -72,13 +66,7 @@ impl Cluster {
     pub(crate) async fn is_unused(&self) -> Result<bool> {
         let marker = EntrySelection { collection: UNUSED.to_owned(), ..Default::default() };
         let get_marker = async |node: AdminClient| node.entries(&marker).await;
-        let has_marker = match self.ask_leader(UnconfirmedPolicy::Retry, get_marker).await {
-            Ok(found) => !found.data.entries.is_empty(),
-            // The node runs an old release, which has no places.
-            Err(error) if error.slug() == Slug::NodeTooOld => false,
-            Err(error) => return Err(error),
-        };
-        if has_marker {
+        if !self.ask_leader(UnconfirmedPolicy::Retry, get_marker).await?.data.entries.is_empty() {
             return Ok(true);
         }
         let stale = false;
@@ -119,20 +107,15 @@ impl Discovery {
         let Some(expected) = cluster.expected_place() else {
             return match cluster.describe(self.all_endpoints(), deadline).await {
                 Ok(described) => check_is_whole_service(described.description.place.as_ref()),
-                Err(error) if error.is_unreachable() => Err(error),
-                // The node is too old for places, or the call itself will be refused.
+                Err(error) if error.is_unreachable() || error.slug() == Slug::NodeTooOld => {
+                    Err(error)
+                }
+                // The call itself reports any other refusal.
                 Err(_) => Ok(()),
             };
         };
         let check_at = async |endpoints| {
-            let stored = match cluster.describe(endpoints, deadline).await {
-                Ok(described) => described.description.place,
-                // An old node cannot name its place. With only one partition, the check is not needed.
-                Err(error) if error.slug() == Slug::NodeTooOld && expected.count == 1 => {
-                    return Ok(());
-                }
-                Err(error) => return Err(error),
-            };
+            let stored = cluster.describe(endpoints, deadline).await?.description.place;
             expected.check(stored.as_ref()).map_err(wrong_place)?;
             cluster.check_service_name(stored.as_ref())
         };
@@ -173,11 +156,7 @@ pub fn check_is_whole_service(stored: Option<&Place>) -> Result<()> {
 
 /// Returns the stored place, and the messages to other partitions that are stuck. The cluster need not have a module.
 pub(crate) async fn service_info(mut leader: LeaderClient) -> Result<ServiceInfo> {
-    match leader.request(UnconfirmedPolicy::Retry, async |node| node.service().await).await {
-        // The node runs an old release, which has no services.
-        Err(error) if error.slug() == Slug::NodeTooOld => Ok(ServiceInfo::default()),
-        info => info,
-    }
+    leader.request(UnconfirmedPolicy::Retry, async |node| node.service().await).await
 }
 
 /// Fails with the reason if the stored place differs from the listed one.

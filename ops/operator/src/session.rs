@@ -11,11 +11,9 @@ use quorate_client::{
 };
 use quorate_core::module::PayloadKind;
 use quorate_layout::names::PLACE_CAPABILITY;
-use quorate_layout::place::ExpectedPlace;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::call_errors::{call_error, connect_error, unanswered_error};
-use crate::compat::knows_no_partitions;
 use crate::waiting::Wait;
 use crate::{
     CallKind, CallOptions, CliError, Cluster, Discovery, PayloadConverter, Reply, Result,
@@ -162,30 +160,21 @@ impl Discovery {
         // The leader checks the number of the partition, but not the name of the service.
         self.check_service(deadline).await?;
         // `place` is the partition that the client expects. A node of a different partition refuses the session.
-        let connect = async |place: Option<ExpectedPlace>| {
-            let mut builder = self
-                .cluster
-                .client(self.session_endpoints())
-                .session_timeout(SESSION_TIMEOUT)
-                .connect_timeout(time_left(deadline))
-                .attempt_timeout(attempt_timeout(deadline))
-                .call_timeout(time_left(deadline));
-            if let Some(place) = place {
-                builder = builder.capability(PLACE_CAPABILITY, place.to_string());
-            }
-            configure(builder).connect().await
-        };
-        let place = self.cluster.expected_place();
-        let is_only_partition = place.is_some_and(|place| place.count == 1);
+        let mut builder = self
+            .cluster
+            .client(self.session_endpoints())
+            .session_timeout(SESSION_TIMEOUT)
+            .connect_timeout(time_left(deadline))
+            .attempt_timeout(attempt_timeout(deadline))
+            .call_timeout(time_left(deadline));
+        if let Some(place) = self.cluster.expected_place() {
+            builder = builder.capability(PLACE_CAPABILITY, place.to_string());
+        }
         let wait = Wait::for_answer("the leader to open a session");
         if self.leader().is_none() {
             wait.set_failure("no node leads");
         }
-        let connected = match connect(place).await {
-            // An old node refuses any place. With only one partition, the check is not needed.
-            Err(error) if is_only_partition && knows_no_partitions(&error) => connect(None).await,
-            connected => connected,
-        };
+        let connected = configure(builder).connect().await;
         let client = connected.map_err(|error| connect_error(&error, self))?;
         Ok(Session { client, converter: self.converter(), is_resumed: false })
     }

@@ -11,7 +11,6 @@ use quorate_rows::COLLECTIONS_MAX;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use crate::compat::is_too_old;
 use crate::waiting::Wait;
 use crate::{AdminClient, RequestError};
 
@@ -32,7 +31,7 @@ impl From<Collections> for CountedCollections {
 }
 
 impl AdminClient {
-    /// Counts all data. Each page after the first has `page_timeout` anew. If the node is too old, or has too many
+    /// Counts all data. Each page after the first has `page_timeout` anew. If the node has too many
     /// collections, returns the node's own list, which says where it has stopped counting.
     pub async fn count_collections(
         &self,
@@ -52,14 +51,11 @@ impl AdminClient {
     }
 }
 
-/// Returns `None` if the node is too old, or has too many collections.
+/// Returns `None` if the node has too many collections.
 async fn add_pages(
     get_page: impl AsyncFn(Option<String>) -> Result<DataAt<SizePage>, RequestError>,
 ) -> Result<Option<DataAt<CountedCollections>>, RequestError> {
-    let mut page = match get_page(None).await {
-        Err(RequestError::Refused(_, error)) if is_too_old(&error) => return Ok(None),
-        page => page?,
-    };
+    let mut page = get_page(None).await?;
     let _wait = Wait::for_work("the node to count the data");
     let index = page.index;
     let mut totals = BTreeMap::<String, CollectionSize>::new();

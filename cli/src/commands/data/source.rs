@@ -47,7 +47,7 @@ impl SourceArgs {
         options: &GlobalArgs,
     ) -> Result<DataAt<Entries>> {
         let selection = EntrySelection { stale: self.stale, ..selection };
-        let ask = async |node: AdminClient| node.rows(&selection).await;
+        let ask = async |node: AdminClient| node.entries(&selection).await;
         let read_file = |file: &mut SnapshotFile| {
             with_module(file, form, |file, keys, read| {
                 quorate_rows::entries(file, keys, &selection, read)

@@ -51,7 +51,7 @@ pub struct Restorable {
 
 /// Sends a report about the archive with this name to all nodes.
 ///
-/// Ignores failures: nodes of 0.1.2 refuse a report, and the status shows if one is missing.
+/// Ignores failures: the status shows if a report is missing.
 pub async fn report_backup(
     cluster: &Cluster,
     kind: BackupReportKind,

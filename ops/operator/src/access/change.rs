@@ -10,7 +10,6 @@ use quorate_admin_api::{AccessInfo, AccessRequest, ErrorCode};
 use tokio::time::Instant;
 
 use super::confirmation::Confirmed;
-use crate::compat::is_too_old;
 use crate::{
     AdminClient, CliError, Cluster, ErrorKind, RequestError, Result, Slug, UnconfirmedPolicy,
 };
@@ -81,13 +80,7 @@ enum ChangeOutcome {
 
 async fn read_list(leader: AdminClient) -> Result<AccessInfo, RequestError> {
     let stale = false;
-    let mut answer = leader.access(stale).await;
-    if let Err(RequestError::Refused(_, error)) = &mut answer
-        && is_too_old(error)
-    {
-        error.message = format!("the leader at {} has no list of clients", leader.address);
-    }
-    answer
+    leader.access(stale).await
 }
 
 async fn send_change(

@@ -82,9 +82,6 @@ impl ClientConverter {
 
     /// Lets a node convert. Retries until `deadline` while the answer is `TryAgain`.
     async fn convert(&self, query: ConversionQuery<'_>, deadline: Instant) -> Result<Vec<u8>> {
-        if !self.description(deadline).await?.converts {
-            return Err(too_old());
-        }
         let attempt = async |_| {
             let answer = self.ask(query.encode(), deadline).await;
             let ConversionAnswer { status, output } = answer.map_err(Failed::ForGood)?;
@@ -107,7 +104,7 @@ impl ClientConverter {
             .query_stale_bytes(query);
         match timeout_at(deadline, asking).await {
             Ok(Ok(answer)) => ConversionAnswer::decode(&answer.answer).ok_or_else(too_old),
-            // During an upgrade, an older node may get the query, and pass it to the module.
+            // A node that does not know the query passes it to the module.
             Ok(Err(StaleQueryError::Refused(CallError::Rejected { .. }))) => Err(too_old()),
             Ok(Err(StaleQueryError::Refused(error))) => Err(unanswered_error(error)),
             Ok(Err(error)) => Err(CliError::unreachable(error.to_string())),
@@ -118,5 +115,5 @@ impl ClientConverter {
 
 fn too_old() -> CliError {
     CliError::refused(Slug::NodeTooOld, "the node is too old to convert JSON for a client")
-        .hint("give the payload as bytes, with --hex or --file, or use the identity of an operator")
+        .hint("upgrade the nodes, or use the `quorate` of their release")
 }

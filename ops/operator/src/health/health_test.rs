@@ -22,7 +22,7 @@ fn member_info(id: u64) -> MemberInfo {
     MemberInfo { id, incarnation: String::new(), raft, client, admin, voter: true }
 }
 
-/// Returns the status of a healthy node. Node 1 leads nodes 2 and 3. The field `health` is absent, as in release 0.1.1.
+/// Returns the status of a healthy node. Node 1 leads nodes 2 and 3.
 fn status(id: u64) -> Status {
     let status = json!({
         "node-id": id.to_string(), "name": format!("node-{id}"), "cluster-name": "dev", "cluster-id": "ab",
@@ -151,8 +151,12 @@ fn failed_check_of_readiness_is_a_problem_and_so_is_silence() {
         problems(Err(RequestError::NotSent("refused".to_owned()))),
         ["it is unknown whether node 2 is ready: refused"]
     );
-    // The node has an older release.
-    assert_eq!(problems(Ok(None)), NO_PROBLEMS);
+    let no_path = json!({ "code": "not-found", "message": "no such path" });
+    let refusal = RequestError::Refused(
+        hyper::StatusCode::NOT_FOUND,
+        serde_json::from_value(no_path).unwrap(),
+    );
+    assert_eq!(problems(Err(refusal)), ["node 2 is too old for this CLI: upgrade it"]);
 }
 
 #[test]
@@ -213,15 +217,18 @@ fn voter(id: u64) -> MemberStatus {
     MemberStatus { id, voter: true, answers: true, behind: Some(0), state: None, note: None }
 }
 
-/// Returns a learner as a leader of release 0.1.3 lists it. It has no `state`, so the verdict depends on `note`, the
-/// text with which the leader describes the member to people.
-fn learner(id: u64, note: &str) -> MemberStatus {
-    MemberStatus { voter: false, note: Some(note.to_owned()), ..voter(id) }
+fn learner(id: u64, state: MemberState) -> MemberStatus {
+    MemberStatus {
+        voter: false,
+        state: Some(state),
+        note: Some("any words".to_owned()),
+        ..voter(id)
+    }
 }
 
 /// Returns an id that is reserved for a node which has not joined yet.
-fn reserved(id: u64, note: &str) -> MemberStatus {
-    MemberStatus { answers: false, behind: None, ..learner(id, note) }
+fn reserved(id: u64, state: MemberState) -> MemberStatus {
+    MemberStatus { answers: false, behind: None, ..learner(id, state) }
 }
 
 /// Judges `member` in a cluster that also has `voters` healthy voters. Returns "" if there is no problem.
@@ -247,43 +254,25 @@ fn leader_tells_which_members_do_not_help() {
     assert_eq!(problem_beside(2, silent), "node 9 does not answer the leader");
 
     let joining = "node 9 is still joining or leaving";
-    let copying =
-        MemberStatus { behind: Some(5), ..learner(9, "copies the data, 5 entries behind") };
+    let copying = MemberStatus { behind: Some(5), ..learner(9, MemberState::Joining) };
     assert_eq!(problem_beside(3, copying), joining);
     // Beside two voters, a spare should get a vote. Beside three, it is meant to have none.
-    assert_eq!(problem_beside(2, learner(9, "spare")), joining);
-    assert_eq!(problem_beside(3, learner(9, "spare")), "");
+    assert_eq!(problem_beside(2, learner(9, MemberState::Spare)), joining);
+    assert_eq!(problem_beside(3, learner(9, MemberState::Spare)), "");
 }
 
 #[test]
 fn open_seat_and_member_without_its_own_address_are_problems() {
     // None of these members is asked for its status, so the verdict depends only on what the leader says about it.
     // Node 1002 has joined: the leader knows how far it is behind.
-    let silent = MemberStatus { answers: false, behind: Some(9), ..learner(1002, "seat 2: ...") };
+    let silent =
+        MemberStatus { answers: false, behind: Some(9), ..learner(1002, MemberState::TakingSeat) };
     assert_eq!(judge_with_member(silent).problems, ["node 1002 does not answer the leader"]);
     // The id 1004 is reserved for the next node that takes seat 4.
-    let open_seat = reserved(1004, "seat 4: ...");
+    let open_seat = reserved(1004, MemberState::SeatOpen);
     assert_eq!(judge_with_member(open_seat).problems, ["seat 4 is open, and has no node yet"]);
     // The id 4 is reserved for a join token that no node has used yet.
-    assert_eq!(judge_with_member(reserved(4, "invited")).problems, NO_PROBLEMS);
-}
-
-#[test]
-fn reworded_note_with_the_same_state_gives_the_same_verdict() {
-    for note in ["spare", "seat 4: ...", "entirely different words"] {
-        let spare = MemberStatus { state: Some(MemberState::Spare), ..learner(9, note) };
-        assert_eq!(problem_beside(3, spare), "", "{note}");
-
-        let joining = MemberStatus { state: Some(MemberState::Joining), ..learner(9, note) };
-        assert_eq!(problem_beside(3, joining), "node 9 is still joining or leaving", "{note}");
-
-        let open_seat = MemberStatus { state: Some(MemberState::SeatOpen), ..reserved(1004, note) };
-        let error = judge_with_member(open_seat).verdict().unwrap_err();
-        assert_eq!(error.message(), "seat 4 is open, and has no node yet", "{note}");
-
-        let invited = MemberStatus { state: Some(MemberState::Invited), ..reserved(4, note) };
-        assert_eq!(judge_with_member(invited).verdict(), Ok(()), "{note}");
-    }
+    assert_eq!(judge_with_member(reserved(4, MemberState::Invited)).problems, NO_PROBLEMS);
 }
 
 /// Returns a good report of a backup process, as a node shows it, except for the fields in `changes`. `kind` is "copy"

@@ -1,8 +1,6 @@
 //! Judges one node by the status that it reports, or by its silence.
 
-use quorate_admin_api::{
-    BusyStatus, ConsistencyOutcome, Health, MemberStatus, ModuleStatus, Role, Status,
-};
+use quorate_admin_api::{BusyStatus, ConsistencyOutcome, MemberStatus, ModuleStatus, Role, Status};
 use quorate_protocol::v2::Member;
 use serde::Serialize;
 
@@ -82,12 +80,12 @@ fn node_problems(status: &Status) -> Vec<String> {
     let id = status.node_id;
     let health = status.health.as_ref();
     // The other checks mean nothing for a node that cannot form or join a cluster.
-    if let Some(obstacle) = health.and_then(Health::obstacle) {
+    if let Some(obstacle) = health.and_then(|health| health.obstacle.as_ref()) {
         return vec![format!("node {id} is not part of a cluster: {obstacle}")];
     }
 
     let mut problems = Vec::new();
-    // "Busy" is a verdict of its own, which the node repeats as its problem only for older CLIs.
+    // "Busy" is a verdict of its own, which the node repeats as its problem.
     let busy = status.busy.as_ref().map(BusyStatus::to_problem);
     let own_problem =
         health.filter(|health| health.problem != busy).and_then(|health| health.problem.as_ref());

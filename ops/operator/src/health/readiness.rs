@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::{ClusterReport, NodeReport};
 use crate::escape::one_line;
-use crate::{Cluster, RequestError};
+use crate::{Cluster, RequestError, is_too_old};
 
 /// The slowest check gives up after 3 s.
 const READINESS_TIMEOUT: Duration = Duration::from_secs(6);
@@ -28,21 +28,25 @@ pub(super) async fn add_failed_checks(report: &mut ClusterReport, cluster: &Clus
 }
 
 fn calls_itself_healthy(node: &NodeReport) -> bool {
-    let health = node.answer().and_then(|status| status.health.as_ref());
-    health.is_some_and(|health| health.problem.is_none())
+    node.answer()
+        .is_some_and(|status| status.health.as_ref().is_none_or(|health| health.problem.is_none()))
 }
 
 /// Returns a problem for each failed check that the report on `node` does not mention yet.
 pub(super) fn new_problems(
     node: &NodeReport,
-    readiness: Result<Option<ReadinessInfo>, RequestError>,
+    readiness: Result<ReadinessInfo, RequestError>,
 ) -> Vec<String> {
     let id = node.member.node;
     let failed = match readiness {
-        Ok(readiness) => readiness.into_iter().flat_map(|readiness| readiness.failed),
+        Ok(readiness) => readiness.failed,
+        Err(RequestError::Refused(_, error)) if is_too_old(&error) => {
+            return vec![format!("node {id} is too old for this CLI: upgrade it")];
+        }
         Err(error) => return vec![format!("it is unknown whether node {id} is ready: {error}")],
     };
     failed
+        .into_iter()
         .filter(|check| !node.problems.iter().any(|known| known.contains(&check.reason)))
         .map(|check| format!("node {id} is not ready: {}", one_line(&check.reason)))
         .collect()

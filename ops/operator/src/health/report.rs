@@ -175,7 +175,7 @@ pub(super) fn find_leader(survey: &Survey) -> Option<Leader<'_>> {
 /// Returns the id of the leader, unless it has evidently lost its majority.
 fn working_leader(survey: &Survey, members: &Result<Vec<MemberStatus>, String>) -> Option<u64> {
     let leader = find_leader(survey)?;
-    // A node of 0.1.1 calls itself the leader even without a majority. But it then fails to list the members.
+    // The leader may have lost its majority since it gave its status. It then fails to list the members.
     if members.is_err() && lost_majority(survey).is_some() {
         return None;
     }

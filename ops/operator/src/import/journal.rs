@@ -165,11 +165,6 @@ impl Journal {
         if self.state.pending.is_some() { self.state.chained.max(1) } else { 0 }
     }
 
-    /// Returns true if the pending commands must be repeated in their chain, because their keys would not be found.
-    pub(super) fn is_chained(&self) -> bool {
-        self.state.chained > 0
-    }
-
     /// Returns the number of commands that are done or pending.
     pub(super) fn sent_count(&self) -> usize {
         self.state.done + self.pending_count()

@@ -31,8 +31,6 @@ pub(super) struct Past<'a> {
     pub(super) is_restored: bool,
     /// Set if this import is new, and another one has sent a part of the same commands.
     pub(super) unfinished: Option<UnfinishedImport>,
-    /// False until all nodes of the cluster run a release that has chains.
-    pub(super) has_chains: bool,
 }
 
 impl<'a> Past<'a> {
@@ -53,12 +51,14 @@ impl<'a> Past<'a> {
         };
         let discovery = cluster.discover(deadline).await?;
         discovery.check_place(deadline).await?;
-        // A node of an old release does not describe itself.
-        let has_chains = match cluster.describe(discovery.session_endpoints(), deadline).await {
-            Ok(described) => described.description.chains,
-            Err(error) if error.is_unreachable() => return Err(error),
-            Err(_) => false,
-        };
+        if let Ok(described) = cluster.describe(discovery.session_endpoints(), deadline).await
+            && !described.description.chains
+        {
+            let text = "the cluster is too old for an import by this CLI";
+            return Err(
+                CliError::refused(Slug::NodeTooOld, text).hint("upgrade and start all nodes")
+            );
+        }
 
         let reinstall_index = history.last_reinstall_index();
         // The last reinstallation has deleted all earlier imports, so the activations before it do not count.
@@ -81,7 +81,6 @@ impl<'a> Past<'a> {
             last_activation: activations.last().cloned().unwrap_or_default(),
             is_restored,
             unfinished,
-            has_chains,
         })
     }
 }

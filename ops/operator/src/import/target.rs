@@ -35,7 +35,6 @@ pub(super) struct Target<'a> {
     sender: KeyedSender,
     /// The cluster's applied index before this run.
     index_before_run: u64,
-    has_chains: bool,
     /// The number of commands for the next batch.
     pub(super) batch_size: usize,
     /// The number of commands that this run has applied.
@@ -87,14 +86,12 @@ impl<'a> Target<'a> {
         } else {
             Resumption::Continued { left_to_hash: journal.sent_count(), hash: String::new() }
         };
-        let has_chains = past.has_chains || journal.is_chained();
         Ok(Self {
             cluster: past.cluster,
             journal,
             resumption,
             sender: KeyedSender::new(past.cluster),
             index_before_run: past.applied_index,
-            has_chains,
             batch_size: 1,
             applied: 0,
         })
@@ -184,14 +181,13 @@ impl<'a> Target<'a> {
         };
         let commands: Vec<_> =
             lines.iter().take(self.batch_size).enumerate().map(command).collect();
-        let chain = if self.has_chains { Some(self.journal.chain_start()) } else { None };
+        let chain = Some(self.journal.chain_start());
         // `begin_attempt` marks the commands as pending. If `?` returns an error here or below, they stay pending. In
         // contrast, an error in `result` means that the cluster has refused the command.
         let begin_attempt = |count| {
-            self.journal.begin_attempt(
-                lines.iter().take(count).map(|line| line.json.get()),
-                chain.is_some(),
-            )
+            let is_chained = true;
+            self.journal
+                .begin_attempt(lines.iter().take(count).map(|line| line.json.get()), is_chained)
         };
         let outcomes = self.sender.send_batch(&commands, chain, begin_attempt).await?;
         self.resize_batches(commands.len(), outcomes.len(), started.elapsed());
@@ -222,7 +218,7 @@ impl<'a> Target<'a> {
     fn resize_batches(&mut self, sent: usize, finished: usize, time: Duration) {
         if finished < sent || time > 2 * BATCH_TIME {
             self.batch_size = finished.div_ceil(2);
-        } else if self.has_chains && time < BATCH_TIME {
+        } else if time < BATCH_TIME {
             self.batch_size = self.batch_size.max(2 * sent).min(BATCH_COMMANDS_MAX);
         }
     }

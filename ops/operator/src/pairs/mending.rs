@@ -148,15 +148,10 @@ impl Cluster {
     async fn check_no_stranded_messages(&self) -> Result<()> {
         let deadline = self.deadline();
         let endpoints = self.discover_members(deadline).await?.all_endpoints();
-        match self.describe(endpoints, deadline).await {
-            Ok(described) if described.description.waiting => {
-                Err(CliError::new(ErrorKind::Unhealthy, Slug::ClusterUnhealthy, STRANDED))
-            }
-            Ok(_) => Ok(()),
-            // A release that cannot describe its cluster has no messages between clusters either.
-            Err(error) if error.slug() == Slug::NodeTooOld => Ok(()),
-            Err(error) => Err(error),
+        if self.describe(endpoints, deadline).await?.description.waiting {
+            return Err(CliError::new(ErrorKind::Unhealthy, Slug::ClusterUnhealthy, STRANDED));
         }
+        Ok(())
     }
 
     /// Returns the pair from this cluster to `receiver`. Fails if there is none.

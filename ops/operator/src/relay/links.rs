@@ -29,7 +29,7 @@ use crate::{CliError, Cluster, Result};
 /// The session of a killed relay expires after this time.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
 const CLOSE_TIME_MAX: Duration = Duration::from_secs(1);
-/// The pause of [`Links::wait_for_entry_after`] if its query fails, as it does at an old node.
+/// The pause of [`Links::wait_for_entry_after`] if its query fails.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The link to each cluster, by its place.
@@ -44,7 +44,7 @@ struct Link {
     /// True if new sessions tell the cluster which place the relay expects, such as `bank 2 of 4`.
     ///
     /// The relay names the place only after the cluster has demanded it, as a partition does after a split. Naming it
-    /// always would have two drawbacks. Old nodes refuse such a session. Newer ones refuse it if the place is wrong,
+    /// always would have a drawback: nodes refuse such a session if the place is wrong,
     /// and the courier needs a session to record that problem in the cluster.
     names_place: Cell<bool>,
 }
@@ -98,14 +98,17 @@ impl Links {
         Ok(OutboxStatus::default())
     }
 
-    /// Returns true if the sender's data has queued messages. The node answers this itself, without the module. A node
-    /// that is too old to answer counts as having no messages.
+    /// Returns true if the sender's data has queued messages. The node answers this itself, without the module.
     async fn has_waiting_messages(&self, sender: &Place) -> Result<bool, String> {
         let request =
             Request { to: sender.clone(), is_query: true, payload: DESCRIBE_QUERY.to_vec() };
-        let Outcome::Success(json) = self.send(request).await? else { return Ok(false) };
-        let description = serde_json::from_slice::<Description>(&json);
-        Ok(description.is_ok_and(|description| description.waiting))
+        let description = match self.send(request).await? {
+            Outcome::Success(json) => serde_json::from_slice::<Description>(&json).ok(),
+            Outcome::Error(_) | Outcome::Trap(_) => None,
+        };
+        let description =
+            description.ok_or_else(|| format!("{sender} does not describe its module"))?;
+        Ok(description.waiting)
     }
 
     /// Returns each cluster's records of the messages that it has received. Leaves out a cluster whose query fails.

@@ -3,14 +3,13 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use quorate_admin_api::{ErrorBody, ErrorCode, SnapshotInfo, Status};
+use quorate_admin_api::{ErrorCode, SnapshotInfo, Status};
 use quorate_core::snapshot::checked_payload;
 use tokio::time::{Instant, sleep};
 
 use super::NodeSnapshot;
 use super::writer::{FinishError, SnapshotWriter, WrittenSnapshot};
 use crate::any_node::{ADMIN_HINT, NodeError, share_of_time};
-use crate::compat::is_too_old;
 use crate::survey::Survey;
 use crate::{AdminClient, CliError, Cluster, ErrorKind, Progress, RequestError, Result, Slug};
 
@@ -80,12 +79,8 @@ impl<W: SnapshotWriter> Download<'_, W> {
             survey.nodes.iter().map(|node| node.member.admin.clone()).collect();
         let try_node = async |node: AdminClient| {
             let surveyed = survey.nodes.iter().find(|other| other.member.admin == node.address);
-            let status = match &surveyed.expect("the address is from the survey").status {
-                Ok(status) => status,
-                Err(error) => return Err(NodeError::from(error.clone())),
-            };
-            if is_old_node(status) && !self.stale {
-                confirm_old_leader(&node).await?;
+            if let Err(error) = &surveyed.expect("the address is from the survey").status {
+                return Err(NodeError::from(error.clone()));
             }
             self.save_from(node).await
         };
@@ -139,37 +134,9 @@ struct Preference {
 impl Preference {
     fn of(status: &Status) -> Self {
         Self {
-            is_confirmed_leader: !is_old_node(status) && status.leader == Some(status.node_id),
+            is_confirmed_leader: status.leader == Some(status.node_id),
             applied_index: status.applied_index,
         }
-    }
-}
-
-/// Returns true for a node of 0.1.1 or older. It calls itself the leader even if it is cut off, and does not ask a
-/// majority before a snapshot.
-fn is_old_node(status: &Status) -> bool {
-    status.health.is_none()
-}
-
-/// Checks that an old node still leads, by asking it for the members. A node of 0.1.1 answers this request only after
-/// a majority has confirmed its leadership. A node that does not even know the request is too old for this check.
-async fn confirm_old_leader(node: &AdminClient) -> Result<(), NodeError> {
-    match node.members().await {
-        Ok(_) => Ok(()),
-        Err(RequestError::Refused(_, error)) if is_too_old(&error) => {
-            let text = "the node is too old to confirm that its data is current";
-            let error = CliError::refused(Slug::NodeTooOld, text).hint("add --stale");
-            Err(NodeError::Final(error))
-        }
-        // The request has timed out, probably because the node is still waiting for its majority.
-        Err(RequestError::NoAnswer(why)) => Err(NodeError::Refused(ErrorBody {
-            code: Slug::NoLeader.text().to_owned(),
-            message: format!("no majority confirms that its data is current: {why}"),
-            hint: None,
-            leader: None,
-            objections: Vec::new(),
-        })),
-        Err(error) => Err(try_next(error)),
     }
 }
 
