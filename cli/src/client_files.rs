@@ -53,11 +53,11 @@ fn check_runtime_path(runtime: &Path, client: &Path) -> Result<()> {
             .hint("choose another name with `quorate generate --runtime`"));
     }
     let old = match fs::read(runtime) {
-        Ok(old) => old,
+        Ok(old) => quorate_runtime::text::decode_lossy(&old),
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
         Err(error) => return Err(CliError::host(format!("cannot read {name}: {error}"))),
     };
-    if old.trim_ascii().is_empty() || is_runtime_file(&String::from_utf8_lossy(&old)) {
+    if old.trim().is_empty() || is_runtime_file(&old) {
         return Ok(());
     }
     Err(CliError::input(format!("{name} is not a generated runtime, so it is not replaced"))

@@ -63,7 +63,8 @@ impl GenerateArgs {
     fn client_options(&self) -> Result<ClientOptions> {
         let language = self.language.into();
         let existing = self.out.as_deref().filter(|out| out.is_file());
-        let existing = existing.and_then(|out| fs::read_to_string(out).ok()).unwrap_or_default();
+        let existing = existing.and_then(|out| fs::read(out).ok()).unwrap_or_default();
+        let existing = quorate_runtime::text::decode_lossy(&existing);
         let runtime = match &self.runtime {
             Some(_) if self.out.as_deref() == Some(Path::new("-")) => {
                 return Err(CliError::input("--runtime needs a file as --out"));

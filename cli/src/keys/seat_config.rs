@@ -25,8 +25,6 @@ impl SeatConfig {
     }
 
     fn from_text(original: &str, seat: u64, host: &Host) -> Result<Self, String> {
-        let byte_order_mark = '\u{feff}';
-        let original = original.trim_start_matches(byte_order_mark);
         let mut config = toml::from_str::<Table>(original).map_err(|error| error.to_string())?;
 
         let node = table(&mut config, "node")?;

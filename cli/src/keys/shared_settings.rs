@@ -28,10 +28,8 @@ impl SharedSettings {
         let invalid =
             |error: toml::de::Error| CliError::input(format!("{}: {error}", original.display()));
         let text = read(original)?;
-        let byte_order_mark = '\u{feff}';
-        let text = text.trim_start_matches(byte_order_mark);
-        let config: Config = toml::from_str(text).map_err(invalid)?;
-        let mut tables: Table = toml::from_str(text).map_err(invalid)?;
+        let config: Config = toml::from_str(&text).map_err(invalid)?;
+        let mut tables: Table = toml::from_str(&text).map_err(invalid)?;
         tables.retain(|name, _| SHARED_TABLES.contains(&name));
 
         // An absolute path is one on the hosts, and stays as it is.

@@ -22,14 +22,14 @@ pub(crate) fn read_file(path: &Path, bytes_max: u64) -> Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Like [`read_file`], for a text file. Refuses bytes that are not UTF-8.
+/// Like [`read_file`], for a text file. Refuses bytes that are not text.
 pub(crate) fn read_text(path: &Path, bytes_max: u64) -> Result<String> {
     decode(path, &read_file(path, bytes_max)?)
 }
 
 /// Decodes the bytes of the text file at `path`.
 pub(crate) fn decode(path: &Path, bytes: &[u8]) -> Result<String> {
-    quorate_protocol::text::decode(bytes).map_err(|problem| {
+    quorate_runtime::text::decode(bytes).map_err(|problem| {
         CliError::input(format!("{} is {problem}", name(path))).hint("save the file as UTF-8")
     })
 }

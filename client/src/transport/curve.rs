@@ -74,9 +74,11 @@ fn read_key<K: std::str::FromStr<Err = KeyError>>(
     }
 }
 
+/// Reads a file with keys, in UTF-8 or UTF-16. This is done by hand, because each project would have to compile a library
+/// for encodings. Keys are ASCII, so the encodings differ only in zeros and byte order marks.
 fn read_text(path: &Path) -> io::Result<String> {
-    let bytes = fs::read(path)?;
-    text::decode(&bytes).map_err(|problem| io::Error::new(io::ErrorKind::InvalidData, problem))
+    let ascii = fs::read(path)?.into_iter().filter(|byte| byte.is_ascii() && *byte != 0);
+    Ok(text::normalize(&ascii.map(char::from).collect::<String>()))
 }
 
 impl Transport for CurveTransport {
@@ -190,7 +192,10 @@ mod tests {
         let directory = std::env::temp_dir().join(format!("quorate-keys-{}", std::process::id()));
         fs::create_dir(&directory).unwrap();
         let cluster_key = SecretKey::generate().public_key();
-        fs::write(directory.join("cluster.pub"), format!("{cluster_key}\n")).unwrap();
+        // Windows PowerShell writes UTF-16.
+        let saved = format!("\u{feff}{cluster_key}\r\n");
+        let saved: Vec<u8> = saved.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        fs::write(directory.join("cluster.pub"), saved).unwrap();
         // Read the directory with `curve.key` missing, invalid and valid. The checks follow after the cleanup.
         let missing = CurveTransport::from_folder(&directory).unwrap_err();
         fs::write(directory.join("curve.key"), "not a key").unwrap();

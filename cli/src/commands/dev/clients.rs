@@ -38,8 +38,8 @@ fn write_client(file: &Path, schema: &Schema, has_separate_runtime: bool) -> Res
     let name = file.display();
     let failed = |error| CliError::host(format!("cannot write {name}: {error}"));
     let mut language = language_of(file)?;
-    let old = match fs::read_to_string(file) {
-        Ok(old) => old,
+    let old = match fs::read(file) {
+        Ok(old) => quorate_runtime::text::decode_lossy(&old),
         Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
         Err(error) => return Err(failed(error)),
     };

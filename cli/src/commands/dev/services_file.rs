@@ -18,7 +18,7 @@ const HEADER: &str = "# Written by `quorate dev`, which replaces this file at ea
 pub(super) fn choose_path(options: &GlobalArgs) -> Result<PathBuf> {
     let path = options.services.clone().unwrap_or_else(|| FILE_NAME.into());
     let may_write = match fs::read(&path) {
-        Ok(content) => content.starts_with(HEADER.as_bytes()),
+        Ok(content) => quorate_runtime::text::decode_lossy(&content).starts_with(HEADER),
         Err(error) => error.kind() == ErrorKind::NotFound,
     };
     if may_write {

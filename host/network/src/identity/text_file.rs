@@ -47,7 +47,7 @@ pub(super) fn read(
     if bytes.len() as u64 > FILE_BYTES_MAX {
         return Err(fail(format!("longer than {FILE_BYTES_MAX} bytes"), GENERATE_AGAIN));
     }
-    let text = quorate_protocol::text::decode(&bytes)
+    let text = quorate_runtime::text::decode(&bytes)
         .map_err(|problem| fail(format!("the file is {problem}"), "save the file as UTF-8"))?;
     // A PEM file that was pasted may be indented.
     Ok(text.lines().flat_map(|line| [line.trim(), "\n"]).collect())

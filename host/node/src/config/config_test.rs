@@ -225,6 +225,14 @@ fn key_without_a_default_and_with_one_underscore_gives_a_warning() {
 }
 
 #[test]
+fn file_from_powershell_is_read() {
+    let text = "\u{feff}[node]\r\nname = \"north\"\r\n";
+    let utf_16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let expected = load_text(b"[node]\nname = \"north\"\n", &[]).unwrap().config.node.name;
+    assert_eq!(load_text(&utf_16, &[]).unwrap().config.node.name, expected);
+}
+
+#[test]
 fn files_that_cannot_be_read_are_refused() {
     let huge = vec![b'#'; 1 << 20];
     let error = load_text(&huge, &[]).unwrap_err();

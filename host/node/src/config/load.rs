@@ -276,11 +276,8 @@ fn read(path: &Path) -> Result<String, Error> {
         let message = format!("{shown} is longer than {} KiB", FILE_BYTES_MAX >> 10);
         return Err(fail(message, "this does not look like a configuration file"));
     }
-    quorate_protocol::text::decode(&bytes).map_err(|problem| {
-        // Name the line of the first byte that is not UTF-8.
-        let valid = bytes.utf8_chunks().next().map_or("", |chunk| chunk.valid());
-        let line = valid.matches('\n').count() + 1;
-        fail(format!("{shown}:{line}: {problem}"), "save the file as UTF-8")
+    quorate_runtime::text::decode(&bytes).map_err(|problem| {
+        fail(format!("{shown}:{}: {problem}", problem.line), "save the file as UTF-8")
     })
 }
 

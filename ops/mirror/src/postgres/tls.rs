@@ -1,11 +1,13 @@
 //! Checks the certificate of PostgreSQL as libpq does for each `sslmode`.
 
-use std::path::Path;
+use std::fs;
 use std::sync::Arc;
 
+use quorate_runtime::text;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
+use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{
@@ -65,16 +67,23 @@ pub(super) fn configure(
 }
 
 fn read_authorities(file: &str) -> Result<Authorities, String> {
-    let found = match file {
-        SYSTEM => rustls_native_certs::load_native_certs(),
-        file => rustls_native_certs::load_certs_from_paths(Some(Path::new(file)), None),
+    let certificates = match file {
+        SYSTEM => rustls_native_certs::load_native_certs().certs,
+        file => {
+            let bytes = fs::read(file).map_err(|error| {
+                format!("cannot read any certificate from sslrootcert={file}: {error}")
+            })?;
+            CertificateDer::pem_slice_iter(text::decode_lossy(&bytes).as_bytes())
+                .flatten()
+                .collect()
+        }
     };
     let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(found.certs.iter().cloned());
+    roots.add_parsable_certificates(certificates.iter().cloned());
     if roots.is_empty() {
         return Err(format!("cannot read any certificate from sslrootcert={file}"));
     }
-    Ok(Authorities { roots, certificates: found.certs })
+    Ok(Authorities { roots, certificates })
 }
 
 #[derive(Debug)]

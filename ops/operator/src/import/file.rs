@@ -221,7 +221,7 @@ mod tests {
             // The limit of a line is 16 MiB.
             (long("1").as_bytes(), "is longer than 16"),
             (b"\x1f\x8b\x08\0\0\0\0\0", "is compressed with gzip"),
-            (b"\xff\xfe1\0\n\0", "is UTF-16"),
+            (b"1\0\n\0", "is not UTF-8"),
             (b"1\n\"caf\xe9\"", "line 2 of"),
             (b"# nothing\n", "has no command"),
         ] {

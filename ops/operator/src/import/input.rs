@@ -6,8 +6,6 @@ use std::fs::File;
 use std::io::{self, BufRead, Read};
 use std::path::{Path, PathBuf};
 
-use quorate_protocol::text::{is_utf_16, without_byte_order_mark};
-
 use super::json_values::{JsonError, JsonValue, JsonValues};
 use super::line_reader::{LineReader, UnchangedFile};
 use crate::{CliError, Result};
@@ -33,8 +31,6 @@ pub(super) struct Input {
     pub(super) name: String,
     /// The canonical path. `None` for a pipe.
     pub(super) path: Option<PathBuf>,
-    /// The length of the byte order mark, or 0.
-    mark_bytes: usize,
     /// Fails every read once the file on disk has changed.
     file: UnchangedFile,
 }
@@ -61,10 +57,12 @@ impl Input {
         Self::new(copy, name, None)
     }
 
-    /// Refuses compressed files and UTF-16. An error about their first line would not help the user.
+    /// Refuses compressed files, and others that are not text. An error about their first line would not help the user.
     fn new(file: File, name: String, path: Option<PathBuf>) -> Result<Self> {
         let file = UnchangedFile::new(file).map_err(|error| unreadable(&name, &error))?;
-        let start = file.first_bytes(START_BYTES).map_err(|error| unreadable(&name, &error))?;
+        let input = Self { name, path, file };
+        let name = &input.name;
+        let start = input.start()?;
         if let Some((_, program)) = COMPRESSED.iter().find(|(magic, _)| start.starts_with(magic)) {
             let text = format!("{name} is compressed with {program}");
             let hint = match *program {
@@ -73,18 +71,19 @@ impl Input {
             };
             return Err(CliError::input(text).hint(hint));
         }
-        if is_utf_16(&start) {
-            return Err(CliError::input(format!("{name} is UTF-16, not UTF-8")).hint(UTF_8_HINT));
+        // UTF-16 without its mark looks like this. Further on, a cell may have any bytes.
+        if start.iter().take(2).any(|byte| *byte == 0) {
+            return Err(CliError::input(format!("{name} is not UTF-8")).hint(UTF_8_HINT));
         }
-        let mark_bytes = start.len() - without_byte_order_mark(&start).len();
-        Ok(Self { name, path, mark_bytes, file })
+        Ok(input)
     }
 
-    /// Returns the beginning of the *text*, which follows the byte order mark.
+    /// Returns the beginning of the [text](UnchangedFile::text).
     pub(super) fn start(&self) -> Result<Vec<u8>> {
-        let start =
-            self.file.first_bytes(START_BYTES).map_err(|error| unreadable(&self.name, &error))?;
-        Ok(without_byte_order_mark(&start).to_vec())
+        let mut start = Vec::new();
+        let read = self.file.text().take(START_BYTES).read_to_end(&mut start);
+        read.map_err(|error| unreadable(&self.name, &error))?;
+        Ok(start)
     }
 
     /// Returns `[` or `{` if the text begins with it, after any comments. In a file that is named as CSV, that is a title.
@@ -93,13 +92,16 @@ impl Input {
         if ["csv", "tsv"].iter().any(|table| extension.eq_ignore_ascii_case(table)) {
             return Ok(None);
         }
-        let first = JsonValues::new(self.text_from(0), false).skip_space();
+        let first = JsonValues::new(self.file.text(), false).skip_space();
         let first = first.map_err(|error| unreadable(&self.name, &error))?;
         Ok(first.filter(|byte| matches!(byte, b'[' | b'{')))
     }
 
-    pub(super) fn text_from(&self, offset: usize) -> impl BufRead + Send {
-        self.file.bytes_from((self.mark_bytes + offset) as u64)
+    pub(super) fn text_from(&self, offset: usize) -> Result<impl BufRead + Send> {
+        let mut text = self.file.text();
+        let skipped = io::copy(&mut text.by_ref().take(offset as u64), &mut io::sink());
+        skipped.map_err(|error| unreadable(&self.name, &error))?;
+        Ok(text)
     }
 
     pub(super) fn lines(&self) -> LineReader<'_> {
@@ -107,7 +109,7 @@ impl Input {
     }
 
     pub(super) fn json_values(&self, is_array: bool) -> Items<'_, JsonValue> {
-        let mut values = JsonValues::new(self.text_from(0), is_array);
+        let mut values = JsonValues::new(self.file.text(), is_array);
         until_end(move || {
             values.next_value().map_err(|error| match error {
                 JsonError::Io(error) => unreadable(&self.name, &error),

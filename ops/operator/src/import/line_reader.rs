@@ -6,6 +6,8 @@ use std::io::{self, BufRead, BufReader, Read};
 use std::os::unix::fs::FileExt as _;
 use std::time::SystemTime;
 
+use encoding_rs_io::{DecodeReaderBytes, DecodeReaderBytesBuilder};
+
 /// 16 MiB, which is more than any cluster accepts in a command.
 pub(super) const LINE_BYTES_MAX: usize = 16 << 20;
 pub(super) const BUFFER_BYTES: usize = 256 << 10;
@@ -36,28 +38,24 @@ impl UnchangedFile {
         Ok(Self { file, original })
     }
 
-    /// Returns the first `count` bytes, or fewer if the file is shorter.
-    pub(super) fn first_bytes(&self, count: u64) -> io::Result<Vec<u8>> {
-        let mut bytes = Vec::new();
-        ByteReader { source: self, position: 0 }.take(count).read_to_end(&mut bytes)?;
-        Ok(bytes)
-    }
-
-    /// Returns a new reader, which begins at the byte `position`.
-    pub(super) fn bytes_from(&self, position: u64) -> impl BufRead + Send {
-        BufReader::with_capacity(BUFFER_BYTES, ByteReader { source: self, position })
+    /// Returns a new reader of the *text*, which follows the byte order mark. It converts UTF-16 to UTF-8. All other bytes
+    /// stay as they are, so that an error can name the cell that is not UTF-8.
+    pub(super) fn text(&self) -> TextReader<'_> {
+        let bytes = ByteReader { source: self, position: 0 };
+        let text = DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(bytes);
+        BufReader::with_capacity(BUFFER_BYTES, text)
     }
 
     /// Returns a new reader, which is positioned before the first line.
     pub(super) fn lines(&self) -> LineReader<'_> {
-        let bytes = ByteReader { source: self, position: 0 };
-        let reader = BufReader::with_capacity(BUFFER_BYTES, bytes);
-        LineReader { reader, line: Vec::new(), number: 0 }
+        LineReader { reader: self.text(), line: Vec::new(), number: 0 }
     }
 }
 
+pub(super) type TextReader<'a> = BufReader<DecodeReaderBytes<ByteReader<'a>, Vec<u8>>>;
+
 /// Has its own position, so that readers of the same file do not disturb each other.
-struct ByteReader<'a> {
+pub(super) struct ByteReader<'a> {
     source: &'a UnchangedFile,
     position: u64,
 }
@@ -77,7 +75,7 @@ impl Read for ByteReader<'_> {
 
 /// Splits at LF, CRLF and CR, as [`quorate_protocol::text::normalize`] does.
 pub(super) struct LineReader<'a> {
-    reader: BufReader<ByteReader<'a>>,
+    reader: TextReader<'a>,
     line: Vec<u8>,
     number: usize,
 }

@@ -118,11 +118,11 @@ enum Layout {
 }
 
 impl Layout {
-    fn survey(&self, input: &Input, options: &RowOptions) -> Evidence {
-        match self {
+    fn survey(&self, input: &Input, options: &RowOptions) -> Result<Evidence> {
+        Ok(match self {
             Self::Csv { fields, header } => {
                 let table = Table { name: &input.name, fields, options };
-                let text = input.text_from(header.offset);
+                let text = input.text_from(header.offset)?;
                 TableRows::new(table, header, Evidence::default(), text).survey()
             }
             Self::Json { argument, is_array } if argument.has_fractions() => {
@@ -134,7 +134,7 @@ impl Layout {
                 Evidence { marks: values.marks, ..Evidence::default() }
             }
             Self::Json { .. } => Evidence::default(),
-        }
+        })
     }
 }
 
@@ -167,7 +167,7 @@ impl Rows {
             }
             (argument, bracket) => Layout::Json { argument, is_array: bracket == Some(b'[') },
         };
-        let evidence = layout.survey(input, &options);
+        let evidence = layout.survey(input, &options)?;
         Ok(Self { options, layout, evidence })
     }
 
@@ -185,7 +185,10 @@ impl Rows {
         match &self.layout {
             Layout::Csv { fields, header } => {
                 let table = Table { name: &input.name, fields, options };
-                let text = input.text_from(header.offset);
+                let text = match input.text_from(header.offset) {
+                    Ok(text) => text,
+                    Err(error) => return Box::new(std::iter::once(Err(error))),
+                };
                 let mut rows = TableRows::new(table, header, self.evidence.clone(), text);
                 until_end(move || {
                     rows.next_row()?.map(|(line, row)| self.command(line, &row)).transpose()

@@ -2,11 +2,15 @@
 //!
 //! A header may contain a credential, so no error repeats its value.
 
+use std::path::Path;
+
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 
 use crate::error::{CliError, Result};
+use crate::terminal::input::read_text;
 
-const BYTE_ORDER_MARK: char = '\u{feff}';
+/// Maximum size of a file with headers.
+const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// The worker sets these headers itself, and the user cannot replace them.
 const OWN_HEADERS: [&str; 8] = [
@@ -25,9 +29,7 @@ pub(super) fn read_headers(arguments: &[String]) -> Result<HeaderMap> {
     let mut headers = HeaderMap::new();
     for argument in arguments {
         let text = read_argument(argument)?;
-        // Editors on Windows may begin a file with a byte order mark.
-        let text = text.trim_start_matches(BYTE_ORDER_MARK).trim();
-        if text.is_empty() {
+        if text.trim().is_empty() {
             return Err(CliError::input("--header is empty"));
         }
         for line in text.lines().filter(|line| !line.trim().is_empty()) {
@@ -47,8 +49,7 @@ pub(super) fn read_headers(arguments: &[String]) -> Result<HeaderMap> {
 /// Returns the content of the file for `@FILE`, and otherwise the argument itself.
 fn read_argument(argument: &str) -> Result<String> {
     let Some(path) = argument.strip_prefix('@') else { return Ok(argument.to_owned()) };
-    std::fs::read_to_string(path)
-        .map_err(|error| CliError::input(format!("cannot read {path}: {error}")))
+    read_text(Path::new(path), FILE_BYTES_MAX)
 }
 
 fn parse_header(line: &str) -> Option<(HeaderName, HeaderValue)> {

@@ -383,6 +383,20 @@ fn json_has_an_array_or_lines() {
 }
 
 #[test]
+fn file_in_utf_16_has_the_rows_of_a_file_in_utf_8() {
+    // The rows fill several buffers.
+    let rows: String = (1..20_000).map(|id| format!("{id},Zoë 🦀\r\n")).collect();
+    for text in [&*format!("Gäste\r\nid,fullName\r\n{rows}"), r#"[{"id":1,"fullName":"Zoë"}]"#] {
+        let expected = read(&people(), text).unwrap();
+        for to_bytes in [u16::to_le_bytes, u16::to_be_bytes] {
+            let saved: Vec<u8> =
+                format!("\u{feff}{text}").encode_utf16().flat_map(to_bytes).collect();
+            assert!(read(&people(), saved).unwrap() == expected);
+        }
+    }
+}
+
+#[test]
 fn wrong_file_is_refused_with_its_line() {
     for (file, cause) in [
         (&b""[..], "FILE is empty"),
@@ -405,7 +419,7 @@ fn wrong_file_is_refused_with_its_line() {
             b"id,fullName\n1,caf\xe9\n",
             "line 2 of FILE, column 2 (\"fullName\"): \"caf\u{fffd}\" is not UTF-8",
         ),
-        (b"\xff\xfei\0d\0", "FILE is UTF-16"),
+        (b"i\0d\0", "FILE is not UTF-8"),
         (
             b"[\n{\"id\":1.5,\"fullName\":\"a\"}]",
             "line 2 of FILE, item 1, at \"id\": 1.5 is not an integer",
