@@ -265,6 +265,7 @@ async fn mistake_in_a_variable_is_named() {
         "AWS_TIMEOUT=soon",
         "AWS_CA_BUNDLE=%/token",
         "HTTPS_PROXY=ftp://@",
+        "HTTP_PROXY=http://@:1",
     ] {
         let error = server.bucket(variable).unwrap_err();
         assert!(error.contains(variable.split_once('=').unwrap().0), "{variable}: {error}");
@@ -315,6 +316,17 @@ async fn proxy_carries_all_requests_but_those_to_this_host() {
     server
         .requests_of_get(&format!("{KEYS} http_proxy=http://{BEHIND_PROXY} NO_PROXY=127.0.0.1"))
         .await;
+}
+
+#[tokio::test]
+async fn authorities_may_be_in_utf_16_and_beside_a_damaged_one() {
+    let server = Server::start().await;
+    let pem = std::fs::read_to_string(server.directory.path().join("keys/ca.crt")).unwrap();
+    let text = format!("\u{feff}{pem}-----BEGIN CERTIFICATE-----\nAA").replace('\n', "\r\n");
+    let utf_16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    std::fs::write(server.directory.path().join("saved.crt"), utf_16).unwrap();
+    let tunnel = format!("AWS_ENDPOINT_URL=https://{BEHIND_PROXY} https_proxy=@");
+    server.requests_of_get(&format!("{KEYS} {tunnel} AWS_CA_BUNDLE=%/saved.crt")).await;
 }
 
 #[tokio::test]

@@ -149,7 +149,8 @@ impl Connector {
             .header(CONTENT_TYPE, "application/json")
             .body(body)
             .map_err(|error| RequestError::NotSent(error.to_string()))?;
-        match outbound::exchange(stream, request, RESPONSE_BYTES_MAX).await {
+        let receive = |response| outbound::receive(response, RESPONSE_BYTES_MAX);
+        match outbound::exchange(stream, request, receive).await {
             Ok(response) => Ok((response.status(), response.into_body())),
             Err(error) => Err(self.classify(&error)),
         }

@@ -10,9 +10,9 @@ use std::{fmt, io};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use http_body_util::Empty;
+use hyper::body::Incoming;
 use hyper::header::{CONNECTION, HOST, UPGRADE};
-use hyper::{Method, Request, StatusCode};
+use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use quorate_client::{NodeConnection, Transport, TransportError};
 use quorate_network::outbound::{self, AnyError};
@@ -85,25 +85,17 @@ async fn request_tunnel(
         .header(HOST, via)
         .header(CONNECTION, "upgrade")
         .header(UPGRADE, TUNNEL_PROTOCOL)
-        .body(Empty::<Bytes>::new())?;
-    let (mut sender, connection) =
-        hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    let exchange = async move {
-        let response = sender.send_request(request).await?;
+        .body(Bytes::new())?;
+    let read = |response: Response<Incoming>| async move {
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
             let response = outbound::receive(response, REFUSAL_BYTES_MAX).await?;
             let refusal = RequestError::from_response(response.status(), response.body());
             return Ok(Answer::Refused(refusal));
         }
         let tunnel = TokioIo::new(hyper::upgrade::on(response).await?);
-        Ok::<_, AnyError>(Answer::Opened(Box::new(tunnel)))
+        Ok(Answer::Opened(Box::new(tunnel)))
     };
-    match tokio::join!(exchange, connection.with_upgrades()) {
-        // hyper drives the socket in `connection`, so it must run beside the exchange. If these two futures both fail,
-        // the error of the connection has the cause.
-        (Err(_), Err(cause)) => Err(cause.into()),
-        (answer, _) => answer,
-    }
+    outbound::exchange(stream, request, read).await
 }
 
 /// Connects to client endpoints through tunnels.

@@ -11,7 +11,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use hyper::header::{HeaderMap, RETRY_AFTER};
 use hyper::{Request, StatusCode, Uri};
-use quorate_network::outbound::{AnyError, Connector, exchange_with, receive};
+use quorate_network::outbound::{AnyError, Authorities, receive, send};
+use quorate_runtime::error_chain::ErrorChain;
+use reqwest::Client;
 use ring::hmac;
 use tokio::sync::watch;
 
@@ -19,7 +21,7 @@ use self::headers::read_headers;
 use self::signing::{secrets_from_environment, signatures};
 use super::job::Job;
 use super::outcome::WorkResult;
-use crate::error::Result;
+use crate::error::{CliError, Result};
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
@@ -32,7 +34,7 @@ pub(super) struct Webhook {
     secrets: Vec<hmac::Key>,
     /// From `--header`.
     headers: HeaderMap,
-    connector: Connector,
+    client: Client,
     /// Time to connect, send the request, and receive the whole response.
     timeout: Duration,
 }
@@ -64,7 +66,10 @@ impl Webhook {
         let headers = read_headers(header_arguments)?;
         let secrets = secrets_from_environment()?;
         let timeout = time_limit.unwrap_or(DEFAULT_TIMEOUT);
-        Ok(Self { url, secrets, headers, connector: Connector::with_system_authorities(), timeout })
+        // Each request gets a new connection. The receiver may just be closing an idle one, which would cost an attempt.
+        let client = Authorities::of_system().client_builder().pool_max_idle_per_host(0).build();
+        let client = client.map_err(|error| CliError::host(ErrorChain(&error).to_string()))?;
+        Ok(Self { url, secrets, headers, client, timeout })
     }
 
     /// Sends a job once.
@@ -74,7 +79,7 @@ impl Webhook {
     pub(super) async fn post(&self, job: &Job, mut stopped: watch::Receiver<()>) -> WorkResult {
         let mut head = None;
         let body = match tokio::time::timeout(self.timeout, self.send(job, &mut head)).await {
-            Ok(body) => body.map_err(|error| error.to_string()),
+            Ok(body) => body.map_err(|error| ErrorChain(&*error).to_string()),
             Err(_) => Err(format!("no response within {:?}", self.timeout)),
         };
         let Some(ResponseHead { status, retry_after }) = head else {
@@ -110,16 +115,13 @@ impl Webhook {
             .header("webhook-id", key)
             .header("webhook-timestamp", timestamp)
             .header("webhook-signature", signatures(&self.secrets, key, timestamp, body))
-            .body(Bytes::from(body.to_owned()))?;
+            .body(body.to_owned().into())?;
         request.headers_mut().extend(self.headers.clone());
 
-        let stream = self.connector.connect(&self.url).await?;
-        let response = exchange_with(stream, request, |response| {
-            let retry_after = read_retry_after(response.headers());
-            *head = Some(ResponseHead { status: response.status(), retry_after });
-            receive(response, RESPONSE_BYTES_MAX)
-        });
-        Ok(response.await?.into_body())
+        let response = send(&self.client, request).await?;
+        let retry_after = read_retry_after(response.headers());
+        *head = Some(ResponseHead { status: response.status(), retry_after });
+        Ok(receive(response, RESPONSE_BYTES_MAX).await?.into_body())
     }
 }
 
@@ -196,7 +198,9 @@ mod tests {
     #[test]
     fn headers_come_from_arguments_and_from_files_of_windows() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(&file, "\u{feff}Authorization: Bearer a:b\r\n\r\nX-Shop: 1\r\n").unwrap();
+        let text = "\u{feff}Authorization: Bearer a:b\r\n\r\nX-Shop: 1\r\n";
+        let utf_16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        std::fs::write(&file, utf_16).unwrap();
         let arguments = [format!("@{}", file.path().display()), "x-shop:2".to_owned()];
         let headers = read_headers(&arguments).unwrap();
         assert_eq!(headers["authorization"], "Bearer a:b");

@@ -12,12 +12,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Bytes;
-use axum::http::{Request, StatusCode, Uri, header};
+use axum::http::{Request, StatusCode, header};
 use jsonwebtoken::jwk::{Jwk, KeyOperations, PublicKeyUse};
 use jsonwebtoken::{Algorithm, DecodingKey};
-use quorate_network::outbound::{self, AnyError, Connector};
+use quorate_network::outbound::{self, AnyError, Authorities};
 use quorate_runtime::drive::{Driver, Instant};
+use quorate_runtime::error_chain::ErrorChain;
 use quorate_runtime::metrics::Metrics;
+use reqwest::{Client, Url};
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::sync::watch;
@@ -208,14 +210,14 @@ async fn load(provider: &Provider, driver: &Driver) -> Result<Vec<Key>, String> 
         let read = move || read_file(&file).map_err(|error| format!("{}: {error}", file.display()));
         return driver.blocking(read).await;
     }
-    let connector = driver.blocking(Connector::with_system_authorities).await;
-    let fetched =
-        tokio::time::timeout(FETCH_TIME_MAX, Box::pin(fetch(&connector, &provider.issuer)));
+    let authorities = driver.blocking(Authorities::of_system).await;
+    let client = authorities.client_builder().build().map_err(|error| error.to_string())?;
+    let fetched = tokio::time::timeout(FETCH_TIME_MAX, Box::pin(fetch(&client, &provider.issuer)));
     fetched.await.map_err(|_| format!("no answer in {FETCH_TIME_MAX:?}"))?
 }
 
 /// Fetches the discovery document of the provider, and then the key set that it names.
-async fn fetch(connector: &Connector, issuer: &str) -> Result<Vec<Key>, String> {
+async fn fetch(client: &Client, issuer: &str) -> Result<Vec<Key>, String> {
     #[derive(Deserialize)]
     struct Discovery {
         issuer: String,
@@ -225,7 +227,7 @@ async fn fetch(connector: &Connector, issuer: &str) -> Result<Vec<Key>, String> 
     let is_local = is_on_loopback(&parse_issuer(issuer)?);
     let download = async |url: &str| {
         let parsed = parse_url(url, is_local)?;
-        get(connector, parsed).await.map_err(|error| format!("{url}: {error}"))
+        get(client, &parsed).await.map_err(|error| format!("{url}: {}", ErrorChain(&*error)))
     };
     let url = format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'));
     let discovery: Discovery = serde_json::from_slice(&download(&url).await?)
@@ -240,11 +242,11 @@ async fn fetch(connector: &Connector, issuer: &str) -> Result<Vec<Key>, String> 
     parse_key_set(&download(url).await?).map_err(|error| format!("{url}: {error}"))
 }
 
-async fn get(connector: &Connector, url: Uri) -> Result<Bytes, AnyError> {
-    let stream = connector.connect(&url).await?;
-    let request = Request::get(url).header(header::ACCEPT, "application/json");
-    let request = request.header(header::USER_AGENT, "quorate").body(Bytes::new())?;
-    let response = outbound::exchange(stream, request, DOCUMENT_BYTES_MAX).await?;
+async fn get(client: &Client, url: &Url) -> Result<Bytes, AnyError> {
+    let request = Request::get(url.as_str()).header(header::ACCEPT, "application/json");
+    let request = request.header(header::USER_AGENT, "quorate").body(Bytes::new().into())?;
+    let response = outbound::send(client, request).await?;
+    let response = outbound::receive(response, DOCUMENT_BYTES_MAX).await?;
     match response.status() {
         StatusCode::OK => Ok(response.into_body()),
         status => Err(format!("status {status}").into()),
@@ -263,22 +265,22 @@ pub fn check_issuer(issuer: &str) -> Result<(), String> {
 }
 
 /// The operator has configured the issuer, so it may be on this host, without TLS.
-fn parse_issuer(issuer: &str) -> Result<Uri, String> {
+fn parse_issuer(issuer: &str) -> Result<Url, String> {
     parse_url(issuer, true)
 }
 
 /// Accepts `https`. With `allows_loopback`, also `http` on this host.
-fn parse_url(text: &str, allows_loopback: bool) -> Result<Uri, String> {
-    let url: Uri = text.parse().map_err(|_| format!("{text:?} is not a URL"))?;
-    match url.scheme_str() {
-        Some("https") => Ok(url),
-        Some("http") if allows_loopback && is_on_loopback(&url) => Ok(url),
+fn parse_url(text: &str, allows_loopback: bool) -> Result<Url, String> {
+    let url: Url = text.parse().map_err(|_| format!("{text:?} is not a URL"))?;
+    match url.scheme() {
+        "https" => Ok(url),
+        "http" if allows_loopback && is_on_loopback(&url) => Ok(url),
         _ => Err(format!("{text:?} does not begin with https://")),
     }
 }
 
-fn is_on_loopback(url: &Uri) -> bool {
-    let host = outbound::host(url);
+fn is_on_loopback(url: &Url) -> bool {
+    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
 }
 
@@ -299,7 +301,7 @@ fn read_file(file: &Path) -> Result<Vec<Key>, String> {
     File::open(file)
         .and_then(|file| file.take(DOCUMENT_BYTES_MAX as u64).read_to_end(&mut bytes))
         .map_err(|error| error.to_string())?;
-    let text = quorate_protocol::text::decode(&bytes)
+    let text = quorate_runtime::text::decode(&bytes)
         .map_err(|problem| format!("the file is {problem}"))?;
     parse_key_set(text.as_bytes())
 }

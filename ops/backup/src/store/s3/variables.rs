@@ -9,15 +9,14 @@
 //! through a proxy.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::Uri;
 use hyper::header::HeaderValue;
-use hyper_util::client::proxy::matcher::Matcher;
 use object_store::ClientOptions;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key};
-use quorate_network::outbound;
+use quorate_network::outbound::Authorities;
+use reqwest::{NoProxy, Proxy};
 
 use crate::store::http::Connector;
 
@@ -104,39 +103,45 @@ impl Variables {
 
     fn connector(&self) -> Result<Connector, String> {
         Ok(Connector {
-            tls: self.tls()?,
-            proxies: Arc::new(self.proxies()?),
+            authorities: self.authorities()?,
+            proxies: self.proxies()?,
             container_token: self.container_token()?,
         })
     }
 
-    fn tls(&self) -> Result<outbound::Connector, String> {
+    fn authorities(&self) -> Result<Authorities, String> {
+        let system = Authorities::of_system();
         let Some(Variable { name, value: file }) = self.first_of(&["AWS_CA_BUNDLE"]) else {
-            return Ok(outbound::Connector::with_system_authorities());
+            return Ok(system);
         };
-        outbound::Connector::with_authorities_in(file.as_ref())
+        system
+            .and_file(file.as_ref())
             .ok_or_else(|| format!("{name}: cannot read a certificate from {file}"))
     }
 
-    fn proxies(&self) -> Result<Matcher, String> {
-        let http = self.proxy_url("http_proxy", "HTTP_PROXY")?;
-        let https = self.proxy_url("https_proxy", "HTTPS_PROXY")?;
-        let excluded = self.first_of(&["AWS_PROXY_EXCLUDES", "no_proxy", "NO_PROXY"]);
-        let excluded_hosts = excluded.map_or("", |variable| variable.value);
-        Ok(Matcher::builder().http(http).https(https).no(excluded_hosts).build())
+    fn proxies(&self) -> Result<Vec<Proxy>, String> {
+        let http = self.proxy("http_proxy", "HTTP_PROXY", Proxy::http)?;
+        let https = self.proxy("https_proxy", "HTTPS_PROXY", Proxy::https)?;
+        Ok(http.into_iter().chain(https).collect())
     }
 
-    /// Returns the proxy for one URL scheme, given both spellings of its variable. An empty string means no proxy.
-    fn proxy_url(&self, lowercase: &'static str, uppercase: &'static str) -> Result<&str, String> {
+    /// Returns the proxy for one URL scheme, given both spellings of its variable.
+    fn proxy<'a>(
+        &'a self,
+        lowercase: &'static str,
+        uppercase: &'static str,
+        parse: fn(&'a str) -> reqwest::Result<Proxy>,
+    ) -> Result<Option<Proxy>, String> {
         let names = ["AWS_PROXY_URL", lowercase, uppercase, "all_proxy", "ALL_PROXY"];
-        let Some(Variable { name, value: url }) = self.first_of(&names) else { return Ok("") };
-        // A matcher silently ignores a URL that it cannot parse, so try it out.
-        let matcher = Matcher::builder().all(url).build();
-        if matcher.intercept(&Uri::from_static("https://any")).is_none() {
-            // The URL may contain a password, so it is not shown.
-            return Err(format!("{name} is not a URL like http://HOST:PORT"));
-        }
-        Ok(url)
+        let Some(Variable { name, value: url }) = self.first_of(&names) else { return Ok(None) };
+        // The URL may contain a password, so it is not shown.
+        let invalid = |_| format!("{name} is not a URL like http://HOST:PORT");
+        let excluded = self.first_of(&["AWS_PROXY_EXCLUDES", "no_proxy", "NO_PROXY"]);
+        let excluded = excluded.and_then(|hosts| NoProxy::from_string(hosts.value));
+        let proxy = parse(url).map_err(invalid)?.no_proxy(excluded);
+        // Only a client checks the scheme of its proxy.
+        Authorities::none().client_builder().proxy(proxy.clone()).build().map_err(invalid)?;
+        Ok(Some(proxy))
     }
 
     fn container_token(&self) -> Result<Option<HeaderValue>, String> {
