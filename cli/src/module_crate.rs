@@ -6,6 +6,7 @@
 mod build;
 mod cargo_run;
 mod checks;
+mod outline;
 mod outside_world;
 mod own_sources;
 mod profile;
@@ -170,10 +171,12 @@ impl ModuleCrate {
     /// A program can have only one of each, so a project that has its own keeps it.
     fn cfgs(&self) -> Vec<&'static str> {
         let mut cfgs = vec![r#"getrandom_backend="custom""#];
-        if !self.sources.mention(&["set_logger(", "set_boxed_logger("]) {
+        if !self.sources.has_name(|name| ["set_logger", "set_boxed_logger"].contains(&name)) {
             cfgs.push(r#"quorate_provides="log""#);
         }
-        if !self.sources.mention(&["register_custom_getrandom!", "fn __getrandom_"]) {
+        let is_backend =
+            |name: &str| name == "register_custom_getrandom" || name.starts_with("__getrandom_");
+        if !self.sources.has_name(is_backend) {
             cfgs.push(r#"quorate_provides="getrandom""#);
         }
         cfgs

@@ -7,6 +7,9 @@ use std::fs;
 use std::path::Path;
 
 use cargo_metadata::Metadata;
+use walkdir::WalkDir;
+
+use super::outline::Outline;
 
 /// Keeps `debug_assert!`, but not the checks of preconditions in `std`. Those would be compiled into all generic code.
 const ONLY_OWN_ASSERTIONS: [&str; 3] =
@@ -27,7 +30,7 @@ impl CheckArguments {
         Self::new(&manifest.unwrap_or_default(), || workspace_has_debug_code(metadata))
     }
 
-    /// `manifest` is the text of the workspace's `Cargo.toml`. `has_debug_code` tells whether any source mentions
+    /// `manifest` is the text of the workspace's `Cargo.toml`. `has_debug_code` tells whether any code uses
     /// `debug_assertions`. It reads all sources, so it is called only if the answer matters.
     fn new(manifest: &str, has_debug_code: impl FnOnce() -> bool) -> Self {
         let manifest = manifest.parse::<toml::Table>().unwrap_or_default();
@@ -55,22 +58,39 @@ impl CheckArguments {
 fn workspace_has_debug_code(metadata: &Metadata) -> bool {
     metadata.workspace_packages().iter().any(|member| {
         let Some(directory) = member.manifest_path.parent() else { return false };
-        mentions_debug_assertions(directory.join("src").as_std_path())
+        uses_debug_assertions(directory.join("src").as_std_path())
     })
 }
 
-/// Returns true if a file at or below `path` contains the word `debug_assertions`.
-fn mentions_debug_assertions(path: &Path) -> bool {
-    match fs::read_dir(path) {
-        Ok(entries) => entries.flatten().any(|entry| mentions_debug_assertions(&entry.path())),
-        // `path` is not a directory.
-        Err(_) => fs::read_to_string(path).is_ok_and(|text| text.contains("debug_assertions")),
-    }
+/// Returns true if the code in a file below `directory` has the identifier `debug_assertions`. Files with any extension
+/// count, because of `include!`.
+fn uses_debug_assertions(directory: &Path) -> bool {
+    const NAME: &str = "debug_assertions";
+    let entries = WalkDir::new(directory).follow_links(true).into_iter().flatten();
+    let mut texts = entries.filter_map(|entry| fs::read_to_string(entry.path()).ok());
+    // The search in the text spares most files the parser.
+    texts.any(|text| text.contains(NAME) && Outline::of(&text).names.contains(NAME))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_code_turns_debug_assertions_off() {
+        let directory = tempfile::tempdir().unwrap();
+        fs::create_dir(directory.path().join("inner")).unwrap();
+        for (source, expected) in [
+            ("// No debug_assertions here.\n/* cfg!(debug_assertions) */ fn a() {}", false),
+            (r#"const A: &str = "debug_assertions";"#, false),
+            ("#[cfg(debug_assertions)] fn a() {}", true),
+            ("#[cfg_attr(not(debug_assertions), inline)] fn a() {}", true),
+            ("fn a() { assert!(cfg!(debug_assertions)); }", true),
+        ] {
+            fs::write(directory.path().join("inner/a.rs"), source).unwrap();
+            assert_eq!(uses_debug_assertions(directory.path()), expected, "{source}");
+        }
+    }
 
     #[test]
     fn project_keeps_its_own_settings_and_its_code_for_debugging() {

@@ -1,14 +1,16 @@
 //! Searches the sources that a module's author has written, for code that behaves differently on a node.
 //!
-//! The search goes by lines, and only leads to warnings and to options of the build.
+//! The search only leads to warnings and to options of the build.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use cargo_metadata::{DependencyKind, Package};
+use walkdir::{DirEntry, WalkDir};
 
 use super::SDK;
+use super::outline::{Outline, Static, StaticKind};
 
 const PRINT_MACROS: [&str; 5] = ["print", "println", "eprint", "eprintln", "dbg"];
 /// The types of statics that build themselves at their first use.
@@ -21,14 +23,7 @@ const ONCE_TYPES: [&str; 2] = ["OnceLock", "OnceCell"];
 pub(super) struct OwnSources {
     /// The names of these crates, as paths in Rust have them.
     crates: Vec<String>,
-    texts: BTreeMap<PathBuf, String>,
-}
-
-/// A line that is compiled into the module.
-struct CodeLine<'a> {
-    file: &'a Path,
-    number: usize,
-    text: &'a str,
+    files: BTreeMap<PathBuf, Outline>,
 }
 
 impl OwnSources {
@@ -52,16 +47,16 @@ impl OwnSources {
     }
 
     fn add(&mut self, directory: &Path) {
-        for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
-            let path = entry.path();
-            // A library whose root is beside its manifest has these two directories among its sources.
-            let is_foreign = entry.file_name() == "target" || path.join("Cargo.toml").exists();
-            if entry.file_type().is_ok_and(|kind| kind.is_dir()) && !is_foreign {
-                self.add(&path);
-            } else if path.extension().is_some_and(|extension| extension == "rs")
-                && let Ok(text) = fs::read_to_string(&path)
+        // A library whose root is beside its manifest has these two directories among its sources.
+        let is_own = |entry: &DirEntry| {
+            entry.file_name() != "target" && !entry.path().join("Cargo.toml").exists()
+        };
+        for entry in WalkDir::new(directory).min_depth(1).into_iter().filter_entry(is_own).flatten()
+        {
+            if entry.path().extension().is_some_and(|extension| extension == "rs")
+                && let Ok(text) = fs::read_to_string(entry.path())
             {
-                self.texts.insert(path, text);
+                self.files.insert(entry.into_path(), Outline::of(&text));
             }
         }
     }
@@ -70,27 +65,36 @@ impl OwnSources {
         &self.crates
     }
 
-    /// Returns true if a line outside comments and tests has one of `words`.
-    pub(super) fn mention(&self, words: &[&str]) -> bool {
-        self.lines().any(|line| words.iter().any(|word| line.text.contains(word)))
+    /// Returns true if the code of the module has such an identifier.
+    pub(super) fn has_name(&self, is_wanted: impl Fn(&str) -> bool) -> bool {
+        self.files.values().flat_map(|outline| &outline.names).any(|name| is_wanted(name))
     }
 
     /// Returns the warnings about the files among `compiled`. Their paths are shown relative to `root`.
     pub(super) fn warnings(&self, compiled: &[PathBuf], root: &Path) -> Vec<String> {
-        let is_compiled = |file: &Path| {
-            compiled.iter().any(|compiled| compiled == file) && !file.ends_with("build.rs")
+        let files = || {
+            self.files
+                .iter()
+                .filter(|(file, _)| compiled.contains(file) && !file.ends_with("build.rs"))
         };
-        let lines: Vec<_> = self.lines().filter(|line| is_compiled(line.file)).collect();
-        let location = |line: &CodeLine<'_>| {
-            format!(
-                "{}:{}",
-                line.file.strip_prefix(root).unwrap_or(line.file).display(),
-                line.number
-            )
+        let location = |file: &Path, line: usize| {
+            format!("{}:{line}", file.strip_prefix(root).unwrap_or(file).display())
         };
-        let mut warnings = Vec::new();
+        let mut prints = Vec::new();
+        // The identifiers in the call of `constants!`, if there is one.
+        let mut constants = None;
+        for (file, outline) in files() {
+            for call in &outline.macro_calls {
+                if PRINT_MACROS.contains(&call.name.as_str()) {
+                    prints.push(location(file, call.line));
+                } else if call.name == "constants" {
+                    constants = Some(&call.names);
+                }
+            }
+        }
+        prints.dedup();
 
-        let prints: Vec<_> = lines.iter().filter(|line| prints(line.text)).map(location).collect();
+        let mut warnings = Vec::new();
         if !prints.is_empty() {
             warnings.push(format!(
                 "warning: a node drops the output of println! and dbg!, at {}\n  \
@@ -98,113 +102,49 @@ impl OwnSources {
                 prints.join(", ")
             ));
         }
-
-        let list = constants_list(&lines);
-        for line in &lines {
-            let Some(lazy) = LazyStatic::declared_in(line.text) else { continue };
-            // The list reaches any other static through some function, whose name says nothing about the static.
-            let is_prepared = list.as_ref().is_some_and(|list| {
-                !lazy.can_be_listed || words(list).any(|word| word == lazy.name)
-            });
-            if !is_prepared {
-                warnings.push(lazy.warning(&location(line)));
+        let lazy_types = self.with_aliases(&LAZY_TYPES);
+        let once_types = self.with_aliases(&ONCE_TYPES);
+        for (file, outline) in files() {
+            for Static { name, line, kind, is_in_function } in &outline.statics {
+                let can_be_listed = match kind {
+                    StaticKind::OfType(ty) if once_types.contains(ty.as_str()) => false,
+                    StaticKind::OfType(ty) if !lazy_types.contains(ty.as_str()) => continue,
+                    StaticKind::OfType(_) | StaticKind::Ref => !is_in_function,
+                };
+                // The list reaches any other static through some function, whose name says nothing about the static.
+                if !constants.is_some_and(|list| !can_be_listed || list.contains(name)) {
+                    warnings.push(lazy_warning(name, &location(file, *line), can_be_listed));
+                }
             }
         }
         warnings
     }
 
-    fn lines(&self) -> impl Iterator<Item = CodeLine<'_>> {
-        self.texts.iter().flat_map(|(file, text)| code_lines(file, text))
-    }
-}
-
-/// Returns the lines of a file without comments, and without the items that only tests or other targets have.
-fn code_lines<'a>(file: &'a Path, text: &'a str) -> Vec<CodeLine<'a>> {
-    let mut code = Vec::new();
-    let mut lines = (1..).zip(text.lines());
-    while let Some((number, text)) = lines.next() {
-        let trimmed = text.trim_start();
-        if ["#[cfg(test)]", "#[test]", "#[cfg(not(target_"]
-            .iter()
-            .any(|start| trimmed.starts_with(start))
-        {
-            // The item ends with the first `;` or `}` at the attribute's own depth.
-            let depth = indentation(text);
-            lines.find(|(_, text)| {
-                indentation(text) <= depth && text.trim_end().ends_with([';', '}'])
-            });
-        } else if !trimmed.starts_with("//") {
-            code.push(CodeLine { file, number, text });
-        }
-    }
-    code
-}
-
-fn indentation(line: &str) -> usize {
-    line.len() - line.trim_start().len()
-}
-
-fn words(text: &str) -> impl Iterator<Item = &str> {
-    text.split(|c: char| !c.is_alphanumeric() && c != '_').filter(|word| !word.is_empty())
-}
-
-fn prints(line: &str) -> bool {
-    let before_calls = line.match_indices("!(").map(|(position, _)| &line[..position]);
-    before_calls.filter_map(|before| words(before).last()).any(|name| PRINT_MACROS.contains(&name))
-}
-
-/// Returns the text of the call of `constants!`.
-fn constants_list(lines: &[CodeLine<'_>]) -> Option<String> {
-    let start = lines.iter().position(|line| line.text.contains("constants!"))?;
-    let mut list = String::new();
-    for line in &lines[start..] {
-        list += line.text;
-        list += "\n";
-        if indentation(line.text) <= indentation(lines[start].text)
-            && line.text.contains([';', '}'])
-        {
-            break;
-        }
-    }
-    Some(list)
-}
-
-struct LazyStatic<'a> {
-    name: &'a str,
-    /// False if only a function can build the static, or if it may be inside one.
-    can_be_listed: bool,
-}
-
-impl<'a> LazyStatic<'a> {
-    fn declared_in(line: &'a str) -> Option<Self> {
-        let (before_type, ty) = line.split_once(": ")?;
-        let head = words(before_type).skip_while(|word| ["pub", "crate", "super"].contains(word));
-        // Only the outermost type counts.
-        let ty = words(ty.split('<').next()?).last().unwrap_or_default();
-        match head.collect::<Vec<_>>()[..] {
-            ["static", "ref", name] => Some(Self { name, can_be_listed: indentation(line) <= 4 }),
-            ["static", name] if LAZY_TYPES.contains(&ty) => {
-                Some(Self { name, can_be_listed: indentation(line) == 0 })
+    /// Returns the names of `types`, and all other names that the sources give them.
+    fn with_aliases<'a>(&'a self, types: &[&'a str]) -> BTreeSet<&'a str> {
+        let mut names = BTreeSet::new();
+        let mut pending = types.to_vec();
+        while let Some(name) = pending.pop() {
+            if names.insert(name) {
+                let aliases = self.files.values().flat_map(|outline| &outline.aliases);
+                pending
+                    .extend(aliases.filter(|alias| alias.target == name).map(|alias| &*alias.name));
             }
-            ["static", name] if ONCE_TYPES.contains(&ty) => {
-                Some(Self { name, can_be_listed: false })
-            }
-            _ => None,
         }
+        names
     }
+}
 
-    fn warning(&self, location: &str) -> String {
-        let name = self.name;
-        let remedy = if self.can_be_listed {
-            format!("name it in `quorate_guest::constants!({name});`")
-        } else {
-            "call the function that uses it in `quorate_guest::constants!(..);`".to_owned()
-        };
-        format!(
-            "warning: the lazy static {name} at {location} is built again for each call\n  \
-             hint: to build it once, with the module, {remedy}"
-        )
-    }
+fn lazy_warning(name: &str, location: &str, can_be_listed: bool) -> String {
+    let remedy = if can_be_listed {
+        format!("name it in `quorate_guest::constants!({name});`")
+    } else {
+        "call the function that uses it in `quorate_guest::constants!(..);`".to_owned()
+    };
+    format!(
+        "warning: the lazy static {name} at {location} is built again for each call\n  \
+         hint: to build it once, with the module, {remedy}"
+    )
 }
 
 #[cfg(test)]
@@ -215,7 +155,7 @@ mod tests {
     fn warnings(text: &str) -> Vec<String> {
         let file = PathBuf::from("/mine/src/lib.rs");
         let sources =
-            OwnSources { crates: Vec::new(), texts: [(file.clone(), text.to_owned())].into() };
+            OwnSources { crates: Vec::new(), files: [(file.clone(), Outline::of(text))].into() };
         let warnings = sources.warnings(&[file], Path::new("/mine"));
         warnings.iter().map(|warning| warning.lines().next().unwrap().to_owned()).collect()
     }
@@ -228,6 +168,30 @@ mod tests {
         let expected =
             "warning: a node drops the output of println! and dbg!, at src/lib.rs:5, src/lib.rs:14";
         assert_eq!(warnings(text), [expected]);
+    }
+
+    #[test]
+    fn prints_are_found_with_any_brackets_but_not_in_strings_or_block_comments() {
+        let text = r#"fn a() {
+            /* println!("a");
+               dbg!(1); */
+            let b = "println!(b)";
+            println! { "{b}" }
+            let c = vec![dbg! (1); 2];
+        }"#;
+        let expected =
+            "warning: a node drops the output of println! and dbg!, at src/lib.rs:5, src/lib.rs:6";
+        assert_eq!(warnings(text), [expected]);
+    }
+
+    #[test]
+    fn lazy_static_is_found_behind_aliases() {
+        let text = "use std::sync::LazyLock as Late;\ntype Pattern = Late<Regex>;\n\
+                    static A:\n    Pattern = Late::new(a);";
+        assert_eq!(
+            warnings(text),
+            ["warning: the lazy static A at src/lib.rs:3 is built again for each call"]
+        );
     }
 
     #[test]
