@@ -204,10 +204,10 @@ fn cli_error(error: Error) -> CliError {
 
 /// docs/run/mirror.md lists these.
 fn metrics(status: &Status, driver: &Driver) -> MetricsPage {
-    let mut page = MetricsPage::new("quorate_mirror_");
+    let mut page = MetricsPage::new("quorate_mirror");
     page.age("lag_seconds", "Time for which the copy may lack commands.", status.lag(driver));
-    page.counter("loads_total", "Times that all rows were copied.", status.loads);
+    page.counter("loads", "Times that all rows were copied.", status.loads);
     let help = "Failed attempts to read a cluster or to use the database.";
-    page.counter("failures_total", help, status.failures);
+    page.counter("failures", help, status.failures);
     page
 }

@@ -4,19 +4,17 @@ mod status;
 
 use std::net::SocketAddr;
 
-use axum::Router;
-use axum::http::header::CONTENT_TYPE;
 use axum::routing::get;
 use clap::Args;
 use futures::future::join_all;
-use quorate_node::admin::{HttpServer, serve};
+use quorate_node::admin::HttpServer;
 use quorate_operator::GrowingService;
 use quorate_operator::relay::{Outboxes, Relay};
-use quorate_runtime::metrics::CLASSIC_CONTENT_TYPE;
 use tokio::sync::watch;
 
-use crate::error::{CliError, Exit, Result, Slug};
+use crate::error::{Exit, Result};
 use crate::local_node::runtime::driver;
+use crate::metrics_page::{listen, metrics_router};
 use crate::options::GlobalArgs;
 use crate::services::Services;
 use crate::terminal::signals::Signals;
@@ -68,14 +66,6 @@ async fn serve_metrics(
     address: SocketAddr,
     outboxes: watch::Receiver<Outboxes>,
 ) -> Result<HttpServer> {
-    let scrape = move || {
-        let text = status::metrics(&outboxes.borrow());
-        async { ([(CONTENT_TYPE, CLASSIC_CONTENT_TYPE)], text) }
-    };
-    let router = Router::new().route("/metrics", get(scrape)).route("/livez", get(async || "ok\n"));
-    // This server has no host name of its own, and no TLS.
-    serve(address, "", router, None, driver()?).await.map_err(|error| {
-        let text = format!("cannot listen on {address} (--listen): {error}");
-        CliError::refused(Slug::CannotListen, text)
-    })
+    let router = metrics_router(move || status::metrics(&outboxes.borrow()));
+    listen(address, "--listen", router.route("/livez", get(async || "ok\n")), &driver()?).await
 }

@@ -12,8 +12,9 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use prometheus_client::encoding::text::encode;
-use prometheus_client::encoding::{EncodeLabelSet, EncodeLabelValue, LabelValueEncoder};
+use prometheus_client::encoding::{
+    EncodeLabelSet, EncodeLabelValue, LabelValueEncoder, prometheus_text, text,
+};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -27,7 +28,7 @@ use crate::process::ProcessCollector;
 /// Media type of [`Metrics::encode`].
 pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 /// Media type of [`Metrics::encode_classic`].
-pub const CLASSIC_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+pub const CLASSIC_CONTENT_TYPE: &str = prometheus_text::CONTENT_TYPE;
 
 /// The lines that the log of this process has dropped. All nodes of a process share that log.
 pub static DROPPED_LOG_LINES: LazyLock<Counter> = LazyLock::new(Counter::default);
@@ -509,20 +510,13 @@ impl Metrics {
     /// Encodes all metrics as OpenMetrics text.
     pub fn encode(&self) -> String {
         let mut text = String::new();
-        encode(&mut text, &self.registry).expect("writing to a string cannot fail");
+        text::encode(&mut text, &self.registry).expect("writing to a string cannot fail");
         text
     }
 
-    /// Encodes all metrics in the older text format of Prometheus, by converting the OpenMetrics text.
-    ///
-    /// The samples are the same, and only the lines with `#` differ. For example, `# TYPE calls counter` becomes
-    /// `# TYPE calls_total counter`.
+    /// Encodes all metrics in the older text format of Prometheus.
     pub fn encode_classic(&self) -> String {
-        let text = self.encode();
-        let declared = text.lines().filter_map(|line| line.strip_prefix("# TYPE "));
-        let counters: Vec<&str> =
-            declared.filter_map(|declaration| declaration.strip_suffix(" counter")).collect();
-        text.lines().map(|line| classic_line(line, &counters)).collect()
+        classic_text(&self.registry)
     }
 
     /// Records the duration of a stage.
@@ -579,22 +573,11 @@ impl fmt::Debug for Metrics {
     }
 }
 
-/// Converts a line of OpenMetrics text to the older format, and ends it with a newline. `counters` has the names of all
-/// counters.
-fn classic_line(line: &str, counters: &[&str]) -> String {
-    // A declaration has the form `# KEYWORD NAME REST`, where the keyword is `HELP` or `TYPE`.
-    let words: Vec<&str> = line.splitn(4, ' ').collect();
-    match words[..] {
-        ["#", "EOF"] => String::new(),
-        // `quorate_build` has the type `info`, which the older format lacks, so it becomes a gauge.
-        ["#", keyword, "quorate_build", rest] => {
-            format!("# {keyword} quorate_build_info {}\n", rest.replace("info", "gauge"))
-        }
-        ["#", keyword, name, rest] if counters.contains(&name) => {
-            format!("# {keyword} {name}_total {rest}\n")
-        }
-        _ => format!("{line}\n"),
-    }
+/// Encodes a registry in the older text format of Prometheus.
+pub fn classic_text(registry: &Registry) -> String {
+    let mut text = String::new();
+    prometheus_text::encode(&mut text, registry).expect("writing to a string cannot fail");
+    text
 }
 
 pub fn observe(histogram: &Histogram, duration: Duration) {

@@ -27,10 +27,10 @@ pub(super) async fn serve_metrics(
     let Some(address) = address else { return Ok(None) };
     let clock = driver.clone();
     let page = move || {
-        let mut page = MetricsPage::new("quorate_backup_");
+        let mut page = MetricsPage::new("quorate_backup");
         for copy in &copies {
             if let Some(partition) = copy.partition {
-                page.set_partition(partition);
+                page.set_labels(vec![("partition", partition.to_string())]);
             }
             add_metrics(&mut page, &copy.status.borrow(), &clock);
         }
@@ -61,8 +61,8 @@ fn add_metrics(page: &mut MetricsPage, status: &CopyStatus, driver: &Driver) {
     }
 
     let help = "Ranges of entries that should be in the archive, and are not.";
-    page.gauge("gaps", help, status.losses.len());
+    page.gauge("gaps", help, status.losses.len() as u64);
 
     let help = "Failed attempts to read the cluster or to use the archive.";
-    page.counter("failures_total", help, status.failures);
+    page.counter("failures", help, status.failures);
 }
