@@ -3,8 +3,10 @@
 pub(crate) mod admission;
 pub(crate) mod schema;
 
+use std::fs::{self, Permissions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 
 use crate::error::{CliError, Result};
 use crate::terminal::input::read_file;
@@ -17,13 +19,16 @@ pub(crate) fn read_module(file: &Path) -> Result<Vec<u8>> {
 }
 
 pub(crate) fn write_atomically(file: &Path, code: &[u8]) -> Result<()> {
-    let incoming = file.with_extension("wasm.incoming");
     let write = || -> io::Result<()> {
-        if let Some(directory) = file.parent() {
-            fs::create_dir_all(directory)?;
-        }
-        fs::write(&incoming, code)?;
-        fs::rename(&incoming, file)
+        let directory = file.with_file_name("");
+        fs::create_dir_all(&directory)?;
+        // The umask decides who may read the module, as for any new file.
+        let permissions = Permissions::from_mode(0o666);
+        let mut incoming =
+            tempfile::Builder::new().permissions(permissions).tempfile_in(directory)?;
+        incoming.write_all(code)?;
+        incoming.persist(file)?;
+        Ok(())
     };
     write().map_err(|error| CliError::host(format!("cannot write {}: {error}", file.display())))
 }

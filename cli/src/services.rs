@@ -6,7 +6,6 @@
 //! Only the clusters know for sure how many of them are in use, so `cluster_choice.rs` asks them.
 
 use std::collections::BTreeMap;
-use std::env;
 use std::path::{Path, PathBuf};
 
 use hyper::Uri;
@@ -129,7 +128,7 @@ impl Services {
 /// Finds the file in the current directory, or else in the user's directory for configuration.
 fn default_file() -> Result<PathBuf> {
     let mut candidates = vec![Path::new(".").join(FILE_NAME)];
-    if let Some(directory) = user_config_directory() {
+    if let Some(directory) = xdg::BaseDirectories::new().config_home {
         candidates.push(directory.join("quorate").join(FILE_NAME));
     }
     // A broken symbolic link counts as existing, so that reading it fails. Otherwise the next candidate would be used
@@ -141,14 +140,6 @@ fn default_file() -> Result<PathBuf> {
     let text = format!("there is no {}", names.join(", and no "));
     Err(CliError::new(ErrorKind::Usage, Slug::ServicesInvalid, text)
         .hint("--services, or QUORATE_SERVICES, names another file"))
-}
-
-fn user_config_directory() -> Option<PathBuf> {
-    let variable = |name| env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-    if let Some(directory) = variable("XDG_CONFIG_HOME") {
-        return Some(directory);
-    }
-    Some(variable("HOME")?.join(".config"))
 }
 
 /// Parses and checks the text of a services file. Paths of identities are relative to `directory`.

@@ -26,6 +26,8 @@ use quorate_network::tls::{node_name, node_names, seat_name, seat_names};
 use quorate_node::identity::bearer_token;
 use quorate_operator::read_tls;
 use quorate_zmtp::curve::SecretKey;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
 
 use super::authority::{Authority, certificate_error, generate_key};
 use super::clients_file;
@@ -349,19 +351,11 @@ impl ClusterFolder {
     }
 }
 
-/// Returns the Base64 of each authority's certificate in `directory`, without whitespace, so that they can be compared.
-fn authorities_in(directory: &Path) -> Result<Vec<String>> {
-    let pem: String = read(&directory.join(AUTHORITIES))?.split_whitespace().collect();
-    let mut certificates = Vec::new();
-    // Removing the whitespace has also joined the words of `BEGIN CERTIFICATE`. The text before the first such line is
-    // not a certificate.
-    for block in pem.split("-----BEGINCERTIFICATE-----").skip(1) {
-        // The first dash starts the END line.
-        if let Some((base64, _)) = block.split_once('-') {
-            certificates.push(base64.to_owned());
-        }
-    }
-    Ok(certificates)
+fn authorities_in(directory: &Path) -> Result<Vec<CertificateDer<'static>>> {
+    // A PEM file that was pasted may be indented.
+    let pem: String =
+        read(&directory.join(AUTHORITIES))?.lines().flat_map(|line| [line.trim(), "\n"]).collect();
+    Ok(CertificateDer::pem_slice_iter(pem.as_bytes()).flatten().collect())
 }
 
 // Kubernetes.

@@ -136,11 +136,7 @@ impl GuestToolchain {
 /// # Errors
 /// [`Error::NoCacheFolder`].
 pub fn cache_dir() -> Result<PathBuf, Error> {
-    let folder = |name| env::var_os(name).filter(|folder| !folder.is_empty()).map(PathBuf::from);
-    folder("XDG_CACHE_HOME")
-        .or_else(|| Some(folder("HOME")?.join(".cache")))
-        .map(|cache| cache.join("quorate"))
-        .ok_or(Error::NoCacheFolder)
+    Ok(xdg::BaseDirectories::new().cache_home.ok_or(Error::NoCacheFolder)?.join("quorate"))
 }
 
 fn cargo_home() -> Option<PathBuf> {

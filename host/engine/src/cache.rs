@@ -5,14 +5,14 @@
 //! the cache like the program itself.
 
 use std::fmt;
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::hash::{Hash, Hasher};
 use std::io::{self, Read as _, Write as _};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::SystemTime;
 
 use quorate_core::module::ModuleHash;
+use tempfile::NamedTempFile;
 
 use crate::config;
 use crate::reached_limit::STACK_POINTER;
@@ -29,9 +29,6 @@ const MAGIC: &[u8; 8] = b"QRTCODE2";
 const KEY_BYTES: usize = 64;
 const CHECKSUM_BYTES: usize = 32;
 const SEAL_BYTES: usize = MAGIC.len() + KEY_BYTES + CHECKSUM_BYTES;
-
-/// Number of this process's next temporary file.
-static NEXT_FILE: AtomicU64 = AtomicU64::new(0);
 
 /// Equal for engines that can run each other's compiled code. It covers the wasmtime version, its settings, the CPU,
 /// and [`config::LEVEL`], which is the version of this crate's settings and fuel costs.
@@ -247,14 +244,9 @@ impl CodeCache for FileCache {
         if path.is_dir() {
             remove(&path)?;
         }
-        let number = NEXT_FILE.fetch_add(1, Ordering::Relaxed);
-        let temporary = self.directory.join(format!("{}-{number}.new", std::process::id()));
-        let written = write_new(&temporary, bytes).and_then(|()| fs::rename(&temporary, path));
-        if let Err(error) = written {
-            // Do not leave half a file, since the disk may be full.
-            let _ = fs::remove_file(&temporary);
-            return Err(error);
-        }
+        let mut temporary = NamedTempFile::with_suffix_in(".new", &self.directory)?;
+        temporary.write_all(bytes)?;
+        temporary.persist(path)?;
         self.remove_oldest(FILES_BYTES_MAX)
     }
 
@@ -287,14 +279,6 @@ fn remove(path: &Path) -> io::Result<()> {
         let text = format!("remove {}: {error}", path.display());
         io::Error::new(error.kind(), text)
     })
-}
-
-fn write_new(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let mut options = OpenOptions::new();
-    options.write(true).create(true).truncate(true);
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    options.open(path)?.write_all(bytes)
 }
 
 /// Returns `code` with a seal in front.

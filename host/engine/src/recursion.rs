@@ -196,26 +196,15 @@ const COUNTER: [u8; 5] = [0x7f, 1, 0x41, 0, 0x0b];
 
 /// Appends encoded items to a section.
 pub(crate) fn append(section: &[u8], items_count: usize, items: &[u8]) -> Vec<u8> {
-    let (old_count, old_items) = split_count(section);
+    // A section begins with the number of its items.
+    let mut reader = wasmparser::BinaryReader::new(section, 0);
+    let old_count = reader.read_var_u32().expect("the module is valid") as usize;
+    let old_items = &section[reader.current_position()..];
     let mut extended = Vec::with_capacity(section.len() + items.len() + 4);
     (old_count + items_count).encode(&mut extended);
     extended.extend_from_slice(old_items);
     extended.extend_from_slice(items);
     extended
-}
-
-/// Splits a section into the number of its items, with which it begins in LEB128, and the encoded items.
-fn split_count(section: &[u8]) -> (usize, &[u8]) {
-    let mut count = 0;
-    let mut length = 0;
-    for byte in section {
-        count |= usize::from(byte & 0x7f) << (7 * length);
-        length += 1;
-        if byte & 0x80 == 0 {
-            break;
-        }
-    }
-    (count, &section[length..])
 }
 
 /// Removes leaves from a graph until it has none, by clearing their `remains`. A leaf is a node without an edge to a

@@ -24,6 +24,8 @@ pub fn local_type_name(key: &str, value: &Value) -> Option<String> {
 }
 
 /// Replaces each `%XX` with its byte. Any other `%` stays.
+///
+/// This is done by hand, because each project compiles this crate, and none needs the crate percent-encoding otherwise.
 fn percent_decode(encoded: &str) -> String {
     let mut rest = encoded.as_bytes();
     let mut decoded = Vec::new();

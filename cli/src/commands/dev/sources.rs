@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tokio::time::sleep;
+use walkdir::{DirEntry, WalkDir};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Time without a change after which an editor has finished saving.
@@ -61,25 +62,20 @@ impl Sources {
 
     /// Adds the stamp of a file to `files`, or the stamps of all source files below a directory.
     fn add(&self, path: &Path, files: &mut BTreeMap<PathBuf, Stamp>) {
-        let Ok(metadata) = fs::metadata(path) else { return };
-        if !metadata.is_dir() {
-            files.insert(path.to_owned(), Stamp::of(&metadata));
-            return;
-        }
-        let Ok(entries) = fs::read_dir(path) else { return };
-        for entry in entries.filter_map(Result::ok) {
-            let path = entry.path();
+        let is_watched = |entry: &DirEntry| {
             let name = entry.file_name();
-            let is_source = self
-                .extensions
-                .iter()
-                .any(|extension| path.extension() == Some(extension.as_ref()));
-            // A symbolic link does not count as a directory here, because following it could lead in a circle.
-            let is_directory = entry.file_type().is_ok_and(|kind| kind.is_dir());
             let is_skipped = name.as_encoded_bytes().starts_with(b".")
                 || ["target", "node_modules"].iter().any(|skipped| name == *skipped);
-            if (is_source || is_directory) && !is_skipped {
-                self.add(&path, files);
+            let extension = entry.path().extension().unwrap_or_default();
+            let is_source = self.extensions.iter().any(|wanted| extension == *wanted);
+            entry.depth() == 0 || (!is_skipped && (is_source || entry.file_type().is_dir()))
+        };
+        for entry in WalkDir::new(path).into_iter().filter_entry(is_watched).flatten() {
+            // The stamp of a symbolic link is that of its target.
+            if let Ok(metadata) = fs::metadata(entry.path())
+                && !metadata.is_dir()
+            {
+                files.insert(entry.into_path(), Stamp::of(&metadata));
             }
         }
     }

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use cargo_metadata::semver::Version;
 use clap::Args;
 use serde::Serialize;
+use walkdir::{DirEntry, WalkDir};
 
 use crate::commands::new::{Language, file_error, library_files};
 use crate::error::{CliError, ErrorKind, Result, Slug};
@@ -65,7 +66,7 @@ pub(crate) fn run(args: &UpdateSdkArgs, options: &GlobalArgs) -> Result {
     }
     let new_files = library_files(language);
     // `outdated` has the existing files that will be replaced or deleted.
-    let mut outdated = list_files(&sdk, Path::new(""))?;
+    let mut outdated = list_files(&sdk)?;
     outdated.retain(|path| !is_current(&sdk, path, &new_files));
     let old_files = if outdated.is_empty() { None } else { Some(back_up(&args.dir, &outdated)?) };
 
@@ -156,20 +157,17 @@ fn typescript_release(sdk: &Path) -> Option<Version> {
     })
 }
 
-/// Lists the files below `directory`, relative to `sdk`. Leaves out those of other tools.
-fn list_files(sdk: &Path, directory: &Path) -> Result<Vec<PathBuf>> {
-    let failed = |error| file_error("list", &sdk.join(directory), &error);
-    let mut files = Vec::new();
-    for entry in fs::read_dir(sdk.join(directory)).map_err(failed)? {
-        let entry = entry.map_err(failed)?;
+/// Lists the files below `sdk`, relative to it. Leaves out those of other tools.
+fn list_files(sdk: &Path) -> Result<Vec<PathBuf>> {
+    let is_own = |entry: &DirEntry| {
         let name = entry.file_name();
-        if name == "target" || name == "node_modules" || name.as_encoded_bytes().starts_with(b".") {
-            continue;
-        }
-        if entry.file_type().map_err(failed)?.is_dir() {
-            files.extend(list_files(sdk, &directory.join(name))?);
-        } else {
-            files.push(directory.join(name));
+        name != "target" && name != "node_modules" && !name.as_encoded_bytes().starts_with(b".")
+    };
+    let mut files = Vec::new();
+    for entry in WalkDir::new(sdk).min_depth(1).into_iter().filter_entry(is_own) {
+        let entry = entry.map_err(|error| file_error("list", sdk, &error.into()))?;
+        if !entry.file_type().is_dir() {
+            files.push(entry.path().strip_prefix(sdk).expect("the walk begins there").to_owned());
         }
     }
     Ok(files)

@@ -413,24 +413,18 @@ impl ArchivedCluster {
 
     /// Returns the command line that restores this cluster alone.
     fn command(&self, time_us: u64) -> String {
-        let location = quoted_for_shell(&self.location);
+        // Only a word with the character zero cannot be quoted, and no argument has that.
+        let quoted = |word: &str| shlex::try_quote(word).unwrap_or_default().into_owned();
+        let location = quoted(&self.location);
         let time = time::show(time_us);
         let config = match &self.config {
-            Some(file) => quoted_for_shell(&file.to_string_lossy()),
+            Some(file) => quoted(&file.to_string_lossy()),
             None => "FILE".to_owned(),
         };
         let split = self.decision.map(|decision| format!(" --split {}", decision.name()));
         let split = split.unwrap_or_default();
         format!("quorate backup restore --from {location} --at {time} --config {config}{split}")
     }
-}
-
-fn quoted_for_shell(word: &str) -> String {
-    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "/:._-".contains(letter);
-    if word.chars().all(is_plain) {
-        return word.to_owned();
-    }
-    format!("'{}'", word.replace('\'', r"'\''"))
 }
 
 impl Output {
