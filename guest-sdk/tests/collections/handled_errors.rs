@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use quorate_guest::EncodeKey;
 use quorate_guest::prelude::*;
 use quorate_sim::Sim;
 
@@ -154,9 +155,10 @@ impl Tested {
     #[command]
     fn claim_without_entry(cx: &mut Context<Self>) -> Result<()> {
         // A lock has two stored keys: its entry, and `(true, session, key)`, by which `LOCKS` finds the locks of a
-        // session. An older SDK could leave only the second. A set with the same name can write that key alone.
-        let by_session: Set<(bool, SessionId, String)> = Set::new("locks");
-        by_session.insert(cx, &(true, cx.require_session()?, "a".to_owned())).map(drop)
+        // session. An older SDK could leave only the second.
+        let mut key = b"locks\0".to_vec();
+        (true, cx.require_session()?, "a".to_owned()).encode(&mut key);
+        cx.store_mut().put(&key, b"")
     }
 }
 

@@ -14,8 +14,6 @@ use quorate_sim::{Failure, PayloadKind, Sim};
 const NOTES: Item<Vec<String>> = Item::new("notes");
 const ALARMS: Timers<String> = Timers::new("alarms");
 const TICK: Timers<()> = Timers::new("tick");
-/// `Shop` sets this timer, but has no function for it.
-const WITHOUT_FUNCTION: Timers<()> = Timers::new("without-function");
 
 #[derive(Debug, PartialEq, ModuleError)]
 enum ShopError {
@@ -66,7 +64,8 @@ impl Shop {
         let due = cx.time().after(Duration::from_secs(1));
         ALARMS.set(cx, &"fire".to_owned(), due);
         TICK.set(cx, &(), due.after(Duration::from_secs(1)));
-        WITHOUT_FUNCTION.set(cx, &(), due);
+        // An earlier version of a module can leave a timer for which this one has no function.
+        cx.set_timer(b"without-function\0", due, b"");
         Ok(())
     }
 
@@ -172,10 +171,10 @@ fn calls_and_results_are_plain_json() {
     ] {
         assert_eq!(call(command).as_deref(), Ok(response), "{command}");
     }
-    // The conversion for the HTTP API replaces the alias, and fills in the missing arguments.
+    // The conversion for the HTTP API leaves the JSON as it was sent.
     let converted =
         Sim::native::<Shop>().payload_from_json(PayloadKind::Command, r#"{"buy":{"item":"a"}}"#);
-    assert_eq!(converted.unwrap(), br#"{"place-order":{"item":"a","count":1,"gift_text":null}}"#);
+    assert_eq!(converted.unwrap(), br#"{"buy":{"item":"a"}}"#);
 }
 
 #[test]
@@ -236,7 +235,7 @@ fn hooks_are_called() -> Result<(), Failure> {
     let session = sim.session(&[]);
     // `greet` has sent request 1 to the new session.
     sim.acknowledge(session, 1)?;
-    // This command sets `ALARMS` and `WITHOUT_FUNCTION` to fire after 1 s, and `TICK` after 2 s.
+    // This command sets `ALARMS` and the timer without a function to fire after 1 s, and `TICK` after 2 s.
     sim.alarm()?;
     sim.advance(Duration::from_secs(2));
     sim.expire(session);

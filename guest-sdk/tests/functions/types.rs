@@ -66,7 +66,12 @@ fn keys_keep_their_order_and_their_stored_form() {
 }
 
 #[test]
-fn times_out_of_range_stop_at_the_limits() {
+fn time_beyond_chrono_stops_at_its_limit() {
     assert_eq!(DateTime::from(Timestamp::from_micros(u64::MAX)), DateTime::<Utc>::MAX_UTC);
-    assert_eq!(Timestamp::from(DateTime::<Utc>::MIN_UTC), Timestamp::from_micros(0));
+}
+
+#[test]
+#[should_panic = "which is before 1970"]
+fn time_before_1970_is_no_timestamp() {
+    let _ = Timestamp::from(DateTime::<Utc>::MIN_UTC);
 }
