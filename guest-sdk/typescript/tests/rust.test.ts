@@ -3,13 +3,16 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { Refusal } from "quorate";
+import { Refusal, t } from "quorate";
 import { simulate } from "quorate/test";
+import { Requests } from "../sdk/requests.ts";
 import ledger, { payouts } from "../templates/ledger/src/module.ts";
 import { inRepository, quorate } from "./cli.ts";
 
 /** The capabilities of a session that takes payouts. */
-const WORKER = { payouts: "v1", "quorate.client": "payouts" };
+const WORKER = { "work-on": "payouts", "quorate.client": "payouts" };
+/** The requests with which a worker receives payouts. */
+const ATTEMPTS = new Requests(t.object({ id: t.u64() }), { variant: payouts.interface.tag });
 // Options of `simulate` and `upgrade`, which select the build of the ledger. The default is the one in TypeScript.
 const RUST = {
   module: JSON.parse(quorate("module", "build", inRepository("modules/templates/ledger"), "-o", "json")).path,
@@ -42,6 +45,11 @@ async function outcome(step: Promise<unknown>): Promise<unknown> {
     if (!(error instanceof Refusal)) throw error;
     return { ...error, message: error.message };
   }
+}
+
+/** Returns the command with which a worker reports on a payout. */
+function reportOn(job: bigint, report: object): string {
+  return JSON.stringify({ [payouts.interface.tag]: { job: Number(job), ...report } });
 }
 
 /** The Park-Miller generator, with a fixed seed. */
@@ -79,15 +87,14 @@ async function runSteps(first: typeof TYPESCRIPT, second: typeof TYPESCRIPT) {
   const jobs = [{ job: 0n, worker: workers[0] }];
   const user = () => sim.asUser(pick(["ann", "bob"]));
   // Collects the jobs that the workers have received, and reports on one of the three newest.
-  const report = async (command: "done" | "failed" | "renew") => {
+  const report = async (content: object) => {
     for (const worker of workers) {
-      for (const { id } of await worker.receive(payouts)) jobs.push({ job: id, worker });
+      for (const { id } of await worker.receive(ATTEMPTS)) jobs.push({ job: id, worker });
     }
     const { job, worker } = pick(jobs.slice(-3));
     // If the worker's session has ended, the report comes from a client without a session.
-    const { call } = worker && workers.includes(worker) ? worker : sim;
-    if (command === "done") return call.done({ job, result: "ref" });
-    return command === "renew" ? call.renew({ job }) : call.failed({ job, error: "€".repeat(400) });
+    const sender = worker && workers.includes(worker) ? worker : sim;
+    return sender.send("call", reportOn(job, content));
   };
   const replaceOldestWorker = async () => {
     const oldest = workers.shift();
@@ -105,9 +112,10 @@ async function runSteps(first: typeof TYPESCRIPT, second: typeof TYPESCRIPT) {
     () => sim.call.release({ hold: pick(holds.slice(-2)) }),
     () => sim.call.payOut({ account: name(), amount: amount(), iban: "DE00" }),
     () => sim.call.payOut({ account: name(), amount: 1n, iban: "DE00" }),
-    () => report("done"),
-    () => report("failed"),
-    () => report("renew"),
+    () => report({ outcome: "done", result: pick([{ paid: "ref" }, { declined: "no" }]) }),
+    () => report({ outcome: "failed", error: "€".repeat(400) }),
+    () => report({ outcome: pick(["running", "given-up"]) }),
+    () => sim.call.refundPayout({ job: pick(jobs.slice(-3)).job }),
     () => sim.advance(pick([1000, 30_000, 200_000])),
     replaceOldestWorker,
     () => pick([sim, user()]).send("query", '"accounts"'),
@@ -159,7 +167,9 @@ test("each ledger finishes the holds and payouts of the other", async () => {
     const waiting = await sim.call.payOut({ account: "ann", amount: 30n, iban: "DE00" });
     await sim.upgrade(ledger, second);
     await sim.advance(30_000);
-    for (const job of [running, waiting]) await worker.call.done({ job, result: "ref" });
+    for (const job of [running, waiting]) {
+      await worker.send("call", reportOn(job, { outcome: "done", result: { paid: "ref" } }));
+    }
     assert.deepEqual(await sim.query.balance({ account: "ann" }), { available: 50n, held: 0n });
     // The statement has the deposit and the two payouts. The hold has expired, and has left no entry.
     assert.equal((await sim.query.statement({ account: "ann" })).items.length, 3);

@@ -1,7 +1,11 @@
 //! A ledger: accounts, transfers, holds that expire, statements, and payouts by a worker.
 //!
 //! A *hold* reserves money until it is sent to an account, is released, or expires. A *payout* sends money to a bank.
-//! It is a job for a *worker*, a client whose session has the capability `payouts=v1`.
+//! It is a job for a *worker*, such as `quorate work payouts --exec ./pay`, which returns a [`BankAnswer`].
+//!
+//! No payout is both paid and refunded. Its money returns only if the bank declines the first attempt. After a timeout
+//! or any other failure, nobody knows whether the bank has paid. Unless a later attempt succeeds, the money then stays
+//! held until a person has asked the bank, and calls `confirm-payout` or `refund-payout`.
 //!
 //! Amounts are whole cents. A command changes everything or nothing, so money is never lost between two
 //! accounts, and a function can return an error at any point.
@@ -35,9 +39,10 @@ const BY_ACCOUNT: Index<String, u64, Entry> =
     Index::new("entries-by-account", |entry| Some(entry.account.clone()));
 const HOLDS: Map<u64, Hold> = Map::new("holds");
 const HOLD_ENDS: Timers<u64> = Timers::new("hold-ends");
-const PAYOUTS: Jobs<Payout> = Jobs::new("payouts");
-/// The number of attempts at a payout that a worker has reported as failed, by the id of the job.
-const FAILURES: Map<u64, u32> = Map::new("payout-failures");
+/// A job may run twice, so the worker must give the key of the job to the bank as an idempotency key.
+pub const PAYOUTS: TypedJobs<Payout, BankAnswer> = TypedJobs::new("payouts").worker(PAYOUT_CLIENT);
+/// The payouts that the bank has declined after an attempt that may have paid, by the id of the job.
+const DOUBTFUL: Map<u64, Payout> = Map::new("doubtful-payouts");
 /// Numbers the entries and the holds.
 const IDS: Sequence = Sequence::new("ids");
 
@@ -81,8 +86,16 @@ pub struct Payout {
     pub account: String,
     pub amount: u64,
     pub iban: String,
-    /// A job may run twice, so give this to the bank as an idempotency key. A job's id can repeat after a restore.
-    pub key: Uuid,
+}
+
+/// The result of a payout. Without a definite answer, as after a timeout, the worker must fail the attempt.
+#[derive(Debug, Clone, PartialEq, Eq, Row, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum BankAnswer {
+    /// Has the bank's reference.
+    Paid(String),
+    /// The bank has not paid, and never will. Has the reason.
+    Declined(String),
 }
 
 #[derive(Debug, PartialEq, Eq, ModuleError)]
@@ -102,14 +115,12 @@ pub enum LedgerError {
     InvalidAmount,
     #[error(code = 6, "there is no such hold, or it has expired")]
     NoSuchHold,
-    #[error(code = 7, "only the client {PAYOUT_CLIENT} may do payouts")]
-    NotThePayoutClient,
     #[error(code = 8, "a user can have {ACCOUNTS_PER_USER_MAX} accounts")]
     TooManyAccounts,
     #[error(code = 9, "the money would stay in the same account")]
     SameAccount,
-    #[error(code = 10, "there is no such payout, or it has not failed")]
-    NoFailedPayout,
+    #[error(code = 10, "there is no such payout, or its outcome is not in doubt")]
+    NoDoubtfulPayout,
 }
 
 #[derive(Debug)]
@@ -117,10 +128,9 @@ pub struct Ledger;
 
 #[module(
     name = "ledger",
-    collections(ACCOUNTS, OWNED, ENTRIES, HOLDS, PAYOUTS, FAILURES, IDS),
+    collections(ACCOUNTS, OWNED, ENTRIES, HOLDS, PAYOUTS, DOUBTFUL, IDS),
     edits = false,
-    error = LedgerError,
-    request = Job<Payout>
+    error = LedgerError
 )]
 impl Ledger {
     /// Opens an account. If a user opens it, it belongs to this user, and has a name such as `@ann`.
@@ -204,73 +214,44 @@ impl Ledger {
     #[command]
     fn pay_out(cx: &mut Context<Self>, account: String, amount: u64, iban: String) -> Result<u64> {
         reserve(cx, &account, amount)?;
-        let key = cx.random().uuid();
-        PAYOUTS.submit(cx, Job::new("payouts=v1", Payout { account, amount, iban, key }))
+        PAYOUTS.submit(cx, Payout { account, amount, iban })
     }
 
-    /// Lets only [`PAYOUT_CLIENT`] be a worker. Every client can claim the capability `payouts`, but only the cluster
-    /// sets `quorate.client`. Without this check, any client could receive payouts and report them as done.
-    #[session_created]
-    fn check_worker(
-        _: &mut Context<Self>,
-        _: SessionId,
-        capabilities: &Capabilities,
-    ) -> Result<()> {
-        let client = capabilities.get("quorate.client").map(String::as_str);
-        if capabilities.contains_key("payouts") && client != Some(PAYOUT_CLIENT) {
-            return Err(LedgerError::NotThePayoutClient.into());
+    #[job_done(PAYOUTS)]
+    fn bank_answered(cx: &mut Context<Self>, job: Job<Payout>, answer: BankAnswer) -> Result<()> {
+        let Job { id, attempt, payload: payout, .. } = job;
+        match answer {
+            BankAnswer::Paid(reference) => book_payout(cx, &payout, reference),
+            BankAnswer::Declined(reason) if attempt == 1 => {
+                log!(cx, Level::Warn, "payout {id} is declined: {reason}");
+                give_back(cx, &payout.account, payout.amount)
+            }
+            // The bank may decline a repeat just because an earlier attempt has paid.
+            BankAnswer::Declined(reason) => {
+                ask_for_decision(cx, id, &reason);
+                DOUBTFUL.insert(cx, &id, &payout)
+            }
         }
+    }
+
+    /// Runs after the last attempt. Each attempt may have paid, so the money stays held, and so does the failed job.
+    #[job_failed(PAYOUTS)]
+    fn payout_failed(cx: &mut Context<Self>, job: Job<Payout>) -> Result<()> {
+        ask_for_decision(cx, job.id, &job.error.unwrap_or_default());
         Ok(())
     }
 
-    /// The worker that has the job has paid. `result` is the bank's reference.
-    #[command]
-    fn done(cx: &mut Context<Self>, job: u64, result: String) -> Result<()> {
-        let payout = PAYOUTS.finish(cx, job)?.payload;
-        FAILURES.remove(cx, &job)?;
-        book_payout(cx, &payout, result)
-    }
-
-    /// The worker could not pay. The job is tried again.
-    #[command]
-    fn failed(cx: &mut Context<Self>, job: u64, error: String) -> Result<()> {
-        let failures = FAILURES.get(cx, &job)?.unwrap_or(0);
-        FAILURES.insert(cx, &job, &(failures + 1))?;
-        PAYOUTS.fail(cx, job, &error)
-    }
-
-    /// The worker needs more time.
-    #[command]
-    fn renew(cx: &mut Context<Self>, job: u64) -> Result<()> {
-        PAYOUTS.renew(cx, job)
-    }
-
-    /// Runs after the last attempt. Gives the money back only if a worker has reported each attempt as failed. A silent
-    /// worker may have paid and then died, so the money then stays held until somebody has asked the bank.
-    #[job_failed(PAYOUTS)]
-    fn payout_failed(cx: &mut Context<Self>, job: Job<Payout>) -> Result<()> {
-        let id = job.id;
-        let is_unpaid = FAILURES.get(cx, &id)? == Some(job.attempt);
-        FAILURES.remove(cx, &id)?;
-        if !is_unpaid {
-            log!(cx, Level::Error, "payout {id} may be paid: call confirm-payout or refund-payout");
-            return Ok(());
-        }
-        log!(cx, Level::Warn, "payout {id} has failed: {}", job.error.unwrap_or_default());
-        Self::refund_payout(cx, id)
-    }
-
-    /// Ends a failed payout that the bank has paid after all.
+    /// Ends a failed or doubtful payout that the bank has paid after all.
     #[command]
     fn confirm_payout(cx: &mut Context<Self>, job: u64, reference: String) -> Result<()> {
-        let payout = take_failed_payout(cx, job)?;
+        let payout = take_doubtful_payout(cx, job)?;
         book_payout(cx, &payout, reference)
     }
 
-    /// Ends a failed payout that the bank has not paid, and makes its money available again.
+    /// Ends a failed or doubtful payout that the bank has not paid, and makes its money available again.
     #[command]
     fn refund_payout(cx: &mut Context<Self>, job: u64) -> Result<()> {
-        let Payout { account, amount, .. } = take_failed_payout(cx, job)?;
+        let Payout { account, amount, .. } = take_doubtful_payout(cx, job)?;
         give_back(cx, &account, amount)
     }
 
@@ -340,6 +321,10 @@ impl Ledger {
         }
         for job in PAYOUTS.after(cx, 0) {
             let Payout { account, amount, .. } = job?.payload;
+            *reserved.entry(account).or_default() += amount;
+        }
+        for payout in DOUBTFUL.iter(cx) {
+            let (_, Payout { account, amount, .. }) = payout?;
             *reserved.entry(account).or_default() += amount;
         }
         for account in ACCOUNTS.iter(cx) {
@@ -465,10 +450,22 @@ fn take_hold(cx: &mut Context<Ledger>, id: u64) -> Result<Hold> {
     Ok(hold)
 }
 
-/// Deletes the job of a failed payout, and returns the payout. Its money is still held.
-fn take_failed_payout(cx: &mut Context<Ledger>, id: u64) -> Result<Payout> {
+fn ask_for_decision(cx: &Context<Ledger>, id: u64, error: &str) {
+    log!(
+        cx,
+        Level::Error,
+        "payout {id} may be paid: call confirm-payout or refund-payout ({error})"
+    );
+}
+
+/// Deletes a payout that waits for a person's decision, and returns it. Its money is still held.
+fn take_doubtful_payout(cx: &mut Context<Ledger>, id: u64) -> Result<Payout> {
+    if let Some(payout) = DOUBTFUL.get(cx, &id)? {
+        DOUBTFUL.remove(cx, &id)?;
+        return Ok(payout);
+    }
     let job = PAYOUTS.get(cx, id)?.filter(|job| job.state == JobState::Failed);
-    let job = job.ok_or(LedgerError::NoFailedPayout)?;
+    let job = job.ok_or(LedgerError::NoDoubtfulPayout)?;
     PAYOUTS.cancel(cx, id)?;
     Ok(job.payload)
 }

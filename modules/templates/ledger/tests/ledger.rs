@@ -5,14 +5,11 @@
 
 use std::time::Duration;
 
-use quorate_guest::Error;
+use quorate_guest::{Error, JobError};
 use quorate_module_ledger::{
-    Account, Ledger, LedgerCalls, LedgerError, Movement, PAYOUT_CLIENT, WELCOME_CENTS,
+    Account, BankAnswer, Ledger, LedgerCalls, LedgerError, Movement, PAYOUTS, WELCOME_CENTS,
 };
 use quorate_sim::{Failure, Search, Sim};
-
-/// The capabilities of a session that may do payouts. In a cluster, the nodes set `quorate.client`.
-const WORKER: [(&str, &str); 2] = [("payouts", "v1"), ("quorate.client", PAYOUT_CLIENT)];
 
 /// Starts a ledger in which Ann has 100, and Bob nothing.
 fn start() -> Result<Sim<Ledger>, Failure> {
@@ -82,57 +79,61 @@ fn statement_has_pages_with_the_newest_entry_first() -> Result<(), Failure> {
 #[test]
 fn only_the_payout_client_does_payouts() -> Result<(), Failure> {
     let mut sim = start()?;
-    for claimed in [&[("payouts", "v1")][..], &[("payouts", "v1"), ("quorate.client", "shop")]] {
-        let refused = sim.try_session(claimed).err().and_then(|failure| failure.error());
-        assert_eq!(refused, Some(LedgerError::NotThePayoutClient));
-    }
-    let (worker, stranger) = (sim.session(&WORKER), sim.session(&[]));
-    let job = sim.pay_out("ann", 40, "DE00")?;
-    assert_eq!(sim.requests(worker)[0].payload.amount, 40);
-    let refused = sim.by(stranger).done(job, "forged");
-    assert_eq!(refused.map_err(|failure| failure.code()), Err(Some(Error::NOT_ASSIGNED)));
-    sim.by(worker).done(job, "ref-1")?;
+    // In a secure cluster, the nodes set `quorate.client`.
+    let stranger = sim.try_session(&[("work-on", "payouts"), ("quorate.client", "shop")]);
+    assert_eq!(stranger.map_err(|failure| failure.code()), Err(Some(Error::FORBIDDEN)));
+    sim.pay_out("ann", 40, "DE00")?;
+    sim.work_on(&PAYOUTS, |_, _| Ok(BankAnswer::Paid("ref-1".to_owned())))?;
     assert_eq!(sim.balance("ann")?, Account { available: 60, held: 0 });
     Ok(())
 }
 
 #[test]
-fn money_returns_after_the_last_attempt_of_a_payout() -> Result<(), Failure> {
+fn money_returns_if_the_bank_declines_the_first_attempt() -> Result<(), Failure> {
     let mut sim = start()?;
-    let worker = sim.session(&WORKER);
     let job = sim.pay_out("ann", 40, "DE00")?;
-    // A job has ten attempts by default.
-    for attempt in 0..10 {
-        assert_eq!(sim.balance("ann")?, Account { available: 60, held: 40 });
-        sim.by(worker).failed(job, "the bank is closed")?;
-        // The backoff is 1 s, 2 s, 4 s and so on, up to a minute.
-        sim.advance(Duration::from_secs((1 << attempt).min(60)));
-    }
+    sim.work_on(&PAYOUTS, |_, _| Ok(BankAnswer::Declined("no such IBAN".to_owned())))?;
     assert_eq!(sim.balance("ann")?, Account { available: 100, held: 0 });
-    assert_eq!(sim.refund_payout(job), Err(LedgerError::NoFailedPayout.into()));
+    assert_eq!(sim.refund_payout(job), Err(LedgerError::NoDoubtfulPayout.into()));
+    Ok(())
+}
+
+/// Fails an attempt at each waiting payout, and waits for the longest backoff.
+fn time_out(sim: &mut Sim<Ledger>) -> Result<usize, Failure> {
+    let count = sim.work_on(&PAYOUTS, |_, _| Err(JobError::from("the bank does not answer")))?;
+    sim.advance(Duration::from_secs(60));
+    Ok(count)
+}
+
+#[test]
+fn failed_payout_stays_held_until_a_person_decides() -> Result<(), Failure> {
+    let mut sim = start()?;
+    let paid = sim.pay_out("ann", 40, "DE00")?;
+    let unpaid = sim.pay_out("ann", 10, "DE00")?;
+    // A job has ten attempts by default. Nobody can refund it while one is left.
+    for _ in 0..10 {
+        assert_eq!(sim.refund_payout(paid), Err(LedgerError::NoDoubtfulPayout.into()));
+        assert_eq!(time_out(&mut sim)?, 2);
+    }
+    assert_eq!(sim.balance("ann")?, Account { available: 50, held: 50 });
+    let retried = sim.as_operator().retry("payouts", unpaid);
+    assert_eq!(retried.map_err(|failure| failure.code()), Err(Some(Error::FORBIDDEN)));
+    sim.confirm_payout(paid, "ref-1")?;
+    sim.refund_payout(unpaid)?;
+    assert_eq!(sim.refund_payout(paid), Err(LedgerError::NoDoubtfulPayout.into()));
+    assert_eq!(sim.balance("ann")?, Account { available: 60, held: 0 });
     Ok(())
 }
 
 #[test]
-fn payout_that_may_be_paid_stays_held_until_it_is_settled() -> Result<(), Failure> {
+fn payout_that_is_declined_after_a_timeout_stays_held() -> Result<(), Failure> {
     let mut sim = start()?;
-    let worker = sim.session(&WORKER);
-    let mut jobs = Vec::new();
-    for amount in [40, 10] {
-        let job = sim.pay_out("ann", amount, "DE00")?;
-        assert_eq!(sim.refund_payout(job), Err(LedgerError::NoFailedPayout.into()));
-        // The worker is silent at the first attempt, and reports the other nine as failed.
-        sim.advance(Duration::from_secs(60));
-        for attempt in 1..10 {
-            sim.by(worker).failed(job, "the bank is closed")?;
-            sim.advance(Duration::from_secs((1 << attempt).min(60)));
-        }
-        jobs.push(job);
-    }
-    assert_eq!(sim.balance("ann")?, Account { available: 50, held: 50 });
-    sim.confirm_payout(jobs[0], "ref-1")?;
-    sim.refund_payout(jobs[1])?;
-    assert_eq!(sim.refund_payout(jobs[0]), Err(LedgerError::NoFailedPayout.into()));
+    let job = sim.pay_out("ann", 40, "DE00")?;
+    time_out(&mut sim)?;
+    sim.work_on(&PAYOUTS, |_, _| Ok(BankAnswer::Declined("over the daily limit".to_owned())))?;
+    assert_eq!(sim.balance("ann")?, Account { available: 60, held: 40 });
+    sim.confirm_payout(job, "ref-1")?;
+    assert_eq!(sim.refund_payout(job), Err(LedgerError::NoDoubtfulPayout.into()));
     assert_eq!(sim.balance("ann")?, Account { available: 60, held: 0 });
     Ok(())
 }
@@ -206,7 +207,7 @@ fn search_finds_no_bug() {
     let report = Search::new(&Sim::native::<Ledger>()).run();
     // If a function needs special values, offer them with `Search::values`.
     let mut never_succeeded = report.never_succeeded;
-    // Random steps hardly ever use up all ten attempts of a payout.
+    // Random steps seldom leave a payout in doubt.
     never_succeeded.retain(|function| !function.name.ends_with("-payout"));
     assert_eq!(never_succeeded, []);
 }

@@ -3,8 +3,6 @@
 
 import { defineError, t } from "quorate";
 
-/** The only client that may do payouts. `quorate access add` generates its identity. */
-export const PAYOUT_CLIENT = "payouts";
 export const NAME_BYTES_MAX = 64;
 // Users are not trusted, so their accounts are limited. Their transfers are not: each adds entries to the
 // statements, as fast as the nodes allow.
@@ -36,10 +34,6 @@ export const NoSuchHold = defineError("no-such-hold", {
   code: 6,
   message: "there is no such hold, or it has expired",
 });
-export const NotThePayoutClient = defineError("not-the-payout-client", {
-  code: 7,
-  message: `only the client ${PAYOUT_CLIENT} may do payouts`,
-});
 export const TooManyAccounts = defineError("too-many-accounts", {
   code: 8,
   message: `a user can have ${ACCOUNTS_PER_USER_MAX} accounts`,
@@ -48,7 +42,7 @@ export const SameAccount = defineError("same-account", {
   code: 9,
   message: "the money would stay in the same account",
 });
-export const NoFailedPayout = defineError("no-failed-payout", {
+export const NoDoubtfulPayout = defineError("no-doubtful-payout", {
   code: 10,
-  message: "there is no such payout, or it has not failed",
+  message: "there is no such payout, or its outcome is not in doubt",
 });

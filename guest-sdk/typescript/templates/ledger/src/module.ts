@@ -7,6 +7,11 @@
 // to another account, `debit` removes it, or `giveBack` makes it available again. A hold is such a
 // reservation with an id, and a timer that gives the money back.
 //
+// A payout is a job for a worker, such as `quorate work payouts --exec ./pay`. No payout is both paid and
+// refunded. Its money returns only if the bank declines the first attempt. After a timeout or any other
+// failure, nobody knows whether the bank has paid. Unless a later attempt succeeds, the money then stays held
+// until a person has asked the bank, and calls `confirm-payout` or `refund-payout`.
+//
 // Users, the people who sign in on a page, can call only the functions with `allow`, and only for their own
 // accounts. Clients, the programs with a key of the cluster, can call all of them.
 
@@ -43,10 +48,8 @@ import {
   AccountExists,
   InvalidName,
   NAME_BYTES_MAX,
-  NoFailedPayout,
+  NoDoubtfulPayout,
   NoSuchHold,
-  NotThePayoutClient,
-  PAYOUT_CLIENT,
   SameAccount,
   TooManyAccounts,
 } from "./errors.ts";
@@ -59,42 +62,57 @@ const holds = map("holds", t.u64(), t.object({ account: t.string(), amount: t.u6
 const holdEnds = timers("hold-ends", t.u64(), release);
 
 const Payout = t
-  .object({ account: t.string(), amount: t.u64(), iban: t.string(), key: t.uuid() })
-  .describe("A payment. A job may run twice, so give its `key` to the bank as an idempotency key.")
+  .object({ account: t.string(), amount: t.u64(), iban: t.string() })
+  .describe("A payment to a bank account.")
   .named("Payout");
 
-/** The number of attempts at a payout that a worker has reported as failed, by the id of the job. */
-const failures = map("payout-failures", t.u64(), t.u32());
+const BankAnswer = t
+  .union(
+    t.object({ paid: t.string() }).describe("Has the bank's reference."),
+    t.object({ declined: t.string() }).describe("The bank has not paid, and never will. Has the reason."),
+  )
+  .describe("Without a definite answer, as after a timeout, the worker must fail the attempt.")
+  .named("BankAnswer");
 
-// A worker is a client that opens its session with the capability `payouts=v1`. It receives each payout as
-// a job, and reports with the commands `done`, `failed` and `renew`.
+/** The payouts that the bank has declined after an attempt that may have paid, by the id of the job. */
+const doubtful = map("doubtful-payouts", t.u64(), Payout);
+
+/** A job may run twice, so the worker must give `job.key` to the bank as an idempotency key. */
 export const payouts = jobs("payouts", Payout, {
-  capability: "payouts=v1",
-  // Runs after the last attempt. Gives the money back only if a worker has reported each attempt as failed.
-  // A silent worker may have paid and then died, so the money then stays held until somebody has asked the bank.
-  onFailed(cx, { id, attempt, error }) {
-    const isUnpaid = failures.get(cx, id) === attempt;
-    failures.delete(cx, id);
-    if (!isUnpaid) {
-      console.error(`payout ${id} may be paid: call confirm-payout or refund-payout`);
-      return;
+  returns: BankAnswer,
+  // The only client that may do payouts. `quorate access add` generates its identity.
+  worker: "payouts",
+  onDone(cx, { id, attempt, payload }, answer) {
+    if ("paid" in answer) {
+      debit(cx, payload.account, payload.amount, { "paid-out": answer.paid });
+    } else if (attempt === 1) {
+      console.warn(`payout ${id} is declined: ${answer.declined}`);
+      giveBack(cx, payload.account, payload.amount);
+    } else {
+      // The bank may decline a repeat just because an earlier attempt has paid.
+      askForDecision(id, answer.declined);
+      doubtful.set(cx, id, payload);
     }
-    console.warn(`payout ${id} has failed: ${error}`);
-    refundPayout(cx, id);
   },
+  // Runs after the last attempt. Each attempt may have paid, so the money stays held, and so does the failed job.
+  onFailed: (_cx, { id, error }) => askForDecision(id, error ?? ""),
 });
 
-/** Deletes the job of a failed payout, and returns the payout. Its money is still held. */
-function takeFailedPayout(cx: Context, id: bigint) {
-  const job = payouts.get(cx, id);
-  if (job?.state !== "failed") throw new NoFailedPayout();
-  payouts.cancel(cx, id);
-  return job.payload;
+function askForDecision(id: bigint, error: string): void {
+  console.error(`payout ${id} may be paid: call confirm-payout or refund-payout (${error})`);
 }
 
-function refundPayout(cx: Context, id: bigint): void {
-  const { account, amount } = takeFailedPayout(cx, id);
-  giveBack(cx, account, amount);
+/** Deletes a payout that waits for a person's decision, and returns it. Its money is still held. */
+function takeDoubtfulPayout(cx: Context, id: bigint) {
+  const payout = doubtful.get(cx, id);
+  if (payout) {
+    doubtful.delete(cx, id);
+    return payout;
+  }
+  const job = payouts.get(cx, id);
+  if (job?.state !== "failed") throw new NoDoubtfulPayout();
+  payouts.cancel(cx, id);
+  return job.payload;
 }
 
 /** Removes a hold and its timer, and returns the hold. Its money is still reserved. */
@@ -206,49 +224,27 @@ export default defineModule({
       returns: t.u64(),
       handler(cx, payout) {
         reserve(cx, payout.account, payout.amount);
-        // The id of the job would not do as the key, because ids can repeat after a restore.
-        return payouts.submit(cx, { ...payout, key: cx.uuid() });
+        return payouts.submit(cx, payout);
       },
-    }),
-
-    done: command({
-      description: "The worker that has the job has paid. `result` is the bank's reference.",
-      args: { job: t.u64(), result: t.string() },
-      handler(cx, { job, result }) {
-        const { account, amount } = payouts.finish(cx, job).payload;
-        failures.delete(cx, job);
-        debit(cx, account, amount, { "paid-out": result });
-      },
-    }),
-
-    failed: command({
-      description: "The worker could not pay. The job is tried again.",
-      args: { job: t.u64(), error: t.string() },
-      handler(cx, { job, error }) {
-        failures.set(cx, job, (failures.get(cx, job) ?? 0) + 1);
-        payouts.fail(cx, job, error);
-      },
-    }),
-
-    renew: command({
-      description: "The worker needs more time.",
-      args: { job: t.u64() },
-      handler: (cx, { job }) => payouts.renew(cx, job),
     }),
 
     confirmPayout: command({
-      description: "Ends a failed payout that the bank has paid after all.",
+      description: "Ends a failed or doubtful payout that the bank has paid after all.",
       args: { job: t.u64(), reference: t.string() },
       handler(cx, { job, reference }) {
-        const { account, amount } = takeFailedPayout(cx, job);
+        const { account, amount } = takeDoubtfulPayout(cx, job);
         debit(cx, account, amount, { "paid-out": reference });
       },
     }),
 
     refundPayout: command({
-      description: "Ends a failed payout that the bank has not paid, and makes its money available again.",
+      description:
+        "Ends a failed or doubtful payout that the bank has not paid, and makes its money available again.",
       args: { job: t.u64() },
-      handler: (cx, { job }) => refundPayout(cx, job),
+      handler(cx, { job }) {
+        const { account, amount } = takeDoubtfulPayout(cx, job);
+        giveBack(cx, account, amount);
+      },
     }),
   },
 
@@ -313,18 +309,11 @@ export default defineModule({
         reserved.set(account, (reserved.get(account) ?? 0n) + amount);
       for (const { account, amount } of holds.values(cx)) add(account, amount);
       for (const { payload } of payouts.after(cx)) add(payload.account, payload.amount);
+      for (const { account, amount } of doubtful.values(cx)) add(account, amount);
       for (const [name, { held }] of accounts.entries(cx)) {
         const due = reserved.get(name) ?? 0n;
         if (held !== due) throw new Error(`${name} has ${held} held, but its holds and payouts need ${due}`);
       }
     },
-  },
-
-  // Every client can claim a capability, but only the cluster sets `quorate.client`. Without this check, any
-  // client could receive payouts and report them as done.
-  sessionCreated(_cx, _session, capabilities) {
-    if ("payouts" in capabilities && capabilities["quorate.client"] !== PAYOUT_CLIENT) {
-      throw new NotThePayoutClient();
-    }
   },
 });

@@ -2,17 +2,8 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Refusal } from "quorate";
 import { simulate } from "quorate/test";
-import {
-  InsufficientFunds,
-  NoFailedPayout,
-  NoSuchAccount,
-  NoSuchHold,
-  NotThePayoutClient,
-  PAYOUT_CLIENT,
-} from "../src/errors.ts";
+import { InsufficientFunds, NoDoubtfulPayout, NoSuchAccount, NoSuchHold } from "../src/errors.ts";
 import ledger, { payouts, WELCOME_CENTS } from "../src/module.ts";
-
-const WORKER = { payouts: "v1", "quorate.client": PAYOUT_CLIENT };
 
 /** Starts a ledger in which Ann has 100, and Bob nothing. */
 async function start() {
@@ -67,49 +58,56 @@ test("users reach only their own accounts", async () => {
 
 test("only the payout client does payouts", async () => {
   const sim = await start();
-  await assert.rejects(sim.session({ payouts: "v1" }), NotThePayoutClient);
-  const [worker, stranger] = [await sim.session(WORKER), await sim.session()];
-  const job = await sim.call.payOut({ account: "ann", amount: 40n, iban: "DE00" });
-  const [received] = await worker.receive(payouts);
-  assert.equal(received?.payload.amount, 40n);
-  await assert.rejects(stranger.call.done({ job, result: "forged" }), { code: Refusal.NOT_ASSIGNED });
-  await worker.call.done({ job, result: "ref-1" });
+  // In a secure cluster, the nodes set `quorate.client`.
+  const stranger = sim.session({ "work-on": "payouts", "quorate.client": "shop" });
+  await assert.rejects(stranger, { code: Refusal.FORBIDDEN });
+  await sim.call.payOut({ account: "ann", amount: 40n, iban: "DE00" });
+  await sim.work(payouts, () => ({ paid: "ref-1" }));
   assert.deepEqual(await sim.query.balance({ account: "ann" }), { available: 60n, held: 0n });
 });
 
-test("the money returns after the last attempt of a payout", async () => {
+test("the money returns if the bank declines the first attempt", async () => {
   const sim = await start();
-  const worker = await sim.session(WORKER);
   const job = await sim.call.payOut({ account: "ann", amount: 40n, iban: "DE00" });
-  for (let attempt = 0; attempt < 10; attempt++) {
-    await worker.call.failed({ job, error: "the bank is closed" });
-    // The backoff is 1 s, 2 s, 4 s and so on, up to a minute.
-    await sim.advance(1000 * Math.min(2 ** attempt, 60));
-  }
+  await sim.work(payouts, () => ({ declined: "no such IBAN" }));
   assert.deepEqual(await sim.query.balance({ account: "ann" }), { available: 100n, held: 0n });
-  await assert.rejects(sim.call.refundPayout({ job }), NoFailedPayout);
+  await assert.rejects(sim.call.refundPayout({ job }), NoDoubtfulPayout);
 });
 
-test("a payout that may be paid stays held until it is settled", async () => {
+/** Fails an attempt at each waiting payout, and waits for the longest backoff. */
+async function timeOut(sim: Awaited<ReturnType<typeof start>>): Promise<number> {
+  const attempted = await sim.work(payouts, () => {
+    throw new Error("the bank does not answer");
+  });
+  await sim.advance(60_000);
+  return attempted.length;
+}
+
+test("a failed payout stays held until a person decides", async () => {
   const sim = await start();
-  const worker = await sim.session(WORKER);
-  async function failPayout(amount: bigint) {
-    const job = await sim.call.payOut({ account: "ann", amount, iban: "DE00" });
-    await assert.rejects(sim.call.refundPayout({ job }), NoFailedPayout);
-    // The worker is silent at the first attempt, and reports the other nine as failed.
-    await sim.advance(60_000);
-    for (let attempt = 1; attempt < 10; attempt++) {
-      await worker.call.failed({ job, error: "the bank is closed" });
-      await sim.advance(1000 * Math.min(2 ** attempt, 60));
-    }
-    return job;
+  const paid = await sim.call.payOut({ account: "ann", amount: 40n, iban: "DE00" });
+  const unpaid = await sim.call.payOut({ account: "ann", amount: 10n, iban: "DE00" });
+  // A job has ten attempts by default. Nobody can refund it while one is left.
+  for (let attempt = 0; attempt < 10; attempt++) {
+    await assert.rejects(sim.call.refundPayout({ job: paid }), NoDoubtfulPayout);
+    assert.equal(await timeOut(sim), 2);
   }
-  const paid = await failPayout(40n);
-  const unpaid = await failPayout(10n);
   assert.deepEqual(await sim.query.balance({ account: "ann" }), { available: 50n, held: 50n });
+  await assert.rejects(sim.operator.retry("payouts", unpaid), { code: Refusal.FORBIDDEN });
   await sim.call.confirmPayout({ job: paid, reference: "ref-1" });
   await sim.call.refundPayout({ job: unpaid });
-  await assert.rejects(sim.call.refundPayout({ job: paid }), NoFailedPayout);
+  await assert.rejects(sim.call.refundPayout({ job: paid }), NoDoubtfulPayout);
+  assert.deepEqual(await sim.query.balance({ account: "ann" }), { available: 60n, held: 0n });
+});
+
+test("a payout that is declined after a timeout stays held", async () => {
+  const sim = await start();
+  const job = await sim.call.payOut({ account: "ann", amount: 40n, iban: "DE00" });
+  await timeOut(sim);
+  await sim.work(payouts, () => ({ declined: "over the daily limit" }));
+  assert.deepEqual(await sim.query.balance({ account: "ann" }), { available: 60n, held: 40n });
+  await sim.call.confirmPayout({ job, reference: "ref-1" });
+  await assert.rejects(sim.call.refundPayout({ job }), NoDoubtfulPayout);
   assert.deepEqual(await sim.query.balance({ account: "ann" }), { available: 60n, held: 0n });
 });
 
