@@ -1,6 +1,12 @@
 //! A key-value store with watches.
+//!
+//! Operators cannot correct values (`edits = false`), because the watching sessions would miss the change.
 
 use quorate_guest::prelude::*;
+
+/// The longest value. An entry must fit into an answer of 1 MiB, even if JSON escapes each of its bytes. Otherwise
+/// `range` could never get past it.
+pub const VALUE_BYTES_MAX: usize = 128 << 10;
 
 const VALUES: Map<String, String> = Map::new("values");
 /// The topics are the keys that sessions watch.
@@ -18,17 +24,22 @@ pub struct Entry {
 pub enum KvError {
     #[error(code = 1, "the key has another value")]
     Mismatch { actual: Option<String> },
+    #[error(code = 2, "a value can have {VALUE_BYTES_MAX} bytes")]
+    ValueTooLong,
 }
 
 /// The key-value store.
 #[derive(Debug)]
 pub struct Kv;
 
-#[module(name = "kv", collections(VALUES, WATCHES), error = KvError, request = Entry)]
+#[module(name = "kv", collections(VALUES, WATCHES), edits = false, error = KvError, request = Entry)]
 impl Kv {
     /// Sets a key.
     #[command]
     fn set(cx: &mut Context<Self>, key: String, value: String) -> Result<()> {
+        if value.len() > VALUE_BYTES_MAX {
+            return Err(KvError::ValueTooLong.into());
+        }
         VALUES.insert(cx, &key, &value)?;
         WATCHES.publish(cx, &key.clone(), &Entry { key, value: Some(value) })
     }

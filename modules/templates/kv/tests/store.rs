@@ -3,7 +3,8 @@
 //! `#[module]` generates the trait `KvCalls`, with a method for each command and query.
 //! `sim.by(session)` calls in a session. `sim.requests(session)` has what the module sent to it.
 
-use quorate_module_kv_template::{Entry, Kv, KvCalls, KvError};
+use quorate_guest::Error;
+use quorate_module_kv_template::{Entry, Kv, KvCalls, KvError, VALUE_BYTES_MAX};
 use quorate_sim::{Failure, Search, Sim};
 
 fn entry(key: &str, value: Option<&str>) -> Entry {
@@ -44,6 +45,25 @@ fn range_has_pages() -> Result<(), Failure> {
     assert_eq!(first.items, [entry("b", Some("1"))]);
     assert_eq!(sim.range("b", first.next, 5)?.items, [entry("c", Some("1"))]);
     Ok(())
+}
+
+#[test]
+fn each_stored_value_can_be_read() -> Result<(), Failure> {
+    let mut sim = Sim::native::<Kv>();
+    // JSON needs six bytes for this character.
+    let longest = "\0".repeat(VALUE_BYTES_MAX);
+    assert_eq!(sim.set("a", format!("{longest}x")), Err(KvError::ValueTooLong.into()));
+    sim.set("a", longest.clone())?;
+    assert_eq!(sim.range("", None, 1)?.items, [entry("a", Some(&longest))]);
+    let mismatch = KvError::Mismatch { actual: Some(longest) };
+    assert_eq!(sim.compare_and_set("a", None, "2"), Err(mismatch.into()));
+    Ok(())
+}
+
+#[test]
+fn operator_cannot_change_a_value_behind_its_watchers() {
+    let corrected = Sim::native::<Kv>().as_operator().set("values", &"a".to_owned(), r#""1""#);
+    assert_eq!(corrected.map_err(|failure| failure.code()), Err(Some(Error::FORBIDDEN)));
 }
 
 #[test]
