@@ -7,8 +7,10 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use humantime_serde::re::humantime::format_rfc3339_millis;
 use quorate_core::module::PayloadKind;
+use quorate_layout::calls::JOB_FUNCTION;
+use serde_json::Value;
 
-use crate::Schema;
+use crate::{Schema, Type};
 
 /// The years 1973 to 2099, in seconds since 1970. A number is suspect if it falls into these years in a wrong unit.
 /// Read as microseconds, such a number would be before March 1970 or after the year 5000, which hardly anybody means.
@@ -93,8 +95,30 @@ impl Schema {
         if !self.has_strict_times() {
             return Ok(());
         }
-        let Ok(value) = serde_json::from_str(json) else { return Ok(()) };
-        let found = self.find_timestamp(self.payload_type(kind), &value, &is_refused);
+        let Ok(value) = serde_json::from_str::<Value>(json) else { return Ok(()) };
+        for (name, types) in &self.jobs {
+            if let Some(report) = value.get(format!("{JOB_FUNCTION}{name}")) {
+                return self.refuse_wrong_unit(&types.result, &report["result"]);
+            }
+        }
+        self.refuse_wrong_unit(self.payload_type(kind), &value)
+    }
+
+    /// Like [`Self::check_strict_times`], for the result of one of the `jobs`.
+    ///
+    /// # Errors
+    /// The reason for the worker.
+    pub fn check_times_of_result(&self, jobs: &str, json: &str) -> Result<(), String> {
+        match (self.jobs.get(jobs), serde_json::from_str(json)) {
+            (Some(types), Ok(value)) if self.has_strict_times() => {
+                self.refuse_wrong_unit(&types.result, &value)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn refuse_wrong_unit(&self, ty: &Type, value: &Value) -> Result<(), String> {
+        let found = self.find_timestamp(ty, value, &is_refused);
         match found.and_then(|(field_path, number)| SuspectTime::new(field_path, number)) {
             Some(time) => {
                 Err(format!("{time}; send microseconds, or text such as \"{}\"", time.meant()))
@@ -173,6 +197,24 @@ mod tests {
             for kind in [PayloadKind::Command, PayloadKind::Query] {
                 assert_eq!(schema.check_strict_times(kind, json).is_err(), is_wrong, "{json}");
             }
+        }
+    }
+
+    #[test]
+    fn strict_times_hold_for_the_result_of_a_job() {
+        let description = crate::TIMESTAMP_DESCRIPTIONS[1];
+        let document = serde_json::json!({
+            "name": "a", "version": "1", "strict-times": true, "command": true, "response": true,
+            "query": true, "answer": true, "request": true,
+            "jobs": { "mails": true }, "job-results": { "mails": { "$ref": "#/$defs/Time" } },
+            "$defs": { "Time": { "type": "integer", "description": description } },
+        });
+        let schema = Schema::parse(document.to_string().as_bytes()).unwrap();
+        for (time, is_wrong) in [("1767225600", true), ("1767225600000000", false)] {
+            let report =
+                format!(r#"{{"quorate.jobs.mails":{{"job":1767225600,"result":{time}}}}}"#);
+            assert_eq!(schema.check_strict_times(PayloadKind::Command, &report).is_err(), is_wrong);
+            assert_eq!(schema.check_times_of_result("mails", time).is_err(), is_wrong);
         }
     }
 

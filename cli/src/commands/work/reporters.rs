@@ -17,7 +17,7 @@ use quorate_guest::__private::JobReports;
 use quorate_guest::JobError;
 use quorate_layout::calls::DESCRIBE_QUERY;
 use quorate_schema::description::Description;
-use quorate_schema::{Schema, Type};
+use quorate_schema::{Schema, Type, may_break_strict_times};
 use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Value, json};
 use tokio::time::sleep;
@@ -54,7 +54,10 @@ impl ResultReporter for TypedReporter<'_> {
     async fn report_end(&self, result: Result<String, Failure>) -> Result<JobEnd> {
         // An output such as `12` may mean a number or a string. Each reading is a *candidate* for the result.
         let candidates = match result {
-            Ok(output) => Ok(candidate_results(&output)),
+            Ok(output) => match check_times(self, &output).await {
+                Ok(()) => Ok(candidate_results(&output)),
+                Err(reason) => Err(JobError::__new(reason, false)),
+            },
             Err(Failure { reason, is_final }) => Err(JobError::__new(reason, is_final)),
         };
         let mut reports = JobReports::new(self.name, self.job, candidates);
@@ -68,6 +71,17 @@ impl ResultReporter for TypedReporter<'_> {
             Err(error) => return end_without_report(self.job, &error),
         };
         Ok(JobEnd { outcome, error: reports.error().map(str::to_owned) })
+    }
+}
+
+/// Fails if the module has strict times, and a time in `output` seems to have the wrong unit, as that of `date +%s` has.
+async fn check_times(reporter: &TypedReporter<'_>, output: &str) -> Result<(), String> {
+    if !may_break_strict_times(output) {
+        return Ok(());
+    }
+    match query_schema(reporter.client).await {
+        Some(schema) => schema.check_times_of_result(reporter.name, output),
+        None => Ok(()),
     }
 }
 
