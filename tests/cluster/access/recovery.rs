@@ -257,11 +257,12 @@ async fn snapshot_replaces_a_secure_cluster_only_with_a_decision_on_revocations(
         let restore = format!("snapshot restore {snapshot} --yes --config node-1.toml");
         assert_fails(&run(&cluster, &restore), 1, &["recovery-refused", "--with-access"]);
         succeeded(run(&cluster, &format!("{restore} --with-access")));
-
-        // A copy admits none of the original's clients, so it needs no decision.
-        succeeded(run(&cluster, &format!("snapshot restore {snapshot} --config other.toml")));
-        fs::remove_dir_all(cluster.folder().join("copy")).unwrap();
     }
+    // Only a changed list shows that a node with other addresses is a copy, which admits none of the original's clients.
+    let copy_of =
+        |snapshot| run(&cluster, &format!("snapshot restore {snapshot} --config other.toml"));
+    assert_fails(&copy_of("unchanged"), 1, &["recovery-refused", "--without-access"]);
+    succeeded(copy_of("changed"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -194,7 +194,8 @@ fn restore_error(source: &str, config: &Config, error: &ForkError) -> CliError {
         ),
         ForkError::UnknownRevocations => refused(source, Slug::RecoveryRefused, error).hint(
             "`quorate backup restore` keeps the revocations that it can read in an archive. Otherwise pass\n\
-             --with-access, and repeat the later revocations before you let clients reach the node",
+             --with-access, and repeat the later revocations before you let clients reach the node.\n\
+             For a copy with new identities, pass --without-access",
         ),
         _ => refused(source, Slug::RecoveryRefused, error),
     }

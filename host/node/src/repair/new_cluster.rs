@@ -77,8 +77,6 @@ pub struct RestoredSnapshot {
     pub access: AccessList,
     /// False if the new cluster begins without this list.
     pub keeps_access: bool,
-    /// The Raft addresses of the old cluster's members, as `host:port`.
-    pub addresses: BTreeSet<String>,
 }
 
 /// The reason why a new cluster cannot begin with this data.
@@ -261,7 +259,7 @@ async fn restore_files(
     let cluster = received.cluster();
     let view = received.view();
     let old_membership = SavedMembership::of_snapshot(&received)?;
-    let mut restored = RestoredSnapshot::read(cluster, last.index, &*view, &old_membership)?;
+    let mut restored = RestoredSnapshot::read(cluster, last.index, &*view)?;
     let access = choose_access(&restored)?;
     restored.keeps_access = access.is_some();
     let missing_plan = missing_plan(&*view, cluster, &old_membership)?;
@@ -297,12 +295,7 @@ async fn restore_files(
 }
 
 impl RestoredSnapshot {
-    fn read(
-        cluster: [u8; 16],
-        index: u64,
-        view: &dyn StateView,
-        membership: &SavedMembership,
-    ) -> Result<Self, ForkError> {
+    fn read(cluster: [u8; 16], index: u64, view: &dyn StateView) -> Result<Self, ForkError> {
         let meta = query::meta(view)?;
         Ok(Self {
             cluster,
@@ -313,7 +306,6 @@ impl RestoredSnapshot {
             module: query::active_module(view)?.map(|active| active.manifest),
             access: query::access_list(view)?,
             keeps_access: true,
-            addresses: membership.members.values().map(|member| member.raft.clone()).collect(),
         })
     }
 }

@@ -66,7 +66,7 @@ impl RestoredAccessArgs {
         let list = later.newest(&old.access);
         let is_kept = if self.with_access {
             true
-        } else if self.without_access || is_copy(old, &list, config) {
+        } else if self.without_access || is_copy(&list, config) {
             false
         } else if later.is_complete {
             true
@@ -82,13 +82,11 @@ impl RestoredAccessArgs {
 /// Returns true if the new cluster is a copy, and not a replacement of the old one.
 ///
 /// The list names the key with which the old cluster encrypted client connections (CURVE). A copy lacks that key. A list
-/// that was never changed names no key. Then the addresses decide: a copy runs beside the old cluster, so it has others.
-fn is_copy(old: &RestoredSnapshot, list: &AccessList, config: &Config) -> bool {
+/// that was never changed names no key, so a secure node may then be a replacement.
+fn is_copy(list: &AccessList, config: &Config) -> bool {
     let Some(identity) = config.security.identity.as_deref() else { return true };
     if list.version == 0 {
-        let own = config.raft_endpoint(config.first_id());
-        let mut endpoints = config.cluster.peers.0.values().chain([&own]);
-        return !endpoints.any(|endpoint| old.addresses.contains(&endpoint.0.to_string()));
+        return false;
     }
     match read_curve(identity) {
         Ok(own) => {
