@@ -6,6 +6,7 @@ mod template;
 
 use std::{sync::Arc, time::Duration};
 
+use quorate_layout::names::PLACE_CAPABILITY;
 use quorate_protocol::{Capabilities, RequestId, SessionId, SessionSecret};
 
 #[cfg(feature = "typed")]
@@ -276,7 +277,7 @@ impl ClientBuilder {
     ///
     /// # Errors
     /// [`StaleQueryError`] if a setting is invalid, no endpoint answered within its attempt
-    /// timeout, or a node answered with an error.
+    /// timeout, a node answered with an error, or the cluster is one of several partitions.
     pub async fn query_stale_bytes(
         mut self,
         payload: Vec<u8>,
@@ -284,7 +285,8 @@ impl ClientBuilder {
         self.check()?;
         let correlation = randomness::first_correlation(&mut *self.randomness);
         let request_id = if self.reports_query_ids { Some(RequestId(correlation)) } else { None };
-        self.sessionless().query(correlation, request_id, payload).await
+        let place = self.capabilities.0.get(PLACE_CAPABILITY).and_then(|place| place.parse().ok());
+        self.sessionless().query(correlation, request_id, payload, place).await
     }
 
     fn sessionless(self) -> SessionlessClient {

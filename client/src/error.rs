@@ -321,6 +321,12 @@ pub enum StaleQueryError {
     /// A node answered with an error.
     #[error(transparent)]
     Refused(#[from] CallError),
+    /// The cluster is one of several partitions, so its answer covers only a part of the data.
+    #[error("{reason}; a service with partitions needs a `PartitionedClient`")]
+    WrongPlace {
+        /// Says which partition the cluster is.
+        reason: String,
+    },
 }
 
 /// Error of one attempt to reach a node and get the session there.

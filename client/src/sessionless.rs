@@ -10,13 +10,18 @@ mod connection;
 
 use std::{future::pending, sync::Arc, time::Duration};
 
+use quorate_layout::calls::{DESCRIBE_QUERY, is_reserved};
+use quorate_layout::place::{ExpectedPlace, Place};
 use quorate_protocol::{Nonce, RequestId, v2::Consistency};
 use quorate_zmtp::tcp::first_success;
+use serde_json::Value;
 use tokio::time::timeout;
 
 pub use self::answer::{FailedAttempt, FailureKind, LEADER_CHANGING, NodeAnswer};
 pub use self::connection::{ANSWER_TIME_MAX, Call, CallConnection, ENDED, Frame, SILENT};
-use crate::{AttemptError, ConnectError, QueryAnswer, StaleQueryError, Topology, Transport};
+use crate::{
+    AttemptError, CallError, ConnectError, QueryAnswer, StaleQueryError, Topology, Transport,
+};
 
 pub(crate) struct SessionlessClient {
     pub(crate) endpoints: Vec<String>,
@@ -31,17 +36,31 @@ impl SessionlessClient {
         topology.await.map_err(|last| ConnectError::TimedOut { last })
     }
 
+    /// Fails if the cluster is not at the `expected` place. A session has that check at its start.
     pub(crate) async fn query(
         &self,
         correlation: u64,
         request_id: Option<RequestId>,
         payload: Vec<u8>,
+        expected: Option<ExpectedPlace>,
     ) -> Result<QueryAnswer, StaleQueryError> {
-        let answer = self.ask_any(|node| {
+        let checked_answer = self.ask_any(|node| {
             let payload = payload.clone();
-            async move { node.query(correlation, request_id, Consistency::Stale, payload).await }
+            async move {
+                let needs_place = !is_reserved(&payload);
+                let answer =
+                    node.query(correlation, request_id, Consistency::Stale, payload).await?;
+                if answer.is_err() || !needs_place {
+                    return Ok(answer.map_err(StaleQueryError::Refused));
+                }
+                // The question follows the answer, so it sees each split that the answer has seen.
+                let next = correlation.wrapping_add(1);
+                let described =
+                    node.query(next, None, Consistency::Stale, DESCRIBE_QUERY.to_vec()).await?;
+                Ok(check_place(described, expected).and_then(|()| Ok(answer?)))
+            }
         });
-        Ok(answer.await??)
+        checked_answer.await?
     }
 
     /// Asks one node, and one more node every 250 ms. Returns the first answer.
@@ -65,4 +84,15 @@ impl SessionlessClient {
         // `first_success` returns `None` only for an empty list of endpoints.
         first_success(attempts).await.unwrap_or(Err(AttemptError::Pending))
     }
+}
+
+fn check_place(
+    described: Result<QueryAnswer, CallError>,
+    expected: Option<ExpectedPlace>,
+) -> Result<(), StaleQueryError> {
+    let description: Value = serde_json::from_slice(&described?.answer).unwrap_or_default();
+    let stored: Option<Place> = serde_json::from_value(description["place"].clone()).ok();
+    let whole_service = ExpectedPlace { partition: 1, count: 1 };
+    let checked = expected.unwrap_or(whole_service).check(stored.as_ref());
+    checked.map_err(|reason| StaleQueryError::WrongPlace { reason })
 }

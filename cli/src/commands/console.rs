@@ -50,7 +50,7 @@ pub(crate) fn run(args: &ConsoleArgs, options: &GlobalArgs) -> Result {
 /// Returns the chosen cluster, or the partitions of the chosen service.
 async fn chosen_clusters(options: &GlobalArgs) -> Result<Vec<ClusterProxy>> {
     let Some(partitions) = options.listed_partitions().await? else {
-        return Ok(vec![ClusterProxy::unlisted(options.cluster().await?)]);
+        return Ok(vec![ClusterProxy::unlisted(options.cluster_with_data().await?)]);
     };
     // The page opens with the first partition. The others may fail later, each for its own requests.
     if let Err(error) = &partitions[0].cluster {

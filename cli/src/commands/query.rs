@@ -2,9 +2,11 @@
 
 use clap::Args;
 use futures::future::join_all;
+use quorate_layout::place::Place;
 use quorate_operator::{CallKind, Cluster, Partitions, Reply};
 use serde::Serialize;
 use serde_json::value::RawValue;
+use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use crate::call_args::{CallArgs, WrittenCall};
@@ -69,8 +71,19 @@ pub(crate) async fn run(args: &QueryArgs, options: &GlobalArgs) -> Result {
     }
     let send =
         async |query: WrittenCall, cluster: &Cluster| ask_one(args, query, cluster, deadline).await;
-    let reply = args.call.send_routed(CallKind::Query, &partitions, deadline, send).await?;
-    print_result(&QueryOutput::new(&reply), |_| reply.payload.text(), options)?;
+    let answer = args.call.send_routed(CallKind::Query, &partitions, deadline, send).await?;
+    let reply = &answer.reply;
+    let output = QueryOutput::new(reply);
+    match answer.only_of {
+        None => print_result(&output, |_| reply.payload.text(), options)?,
+        // The shape differs, so that a script cannot read the part as the whole.
+        Some(place) => {
+            let part =
+                json!({ "partition": place.partition, "count": place.count, "part": output });
+            let text = |_: &Value| format!("{place} alone: {}", reply.payload.text());
+            print_result(&part, text, options)?
+        }
+    };
     if args.stale && options.output == Format::Text {
         eprintln!("as of log index {}", reply.index);
     }
@@ -104,20 +117,30 @@ async fn ask_all(
     print_partitions(&outputs, |partition, _| text_of(partition), options)
 }
 
-/// Like [`ask`]. The endpoints of a partition choose it as `--partition` does, because a client may have no services file.
+struct Answer {
+    reply: Reply,
+    /// Set if the flags stand for a whole service, but have reached only this partition.
+    only_of: Option<Place>,
+}
+
+/// Like [`ask`]. The endpoints of a partition also reach it, because a client may have no services file.
 async fn ask_one(
     args: &QueryArgs,
     query: WrittenCall,
     cluster: &Cluster,
     deadline: Instant,
-) -> Result<Reply> {
+) -> Result<Answer> {
     match ask(args, query.clone(), cluster, deadline).await {
         Err(refusal) if refusal.slug() == Slug::WrongPlace && cluster.place().is_none() => {
             let place = cluster.unsplit_place(deadline).await?.ok_or(refusal)?;
-            tracing::warn!("this is the answer of {place} alone; --service reaches all partitions");
-            ask(args, query, &cluster.clone().with_place(place), deadline).await
+            tracing::warn!("--service reaches all partitions");
+            let partition = cluster.clone().with_place(place.clone());
+            Ok(Answer {
+                reply: ask(args, query, &partition, deadline).await?,
+                only_of: Some(place),
+            })
         }
-        result => result,
+        result => Ok(Answer { reply: result?, only_of: None }),
     }
 }
 

@@ -16,7 +16,7 @@ mod split_operation;
 use std::fs;
 use std::process::Command;
 
-use quorate_client::{Client, PartitionedClient, TypedCallError, Worker};
+use quorate_client::{Client, PartitionedClient, StaleQueryError, TypedCallError, Worker};
 use quorate_guest::prelude::*;
 use quorate_layout::place::{Place, placed_argument};
 use quorate_tests::{Cluster, Process, Settings};
@@ -185,8 +185,15 @@ fn deployment_checks_all_partitions_first_and_can_be_repeated() {
         quorate_tests::quorate().args(["--endpoints", second]).args(line).output().unwrap()
     };
     let total = direct(&["query", "total"]);
-    assert_eq!(total.stdout, b"1\n");
-    assert!(String::from_utf8_lossy(&total.stderr).contains("the answer of bank 2 of 2 alone"));
+    assert_eq!(total.stdout, b"bank 2 of 2 alone: 1\n");
+    let total = direct(&["query", "total", "--stale", "-o", "json"]);
+    let total: Value = serde_json::from_slice(&total.stdout).unwrap();
+    assert_eq!((&total["response"], &total["part"]["response"]), (&Value::Null, &json!(1)));
+    let console = direct(&["console", "--port", "0"]);
+    assert!(String::from_utf8_lossy(&console.stderr).contains("only a part of the data"));
+    let stale = Client::builder([second]).query_stale_bytes(br#""total""#.to_vec());
+    let stale = tokio::runtime::Runtime::new().unwrap().block_on(stale);
+    assert!(matches!(stale, Err(StaleQueryError::WrongPlace { .. })), "{stale:?}");
     assert_eq!(direct(&["call", "deposit", "account=carol"]).status.code(), Some(1));
 
     // Partition 2 has run exactly one command, so its migration fails. A different partition key is refused too.

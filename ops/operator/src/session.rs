@@ -111,13 +111,19 @@ impl Discovery {
         let converter = self.converter();
         let is_json = payload.json().is_some();
         let bytes = converter.to_bytes(PayloadKind::Query, payload, deadline).await?;
-        let client = self.cluster.client(self.all_endpoints());
+        let mut client = self.cluster.client(self.all_endpoints());
+        if let Some(place) = self.cluster.expected_place() {
+            client = client.capability(PLACE_CAPABILITY, place.to_string());
+        }
         let query = client.attempt_timeout(attempt_timeout(deadline)).query_stale_bytes(bytes);
         let _wait = Wait::for_answer("a node to run the query");
         let answer = match timeout_at(deadline, query).await {
             Ok(Ok(answer)) => answer,
             Ok(Err(StaleQueryError::Refused(error))) => {
                 return Err(call_error(&converter, None, error, deadline).await);
+            }
+            Ok(Err(StaleQueryError::WrongPlace { reason })) => {
+                return Err(crate::place::wrong_place(reason));
             }
             Ok(Err(StaleQueryError::Settings(error))) => {
                 return Err(CliError::input(error.to_string()));
