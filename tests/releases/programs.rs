@@ -14,10 +14,12 @@ mod api;
 #[allow(warnings, unused, unreachable_pub, clippy::all, reason = "it is frozen")]
 mod v0_1_1 {
     macro_rules! include_str {
-        // The first line has the manifest of a module, which has gained a field.
+        // The first line has the manifest of a module, which has gained a field. The count of checked entries
+        // leaves out the four of indexes.
         ("layout.txt") => {
             std::include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/releases/0.1.1/layout.txt"))
                 .replacen(r#""sdk":"#, r#""reports-time":true,"sdk":"#, 1)
+                .replacen(r"CheckData 10  -> \x00\x1b", r"CheckData 10  -> \x00\x17", 1)
                 .leak()
         };
     }
