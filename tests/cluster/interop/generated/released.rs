@@ -34,6 +34,6 @@ fn programs_of_the_last_release_work_with_their_clients_and_with_new_ones() {
     // Run the programs with the released clients, and then with new ones. The programs are `main.ts` and `main.py`.
     // `generate` writes the new clients to `depot.ts` and `depot.py`, which are named after the module.
     project.check_and_run("main", &urls);
-    project.generate("depot", &module, &["--exact"]);
+    project.generate("depot", &module, &["--dates"]);
     project.check_and_run("main", &urls);
 }
