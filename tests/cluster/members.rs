@@ -22,13 +22,13 @@ fn cluster_grows_shrinks_and_moves_while_a_client_writes() {
         // The client writes until `running` is dropped. `measure` runs a change, and prints how long commands waited.
         let (running, writing) = network.writer.start(scope, &network);
         network.measure("grow from 1 to 3 nodes", || {
-            network.join(2, "");
-            network.join(3, "");
+            network.join(2);
+            network.join(3);
             network.wait_for_voters(&["1", "2", "3"]);
         });
         network.measure("grow from 3 to 5 nodes", || {
-            network.join(4, "");
-            network.join(5, "");
+            network.join(4);
+            network.join(5);
             network.wait_for_voters(&["1", "2", "3", "4", "5"]);
         });
         network.measure("remove the leader and another node", || {
@@ -55,11 +55,11 @@ fn move_all_nodes(network: &Network) {
     for server in 1..=3 {
         let old = address(server);
         let new = address(server + 10);
-        // `sed` removes the old list of peers and the setting `join`, and replaces the node's own address.
+        // `sed` removes the old list of peers, and replaces the node's own address.
         let move_server = format!(
             "{STOP}
              ip address del {old}/24 dev eth0; ip address add {new}/24 dev eth0
-             sed -i '/^join/d; /^.cluster.peers/d; /^[1-5] = /d; s/{old}:/{new}:/' quorate.toml
+             sed -i '/^.cluster.peers/d; /^[1-5] = /d; s/{old}:/{new}:/' quorate.toml
              echo '[cluster.peers]\n{peers}' >> quorate.toml"
         );
         network.run(server, &move_server);
@@ -83,9 +83,10 @@ fn dead_node_is_replaced_while_a_client_writes() {
         network.quorate("cluster lead 1");
         let term = network.quorate("cluster status")["nodes"][0]["term"].clone();
         network.run(3, "pkill -KILL quorate");
+        std::fs::remove_dir_all(network.folder.path().join("orders/seat-3")).unwrap();
         network.measure(&format!("replace a dead node with {megabytes} MB"), || {
-            network.join(4, "--replaces 3");
-            network.wait_for_voters(&["1", "2", "4"]);
+            network.start_in_seat(4, 3);
+            network.wait_for_voters(&["1", "2", "1003"]);
         });
         let status = network.quorate("cluster status");
         assert_eq!(status["nodes"][0]["term"], term, "there was an election");

@@ -47,10 +47,10 @@ impl Network {
         let program = quorate_binary();
         let network = Self { servers, folder, program, writer: Writer::default() };
         let addresses: Vec<String> =
-            (1..=nodes).map(|n| format!("--node {}", address(n))).collect();
+            (1..=nodes).map(|n| format!("--host {}", address(n))).collect();
         network.quorate(&format!("identity new orders {}", addresses.join(" ")));
         for server in 1..=nodes {
-            network.start(server, &format!("orders/node-{server}"));
+            network.start(server, &format!("orders/seat-{server}"));
         }
         network.quorate("cluster form");
         Some(network)
@@ -91,11 +91,20 @@ impl Network {
         serde_json::from_str(&succeed(&mut command)).unwrap()
     }
 
-    /// Adds a node on this server. `options` are passed to `quorate cluster token`, which invites it.
-    pub(super) fn join(&self, server: usize, options: &str) {
-        let address = address(server);
-        self.quorate(&format!("cluster token --ca orders --address {address} {options}"));
-        self.start(server, &format!("orders/node-{server}"));
+    /// Adds a node on this server, in the seat with the same number.
+    pub(super) fn join(&self, server: usize) {
+        self.quorate(&format!("cluster seat open {server}"));
+        self.start_in_seat(server, server);
+    }
+
+    /// Generates the files of a seat, and starts a node with them on this server.
+    pub(super) fn start_in_seat(&self, server: usize, seat: usize) {
+        let host = address(server);
+        let template = "orders/seat-1/quorate.toml";
+        self.quorate(&format!(
+            "identity seat orders {seat} --host {host} --config-from {template}"
+        ));
+        self.start(server, &format!("orders/seat-{seat}"));
     }
 
     /// Waits until exactly these nodes vote, and nothing is left to change.

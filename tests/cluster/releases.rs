@@ -7,3 +7,4 @@ mod projects;
 mod rolling;
 mod rolling_application;
 mod rolling_leaders;
+mod seats;

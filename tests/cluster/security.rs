@@ -74,7 +74,7 @@ async fn viewer_changes_nothing_and_sees_no_stored_data() {
     for arguments in [
         &["module", "deploy", counter][..],
         &["limits", "set", "sessions-max=1"],
-        &["cluster", "token"],
+        &["cluster", "seat", "open", "4"],
         &["data", "list"],
         &["data", "get", "values", "a", "--stale"],
         &["data", "export"],
@@ -100,12 +100,11 @@ async fn viewer_changes_nothing_and_sees_no_stored_data() {
 async fn removed_client_is_disconnected() {
     let cluster = secure_cluster().await;
     let billing = client(&cluster, "billing").connect().await.unwrap();
-    let removed = cluster
-        .quorate_command(&["identity", "remove", "keys", "billing"])
-        .current_dir(cluster.folder())
-        .output()
-        .unwrap();
-    assert!(removed.status.success(), "{removed:?}");
+    for node in cluster.ids() {
+        let file = cluster.keys().join(format!("seat-{node}/clients"));
+        let clients = std::fs::read_to_string(&file).unwrap();
+        std::fs::write(file, clients.replace("\nbilling ", "\n# billing ")).unwrap();
+    }
     wait_until("the client is disconnected", async || {
         *billing.state().borrow() != ConnectionState::Connected
     })
@@ -154,9 +153,9 @@ fn strangers_disturb_nobody() {
 
         // The stranger starts a node with the cluster's name and the id 3, but with keys of its own.
         std::fs::create_dir(network.folder.path().join("foreign")).unwrap();
-        let addresses = "--node 10.0.0.1 --node 10.0.0.2 --node 10.0.0.4";
+        let addresses = "--host 10.0.0.1 --host 10.0.0.2 --host 10.0.0.4";
         network.quorate(&format!("identity new foreign/orders {addresses}"));
-        network.start(4, "foreign/orders/node-3");
+        network.start(4, "foreign/orders/seat-3");
 
         let answers = network.run(4, POST_TO_EVERY_PORT);
         assert!(!answers.contains("200 OK"), "{answers}");
@@ -193,28 +192,22 @@ async fn wrong_keys_are_named_before_anything_changes() {
     let copy = |from: &str, to: &str| {
         std::fs::copy(cluster.folder().join(from), cluster.folder().join(to)).unwrap();
     };
-    assert!(run("keys/admin", "identity new other --node a").status.success());
-    // Set up three mistakes. The viewer gets a certificate of another cluster. `other/admin` gets this cluster's public
-    // key, so it reaches the node with a CURVE key that is not listed. And the directory for the next node exists.
+    assert!(run("keys/admin", "identity new other --host a").status.success());
+    // Set up two mistakes. The viewer gets a certificate of another cluster. `other/admin` gets this cluster's public
+    // key, so it reaches the node with a CURVE key that is not listed.
     copy("other/admin/tls.crt", "keys/viewer/tls.crt");
     copy("other/admin/tls.key", "keys/viewer/tls.key");
     copy("keys/cluster.pub", "other/admin/cluster.pub");
-    std::fs::create_dir(cluster.keys().join("node-2")).unwrap();
     for (identity, arguments, slug, cause) in [
         ("keys/billing", "session list", "not-allowed", "is the identity of a client"),
         ("keys/viewer", "session list", "not-allowed", "the node refuses your certificate"),
         ("other/admin", "session list", "not-allowed", "does not accept the key"),
-        ("keys/admin", "cluster token --ca other --address b", "invalid-input", "another cluster"),
-        ("keys/admin", "cluster token --ca keys --address b", "identity-exists", "node-2"),
+        ("keys/admin", "access add ann --viewer --ca other", "invalid-input", "another cluster"),
     ] {
         let errors = String::from_utf8(run(identity, arguments).stderr).unwrap();
         let is_named = errors.starts_with(&format!("error[{slug}]")) && errors.contains(cause);
         assert!(is_named, "{identity} {arguments}: {errors}");
     }
-    let status = String::from_utf8(run("keys/admin", "cluster status -o json").stdout).unwrap();
-    let status: serde_json::Value = serde_json::from_str(&status).unwrap();
-    // `cluster token` lists the invited node as a member. The failed commands must have left no such member behind.
-    assert_eq!(status["members"].as_array().unwrap().len(), 1, "no invitation is left: {status}");
 
     // The HTTP API names the cause too: a viewer may not open a stream as a worker.
     // The CURVE key serves as the token, and the header `Quorate-Capability` marks a worker.
@@ -235,7 +228,7 @@ async fn client_with_changed_rights_can_connect_again_at_once() {
     let transport = CurveTransport::from_folder(cluster.keys().join("billing")).unwrap();
     let endpoint = cluster.endpoints().remove(0);
     let mut connection = transport.connect(endpoint.clone()).await.unwrap();
-    let list = cluster.keys().join("node-1/clients");
+    let list = cluster.keys().join("seat-1/clients");
     // In the node's list of clients, take away the right to send commands.
     let clients = std::fs::read_to_string(&list).unwrap();
     std::fs::write(list, clients.replace("command,query", "query")).unwrap();

@@ -16,7 +16,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use quorate_core::seat::seat_of;
+use quorate_admin_api::MemberState;
+use quorate_core::entry::Operation;
+use quorate_core::query;
+use quorate_core::records::PlannedMember;
+use quorate_core::seat::{NOBODY, RESERVATION_TIME, seat_of};
 use quorate_node::repair::new_cluster::Survivor;
 use quorate_node::{StartError, id_in_seat};
 use quorate_raft::rpc::Kind;
@@ -26,7 +30,7 @@ use quorate_storage::disk::Disk as _;
 use quorate_storage::memory_disk::MemoryDisk;
 use tokio::time::{Instant, sleep};
 
-use crate::memory::start::settings;
+use crate::memory::start::{raft_address, settings};
 use crate::memory::{Cluster, NODES, NodeSetup, done, get, set, value, wait_until};
 
 /// Longer than a node must be silent to lose its seat.
@@ -358,4 +362,66 @@ async fn node_of_another_cluster_name_gets_no_seat() {
     let other = |setup: &mut NodeSetup| setup.settings.cluster_name = "other".to_owned();
     cluster.try_start_node(2, MemoryDisk::new(), other).await.unwrap();
     assert_waits(&cluster, 2, "cluster.name is").await;
+}
+
+/// Releases up to 0.1.6 reserved an id in the membership plan for each join token.
+#[tokio::test(start_paused = true)]
+async fn stored_invitation_blocks_no_seat_and_expires() {
+    let mut cluster = start().await;
+    let leader = &cluster.hosts[&1];
+    let mut plan = query::membership_plan(&*leader.group.state().view()).unwrap().unwrap();
+    let join_until_us = leader.driver.wall_us() + RESERVATION_TIME.as_micros() as u64;
+    plan.members.insert(4, PlannedMember { join_key: [7; 32], join_until_us, replaces: NOBODY });
+    plan.next_node = 5;
+    plan.version += 1;
+    leader.group.consensus().propose_operation(Operation::SetMembershipPlan(plan)).await.unwrap();
+    let members = leader.group.members().clone();
+    assert_eq!(members.list().await.unwrap()[3].state, Some(MemberState::Invited));
+
+    assert_eq!(cluster.join(4).await, 1004);
+    for host in cluster.hosts.values() {
+        host.driver.shift_wall_clock(2 * RESERVATION_TIME.as_micros() as i64);
+    }
+    sleep(Duration::from_secs(5)).await;
+    let listed: Vec<NodeId> =
+        members.list().await.unwrap().iter().map(|member| member.id).collect();
+    assert_eq!(listed, [1, 2, 3, 1004]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn ids_that_fit_no_seat_are_refused_until_they_are_replaced() {
+    const FOUNDERS: [NodeId; 3] = [1, 1000, 1001];
+    let mut cluster = Cluster::new(|_, setup| {
+        setup.settings.peers = FOUNDERS.map(|node| (node, raft_address(node))).into();
+    });
+    for node in FOUNDERS {
+        cluster.start_node(node, MemoryDisk::new()).await;
+    }
+    cluster.join(2).await;
+    cluster.wait_until_equal().await;
+    let in_seat_1 = |setup: &mut NodeSetup| setup.settings.seat = Some(1);
+
+    let disk = cluster.stop_node(1000).await;
+    assert!(matches!(id_in_seat(&disk, 1), Err(StartError::FitsNoSeat { node: 1000 })));
+    cluster.start_node(1000, disk).await;
+    let disk = cluster.stop_node(1).await;
+    let error = cluster.try_start_node(1, disk.copy(), in_seat_1).await.unwrap_err();
+    assert!(matches!(error, StartError::SharedSeat { node: 1, other: 1001 }), "{error}");
+    cluster.start_node(1, disk).await;
+
+    // The node of seat 2 takes the vote of node 1001, which frees seat 1.
+    cluster.make_leader(1).await;
+    sleep(Duration::from_secs(2)).await;
+    cluster.remove(1001).await.unwrap();
+    cluster.wait_for_members(&[1, 1000, 1002]).await;
+    let disk = cluster.stop_node(1).await;
+    cluster.try_start_node(1, disk, in_seat_1).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_node_without_a_seat_names_the_way_to_join() {
+    let mut cluster = Cluster::start().await;
+    let waits = |setup: &mut NodeSetup| setup.settings.may_form = false;
+    cluster.try_start_node(4, MemoryDisk::new(), waits).await.unwrap();
+    assert_waits(&cluster, 4, "it needs node.seat; see \"Move to seats\"").await;
 }

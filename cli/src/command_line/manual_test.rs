@@ -61,14 +61,7 @@ fn purpose(command: &Command) -> String {
 #[test]
 fn help_teaches_no_older_way() {
     let page = page();
-    for older in [
-        "cluster token",
-        "--join",
-        "identity client",
-        "identity operator",
-        "identity remove",
-        "access import",
-    ] {
+    for older in ["--join", "access import"] {
         assert!(!page.contains(older), "{older}");
     }
 }

@@ -7,7 +7,6 @@ mod lead;
 mod remove;
 mod seat;
 mod status;
-mod token;
 
 use clap::Subcommand;
 
@@ -16,7 +15,6 @@ use self::form::FormArgs;
 use self::lead::LeadArgs;
 use self::remove::RemoveArgs;
 use self::seat::SeatCommand;
-use self::token::TokenArgs;
 use crate::error::Result;
 use crate::online::online;
 use crate::options::GlobalArgs;
@@ -32,9 +30,6 @@ pub(crate) enum ClusterCommand {
     /// Admit a node to a seat
     #[command(subcommand)]
     Seat(SeatCommand),
-    /// Print the command with which a new host joins a cluster without seats
-    #[command(hide = true, after_help = token::HELP)]
-    Token(TokenArgs),
     /// Remove a node for good; asks first
     #[command(after_help = remove::HELP)]
     Remove(RemoveArgs),
@@ -54,7 +49,6 @@ pub(crate) fn run(command: &ClusterCommand, options: &GlobalArgs) -> Result {
         ClusterCommand::Status => online(status::run(options), options),
         ClusterCommand::Form(args) => online(form::run(args, options), options),
         ClusterCommand::Seat(command) => online(seat::run(command, options), options),
-        ClusterCommand::Token(args) => online(token::run(args, options), options),
         ClusterCommand::Remove(args) => online(remove::run(args, options), options),
         ClusterCommand::Lead(args) => online(lead::run(args, options), options),
         ClusterCommand::Drain(args) => online(drain::run(args, options), options),

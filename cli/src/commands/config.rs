@@ -55,14 +55,10 @@ struct CheckOutput {
 }
 
 pub(crate) fn run(command: &ConfigCommand, options: &GlobalArgs) -> Result {
-    // Only `quorate serve` has a flag with a token for joining a cluster.
-    let join_token = None;
     match command {
         ConfigCommand::Default => print(DEFAULT_TOML)?,
-        ConfigCommand::Check(source) => check(&read_config(source, join_token)?.config, options)?,
-        ConfigCommand::Show { source, origin } => {
-            show(&read_config(source, join_token)?, *origin, options)?
-        }
+        ConfigCommand::Check(source) => check(&read_config(source)?.config, options)?,
+        ConfigCommand::Show { source, origin } => show(&read_config(source)?, *origin, options)?,
     }
     Ok(Exit::OK)
 }
@@ -89,7 +85,7 @@ fn check(config: &Config, options: &GlobalArgs) -> Result<()> {
         // The result is still useful without the warning.
         let _ = writeln!(io::stderr(), "warning: {warning}");
     }
-    print(&match (config.node_id(), config.node.seat) {
+    print(&match (config.node.id, config.node.seat) {
         (Some(node), _) => format!("ok: node {node}"),
         (None, Some(seat)) => format!("ok: seat {seat}"),
         (None, None) => "ok".to_owned(),

@@ -3,7 +3,7 @@
 use clap::Args;
 use quorate_engine::CompilerProcess;
 use quorate_node::Node;
-use quorate_node::config::{self, Config, JoinToken, LogFormat};
+use quorate_node::config::{self, Config, LogFormat};
 use sd_notify::NotifyState;
 
 use crate::error::{ErrorKind, Exit, Result};
@@ -23,9 +23,6 @@ Examples:
 pub(crate) struct ServeArgs {
     #[command(flatten)]
     source: ConfigSourceArgs,
-    /// Join a running cluster, if the node has no data yet; see `quorate cluster token`
-    #[arg(long, value_name = "TOKEN", hide = true)]
-    join: Option<JoinToken>,
     /// For the nodes of `quorate-cluster`: form a cluster without a command, and keep the compiled
     /// code of QuickJS in the user's cache directory
     #[arg(long = "reuse-code", hide = true)]
@@ -112,7 +109,7 @@ fn notify(states: &[NotifyState<'_>]) {
 
 /// Reads the configuration, and starts the log of this process.
 fn configure(args: &ServeArgs, options: &GlobalArgs) -> Result<Config> {
-    let config = read_config(&args.source, args.join.as_ref())?.config;
+    let config = read_config(&args.source)?.config;
     start_log(&config.log, options)?;
     for warning in config::ignored_variables(std::env::vars_os()) {
         tracing::warn!("{warning}");

@@ -31,7 +31,7 @@ impl SeatConfig {
         let old_seat = node.insert("seat".to_owned(), Value::Integer(seat as i64));
         if old_seat.is_none() {
             return Err(
-                "node.seat is not set, so this is not the configuration of a seat".to_owned()
+                "node.seat is not set, so this is not the configuration of a seat; see \"Move to seats\" in the manual".to_owned()
             );
         }
         // The name belongs to the node of the old seat. The new node gets the default, `node-ID`.

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use quorate_node::config::{self, JoinToken, Layers, Loaded, Origin, Override, environment, load};
+use quorate_node::config::{self, Layers, Loaded, Origin, Override, environment, load};
 use tracing_subscriber::EnvFilter;
 
 use crate::error::{CliError, ErrorKind, Result, Slug};
@@ -16,24 +16,26 @@ pub(crate) struct ConfigSourceArgs {
     /// Allow addresses that other hosts can reach, without encryption
     #[arg(long)]
     insecure: bool,
+    /// Sets the withdrawn key cluster.join, whose refusal names the step to take
+    #[arg(long, value_name = "TOKEN", hide = true)]
+    join: Option<String>,
 }
 
 impl ConfigSourceArgs {
     /// Names a file as `--config` would.
     pub(crate) fn of_file(file: PathBuf, insecure: bool) -> Self {
-        Self { config: Some(file), insecure }
+        Self { config: Some(file), insecure, join: None }
     }
 }
 
-/// Reads and checks the configuration. The environment overrides the file, and the flags override both. `join` is the
-/// value of `--join`: the token with which a new node joins an existing cluster.
-pub(crate) fn read_config(source: &ConfigSourceArgs, join: Option<&JoinToken>) -> Result<Loaded> {
+/// Reads and checks the configuration. The environment overrides the file, and the flags override both.
+pub(crate) fn read_config(source: &ConfigSourceArgs) -> Result<Loaded> {
     let mut overrides = environment(std::env::vars_os()).map_err(invalid_config)?;
     if source.insecure {
         overrides.push(flag_override("--insecure", "listen.insecure", "true".to_owned()));
     }
-    if let Some(token) = join {
-        overrides.push(flag_override("--join", "cluster.join", token.to_string()));
+    if let Some(token) = &source.join {
+        overrides.push(flag_override("--join", "cluster.join", token.clone()));
     }
     load(&Layers { file: source.config.clone(), overrides }).map_err(invalid_config)
 }

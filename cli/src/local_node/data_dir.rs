@@ -18,7 +18,7 @@ pub(crate) fn next_steps(config: &Config) -> &'static str {
     } else if config.node.seat.is_some() {
         "start this node, and the other seats with empty data directories. Admit each with `quorate cluster seat open`"
     } else {
-        "start this node. It has no seat, so to add others, see \"Other ways to run a cluster\" in the manual"
+        "start this node. It has no seat, so to add others, see \"Move to seats\" in the manual"
     }
 }
 

@@ -1,15 +1,13 @@
 //! The JSON of `/v1/members`, `/v1/seats`, `/v1/form` and `/v1/drain`: the members of the cluster, and requests to
 //! change them.
 //!
-//! A new node joins in one of two ways. Either an operator invites it, and gives it the resulting *join token*. Or the
-//! node takes a *seat*: a stable position in the cluster, which passes from a node to its replacement. The replacement
-//! gets a new node id. The setting `cluster.seats-only` forbids invitations.
+//! A new node takes a *seat*: a stable position in the cluster, which passes from a node to its replacement. The
+//! replacement gets a new node id.
 //!
 //! The routes marked "(leader)" must be sent to the leader:
 //!
 //! - `GET /v1/members` (leader) returns a list of [`MemberStatus`].
-//! - `POST /v1/members` (leader) takes a [`NewMember`], such as `{}` or `{"replaces":"3"}`, and returns an
-//!   [`Invitation`]. With `cluster.seats-only`, it fails with `seats-only`.
+//! - `POST /v1/members` (leader) always fails with `seats-only`, because a node joins only in a seat.
 //! - `POST /v1/members/ID/remove` (leader) removes a node. It fails with `majority-lost` if too few of the other nodes
 //!   answer.
 //! - `POST /v1/members/ID/lead` (leader) makes a node the leader.
@@ -37,7 +35,7 @@ use crate::text;
 // A voter that lacks more log entries than this is far behind.
 pub const LAG_MAX: u64 = 1024;
 
-/// A member, or an invited node, as the leader sees it.
+/// A member, or an id that is reserved for one, as the leader sees it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct MemberStatus {
@@ -46,7 +44,7 @@ pub struct MemberStatus {
     pub voter: bool,
     /// The node answered in the last second.
     pub answers: bool,
-    /// Number of log entries that the node lacks. Null for an invited node.
+    /// Number of log entries that the node lacks. Null for a reserved id.
     #[serde(with = "text::option")]
     pub behind: Option<u64>,
     /// The change of this member that is under way. Absent if there is none.
@@ -61,7 +59,7 @@ pub struct MemberStatus {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum MemberState {
-    /// A join token was issued for this id, and no node has joined with it yet.
+    /// An earlier release has reserved this id for a join token. The reservation expires within an hour.
     Invited,
     /// This id is reserved for the next node of a seat, which has not joined yet.
     SeatOpen,
@@ -89,31 +87,6 @@ impl MemberStatus {
     pub fn is_spare(&self) -> bool {
         self.state == Some(MemberState::Spare)
     }
-}
-
-/// A node to invite.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
-pub struct NewMember {
-    /// The node that leaves when the new one can vote.
-    #[serde(with = "text::option", skip_serializing_if = "Option::is_none")]
-    pub replaces: Option<u64>,
-}
-
-/// An invitation for one node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct Invitation {
-    /// Id of the new node.
-    #[serde(with = "text")]
-    pub node_id: u64,
-    /// The join token: the value of `cluster.join` on the new host. A secret.
-    pub join: String,
-    /// RFC 3339.
-    pub valid_until: String,
-    /// For people: why the token is probably a mistake.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub warning: Option<String>,
 }
 
 /// A seat that a node with an empty data directory can take.

@@ -4,7 +4,6 @@
 //! and of modules. At its end is [`NotActivated`], the reason why an activation has failed.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use quorate_layout::names::CLIENT_CAPABILITY;
 use quorate_protocol::{CreationKey, Generation, RequestId};
@@ -107,9 +106,9 @@ pub struct MembershipPlan {
     /// Random id of the cluster. If it differs from the id of the node's own cluster, the data was restored into a new
     /// cluster, and the old sessions must end.
     pub cluster: [u8; 16],
-    /// Id of the next node that is invited. Ids are never used again.
+    /// The lowest id that has not been given out. Ids are never used again.
     pub next_node: u64,
-    /// All nodes that should be members, by id. Includes invited nodes that have not joined yet.
+    /// All nodes that should be members, by id. Includes the ids that are reserved for open seats.
     pub members: BTreeMap<u64, PlannedMember>,
 }
 
@@ -123,22 +122,15 @@ impl MembershipPlan {
     }
 }
 
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PlannedMember {
-    /// Key with which an invited node proves that it may join. Zeros for a node that formed the
-    /// cluster.
+    /// [`SEAT_KEY`](crate::seat::SEAT_KEY) for a node that has taken a seat, and zeros for one that formed the cluster.
+    /// Any other value is the key of a join token, which releases up to 0.1.6 issued. No node can join with it.
     pub join_key: [u8; 32],
     /// The node may join until this time, in microseconds since the Unix epoch.
     pub join_until_us: u64,
     /// Node that leaves as soon as this one can vote. 0 if there is none.
     pub replaces: u64,
-}
-
-/// Leaves out the secret `join_key`, because a plan may be printed in a log message.
-impl fmt::Debug for PlannedMember {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("PlannedMember").field("replaces", &self.replaces).finish_non_exhaustive()
-    }
 }
 
 impl PlannedMember {

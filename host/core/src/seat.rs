@@ -9,13 +9,12 @@ use crate::records::{MembershipPlan, PlannedMember};
 pub const SEAT_MAX: u64 = 999;
 /// Distance between two ids of a seat.
 const STRIDE: u64 = SEAT_MAX + 1;
-/// The `join_key` that marks a member of the membership plan as one in a seat. An invited node has the key of its join
-/// token there. A node in a seat needs no token, because its certificate proves the seat.
+/// The `join_key` that marks a member of the membership plan as one in a seat.
 pub const SEAT_KEY: [u8; 32] = [0xff; 32];
 /// The value of `PlannedMember::replaces` for a member that replaces no node.
 pub const NOBODY: u64 = 0;
-/// Time in which a node must take the seat that was reserved for it, or join with its token.
-pub const INVITATION_TIME: Duration = Duration::from_secs(3600);
+/// Time in which a node must take the seat that was reserved for it.
+pub const RESERVATION_TIME: Duration = Duration::from_secs(3600);
 
 pub fn seat_of(node: u64) -> u64 {
     node % STRIDE

@@ -13,7 +13,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use quorate_core::entry::Operation;
 use quorate_core::records::{FeatureLevels, MembershipPlan, PlannedMember};
-use quorate_core::seat::{self, INVITATION_TIME, NOBODY};
+use quorate_core::seat::{self, NOBODY, RESERVATION_TIME};
 use quorate_core::split::SplitAction;
 use quorate_core::state::{Fault, StateView};
 use quorate_core::{levels, query, split};
@@ -151,8 +151,8 @@ fn first_own_plan(deps: &GatewayDeps, old: &MembershipPlan) -> MembershipPlan {
         next_node: old.next_node.max(node + 1),
         members: BTreeMap::from([(node, PlannedMember::FOUNDER)]),
     };
-    // Each reservation expires after `INVITATION_TIME`. `NOBODY` says that the seat's new node replaces no member.
-    let until_us = deps.driver.wall_us() + INVITATION_TIME.as_micros() as u64;
+    // Each reservation expires after `RESERVATION_TIME`. `NOBODY` says that the seat's new node replaces no member.
+    let until_us = deps.driver.wall_us() + RESERVATION_TIME.as_micros() as u64;
     for other_seat in &deps.options.seats_to_open {
         seat::reserve(&mut plan, *other_seat, NOBODY, until_us);
     }

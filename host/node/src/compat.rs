@@ -1,10 +1,6 @@
-//! Deprecated names and values of release 0.1.0 in the configuration.
+//! Values of release 0.1.0 in the configuration.
 
 use quorate_engine::MEMORY_BYTES_CEILING;
-
-/// Renamed configuration keys: the table, the old name and the new name.
-pub(crate) const CONFIG_KEYS: &[(&str, &str, &str)] =
-    &[("raft", "checkpoint-interval", "consistency-check-interval")];
 
 /// Largest `genesis.memory-max` that a configuration may have. Release 0.1.0 allowed this much, although a module's
 /// instance gets less: see [`usable_memory`].

@@ -7,11 +7,11 @@
 //! `[genesis]` configures a new cluster, not this node. A running cluster ignores it.
 
 mod diagnose;
-mod join_token;
 mod load;
 mod offer;
 mod validate;
 mod values;
+mod withdrawn;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -22,7 +22,6 @@ use quorate_http::users::{Provider, UserLimits, UserOptions};
 use serde::{Deserialize, Serialize};
 
 pub use diagnose::{Error, Problem};
-pub use join_token::JoinToken;
 pub use load::{Layers, Loaded, Origin, Override, Setting, environment, ignored_variables, load};
 pub use values::{
     BindAddress, Builtin, Endpoint, HostPort, ModuleSource, Peers, Size, TimeoutRange, ValueError,
@@ -51,8 +50,8 @@ pub struct Config {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Node {
-    /// At least 1, unique in the cluster, and never used again with a different data directory. See
-    /// [`Config::node_id`].
+    /// At least 1, unique in the cluster, and never used again with a different data directory. Without it, the node keeps
+    /// the id in its data directory, or begins with [`Config::first_id`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub id: Option<u64>,
     /// A stable position in the cluster, from 1 to 999, instead of `id`. With an empty data directory, the node gets a
@@ -128,16 +127,11 @@ pub struct Cluster {
     /// The nodes that form the cluster, including this one, with their addresses for other nodes.
     /// If members have moved, the others look for them at these addresses.
     pub peers: Peers,
-    /// Allows a node without data and without a join token to form a new cluster. Otherwise it waits for
-    /// `quorate cluster form`.
+    /// Allows a node without data to form a new cluster. Otherwise it waits for `quorate cluster form`.
     pub form: bool,
-    /// Declares that all members use `node.seat`, so no join token is ever issued. For an hour after a restore or
-    /// repair, the nodes of the other seats in `peers` can join without a step by an operator.
+    /// Declares that all members use `node.seat`. For an hour after a restore or repair, the nodes of the other seats
+    /// in `peers` can join without a step by an operator.
     pub seats_only: bool,
-    /// The token with which a new node joins a running cluster, from `quorate cluster token`. Ignored once the node
-    /// has data.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub join: Option<JoinToken>,
 }
 
 /// Table `[raft]`.
@@ -300,15 +294,9 @@ pub enum LogFormat {
 }
 
 impl Config {
-    /// Returns the configured id, or that of the join token. Returns `None` if there is neither. The node then keeps
-    /// the id in its data directory, or begins with [`Config::first_id`].
-    pub fn node_id(&self) -> Option<u64> {
-        self.node.id.or_else(|| self.cluster.join.as_ref().map(|token| token.node))
-    }
-
     /// Returns the id with which the node begins if it has no data.
     pub fn first_id(&self) -> u64 {
-        self.node_id().or(self.node.seat).unwrap_or(1)
+        self.node.id.or(self.node.seat).unwrap_or(1)
     }
 
     /// Returns true if the data directory belongs to a node already.
@@ -383,13 +371,7 @@ impl Default for Listen {
 impl Default for Cluster {
     fn default() -> Self {
         let alone = BTreeMap::from([(1, Endpoint::from(loopback(7401)))]);
-        Self {
-            name: "dev".to_owned(),
-            peers: Peers(alone),
-            form: false,
-            seats_only: false,
-            join: None,
-        }
+        Self { name: "dev".to_owned(), peers: Peers(alone), form: false, seats_only: false }
     }
 }
 

@@ -39,7 +39,7 @@ pub(crate) const ARCHIVE_FILE: &str = "backup-archive";
 pub(crate) const SECOND_CLUSTER: &str = "this node began with an empty data directory, but a running \
     cluster has a member at its address. Put the data directory of this member back, or start this node \
     with an empty one, with node.seat, and with all seats in [cluster.peers]. For a cluster without seats, see \
-    \"Other ways to run a cluster\" in the manual";
+    \"Move to seats\" in the manual";
 
 /// Refuses a data directory that a node must not start with.
 ///

@@ -531,7 +531,6 @@ fn peer_service(
 ) -> PeerService {
     let node = &members.node;
     let settings = &node.settings;
-    let members_for_joins = members.clone();
     let members_for_seats = members.clone();
     let genesis_hash = formation.genesis_hash;
     PeerService::new(PeerServiceDeps {
@@ -546,11 +545,6 @@ fn peer_service(
         module_readiness: Arc::new(move |hash| {
             history.expect_deployment();
             loader.readiness(hash)
-        }),
-        // A new node joins either with a token (`add_member`), or in a seat, a stable position in the cluster.
-        add_member: Arc::new(move |request| {
-            let members = members_for_joins.clone();
-            Box::pin(async move { members.add(request).await.map_err(refused) })
         }),
         take_seat: Arc::new(move |request| {
             let members = members_for_seats.clone();

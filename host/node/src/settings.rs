@@ -21,7 +21,7 @@ use quorate_storage::disk::Disk;
 use quorate_storage::{log, state};
 use tokio::sync::mpsc;
 
-use crate::config::{Config, JoinToken};
+use crate::config::Config;
 use crate::start::memory_budget;
 
 /// Size of the *reserve*, a file that only holds back disk space. When the disk is nearly full, the node deletes this
@@ -43,11 +43,9 @@ pub struct Settings {
     pub member: Member,
     /// Addresses of the nodes that form the cluster. This node may be among them.
     pub peers: BTreeMap<NodeId, String>,
-    /// The token with which the node joins a running cluster, if it has no data yet.
-    pub join: Option<JoinToken>,
-    /// Allows a node without data and without a token to form a new cluster by itself.
+    /// Allows a node without data to form a new cluster by itself.
     pub may_form: bool,
-    /// True if all members have seats. Nodes then join only through a seat, and the leader issues no join token.
+    /// True if all members have seats. A restore or repair then opens the other seats.
     pub has_only_seats: bool,
     pub timing: Timing,
     /// Log kept for followers that are behind.
@@ -91,7 +89,6 @@ impl Settings {
             cluster_name: config.cluster.name.clone(),
             member,
             peers: peers.iter().map(|(id, endpoint)| (*id, endpoint.0.to_string())).collect(),
-            join: config.cluster.join.clone(),
             may_form: config.cluster.form,
             has_only_seats: config.cluster.seats_only,
             timing,

@@ -8,7 +8,6 @@ pub(crate) mod consensus;
 pub(crate) mod error;
 pub(crate) mod file_descriptors;
 mod genesis;
-mod join;
 pub(crate) mod listeners;
 mod log_replay;
 pub(crate) mod memory_budget;

@@ -33,9 +33,9 @@ use super::handle::PeerReport;
 use super::network::acknowledged::DurableLogEnd;
 use super::types::{LogId, NodeId, TypeConfig, Vote};
 
+mod announcement;
 mod digest;
 mod entry_hash;
-mod join;
 mod leader_loss;
 mod levels;
 mod module;
@@ -45,10 +45,9 @@ mod release_test;
 mod seat;
 mod snapshot;
 
+pub(super) use announcement::{decode_announcement, encode_announcement};
 pub(super) use digest::{decode_digest, decode_digest_index, encode_digest, encode_digest_index};
 pub(super) use entry_hash::{EntryHash, decode_opening, encode_opening};
-pub use join::{JoinAnswer, JoinRequest};
-pub(super) use join::{decode_announcement, encode_announcement};
 pub(super) use leader_loss::LeaderLoss;
 pub(super) use levels::{decode_levels, encode_levels};
 pub use module::{Readiness, ask_ready, asked_ready};
@@ -92,8 +91,7 @@ pub enum Kind {
     Introduce = 9,
     /// Tells the addresses of the caller.
     Announce = 10,
-    /// Asks to join the cluster. Comes from a node that is not a member yet.
-    Join = 11,
+    // Never use 11 again. Nodes up to 0.1.6 send it to join with a token.
     /// Asks for the next id of a [seat](crate::seat), a stable position in the cluster. Comes from a node without data.
     TakeSeat = 30,
     /// Like [`Kind::Introduce`], but sent on behalf of `quorate cluster form`. A node can be configured to form a
@@ -123,7 +121,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    const ALL: [Self; 23] = [
+    const ALL: [Self; 22] = [
         Self::Append,
         Self::AppendStream,
         Self::Vote,
@@ -134,7 +132,6 @@ impl Kind {
         Self::SnapshotInstall,
         Self::Introduce,
         Self::Announce,
-        Self::Join,
         Self::TakeSeat,
         Self::IntroduceToForm,
         Self::Form,

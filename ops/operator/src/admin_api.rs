@@ -10,10 +10,10 @@ use quorate_admin_api::{
     AccessInfo, AccessRequest, ActivatedModuleInfo, ActivationOptions, ArchiveInfo, BackupReport,
     CheckReport, ClosedSession, Collections, ConversionRequest, ConversionResponse, Corrected,
     CorrectionRequest, DataAt, Done, Drain, DryRunReport, Entries, EntrySelection, Formed, HashAt,
-    Invitation, JobPage, LimitChanges, LimitsInfo, MemberStatus, ModuleLines, ModuleOverview,
-    NewMember, OpenSeat, PauseChange, PauseList, PlanInfo, ReadinessInfo, ServiceInfo, SessionInfo,
-    SessionPage, SizePage, SizeSelection, SnapshotInfo, SplitInfo, SplitReply, SplitRequest,
-    Status, UploadedModuleInfo,
+    JobPage, LimitChanges, LimitsInfo, MemberStatus, ModuleLines, ModuleOverview, OpenSeat,
+    PauseChange, PauseList, PlanInfo, ReadinessInfo, ServiceInfo, SessionInfo, SessionPage,
+    SizePage, SizeSelection, SnapshotInfo, SplitInfo, SplitReply, SplitRequest, Status,
+    UploadedModuleInfo,
 };
 use quorate_core::split::SplitId;
 use quorate_protocol::SessionId;
@@ -187,11 +187,6 @@ impl AdminClient {
 
     pub async fn members(&self) -> Result<Vec<MemberStatus>> {
         self.get("/v1/members").await
-    }
-
-    /// Allows a new node to join the cluster.
-    pub async fn invite_member(&self, member: &NewMember) -> Result<Invitation> {
-        self.post("/v1/members", member).await
     }
 
     /// Lets a node without data take a *seat*: a numbered position in the cluster. The seat stays when its node loses

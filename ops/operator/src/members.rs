@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_admin_api::{Done, Drain, Role, Status};
+use quorate_admin_api::{Done, Drain, Role};
 use tokio::time::{Instant, sleep};
 
 use crate::leader::LeaderClient;
@@ -70,29 +70,6 @@ impl Cluster {
             }
         }
         false
-    }
-
-    /// Returns the id of a member that has the Raft address `raft`, and that answers the leader. A new node must not be
-    /// given such an address, unless it replaces this member, which the caller then names in `except`.
-    ///
-    /// `status`, the status of any node, supplies the addresses of the members.
-    pub async fn running_member_at(
-        &self,
-        raft: &str,
-        except: Option<u64>,
-        status: &Status,
-    ) -> Result<Option<u64>> {
-        for member in &status.members {
-            if Some(member.id) == except || !member.raft.eq_ignore_ascii_case(raft) {
-                continue;
-            }
-            let list = async |node: AdminClient| node.members().await;
-            let leaders_list = self.ask_leader(UnconfirmedPolicy::Retry, list).await?;
-            if leaders_list.iter().any(|listed| listed.id == member.id && listed.answers) {
-                return Ok(Some(member.id));
-            }
-        }
-        Ok(None)
     }
 }
 

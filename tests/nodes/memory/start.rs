@@ -63,7 +63,6 @@ pub fn settings(node: NodeId, nodes: NodeId) -> Settings {
             admin: admin_address(node),
         },
         peers: (1..=nodes).map(|node| (node, raft_address(node))).collect(),
-        join: None,
         may_form: true,
         has_only_seats: false,
         timing: Timing {

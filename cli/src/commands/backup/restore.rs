@@ -96,8 +96,7 @@ pub(crate) async fn restore(
     options: &GlobalArgs,
 ) -> Result<BackupRestoreOutput> {
     let archive_source = args.state.archive.source(options)?;
-    let join_token = None;
-    let mut config = read_config(&args.source, join_token)?.config;
+    let mut config = read_config(&args.source)?.config;
     let directory = temporary_directory()?;
     if args.dry_run {
         check_identity(&config)?;
@@ -163,6 +162,6 @@ fn dry_run_text(restored: &RestoreOutput, timeline: TimelineId, index: u64) -> S
 /// Fails if the restored node could not start with its identity, for example because its certificate has expired.
 fn check_identity(config: &Config) -> Result<()> {
     let Some(directory) = config.security.identity.as_deref() else { return Ok(()) };
-    identity::check(directory, config.node_id(), config.node.seat, now_us())
+    identity::check(directory, config.node.id, config.node.seat, now_us())
         .map_err(|error| CliError::input(error.to_string()).hint(error.hint))
 }

@@ -69,9 +69,7 @@ struct SurvivorOutput {
 }
 
 pub(crate) async fn run(args: &RepairQuorumArgs, options: &GlobalArgs) -> Result {
-    // Only `quorate serve` has a flag with a token for joining a cluster.
-    let join_token = None;
-    let config = read_config(&args.source, join_token)?.config;
+    let config = read_config(&args.source)?.config;
     let disk = Arc::new(open_data_dir(&config.node.data_dir, Slug::RecoveryRefused)?);
     let survivor = Survivor::inspect(disk, driver()?).await;
     let survivor = survivor.map_err(|error| refused(&error))?;

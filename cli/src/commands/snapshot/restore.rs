@@ -82,9 +82,7 @@ pub(crate) struct RestoreOutput {
 }
 
 pub(crate) async fn run(args: &SnapshotRestoreArgs, options: &GlobalArgs) -> Result {
-    // Only `quorate serve` has a flag with a token for joining a cluster.
-    let join_token = None;
-    let config = read_config(&args.source, join_token)?.config;
+    let config = read_config(&args.source)?.config;
     let restore = Restore::begin(config, input::name(&args.file)).await?;
     // Only a backup knows how the list of clients has changed after the snapshot, so `LaterAccess` is empty here.
     let output = restore.finish(&args.file, args.access, &LaterAccess::default(), options).await?;
@@ -155,7 +153,7 @@ fn check_first_peer(config: &Config, source: &str) -> Result<()> {
     let Some(&first) = peers.keys().min() else { return Ok(()) };
     // A node is configured either with an id or with a seat, a numbered position in the cluster. `[cluster.peers]`
     // lists the same kind of number.
-    let own_number = config.node_id().or(config.node.seat);
+    let own_number = config.node.id.or(config.node.seat);
     if peers.len() == 1 || own_number == Some(first) {
         return Ok(());
     }
@@ -172,7 +170,7 @@ fn check_first_peer(config: &Config, source: &str) -> Result<()> {
     } else {
         format!(
             "restore on one host only: on node {first}, or here with only this host in \
-             [cluster.peers]. To add the others, see \"Other ways to run a cluster\" in the manual"
+             [cluster.peers]. To add the others, see \"Move to seats\" in the manual"
         )
     };
     Err(CliError::refused(Slug::RecoveryRefused, text).hint(hint))

@@ -3,8 +3,7 @@
 //! A request changes only the *membership plan*, a record in the replicated state. The leader then moves Raft's
 //! membership towards that plan (`tasks/members.rs`).
 //!
-//! A new node gets into the plan in one of two ways. It is *invited*, and joins with a token. Or it takes a *seat*, a
-//! stable position such as "pod 2", whose node gets a new id with each new data directory.
+//! A new node takes a *seat*, a stable position such as "pod 2", whose node gets a new id with each new data directory.
 //!
 //! `/v1/form` starts a new cluster. `/v1/drain` keeps this node from leading, for example before maintenance.
 //! `/v1/members/ID/lead` transfers leadership.
@@ -13,11 +12,9 @@ use std::collections::BTreeSet;
 
 use axum::Json;
 use axum::extract::Path;
-use quorate_admin_api::{
-    Done, Drain, ErrorCode, Formed, Invitation, LAG_MAX, MemberStatus, NewMember, OpenSeat, rfc3339,
-};
+use quorate_admin_api::{Done, Drain, ErrorCode, Formed, LAG_MAX, MemberStatus, OpenSeat, rfc3339};
 use quorate_core::query;
-use quorate_core::records::{MembershipPlan, PlannedMember};
+use quorate_core::records::MembershipPlan;
 use quorate_core::seat::{SEAT_MAX, reserve, seat_of};
 use quorate_raft::ProposeError;
 use quorate_raft::types::NodeId;
@@ -25,16 +22,12 @@ use quorate_raft::types::NodeId;
 use super::error::{HttpError, Reply};
 use super::request::JsonBody;
 use super::state::Admin;
-use crate::config::JoinToken;
 use crate::tasks::formation::Obstacle;
 use crate::tasks::leadership::wait_for_successors;
 use crate::tasks::members::{Members, NOBODY, seats};
 
 /// Maximum number of nodes in a plan.
 const NODES_MAX: usize = 64;
-/// The hint for adding or replacing a node in a cluster without seats.
-const WITHOUT_SEATS: &str =
-    "this cluster has no seats, so see \"Other ways to run a cluster\" in the manual";
 
 pub(super) async fn list(admin: Admin) -> Reply<Vec<MemberStatus>> {
     let mut members = admin.group()?.members().list().await?;
@@ -48,8 +41,13 @@ pub(super) async fn list(admin: Admin) -> Reply<Vec<MemberStatus>> {
     Ok(Json(members))
 }
 
-pub(super) async fn invite(admin: Admin, JsonBody(new): JsonBody<NewMember>) -> Reply<Invitation> {
-    Ok(Json(admin.group()?.members().invite(new.replaces).await?))
+/// Answers `POST /v1/members`, with which a CLI of 0.1.6 asks for a join token.
+pub(super) async fn refuse_token(admin: Admin) -> Reply<Done> {
+    let members = admin.group()?.members();
+    // Only the leader answers, as for each change of the members.
+    members.plan().await?;
+    let message = "a node joins only in a seat, and not with a token";
+    Err(HttpError::conflict(ErrorCode::SeatsOnly, message).hint(&members.seat_advice(None)))
 }
 
 pub(super) async fn open_seat(admin: Admin, Path(seat): Path<u64>) -> Reply<OpenSeat> {
@@ -92,7 +90,7 @@ pub(super) async fn drain(admin: Admin, JsonBody(drain): JsonBody<Drain>) -> Rep
 }
 
 impl Members {
-    /// Lists the members and the invited nodes.
+    /// Lists the members and the reserved ids.
     pub async fn list(&self) -> Result<Vec<MemberStatus>, HttpError> {
         let plan = self.plan().await?;
         let membership = self.node.consensus.membership();
@@ -117,95 +115,13 @@ impl Members {
         Ok(list)
     }
 
-    /// Reserves an id for a new node, and generates a token with which the node can join. If `replaces` names
-    /// a member, that member leaves once the new node can vote.
-    pub async fn invite(&self, replaces: Option<NodeId>) -> Result<Invitation, HttpError> {
-        let settings = &self.node.settings;
-        if settings.has_only_seats {
-            let message =
-                "all members have seats (cluster.seats-only), so no node joins with a token";
-            return Err(
-                HttpError::conflict(ErrorCode::SeatsOnly, message).hint(&seat_advice(replaces))
-            );
-        }
-        // If this node has a seat, warn the operator that the invited node will have none.
-        let warning = settings.seat.map(|_| token_warning(replaces));
-        let secret: [u8; 16] = self.node.driver.random();
-        let members = self.newest_addresses();
-        let addresses = members.iter().filter_map(|member| member.raft.parse().ok()).collect();
-        // 0 is a placeholder: the id of the node is known only once the plan has changed.
-        let mut token = JoinToken { node: 0, secret, members: addresses };
-        let join_until_us = self.invitation_expiry_us();
-        let invited = PlannedMember {
-            join_key: token.key(),
-            join_until_us,
-            replaces: replaces.unwrap_or(NOBODY),
-        };
-        let plan = self.change_plan(|plan| self.add_invitation(plan, &invited, replaces)).await?;
-        // The change above has set `next_node` to the id after that of the invited node.
-        token.node = plan.next_node - 1;
-        Ok(Invitation {
-            node_id: token.node,
-            join: token.to_string(),
-            valid_until: rfc3339(join_until_us),
-            warning,
-        })
-    }
-
-    /// Adds an invited node to the plan, with the next free id.
-    fn add_invitation(
-        &self,
-        plan: &mut MembershipPlan,
-        invited: &PlannedMember,
-        replaces: Option<NodeId>,
-    ) -> Result<(), HttpError> {
-        if let Some(replaced) = replaces
-            && !plan.members.contains_key(&replaced)
-        {
-            return Err(unknown_node(replaced));
-        }
-        check_room(plan)?;
-        if let Some(replaced) = replaces {
-            self.drop_unused_invitations(plan, replaced);
-        }
-        let node = self.next_id_outside_seats(plan);
-        plan.members.insert(node, invited.clone());
-        plan.next_node = node + 1;
-        Ok(())
-    }
-
-    /// Removes earlier invitations to replace the same node, unless a node has joined with them.
-    fn drop_unused_invitations(&self, plan: &mut MembershipPlan, replaced: NodeId) {
-        let joined = self.node.consensus.members();
-        plan.members
-            .retain(|node, planned| planned.replaces != replaced || joined.contains_key(node));
-    }
-
-    /// Returns the id for an invited node.
-    ///
-    /// Every id belongs to a seat: 2, 1002 and 2002 all belong to seat 2. So skip the ids of seats that are in use, or
-    /// the invited node would be mistaken for the next node of such a seat.
-    fn next_id_outside_seats(&self, plan: &MembershipPlan) -> NodeId {
-        let settings = &self.node.settings;
-        let mut seats_in_use: BTreeSet<u64> = plan.members.keys().copied().map(seat_of).collect();
-        // In a cluster with seats, the configured peers are seats too, even while they have no node.
-        if settings.seat.is_some() {
-            seats_in_use.extend(settings.peers.keys().copied().map(seat_of));
-        }
-        let mut node = plan.next_node;
-        while seats_in_use.contains(&seat_of(node)) {
-            node += 1;
-        }
-        node
-    }
-
     /// Reserves an id in a seat that has no node. Until the reservation expires, a node with an empty data directory
     /// can take the seat.
     pub async fn open_seat(&self, seat: u64) -> Result<OpenSeat, HttpError> {
         if !(1..=SEAT_MAX).contains(&seat) {
             return Err(HttpError::invalid(format!("a seat is a number from 1 to {SEAT_MAX}")));
         }
-        let until_us = self.invitation_expiry_us();
+        let until_us = self.reservation_expiry_us();
         let plan = self.change_plan(|plan| self.add_reservation(plan, seat, until_us)).await?;
         // Report the newest id of the seat, which is its highest. It is reserved, or a node has just joined with it.
         let node_id = plan.members.into_keys().rfind(|node| seat_of(*node) == seat);
@@ -279,10 +195,24 @@ impl Members {
         let answering = remaining_voters.len() - silent.len();
         let keeps_majority = answering > remaining_voters.len() / 2;
         if membership.voters.contains(node) && !keeps_majority {
-            let has_seats = self.node.settings.seat.is_some();
-            return Err(majority_lost(node, answering, &silent, has_seats));
+            let advice = self.seat_advice(silent.first().copied());
+            return Err(majority_lost(node, answering, &silent, &advice));
         }
         Ok(())
+    }
+
+    /// Says how to replace the node `replaces`, or else to add a node.
+    fn seat_advice(&self, replaces: Option<NodeId>) -> String {
+        if self.node.settings.seat.is_none() {
+            return "this cluster has no seats, so see \"Move to seats\" in the manual".to_owned();
+        }
+        match replaces {
+            Some(node) => {
+                let seat = seat_of(node);
+                format!("start a node with the files of seat {seat} and an empty data directory")
+            }
+            None => "run `quorate identity seat` and `quorate cluster seat open`".to_owned(),
+        }
     }
 
     /// Makes a voter the leader.
@@ -383,40 +313,19 @@ fn check_room(plan: &MembershipPlan) -> Result<(), HttpError> {
     Err(HttpError::conflict(ErrorCode::TooManyNodes, message))
 }
 
-/// Returns the warning for an invitation in a cluster with seats.
-fn token_warning(replaces: Option<NodeId>) -> String {
-    let advice = seat_advice(replaces);
-    format!(
-        "a node that joins with a token has no seat, and cannot replace itself after a lost \
-         disk. To use a seat, {advice}"
-    )
-}
-
-/// Says how to replace the node `replaces`, or else to add a node, in a cluster with seats.
-fn seat_advice(replaces: Option<NodeId>) -> String {
-    match replaces {
-        Some(node) => {
-            let seat = seat_of(node);
-            format!("start a node with the files of seat {seat} and an empty data directory")
-        }
-        None => "run `quorate identity seat` and `quorate cluster seat open`".to_owned(),
-    }
-}
-
 fn unknown_node(node: NodeId) -> HttpError {
     HttpError::conflict(ErrorCode::NodeUnknown, format!("the cluster has no node {node}"))
         .hint("`quorate cluster status` lists the nodes")
 }
 
 /// Returns the error for removing `node`, if too few of the other voters answer. `silent` are those that do not.
-fn majority_lost(node: NodeId, answering: usize, silent: &[NodeId], has_seats: bool) -> HttpError {
-    let advice =
-        |replaces| if has_seats { seat_advice(replaces) } else { WITHOUT_SEATS.to_owned() };
+/// `advice` says how to replace the first of them, or how to add a node if there is none.
+fn majority_lost(node: NodeId, answering: usize, silent: &[NodeId], advice: &str) -> HttpError {
     // If no voter is silent, the majority is missing only because no voter would remain.
     let Some(first_silent) = silent.first() else {
         let message = format!("node {node} is the only voter, so the cluster would end");
         return HttpError::conflict(ErrorCode::MajorityLost, message)
-            .hint(&format!("add another node first: {}", advice(None)));
+            .hint(&format!("add another node first: {advice}"));
     };
     let voters = answering + silent.len();
     let message = format!(
@@ -424,8 +333,7 @@ fn majority_lost(node: NodeId, answering: usize, silent: &[NodeId], has_seats: b
          written: {}",
         are_silent(silent),
     );
-    let hint =
-        format!("start node {first_silent}, or replace it first: {}", advice(Some(*first_silent)));
+    let hint = format!("start node {first_silent}, or replace it first: {advice}");
     HttpError::conflict(ErrorCode::MajorityLost, message).hint(&hint)
 }
 

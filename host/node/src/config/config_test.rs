@@ -60,7 +60,6 @@ fn default_file_documents_every_key_with_its_default() {
         "memory",
         "leader-proxy",
         "advertise-raft",
-        "join",
         "advertise-client",
         "advertise-admin",
         "health",
@@ -310,19 +309,17 @@ fn an_identity_allows_what_others_reach() {
 }
 
 #[test]
-fn a_node_that_joins_needs_neither_id_nor_peers() {
-    // A token has the id of the new node, a secret, and the addresses of members.
-    let token = "4-000102030405060708090a0b0c0d0e0f@10.0.0.1:7401,node-2.example:7401";
-    let joining = format!("[cluster]\njoin = \"{token}\"\n");
-    let config = load_text(joining.as_bytes(), &[]).unwrap().config;
-    assert_eq!(config.node_id(), Some(4));
-    assert_eq!(config.cluster.join.unwrap().to_string(), token);
-    let error = load_text(joining.as_bytes(), &[("QUORATE_NODE__ID", "3")]).unwrap_err();
-    assert!(error.contains("the token in cluster.join is for node 4"), "{error}");
-    // A semicolon between the addresses makes the token invalid.
-    let error = load_text(joining.replace(',', ";").as_bytes(), &[]).unwrap_err();
-    // The message, which is the first line of the error, must not repeat the secret. `0102` is a part of it.
-    assert!(!error.lines().next().unwrap().contains("0102"), "{error}");
+fn withdrawn_key_is_refused_with_its_step() {
+    for (key, step) in withdrawn::WITHDRAWN_KEYS {
+        let (table, name) = key.split_once('.').unwrap();
+        let variable = format!("QUORATE_{table}__{name}").to_uppercase().replace('-', "_");
+        let file = format!("[{table}]\n{name} = '5s'\n");
+        let error = load_text(file.as_bytes(), &[(&variable, "5s")]).unwrap_err();
+        // The file and the variable each get a message, with their place and the step.
+        assert_eq!(error.matches(&format!("{key} is no longer a setting")).count(), 2, "{error}");
+        assert_eq!(error.matches(&format!("hint: {step}")).count(), 2, "{error}");
+        assert!(error.contains("--> quorate.toml:2:") && error.contains(&variable), "{error}");
+    }
 }
 
 #[test]

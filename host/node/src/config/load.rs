@@ -11,12 +11,12 @@ use std::path::{Path, PathBuf};
 
 use serde::Deserialize as _;
 use toml::de::{DeTable, DeValue, Deserializer};
-use toml::{Spanned, Table, Value};
+use toml::{Table, Value};
 
 use super::diagnose::{excerpt, lines_around, misleading_character};
 use super::validate::violations;
+use super::withdrawn::{WITHDRAWN_KEYS, refusal};
 use super::{Config, Error, Problem};
-use crate::compat::CONFIG_KEYS;
 
 /// Maximum size of a configuration file.
 const FILE_BYTES_MAX: u64 = 256 << 10;
@@ -119,7 +119,6 @@ pub fn environment(
             origin: Origin::Variable(name.to_owned()),
         });
     }
-    rename_old_keys(&mut overrides);
     overrides.sort_by(|a, b| a.key.cmp(&b.key));
     Ok(overrides)
 }
@@ -167,20 +166,6 @@ pub fn ignored_variables(variables: impl IntoIterator<Item = (OsString, OsString
     variables.into_iter().filter_map(warning).collect()
 }
 
-/// Gives renamed keys their current names. If both names are set, the old one stays, and `add_override` refuses it as
-/// an unknown key.
-fn rename_old_keys(overrides: &mut [Override]) {
-    for (table, old, new) in CONFIG_KEYS {
-        let old_key = format!("{table}.{old}");
-        let new_key = format!("{table}.{new}");
-        if overrides.iter().all(|change| change.key != new_key)
-            && let Some(change) = overrides.iter_mut().find(|change| change.key == old_key)
-        {
-            change.key = new_key;
-        }
-    }
-}
-
 /// Returns true if `key` is a key of `table` in `tables`, or starts with one, as `peers-3` starts with `peers`.
 fn has_key(tables: &Table, table: &str, key: &str) -> bool {
     let Some(settings) = tables.get(table).and_then(Value::as_table) else { return false };
@@ -202,6 +187,7 @@ pub fn load(layers: &Layers) -> Result<Loaded, Error> {
         None => None,
     };
     let file = file.as_ref().map(|(path, text)| (*path, text.as_str()));
+    refuse_withdrawn_keys(file, &layers.overrides)?;
 
     let mut merged = Table::new();
     // The source that has set each key, by its dotted name, such as `raft.log-keep`.
@@ -226,6 +212,22 @@ pub fn load(layers: &Layers) -> Result<Loaded, Error> {
     check(&config, &origins, file)?;
     let settings = settings(&config, &origins);
     Ok(Loaded { config, settings })
+}
+
+/// Fails with each use of a withdrawn key. `file` has the path and the text of the file.
+fn refuse_withdrawn_keys(file: Option<(&Path, &str)>, overrides: &[Override]) -> Result<(), Error> {
+    let mut problems = Vec::new();
+    for (key, step) in WITHDRAWN_KEYS {
+        if let Some((path, text)) = file
+            && let Some(span) = span(text, key)
+        {
+            problems.push(refusal(key, step, excerpt(path, text, span)));
+        }
+        for change in overrides.iter().filter(|change| change.key == key) {
+            problems.push(refusal(key, step, format!("--> {}", change.origin)));
+        }
+    }
+    if problems.is_empty() { Ok(()) } else { Err(Error::new(problems)) }
 }
 
 /// Fails with all rules that `config` violates, each with its location. `file` has the path and the text of the file.
@@ -289,26 +291,10 @@ fn parse(path: &Path, text: &str) -> Result<Table, Error> {
         let lines = error.span().map(|span| lines_around(text, span));
         Problem { message, place, hint: lines.and_then(misleading_character) }.into()
     };
-    let document = parse_document(text).map_err(refused)?;
+    let document = DeTable::parse(text).map_err(refused)?;
     // This `Config` is dropped. It finds wrong keys and types now, while an error can still name its line.
     Config::deserialize(Deserializer::from(document.clone())).map_err(refused)?;
     Table::deserialize(Deserializer::from(document)).map_err(refused)
-}
-
-/// Parses TOML, and gives renamed keys their current names. If a table has both names, the old one stays, and `parse`
-/// refuses it as an unknown key.
-fn parse_document(text: &str) -> Result<Spanned<DeTable<'_>>, toml::de::Error> {
-    let mut document = DeTable::parse(text)?;
-    for (table, old, new) in CONFIG_KEYS {
-        if let Some(DeValue::Table(table)) =
-            document.get_mut().get_mut(*table).map(Spanned::get_mut)
-            && !table.contains_key(*new)
-            && let Some((name, value)) = table.remove_entry(*old)
-        {
-            table.insert(Spanned::new(name.span(), (*new).into()), value);
-        }
-    }
-    Ok(document)
 }
 
 /// Checks one override and adds it to `merged`.
@@ -392,7 +378,7 @@ fn variable_or_flag<'a>(key: &str, origins: &'a BTreeMap<String, Origin>) -> Opt
 
 /// Returns the bytes of `text` that an error about `key` points at: its value, or its name if it is a table.
 fn span(text: &str, key: &str) -> Option<Range<usize>> {
-    let document = parse_document(text).ok()?;
+    let document = DeTable::parse(text).ok()?;
     let mut table = document.get_ref();
     let mut parts = key.split('.').peekable();
     while let Some(part) = parts.next() {

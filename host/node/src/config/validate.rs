@@ -83,21 +83,17 @@ fn node(config: &Config, check: &mut Check) {
     if let Some(id) = config.node.id {
         check.within("node.id", id, 1, i64::MAX as u64);
     }
-    if let (Some(id), Some(token)) = (config.node.id, &config.cluster.join)
-        && id != token.node
-    {
-        let message =
-            format!("node.id is {id}, but the token in cluster.join is for node {}", token.node);
-        check.fail(&["node.id", "cluster.join"], message, "remove node.id; the token has the id");
-    }
     // A *seat* is a stable position in the cluster. Its node gets its id from the cluster, so none may be configured.
     if let Some(seat) = config.node.seat {
-        check.within("node.seat", seat, 1, SEAT_MAX);
-        if config.node_id().is_some() {
-            let other = if config.node.id.is_some() { "node.id" } else { "cluster.join" };
-            let message = format!("node.seat and {other} are both set");
+        if !(1..=SEAT_MAX).contains(&seat) {
+            let message = format!("node.seat is {seat}, it must be between 1 and {SEAT_MAX}");
+            let hint = "the seat of a node is the last three digits of its id; see \"Move to seats\" in the manual";
+            check.fail(&["node.seat"], message, hint);
+        }
+        if config.node.id.is_some() {
+            let message = "node.seat and node.id are both set".to_owned();
             let hint = "keep only node.seat; the node gets its id from the nodes in cluster.peers";
-            check.fail(&[other, "node.seat"], message, hint);
+            check.fail(&["node.id", "node.seat"], message, hint);
         }
     }
     if config.cluster.seats_only && config.node.seat.is_none() {
@@ -189,9 +185,8 @@ fn advertised(config: &Config, check: &mut Check) {
 
 fn cluster(config: &Config, check: &mut Check) {
     check.length("cluster.name", &config.cluster.name, 64);
-    // A node with a join token, or with data, learns the members from the token or the data.
-    let knows_members = config.cluster.join.is_some() || config.has_data();
-    if !knows_members {
+    // A node with data finds the members there.
+    if !config.has_data() {
         founders(config, check);
     }
     peer_addresses(config, check);
@@ -212,7 +207,7 @@ fn founders(config: &Config, check: &mut Check) {
     } else if must_be_listed && !peers.contains_key(&id) {
         let known = peers.keys().map(u64::to_string).collect::<Vec<_>>().join(", ");
         let message = format!("node.id is {id}, but cluster.peers names only {known}");
-        let hint = "name every founding node, this one included";
+        let hint = "name every founding node, this one included. To join a running cluster, set node.seat instead";
         check.fail(&["node.id", "cluster.peers"], message, hint);
     }
 }

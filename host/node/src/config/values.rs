@@ -13,8 +13,6 @@ use humantime_serde::re::humantime;
 use serde::de::{self, Deserialize, Deserializer, MapAccess, Visitor};
 use serde::{Serialize, Serializer};
 
-use super::join_token::JoinToken;
-
 /// Most nodes in `cluster.peers`.
 pub(super) const PEERS_MAX: usize = 64;
 
@@ -356,6 +354,5 @@ as_text! {
     BindAddress: "an address to listen on, such as \"tcp://127.0.0.1:7400\"",
     HostPort: "a host and a port, such as \"node-1.example:7402\"",
     Endpoint: "an endpoint, such as \"tcp://127.0.0.1:7400\"",
-    JoinToken: "a token from `quorate cluster token`",
     ModuleSource: "a module: \"kv\", \"counter\", \"work-queue\", or a file such as \"./mine.wasm\""
 }

@@ -29,7 +29,7 @@ pub fn check_config(config: &Config, driver: &Driver) -> Result<Vec<String>, Sta
             format!("data directory {}: {} is not a directory", data_dir.display(), file.display());
         return Err(StartError::DataDir { reason });
     }
-    let forms_cluster = !config.has_data() && config.cluster.join.is_none();
+    let forms_cluster = !config.has_data();
     if forms_cluster {
         // Only a node that forms a cluster needs the first module, so only then must that module be usable.
         let engine = Engine::new(quorate_engine::Config::default()).map_err(StartError::Engine)?;
@@ -38,7 +38,7 @@ pub fn check_config(config: &Config, driver: &Driver) -> Result<Vec<String>, Sta
     if let Some(directory) = &config.security.identity {
         // A node that has data reads its id from there, so the id may be unknown here. A new node is node 1 by default.
         let default_id = if forms_cluster { Some(1) } else { None };
-        let node = config.node_id().or(default_id);
+        let node = config.node.id.or(default_id);
         identity::check(directory, node, config.node.seat, driver.wall_us())?;
     }
     check_user_keys(config)?;

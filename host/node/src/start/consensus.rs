@@ -22,7 +22,7 @@ use quorate_storage::skips::Skips;
 
 use super::error::StartError;
 use super::log_replay::replay;
-use super::{join, seat, stale_data_check};
+use super::{seat, stale_data_check};
 use crate::context::{NO_CLUSTER, NodeContext};
 use crate::data_dir;
 use crate::settings::{Environment, Settings};
@@ -35,7 +35,7 @@ pub(crate) struct OpenFiles {
     pub(crate) loader: Loader,
 }
 
-/// Opens the files, and applies the committed entries. A new node with a join token first joins its cluster.
+/// Opens the files, and applies the committed entries.
 pub(crate) async fn open_files(
     settings: &Settings,
     environment: &Environment,
@@ -55,8 +55,7 @@ pub(crate) async fn open_files(
     let expected = obtain_identity(settings, environment).await?;
     let (log, state) = data_dir::open(driver, disk, &expected, &settings.tuning, metrics).await?;
     state.set_disk_budget(disk_budget);
-    // Until it has a log, a joining node keeps its identity in separate files. These are no longer needed.
-    join::forget_incarnation(&**disk)?;
+    // Until it has a log, a joining node keeps its identity in a separate file, which is no longer needed.
     seat::forget_admission(&**disk)?;
     // A node without a cluster may form one, so check that the first module is usable. Skip this for a node in a seat,
     // which may join an existing cluster instead.
@@ -83,32 +82,29 @@ pub(crate) async fn open_files(
         }),
     };
     replay(&log, applier.clone()).await?;
+    if settings.seat.is_some() {
+        seat::check_not_shared(&state, log.identity())?;
+    }
     Ok(OpenFiles { log, reserve, applier, loader })
 }
 
-/// Returns the identity with which the log is opened or created. A node without a log gets it in one of three ways:
+/// Returns the identity with which the log is opened or created. A node without a log gets it in one of two ways:
 ///
-/// - With a join token, it joins its cluster now.
 /// - A leader has admitted it to a seat. The node has saved the identity from that leader in a file, and has restarted.
 /// - Otherwise it takes the id in `settings`, and belongs to no cluster yet.
 async fn obtain_identity(
     settings: &Settings,
     environment: &Environment,
 ) -> Result<ExpectedIdentity, StartError> {
-    let Environment { driver, disk, transport, .. } = environment;
+    let Environment { driver, disk, .. } = environment;
     // Ignore the identity that was saved for a seat if the configuration or an existing log has given this node a
     // different id.
     let admitted = seat::read_admission(&**disk)?.filter(|identity| identity.node == settings.node);
-    if admitted.is_some() || settings.join.is_some() {
+    if admitted.is_some() {
         // The node may have files from the time when it only waited for a cluster. These have its old identity.
         data_dir::remove_unused(driver, disk).await?;
     }
     let is_new = !disk.exists(data_dir::LOG_FILE)?;
-    if is_new && let Some(token) = &settings.join {
-        let member = settings.member.clone();
-        let identity = join::join(driver, &**disk, &**transport, token, member).await?;
-        return Ok(ExpectedIdentity::Identity(identity));
-    }
     if is_new && let Some(identity) = admitted {
         return Ok(ExpectedIdentity::Identity(identity));
     }

@@ -77,15 +77,12 @@ pub enum StartError {
         /// Address of the other process for clients.
         address: String,
     },
-    /// The cluster has refused the token in `cluster.join`.
-    #[error("cannot join the cluster: {reason}. `quorate cluster token` makes another token")]
-    NotInvited { reason: String },
     /// The cluster goes on without this node.
     #[error(
         "this node was removed from the cluster. To use the host again, start it with an empty data \
          directory. It then says if it needs `quorate cluster seat open`. If another data directory has \
          taken its seat, put that one back. For a cluster without seats, \
-         see \"Other ways to run a cluster\" in the manual"
+         see \"Move to seats\" in the manual"
     )]
     Removed,
     /// A member has begun a new cluster with its data.
@@ -93,7 +90,7 @@ pub enum StartError {
         "`quorate repair quorum` has made node {node} the first node of another cluster, which replaces \
          this one. To add this host to it, start it in its seat with an empty data directory. If the \
          repair was a mistake, stop node {node} and start this node again. For a cluster without seats, \
-         see \"Other ways to run a cluster\" in the manual"
+         see \"Move to seats\" in the manual"
     )]
     Superseded { node: NodeId },
     /// The data directory belongs to a different *seat*. A seat is a stable position in the cluster, whose node gets a
@@ -103,6 +100,18 @@ pub enum StartError {
          the data directory of this seat back"
     )]
     OtherSeat { node: NodeId, seat: u64 },
+    /// The data directory is that of a node without a seat, whose id ends in 000.
+    #[error(
+        "node {node} fits no seat, because a seat is the last three digits of an id, and there is no seat 0. \
+         Keep node.id here. Add a node in a free seat, and then remove this one; see \"Move to seats\" in the manual"
+    )]
+    FitsNoSeat { node: NodeId },
+    /// The ids of two members without seats have the same last three digits.
+    #[error(
+        "nodes {node} and {other} would share a seat, because their ids have the same last three digits. \
+         Keep node.id on both. Add a node in a free seat, and then remove one of them; see \"Move to seats\" in the manual"
+    )]
+    SharedSeat { node: NodeId, other: NodeId },
     /// An earlier process has left a marker file that forbids the use of this data directory. Either a restore did not
     /// finish there, or the node has formed a cluster at an address where a different cluster has a member.
     #[error("{0}")]
@@ -129,9 +138,10 @@ impl StartError {
             | Self::NoLog
             | Self::OlderCopy { .. }
             | Self::RunsElsewhere { .. }
-            | Self::NotInvited { .. }
             | Self::Superseded { .. }
             | Self::OtherSeat { .. }
+            | Self::FitsNoSeat { .. }
+            | Self::SharedSeat { .. }
             | Self::Marked(_)
             | Self::EntriesLost(_)
             | Self::Removed => true,

@@ -85,16 +85,16 @@ fn with_cache_and_compiler(
     Ok(engine.with_cache(cache))
 }
 
-/// Returns true if the node is certain to form a new cluster. A node with a join token joins an existing one. A node
-/// with a *seat*, a stable position in the cluster, may do either. Its module is checked when it tries to form one.
+/// Returns true if the node is certain to form a new cluster. A node with a *seat*, a stable position in the cluster,
+/// may join an existing one instead. Its module is checked when it tries to form one.
 fn will_form_cluster(config: &Config) -> bool {
-    !config.has_data() && config.cluster.join.is_none() && config.node.seat.is_none()
+    !config.has_data() && config.node.seat.is_none()
 }
 
 /// Takes the id from the configuration, or else from the data directory. If neither has one, the id is the number of
 /// the seat, or 1 without a seat.
 fn node_id(config: &Config, disk: &FileDisk) -> Result<NodeId, StartError> {
-    if let Some(node) = config.node_id() {
+    if let Some(node) = config.node.id {
         return Ok(node);
     }
     match config.node.seat {

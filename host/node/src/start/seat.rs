@@ -9,9 +9,11 @@
 
 use std::io;
 
-use quorate_core::seat::seat_of;
+use quorate_core::query;
+use quorate_core::seat::{SEAT_KEY, seat_of};
 use quorate_raft::types::NodeId;
 use quorate_storage::disk::Disk;
+use quorate_storage::state::StateStore;
 use quorate_storage::{Identity, log, marker_file};
 
 use super::error::StartError;
@@ -24,7 +26,7 @@ const ADMITTED_FILE: &str = "admitted";
 /// Returns the id with which the node of a seat starts in this data directory.
 ///
 /// # Errors
-/// [`StartError::OtherSeat`], or if the files cannot be read.
+/// [`StartError::OtherSeat`], [`StartError::FitsNoSeat`], or if the files cannot be read.
 pub fn id_in_seat(disk: &dyn Disk, seat: u64) -> Result<NodeId, StartError> {
     // The id in the log counts only if the node belongs to a cluster. Otherwise an admission may have replaced it.
     let in_log = log::identity(disk)?.filter(|identity| identity.cluster != NO_CLUSTER);
@@ -33,11 +35,33 @@ pub fn id_in_seat(disk: &dyn Disk, seat: u64) -> Result<NodeId, StartError> {
         Some(identity) => identity.node,
         None => seat,
     };
+    if seat_of(node) == 0 {
+        return Err(StartError::FitsNoSeat { node });
+    }
     // Each id belongs to one seat. For example, seat 2 has the ids 2, 1002, 2002 and so on.
     if seat_of(node) != seat {
         return Err(StartError::OtherSeat { node, seat });
     }
     Ok(node)
+}
+
+/// Fails if the id of another member belongs to the same seat, and neither node replaces the other. Only a cluster that
+/// was formed without seats can have such ids. The seat would look occupied after one of the two has lost its disk.
+pub(super) fn check_not_shared(state: &StateStore, identity: Identity) -> Result<(), StartError> {
+    let plan = query::membership_plan(&*state.view()).map_err(StartError::Replay)?;
+    // Restored data still has the plan of the old cluster.
+    let Some(mut plan) = plan.filter(|plan| plan.cluster == identity.cluster) else {
+        return Ok(());
+    };
+    let node = identity.node;
+    plan.members
+        .retain(|id, planned| seat_of(*id) == seat_of(node) && planned.join_key != SEAT_KEY);
+    if plan.members.remove(&node).is_some()
+        && let Some(other) = plan.members.into_keys().next()
+    {
+        return Err(StartError::SharedSeat { node, other });
+    }
+    Ok(())
 }
 
 pub(crate) fn save_admission(disk: &dyn Disk, identity: Identity) -> io::Result<()> {

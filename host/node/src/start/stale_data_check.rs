@@ -33,9 +33,7 @@ pub(crate) type Answers = BTreeMap<String, Introduction>;
 /// Returns the addresses of nodes that the configuration names. A member that has moved may answer at one of them,
 /// although the stored membership still has its old address.
 pub(crate) fn configured_addresses(settings: &Settings) -> Addresses {
-    let invited_by = settings.join.iter().flat_map(|token| &token.members);
-    let addresses = invited_by.map(ToString::to_string).chain(settings.peers.values().cloned());
-    addresses.map(|address| (address, 0)).collect()
+    settings.peers.values().map(|address| (address.clone(), 0)).collect()
 }
 
 /// Asks the node at each address about itself and about this node. Ignores those that do not answer in time.

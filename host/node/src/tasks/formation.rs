@@ -48,6 +48,9 @@ const WAITING_PAUSE: Duration = Duration::from_secs(1);
 /// The reason that a node shows while it waits for `quorate cluster form`.
 const AWAITS_COMMAND: &str = "it has no data, and cluster.form is false. `quorate cluster form` starts a new, \
     empty cluster. If there was a cluster, see \"Recovery\" in the manual";
+/// The second reason of such a node, if it has no seat.
+const NEEDS_SEAT: &str =
+    "To join a running cluster, it needs node.seat; see \"Move to seats\" in the manual";
 
 /// Brings a node without data into a cluster. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -147,7 +150,7 @@ impl Formation {
     async fn form_alone(&self) {
         let NodeContext { settings, driver, other_cluster, .. } = &self.node;
         if !settings.may_form {
-            self.show_obstacle(Some(AWAITS_COMMAND.to_owned()));
+            self.show_obstacle(Some(self.reason_to_await_command()));
         }
         // The loop goes on after the cluster is formed, because the other cluster may call late. It ends once other
         // nodes have joined, which shows that the operator wants this cluster.
@@ -227,8 +230,15 @@ impl Formation {
         if settings.may_form {
             return Round::TryToForm;
         }
-        reasons.push(AWAITS_COMMAND.to_owned());
+        reasons.push(self.reason_to_await_command());
         Round::Wait(reasons.join("; "))
+    }
+
+    fn reason_to_await_command(&self) -> String {
+        match self.node.settings.seat {
+            Some(_) => AWAITS_COMMAND.to_owned(),
+            None => format!("{AWAITS_COMMAND}. {NEEDS_SEAT}"),
+        }
     }
 
     /// Shows the reason why there is no cluster in the health of this node, and so in its log and status.
@@ -361,7 +371,7 @@ impl Formation {
                 Some(_) => "This node asks it for its seat",
                 None => {
                     "If this node was a member, its data is missing: put the data directory back, or \
-                     replace the node"
+                     replace the node. A new node joins only with node.seat; see \"Move to seats\" in the manual"
                 }
             };
             let reason = format!("node {} belongs to a cluster. {advice}", answer.name.node);

@@ -3,8 +3,8 @@
 //! The *plan* is a replicated record of the wanted members, and operators change only the plan. The leader then takes
 //! one step after another. Each step leaves a working cluster, so the next leader can continue after any of them.
 //!
-//! A new node joins with an *invitation* (`invited.rs`), or in a *seat*, a stable position that the leader opens for it
-//! (`seats.rs`). Both expire if no node uses them in time.
+//! A new node joins in a *seat*, a stable position that the leader opens for it (`seats.rs`). The seat closes if no node
+//! takes it in time.
 //!
 //! # Invariants
 //!
@@ -16,7 +16,6 @@
 //! - A seat gets its next id only after its node has been silent for 30 s (`host/node/src/tasks/members/seats.rs`).
 //! - Only files without a cluster, a vote or an entry are ever removed automatically.
 
-mod invited;
 mod next_step;
 mod notes;
 pub(crate) mod seats;
@@ -30,8 +29,8 @@ use parking_lot::{Mutex, MutexGuard};
 use quorate_core::entry::Operation;
 use quorate_core::records::MembershipPlan;
 use quorate_core::result::OperationResult;
-use quorate_core::seat::INVITATION_TIME;
 pub(crate) use quorate_core::seat::NOBODY;
+use quorate_core::seat::RESERVATION_TIME;
 use quorate_core::state::Fault;
 use quorate_core::{levels, query};
 use quorate_raft::membership::{Membership, MembershipChange, MembershipError};
@@ -52,8 +51,6 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// The reason why the leader has not changed the members. A later attempt may succeed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MembersError {
-    #[error("the cluster is not ready yet")]
-    NoPlan,
     #[error("the members of the cluster are being changed")]
     Changing,
     #[error("no other node became the leader in time")]
@@ -197,13 +194,6 @@ impl Members {
         Ok(step.map(|step| (membership, step)))
     }
 
-    /// Returns the newest addresses of all members. After a move, the membership has the old ones for a while.
-    pub(crate) fn newest_addresses(&self) -> Vec<Member> {
-        let now = self.node.driver.now();
-        let newest = |(node, member)| self.announced.recent(node, &member, now).unwrap_or(member);
-        self.node.consensus.members().into_iter().map(newest).collect()
-    }
-
     /// Returns the members that have announced different addresses from those in the membership.
     fn moved(&self, membership: &Membership) -> BTreeMap<NodeId, Member> {
         let now = self.node.driver.now();
@@ -254,7 +244,7 @@ impl Members {
         clocks
     }
 
-    /// Returns a time that has passed by the wall clocks of most voters: their lower median. Invitations expire by this
+    /// Returns a time that has passed by the wall clocks of most voters: their lower median. Open seats close by this
     /// time, so that one fast clock cannot end them early. Returns 0 if too few clocks are known, and then nothing
     /// expires.
     fn passed_us(&self) -> u64 {
@@ -263,14 +253,14 @@ impl Members {
         clocks.get(lower_median).copied().unwrap_or(0)
     }
 
-    /// Returns the time at which an invitation or an open seat expires, if it starts now. One slow clock does not make
+    /// Returns the time at which a seat closes, if it is opened now. One slow clock does not make
     /// this time earlier.
-    pub(crate) fn invitation_expiry_us(&self) -> u64 {
+    pub(crate) fn reservation_expiry_us(&self) -> u64 {
         let clocks = self.clocks_us();
         let upper_median = clocks.len() / 2;
         let median_us = clocks.get(upper_median).copied();
         let start_us = median_us.unwrap_or_else(|| self.node.driver.wall_us());
-        start_us + INVITATION_TIME.as_micros() as u64
+        start_us + RESERVATION_TIME.as_micros() as u64
     }
 
     /// Transfers leadership to one of the `successors`, and waits until it leads.

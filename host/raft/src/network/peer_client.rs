@@ -33,8 +33,8 @@ use super::super::local_node::LocalNode;
 use super::super::machine::SnapshotData;
 use super::super::machine::consistency_checks::Digest;
 use super::super::rpc::{
-    self, EntryHash, Envelope, JoinAnswer, JoinRequest, Kind, NodeName, SeatAnswer, SeatRequest,
-    SnapshotAnswer, SnapshotBegin, SnapshotChunk,
+    self, EntryHash, Kind, NodeName, SeatAnswer, SeatRequest, SnapshotAnswer, SnapshotBegin,
+    SnapshotChunk,
 };
 use super::super::types::{LogId, Member, NodeId, Snapshot, TypeConfig, Vote};
 use super::acknowledged::{Acknowledged, DurableLogEnd};
@@ -700,23 +700,4 @@ pub async fn announce(
     let member = Member { raft: address.to_owned(), ..Member::default() };
     transport.link(to.node, &member).call(Lane::Control, frame).await?;
     Ok(())
-}
-
-/// Asks the node at `address` to add this node to its cluster.
-///
-/// # Errors
-/// If the node refuses, or there is no valid answer.
-pub async fn ask_to_join(
-    transport: &dyn Transport,
-    address: &str,
-    request: &JoinRequest,
-) -> Result<JoinAnswer, PeerError> {
-    let from = NodeName { node: request.node, incarnation: request.member.incarnation };
-    // A joining node knows neither who answers nor the id of the cluster. Zeros stand for both.
-    let to = NodeName::default();
-    let envelope = Envelope { cluster: [0; 16], from, to, kind: Kind::Join };
-    let member = Member { raft: address.to_owned(), ..Member::default() };
-    let link = transport.link(to.node, &member);
-    let answer = link.call(Lane::Control, envelope.encode(&request.encode())).await?;
-    Ok(JoinAnswer::decode(&answer)?)
 }

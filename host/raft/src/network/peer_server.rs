@@ -32,9 +32,8 @@ use super::super::handle::{Consensus, PeerReport};
 use super::super::local_node::LocalNode;
 use super::super::machine::{ApplyStatus, SnapshotData, received_meta};
 use super::super::rpc::{
-    self, Appended, EntryHash, Envelope, Introduction, JoinAnswer, JoinRequest, Kind,
-    ProgressReport, Readiness, SeatAnswer, SeatRequest, SnapshotAnswer, SnapshotBegin,
-    SnapshotChunk,
+    self, Appended, EntryHash, Envelope, Introduction, Kind, ProgressReport, Readiness, SeatAnswer,
+    SeatRequest, SnapshotAnswer, SnapshotBegin, SnapshotChunk,
 };
 use super::super::timing::Timing;
 use super::super::types::{LeaderId, Member, NodeId, Snapshot, TypeConfig, Vote};
@@ -52,10 +51,6 @@ const NO_CLUSTER: [u8; 16] = [0; 16];
 
 /// Returns how far this node has loaded a module.
 pub type ModuleReadiness = Arc<dyn Fn(ModuleHash) -> Readiness + Send + Sync>;
-
-/// Adds a node that wants to join, if this node leads.
-pub type AddMember =
-    Arc<dyn Fn(JoinRequest) -> BoxFuture<'static, Result<JoinAnswer, Refused>> + Send + Sync>;
 
 /// Answers a node that wants to take its [seat](crate::seat): a stable position in the cluster, such as "pod 2".
 pub type TakeSeat = Arc<dyn Fn(SeatRequest) -> BoxFuture<'static, SeatAnswer> + Send + Sync>;
@@ -78,7 +73,6 @@ pub struct PeerServiceDeps {
     /// Compiles the active module of a snapshot before the install.
     pub modules: Arc<dyn Modules>,
     pub module_readiness: ModuleReadiness,
-    pub add_member: AddMember,
     pub take_seat: TakeSeat,
     pub form: Form,
     /// False if this node helps to form a new cluster only after `quorate cluster form`.
@@ -298,11 +292,6 @@ impl PeerService {
         // The calls with which nodes form or join a cluster skip `admit`, because the sender is not a member yet.
         match envelope.kind {
             Kind::Introduce | Kind::IntroduceToForm => self.introduce(&envelope),
-            Kind::Join => {
-                let request = JoinRequest::decode(envelope.from.node, body).map_err(refused)?;
-                let answer = (self.deps.add_member)(request).await?;
-                Ok(answer.encode())
-            }
             Kind::TakeSeat => {
                 // A seat's certificate is valid for all ids of that seat, and a node's certificate for only one id.
                 if matches!(caller, Caller::Node { .. }) {
@@ -429,7 +418,6 @@ impl PeerService {
             Kind::AppendStream
             | Kind::Introduce
             | Kind::IntroduceToForm
-            | Kind::Join
             | Kind::TakeSeat
             | Kind::Form => Err(refused("this is not a single call")),
         }

@@ -31,15 +31,16 @@ impl Messages {
         }
     }
 
-    /// Checks that each sample survives its round trip, and has the `released` bytes. That text has a line `NAME HEX`
-    /// for each sample, in the order in which they were added.
-    fn assert_bytes(&self, released: &str) {
-        let mut lines = String::new();
+    /// Checks that each sample survives its round trip, and has the `released` bytes. There is a line `NAME HEX` for each
+    /// sample, in the order in which they were added.
+    fn assert_bytes<'a>(&self, mut released: impl Iterator<Item = &'a str>) {
         for (name, bytes, round_trip) in &self.0 {
             assert_eq!(round_trip(bytes), bytes, "{name}");
-            lines += &format!("{name} {bytes:x}\n");
+            let expected = released.next().and_then(|line| line.split(' ').nth(1));
+            let hex = format!("{bytes:x}");
+            assert_eq!(Some(hex.as_str()), expected, "older nodes expect other bytes for {name}");
         }
-        assert!(lines == released, "older nodes expect other bytes than these:\n{lines}");
+        assert_eq!(released.next(), None, "a released message has no sample");
     }
 }
 
@@ -147,18 +148,6 @@ fn add_member_messages(all: &mut Messages) {
     all.add("announcement", [encode_announcement(&member())], |body| {
         encode_announcement(&decode_announcement(body).unwrap()).into()
     });
-    all.add("join", [JoinRequest::new(4, member(), &[5; 32]).encode()], |body| {
-        JoinRequest::decode(4, body).unwrap().encode().into()
-    });
-    let answers = [
-        JoinAnswer::joined([9; 16], &[5; 32]),
-        JoinAnswer::NotLeader { leader: None },
-        JoinAnswer::NotLeader { leader: Some("leader".to_owned()) },
-        JoinAnswer::Refused { reason: "reason".to_owned() },
-    ];
-    all.add("joined", answers.iter().map(JoinAnswer::encode), |body| {
-        JoinAnswer::decode(body).unwrap().encode()
-    });
 }
 
 /// Adds the calls that ask a member about its data, its feature levels and a module, with their answers.
@@ -219,13 +208,16 @@ fn messages_have_the_bytes_of_release_386b63d() {
     use Kind::*;
     let mut all = Messages::default();
     let kinds = [Append, AppendStream, Vote, PreVote, Transfer, SnapshotBegin, SnapshotChunk];
-    let more = [SnapshotInstall, Introduce, Announce, Join, Digest, ModuleReady, Levels];
+    let more = [SnapshotInstall, Introduce, Announce, Digest, ModuleReady, Levels];
     add_envelopes(&mut all, kinds.into_iter().chain(more));
     add_raft_messages(&mut all);
     add_snapshot_messages(&mut all);
     add_member_messages(&mut all);
     add_status_messages(&mut all);
-    all.assert_bytes(include_str!("../../../../tests/releases/0.1.1/raft-messages.hex"));
+    let released = include_str!("../../../../tests/releases/0.1.1/raft-messages.hex");
+    // That release also had a call to join with a token.
+    let is_for_token = |line: &&str| line.starts_with("join") || line.starts_with("envelope-10 ");
+    all.assert_bytes(released.lines().filter(|line| !is_for_token(line)));
 }
 
 #[test]
@@ -243,7 +235,7 @@ fn later_messages_have_the_bytes_of_release_c2d24d7b() {
     all.add("leader-loss", losses.iter().map(LeaderLoss::encode), |body| {
         LeaderLoss::decode(body).unwrap().encode()
     });
-    all.assert_bytes(include_str!("../../../../tests/releases/0.1.3/raft-messages.hex"));
+    all.assert_bytes(include_str!("../../../../tests/releases/0.1.3/raft-messages.hex").lines());
 }
 
 /// A voter rejects candidates for a while after it has heard from its leader. This time is the leader's *lease*. It

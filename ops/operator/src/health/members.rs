@@ -1,6 +1,5 @@
 //! Judges the members by the leader's list. The list also has ids that are reserved for nodes which have not joined
-//! yet: one for each unused join token, and one for each open seat. A *seat* is a stable position in the cluster. It is
-//! open while a node without data may take it.
+//! yet, one for each open seat. A *seat* is a stable position in the cluster. It is open while a node without data may take it.
 
 use quorate_admin_api::{LAG_MAX, MemberStatus};
 use quorate_core::seat::seat_of;
@@ -44,7 +43,7 @@ pub(super) fn unsurveyed_member_problem(
     if member.is_about_seat() {
         return Some(format!("seat {} is open, and has no node yet", seat_of(member.id)));
     }
-    // An unused join token is not a problem.
+    // An id that an earlier release has reserved for a join token expires by itself.
     None
 }
 

@@ -38,7 +38,7 @@ pub struct ClusterReport {
     /// Settings of operators, changes under way and warnings.
     pub notes: Vec<String>,
     pub nodes: Vec<NodeReport>,
-    /// The members and the invited nodes, as the leader sees them. Empty if the leader does not answer.
+    /// The members and the reserved ids, as the leader sees them. Empty if the leader does not answer.
     pub members: Vec<MemberStatus>,
     /// A cluster can be healthy without a backup.
     pub backup: BackupVerdict,
@@ -87,7 +87,7 @@ impl ClusterReport {
         for node in &nodes {
             problems.extend_from_slice(&node.problems);
         }
-        // The leader also lists members without an address of their own, such as an invited node. The survey lacks
+        // The leader also lists members without an address of their own, such as an open seat. The survey lacks
         // them.
         for member in &members {
             let is_surveyed = nodes.iter().any(|node| node.member.node.0 == member.id);

@@ -2,8 +2,6 @@
 //!
 //! The keys come from its `default.toml`.
 
-use std::time::Duration;
-
 use quorate_node::config::{Config, Error, Layers, environment, load};
 use quorate_tests::release::{self, withdrawn};
 use quorate_tests::{Cluster, Settings};
@@ -78,22 +76,6 @@ fn every_released_key_works_in_a_file_and_as_a_variable() {
             assert_eq!(read("", &variables).unwrap(), from_file, "{name}");
         }
     }
-}
-
-#[test]
-fn old_name_of_the_check_interval_is_the_same_setting() {
-    let interval = |text, variables| read(text, variables).unwrap().raft.consistency_check_interval;
-    let old = "[raft]\ncheckpoint-interval = '5s'\n";
-    let new = "[raft]\nconsistency-check-interval = '6s'\n";
-    assert_eq!(interval(old, &[]), Duration::from_secs(5));
-    let variable = [("QUORATE_RAFT__CONSISTENCY_CHECK_INTERVAL", "7s")];
-    assert_eq!(interval(old, &variable), Duration::from_secs(7));
-    let variable = [("QUORATE_RAFT__CHECKPOINT_INTERVAL", "8s")];
-    assert_eq!(interval(new, &variable), Duration::from_secs(8));
-
-    assert!(read(&format!("{new}checkpoint-interval = '5s'\n"), &[]).is_err());
-    let too_short = read("[raft]\ncheckpoint-interval = '1ms'\n", &[]).unwrap_err();
-    assert!(too_short.problems()[0].place.as_ref().unwrap().contains("checkpoint-interval"));
 }
 
 #[tokio::test]

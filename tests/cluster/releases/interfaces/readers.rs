@@ -3,8 +3,8 @@
 //! The answers of the last release are recorded. For later nodes, the test adds unknown fields to them.
 
 use quorate_admin_api::{
-    ActivatedModuleInfo, ActivationOptions, ApiError, DryRunReport, HashAt, Invitation, LimitsInfo,
-    MemberStatus, ModuleLines, ModuleOverview, NewMember, Role, SessionPage, SnapshotInfo, Status,
+    ActivatedModuleInfo, ActivationOptions, ApiError, DryRunReport, HashAt, LimitsInfo,
+    MemberStatus, ModuleLines, ModuleOverview, Role, SessionPage, SnapshotInfo, Status,
     UploadedModuleInfo,
 };
 use quorate_tests::release::{self, missing};
@@ -64,7 +64,6 @@ fn answers_of_earlier_and_later_nodes_are_read() {
         "GET /v1/hash": HashAt,
         "GET /v1/limits": LimitsInfo,
         "GET /v1/members": Vec<MemberStatus>,
-        "POST /v1/members": Invitation,
         "GET /v1/sessions": SessionPage,
         "GET /v1/sessions/none": ApiError,
         "GET /v1/modules": ModuleOverview,
@@ -80,5 +79,4 @@ fn answers_of_earlier_and_later_nodes_are_read() {
 #[test]
 fn requests_leave_out_their_defaults() {
     assert_eq!(json!(ActivationOptions::default()), json!({}));
-    assert_eq!(json!(NewMember::default()), json!({}));
 }

@@ -19,17 +19,8 @@ use serde_json::{Value, json};
 use crate::{Release, input};
 
 /// The values of these fields are for people, or secret. They are recorded as empty strings.
-const BLANKED_FIELDS: [&str; 9] = [
-    "detail",
-    "hint",
-    "join",
-    "message",
-    "public-key",
-    "secret",
-    "secret-key",
-    "server-key",
-    "title",
-];
+const BLANKED_FIELDS: [&str; 8] =
+    ["detail", "hint", "message", "public-key", "secret", "secret-key", "server-key", "title"];
 /// These headers belong to HTTP, and not to the API.
 const IGNORED_HEADERS: [&str; 3] = ["connection", "content-length", "date"];
 

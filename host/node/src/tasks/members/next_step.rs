@@ -1,7 +1,7 @@
 //! The next step towards the membership plan. A pure function, so that tests can try many cases.
 //!
 //! The *plan* lists the members that operators want. A planned member that `replaces` another one is its *successor*.
-//! If it replaces none, that field is [`NOBODY`]. A planned node that has not joined yet is an *invitation*, which
+//! If it replaces none, that field is [`NOBODY`]. A planned node that has not joined yet is a *reservation*, which
 //! expires at `join_until_us`.
 //!
 //! `tasks/members.rs` calls [`next_step`] on the leader, and carries the step out.
@@ -40,7 +40,7 @@ pub(crate) struct Seen<'a> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Step {
     ChangeMembership(MembershipChange),
-    /// Removes finished replacements and expired invitations from the plan.
+    /// Removes finished replacements and expired reservations from the plan.
     ChangePlan(MembershipPlan),
     /// Makes one of these nodes the leader, because this node leaves the cluster.
     TransferLeadership(BTreeSet<NodeId>),
@@ -109,7 +109,7 @@ impl Seen<'_> {
     /// For example, the node in seat 2 starts with an empty directory, and joins as learner 1002. Then an operator puts
     /// the old directory back. Node 2 answers again, and no process will ever use the id 1002.
     fn is_abandoned(&self, node: NodeId, planned: &PlannedMember) -> bool {
-        // A node in a seat needs no key to join, so the plan marks it with this constant instead.
+        // This constant marks a node that has taken a seat.
         planned.join_key == SEAT_KEY
             && self.silent.contains(&node)
             && !self.voters.contains(node)
@@ -202,7 +202,7 @@ pub(super) fn next_step(seen: &Seen<'_>) -> Option<Step> {
     Some(Step::ChangeMembership(MembershipChange::RemoveLearners(removed)))
 }
 
-/// Returns the plan without finished or abandoned replacements and expired invitations, or `None` if it has none.
+/// Returns the plan without finished or abandoned replacements and expired reservations, or `None` if it has none.
 fn without_finished(seen: &Seen<'_>) -> Option<MembershipPlan> {
     let mut next = seen.plan.clone();
     next.members.retain(|node, planned| {

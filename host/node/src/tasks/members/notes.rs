@@ -1,7 +1,7 @@
 //! Tells operators why a member is not as the membership plan wants it yet.
 //!
-//! A new node either joins with the token of an invitation, or takes a *seat*. A seat is a fixed slot in the cluster,
-//! such as "pod 2". If its node loses the data directory, it comes back with a new id, such as 1002, and replaces
+//! A new node takes a *seat*, which is a fixed slot in the cluster, such as "pod 2".
+//! If its node loses the data directory, it comes back with a new id, such as 1002, and replaces
 //! node 2. In the plan, a node in a seat has [`SEAT_KEY`] as its `join_key`.
 
 use quorate_admin_api::{MemberState, rfc3339};
@@ -86,6 +86,7 @@ fn note_before_joining(node: NodeId, planned: &PlannedMember) -> Note {
         let seat = seat_of(node);
         Note::new(MemberState::SeatOpen, format!("seat {seat}: open for node {node} until {until}"))
     } else {
-        Note::new(MemberState::Invited, format!("invited, can join until {until}"))
+        let text = format!("reserved until {until} for a join token, which no node can use");
+        Note::new(MemberState::Invited, text)
     }
 }

@@ -13,8 +13,8 @@
 //! The leader first reserves the id in the plan, and then adds the node to Raft's membership. If it fails between the
 //! two steps, the next leader finds the reservation.
 //!
-//! A node can also join without a seat, by an invitation with a token. The plan tells the two kinds apart by the field
-//! `join_key`: for a node in a seat, it is the constant [`SEAT_KEY`].
+//! The plan marks a node that has taken a seat with [`SEAT_KEY`] as its `join_key`. The other members have formed the
+//! cluster, or have joined with a token of an earlier release. Each of them occupies the seat of its id.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -188,7 +188,7 @@ impl Members {
         };
         // A learner has no vote to pass on, so it leaves at once.
         plan.members.retain(|node, _| !learners.contains(node));
-        let node = reserve(&mut plan, seat, replaces, self.invitation_expiry_us());
+        let node = reserve(&mut plan, seat, replaces, self.reservation_expiry_us());
         plan.version += 1;
         let is_changed = self.propose(plan).await?;
         if is_changed { Ok(node) } else { Err(MembersError::Changing) }

@@ -6,7 +6,7 @@ use super::*;
 
 /// The time in the model, which never advances.
 const NOW_US: u64 = 5;
-/// The deadline of each new node. It is after [`NOW_US`], so no invitation expires.
+/// The deadline of each new node. It is after [`NOW_US`], so no reservation expires.
 const JOIN_UNTIL_US: u64 = 10;
 
 /// A cluster without Raft: each step takes effect at once.
