@@ -2,7 +2,6 @@
 
 pub(crate) mod authority;
 pub(crate) mod client_folder;
-mod clients_file;
 pub(crate) mod cluster_folder;
 mod files;
 pub(crate) mod kubernetes;

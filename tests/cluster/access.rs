@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use quorate_client::{Client, ClientBuilder, CurveTransport, Transport as _};
 use quorate_protocol::NodeId;
-use quorate_tests::{Cluster, DEADLINE, Settings, kv};
+use quorate_tests::{Cluster, DEADLINE, Settings, generate_identity, kv};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
@@ -282,15 +282,11 @@ async fn certificate_without_a_key_ends_with_the_older_of_two_lines() {
     // A certificate from `quorate identity` names only its holder, and no CURVE key. So it must stop working as soon as
     // any key of its holder is revoked.
     //
-    // Generate two such identities for alice, in the directories `old` and `new`. Each adds a line with its key to the
-    // file `clients`. Copy that line for the import below, and remove alice again, so that her name is free.
+    // Generate two such identities for alice, in the directories `old` and `new`. Keep their lines for the import below.
     let mut lines = String::new();
     for folder in ["old", "new"] {
-        succeeded(run(&cluster, "identity operator keys alice"));
-        let clients = fs::read_to_string(keys.join("clients")).unwrap();
-        lines += &format!("{}\n", clients.lines().last().unwrap());
-        succeeded(run(&cluster, "identity remove keys alice"));
-        fs::rename(keys.join("alice"), cluster.folder().join(folder)).unwrap();
+        let directory = cluster.folder().join(folder);
+        lines += &generate_identity(&keys, &directory, "alice", Some("admin")).unwrap();
     }
     fs::write(cluster.folder().join("lines"), lines).unwrap();
 
@@ -378,7 +374,7 @@ async fn imported_clients_no_longer_need_the_file() {
 
     // With an empty file, the node still admits the imported clients.
     cluster.stop_node(node).await.unwrap();
-    fs::write(cluster.keys().join("node-1/clients"), "# nobody\n").unwrap();
+    fs::write(cluster.keys().join("seat-1/clients"), "# nobody\n").unwrap();
     cluster.restart_node(node).unwrap();
     cluster.wait_until_ready(node).await.unwrap();
     assert_admitted(&cluster, &[node], "keys/billing", true).await;

@@ -270,7 +270,7 @@ async fn break_host(prometheus: &Prometheus, single: &Cluster, disk: &SmallDisk)
         let mut renew = Command::new("faketime");
         renew.args(["-f", "-1810d"]).arg(single.folder().join("quorate"));
         succeeds(renew.args(["identity", "renew"]).arg(single.keys()));
-        fs::write(single.keys().join("node-1/clients"), "no list of clients at all").unwrap();
+        fs::write(single.keys().join("seat-1/clients"), "no list of clients at all").unwrap();
     };
     let alerts = ["DiskFilling", "CertificateExpires", "IdentityUnusable"];
     prometheus.check_alerts("quorate-single", &alerts, neglect).await;

@@ -10,7 +10,7 @@ use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Output};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use quorate_cluster::processes::http::{HttpClient, Request};
 use quorate_cluster::processes::{Processes, Scope};
 use quorate_protocol::NodeId;
@@ -20,8 +20,11 @@ use crate::tls::operator_client;
 use crate::usage::is_paused;
 use crate::{Usage, quorate_binary, wait_for};
 
+mod keys;
 mod settings;
 
+use keys::create_keys;
+pub use keys::generate_identity;
 pub use settings::Settings;
 use settings::configure;
 
@@ -318,24 +321,6 @@ impl Cluster {
     pub fn folder(&self) -> &Path {
         self.scope.directory()
     }
-}
-
-/// Generates the keys of the nodes, of the operators `admin` and `viewer`, and of the client `billing`.
-fn create_keys(binary: &Path, folder: &Path, nodes: u16) -> Result<()> {
-    let run = |arguments: &[&str], node_flags: &[String]| {
-        let mut command = Command::new(binary);
-        command.arg("identity").args(arguments).args(node_flags).current_dir(folder);
-        let output = command.output()?;
-        let errors = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "{command:?}: {errors}");
-        Ok(())
-    };
-    // The command wants a different host for each node, although all of them listen on 127.0.0.1.
-    let node_flags: Vec<String> =
-        (1..=nodes).map(|node| format!("--node=127.0.0.{node}")).collect();
-    run(&["new", "keys"], &node_flags)?;
-    run(&["operator", "keys", "viewer", "--viewer"], &[])?;
-    run(&["client", "keys", "billing"], &[])
 }
 
 impl Drop for Cluster {

@@ -31,7 +31,7 @@ mod wait;
 pub use binary::{
     QUICK_BUILD, build_optimised_binary, quorate_binary, released_binary, released_sources,
 };
-pub use cluster::{Cluster, NEEDS_OPERATOR, Settings};
+pub use cluster::{Cluster, NEEDS_OPERATOR, Settings, generate_identity};
 pub use probe::Probe;
 pub use process::{Process, quorate, succeed};
 pub use quorate_cluster::processes::DEADLINE;

@@ -1,4 +1,4 @@
-//! `quorate identity`: generates the keys and certificates of nodes, operators and clients.
+//! `quorate identity`: generates the keys and certificates of the nodes, and of the first operator.
 //!
 //! These commands only change the directory of a cluster (`keys/cluster_folder.rs`), and contact no node. The user
 //! then copies the files to the hosts. docs/run/security.md explains them.
@@ -6,9 +6,7 @@
 //! An *identity* is a directory with the keys of one node, operator or client. A *seat* is a numbered position in a
 //! cluster: a node that has lost its data gets a new id, but keeps its seat and the identity of that seat.
 //!
-//! A node admits the clients and operators of two lists: its own file `clients`, and a list in the cluster's replicated
-//! data. The hidden commands `client`, `operator` and `remove` change only the file. `quorate access` changes the
-//! replicated list, so that no file needs to be copied to the nodes.
+//! `quorate access` adds all other operators, and the clients.
 
 mod new;
 
@@ -16,12 +14,11 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use quorate_core::seat::{SEAT_MAX, seat_of};
-use quorate_network::identity::{CLIENTS, is_name};
 use quorate_network::tls::seat_name;
 use serde_json::json;
 
 use crate::error::Result;
-use crate::keys::cluster_folder::{ClusterFolder, OperatorRole};
+use crate::keys::cluster_folder::ClusterFolder;
 use crate::keys::kubernetes::{RELEASE, SECRET};
 use crate::keys::node_config::{Host, parse_host};
 use crate::keys::seat_config::SeatConfig;
@@ -40,40 +37,6 @@ With --config-from, also writes its configuration. `quorate cluster seat open` t
 Examples:
   quorate identity seat prod 4 --host 10.0.0.4 --config-from prod/seat-1/quorate.toml")]
     Seat(SeatIdentityArgs),
-    /// Generate the identity of a client, and print the keys that a ZeroMQ socket needs
-    #[command(
-        hide = true,
-        after_help = "\
-Also writes the client into the file `clients` of each node. Copy this file to the hosts.
-
-Examples:
-  quorate identity client prod billing
-  quorate identity client prod reports --query-only -o json"
-    )]
-    Client(ClientIdentityArgs),
-    /// Generate the identity of an operator, who is also a client
-    #[command(
-        hide = true,
-        after_help = "\
-Also writes the operator into the file `clients` of each node. Copy this file to the hosts.
-
-Examples:
-  quorate identity operator prod alice
-  quorate identity operator prod grafana --viewer"
-    )]
-    Operator(OperatorIdentityArgs),
-    /// Revoke the access of a client or an operator
-    #[command(
-        hide = true,
-        after_help = "\
-Deletes the name from the file `clients` of each node. Copy this file to the hosts. Warns
-if no other operator could change the cluster. This has no effect on a name in the list of the
-cluster: `quorate access revoke` works for all names.
-
-Examples:
-  quorate identity remove prod billing"
-    )]
-    Remove(IdentityNameArgs),
     /// Renew the certificates of all nodes and operators, with the same private keys
     #[command(after_help = "\
 Replaces each tls.crt in the directory. Copy these files to the hosts and operators. A seat keeps
@@ -107,54 +70,10 @@ pub(crate) struct SeatIdentityArgs {
     config_from: Option<PathBuf>,
 }
 
-#[derive(Debug, Args)]
-pub(crate) struct IdentityNameArgs {
-    /// Directory from `quorate identity new`
-    #[arg(value_name = "DIR")]
-    directory: PathBuf,
-    /// Name of the client or operator
-    #[arg(value_parser = parse_name)]
-    name: String,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct ClientIdentityArgs {
-    #[command(flatten)]
-    client: IdentityNameArgs,
-    /// The client may not send commands
-    #[arg(long)]
-    query_only: bool,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct OperatorIdentityArgs {
-    #[command(flatten)]
-    operator: IdentityNameArgs,
-    /// The operator may only look, and send queries
-    #[arg(long)]
-    viewer: bool,
-    /// The operator may only run `quorate backup run`; all nodes must have this release
-    #[arg(long, conflicts_with = "viewer")]
-    backup: bool,
-}
-
-pub(crate) fn parse_name(text: &str) -> Result<String, String> {
-    if !is_name(text) {
-        return Err("expected 1 to 32 of a-z, 0-9 and -, beginning with a letter".to_owned());
-    }
-    if text.starts_with("node-") {
-        return Err("names that begin with node- are for nodes".to_owned());
-    }
-    Ok(text.to_owned())
-}
-
 pub(crate) fn run(command: &IdentityCommand, options: &GlobalArgs) -> Result {
     match command {
         IdentityCommand::New(args) => new::run(args, options),
         IdentityCommand::Seat(args) => add_seat(args, options),
-        IdentityCommand::Client(args) => add_client(args, options),
-        IdentityCommand::Operator(args) => add_operator(args, options),
-        IdentityCommand::Remove(args) => remove(args, options),
         IdentityCommand::Renew(args) => renew(args, options),
     }
 }
@@ -177,63 +96,6 @@ fn add_seat(args: &SeatIdentityArgs, options: &GlobalArgs) -> Result {
         None => format!("{directory} has the identity of seat {seat}"),
     };
     print_result(&json!({ "identity": identity }), text, options)
-}
-
-fn add_client(args: &ClientIdentityArgs, options: &GlobalArgs) -> Result {
-    let IdentityNameArgs { directory, name } = &args.client;
-    let keys = ClusterFolder::open(directory)?.add_client(name, args.query_only)?;
-    let text = |_: &_| {
-        format!(
-            "ZMQ_CURVE_SERVERKEY  {}\nZMQ_CURVE_PUBLICKEY  {}\nZMQ_CURVE_SECRETKEY  {}\n{}",
-            keys.server_key,
-            keys.public_key,
-            keys.secret_key,
-            clients_advice(directory)
-        )
-    };
-    print_result(&keys, text, options)
-}
-
-fn add_operator(args: &OperatorIdentityArgs, options: &GlobalArgs) -> Result {
-    let IdentityNameArgs { directory, name } = &args.operator;
-    let role = if args.backup {
-        OperatorRole::Backup
-    } else if args.viewer {
-        OperatorRole::Viewer
-    } else {
-        OperatorRole::Admin
-    };
-    ClusterFolder::open(directory)?.add_operator(name, role)?;
-    let identity = directory.join(name);
-    let text = |_: &_| {
-        let advice = clients_advice(directory);
-        format!("{} is for the machine of {name} (--identity)\n{advice}", identity.display())
-    };
-    print_result(&json!({ "identity": identity }), text, options)
-}
-
-fn remove(args: &IdentityNameArgs, options: &GlobalArgs) -> Result {
-    let cluster_folder = ClusterFolder::open(&args.directory)?;
-    let name = &args.name;
-    // Administrators are the operators who may change the cluster.
-    let is_last_administrator = cluster_folder.administrators()? == [name.as_str()];
-    cluster_folder.remove_client(name)?;
-    // A warning is enough, because nothing changes on the nodes until the user copies the file. A prompt would stop
-    // scripts.
-    if is_last_administrator {
-        let directory = args.directory.display();
-        eprintln!(
-            "warning: {name} was the last operator who may change the cluster\n  \
-             hint: add one before you copy the file: quorate identity operator {directory} NAME"
-        );
-    }
-    let text = |_: &_| {
-        let advice = clients_advice(&args.directory);
-        format!(
-            "{advice}\nif `quorate access list` shows {name} from the cluster, only `quorate access revoke` revokes it"
-        )
-    };
-    print_result(&json!({}), text, options)
 }
 
 fn renew(args: &IdentityDirectoryArgs, options: &GlobalArgs) -> Result {
@@ -268,13 +130,4 @@ fn kubernetes_advice(directory: &Path) -> Option<String> {
         return None;
     }
     Some(format!("update the Secret: kubectl apply -f {}", directory.join(SECRET).display()))
-}
-
-/// Returns how to bring a changed file `clients` to the nodes.
-fn clients_advice(directory: &Path) -> String {
-    if let Some(advice) = kubernetes_advice(directory) {
-        return advice;
-    }
-    let clients = directory.join(CLIENTS);
-    format!("copy {} to the identity of each node, which reads it within 10 s", clients.display())
 }

@@ -3,8 +3,8 @@
 //! ```text
 //! ca.key, ca.crt          the certificate authority, for TLS between nodes and from operators
 //! curve.key, cluster.pub  the CURVE key pair that all nodes share, for connections from clients
-//! clients                 the clients and operators that the nodes admit
-//! node-1/, seat-1/        the identity of a node: a certificate, and copies of the CURVE key and of `clients`
+//! clients                 the clients and operators that the nodes admit besides those of `quorate access`
+//! seat-1/, node-1/        the identity of a node: a certificate, and copies of the CURVE key and of `clients`
 //! NAME/                   the identity of a client: its own CURVE key, also as a token for HTTP, and `cluster.pub`.
 //!                         An operator also has a certificate
 //! ```
@@ -30,10 +30,9 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 
 use super::authority::{Authority, certificate_error, generate_key};
-use super::clients_file;
 use super::files::{
-    CLUSTER_KEY, TextFile, create_directory, create_file, create_files, exists_already, file_error,
-    read, replace_files,
+    CLUSTER_KEY, TextFile, create_directory, create_file, create_files, file_error, read,
+    replace_files,
 };
 use super::kubernetes::{RELEASE, Release, SECRET};
 use crate::error::{CliError, Result};
@@ -44,53 +43,13 @@ const AUTHORITY_KEY: &str = "ca.key";
 /// Name of the first operator.
 pub(crate) const FIRST_OPERATOR: &str = "admin";
 
-/// Keys of a client, as a ZeroMQ socket needs them.
-#[derive(Debug, serde::Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub(crate) struct ClientKeys {
-    /// Public key of the cluster.
-    pub(crate) server_key: String,
-    pub(crate) public_key: String,
-    pub(crate) secret_key: String,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum OperatorRole {
-    /// May change the cluster.
-    Admin,
-    /// May look at the cluster and send queries, but change nothing.
-    Viewer,
-    /// The identity of `quorate backup`.
-    Backup,
-}
-
-impl OperatorRole {
-    /// Returns the suffix of the name in the operator's certificate, as in `alice.admin`.
-    fn suffix(self) -> &'static str {
-        match self {
-            Self::Admin => "admin",
-            Self::Viewer => "viewer",
-            Self::Backup => "backup",
-        }
-    }
-
-    /// Returns the rights in the operator's line of the file `clients`.
-    fn rights(self) -> &'static str {
-        match self {
-            Self::Admin => "command,query",
-            Self::Viewer => "query",
-            Self::Backup => "backup",
-        }
-    }
-}
-
 pub(crate) struct ClusterFolder {
     path: PathBuf,
     authority: Authority,
 }
 
 impl ClusterFolder {
-    /// Creates the directory with the keys of a new cluster, but without nodes, operators and clients.
+    /// Creates the directory with the keys of a new cluster and of its first operator, but without nodes.
     pub(crate) fn create(path: &Path) -> Result<Self> {
         create_directory(path)?;
         let authority_key = generate_key().map_err(certificate_error)?;
@@ -102,8 +61,27 @@ impl ClusterFolder {
         let cluster_key = SecretKey::generate();
         create_file(&path.join(CURVE_KEYS), &format!("{cluster_key}\n"))?;
         create_file(&path.join(CLUSTER_KEY), &format!("{}\n", cluster_key.public_key()))?;
-        create_file(&path.join(CLIENTS), clients_file::EMPTY)?;
-        Ok(Self { path: path.to_owned(), authority })
+        let folder = Self { path: path.to_owned(), authority };
+        folder.add_first_operator()?;
+        Ok(folder)
+    }
+
+    /// Creates the directory of the first operator, with a certificate and the keys of a client. Writes the file
+    /// `clients`, which admits only this operator.
+    fn add_first_operator(&self) -> Result<()> {
+        let directory = self.path.join(FIRST_OPERATOR);
+        // A name in a certificate grants the role after its last dot.
+        self.create_with_certificate(&directory, &[format!("{FIRST_OPERATOR}.admin")])?;
+        let key = SecretKey::generate();
+        create_file(&directory.join(CURVE_KEYS), &format!("{key}\n"))?;
+        create_file(&directory.join(TOKEN), &format!("{}\n", bearer_token(&key)))?;
+        create_file(&directory.join(CLUSTER_KEY), &self.read(CLUSTER_KEY)?)?;
+        let clients = format!(
+            "# A client for each line: name, public key, and what it may send.\n\
+             {FIRST_OPERATOR} {} command,query\n",
+            key.public_key()
+        );
+        create_file(&self.path.join(CLIENTS), &clients)
     }
 
     pub(crate) fn open(path: &Path) -> Result<Self> {
@@ -137,13 +115,13 @@ impl ClusterFolder {
 
 // Nodes and seats.
 impl ClusterFolder {
-    /// Creates the directory of a node, with its identity and, if given, its configuration file. Returns its path.
-    pub(crate) fn add_node(&self, id: u64, host: &str, config: Option<&str>) -> Result<PathBuf> {
-        self.create_node_directory(&node_name(id), &node_names(id, host), config)
+    /// Creates the directory of a node without a seat, for `quorate dev`.
+    pub(crate) fn add_node(&self, id: u64, host: &str) -> Result<PathBuf> {
+        self.create_node_directory(&node_name(id), &node_names(id, host), None)
     }
 
-    /// Like [`ClusterFolder::add_node`], for a seat. The certificate is valid for every node that takes the seat. It
-    /// also names `hosts`, and on Kubernetes the names of the seat's pod.
+    /// Creates the directory of a seat, with its identity and, if given, its configuration file. Returns its path. The
+    /// certificate is valid for every node that takes the seat. It also names `hosts`, and on Kubernetes the seat's pod.
     pub(crate) fn add_seat(
         &self,
         seat: u64,
@@ -179,109 +157,6 @@ impl ClusterFolder {
             create_file(&directory.join("quorate.toml"), config)?;
         }
         Ok(directory)
-    }
-}
-
-// Clients and operators.
-impl ClusterFolder {
-    /// Creates the directory of an operator, with a certificate and the keys of a client, and lists it in `clients`.
-    pub(crate) fn add_operator(&self, name: &str, role: OperatorRole) -> Result<()> {
-        self.check_new_client(name)?;
-        let certified_name = format!("{name}.{}", role.suffix());
-        self.create_with_certificate(&self.path.join(name), &[certified_name])?;
-        self.add_client_key(name, role.rights())?;
-        Ok(())
-    }
-
-    pub(crate) fn add_client(&self, name: &str, is_query_only: bool) -> Result<ClientKeys> {
-        self.check_new_client(name)?;
-        create_directory(&self.path.join(name))?;
-        self.add_client_key(name, if is_query_only { "query" } else { "command,query" })
-    }
-
-    /// Deletes a client or operator from every file `clients`. Its directory stays, so that nobody else gets the name.
-    pub(crate) fn remove_client(&self, name: &str) -> Result<()> {
-        if !self.has_client(name)? {
-            let text = format!("{} has no {name}", self.path.join(CLIENTS).display());
-            return Err(CliError::input(text).hint("the file lists all clients and operators"));
-        }
-        self.edit_clients_files(|text| clients_file::without_client(text, name))
-    }
-
-    /// Returns the names in the file `clients` that have the role [`OperatorRole::Admin`]. Only a certificate tells the
-    /// role, so a name whose directory was moved away is left out.
-    pub(crate) fn administrators(&self) -> Result<Vec<String>> {
-        let clients = self.read(CLIENTS)?;
-        let mut administrators = Vec::new();
-        for name in clients_file::names(&clients) {
-            let certified_name = format!("{name}.{}", OperatorRole::Admin.suffix());
-            let tls = read_tls(&self.path.join(name));
-            if tls.is_ok_and(|tls| tls.names().contains(&certified_name)) {
-                administrators.push(name.to_owned());
-            }
-        }
-        Ok(administrators)
-    }
-
-    /// Checks that a client with this name can be added.
-    fn check_new_client(&self, name: &str) -> Result<()> {
-        if self.has_client(name)? {
-            let file = self.path.join(CLIENTS);
-            return Err(exists_already(&format!("{name} in {}", file.display())));
-        }
-        // `add_client_key` needs these files. Read them once now, so that a failure leaves no incomplete directory.
-        self.read(CLUSTER_KEY)?;
-        self.clients_files()?;
-        Ok(())
-    }
-
-    fn has_client(&self, name: &str) -> Result<bool> {
-        let clients = self.read(CLIENTS)?;
-        Ok(clients_file::names(&clients).any(|listed| listed == name))
-    }
-
-    /// Generates the CURVE key of a client. Writes it into the client's existing directory, together with its token and
-    /// the cluster's public key. Then lists the client in every file `clients`.
-    fn add_client_key(&self, name: &str, rights: &str) -> Result<ClientKeys> {
-        let key = SecretKey::generate();
-        let directory = self.path.join(name);
-        create_file(&directory.join(CURVE_KEYS), &format!("{key}\n"))?;
-        create_file(&directory.join(TOKEN), &format!("{}\n", bearer_token(&key)))?;
-        let server_key = self.read(CLUSTER_KEY)?;
-        create_file(&directory.join(CLUSTER_KEY), &server_key)?;
-
-        let public_key = key.public_key().to_string();
-        self.edit_clients_files(|text| clients_file::with_client(text, name, &public_key, rights))?;
-        Ok(ClientKeys {
-            server_key: server_key.trim().to_owned(),
-            public_key,
-            secret_key: key.to_string(),
-        })
-    }
-
-    /// Applies `edit` to the text of every file `clients`, and updates the Secret for Kubernetes.
-    fn edit_clients_files(&self, edit: impl Fn(&str) -> String) -> Result<()> {
-        let mut files = self.clients_files()?;
-        for file in &mut files {
-            file.text = edit(&file.text);
-        }
-        replace_files(&files)?;
-        self.update_kubernetes_secret()
-    }
-
-    /// Reads the file `clients` at the top, and the copy of each node.
-    fn clients_files(&self) -> Result<Vec<TextFile>> {
-        let mut directories = vec![self.path.clone()];
-        directories.extend(self.subdirectories()?);
-        let mut files = Vec::new();
-        for directory in directories {
-            let path = directory.join(CLIENTS);
-            if path.is_file() {
-                let text = read(&path)?;
-                files.push(TextFile { path, text });
-            }
-        }
-        Ok(files)
     }
 }
 

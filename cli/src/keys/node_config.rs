@@ -48,39 +48,9 @@ pub(crate) fn parse_host(text: &str) -> Result<Host, String> {
     }
 }
 
-/// The number by which a configuration identifies its node.
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum NodeNumber {
-    Id(u64),
-    /// A stable position in the cluster. The cluster chooses the id of the node that takes it.
-    Seat(u64),
-}
-
-/// The ports for probes and for the HTTP API, which a configuration may open.
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum OptionalPorts {
-    Open,
-    /// Their lines are comments.
-    Closed,
-}
-
-/// Returns the configuration file of a node that has its identity in the same directory. `members` is TOML that
-/// continues the table `[cluster]`, and says how the node finds the others.
-pub(crate) fn node_config(
-    host: &Host,
-    cluster: &str,
-    number: NodeNumber,
-    ports: OptionalPorts,
-    members: &str,
-) -> String {
-    let number_line = match number {
-        NodeNumber::Id(id) => format!("id = {id}"),
-        NodeNumber::Seat(seat) => format!("seat = {seat}"),
-    };
-    let comment = match ports {
-        OptionalPorts::Open => "",
-        OptionalPorts::Closed => "# ",
-    };
+/// Returns the configuration file of a seat that has its identity in the same directory. `peers` has the lines of the
+/// table `[cluster.peers]`.
+pub(crate) fn seat_config(host: &Host, cluster: &str, seat: u64, peers: &str) -> String {
     let any = host.any_address();
     let [client, raft, admin] =
         [CLIENT_PORT, RAFT_PORT, ADMIN_PORT].map(|port| host.with_port(port));
@@ -90,7 +60,7 @@ pub(crate) fn node_config(
         r#"# `quorate config default` prints all keys with their defaults.
 
 [node]
-{number_line}
+seat = {seat}
 
 [security]
 # The directory with the identity of this node, relative to this file.
@@ -104,13 +74,23 @@ advertise-client = "tcp://{client}"
 advertise-raft = "tcp://{raft}"
 advertise-admin = "{admin}"
 # Opens a port for probes and Prometheus. It needs no identity, and serves only /livez, /readyz and /metrics.
-{comment}health = "{any}:{HEALTH_PORT}"
+health = "{any}:{HEALTH_PORT}"
 # Opens the HTTP API, for clients in any language. It uses TLS, and clients need their token.
 # On a loopback address, it uses plain HTTP instead.
-{comment}http = "{any}:{HTTP_PORT}"
+http = "{any}:{HTTP_PORT}"
 
 [cluster]
 name = {cluster}
-{members}"#
+# Without data, the node waits for `quorate cluster form`.
+form = false
+# A restore or repair opens the seats below.
+seats-only = true
+
+[cluster.peers]
+{peers}
+# Of a new cluster only: the first module, "kv", "counter", "work-queue" or a file.
+[genesis]
+module = "kv"
+"#
     )
 }

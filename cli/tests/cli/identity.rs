@@ -1,12 +1,11 @@
-//! Tests `quorate identity`, which generates the keys and files that nodes, operators and clients need.
+//! Tests `quorate identity`, which generates the keys and files that the nodes and the first operator need.
 //!
-//! No cluster runs. Most tests start with the directory `prod`, which has the identities for two nodes. Some also
+//! No cluster runs. Most tests start with the directory `prod`, which has the identities for two seats. Some also
 //! test how `config check` and `snapshot restore` report bad files.
 //!
 //! An *identity* is a directory with the keys of one node, operator or client. The file `clients` lists the public keys
 //! that a node admits. A *seat* is a numbered position in a cluster, which a configuration can name instead of a node
-//! id. `identity new --host` generates seats. The older flag `--node` generates nodes with fixed ids, unless `--seats`
-//! is given too.
+//! id.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -28,10 +27,10 @@ fn quorate(folder: &Path, arguments: &str) -> Result<String, String> {
     if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
 }
 
-/// Generates the keys of a cluster with two nodes, in `prod` below the returned directory.
+/// Generates the keys of a cluster with two seats, in `prod` below the returned directory.
 fn new_cluster() -> TempDir {
     let folder = tempfile::tempdir().unwrap();
-    quorate(folder.path(), "identity new prod --node 10.0.0.1 --node fd00::2").unwrap();
+    quorate(folder.path(), "identity new prod --host 10.0.0.1 --host fd00::2").unwrap();
     folder
 }
 
@@ -68,7 +67,6 @@ fn git_ignores_each_directory_with_a_key() {
         "identity new seats --host 10.0.0.1",
         "identity seat seats 2 --host 10.0.0.2",
         "identity new pods --kubernetes orders.shop --seats 3",
-        "identity client prod shop",
     ] {
         quorate(folder.path(), line).unwrap();
     }
@@ -85,27 +83,20 @@ fn seats_wait_for_the_command_and_keep_their_certificates_after_a_renewal() {
     let folder = new_cluster();
     let run = |arguments: &str| quorate(folder.path(), arguments);
     // The directory of this second cluster is called `seats`.
-    run("identity new seats --node 10.0.0.1 --node db.example --seats 3").unwrap();
+    run("identity new seats --host 10.0.0.1 --host db.example").unwrap();
     run("identity seat seats 4 --host 10.0.0.4").unwrap();
     run("identity renew seats").unwrap();
 
-    // After the renewal, the configuration of a seat is still valid. Like a node's, it waits for `cluster form`.
+    // After the renewal, the configuration of a seat is still valid. It waits for `cluster form`.
     let check = |seat| run(&format!("config check --config seats/seat-{seat}/quorate.toml"));
     assert_eq!(check(2).unwrap(), "ok: seat 2\n");
     let files = read_private_files(folder.path());
     assert!(files["seats/seat-1/quorate.toml"].contains("form = false"));
-    assert!(files["prod/node-1/quorate.toml"].contains("form = false"));
-    assert!(files.contains_key("seats/seat-3/tls.key"));
 
     // A certificate fits only its own seat.
     let config = folder.path().join("seats/seat-4/quorate.toml");
     fs::write(config, &files["seats/seat-1/quorate.toml"]).unwrap();
     assert!(check(4).unwrap_err().contains("this is seat 1, but the certificate is for"));
-
-    // More nodes than seats are refused before any file is written.
-    let error = run("identity new few --node a --node b --seats 1").unwrap_err();
-    assert!(error.contains("--node b would have seat 2"), "{error}");
-    assert!(!folder.path().join("few").exists());
 }
 
 #[test]
@@ -145,26 +136,21 @@ fn new_cluster_takes_the_settings_of_an_old_one_but_not_its_addresses() {
 }
 
 #[test]
-fn hosts_get_seats_and_open_ports_but_the_older_flags_do_not() {
+fn hosts_get_seats_and_open_ports() {
     let folder = new_cluster();
     let run = |arguments: &str| quorate(folder.path(), arguments);
-    // The directory `new` comes from `--host`. The directories `prod` and `old` come from the older flags.
     let steps = run("identity new new --host 10.0.0.1 --host db.example").unwrap();
     assert!(steps.contains("new/seat-1") && steps.contains("quorate cluster form"), "{steps}");
     run("identity seat new 3 --host 10.0.0.3 --config-from new/seat-1/quorate.toml").unwrap();
-    run("identity new old --node 10.0.0.1 --seats 1").unwrap();
 
     let files = read_private_files(folder.path());
     let has_line = |directory: &str, line: &str| {
         files[&format!("{directory}/quorate.toml")].lines().any(|other| other == line)
     };
-    // Only `new` has `seats-only`, which says that all members have seats and turns join tokens off. And only `new`
-    // opens the ports for HTTP and for probes.
     let http = r#"http = "0.0.0.0:7450""#;
     let health = r#"health = "0.0.0.0:7403""#;
     for line in ["seats-only = true", http, health] {
         assert!(has_line("new/seat-2", line) && has_line("new/seat-3", line), "{line}");
-        assert!(!has_line("prod/node-1", line) && !has_line("old/seat-1", line), "{line}");
     }
     assert!(has_line("new/seat-2", "form = false"));
     for seat in 1..=3 {
@@ -172,67 +158,56 @@ fn hosts_get_seats_and_open_ports_but_the_older_flags_do_not() {
         assert_eq!(checked.unwrap(), format!("ok: seat {seat}\n"));
     }
 
-    // `1000=a` asks for seat 1000. The old flag and the new one cannot be mixed.
+    // `1000=a` asks for seat 1000. `--seats` is only for Kubernetes.
     assert!(run("identity new far --host 1000=a").unwrap_err().contains("the last seat is 999"));
-    assert!(run("identity new both --host a --node b").is_err());
+    assert!(run("identity new both --host a --seats 2").is_err());
 }
 
 #[test]
 fn renewal_warns_of_a_node_that_has_moved_to_a_seat() {
     let folder = new_cluster();
     // The host of node 2 gets a seat, so it now has two identities.
+    let prod = folder.path().join("prod");
+    fs::rename(prod.join("seat-2"), prod.join("node-2")).unwrap();
     quorate(folder.path(), "identity seat prod 2 --host fd00::2").unwrap();
     let mut renew = Command::new(env!("CARGO_BIN_EXE_quorate"));
     let output =
         renew.args(["identity", "renew", "prod"]).current_dir(folder.path()).output().unwrap();
     let warnings = String::from_utf8(output.stderr).unwrap();
     assert!(warnings.contains("both node-2 and seat-2 exist"), "{warnings}");
-    assert!(!warnings.contains("node-1"), "{warnings}");
+    assert!(!warnings.contains("seat-1"), "{warnings}");
 }
 
 #[test]
 fn each_identity_has_the_files_that_it_needs() {
     let folder = new_cluster();
-    quorate(folder.path(), "identity client prod billing --query-only").unwrap();
     let files = read_private_files(&folder.path().join("prod"));
     let names: Vec<&str> = files.keys().map(String::as_str).collect();
     let top_level = ["ca.crt", "ca.key", "clients", "cluster.pub", "curve.key"];
     let node = ["ca.crt", "clients", "curve.key", "quorate.toml", "tls.crt", "tls.key"];
     let operator = ["ca.crt", "cluster.pub", "curve.key", "tls.crt", "tls.key", "token"];
-    let client = ["billing/cluster.pub", "billing/curve.key", "billing/token"];
     let mut expected = top_level.map(str::to_owned).to_vec();
-    for id in ["node-1", "node-2"] {
+    for id in ["seat-1", "seat-2"] {
         expected.extend(node.map(|name| format!("{id}/{name}")));
     }
     expected.extend(operator.map(|name| format!("admin/{name}")));
-    expected.extend(client.map(str::to_owned));
-    for directory in ["", "node-1/", "node-2/", "admin/", "billing/"] {
+    for directory in ["", "seat-1/", "seat-2/", "admin/"] {
         expected.push(format!("{directory}.gitignore"));
     }
     expected.sort();
     assert_eq!(names, expected);
     // The files of a node are valid, and its copies equal the files at the top.
-    quorate(folder.path(), "config check --config prod/node-2/quorate.toml").unwrap();
-    assert_eq!(files["node-1/curve.key"], files["curve.key"]);
-    assert_eq!(files["node-2/clients"], files["clients"]);
-    assert_eq!(rights(&files["clients"]), [("admin", "command,query"), ("billing", "query")]);
+    quorate(folder.path(), "config check --config prod/seat-2/quorate.toml").unwrap();
+    assert_eq!(files["seat-1/curve.key"], files["curve.key"]);
+    assert_eq!(files["seat-2/clients"], files["clients"]);
+    assert_eq!(rights(&files["clients"]), [("admin", "command,query")]);
 }
 
 #[test]
 fn keys_are_never_replaced() {
     let folder = new_cluster();
-    quorate(folder.path(), "identity client prod billing").unwrap();
-    quorate(folder.path(), "identity remove prod billing").unwrap();
     let before = read_private_files(folder.path());
-    for arguments in [
-        "identity new prod --node 10.0.0.1",
-        "identity client prod admin",
-        "identity operator prod admin",
-        // This client was removed, but somebody may still have its keys.
-        "identity client prod billing",
-        // The directory of this client would replace the file `clients`.
-        "identity client prod clients",
-    ] {
+    for arguments in ["identity new prod --host 10.0.0.1", "identity seat prod 2"] {
         let error = quorate(folder.path(), arguments).unwrap_err();
         assert!(error.starts_with("error[identity-exists]: "), "{arguments}: {error}");
     }
@@ -240,72 +215,38 @@ fn keys_are_never_replaced() {
 }
 
 #[test]
-fn removed_client_is_in_no_list() {
-    let folder = new_cluster();
-    quorate(folder.path(), "identity operator prod alice --viewer").unwrap();
-    let clients = |of: &str| fs::read_to_string(folder.path().join("prod").join(of)).unwrap();
-    assert_eq!(
-        rights(&clients("node-2/clients")),
-        [("admin", "command,query"), ("alice", "query")]
-    );
-    quorate(folder.path(), "identity remove prod alice").unwrap();
-    for list in ["clients", "node-1/clients", "node-2/clients"] {
-        assert_eq!(rights(&clients(list)), [("admin", "command,query")], "{list}");
-    }
-    assert!(quorate(folder.path(), "identity remove prod alice").is_err());
-}
-
-#[test]
-fn last_administrator_is_removed_with_a_warning() {
-    let folder = new_cluster();
-    // Removes an operator, and returns the warnings.
-    let remove = |name| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-        command.args(["identity", "remove", "prod", name]).current_dir(&folder);
-        let output = command.output().unwrap();
-        assert!(output.status.success(), "{output:?}");
-        String::from_utf8(output.stderr).unwrap()
-    };
-    quorate(folder.path(), "identity operator prod viewer --viewer").unwrap();
-    quorate(folder.path(), "identity operator prod alice").unwrap();
-    // Removing admin causes no warning, because alice remains as an administrator. Removing her does, because a viewer
-    // does not count.
-    assert_eq!(remove("admin"), "");
-    let warning = remove("alice");
-    assert!(warning.contains("alice was the last operator who may change"), "{warning}");
-    // A new administrator can still be added.
-    quorate(folder.path(), "identity operator prod bob").unwrap();
-}
-
-#[test]
 fn nodes_can_have_the_ids_of_an_existing_cluster() {
     let folder = tempfile::tempdir().unwrap();
-    let twice = quorate(folder.path(), "identity new prod --node a --node 1=b").unwrap_err();
-    assert!(twice.contains("two nodes have the id 1"), "{twice}");
-    quorate(folder.path(), "identity new prod --node 5=a --node 8=b --node c").unwrap();
-    // The node without an id gets the next one after 8.
+    let twice = quorate(folder.path(), "identity new prod --host a --host 1=b").unwrap_err();
+    assert!(twice.contains("two hosts have seat 1"), "{twice}");
+    quorate(folder.path(), "identity new prod --host 5=a --host 8=b --host c").unwrap();
+    // The host without a seat gets the next one after 8.
     for id in [5, 8, 9] {
-        let check = format!("config check --config prod/node-{id}/quorate.toml");
+        // A node that has no seat yet can use the certificate of its seat.
+        let config = folder.path().join(format!("prod/seat-{id}/quorate.toml"));
+        let text = fs::read_to_string(&config).unwrap().replace("seats-only = true", "");
+        fs::write(config, text.replace("\nseat = ", "\nid = ")).unwrap();
+        let check = format!("config check --config prod/seat-{id}/quorate.toml");
         assert_eq!(quorate(folder.path(), &check).unwrap(), format!("ok: node {id}\n"));
     }
 }
 
 #[test]
 fn config_check_finds_what_a_start_would_find() {
-    // Each case replaces `old` with `new` in a file of node 1.
+    // Each case replaces `old` with `new` in a file of seat 1.
     for (file, old, new, expected) in [
         ("clients", "command,query", "write", "\"write\" is not a right"),
         ("tls.key", "PRIVATE", "PUBLIC", "no private key"),
-        ("quorate.toml", "identity = \".\"", "identity = \"../node-2\"", "this is node 1, but"),
+        ("quorate.toml", "identity = \".\"", "identity = \"../seat-2\"", "this is seat 1, but"),
         ("quorate.toml", "module = \"kv\"", "module = \"./no.wasm\"", "cannot be read"),
         ("quorate.toml", "module = \"kv\"", "module = \"prod/ca.crt\"", "is refused"),
         ("quorate.toml", "[node]", "[log]\nfilter = \"a=loud\"\n[node]", "log.filter"),
         ("quorate.toml", "[node]", "[node]\ndata-dir = \"prod/ca.crt/d\"", "is not a directory"),
     ] {
         let folder = new_cluster();
-        let file = folder.path().join("prod/node-1").join(file);
+        let file = folder.path().join("prod/seat-1").join(file);
         fs::write(&file, fs::read_to_string(&file).unwrap().replace(old, new)).unwrap();
-        let checked = quorate(folder.path(), "config check --config prod/node-1/quorate.toml");
+        let checked = quorate(folder.path(), "config check --config prod/seat-1/quorate.toml");
         assert!(checked.as_ref().is_err_and(|error| error.contains(expected)), "{checked:?}");
     }
 }
@@ -369,15 +310,12 @@ fn command_that_cannot_finish_changes_no_file() {
     // Each case damages a file that the command needs: it replaces the text, or with `None` deletes the file.
     // A file of 20 MiB is too long to be read.
     for (command, file, text) in [
-        ("identity renew prod", "bob/tls.key", None),
-        ("identity renew prod", "node-2/tls.crt", Some("no certificate".to_owned())),
-        ("identity client prod billing", "cluster.pub", None),
-        ("identity operator prod carol", "ca.crt", None),
-        ("identity operator prod carol", "node-2/clients", Some("#".repeat(20 << 20))),
-        ("identity remove prod bob", "node-2/clients", Some("#".repeat(20 << 20))),
+        ("identity renew prod", "admin/tls.key", None),
+        ("identity renew prod", "seat-2/tls.crt", Some("no certificate".to_owned())),
+        ("identity seat prod 3", "ca.crt", None),
+        ("identity seat prod 3", "clients", Some("#".repeat(20 << 20))),
     ] {
         let folder = new_cluster();
-        quorate(folder.path(), "identity operator prod bob").unwrap();
         let prod = folder.path().join("prod");
         let path = prod.join(file);
         match text {

@@ -33,11 +33,11 @@ impl Server {
     async fn start() -> Self {
         let directory = tempfile::tempdir().unwrap();
         let mut identity = Command::new(env!("CARGO_BIN_EXE_quorate"));
-        identity.args(["identity", "new", "keys", "--node", "127.0.0.1"]).current_dir(&directory);
+        identity.args(["identity", "new", "keys", "--host", "127.0.0.1"]).current_dir(&directory);
         assert!(identity.output().unwrap().status.success());
         std::fs::write(directory.path().join("token"), "from-file").unwrap();
         let tls: Tls =
-            quorate_network::identity::read_tls(&directory.path().join("keys/node-1")).unwrap();
+            quorate_network::identity::read_tls(&directory.path().join("keys/seat-1")).unwrap();
 
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();

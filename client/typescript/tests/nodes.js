@@ -70,10 +70,9 @@ async function startNodes(count, tables) {
     return `127.0.0.1:${port}`;
   };
 
-  quorate("identity", "new", "keys", ...ids.flatMap((id) => ["--node", `${id}=127.0.0.${id}`]));
-  quorate("identity", "client", "keys", "worker");
+  quorate("identity", "new", "keys", ...ids.flatMap((id) => ["--host", `${id}=127.0.0.${id}`]));
   const processes = ids.map((id) => {
-    const file = `keys/node-${id}/quorate.toml`;
+    const file = `keys/seat-${id}/quorate.toml`;
     const lines = [
       `[node]\nid = ${id}\ndata-dir = "${resolve(`data-${id}`)}"\nmemory = "512MiB"`,
       `[security]\nidentity = "."`,
@@ -89,6 +88,8 @@ async function startNodes(count, tables) {
   for (const id of ids) {
     await waitFor(`node ${id} is ready`, async () => (await fetch(`http://${address(id, "health")}/readyz`)).ok);
   }
+  const asAdmin = ["--identity", "keys/admin", "--endpoints", `tcp://${address(1, "client")}`];
+  quorate("access", "add", "worker", "--out", "keys/worker", ...asAdmin);
 
   const isLeader = async (id) => {
     const metrics = await (await fetch(`http://${address(id, "health")}/metrics`)).text();

@@ -123,12 +123,11 @@ async fn name_in_the_file_of_one_node_is_revoked() {
     let mut cluster = start(3).await;
     let missed = cluster.follower().await.unwrap();
 
-    // `identity client` adds bob to the file of each node, and `identity remove` takes him out again. Putting one
-    // follower's file back leaves bob only there.
-    let file = cluster.keys().join(format!("node-{missed}/clients"));
-    succeeded(run(&cluster, "identity client keys bob"));
-    let with_bob = fs::read_to_string(&file).unwrap();
-    succeeded(run(&cluster, "identity remove keys bob"));
+    // Only the file of one follower admits bob.
+    let keys = cluster.keys();
+    let file = keys.join(format!("seat-{missed}/clients"));
+    let bob = generate_identity(keys, &keys.join("bob"), "bob", None).unwrap();
+    let with_bob = fs::read_to_string(&file).unwrap() + &bob;
     restart(&mut cluster, missed, |_| fs::write(&file, with_bob).unwrap()).await;
     assert_admitted(&cluster, &[missed], "keys/bob", true).await;
 
@@ -193,8 +192,8 @@ async fn save_list_twice(cluster: &Cluster) {
 
 /// Writes `other.toml`, the configuration of a node with different identities and the data directory `copy`.
 fn configure_foreign_node(cluster: &Cluster) {
-    succeeded(run(cluster, "identity new other --node 127.0.0.1"));
-    let other = "[node]\ndata-dir = 'copy'\n[security]\nidentity = 'other/node-1'\n";
+    succeeded(run(cluster, "identity new other --host 127.0.0.1"));
+    let other = "[node]\ndata-dir = 'copy'\n[security]\nidentity = 'other/seat-1'\n";
     fs::write(cluster.folder().join("other.toml"), other).unwrap();
 }
 

@@ -86,7 +86,7 @@ pub(super) fn configure(settings: &Settings, processes: &Processes, id: NodeId) 
     let streams_max = settings.streams_max.map(|max| format!("[http]\nstreams-max = {max}"));
     let streams_max = streams_max.unwrap_or_default();
     let security = if settings.secure {
-        format!("[security]\nidentity = 'keys/node-{}'", node.id)
+        format!("[security]\nidentity = 'keys/seat-{}'", node.id)
     } else {
         String::new()
     };

@@ -8,10 +8,10 @@ use std::path::PathBuf;
 use clap::{ArgGroup, Args};
 use quorate_admin_api::{AccessInfo, AccessRequest};
 use quorate_core::access::Rights;
+use quorate_network::identity::is_name;
 use quorate_operator::access::{has_revoked_key, keys_of, refused};
 
 use super::new_identity::{NewIdentity, print_admissions};
-use crate::commands::identity::parse_name;
 use crate::error::Result;
 use crate::keys::client_folder::ClientFolder;
 use crate::options::GlobalArgs;
@@ -74,6 +74,16 @@ impl AddArgs {
             None => self.ca.clone().unwrap_or_default().join(&self.name),
         }
     }
+}
+
+fn parse_name(text: &str) -> Result<String, String> {
+    if !is_name(text) {
+        return Err("expected 1 to 32 of a-z, 0-9 and -, beginning with a letter".to_owned());
+    }
+    if text.starts_with("node-") {
+        return Err("names that begin with node- are for nodes".to_owned());
+    }
+    Ok(text.to_owned())
 }
 
 pub(super) async fn run(args: &AddArgs, options: &GlobalArgs) -> Result {

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use quorate_network::tls::node_name;
 
 use crate::error::{CliError, Result};
-use crate::keys::cluster_folder::{ClusterFolder, FIRST_OPERATOR, OperatorRole};
+use crate::keys::cluster_folder::{ClusterFolder, FIRST_OPERATOR};
 
 /// The subdirectory of the data directory that has all identities.
 const DIRECTORY: &str = "keys";
@@ -20,9 +20,8 @@ pub(super) fn generate(data: &Path, nodes: u16) -> Result<()> {
         return Ok(());
     }
     let identities = ClusterFolder::create(&directory)?;
-    identities.add_operator(FIRST_OPERATOR, OperatorRole::Admin)?;
     for id in 1..=nodes {
-        identities.add_node(u64::from(id), "127.0.0.1", None)?;
+        identities.add_node(u64::from(id), "127.0.0.1")?;
     }
     Ok(())
 }

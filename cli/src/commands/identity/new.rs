@@ -3,9 +3,6 @@
 //! The identities belong to *seats*: numbered positions in the cluster. A node that has lost its data gets a new id, but
 //! keeps its seat. Each `--host` gets a seat and a configuration file. With `--kubernetes`, the seats are the pods of a
 //! Helm release.
-//!
-//! The hidden flag `--node` names hosts too, for scripts from earlier releases. Its nodes get fixed ids instead of
-//! seats, unless `--seats` is also given. In both cases, their ports for HTTP and probes stay closed.
 
 use std::path::{Path, PathBuf};
 
@@ -14,11 +11,9 @@ use quorate_core::seat::SEAT_MAX;
 use serde_json::json;
 
 use crate::error::{CliError, Result};
-use crate::keys::cluster_folder::{ClusterFolder, FIRST_OPERATOR, OperatorRole};
+use crate::keys::cluster_folder::{ClusterFolder, FIRST_OPERATOR};
 use crate::keys::kubernetes::{Release, SECRET};
-use crate::keys::node_config::{
-    CLIENT_PORT, Host, NodeNumber, OptionalPorts, RAFT_PORT, node_config, parse_host,
-};
+use crate::keys::node_config::{CLIENT_PORT, Host, RAFT_PORT, parse_host, seat_config};
 use crate::keys::shared_settings::SharedSettings;
 use crate::options::GlobalArgs;
 use crate::terminal::output::print_result;
@@ -43,55 +38,42 @@ pub(crate) struct NewIdentityArgs {
     #[arg(value_name = "DIR")]
     directory: PathBuf,
     /// Address of a host, without a port; can be repeated. The seats count from 1, or from SEAT
-    #[arg(long = "host", value_name = "[SEAT=]HOST", value_parser = parse_node)]
-    #[arg(required_unless_present_any = ["seats", "nodes"], conflicts_with_all = ["seats", "nodes", "kubernetes"])]
-    hosts: Vec<NodeArg>,
+    #[arg(long = "host", value_name = "[SEAT=]HOST", value_parser = parse_seat_host)]
+    #[arg(required_unless_present = "kubernetes", conflicts_with = "kubernetes")]
+    hosts: Vec<HostArg>,
     /// Configuration of a node of another cluster, from which the settings for users, HTTP
     /// and clients are copied
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["seats", "nodes", "kubernetes"])]
+    #[arg(long, value_name = "FILE", conflicts_with = "kubernetes")]
     config_from: Option<PathBuf>,
-    /// Like --host, but without seats, and with the ports for HTTP and probes closed
-    #[arg(long = "node", value_name = "[ID=]HOST", value_parser = parse_node, hide = true)]
-    nodes: Vec<NodeArg>,
     /// With --kubernetes: generate this many seats
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=SEAT_MAX))]
+    #[arg(requires = "kubernetes", conflicts_with = "hosts")]
     seats: Option<u64>,
     /// Write the Secret for this release of the Helm chart
-    #[arg(long, value_name = "RELEASE.NAMESPACE", requires = "seats", conflicts_with = "nodes")]
+    #[arg(long, value_name = "RELEASE.NAMESPACE", requires = "seats")]
     kubernetes: Option<Release>,
 }
 
-impl NewIdentityArgs {
-    fn has_seats(&self) -> bool {
-        self.uses_host_flag() || self.seats.is_some()
-    }
-
-    fn uses_host_flag(&self) -> bool {
-        !self.hosts.is_empty()
-    }
-}
-
-/// A value of `--host` or `--node`.
+/// A value of `--host`.
 #[derive(Debug, Clone)]
-struct NodeArg {
-    /// The number before the `=`: a seat, or the id of a node.
-    id: Option<u64>,
+struct HostArg {
+    /// The number before the `=`.
+    seat: Option<u64>,
     host: Host,
 }
 
-fn parse_node(text: &str) -> Result<NodeArg, String> {
-    let Some((id, host)) = text.split_once('=') else {
-        return Ok(NodeArg { id: None, host: parse_host(text)? });
+fn parse_seat_host(text: &str) -> Result<HostArg, String> {
+    let Some((seat, host)) = text.split_once('=') else {
+        return Ok(HostArg { seat: None, host: parse_host(text)? });
     };
-    match id.parse::<u32>() {
-        Ok(id) if id > 0 => Ok(NodeArg { id: Some(id.into()), host: parse_host(host)? }),
+    match seat.parse::<u32>() {
+        Ok(seat) if seat > 0 => Ok(HostArg { seat: Some(seat.into()), host: parse_host(host)? }),
         _ => Err("expected a number from 1 before the =".to_owned()),
     }
 }
 
-/// A host with the id of its node. In a cluster with seats, the id is the number of the seat.
-struct Node<'a> {
-    id: u64,
+struct Seat<'a> {
+    number: u64,
     host: &'a Host,
 }
 
@@ -107,25 +89,27 @@ pub(super) fn run(args: &NewIdentityArgs, options: &GlobalArgs) -> Result {
         return run_for_kubernetes(&path, release, args.seats.unwrap_or(0), options);
     }
 
-    let nodes = number_nodes(args)?;
+    let seats = number_seats(&args.hosts)?;
     let settings = args.config_from.as_deref().map(SharedSettings::read).transpose()?;
     let cluster = ClusterFolder::create(&path)?;
-    cluster.add_operator(FIRST_OPERATOR, OperatorRole::Admin)?;
-    let shared_tail = shared_config(args, &nodes);
-    // The three cases are `--seats` (with or without `--node`), `--host`, and `--node` alone.
-    match args.seats {
-        Some(seats) => add_numbered_seats(&cluster, name, seats, &nodes, &shared_tail)?,
-        None if args.uses_host_flag() => {
-            add_seats_of_hosts(&cluster, name, &nodes, &shared_tail, settings.as_ref())?;
+    let peers = peer_lines(&seats);
+    for Seat { number, host } in &seats {
+        let mut config = seat_config(host, name, *number, &peers);
+        if let Some(settings) = &settings {
+            config = settings.add_to(&config, host);
         }
-        None => add_nodes_with_fixed_ids(&cluster, name, &nodes, &shared_tail)?,
+        let directory = cluster.add_seat(*number, &[host.to_string()], Some(&config))?;
+        if let Some(settings) = &settings {
+            settings.copy_files_to(&directory)?;
+        }
     }
 
     let endpoints: Vec<String> =
-        nodes.iter().map(|node| format!("tcp://{}", node.host.with_port(CLIENT_PORT))).collect();
+        seats.iter().map(|seat| format!("tcp://{}", seat.host.with_port(CLIENT_PORT))).collect();
     let identity = path.join(FIRST_OPERATOR);
     let result = json!({ "identity": identity, "endpoints": endpoints });
-    print_result(&result, |_| next_steps(args, &nodes, &identity, &endpoints), options)
+    let text = |_: &_| next_steps(&args.directory, seats[0].number, &identity, &endpoints);
+    print_result(&result, text, options)
 }
 
 /// Returns the name of the directory, if it is a valid name of a cluster.
@@ -137,146 +121,45 @@ fn cluster_name(path: &Path) -> Option<&str> {
     Some(name)
 }
 
-/// Gives each host without an id the id after the previous one. Checks that hosts and ids are unique, and that no
-/// id is beyond the last seat.
-fn number_nodes(args: &NewIdentityArgs) -> Result<Vec<Node<'_>>> {
-    let mut nodes: Vec<Node<'_>> = Vec::new();
-    let mut next_id = 1;
-    let flag = if args.uses_host_flag() { "--host" } else { "--node" };
-    // Only one of the two flags is given.
-    for NodeArg { id, host } in args.hosts.iter().chain(&args.nodes) {
-        let id = id.unwrap_or(next_id);
-        if nodes.iter().any(|other| other.host == host) {
-            let text = format!("{flag} {host} is given twice");
-            return Err(CliError::input(text).hint(format!("node {id} needs its own host")));
+/// Gives each host without a seat the seat after the previous one. Checks that hosts and seats are unique, and that
+/// the seats exist.
+fn number_seats(hosts: &[HostArg]) -> Result<Vec<Seat<'_>>> {
+    let mut seats: Vec<Seat<'_>> = Vec::new();
+    for HostArg { seat, host } in hosts {
+        let next = seats.last().map_or(1, |previous| previous.number + 1);
+        let number = seat.unwrap_or(next);
+        if seats.iter().any(|other| other.host == host) {
+            let text = format!("--host {host} is given twice");
+            return Err(CliError::input(text).hint(format!("seat {number} needs its own host")));
         }
-        if nodes.iter().any(|other| other.id == id) {
-            return Err(CliError::input(format!("two nodes have the id {id}")));
+        if seats.iter().any(|other| other.number == number) {
+            return Err(CliError::input(format!("two hosts have seat {number}")));
         }
-        if args.uses_host_flag() && id > SEAT_MAX {
+        if number > SEAT_MAX {
             let text =
-                format!("--host {host} would have seat {id}, but the last seat is {SEAT_MAX}");
+                format!("--host {host} would have seat {number}, but the last seat is {SEAT_MAX}");
             return Err(CliError::input(text));
         }
-        if let Some(seats) = args.seats
-            && id > seats
-        {
-            let text = format!("--node {host} would have seat {id}, but --seats is {seats}");
-            return Err(CliError::input(text));
-        }
-        nodes.push(Node { id, host });
-        next_id = id + 1;
+        seats.push(Seat { number, host });
     }
-    Ok(nodes)
+    Ok(seats)
 }
 
-/// Returns the end of the configuration file, which is the same for all nodes: the rest of the table `[cluster]`, the
-/// Raft addresses of the nodes, and the first module.
-fn shared_config(args: &NewIdentityArgs, nodes: &[Node<'_>]) -> String {
-    let form = "# Without data, the node waits for `quorate cluster form`.\nform = false\n";
-    let seats_only = if args.uses_host_flag() {
-        "# A restore or repair opens the seats below, and no node joins with a token.\nseats-only = true\n"
-    } else {
-        ""
+/// Returns the lines of the table `[cluster.peers]`.
+fn peer_lines(seats: &[Seat<'_>]) -> String {
+    let line = |seat: &Seat<'_>| {
+        format!("{} = \"tcp://{}\"\n", seat.number, seat.host.with_port(RAFT_PORT))
     };
-    let mut peers = String::new();
-    for Node { id, host } in nodes {
-        peers += &format!("{id} = \"tcp://{}\"\n", host.with_port(RAFT_PORT));
-    }
-    format!(
-        "{form}{seats_only}\n[cluster.peers]\n{peers}\n\
-         # Of a new cluster only: the first module, \"kv\", \"counter\", \"work-queue\" or a file.\n\
-         [genesis]\nmodule = \"kv\"\n"
-    )
-}
-
-/// Writes the identity and the configuration of the seat of each `--host`. `shared_tail` ends each configuration
-/// file ([`shared_config`]).
-fn add_seats_of_hosts(
-    cluster: &ClusterFolder,
-    cluster_name: &str,
-    nodes: &[Node<'_>],
-    shared_tail: &str,
-    settings: Option<&SharedSettings>,
-) -> Result<()> {
-    for node in nodes {
-        let seat = NodeNumber::Seat(node.id);
-        let mut config =
-            node_config(node.host, cluster_name, seat, OptionalPorts::Open, shared_tail);
-        if let Some(settings) = settings {
-            config = settings.add_to(&config, node.host);
-        }
-        let directory = cluster.add_seat(node.id, &[node.host.to_string()], Some(&config))?;
-        if let Some(settings) = settings {
-            settings.copy_files_to(&directory)?;
-        }
-    }
-    Ok(())
-}
-
-/// Writes the identity and the configuration of each `--node`, if `--seats` is not given.
-fn add_nodes_with_fixed_ids(
-    cluster: &ClusterFolder,
-    cluster_name: &str,
-    nodes: &[Node<'_>],
-    shared_tail: &str,
-) -> Result<()> {
-    for node in nodes {
-        let config = node_config(
-            node.host,
-            cluster_name,
-            NodeNumber::Id(node.id),
-            OptionalPorts::Closed,
-            shared_tail,
-        );
-        cluster.add_node(node.id, &node.host.to_string(), Some(&config))?;
-    }
-    Ok(())
-}
-
-/// Writes the identities of the seats 1 to `seats`, for `--seats`. A seat for which `--node` names a host also gets a
-/// configuration.
-fn add_numbered_seats(
-    cluster: &ClusterFolder,
-    cluster_name: &str,
-    seats: u64,
-    nodes: &[Node<'_>],
-    shared_tail: &str,
-) -> Result<()> {
-    for seat in 1..=seats {
-        if let Some(node) = nodes.iter().find(|node| node.id == seat) {
-            let config = node_config(
-                node.host,
-                cluster_name,
-                NodeNumber::Seat(seat),
-                OptionalPorts::Closed,
-                shared_tail,
-            );
-            cluster.add_seat(seat, &[node.host.to_string()], Some(&config))?;
-        } else {
-            cluster.add_seat(seat, &[], None)?;
-        }
-    }
-    Ok(())
+    seats.iter().map(line).collect()
 }
 
 /// Tells the user what to do with the new directory. `identity` is the directory of the first operator.
-fn next_steps(
-    args: &NewIdentityArgs,
-    nodes: &[Node<'_>],
-    identity: &Path,
-    endpoints: &[String],
-) -> String {
-    let directory = args.directory.display();
+fn next_steps(directory: &Path, first_seat: u64, identity: &Path, endpoints: &[String]) -> String {
+    let directory = directory.display();
     let identity = identity.display();
-    let kind = if args.has_seats() { "seat" } else { "node" };
-    // With `--seats` alone, `nodes` is empty: no host is known, and no configuration was written.
-    let first = nodes.first().map_or(1, |node| node.id);
-    let config = if nodes.is_empty() { "" } else { " and the configuration" };
-    let endpoints =
-        if nodes.is_empty() { "tcp://HOST:7400".to_owned() } else { endpoints.join(",") };
+    let endpoints = endpoints.join(",");
     format!(
-        "{directory}/{kind}-{first} has the identity{config} of {kind} {first}, and so on. Copy each directory to\n\
+        "{directory}/seat-{first_seat} has the identity and the configuration of seat {first_seat}, and so on. Copy each directory to\n\
          its host. Keep {directory}/ca.key secret: whoever has it can control the cluster.\n\
          As soon as the nodes run, this machine can control them:\n  \
          export QUORATE_IDENTITY={identity}\n  \
@@ -293,7 +176,6 @@ fn run_for_kubernetes(path: &Path, release: &Release, seats: u64, options: &Glob
     }
     let cluster = ClusterFolder::create(path)?;
     cluster.set_release(release)?;
-    cluster.add_operator(FIRST_OPERATOR, OperatorRole::Admin)?;
     for seat in 1..=seats {
         cluster.add_seat(seat, &[], None)?;
     }
