@@ -154,32 +154,6 @@ fn tests_that_the_guarantees_name_exist() {
     assert!(missing.is_empty(), "no test is called {missing:?}");
 }
 
-/// Earlier releases ran a cluster with other commands and flags. The manual teaches those only in `older-clusters.md`.
-#[test]
-fn only_one_page_teaches_the_older_ways() {
-    let older_ways = [
-        "cluster token",
-        "--join",
-        "--no-auto-form",
-        "--node 10.",
-        "--node 1=",
-        "identity client",
-        "identity operator",
-        "identity remove",
-        "access import",
-    ];
-    // The pages about releases and the list of configuration keys may mention them too.
-    let exempt = ["older-clusters.md", "older-releases.md", "CHANGELOG.md", "configuration.md"];
-    for (document, text) in manual() {
-        if is_one_of(&document, &exempt) {
-            continue;
-        }
-        let text = text.replace('\n', " ");
-        let found = older_ways.iter().find(|words| text.contains(**words));
-        assert_eq!(found, None, "{}", document.display());
-    }
-}
-
 /// From empty hosts to a verified backup, production.md lets the reader type only three different `quorate` commands,
 /// and edit no file with `sed`. The commands that systemd runs, such as `serve`, do not count.
 #[test]

@@ -7,9 +7,9 @@
 
 mod backup;
 mod kubernetes;
-mod older_clusters;
 mod packages;
 mod seats;
+mod without_seats;
 mod workflows;
 
 use std::fs;

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Functions for seats.rs and older_clusters.rs. They cause failures and check the results, between the sections of the manual.
+# Functions for seats.rs and without_seats.rs. They cause failures and check the results, between the sections of the manual.
 #
 # They run on the operator's machine. Seat N is on the server 10.0.0.N. There, `quorate cluster status` is a function
 # that retries until the cluster is healthy, and `command quorate` runs the CLI only once.
