@@ -124,7 +124,7 @@ impl PartitionedClient {
     ///
     /// # Errors
     /// The first [`ConnectError`] of a partition. If the list is wrong, the session is
-    /// [refused](crate::SessionEndReason::Refused) with a message that begins with `wrong-place`.
+    /// [refused](crate::SessionEndReason::Refused) with a [`wrong_place`](crate::SessionEndReason::wrong_place).
     pub async fn connect(&self) -> Result<(), ConnectError> {
         match &self.partitions {
             Partitions::Fixed(clients) => {

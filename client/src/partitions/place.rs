@@ -5,6 +5,18 @@ use quorate_layout::place::{ExpectedPlace, PARTITIONS_MAX, WRONG_PLACE};
 
 use crate::{ClientBuilder, ConnectError, SessionEndReason};
 
+impl SessionEndReason {
+    /// Returns the explanation, for people, if the cluster has refused the session because it is not the partition that
+    /// the client expects. The list of partitions is wrong then, or the partition has been split.
+    pub fn wrong_place(&self) -> Option<&str> {
+        match self {
+            // The protocol has no reason for this case, and defines this prefix instead.
+            Self::Refused { message, .. } => message.strip_prefix(WRONG_PLACE),
+            _ => None,
+        }
+    }
+}
+
 /// Makes the cluster refuse the session unless it has this place.
 pub(crate) fn expecting(place: ExpectedPlace, builder: ClientBuilder) -> ClientBuilder {
     builder.capability(PLACE_CAPABILITY, place.to_string())
@@ -17,8 +29,7 @@ pub(crate) fn halves_after(
     end: &SessionEndReason,
     count_max: u32,
 ) -> Option<[ExpectedPlace; 2]> {
-    let SessionEndReason::Refused { message, .. } = end else { return None };
-    if !message.starts_with(WRONG_PLACE) || 2 * place.count > count_max {
+    if end.wrong_place().is_none() || 2 * place.count > count_max {
         return None;
     }
     Some(place.halves())

@@ -29,7 +29,6 @@ use quorate_core::module::PayloadKind;
 use quorate_core::query;
 use quorate_core::split::FROZEN;
 use quorate_layout::names::PLACE_CAPABILITY;
-use quorate_layout::place::WRONG_PLACE;
 use quorate_protocol::v2::{Outcome, RejectReason, SessionClaim};
 use quorate_protocol::{RequestId, SessionId};
 use tokio::sync::Semaphore;
@@ -276,14 +275,12 @@ async fn connect_at_place(
         builder = builder.capability(PLACE_CAPABILITY, expected.to_string());
     }
     match builder.connect().await {
-        Err(ConnectError::NoSession { end: SessionEndReason::Refused { message, .. } })
-            if message.starts_with(WRONG_PLACE) =>
-        {
+        Err(ConnectError::NoSession { ref end }) if let Some(why) = end.wrong_place() => {
             // The leader has refused the place. Repeat the check on this node, because the error of that check also
             // tells the reader where the new partitions are. If the check passes here, the reader should just try
             // again.
             place.check_after_catching_up(api).await?;
-            Err(Problem::unavailable(&message))
+            Err(Problem::unavailable(why))
         }
         connected => connected.map_err(connect_problem),
     }

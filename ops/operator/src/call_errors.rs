@@ -7,7 +7,6 @@ use quorate_core::module::{PayloadKind, Trap};
 use quorate_core::pauses::{PAUSED, PAUSED_MESSAGE};
 use quorate_core::split::{FROZEN, MOVED};
 use quorate_layout::codes::NO_SESSION;
-use quorate_layout::place::WRONG_PLACE;
 use quorate_protocol::SessionId;
 use quorate_protocol::v2::RejectReason;
 use serde::Deserialize;
@@ -174,13 +173,9 @@ fn text_or_hex(payload: Vec<u8>) -> String {
 pub(crate) fn connect_error(error: &ConnectError, discovery: &Discovery) -> CliError {
     match error {
         ConnectError::TimedOut { last } => connect_timeout(last, discovery),
-        ConnectError::NoSession { end: SessionEndReason::Refused { message, .. } } => {
-            // This prefix is part of the protocol. It says that the cluster is not the partition that the client
-            // expects.
-            match message.strip_prefix(WRONG_PLACE) {
-                Some(reason) => wrong_place(reason),
-                None => CliError::refused(Slug::SessionRefused, error.to_string()),
-            }
+        ConnectError::NoSession { end } if let Some(why) = end.wrong_place() => wrong_place(why),
+        ConnectError::NoSession { end: SessionEndReason::Refused { .. } } => {
+            CliError::refused(Slug::SessionRefused, error.to_string())
         }
         ConnectError::IdentityRequired { .. } => CliError::unreachable(error.to_string()),
         ConnectError::NoEndpoints

@@ -12,15 +12,13 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use quorate_admin_api::STRANDED;
-use quorate_client::{
-    CallError, CallRejection, Client, ConnectError, NotAppliedReason, SessionEndReason,
-};
+use quorate_client::{CallError, CallRejection, Client, ConnectError, NotAppliedReason};
 use quorate_core::module::Trap;
 use quorate_guest::__private::relay::{Outcome, Request};
 use quorate_layout::calls::{DESCRIBE_QUERY, after_query};
 use quorate_layout::messages::{OutboxStatus, Query, Receipt};
 use quorate_layout::names::PLACE_CAPABILITY;
-use quorate_layout::place::{Place, WRONG_PLACE};
+use quorate_layout::place::Place;
 use quorate_schema::description::Description;
 use tokio::time::{sleep, timeout};
 
@@ -209,12 +207,7 @@ impl Link {
 }
 
 fn is_wrong_place(error: &ConnectError) -> bool {
-    match error {
-        ConnectError::NoSession { end: SessionEndReason::Refused { message, .. } } => {
-            message.starts_with(WRONG_PLACE)
-        }
-        _ => false,
-    }
+    matches!(error, ConnectError::NoSession { end } if end.wrong_place().is_some())
 }
 
 /// Translates the result of a call for a courier. Fails for errors that say nothing about the request itself.
