@@ -24,10 +24,6 @@ use crate::local_node::runtime::reusing_compiler;
 use crate::options::GlobalArgs;
 use crate::terminal::output::print_result;
 
-/// The imports and exports of wasm-bindgen have this string in their names. [`rejected`] looks for it in the message,
-/// which is the only part of a rejection that has the offending name.
-const WASM_BINDGEN_SYMBOL: &str = "__wbindgen";
-
 /// The highest value of the limit `module-max`.
 const MODULE_BYTES_CEILING: u64 = 32 << 20;
 
@@ -164,13 +160,7 @@ pub(crate) fn start_error(file: &Path, error: StartError) -> CliError {
 /// Returns the error for a module that breaks the admission rule `code`.
 pub(crate) fn rejected(code: &str, text: impl Display) -> CliError {
     let text = format!("{text} ({code})");
-    let hint = if text.contains(WASM_BINDGEN_SYMBOL) {
-        "a dependency needs a browser; `quorate module build` names it, or removes that code if it\n\
-         never runs"
-    } else {
-        hint(code)
-    };
-    CliError::new(ErrorKind::ModuleRejected, Slug::ModuleRejected, text).hint(hint)
+    CliError::new(ErrorKind::ModuleRejected, Slug::ModuleRejected, text).hint(hint(code))
 }
 
 /// Returns advice for a module that breaks the admission rule `code`.
@@ -178,7 +168,8 @@ pub(crate) fn hint(code: &str) -> &'static str {
     match code {
         "module-import" => {
             "a module can import only functions of Quorate, which has no clock and no\n\
-             files; build it for wasm32-unknown-unknown, without WASI"
+             files; build it for wasm32-unknown-unknown, without WASI; `quorate module build` names a\n\
+             dependency that needs another import, or removes that code if it never runs"
         }
         "module-limit" => {
             "split up a large function, or turn off features of dependencies that you do not need;\n\

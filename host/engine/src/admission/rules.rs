@@ -122,6 +122,7 @@ fn check_imports(module: &ParsedModule<'_>) -> Result<(), ModuleRejection> {
                 "wasi_snapshot_preview1" | "wasi_unstable" => {
                     ": there is no WASI; build for wasm32-unknown-unknown"
                 }
+                _ if namespace.starts_with("__wbindgen") => ": a dependency needs a browser",
                 _ => ", which is not part of the ABI",
             });
         }

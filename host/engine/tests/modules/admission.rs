@@ -87,6 +87,7 @@ fn only_imports_of_the_abi_are_allowed() {
     let with = |import: &str| module_with(import, MEMORY, &apply_function("(i64.const 0)"));
     for (import, word) in [
         (r#"(import "wasi_snapshot_preview1" "clock_time_get" (func))"#, "WASI"),
+        (r#"(import "__wbindgen_placeholder__" "now" (func))"#, "needs a browser"),
         (r#"(import "env" "random" (func))"#, "env.random"),
         (r#"(import "quorate" "now" (func))"#, "quorate.now"),
         (r#"(import "quorate" "store_get" (func))"#, "type"),
