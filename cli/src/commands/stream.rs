@@ -5,9 +5,8 @@
 //! with such a command, or resumes a session in which another client has sent it.
 
 use std::convert::Infallible;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
-use humantime_serde::re::humantime::format_rfc3339_millis;
 use quorate_client::{Client, ConnectionState, ServerRequest};
 use quorate_core::module::PayloadKind;
 use quorate_operator::escape::one_line;
@@ -156,9 +155,7 @@ fn print_request(request: &ServerRequest, json: &RawValue, format: Format) -> Re
 /// Formats milliseconds since the Unix epoch. Times outside of the years 1970 to 9999 become the
 /// nearest time inside.
 fn format_time(milliseconds: i64) -> String {
-    const END_OF_YEAR_9999: u64 = 253_402_300_799_999;
-    let milliseconds = u64::try_from(milliseconds).unwrap_or(0).min(END_OF_YEAR_9999);
-    format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(milliseconds)).to_string()
+    quorate_schema::rfc3339(u64::try_from(milliseconds).unwrap_or(0).saturating_mul(1000))
 }
 
 #[cfg(test)]

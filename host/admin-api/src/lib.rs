@@ -52,7 +52,7 @@ pub use objections::*;
 pub use offer::*;
 pub use pauses::*;
 pub use payloads::*;
-pub use quorate_schema::rfc3339;
+pub use quorate_schema::{exact_rfc3339, rfc3339};
 pub use service::*;
 pub use sessions::*;
 pub use snapshots::*;

@@ -92,7 +92,7 @@ pub use model::{
 };
 pub use payload_kind::{CALL_KINDS, kind_name, result_kind};
 pub use per_partition::PartitionProblem;
-pub use time_units::{SuspectTime, may_break_strict_times, rfc3339};
+pub use time_units::{SuspectTime, exact_rfc3339, may_break_strict_times, rfc3339};
 pub use types::{Definition, NamedError};
 
 /// Name of the section with the schema.

@@ -3,9 +3,9 @@
 
 use std::fmt;
 use std::ops::{Range, RangeInclusive};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use humantime_serde::re::humantime::format_rfc3339_millis;
+use humantime_serde::re::humantime::{format_rfc3339_micros, format_rfc3339_millis};
 use quorate_core::module::PayloadKind;
 use quorate_layout::calls::JOB_FUNCTION;
 use serde_json::Value;
@@ -149,10 +149,17 @@ fn likely_unit(number: u64) -> Option<TimeUnit> {
 
 /// Formats microseconds since the Unix epoch as RFC 3339. A time after the year 9999 becomes the end of that year.
 pub fn rfc3339(microseconds: u64) -> String {
-    // The last microsecond of the year 9999.
-    const MAX: u64 = 253_402_300_799_999_999;
-    let since_epoch = Duration::from_micros(microseconds.min(MAX));
-    format_rfc3339_millis(UNIX_EPOCH + since_epoch).to_string()
+    format_rfc3339_millis(printable_time(microseconds)).to_string()
+}
+
+/// Like [`rfc3339`], but with all digits. Passed back to a command, this time selects the same log entry.
+pub fn exact_rfc3339(microseconds: u64) -> String {
+    format_rfc3339_micros(printable_time(microseconds)).to_string()
+}
+
+fn printable_time(microseconds: u64) -> SystemTime {
+    const END_OF_YEAR_9999: u64 = *FAR_FUTURE.end();
+    UNIX_EPOCH + Duration::from_micros(microseconds.min(END_OF_YEAR_9999))
 }
 
 #[cfg(test)]

@@ -16,10 +16,11 @@
 //! A date without a time zone is refused.
 
 use std::ops::RangeInclusive;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use chrono::{DateTime, FixedOffset, Weekday};
-use humantime_serde::re::humantime::{format_duration, format_rfc3339_micros, parse_duration};
+use humantime_serde::re::humantime::{format_duration, parse_duration};
+pub use quorate_admin_api::exact_rfc3339 as show;
 
 pub(crate) const HOUR_US: u64 = 3_600_000_000;
 pub(crate) const DAY_US: u64 = 24 * HOUR_US;
@@ -63,12 +64,6 @@ const ZONES: [(&str, &[&str]); 14] = [
     ("+1200", &["NZST"]),
     ("+1300", &["NZDT"]),
 ];
-
-/// Formats a time with all its digits, so that passing it back to a command selects the same entry.
-pub fn show(time_us: u64) -> String {
-    const END_OF_9999: u64 = 253_402_300_799_999_999;
-    format_rfc3339_micros(UNIX_EPOCH + Duration::from_micros(time_us.min(END_OF_9999))).to_string()
-}
 
 /// Formats a duration with days as its largest unit. humantime would print `365d` as `11months 30days 3h 50m 24s`.
 pub fn show_duration(duration: Duration) -> String {
