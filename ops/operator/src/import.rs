@@ -46,7 +46,6 @@ mod split_watch;
 mod summary;
 mod target;
 
-use std::env;
 use std::path::PathBuf;
 
 use quorate_schema::Schema;
@@ -166,12 +165,8 @@ fn check_from_line(file: &CommandFile, from_line: Option<usize>) -> Result<()> {
 }
 
 fn default_journal_directory() -> Result<PathBuf> {
-    let variable = |name| env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-    if let Some(state) = variable("XDG_STATE_HOME") {
-        return Ok(state.join("quorate"));
-    }
-    match variable("HOME") {
-        Some(home) => Ok(home.join(".local/state/quorate")),
+    match xdg::BaseDirectories::new().state_home {
+        Some(state) => Ok(state.join("quorate")),
         None => Err(CliError::host("set HOME or XDG_STATE_HOME, to keep the progress there")),
     }
 }
