@@ -120,9 +120,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn old_node_is_not_an_error() {
+    async fn node_that_cannot_count_is_an_error() {
         let body = br#"{"error":{"code":"not-found","message":"no such path"}}"#;
         let get_page = async |_| Err(RequestError::from_response(StatusCode::NOT_FOUND, body));
-        assert!(add_pages(get_page).await.unwrap().is_none());
+        assert!(add_pages(get_page).await.is_err());
     }
 }
