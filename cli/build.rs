@@ -352,7 +352,7 @@ impl Embedder<'_> {
         let mut has_name = false;
         let mut entries = String::new();
         for file in self.files(folder, &WEB_CLIENT) {
-            // A built-in module keeps its small stack, so that clusters of older releases admit it.
+            // A project gets a larger stack than a built-in module has.
             let source = if file == "build.rs" { "modules/templates/empty" } else { folder };
             let text = self.read(&format!("{source}/{file}"));
             has_name |= text.contains(&name_option);

@@ -102,10 +102,10 @@ async fn drained_follower_does_not_replace_a_killed_leader() {
     assert!(next == 3 && took < AT_ONCE, "node {next} after {took:?}");
 }
 
-/// Nodes of release 0.1.2 refuse the call `LeaderLoss`. The test imitates them by dropping these calls. The followers
-/// then start an election when the lease ends. That is still before the election timeout of at least 1.75 s.
+/// If the calls `LeaderLoss` are lost, the followers start an election when the lease ends. That is still before the
+/// election timeout of at least 1.75 s.
 #[tokio::test(start_paused = true)]
-async fn older_nodes_replace_a_killed_leader_after_its_lease() {
+async fn nodes_that_lose_their_calls_replace_a_killed_leader_after_its_lease() {
     let mut cluster = start(3).await;
     cluster.network.lose_calls(Some(Kind::LeaderLoss));
     let (_, took) = kill_leader(&mut cluster).await;

@@ -98,8 +98,7 @@ async fn follower_catches_up_with_all_acknowledged_commands_or_names_the_leader(
         assert!(applied >= acknowledged);
     }
 
-    // Imitate a leader of an older release, which does not know the call `ReadIndex`. The follower then cannot learn
-    // how far it must catch up, and its error names the leader.
+    // Without the call `ReadIndex`, the follower cannot learn how far it must catch up, and its error names the leader.
     cluster.network.lose_calls(Some(Kind::ReadIndex));
     assert_eq!(follower.group.catch_up().await.unwrap_err().leader, Some(leader));
 }

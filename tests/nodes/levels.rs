@@ -1,5 +1,6 @@
 //! Tests the rule that a node does not serve beside a member of a release that is too old.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::entry::Operation;
@@ -8,9 +9,11 @@ use quorate_core::{levels, query};
 use quorate_raft::rpc::Kind;
 use quorate_raft::types::NodeId;
 use quorate_storage::memory_disk::MemoryDisk;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::sleep;
 
-use crate::memory::{Cluster, NODES, done, set, wait_until};
+use crate::live::NoNetwork;
+use crate::memory::{Cluster, Host, NODES, done, set, wait_until};
 
 /// The core level of release 0.1.5.
 const OLD_LEVEL: u32 = 9;
@@ -39,6 +42,17 @@ fn level(cluster: &Cluster) -> u32 {
     query::levels(&*cluster.hosts[&1].group.state().view()).unwrap().core
 }
 
+/// Returns the response to a command over HTTP.
+async fn call_over_http(host: &Host) -> String {
+    let (api, _stop) = host.http_api(Arc::new(NoNetwork), |_| ());
+    let (mut client, server) = tokio::io::duplex(16 << 10);
+    tokio::spawn(api.serve(Box::new(server)));
+    client.write_all(b"POST /v1/call/set HTTP/1.0\r\nhost: localhost\r\n\r\n").await.unwrap();
+    let mut response = String::new();
+    client.read_to_string(&mut response).await.unwrap();
+    response
+}
+
 async fn assert_serves(cluster: &Cluster) {
     let (mut client, _) = cluster.create_session().await;
     assert_eq!(client.call(1, set("a", "1")).await, done());
@@ -62,9 +76,10 @@ async fn nodes_name_a_member_that_is_too_old_and_serve_once_it_is_upgraded() {
         let group = &cluster.hosts[&node].group;
         let health = group.health();
         assert_eq!(health.leader, None);
-        assert_eq!(*group.old_members().borrow(), health.problem);
         let problem = health.problem.unwrap();
         assert!(problem.contains("beside a release before 0.1.6: node 3. Upgrade"), "{problem}");
+        let response = call_over_http(&cluster.hosts[&node]).await;
+        assert!(response.contains(" 503 ") && response.contains(&problem), "{response}");
     }
 
     upgrade(&cluster, 3);

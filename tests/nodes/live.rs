@@ -69,7 +69,7 @@ async fn follower(cluster: &Cluster) -> &Host {
 }
 
 /// Refuses all connections to the client ports of the nodes.
-struct NoNetwork;
+pub(crate) struct NoNetwork;
 
 impl quorate_client::Transport for NoNetwork {
     fn connect(
