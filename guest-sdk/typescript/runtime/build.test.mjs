@@ -145,6 +145,14 @@ test("module has the name of its package without the scope, or the name of the s
   assert.match(named({ name: "@shop/a.b" }).text, /"quorate": \{ "name"/);
 });
 
+test("the setting strict is accepted, but cannot be turned off", () => {
+  /** @param {boolean} strict */
+  const buildWith = (strict) =>
+    build({ "package.json": JSON.stringify({ name: "app", version: "1.0.0", quorate: { strict } }) });
+  assert.equal(buildWith(true).built.main.target, "target/app.wasm");
+  assert.match(buildWith(false).text, /"strict" cannot be turned off/);
+});
+
 test("every test file runs, or is named", () => {
   const running = [
     "src/a.test.ts",
