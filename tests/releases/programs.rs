@@ -49,7 +49,7 @@ fn error_codes_keep_their_numbers() {
 #[test]
 fn features_keep_their_names() {
     let manifest = include_str!("../../guest-sdk/Cargo.toml");
-    for feature in ["json-view", "postcard", "schema", "uuid"] {
+    for feature in ["json-view", "postcard", "schema", "strict", "uuid"] {
         assert!(manifest.contains(&format!("\n{feature} = [")), "{feature}");
     }
 }
