@@ -60,10 +60,14 @@ async fn publish_versions(
     node: &NodeContext,
     list: &watch::Sender<Option<Arc<AccessList>>>,
 ) -> Result<(), Fault> {
+    let starts_empty = node.log.identity().cluster == NO_CLUSTER;
+    if starts_empty {
+        use_empty_list_until_data_arrives(node, list).await?;
+    }
     while is_joining(node)? {
         node.driver.sleep(JOINING_POLL_INTERVAL).await;
     }
-    if may_have_missed_changes(node)? {
+    if !starts_empty && may_have_missed_changes(node)? {
         catch_up_if_possible(node).await;
     }
     let mut published_version = None;
@@ -79,6 +83,24 @@ async fn publish_versions(
         }
         node.driver.sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Lets a node without data admit the clients of its file, so that an operator can form a cluster.
+///
+/// The node may instead take a new seat without a restart. It then gets data that is older than its membership, and
+/// that may lack revocations. So it has no list until it has joined.
+async fn use_empty_list_until_data_arrives(
+    node: &NodeContext,
+    list: &watch::Sender<Option<Arc<AccessList>>>,
+) -> Result<(), Fault> {
+    list.send_replace(Some(Arc::default()));
+    while applied_membership(node)?.members.is_empty() {
+        node.driver.sleep(JOINING_POLL_INTERVAL).await;
+    }
+    if is_joining(node)? {
+        list.send_replace(None);
+    }
+    Ok(())
 }
 
 /// Returns true if other nodes could have changed the list while this one was down.
@@ -107,11 +129,8 @@ async fn catch_up_if_possible(node: &NodeContext) {
     }
 }
 
-/// Returns true if the node belongs to a cluster, but has not applied the entry that made it a member.
+/// Returns true if the node has not applied the entry that made it a member.
 fn is_joining(node: &NodeContext) -> Result<bool, Fault> {
-    if node.log.identity().cluster == NO_CLUSTER {
-        return Ok(false);
-    }
     Ok(!applied_membership(node)?.members.contains_key(&node.id()))
 }
 

@@ -113,19 +113,19 @@ impl Invariants {
         let mut access = group.access().clone();
         let clock = driver.clone();
         let state = group.state().clone();
-        let local_node = group.local_node().clone();
+        // A node that starts without a cluster id (all zeros) admits the keys of its file until it has data to protect.
+        let mut is_bound = group.local_node().cluster() != [0; 16];
         driver.task(async move {
             loop {
-                // Check the list that the node uses. A node that has lost its disk has no cluster id (all zeros) and no
-                // data to protect. It admits the keys of its file until it joins under a new id.
+                // Check the list that the node uses.
                 let list_in_use = access.list.borrow_and_update().clone();
                 let result = match list_in_use {
-                    Some(list) if local_node.cluster() != [0; 16] => {
-                        this.seen().access.observe_list_in_use(id, &list)
-                    }
+                    Some(list) if is_bound => this.seen().access.observe_list_in_use(id, &list),
                     _ => Ok(()),
                 };
                 this.report(result);
+                // The node polls for its first data, so that binds it only from the next round on.
+                is_bound |= state.membership().is_some();
                 this.access_confirmed(id, access.confirmed_version());
 
                 // Check the list in the node's data.
