@@ -163,7 +163,7 @@ impl<'a> ReadContext<'a> {
     }
 
     /// Returns the name of the client that sent the command or query. The client has proven this name with its
-    /// private key. `quorate identity client` generates such keys.
+    /// private key. `quorate access add` generates such keys.
     ///
     /// `None` for a user, and for a client without a key. Also `None` for a new session in
     /// `session_created`: there, the name is in the argument `capabilities`, under `quorate.client`.
