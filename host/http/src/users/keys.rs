@@ -211,7 +211,9 @@ async fn load(provider: &Provider, driver: &Driver) -> Result<Vec<Key>, String> 
         return driver.blocking(read).await;
     }
     let authorities = driver.blocking(Authorities::of_system).await;
-    let client = authorities.client_builder().build().map_err(|error| error.to_string())?;
+    // A provider may close a connection at any moment, so each request gets a new one.
+    let client = authorities.client_builder().pool_max_idle_per_host(0).build();
+    let client = client.map_err(|error| error.to_string())?;
     let fetched = tokio::time::timeout(FETCH_TIME_MAX, Box::pin(fetch(&client, &provider.issuer)));
     fetched.await.map_err(|_| format!("no answer in {FETCH_TIME_MAX:?}"))?
 }
