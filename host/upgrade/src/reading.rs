@@ -6,10 +6,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use quorate_core::data_check::{self, DataCheck};
+use quorate_core::keys;
 use quorate_core::memory::InMemoryState;
 use quorate_core::module::{ModuleReturn, Trap};
 use quorate_core::state::{Fault, StateView};
-use quorate_core::keys;
 use quorate_layout::codes::MALFORMED_STATE;
 
 use crate::balances::Balances;

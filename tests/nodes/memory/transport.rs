@@ -151,8 +151,9 @@ impl MemoryLink {
             link.listener().map(|_| answer)
         };
         let answer = self.run_at(&target, serve).await??;
+        // The peer may restart while its answer travels back, and the listener would keep its files open.
+        drop(target);
 
-        // The answer travels back.
         if self.network.loses_response(kind) {
             return Err(self.broken("lost"));
         }

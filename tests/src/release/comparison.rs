@@ -110,8 +110,7 @@ mod tests {
 
     #[test]
     fn field_is_withdrawn_only_at_its_path() {
-        let old =
-            json!({ "replay": { "cut": "why" }, "value": { "cut": 1 }, "quorate_relays_open": {} });
+        let old = json!({ "replay": { "cut": "why" }, "value": { "cut": 1 }, "quorate_module_upgrades": {} });
         let new = json!({ "replay": {}, "value": {} });
         assert_eq!(missing(&old, &new, ""), ["/value/cut is gone"]);
     }
