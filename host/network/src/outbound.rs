@@ -130,13 +130,15 @@ mod tests {
     async fn response_to(answer: &'static str) -> Result<Response<reqwest::Body>, AnyError> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}/hook?token=secret", listener.local_addr().unwrap());
-        tokio::spawn(async move {
+        let serve = async move {
             let (mut stream, _) = listener.accept().await.unwrap();
             assert_ne!(stream.read(&mut [0; 1024]).await.unwrap(), 0);
             stream.write_all(answer.as_bytes()).await.unwrap();
-        });
+        };
         let client = Authorities::none().client_builder().build().unwrap();
-        send(&client, Request::get(url).body("".into()).unwrap()).await
+        let request = Request::get(url).body("".into()).unwrap();
+        let (response, ()) = tokio::join!(send(&client, request), serve);
+        response
     }
 
     #[tokio::test]
