@@ -133,10 +133,13 @@ impl fmt::Display for SuspectTime {
         let Self { field_path, number, unit } = self;
         let is_too_small = unit.per_second < MICROSECONDS_PER_SECOND;
         let read = if is_too_small { rfc3339(*number) } else { "after the year 5000".to_owned() };
+        write!(f, "the time {number} ")?;
+        if !field_path.is_empty() {
+            write!(f, "in `{field_path}` ")?;
+        }
         write!(
             f,
-            "the time {number} in `{field_path}` looks like {}, but JSON has microseconds since 1970, so it \
-             would be {read}",
+            "looks like {}, but JSON has microseconds since 1970, so it would be {read}",
             unit.name
         )
     }
