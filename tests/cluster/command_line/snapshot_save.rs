@@ -47,7 +47,9 @@ async fn module_can_be_tried_with_a_snapshot_of_a_cluster() {
     } });
     let script = files.write("script.jsonl", format!("{open_session}\n{count_a}\n").as_bytes());
     let second = files.write("two.wasm", &Tally::second().wasm());
-    let try_module = ["module", "run", &second, "--script", &script, "--snapshot", &file];
+    let unchecked = "--accept=unchecked-data";
+    let try_module =
+        ["module", "run", &second, "--script", &script, "--snapshot", &file, unchecked];
     let tried = run(&cluster, &try_module);
     let errors = String::from_utf8_lossy(&tried.stderr);
     assert!(tried.status.success(), "{errors}");

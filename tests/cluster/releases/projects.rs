@@ -100,8 +100,18 @@ fn new_builds_of_released_projects_replace_the_released_ones() {
             replace_released_module(&project);
         }
         update(&project);
+        if version == "0.1.2" {
+            accept_undescribed_types(&project);
+        }
         replace_released_module(&project);
     }
+}
+
+/// The frozen test also goes back to the released module, which needs consent if that does not describe its types.
+fn accept_undescribed_types(project: &Project) {
+    let test = fs::read_to_string(project.path(FROZEN_TEST)).unwrap();
+    let accepting = r#"upgrade(depot, { ...second, accept: ["unchecked-types"] })"#;
+    project.write(FROZEN_TEST, &test.replace("upgrade(depot, second)", accepting));
 }
 
 fn replace_released_module(project: &Project) {
