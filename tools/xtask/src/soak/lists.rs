@@ -10,8 +10,10 @@ pub(super) const CI: &[&str] = &[
     "templates::mistakes::",
     // A test of a module on a real cluster.
     "templates::cluster::",
-    // Other people's crates in a module.
-    "templates::crates::",
+    // Other people's crates in a module, and its statics.
+    "templates::crates::common_crates",
+    "templates::crates::no_call_sees",
+    "templates::crates::project_keeps_its_own_logger",
     // The fuel of rows in Rust.
     "templates::fuel::",
     // The tests of the TypeScript library, its comparison with the Rust library, and its tutorial.
