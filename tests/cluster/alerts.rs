@@ -259,7 +259,11 @@ async fn break_host(prometheus: &Prometheus, single: &Cluster, disk: &SmallDisk)
         rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, bytes).unwrap();
     };
     let trap = async || {
-        single.quorate(&["call", r#"{"number":1,"action":"trap"}"#, "--timeout", "60s"]).unwrap();
+        // The second command overflows the total.
+        let add = format!(r#"{{"number":1,"action":{{"add":{}}}}}"#, u64::MAX);
+        for _ in 0..2 {
+            single.quorate(&["call", &add, "--timeout", "60s"]).unwrap();
+        }
     };
     prometheus.check_alerts("quorate-single", &["ModuleTraps"], trap).await;
     // The disk gets nearly full, the certificates nearly expire, and the file `clients` is damaged.

@@ -262,17 +262,18 @@ async function pages(page) {
 /** The page "Logs" shows a panic of the module probe, with one row for all three nodes, and with its backtrace. */
 async function useLogs(page) {
   const { open, press, row, see } = helpers(page);
-  // Make the module panic. Its command type is a struct and not an enum, so there is no command to select.
+  // Make the module panic at an overflow. Its command type is a struct and not an enum, so there is no command to select.
+  await onCluster("quorate", "call", '{"number":0,"action":{"add":18446744073709551615}}');
   await open("Call");
   await page.getByRole("radio", { name: "Command" }).check();
   await page.getByRole("textbox", { name: /^number / }).fill("1");
-  await page.getByRole("textbox", { name: /^action / }).fill('"trap"');
+  await page.getByRole("textbox", { name: /^action / }).fill('{"add":1}');
   await press("Send");
   await page.getByRole("alert").filter({ hasText: "trap" }).waitFor();
 
   await open("Logs");
   // The row has the time, the log entry, the three nodes, the message, and its place in the source.
-  const panic = row(/^\d{4}-\d\d-\d\d [\d:.]+\d:\d+1, 2, 3.*as the command askedat .*lib\.rs:\d+/);
+  const panic = row(/^\d{4}-\d\d-\d\d [\d:.]+\d:\d+1, 2, 3.*add with overflowat .*lib\.rs:\d+/);
   await panic.waitFor();
   await page.getByText("Backtrace:", { exact: true }).click();
   // The names must be demangled. A mangled name starts with `_ZN`.
@@ -280,7 +281,7 @@ async function useLogs(page) {
   assert.ok(functions.length > 1 && functions.every((name) => !name.startsWith("_ZN")), functions.join());
   await picture(page, "logs");
   // The search ignores case. It keeps the row of the panic, and hides the row with the backtrace.
-  await page.getByRole("searchbox").fill("COMMAND ASKED");
+  await page.getByRole("searchbox").fill("ATTEMPT TO ADD");
   await row("Backtrace").waitFor({ state: "detached" });
   assert.equal(await panic.count(), 1);
   await page.getByRole("searchbox").fill("nothing has this");
