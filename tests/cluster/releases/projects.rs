@@ -1,5 +1,5 @@
-//! Each release has created a TypeScript project. Checks that a new build of each project stores the same bytes, and
-//! that the project of the last release also builds with its own library.
+//! Each release has created a TypeScript project. Checks that a new build of each project stores the same bytes.
+//! The project of the last release also builds with its own library.
 //!
 //! Each project is in `tests/releases/VERSION/project.tar.xz`, with its own copy of the library. Its module calls
 //! each function of the library, `tests/names.ts` names each export, and its test compares answers and stored bytes

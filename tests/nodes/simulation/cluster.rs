@@ -655,8 +655,8 @@ impl Cluster {
         Err(format!("{voters:?}, members {addresses:?}, plan {planned:?}, servers {servers:?}"))
     }
 
-    /// Removes the planned members that will never start, because the operator has given up their hosts. Keeps a node
-    /// that has lost its disk: the cluster must replace that one by itself, through its seat.
+    /// Removes the planned members that will never start, because the operator has given up their hosts.
+    /// A node with a lost disk stays, because the cluster must replace it by itself, through its seat.
     async fn remove_never_starting(&self, plan: &MembershipPlan) {
         for &id in plan.members.keys() {
             if !self.nodes.contains_key(&id) && !self.heals_itself(id) {

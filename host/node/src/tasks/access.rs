@@ -87,8 +87,8 @@ async fn publish_versions(
 
 /// Lets a node without data admit the clients of its file, so that an operator can form a cluster.
 ///
-/// The node may instead take a new seat without a restart. It then gets data that is older than its membership, and
-/// that may lack revocations. So it has no list until it has joined.
+/// The node may instead take a new seat without a restart. It then gets data that is older than its membership.
+/// Such data may lack revocations, so the node has no list until it has joined.
 async fn use_empty_list_until_data_arrives(
     node: &NodeContext,
     list: &watch::Sender<Option<Arc<AccessList>>>,

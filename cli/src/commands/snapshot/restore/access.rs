@@ -81,8 +81,8 @@ impl RestoredAccessArgs {
 
 /// Returns true if the new cluster is a copy, and not a replacement of the old one.
 ///
-/// The list names the key with which the old cluster encrypted client connections (CURVE). A copy lacks that key. A list
-/// that was never changed names no key, so a secure node may then be a replacement.
+/// The list names the key with which the old cluster encrypted client connections (CURVE). A copy lacks that key.
+/// An unchanged list names no key, so a secure node may then be a replacement.
 fn is_copy(list: &AccessList, config: &Config) -> bool {
     let Some(identity) = config.security.identity.as_deref() else { return true };
     if list.version == 0 {
