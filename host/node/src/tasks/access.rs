@@ -94,8 +94,9 @@ async fn use_empty_list_until_data_arrives(
     list: &watch::Sender<Option<Arc<AccessList>>>,
 ) -> Result<(), Fault> {
     list.send_replace(Some(Arc::default()));
+    let mut applied = node.apply_status.applied();
     while applied_membership(node)?.members.is_empty() {
-        node.driver.sleep(JOINING_POLL_INTERVAL).await;
+        applied.changed().await.expect("the node holds the sender");
     }
     if is_joining(node)? {
         list.send_replace(None);
