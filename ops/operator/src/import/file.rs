@@ -222,6 +222,7 @@ mod tests {
             (long("1").as_bytes(), "is longer than 16"),
             (b"\x1f\x8b\x08\0\0\0\0\0", "is compressed with gzip"),
             (b"1\0\n\0", "is not UTF-8"),
+            (b"\xff\xfe\"\0\0\xd8\"\0", "has a damaged character"),
             (b"1\n\"caf\xe9\"", "line 2 of"),
             (b"# nothing\n", "has no command"),
         ] {

@@ -75,6 +75,10 @@ impl Input {
         if start.iter().take(2).any(|byte| *byte == 0) {
             return Err(CliError::input(format!("{name} is not UTF-8")).hint(UTF_8_HINT));
         }
+        if input.file.is_damaged_utf_16().map_err(|error| unreadable(name, &error))? {
+            return Err(CliError::input(format!("{name} has a damaged character in UTF-16"))
+                .hint(UTF_8_HINT));
+        }
         Ok(input)
     }
 

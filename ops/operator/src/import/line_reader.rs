@@ -33,6 +33,21 @@ impl FileVersion {
 }
 
 impl UnchangedFile {
+    /// The decoder of UTF-16 turns each damaged character into U+FFFD, which an import would store in silence.
+    pub(super) fn is_damaged_utf_16(&self) -> io::Result<bool> {
+        let mut mark = Vec::new();
+        ByteReader { source: self, position: 0 }.take(2).read_to_end(&mut mark)?;
+        if !matches!(mark[..], [0xff, 0xfe] | [0xfe, 0xff]) {
+            return Ok(false);
+        }
+        for line in self.text().lines() {
+            if line?.contains(char::REPLACEMENT_CHARACTER) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     pub(super) fn new(file: File) -> io::Result<Self> {
         let original = FileVersion::of(&file)?;
         Ok(Self { file, original })
