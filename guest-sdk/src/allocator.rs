@@ -5,6 +5,7 @@
 //! log entry anyway. In return, most allocations take a few instructions.
 //!
 //! Nothing here can panic. Otherwise nodes would guard each function that allocates against recursion, which costs fuel.
+#![expect(unsafe_code, reason = "an allocator hands out raw memory")]
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::arch::wasm32::{memory_grow, memory_size};

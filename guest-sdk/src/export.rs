@@ -112,6 +112,7 @@ macro_rules! __json_view {
 
 /// Implementation of the WebAssembly exports.
 #[cfg(target_arch = "wasm32")]
+#[expect(unsafe_code, reason = "the host and the module exchange raw pointers")]
 pub mod wasm {
     use std::alloc::Layout;
     use std::panic::PanicHookInfo;

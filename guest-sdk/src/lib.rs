@@ -69,6 +69,7 @@ mod codec;
 mod constants;
 mod context;
 #[cfg(quorate_provides = "getrandom")]
+#[expect(unsafe_code, reason = "`getrandom` calls its backend with a raw pointer")]
 mod entropy;
 mod entry;
 mod error;

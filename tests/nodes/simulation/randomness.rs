@@ -37,6 +37,7 @@ pub fn generator(seed: u64, stream: u64) -> ChaCha12Rng {
 ///
 /// # Safety
 /// `buffer` must be valid for writes of `length` bytes.
+#[expect(unsafe_code, reason = "only the linker can replace a function of the C library")]
 #[unsafe(no_mangle)]
 unsafe extern "C" fn getrandom(buffer: *mut c_void, length: usize, _flags: c_uint) -> isize {
     if length == 0 {

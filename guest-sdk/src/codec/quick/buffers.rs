@@ -1,4 +1,5 @@
 //! The input and the output of the quick codec, which move a word at a time. All its unsafe code is in this file.
+#![expect(unsafe_code, reason = "a bounds check for each word would cost fuel")]
 
 use std::alloc::{Layout, alloc};
 use std::marker::PhantomData;
