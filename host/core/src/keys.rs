@@ -110,31 +110,36 @@ pub const SEQUENCE_HORIZON: &[u8] = &[0x1b];
 pub const PAUSES: &[u8] = &[0x34];
 pub const MIGRATION_DESCRIPTION: &[u8] = &[0x35];
 
-const PROFILE: u8 = 0x10;
-const PROGRESS: u8 = 0x11;
-const RESPONSE: u8 = 0x12;
-const OUTBOX: u8 = 0x13;
-const PAYLOAD: u8 = 0x14;
-const CREATION_KEY: u8 = 0x15;
-const PAYLOAD_REFERENCES: u8 = 0x16;
-const KEYED_RESPONSE: u8 = 0x17;
+pub(crate) const PROFILE: u8 = 0x10;
+pub(crate) const PROGRESS: u8 = 0x11;
+pub(crate) const RESPONSE: u8 = 0x12;
+pub(crate) const OUTBOX: u8 = 0x13;
+pub(crate) const PAYLOAD: u8 = 0x14;
+pub(crate) const CREATION_KEY: u8 = 0x15;
+pub(crate) const PAYLOAD_REFERENCES: u8 = 0x16;
+pub(crate) const KEYED_RESPONSE: u8 = 0x17;
 const KEYED_RESPONSES_BEGIN: u8 = 0x18;
 const KEY_LEDGER: u8 = 0x19;
 const SEQUENCE_RECORD: u8 = 0x1a;
-const TIMER_BY_DUE: u8 = 0x20;
-const TIMER: u8 = 0x21;
-const MODULE: u8 = 0x30;
-const MODULE_CHUNK: u8 = 0x31;
+pub(crate) const TIMER_BY_DUE: u8 = 0x20;
+pub(crate) const TIMER: u8 = 0x21;
+pub(crate) const MODULE: u8 = 0x30;
+pub(crate) const MODULE_CHUNK: u8 = 0x31;
 const ACTIVATION: u8 = 0x32;
 const DEPLOYER: u8 = 0x33;
 const DEPLOYMENT_MARK: u8 = 0x36;
-const UNDO: u8 = 0x50;
-const DEFERRED_EVENT: u8 = 0x51;
-const DEFERRED_ACKNOWLEDGEMENT: u8 = 0x52;
-const STAYING: u8 = 0x53;
-const CHANGED_KEY: u8 = 0x54;
-const SENT_TIMER: u8 = 0x55;
-const FOLLOWED_ROW: u8 = 0x56;
+pub(crate) const UNDO: u8 = 0x50;
+pub(crate) const DEFERRED_EVENT: u8 = 0x51;
+pub(crate) const DEFERRED_ACKNOWLEDGEMENT: u8 = 0x52;
+pub(crate) const STAYING: u8 = 0x53;
+pub(crate) const CHANGED_KEY: u8 = 0x54;
+pub(crate) const SENT_TIMER: u8 = 0x55;
+pub(crate) const FOLLOWED_ROW: u8 = 0x56;
+
+/// Returns true if the table at the top of this file has the prefix of `key`.
+pub(crate) fn has_known_prefix(key: &[u8]) -> bool {
+    matches!(key.first(), Some(0x00..=0x1b | 0x20..=0x21 | 0x30..=0x36 | 0x40 | 0x50..=0x56))
+}
 
 /// Returns true for the keys that a module can read: its data, and the profiles of sessions.
 pub fn is_readable_by_module(key: &[u8]) -> bool {

@@ -112,7 +112,7 @@ fn responses_from_before_a_level_was_raised_are_found_and_evicted() {
     assert!(!machine.caches(1, 2) && !machine.caches(1, 3) && machine.caches(1, 4));
     machine.one(close(1, 1));
     machine.one(close(2, 1));
-    assert!(invariants::responses(&machine.state).is_empty());
+    assert!(machine.stored_responses().is_empty());
 }
 
 #[test]
@@ -143,7 +143,7 @@ fn responses_from_before_the_level_of_slots_are_found_and_evicted() {
     assert_eq!(machine.one(command(1, 1, &say(b"1"))), success(5, b"1"));
     assert_eq!(machine.one(command(1, 2, &say(b"2"))), success(8, b"2"));
     machine.one(command_with(1, 1, 3, 3, &[]));
-    assert_eq!(invariants::responses(&machine.state).len(), 1);
+    assert_eq!(machine.stored_responses().len(), 1);
 }
 
 #[test]

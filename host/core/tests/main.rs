@@ -28,3 +28,4 @@ mod steps;
 mod stored_modules;
 mod support;
 mod timers;
+mod validation;

@@ -48,6 +48,7 @@ fn replay(file: &str) -> Vec<Operation> {
             }
             drop(base);
             Arc::make_mut(&mut machine.state).write(applied.writes);
+            assert_eq!(quorate_core::validate(&*machine.state), Ok(()), "{name}, entry {index}");
             for operation in Entry::decode(&entry).unwrap().operations {
                 if kinds.iter().all(|known| discriminant(known) != discriminant(&operation)) {
                     kinds.push(operation);

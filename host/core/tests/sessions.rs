@@ -185,7 +185,7 @@ fn ended_session_leaves_no_records() {
         "the failed hook wrote nothing"
     );
     assert_eq!(machine.outbox(2), [(1, b"shared".to_vec())]);
-    // `invariants` has checked that no records of session 1 are left.
+    // `validate` has checked that no records of session 1 are left.
     machine.apply(vec![close(2, 1)]);
     assert_eq!(query::meta(&*machine.state).unwrap().sessions, 0);
 }

@@ -14,7 +14,7 @@ use crate::result::{EndReason, OperationResult, Refusal};
 use crate::state::{Fault, Value};
 
 /// Bytes of a request that count against the limit of the outbox, in addition to its payload.
-const OUTBOX_RECORD_BYTES: u64 = 64;
+pub(crate) const OUTBOX_RECORD_BYTES: u64 = 64;
 
 impl EntryExecutor<'_> {
     /// Puts a request into the outboxes of the sessions. They share the payload. Sessions whose

@@ -12,14 +12,17 @@ use quorate_core::levels;
 use quorate_core::limits::Limits;
 use quorate_core::meter::{ApplyPhase, Meter};
 use quorate_core::query;
-use quorate_core::records::{FeatureLevels, Record, SessionProgress, Timer, read};
+use quorate_core::records::{FeatureLevels, Record, SessionProgress, SharedResponses, Timer, read};
 use quorate_core::result::OperationResult;
 use quorate_core::state::{Fault, Order, StateView, Value, Visit};
-use quorate_protocol::RequestId;
+use quorate_protocol::{RequestId, SessionId};
 
 use super::memory::InMemoryState;
 use super::module::{Code, ScriptedModules};
-use super::{Action, activate, chunks, command, create, id, invariants, put};
+use super::{Action, activate, chunks, command, create, id, put};
+
+/// The prefix of the keys of cached responses.
+const RESPONSES: u8 = 0x12;
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Machine {
@@ -162,7 +165,7 @@ impl Machine {
         self.index = index;
         Arc::make_mut(&mut self.state).write(applied.writes.clone());
         self.log.push(bytes);
-        invariants::check(&self.state);
+        quorate_core::validate(&*self.state).unwrap();
         assert_eq!(query::meta(&*self.state).unwrap().hash, applied.hash);
         assert_eq!(applied.migration_step, self.next_step());
         Ok(applied)
@@ -236,8 +239,24 @@ impl Machine {
         let found = query::session(&*self.state, id(session)).unwrap();
         let lowest = found.map_or(0, |(_, progress)| progress.lowest_pending.0);
         let key = (id(session), RequestId(request));
-        let mut stored = invariants::responses(&self.state).into_iter();
-        request >= lowest && stored.any(|(session, request, _)| (session, request) == key)
+        request >= lowest && self.stored_responses().contains(&key)
+    }
+
+    /// Returns the session and the request id of each stored response. An evicted response stays while it shares a
+    /// record with one that is not.
+    pub(crate) fn stored_responses(&self) -> Vec<(SessionId, RequestId)> {
+        let mut stored = Vec::new();
+        for (key, value) in self.state.0.range(vec![RESPONSES]..vec![RESPONSES + 1]) {
+            let session = SessionId(*key[1..].first_chunk().unwrap());
+            match keys::request_of_response(key) {
+                Some(request) => stored.push((session, request)),
+                None => {
+                    let SharedResponses(shared) = SharedResponses::from_bytes(value).unwrap();
+                    stored.extend(shared.into_iter().map(|(request, _)| (session, request)));
+                }
+            }
+        }
+        stored
     }
 
     pub(crate) fn timer(&self, of: TimerEvent<'_>) -> Option<Timer> {

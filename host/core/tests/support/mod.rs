@@ -1,6 +1,5 @@
 //! A machine that applies entries to a state in memory, and a module that runs scripts.
 
-pub(crate) mod invariants;
 pub(crate) mod machine;
 pub(crate) mod memory;
 pub(crate) mod module;
