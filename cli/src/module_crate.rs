@@ -105,7 +105,7 @@ impl ModuleCrate {
             GuestToolchain::find_or_install(&args.dir, args.offline).map_err(|error| {
                 CliError::refused(Slug::ToolchainMissing, error.to_string()).hint(error.hint())
             })?;
-        let check_arguments = CheckArguments::missing_in(&metadata);
+        let check_arguments = CheckArguments::missing_in(&metadata, &package);
         let sources = OwnSources::read(&package);
         Ok(Self {
             package,

@@ -6,45 +6,50 @@
 use std::fs;
 use std::path::Path;
 
-use cargo_metadata::Metadata;
+use cargo_metadata::{Metadata, Package};
 use walkdir::WalkDir;
 
 use super::outline::Outline;
+use super::profile::release_defaults;
 
 /// Keeps `debug_assert!`, but not the checks of preconditions in `std`. Those would be compiled into all generic code.
 const ONLY_OWN_ASSERTIONS: [&str; 3] =
     ["-Cdebug-assertions=off", "--cfg=debug_assertions", "-Aexplicit_builtin_cfgs_in_flags"];
 
-/// The arguments that turn on the checks which the profile `release` of a workspace lacks.
+/// The arguments for the checks and the other settings that the profile `release` in a module's own manifest lacks.
+/// The profile of a workspace is meant for its programs, so a member takes nothing from there.
 #[derive(Debug, Default)]
 pub(super) struct CheckArguments {
-    pub(super) of_cargo: Vec<&'static str>,
+    pub(super) of_cargo: Vec<String>,
     /// For the module's own crate.
     pub(super) of_rustc: Vec<&'static str>,
 }
 
 impl CheckArguments {
     /// Blocks.
-    pub(super) fn missing_in(metadata: &Metadata) -> Self {
-        let manifest = fs::read_to_string(metadata.workspace_root.join("Cargo.toml"));
+    pub(super) fn missing_in(metadata: &Metadata, package: &Package) -> Self {
+        // Cargo ignores the profiles of a member.
+        let is_root = package.manifest_path.parent() == Some(&*metadata.workspace_root);
+        let manifest = if is_root { fs::read_to_string(&package.manifest_path).ok() } else { None };
         Self::new(&manifest.unwrap_or_default(), || workspace_has_debug_code(metadata))
     }
 
-    /// `manifest` is the text of the workspace's `Cargo.toml`. `has_debug_code` tells whether any code uses
+    /// `manifest` is the text of the module's own `Cargo.toml`. `has_debug_code` tells whether any code uses
     /// `debug_assertions`. It reads all sources, so it is called only if the answer matters.
     fn new(manifest: &str, has_debug_code: impl FnOnce() -> bool) -> Self {
         let manifest = manifest.parse::<toml::Table>().unwrap_or_default();
         let release = manifest.get("profile").and_then(|profiles| profiles.get("release"));
-        let setting = |name| release.and_then(|release| release.get(name));
-        let mut arguments = Self::default();
-        if setting("overflow-checks").is_none() {
-            arguments.of_cargo.push("--config=profile.release.overflow-checks=true");
-        }
+        let setting = |name: &str| release.and_then(|release| release.get(name));
+        let of_cargo = release_defaults(|name| setting(name).is_some());
+        let mut arguments = Self { of_cargo, of_rustc: Vec::new() };
         // Debug assertions also turn on code under `cfg(debug_assertions)`. Such code may skip a check or fill in sample
         // data, and must not reach a node. For the same reason, dependencies get no debug assertions.
         if setting("debug-assertions").is_none() && !has_debug_code() {
-            arguments.of_cargo.push("--config=profile.release.debug-assertions=true");
-            arguments.of_cargo.push("--config=profile.release.package.'*'.debug-assertions=false");
+            // A later setting replaces an earlier one.
+            let settings = ["debug-assertions=true", "package.'*'.debug-assertions=false"];
+            arguments
+                .of_cargo
+                .extend(settings.map(|setting| format!("--config=profile.release.{setting}")));
             arguments.of_rustc.extend(ONLY_OWN_ASSERTIONS);
             // Cargo has not passed this option, because it follows from the debug assertions.
             if setting("overflow-checks").and_then(toml::Value::as_bool) != Some(false) {
@@ -94,13 +99,26 @@ mod tests {
 
     #[test]
     fn project_keeps_its_own_settings_and_its_code_for_debugging() {
-        assert_eq!(CheckArguments::new("", || false).of_cargo.len(), 3);
+        // Returns the value that cargo takes for a setting.
+        let value = |arguments: &CheckArguments, name: &str| {
+            let prefix = format!("--config=profile.release.{name}=");
+            arguments
+                .of_cargo
+                .iter()
+                .rev()
+                .find_map(|own| Some(own.strip_prefix(&prefix)?.to_owned()))
+        };
+        assert_eq!(value(&CheckArguments::new("", || false), "debug-assertions").unwrap(), "true");
         let with_debug_code = CheckArguments::new("", || true);
-        assert_eq!(with_debug_code.of_cargo, ["--config=profile.release.overflow-checks=true"]);
+        assert_eq!(value(&with_debug_code, "debug-assertions").unwrap(), "false");
+        assert_eq!(value(&with_debug_code, "overflow-checks").unwrap(), "true");
         assert!(with_debug_code.of_rustc.is_empty());
         let wrapping = "[profile.release]\noverflow-checks = false";
         assert_eq!(CheckArguments::new(wrapping, || false).of_rustc, ONLY_OWN_ASSERTIONS);
         let own = CheckArguments::new(&format!("{wrapping}\ndebug-assertions = false"), || false);
-        assert!(own.of_cargo.is_empty() && own.of_rustc.is_empty());
+        assert_eq!(value(&own, "overflow-checks"), None);
+        assert_eq!(value(&own, "debug-assertions"), None);
+        assert_eq!(value(&own, "lto").unwrap(), "'fat'");
+        assert!(own.of_rustc.is_empty());
     }
 }

@@ -1,6 +1,26 @@
 //! The settings with which a module in Rust is compiled.
 
-/// A profile of cargo. All but the first are derived from the crate's own profile `release`.
+/// The profile `release` of a module. It optimises for speed, which saves fuel, and keeps the names of functions, which the
+/// logs show after a trap. Cargo's defaults are listed too, so that the profile of a workspace changes nothing.
+const RELEASE: [(&str, &str); 9] = [
+    ("opt-level", "3"),
+    ("lto", "'fat'"),
+    ("codegen-units", "16"),
+    ("incremental", "false"),
+    ("panic", "'abort'"),
+    ("debug", "false"),
+    ("strip", "'debuginfo'"),
+    ("overflow-checks", "true"),
+    ("debug-assertions", "false"),
+];
+
+/// Returns cargo's arguments for each setting of [`RELEASE`] that the module has not chosen itself.
+pub(super) fn release_defaults(is_chosen: impl Fn(&str) -> bool) -> Vec<String> {
+    let missing = RELEASE.iter().filter(|(name, _)| !is_chosen(name));
+    missing.map(|(name, value)| format!("--config=profile.release.{name}={value}")).collect()
+}
+
+/// A profile of cargo. All but the first are derived from the profile `release`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Profile {
     Release,
