@@ -1,12 +1,12 @@
-//! Embeds the files that `quorate new` writes: the sources of the SDK, the templates with their client programs, and a
+//! Embeds the files that `quorate new` writes: the packages of the SDK, the templates with their client programs, and a
 //! reduced `Cargo.lock`. It also passes the git commit and the version of rustc to the binary (`build/origin.rs`).
 //!
 //! A template is a crate in `modules/`, so the workspace compiles and tests it. Its manifest has the versions of
-//! this workspace. `build/released_paths.rs` says where each part of the SDK comes from, and where a project has it.
+//! this workspace.
 //!
-//! The result is `embedded.rs` in `OUT_DIR`: Rust constants with the path and the text of each file, in which
-//! `quorate new` fills in placeholders such as `@name@` and `@crate@`. An *entry* is one element of such a constant,
-//! as Rust source: `("src/lib.rs", include_str!("...")),`.
+//! The results are two files of Rust constants in `OUT_DIR`. `packages.rs` has the SDK. `embedded.rs` has the path and the
+//! text of each file of the templates, in which `quorate new` fills in placeholders such as `@name@` and `@crate@`.
+//! An *entry* is one element of such a constant, as Rust source: `("src/lib.rs", include_str!("...")),`.
 
 #[path = "build/lock.rs"]
 mod lock;
@@ -14,18 +14,23 @@ mod lock;
 mod manifest;
 #[path = "build/origin.rs"]
 mod origin;
-#[path = "build/released_paths.rs"]
-mod released_paths;
+#[path = "build/packages.rs"]
+mod packages;
 
 use std::collections::BTreeSet;
 use std::env;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use manifest::Workspace;
+use manifest::{REGISTRY, REGISTRY_INDEX, Workspace};
+use packages::{PackedFile, Sources};
 
 /// Directories of the crates that modules and their clients use. Their dependencies in the workspace are embedded too.
 const SDK_CRATES: [&str; 4] = ["guest-sdk", "sim", "client", "sim/cluster"];
+/// The directory with the library and the templates for TypeScript.
+const TYPESCRIPT: &str = "guest-sdk/typescript";
+/// Each package has these files of the workspace.
+const LICENCES: [&str; 2] = ["LICENSE-APACHE", "LICENSE-MIT"];
 
 struct TemplateSource {
     /// Name of the template and of its module.
@@ -167,9 +172,8 @@ fn main() {
 
     // The registry dependencies of the SDK and all templates. The embedded Cargo.lock is reduced to these.
     let mut dependencies = BTreeSet::new();
-    let mut code = String::from("const SDK: &[File] = &[\n");
-    code += &embedder.sdk(&workspace, &mut dependencies);
-    code += "];\n\nconst TEMPLATES: &[Template] = &[\n";
+    embedder.write("packages.rs", &embedder.packages(&workspace, &mut dependencies));
+    let mut code = String::from("const TEMPLATES: &[Template] = &[\n");
     for template in &TEMPLATES {
         code += &embedder.template(&workspace, template, &mut dependencies);
     }
@@ -177,7 +181,7 @@ fn main() {
     let reduced_lock = lock::for_dependencies(&workspace_lock, &dependencies);
     let lock = embedder.write("Cargo.lock", &reduced_lock);
     code += &format!("const LOCK: &str = {lock};\n");
-    code += &format!("const TYPESCRIPT: &[File] = &[\n{}];\n", embedder.typescript());
+    code += &format!("const TYPESCRIPT: &[File] = &[\n{}];\n", embedder.typescript_templates());
     embedder.write("embedded.rs", &code);
 }
 
@@ -196,13 +200,24 @@ impl Embedder<'_> {
         fs::read_to_string(&path).unwrap_or_else(|error| panic!("read {}: {error}", path.display()))
     }
 
-    /// Writes a generated file. Returns the Rust expression that includes it.
+    /// Writes a generated text. Returns the Rust expression that includes it.
     fn write(&self, path: &str, text: &str) -> String {
+        format!("include_str!({:?})", self.write_bytes(path, text.as_bytes()))
+    }
+
+    /// Writes a file of a package to `packages/NAME`. Returns the Rust expression for it.
+    fn write_packed(&self, name: &str, file: &PackedFile) -> String {
+        let written = self.write_bytes(&format!("packages/{name}"), &file.bytes);
+        format!("PackedFile {{ path: {:?}, bytes: include_bytes!({written:?}) }}", file.path)
+    }
+
+    /// Writes a file to `OUT_DIR`. Returns its full path.
+    fn write_bytes(&self, path: &str, bytes: &[u8]) -> String {
         let path = self.out.join(path);
         let folder = path.parent().expect("the file is in a directory");
         fs::create_dir_all(folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
-        fs::write(&path, text).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-        format!("include_str!({:?})", path.display().to_string())
+        fs::write(&path, bytes).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+        path.display().to_string()
     }
 
     /// Lists the [`CRATE_PARTS`] of `folder`, with paths relative to it.
@@ -233,70 +248,68 @@ impl Embedder<'_> {
         }
     }
 
-    /// Returns the entries of the constant `SDK`: the crates, and a manifest of their workspace.
-    /// Adds the names of their registry dependencies to `dependencies`.
-    fn sdk(&self, workspace: &Workspace, dependencies: &mut BTreeSet<String>) -> String {
-        for (source, _) in released_paths::CRATES {
-            let exists = self.root.join(source).join("Cargo.toml").exists();
-            assert!(exists, "{source} has moved: correct its row in cli/build/released_paths.rs");
-        }
+    /// Returns the text of `packages.rs`. Adds the names of the SDK's dependencies from crates.io to `dependencies`.
+    fn packages(&self, workspace: &Workspace, dependencies: &mut BTreeSet<String>) -> String {
+        let mut code = format!("const REGISTRY: &str = {REGISTRY:?};\n");
+        code += &format!("const REGISTRY_INDEX: &str = {REGISTRY_INDEX:?};\n");
+        code += "const CRATES: &[PackedCrate] = &[\n";
         let mut folders: Vec<String> = SDK_CRATES.map(str::to_owned).to_vec();
-        let mut entries = String::new();
         // `folders` is also the work list: it grows by the workspace crates that each crate needs.
         let mut next = 0;
         while let Some(folder) = folders.get(next).cloned() {
             next += 1;
-            let manifest = self.read(&format!("{folder}/Cargo.toml"));
-            let generated = workspace.sdk_manifest(&manifest);
-            // `registry` has the crate's dependencies from the registry, and `folders` those from this workspace.
+            let generated = workspace.sdk_manifest(&self.read(&format!("{folder}/Cargo.toml")));
             dependencies.extend(generated.registry);
             for needed in generated.folders {
                 if !folders.contains(&needed) {
                     folders.push(needed);
                 }
             }
-            let path = format!("{}/Cargo.toml", released_paths::of_crate(&folder));
-            let included = self.write(&format!("sdk/{path}"), &generated.manifest);
-            entries += &format!("    ({path:?}, {included}),\n");
-            entries += &self.sdk_sources(&folder);
+            code += &self.packed_crate(&folder, generated.manifest);
         }
-        for (path, source) in [("Cargo.toml", "Cargo.toml.in"), ("lib.rs", "lib.rs")] {
-            let path = format!("uuid-rng/{path}");
-            let text = self.read(&format!("cli/templates/uuid-rng/{source}"));
-            entries += &format!("    ({path:?}, {}),\n", self.write(&format!("sdk/{path}"), &text));
-        }
-        let included = self.write("sdk/Cargo.toml", &workspace.sdk_workspace(&folders));
-        entries + &format!("    (\"Cargo.toml\", {included}),\n")
-    }
-
-    /// Returns the entries for the files of one crate of the SDK, except for its manifest.
-    fn sdk_sources(&self, folder: &str) -> String {
-        let only_for_tests_and_lints = ["tests", "clippy.toml", "behaviour.jsonl"];
-        let mut entries = String::new();
-        for file in self.files(folder, &only_for_tests_and_lints) {
-            let path = format!("{}/{file}", released_paths::of_crate(folder));
-            let included = self.root.join(folder).join(&file).display().to_string();
-            entries += &format!("    ({path:?}, include_str!({included:?})),\n");
-        }
-        entries
-    }
-
-    /// Returns the entries of the constant `TYPESCRIPT`: the library and the templates.
-    fn typescript(&self) -> String {
-        let folder = self.root.join(released_paths::TYPESCRIPT);
+        let library = format!("{TYPESCRIPT}/sdk");
         let mut files = Vec::new();
-        for part in ["sdk", "templates"] {
-            println!("cargo::rerun-if-changed={}", folder.join(part).display());
-            self.collect(&folder, part, &[], &mut files);
-        }
+        self.collect(&self.root.join(TYPESCRIPT), "sdk", &[], &mut files);
+        let files = files.iter().filter_map(|file| file.strip_prefix("sdk/"));
+        let packed = packages::pack_typescript(self.sources(&library, files));
+        code + &format!(
+            "];\nconst NPM_PACKAGE: PackedFile = {};\n",
+            self.write_packed("npm", &packed)
+        )
+    }
+
+    /// Returns an entry of the constant `CRATES`.
+    fn packed_crate(&self, folder: &str, manifest: toml::Table) -> String {
+        let only_for_tests_and_lints = ["tests", "clippy.toml", "behaviour.jsonl"];
+        let files = self.files(folder, &only_for_tests_and_lints);
+        let sources = self.sources(folder, files.iter().map(String::as_str));
+        let packed = packages::pack_crate(manifest, sources);
+        let name = &packed.name;
+        format!(
+            "    PackedCrate {{ name: {name:?}, checksum: {:?}, archive: {}, index: {} }},\n",
+            packed.checksum,
+            self.write_packed(&format!("{name}.crate"), &packed.archive),
+            self.write_packed(&format!("{name}.index"), &packed.index),
+        )
+    }
+
+    /// Reads the files of a package from `folder`, and adds the licences.
+    fn sources<'a>(&self, folder: &str, files: impl Iterator<Item = &'a str>) -> Sources {
+        let own = files.map(|file| (file.to_owned(), self.read(&format!("{folder}/{file}"))));
+        own.chain(LICENCES.map(|file| (file.to_owned(), self.read(file)))).collect()
+    }
+
+    /// Returns the entries of the constant `TYPESCRIPT`.
+    fn typescript_templates(&self) -> String {
+        let folder = self.root.join(TYPESCRIPT);
+        let mut files = Vec::new();
+        self.collect(&folder, "templates", &[], &mut files);
         files.sort();
-        let entry = |path: &str, source: &str| {
-            let source = folder.join(source).display().to_string();
-            format!("    ({path:?}, include_str!({source:?})),\n")
+        let entry = |file: &String| {
+            let source = folder.join(file).display().to_string();
+            format!("    ({file:?}, include_str!({source:?})),\n")
         };
-        let entries: String = files.iter().map(|file| entry(file, file)).collect();
-        // `host.d.ts` declares the runtime's functions. A new project has no `runtime/`, so the file goes into `sdk/`.
-        entries + &entry("sdk/host.d.ts", "runtime/host.d.ts")
+        files.iter().map(entry).collect()
     }
 
     /// Returns the path and the text of each file of the client program, a crate that calls the module.
@@ -308,6 +321,7 @@ impl Embedder<'_> {
             .replace("@typed-query@", template.query_method);
         // The manifest ends in `.in`, or else `cargo install --git` would parse it and complain about its placeholders.
         let manifest = self.read("cli/templates/client/Cargo.toml.in");
+        let manifest = manifest.replace("@sdk@", &manifest::sdk_source());
         [("client/Cargo.toml", manifest), ("client/src/main.rs", program)]
     }
 
@@ -384,5 +398,5 @@ fn for_new_project(text: &str, name: &str, name_option: &str, crate_name: &str) 
     );
     let text = text.replace(crate_name, "@crate@");
     // `quorate module build` writes the module to this path.
-    text.replace(&format!("/../prebuilt/{name}.wasm"), "/target/@name@.wasm")
+    text.replace(&format!("/../prebuilt/{name}.wasm"), "/@root@target/@name@.wasm")
 }

@@ -5,84 +5,116 @@ use std::collections::BTreeSet;
 
 use toml::{Table, Value};
 
-use crate::released_paths;
+/// The name by which manifests choose the registry with the SDK.
+pub(crate) const REGISTRY: &str = "quorate";
+/// The URL that identifies this registry. A project's configuration replaces it with a directory, so nothing reads it.
+pub(crate) const REGISTRY_INDEX: &str = "file:///quorate";
+const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// The parts of the workspace's manifest that its members inherit.
 pub(crate) struct Workspace {
     package: Table,
     dependencies: Table,
-    lints: Value,
-    /// `[profile.guest]`, with which modules are compiled. It becomes the release profile of a new crate.
-    guest_profile: Table,
 }
 
-pub(crate) struct GeneratedManifest {
-    pub(crate) manifest: String,
-    /// Names of the dependencies from the registry.
+pub(crate) struct GeneratedManifest<T> {
+    pub(crate) manifest: T,
+    /// Names of the dependencies from crates.io.
     pub(crate) registry: BTreeSet<String>,
     /// Directories of the dependencies from the workspace.
     pub(crate) folders: BTreeSet<String>,
 }
 
+/// A normal dependency in a manifest.
+pub(crate) struct Dependency<'a> {
+    pub(crate) name: &'a str,
+    /// The platforms that have it, such as `cfg(unix)`. `None` for all.
+    pub(crate) target: Option<&'a str>,
+    pub(crate) settings: &'a Value,
+}
+
+pub(crate) fn dependencies(manifest: &Table) -> Vec<Dependency<'_>> {
+    let targets = manifest.get("target").and_then(Value::as_table).into_iter().flatten();
+    let of_targets =
+        targets.map(|(name, tables)| (Some(name.as_str()), tables.get("dependencies")));
+    let mut found = Vec::new();
+    for (target, list) in of_targets.chain([(None, manifest.get("dependencies"))]) {
+        for (name, settings) in list.and_then(Value::as_table).into_iter().flatten() {
+            found.push(Dependency { name, target, settings });
+        }
+    }
+    found
+}
+
+/// Returns the keys with which a project depends on a crate of the SDK.
+pub(crate) fn sdk_source() -> String {
+    format!("version = {VERSION:?}, registry = {REGISTRY:?}")
+}
+
 impl Workspace {
     pub(crate) fn parse(text: &str) -> Self {
-        let mut root = parse(text);
-        let mut workspace = table(root.remove("workspace"));
-        let mut profiles = table(root.remove("profile"));
-        let mut guest_profile = table(profiles.remove("guest"));
-        // The profile becomes `[profile.release]`, which cannot inherit from another one.
-        guest_profile.remove("inherits");
+        let mut workspace = table(parse(text).remove("workspace"));
         Self {
             package: table(workspace.remove("package")),
             dependencies: table(workspace.remove("dependencies")),
-            lints: workspace.remove("lints").expect("the workspace has lints"),
-            guest_profile,
         }
     }
 
-    /// Returns the manifest of a workspace with only the SDK. `folders` are the directories of its crates.
-    pub(crate) fn sdk_workspace(&self, folders: &[String]) -> String {
-        let members =
-            folders.iter().map(|folder| released_paths::of_crate(folder).into()).collect();
-        let mut dependencies = self.dependencies.clone();
-        for (_, dependency) in &mut dependencies {
-            if let Some(Value::String(path)) = dependency.get_mut("path") {
-                *path = released_paths::of_crate(path).to_owned();
-            }
-        }
-        let workspace = Table::from_iter([
-            ("resolver".to_owned(), Value::String("3".to_owned())),
-            ("members".to_owned(), Value::Array(members)),
-            ("package".to_owned(), Value::Table(self.package.clone())),
-            ("lints".to_owned(), self.lints.clone()),
-            ("dependencies".to_owned(), Value::Table(dependencies)),
-        ]);
-        to_toml(Table::from_iter([("workspace".to_owned(), Value::Table(workspace))]))
-    }
-
-    /// Returns the manifest of a crate of the SDK, without its tests.
-    pub(crate) fn sdk_manifest(&self, text: &str) -> GeneratedManifest {
+    /// Returns the manifest for the package of a crate of the SDK. It has no tests, and inherits nothing.
+    pub(crate) fn sdk_manifest(&self, text: &str) -> GeneratedManifest<Table> {
         let mut manifest = parse(text);
-        for table in ["dev-dependencies", "example", "test", "bench"] {
+        assert!(!manifest.contains_key("build-dependencies"), "the index would not list them");
+        for table in ["dev-dependencies", "example", "test", "bench", "lints"] {
             manifest.remove(table);
         }
-        if let Some(Value::Table(targets)) = manifest.get_mut("target") {
-            targets.retain(|_, target| target.get("dev-dependencies").is_none());
+        for (key, value) in manifest["package"].as_table_mut().expect("it is a table") {
+            if value.get("workspace").is_some() {
+                *value = self.package[key].clone();
+            }
         }
-        let targets =
-            manifest.get("target").and_then(Value::as_table).into_iter().flat_map(Table::values);
-        let tables = targets
-            .filter_map(|target| target.get("dependencies"))
-            .chain(manifest.get("dependencies"));
+        self.complete_dependencies(manifest.get_mut("dependencies"));
+        if let Some(Value::Table(targets)) = manifest.get_mut("target") {
+            for (_, target) in targets.iter_mut() {
+                target.as_table_mut().expect("it is a table").remove("dev-dependencies");
+                self.complete_dependencies(target.get_mut("dependencies"));
+            }
+        }
         let names: Vec<String> =
-            tables.filter_map(Value::as_table).flat_map(Table::keys).cloned().collect();
-        let (registry, folders) = self.split_by_source(&names);
-        GeneratedManifest { manifest: to_toml(manifest), registry, folders }
+            dependencies(&manifest).iter().map(|dependency| dependency.name.to_owned()).collect();
+        self.generated(manifest, &names)
+    }
+
+    /// Makes each dependency in `list` independent of this workspace, as `cargo publish` does.
+    fn complete_dependencies(&self, list: Option<&mut Value>) {
+        for (name, dependency) in list.and_then(Value::as_table_mut).into_iter().flatten() {
+            let mut settings = self.inherited(name, dependency);
+            if settings.remove("path").is_some() {
+                settings.insert("version".to_owned(), format!("={VERSION}").into());
+                settings.insert("registry-index".to_owned(), REGISTRY_INDEX.into());
+            }
+            *dependency = Value::Table(settings);
+        }
+    }
+
+    /// Returns all settings of a member's dependency, with those that it inherits.
+    fn inherited(&self, name: &str, in_member: &Value) -> Table {
+        let mut own = as_settings(in_member);
+        if own.remove("workspace").is_none() {
+            return own;
+        }
+        let mut settings = as_settings(&self.dependencies[name]);
+        for (key, value) in own {
+            match (settings.get_mut(&key), value) {
+                (Some(Value::Array(features)), Value::Array(added)) => features.extend(added),
+                (_, value) => drop(settings.insert(key, value)),
+            }
+        }
+        settings
     }
 
     /// Turns the manifest of a template, which is a member of this workspace, into that of a user's new crate.
     /// `quorate new` later fills in `@name@` and `@description@`.
-    pub(crate) fn template_manifest(&self, text: &str) -> GeneratedManifest {
+    pub(crate) fn template_manifest(&self, text: &str) -> GeneratedManifest<String> {
         let manifest = parse(text);
         let mut output = String::from(HEAD);
         // Copy the template's section `[package.metadata.quorate]`, if it has one.
@@ -105,50 +137,37 @@ impl Workspace {
                 output += &format!("\n[{kind}]\n{}", lines.concat());
             }
             if kind == "dev-dependencies" {
-                output += CLUSTER_TEST;
+                output += &CLUSTER_TEST.replace("@sdk@", &sdk_source());
             }
         }
         // `FEATURES` names a feature of the simulator crate, so it is valid only with this dependency.
         if names.iter().any(|name| name == SIMULATOR) {
             output += FEATURES;
         }
-        output += UUID_RANDOMNESS;
         output += LINTS;
-        output += "\n# Optimised for speed, which saves fuel. Keeps function names, which the logs show after a trap.\n[profile.release]\n";
-        output += &self.guest_profile.to_string();
-        let (registry, folders) = self.split_by_source(&names);
-        GeneratedManifest { manifest: output, registry, folders }
+        self.generated(output, &names)
     }
 
     /// Returns a dependency as inline TOML that inherits nothing. `in_member` is its entry in the template's manifest.
     fn dependency(&self, name: &str, in_member: &Value) -> String {
-        let in_member = in_member.as_table().expect("members inherit their dependencies");
-        let mut dependency = match &self.dependencies[name] {
-            Value::String(version) => {
-                Table::from_iter([("version".to_owned(), Value::String(version.clone()))])
-            }
-            Value::Table(table) => table.clone(),
-            other => panic!("{name} is {other}"),
+        let mut settings = self.inherited(name, in_member);
+        // The simulator's feature `wasm` must stay optional: the user asks for it with `cargo test --features wasm`.
+        if name == SIMULATOR {
+            settings.remove("features");
+            settings.remove("default-features");
+        }
+        let version = settings.remove("version").expect("the workspace names each version");
+        let source = match settings.remove("path") {
+            Some(_) => sdk_source(),
+            None => format!("version = {version}"),
         };
-        // A new project has its own copy of the workspace's crates, in `sdk/`.
-        if let Some(Value::String(path)) = dependency.get_mut("path") {
-            *path = format!("sdk/{}", released_paths::of_crate(path));
-            dependency.remove("version");
-        }
-        // Copy the features that the template turns on for this dependency. Those of the simulator are left out,
-        // because its feature `wasm` must stay optional: the user asks for it with `cargo test --features wasm`.
-        if name != SIMULATOR
-            && let Some(Value::Array(added)) = in_member.get("features")
-        {
-            let features = dependency.entry("features").or_insert(Value::Array(Vec::new()));
-            let features = features.as_array_mut().expect("features are a list");
-            features.extend(added.iter().cloned());
-        }
-        Value::Table(dependency).to_string()
+        let others: String =
+            settings.iter().map(|(key, value)| format!(", {key} = {value}")).collect();
+        format!("{{ {source}{others} }}")
     }
 
-    /// Returns the names of the registry dependencies, and the directories of the workspace dependencies.
-    fn split_by_source(&self, names: &[String]) -> (BTreeSet<String>, BTreeSet<String>) {
+    /// Sorts the `names` of a manifest's dependencies by their source.
+    fn generated<T>(&self, manifest: T, names: &[String]) -> GeneratedManifest<T> {
         let mut registry = BTreeSet::new();
         let mut folders = BTreeSet::new();
         for name in names {
@@ -157,7 +176,15 @@ impl Workspace {
                 None => registry.insert(name.clone()),
             };
         }
-        (registry, folders)
+        GeneratedManifest { manifest, registry, folders }
+    }
+}
+
+/// Returns a dependency as a table, even if it is only a version.
+fn as_settings(dependency: &Value) -> Table {
+    match dependency {
+        Value::Table(settings) => settings.clone(),
+        version => Table::from_iter([("version".to_owned(), version.clone())]),
     }
 }
 
@@ -171,11 +198,6 @@ publish = false
 
 [lib]
 crate-type = ["cdylib", "rlib"]
-
-# sdk/ contains the crates of Quorate until they are published.
-[workspace]
-members = ["client"]
-exclude = ["sdk"]
 "#;
 
 /// Name of the simulator crate. Its feature `wasm` also runs tests with the WebAssembly module.
@@ -183,7 +205,7 @@ const SIMULATOR: &str = "quorate-sim";
 
 /// The dependencies of a template's `tests/cluster.rs`. That test needs the program `quorate`, so it runs only in a new
 /// project, and not in this workspace.
-const CLUSTER_TEST: &str = r#"quorate-cluster = { path = "sdk/cluster" }
+const CLUSTER_TEST: &str = r#"quorate-cluster = { @sdk@ }
 tokio = { version = "1", features = ["macros", "rt"] }
 "#;
 
@@ -195,15 +217,6 @@ default = ["quorate-guest/strict-keys", "quorate-guest/strict-times"]
 # With this feature, tests of `native_and_wasm!` also run the WebAssembly module. First build it with
 # `quorate module build`, then run `cargo test --features wasm`.
 wasm = ["quorate-sim/wasm"]
-"#;
-
-const UUID_RANDOMNESS: &str = r#"
-# With these two tables, `Uuid::new_v4()` draws from the replicated random numbers.
-[target.'cfg(quorate_provides = "getrandom")'.dependencies]
-uuid = { version = "1", default-features = false, features = ["rng-getrandom"] }
-
-[patch.crates-io]
-uuid-rng-internal = { path = "sdk/uuid-rng" }
 "#;
 
 const LINTS: &str = r#"
@@ -226,8 +239,4 @@ fn table(value: Option<Value>) -> Table {
         Some(Value::Table(table)) => table,
         other => panic!("expected a table in the manifest, not {other:?}"),
     }
-}
-
-fn to_toml(table: Table) -> String {
-    toml::to_string(&table).expect("a table can be written as TOML")
 }

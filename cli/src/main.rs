@@ -19,6 +19,7 @@ mod module_file;
 mod online;
 mod options;
 mod payload;
+mod sdk;
 mod services;
 mod snapshot_file;
 mod terminal;

@@ -10,6 +10,7 @@ mod outline;
 mod outside_world;
 mod own_sources;
 mod profile;
+mod sdk_paths;
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -80,8 +81,7 @@ fn is_module_project(dir: &Path) -> bool {
     if is_rust_module {
         return true;
     }
-    // The `tsconfig.json` of a module in TypeScript maps the import "quorate" to the library.
-    dir.join("package.json").is_file() && read("tsconfig.json").contains("\"quorate\"")
+    crate::sdk::typescript::is_project(dir)
 }
 
 #[derive(Debug)]
@@ -227,7 +227,9 @@ impl ModuleCrate {
 /// Runs `cargo metadata` for the workspace, without its dependencies.
 fn metadata(args: &CrateArgs) -> Result<Metadata> {
     let mut command = MetadataCommand::new();
-    command.manifest_path(args.manifest()?).no_deps();
+    args.manifest()?;
+    // Cargo looks for its configuration, which names the registry with the SDK, from its current directory.
+    command.current_dir(&args.dir).no_deps();
     if args.offline {
         command.other_options(["--offline".to_owned()]);
     }

@@ -135,7 +135,9 @@ pub(crate) struct BuildScript {
 }
 
 impl BuildScript {
-    pub(crate) fn new() -> Result<Self> {
+    /// Writes the script, and unpacks the library of `project`. Blocks.
+    pub(crate) fn new(project: &Path) -> Result<Self> {
+        crate::sdk::typescript::unpack(project)?;
         let failed = |error| CliError::host(format!("cannot write temporary files: {error}"));
         let directory = tempfile::Builder::new().prefix("quorate-build-").tempdir();
         let directory = directory.map_err(failed)?;
@@ -148,7 +150,7 @@ impl BuildScript {
 
     /// Builds a project. Blocks.
     pub(crate) fn run(project: &Path, scope: BuildScope) -> Result<BuiltProject> {
-        let script = Self::new()?;
+        let script = Self::new(project)?;
         let mut node = script.command(project);
         if scope == BuildScope::ModuleAndTests {
             node.arg("--tests");

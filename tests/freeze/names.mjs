@@ -7,8 +7,8 @@ import ts from "typescript";
 
 /** The entry points of the library, by the name under which the printed file imports them. */
 const ENTRIES = {
-  library: { specifier: "quorate", file: "sdk/index.ts" },
-  testing: { specifier: "quorate/test", file: "sdk/test.ts" },
+  library: { specifier: "quorate", file: "node_modules/quorate/index.ts" },
+  testing: { specifier: "quorate/test", file: "node_modules/quorate/test.ts" },
 };
 /** The parts of the library use these members of each other. The manual does not offer them. */
 const INTERNAL = {
@@ -26,7 +26,7 @@ const checker = program.getTypeChecker();
 function isPublic(owner, member) {
   const declaration = member.declarations?.[0];
   if (declaration === undefined) return false;
-  const isBuiltIn = declaration.getSourceFile().fileName.includes("node_modules");
+  const isBuiltIn = !declaration.getSourceFile().fileName.includes("node_modules/quorate/");
   const isPrivate = ts.getCombinedModifierFlags(declaration) & ts.ModifierFlags.NonPublicAccessibilityModifier;
   const hasPlainName = /^[a-z]\w*$/i.test(member.name);
   const isInternal = INTERNAL[owner]?.includes(member.name);

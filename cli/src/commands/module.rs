@@ -63,7 +63,7 @@ pub(crate) enum ModuleCommand {
     /// Build a module in TypeScript, and run its tests
     #[command(after_help = test::HELP)]
     Test(ModuleTestArgs),
-    /// Replace the library in a project's directory sdk/ with that of this release
+    /// Give a project or a workspace the library of this release
     #[command(after_help = update_sdk::HELP)]
     UpdateSdk(UpdateSdkArgs),
     /// Upload a module to a running cluster, and activate it

@@ -1,26 +1,26 @@
 //! `quorate new`: creates a project for a module, from a template.
 //!
-//! The project contains the sources of the SDK, in `sdk/`, and depends on them by a relative path.
-//! So a crate builds on any machine, even without `quorate`. The SDK is in no registry, and a path into the user's
-//! cache would break when the cache is deleted.
+//! The project depends on the SDK by its version, and gets its packages (`sdk.rs`). Inside a Cargo workspace, a crate
+//! becomes a member, and shares the packages of that workspace. After an error, all files are as before.
 
 mod typescript;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, OpenOptions};
-use std::io::Write as _;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use clap::Args;
 use clap::builder::PossibleValuesParser;
 
 use crate::error::{CliError, Result, Slug};
 use crate::options::GlobalArgs;
+use crate::sdk::{self, CargoWorkspace, Edits, file_error, real_path};
 use crate::terminal::output::print_result;
 
 pub(crate) const HELP: &str = "\
-The project builds, and its tests pass, without any change. Its directory sdk/ contains the sources
-of the library for modules. Not every template exists in both languages.
+The project builds, and its tests pass, without any change. Its directory quorate-sdk/ has the
+packages of the library. Inside a Cargo workspace, the crate becomes a member, and all members
+share that directory. Not every template exists in both languages.
 
 Examples:
   quorate new counter
@@ -32,6 +32,9 @@ Examples:
 const README: &str = include_str!("../../templates/README.md");
 const GITATTRIBUTES: &str = include_str!("../../templates/gitattributes");
 const GITIGNORE: &str = include_str!("../../templates/gitignore");
+
+/// The directory of the crate with the example client.
+const CLIENT: &str = "client";
 
 /// Maximum length of the name of a module.
 const NAME_BYTES_MAX: usize = 64;
@@ -58,7 +61,7 @@ pub(crate) struct NewArgs {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub(super) enum Language {
+enum Language {
     // Do not document the variants: clap would then show the long help of every command.
     #[value(alias = "rs")]
     Rust,
@@ -86,33 +89,36 @@ struct Template {
     files: &'static [File],
 }
 
-// The build script creates four constants: `TEMPLATES` has the templates in Rust, `SDK` the files of their library, and
-// `LOCK` their `Cargo.lock`. `TYPESCRIPT` has the files for projects in TypeScript.
+// The build script creates three constants: `TEMPLATES` has the templates in Rust, and `LOCK` their `Cargo.lock`.
+// `TYPESCRIPT` has the files of the templates in TypeScript.
 include!(concat!(env!("OUT_DIR"), "/embedded.rs"));
 
 pub(crate) fn run(args: &NewArgs, options: &GlobalArgs) -> Result {
     check_template_exists(args)?;
     // This is `None` for a project in TypeScript.
     let crate_template = crate_template(args);
-    let dir = &args.dir;
     let name = module_name(args, crate_template)?;
-    ensure_empty_directory(dir)?;
-    let files = match crate_template {
-        Some(template) => crate_files(template, &name),
-        None => typescript::files(&args.template, &name),
-    };
-    for (path, text) in &files {
-        write(dir, path, text)?;
+    check_empty(&args.dir)?;
+    let dir = real_path(&args.dir)?;
+    let mut workspace = None;
+    match crate_template {
+        Some(template) => workspace = create_crate(&dir, template, &name)?,
+        None => typescript::create(&dir, &args.template, &name)?,
     }
-    let output = serde_json::json!({ "path": dir, "name": name, "template": args.template });
-    let has_web_page = files.contains_key("web/package.json");
-    print_result(&output, |_| next_steps(args, &name, has_web_page), options)
+    let mut output =
+        serde_json::json!({ "path": args.dir, "name": name, "template": args.template });
+    if let Some(workspace) = &workspace {
+        output["workspace"] = workspace.to_string_lossy().into();
+    }
+    print_result(&output, |_| next_steps(args, &name, workspace.as_deref()), options)
 }
 
-/// Creates the directory if it is missing. Fails if it is not empty.
-fn ensure_empty_directory(dir: &Path) -> Result<()> {
-    fs::create_dir_all(dir).map_err(|error| file_error("create", dir, &error))?;
-    let mut entries = fs::read_dir(dir).map_err(|error| file_error("read", dir, &error))?;
+/// Fails if the directory exists, and is not empty.
+fn check_empty(dir: &Path) -> Result<()> {
+    let mut entries = match fs::read_dir(dir) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        entries => entries.map_err(|error| file_error("read", dir, &error))?,
+    };
     if entries.next().is_some() {
         let text = format!("{} is not empty", dir.display());
         return Err(CliError::refused(Slug::DirectoryNotEmpty, text)
@@ -121,13 +127,57 @@ fn ensure_empty_directory(dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Returns the text of each file of a project's library, by its path in `sdk/`.
-pub(super) fn library_files(language: Language) -> BTreeMap<&'static str, &'static str> {
-    let in_sdk = |(path, text): &File| Some((path.strip_prefix("sdk/")?, *text));
-    match language {
-        Language::Rust => SDK.iter().copied().collect(),
-        Language::Ts => TYPESCRIPT.iter().filter_map(in_sdk).collect(),
+/// Creates a project in Rust. Returns the root of the workspace that it has joined, if there was one.
+fn create_crate(dir: &Path, template: &Template, name: &str) -> Result<Option<PathBuf>> {
+    let Some(workspace) = CargoWorkspace::enclosing(dir)? else {
+        let mut edits = Edits::default();
+        write_files(dir, &crate_files(template, name, ""), &mut edits)?;
+        edits.write(&dir.join(".gitignore"), GITIGNORE)?;
+        complete_workspace(&CargoWorkspace::at(dir)?, &[&dir.join(CLIENT)], &mut edits)?;
+        edits.keep();
+        return Ok(None);
+    };
+    let root = workspace.root();
+    check_same_release(root)?;
+    let mut edits = Edits::default();
+    let to_root = "../".repeat(dir.components().count() - root.components().count());
+    write_files(dir, &crate_files(template, name, &to_root), &mut edits)?;
+    complete_workspace(&workspace, &[dir, &dir.join(CLIENT)], &mut edits)?;
+    workspace.check()?;
+    edits.keep();
+    Ok(Some(root.to_owned()))
+}
+
+/// Adds `members` to a workspace, and the SDK and a `Cargo.lock` if it lacks them.
+fn complete_workspace(
+    workspace: &CargoWorkspace,
+    members: &[&Path],
+    edits: &mut Edits,
+) -> Result<()> {
+    for member in members {
+        workspace.add_member(member, edits)?;
     }
+    if sdk::rust::installed_release(workspace.root()).is_none() {
+        sdk::rust::add_packages(workspace, edits)?;
+    }
+    let lock = workspace.root().join("Cargo.lock");
+    if lock.exists() { Ok(()) } else { edits.write(&lock, LOCK) }
+}
+
+/// A template needs the SDK of its own release. An update of the SDK changes the other modules, so the user must ask for it.
+fn check_same_release(root: &Path) -> Result<()> {
+    let own = sdk::own_release();
+    let Some(release) = sdk::rust::installed_release(root).filter(|release| *release != own) else {
+        return Ok(());
+    };
+    let root = root.display();
+    let text =
+        format!("the workspace {root} has the library of {release}, but this quorate is {own}");
+    Err(CliError::refused(Slug::NotApplied, text).hint(if release < own {
+        format!("first run `quorate module update-sdk {root}`")
+    } else {
+        "upgrade quorate".to_owned()
+    }))
 }
 
 fn all_templates() -> Vec<&'static str> {
@@ -222,20 +272,13 @@ fn check_crate_name(name: &str, template: &Template) -> Result<(), &'static str>
     }
 }
 
-/// Returns the text of each file, by its path in the crate.
-fn crate_files(template: &Template, name: &str) -> BTreeMap<String, String> {
-    let mut files = BTreeMap::new();
-    for (path, text) in template.files {
-        files.insert((*path).to_owned(), fill(text, template, name));
-    }
-    files.insert("README.md".to_owned(), fill(README, template, name));
-    files.insert(".gitattributes".to_owned(), GITATTRIBUTES.to_owned());
-    files.insert(".gitignore".to_owned(), GITIGNORE.to_owned());
-    files.insert("Cargo.lock".to_owned(), LOCK.to_owned());
-    for (path, text) in SDK {
-        files.insert(format!("sdk/{path}"), (*text).to_owned());
-    }
-    files
+/// Returns the text of each file, by its path in the crate. `to_root` leads from there to the root of the workspace,
+/// such as `../../`.
+fn crate_files(template: &Template, name: &str, to_root: &str) -> BTreeMap<String, String> {
+    let common = [("README.md", README), (".gitattributes", GITATTRIBUTES)];
+    let filled = |text| fill(text, template, name).replace("@root@", to_root);
+    let files = template.files.iter().copied().chain(common);
+    files.map(|(path, text)| (path.to_owned(), filled(text))).collect()
 }
 
 /// Replaces the placeholders.
@@ -247,38 +290,28 @@ fn fill(text: &str, template: &Template, name: &str) -> String {
         .replace("@query@", template.query)
 }
 
-fn write(dir: &Path, path: &str, text: &str) -> Result<()> {
-    let path = dir.join(path);
-    let parent = path.parent().unwrap_or(dir);
-    fs::create_dir_all(parent).map_err(|error| file_error("create", parent, &error))?;
-    // Fails instead of replacing a file that someone has created in the meantime.
-    let mut file = OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .open(&path)
-        .map_err(|error| file_error("create", &path, &error))?;
-    file.write_all(text.as_bytes()).map_err(|error| file_error("write", &path, &error))
+fn write_files(dir: &Path, files: &BTreeMap<String, String>, edits: &mut Edits) -> Result<()> {
+    files.iter().try_for_each(|(path, text)| edits.write(&dir.join(path), text))
 }
 
-pub(super) fn file_error(action: &str, path: &Path, error: &std::io::Error) -> CliError {
-    CliError::host(format!("cannot {action} {}: {error}", path.display()))
-}
-
-fn next_steps(args: &NewArgs, name: &str, has_web_page: bool) -> String {
+fn next_steps(args: &NewArgs, name: &str, workspace: Option<&Path>) -> String {
     let dir = args.dir.display();
     let template = &args.template;
     let test = match args.language {
         Language::Rust => "cargo test",
         Language::Ts => "npm install\n  npm test",
     };
-    let page = if has_web_page {
+    let joined =
+        workspace.map(|root| format!("it is a member of the workspace {}\n", root.display()));
+    let joined = joined.unwrap_or_default();
+    let page = if args.dir.join("web/package.json").exists() {
         "\n  cd web && npm install && npm run dev   # in a second shell"
     } else {
         ""
     };
     format!(
         "created the module {name} in {dir}, from the template {template}\n\
-         next steps:\n  \
+         {joined}next steps:\n  \
          cd {dir}\n  \
          {test}\n  \
          quorate dev --watch{page}"
@@ -314,7 +347,7 @@ mod tests {
     fn ledger_has_its_web_page_in_both_languages() {
         let ledger =
             TEMPLATES.iter().find(|template| template.name == "ledger").expect("it exists");
-        let rust = crate_files(ledger, "bank");
+        let rust = crate_files(ledger, "bank", "");
         let typescript = typescript::files("ledger", "bank");
         for (files, manifest) in [(rust, "Cargo.toml"), (typescript, "package.json")] {
             assert!(files.contains_key("web/index.html") && files.contains_key("web/src/main.ts"));
@@ -325,13 +358,18 @@ mod tests {
     #[test]
     fn no_placeholder_or_name_of_the_template_is_left() {
         for template in TEMPLATES {
-            for (path, text) in template.files {
-                let filled = fill(text, template, "my-own");
-                // The list has the prefixes of the templates' crate names in this repository, two placeholders, and the
+            for (path, filled) in crate_files(template, "my-own", "") {
+                // The list has the prefixes of the templates' crate names in this repository, the placeholders, and the
                 // key with which a manifest inherits from this workspace.
-                for left in
-                    ["quorate-module-", "quorate_module_", "@name@", "@crate@", ".workspace"]
-                {
+                for left in [
+                    "quorate-module-",
+                    "quorate_module_",
+                    "@name@",
+                    "@crate@",
+                    "@root@",
+                    "@sdk@",
+                    ".workspace",
+                ] {
                     assert!(!filled.contains(left), "{} {path}: {left}", template.name);
                 }
             }

@@ -132,7 +132,7 @@ impl CrateBuild<'_> {
     /// Prunes a compiled module, prepares its constants, and lists its statics. The inner error is a rule that the
     /// module breaks.
     fn finish(&self, file: &Path, profile: Profile) -> Result<Result<Vec<u8>, ModuleRejection>> {
-        let compiled = read_module(file)?;
+        let compiled = super::sdk_paths::without_hash(read_module(file)?);
         let pruned = prune(&compiled);
         if let Err(why) = self.engine.check(&pruned, &limits_for(&pruned)) {
             return Ok(Err(why));

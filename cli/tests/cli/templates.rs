@@ -20,6 +20,7 @@ mod partitions;
 mod relay;
 mod steps;
 mod watch;
+mod workspace;
 
 use std::env;
 use std::fs::{self, File};
@@ -32,10 +33,6 @@ use quorate_tests::succeed;
 
 /// Name of each crate, whichever template it comes from.
 const CRATE: &str = "counter";
-/// A shell command that gives the files in `sdk/` of the crate `$1` the modification time of the CLI. They are the
-/// copy of the SDK that `quorate new` writes. Otherwise cargo would see new files, and compile the SDK again for each
-/// crate.
-const KEEP_SDK: &str = r#"find "$1/sdk" -exec touch -r "$QUORATE" {} +"#;
 
 /// The directory of a crate, outside of this repository. Its path is the same in every run, so that cargo can use
 /// the files that it has built.
@@ -77,9 +74,6 @@ impl CrateDir {
         let dir = Self::lock();
         let made = quorate(&dir.parent, &["new", CRATE, "--template", template, "--name", name]);
         succeeded("quorate new", &made);
-        let mut keep_sdk = Command::new("sh");
-        keep_sdk.args(["-c", KEEP_SDK, "sh"]).arg(&dir.folder);
-        succeed(keep_sdk.env("QUORATE", env!("CARGO_BIN_EXE_quorate")));
         dir
     }
 }

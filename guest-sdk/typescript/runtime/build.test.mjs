@@ -36,8 +36,7 @@ function node(directory, ...args) {
 function build(files, ...options) {
   const directory = mkdtempSync(join(scratch, "project-"));
   cpSync(join(guestJs, "templates/common"), directory, { recursive: true });
-  cpSync(join(guestJs, "sdk"), join(directory, "sdk"), { recursive: true });
-  cpSync(join(guestJs, "runtime/host.d.ts"), join(directory, "sdk/host.d.ts"));
+  cpSync(join(guestJs, "sdk"), join(directory, "target/sdk"), { recursive: true });
   mkdirSync(join(directory, "node_modules"));
   for (const tool of ["esbuild", "typescript", "@types"]) {
     symlinkSync(join(guestJs, "node_modules", tool), join(directory, "node_modules", tool));

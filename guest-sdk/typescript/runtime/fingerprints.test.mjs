@@ -16,7 +16,7 @@ const guestJs = fileURLToPath(new URL("..", import.meta.url));
 const directory = mkdtempSync(join(tmpdir(), "quorate-fingerprints-"));
 after(() => rmSync(directory, { recursive: true }));
 cpSync(join(guestJs, "templates/common"), directory, { recursive: true });
-cpSync(join(guestJs, "sdk"), join(directory, "sdk"), { recursive: true });
+cpSync(join(guestJs, "sdk"), join(directory, "target/sdk"), { recursive: true });
 symlinkSync(join(guestJs, "node_modules"), join(directory, "node_modules"));
 // The build takes the project's directory when it is imported.
 process.chdir(directory);
@@ -272,7 +272,7 @@ test("settings, built-ins and the library change each fingerprint", async () => 
     await fingerprintWith({ strictKeys: true }),
     await fingerprintWith({ before: "Object.getPrototypeOf([].values()).skip = Math.floor;" }),
   ];
-  appendFileSync("sdk/store/table.ts", "// A change.");
+  appendFileSync("target/sdk/store/table.ts", "// A change.");
   all.push(await fingerprintWith({}));
   assert.equal(new Set(all.filter(Boolean)).size, all.length);
 });

@@ -11,7 +11,7 @@ import { readFileSync } from "node:fs";
 import { bundle, esbuild, tryBundle } from "./bundle.mjs";
 import { MARKS, preludeOf, REDIRECTS, runtimeFiles } from "./globals.mjs";
 import { warnOfMissing } from "./missing-globals.mjs";
-import { BuildError, packageOf, warn } from "./project.mjs";
+import { BuildError, nameInLibrary, packageOf, warn } from "./project.mjs";
 import { snapshot, TopLevelError } from "./snapshot.mjs";
 
 /** @typedef {import("./bundle.mjs").Options} Options */
@@ -55,7 +55,7 @@ export async function buildModule(main, { name, version, strict, strictKeys, str
 
   const largest = describeLargestInputs(metafile);
   const sources = Object.keys(metafile.inputs).filter(isProjectFile);
-  const toolchain = hashToolchain(sources, { strict, strictKeys });
+  const toolchain = hashToolchain(Object.keys(metafile.inputs), { strict, strictKeys });
   try {
     const { code, schema } = snapshotWithinLimit(script.contents, JSON.parse(map.text), largest, toolchain);
     return { code, schema, sources, largest };
@@ -123,15 +123,16 @@ function snapshotWithinLimit(script, sourceMap, largest, toolchain) {
 
 /**
  * Hashes the inputs that all fingerprints cover: the runtime, the library, and the tools and settings that compile it.
- * Returns nothing if the library is not in sdk/, because its files are then unknown.
+ * Returns nothing if the project has the library in an unusual place, because its files are then unknown.
  *
- * @param {string[]} sources The project's files in the bundle, including those whose code is unused.
+ * @param {string[]} inputs The files in the bundle, including those whose code is unused.
  * @param {object} settings
  */
-function hashToolchain(sources, settings) {
-  if (!sources.includes("sdk/start.ts")) return undefined;
-  const library = sources.filter((path) => path.startsWith("sdk/")).sort();
-  const hash = createHash("sha256").update(JSON.stringify([esbuild().version, settings, library]));
+function hashToolchain(inputs, settings) {
+  const library = inputs.filter(nameInLibrary).sort();
+  const names = library.map(nameInLibrary);
+  if (!names.includes("sdk/start.ts")) return undefined;
+  const hash = createHash("sha256").update(JSON.stringify([esbuild().version, settings, names]));
   for (const file of [new URL("runtime.wasm", import.meta.url), "tsconfig.json", ...library]) {
     hash.update(readFileSync(file)).update("\0");
   }
@@ -150,7 +151,7 @@ function describeLargestInputs({ outputs }) {
   const sizes = new Map();
   for (const [path, { bytesInOutput }] of Object.entries(outputs["bundle.js"].inputs)) {
     // A package counts as one input, and so does the library.
-    const name = packageOf(path) ?? (path.startsWith("sdk/") ? "sdk/" : path);
+    const name = nameInLibrary(path) ? "quorate" : (packageOf(path) ?? path);
     sizes.set(name, (sizes.get(name) ?? 0) + bytesInOutput);
   }
   const inputs = [...sizes].map(([name, bytes]) => ({ name, bytes }));

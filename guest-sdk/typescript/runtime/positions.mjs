@@ -2,7 +2,7 @@
 // src/exceptions.c reads the table. Every module contains it, so it must be small: a run of consecutive source lines
 // takes only one row.
 
-import { originOf } from "./project.mjs";
+import { nameInLibrary, originOf } from "./project.mjs";
 
 /** Who wrote a source file. The order is that of the enum in src/exceptions.c. */
 const ORIGINS = ["author", "library", "package"];
@@ -32,7 +32,8 @@ export function positionTable({ sources, mappings }) {
   const files = [];
   for (const path of sources) {
     files.push({ name: names.length, origin: ORIGINS.indexOf(originOf(path)) });
-    names = Buffer.concat([names, Buffer.from(`${path}\0`)]);
+    // src/footprints.c recognises the classes of the library by these names.
+    names = Buffer.concat([names, Buffer.from(`${nameInLibrary(path) ?? path}\0`)]);
   }
   /** @type {Position[]} */
   const rows = [];

@@ -1,13 +1,17 @@
 // The project in the current directory: its settings, its tools, and the errors that its author sees.
 
 import { isUtf8 } from "node:buffer";
-import { existsSync, readFileSync } from "node:fs";
+import { existsSync, readFileSync, realpathSync } from "node:fs";
 import { createRequire } from "node:module";
-import { dirname, resolve } from "node:path";
+import { dirname, relative, resolve } from "node:path";
 
 export const NODE_VERSION_MIN = 20;
 export const SEE_ABOVE = "see its messages above";
 const DEFAULT_MAIN = "src/module.ts";
+/** The CLI unpacks the project's library here (cli/src/sdk/typescript.rs). */
+const UNPACKED = "target/sdk";
+/** The same directory as esbuild names it, which follows symbolic links. */
+const unpacked = existsSync(UNPACKED) ? relative(realpathSync("."), realpathSync(UNPACKED)) : UNPACKED;
 
 /** Loads packages from the project's node_modules. This script itself is in a temporary directory. */
 export const projectRequire = createRequire(resolve("package.json"));
@@ -119,16 +123,27 @@ export function installed(name) {
 export const packageOf = (path) => /^(?:.*\/)?node_modules\/((?:@[^/]+\/)?[^/]+)/.exec(path)?.[1];
 
 /**
+ * Returns the name of a file of the library, such as `sdk/start.ts`, or nothing for another file. That name is the
+ * same wherever a project has the library: unpacked by the CLI, installed by npm, or as sources in sdk/.
+ *
+ * @param {string} path
+ */
+export function nameInLibrary(path) {
+  if (path.startsWith(`${unpacked}/`)) return `sdk${path.slice(unpacked.length)}`;
+  if (packageOf(path) === "quorate") return path.replace(/^.*node_modules\/quorate/, "sdk");
+  return path.startsWith("sdk/") && !packageOf(path) ? path : undefined;
+}
+
+/**
  * Returns who wrote an input of a bundle: the module's "author", Quorate's "library", or an installed "package".
  * A package of the workspace counts as the author's.
  *
  * @param {string} path
  */
 export function originOf(path) {
-  if (packageOf(path)) return "package";
   // The files that the build adds have names such as `<start>`.
-  if (path.startsWith("sdk/") || path.startsWith("<")) return "library";
-  return "author";
+  if (nameInLibrary(path) || path.startsWith("<")) return "library";
+  return packageOf(path) ? "package" : "author";
 }
 
 /** Refuses a source file that is not UTF-8, because esbuild would silently misread it. @param {string} path */

@@ -16,7 +16,7 @@ const guestJs = fileURLToPath(new URL("..", import.meta.url));
 const directory = mkdtempSync(join(tmpdir(), "quorate-variables-"));
 after(() => rmSync(directory, { recursive: true }));
 cpSync(join(guestJs, "templates/common"), directory, { recursive: true });
-cpSync(join(guestJs, "sdk"), join(directory, "sdk"), { recursive: true });
+cpSync(join(guestJs, "sdk"), join(directory, "target/sdk"), { recursive: true });
 symlinkSync(join(guestJs, "node_modules"), join(directory, "node_modules"));
 // The build takes the project's directory when it is imported.
 process.chdir(directory);

@@ -1,6 +1,8 @@
 // The functions of the runtime. Tests also import a module into Node.js, where there are none, and only
 // the descriptions of the module are used.
 
+/// <reference path="./host.d.ts" />
+
 export type Bytes = QuorateBytes;
 
 export const isInModule = typeof quorateHost !== "undefined";

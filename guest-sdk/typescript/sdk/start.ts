@@ -1,4 +1,4 @@
-// Hands a module to the runtime (runtime/host.d.ts), with its manifest, schema and exports. The build calls `start`
+// Hands a module to the runtime (host.d.ts), with its manifest, schema and exports. The build calls `start`
 // after the top-level code of the module.
 
 import "./console.ts";

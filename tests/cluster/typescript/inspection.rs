@@ -77,7 +77,7 @@ async fn operator_sees_and_corrects_a_row_as_the_module_reads_it() {
     const CENTS: &str = r#"{"label":"a","price":1200}"#;
     let project = Project::counter();
     let source = include_str!("../../../guest-sdk/typescript/tests/modules/depot.ts");
-    project.set_module(&source.replace("../../sdk", "../sdk"));
+    project.set_module(&source.replace("../../sdk", "../target/sdk"));
     let settings = Settings { nodes: 1, module: project.build(), ..Settings::default() };
     let cluster = Cluster::start_with(settings).await.unwrap();
     let text = |arguments: &[&str]| stdout(&run(&cluster, arguments)).trim().to_owned();

@@ -65,7 +65,7 @@ fn large_module_names_its_largest_inputs_and_the_setting_that_it_needs() {
     project.write("src/words.js", &format!("globalThis.words = '{}';", "word ".repeat(2 << 20)));
     project.set_module(&format!("{ECHO}import \"./words.js\";"));
     let text = succeeded(&mut project.quorate(&["module", "build"]));
-    assert!(text.contains("the largest inputs are src/words.js (10241 KiB), sdk/"), "{text}");
+    assert!(text.contains("the largest inputs are src/words.js (10241 KiB), quorate"), "{text}");
     assert!(text.contains("quorate limits set module-max="), "{text}");
 
     project.write(
@@ -89,7 +89,7 @@ fn module_that_no_cluster_can_allow_is_refused() {
     project.write("src/bytes.js", "globalThis.bytes = new Uint8Array(32 << 20).fill(1);");
     project.set_module(&format!("{ECHO}import \"./bytes.js\";"));
     let (code, text) = run(&mut project.quorate(&["module", "build"]));
-    let expected = "at most 33554432 are allowed; the largest inputs are sdk/";
+    let expected = "at most 33554432 are allowed; the largest inputs are quorate";
     assert!(code == Some(6) && text.contains(expected), "{text}");
 }
 

@@ -48,7 +48,9 @@ impl ModuleProject {
 
     /// Returns true if the project's library has `#[derive(Row)]`, which is new in 0.1.6.
     pub(crate) fn has_row_derive(&self) -> bool {
-        self.directory.path().join("sdk/guest-sdk/macros/src/row.rs").exists()
+        // Up to 0.1.6, a project had the sources of the library.
+        let macros = self.directory.path().join("sdk/guest-sdk/macros/src");
+        !macros.exists() || macros.join("row.rs").exists()
     }
 
     /// Builds `source`, and copies the module to `file`.

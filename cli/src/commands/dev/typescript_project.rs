@@ -13,8 +13,8 @@ use crate::module_file::admission::{check_rules, limits_for};
 use crate::typescript::{BuildScript, no_module, node_error};
 
 /// The tests are watched because the build checks their types too. `npm install` writes `.package-lock.json`.
-const WATCHED: [&str; 6] =
-    ["package.json", "tsconfig.json", "src", "sdk", "tests", "node_modules/.package-lock.json"];
+const WATCHED: [&str; 5] =
+    ["package.json", "tsconfig.json", "src", "tests", "node_modules/.package-lock.json"];
 
 pub(super) struct TypeScriptProject {
     directory: PathBuf,
@@ -41,7 +41,8 @@ impl TypeScriptProject {
     }
 
     pub(super) async fn build(&mut self) -> Result<Build> {
-        let script = BuildScript::new()?;
+        let directory = self.directory.clone();
+        let script = blocking(move || BuildScript::new(&directory)).await?;
         let mut command = tokio::process::Command::from(script.command(&self.directory));
         let node = command.process_group(0).spawn().map_err(|error| node_error(&error))?;
         // If this future is dropped, the group ends Node.js and its children.

@@ -1,35 +1,31 @@
-//! `quorate module update-sdk`: replaces a project's copy of the library.
+//! `quorate module update-sdk`: gives a project the SDK of this release.
 //!
-//! `quorate new` copies the sources of the library into the directory `sdk/` of a project. The author may have edited
-//! that copy, so each file is backed up before it is replaced or deleted. The command can be repeated after an
-//! interruption.
+//! A project of up to 0.1.6 has a copy of the SDK's sources. Its author may have edited them, so they are backed up before
+//! they are deleted. The command can be repeated after an interruption.
 
-use std::collections::BTreeMap;
-use std::fs;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use cargo_metadata::semver::Version;
 use clap::Args;
 use serde::Serialize;
 use walkdir::{DirEntry, WalkDir};
 
-use crate::commands::new::{Language, file_error, library_files};
 use crate::error::{CliError, ErrorKind, Result, Slug};
-use crate::library::FIRST_TYPESCRIPT;
 use crate::options::GlobalArgs;
+use crate::sdk::{self, CargoWorkspace, Edits, file_error, real_path};
 use crate::terminal::output::print_result;
 
 pub(crate) const HELP: &str = "\
-Works for Rust and TypeScript, and changes nothing outside of sdk/. Files that it replaces or
-deletes are kept in target/. The module keeps its data: build and deploy it as usual.
+Writes the packages in quorate-sdk/, and sets their version in Cargo.toml or package.json. In a
+Cargo workspace, all members get them. Any other crate gets them too, for example a program that
+calls a module. The module keeps its data: build and deploy it as usual.
+
+A project with the library's sources in sdk/ is converted, and these sources move to target/.
 
 Examples:
   quorate module update-sdk
   quorate module update-sdk ./mine";
-
-const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// The release that is assumed for a library in Rust which does not name its own.
-const FIRST_RUST: Version = Version::new(0, 1, 0);
 
 #[derive(Debug, Args)]
 pub(crate) struct UpdateSdkArgs {
@@ -42,153 +38,127 @@ pub(crate) struct UpdateSdkArgs {
 #[serde(rename_all = "kebab-case")]
 struct UpdateOutput {
     version: &'static str,
+    /// The directory with the packages.
+    path: PathBuf,
     changed_files: usize,
-    /// The directory with the files that were replaced or deleted.
+    /// The directory with the sources that were deleted.
     old_files: Option<PathBuf>,
 }
 
-/// The copy of the library that a project has.
-struct InstalledLibrary {
-    language: Language,
-    release: Version,
+/// A project after its update.
+struct Updated {
+    /// The project, or its workspace.
+    root: PathBuf,
+    changed_files: usize,
+    source_copies: Vec<PathBuf>,
+    /// The command that brings the lock file up to date.
+    locking_command: &'static str,
 }
 
-/// The text of each file of the library of this release, by its path in `sdk/`.
-type NewFiles = BTreeMap<&'static str, &'static str>;
-
 pub(crate) fn run(args: &UpdateSdkArgs, options: &GlobalArgs) -> Result {
-    let sdk = args.dir.join("sdk");
-    let InstalledLibrary { language, release } = identify(&sdk)?;
-    let is_downgrade = Version::parse(VERSION).is_ok_and(|own| own < release);
-    if is_downgrade {
-        let text = format!("the library is from release {release}, but this quorate is {VERSION}");
-        return Err(CliError::refused(Slug::NotApplied, text).hint("upgrade quorate"));
-    }
-    let new_files = library_files(language);
-    // `outdated` has the existing files that will be replaced or deleted.
-    let mut outdated = list_files(&sdk)?;
-    outdated.retain(|path| !is_current(&sdk, path, &new_files));
-    let old_files = if outdated.is_empty() { None } else { Some(back_up(&args.dir, &outdated)?) };
+    let dir = real_path(&args.dir)?;
+    let updated = if dir.join("Cargo.toml").is_file() {
+        update_rust(&dir)?
+    } else if sdk::typescript::is_project(&dir) {
+        update_typescript(dir)?
+    } else {
+        let text = format!("{} has no crate, and no module in TypeScript", args.dir.display());
+        return Err(CliError::new(ErrorKind::Usage, Slug::NoModuleCrate, text)
+            .hint("use the directory that `quorate new` has created"));
+    };
+    let output = UpdateOutput {
+        version: sdk::VERSION,
+        path: updated.root.join(sdk::DIRECTORY),
+        changed_files: updated.changed_files,
+        old_files: move_to_target(&updated.root, &updated.source_copies)?,
+    };
+    print_result(&output, |output| output.text(updated.locking_command), options)
+}
 
-    let written = write_new_files(&sdk, &new_files)?;
-    let deleted = delete_leftovers(&sdk, &outdated, &new_files)?;
-    let output = UpdateOutput { version: VERSION, changed_files: written + deleted, old_files };
-    print_result(&output, |output| output.text(&sdk), options)
+fn update_rust(dir: &Path) -> Result<Updated> {
+    let workspace = match CargoWorkspace::enclosing(dir)? {
+        Some(workspace) => workspace,
+        None => CargoWorkspace::at(dir)?,
+    };
+    refuse_downgrade(sdk::rust::installed_release(workspace.root()))?;
+    let mut edits = Edits::default();
+    let source_copies = sdk::rust::update(&workspace, &mut edits)?;
+    workspace.check()?;
+    Ok(Updated {
+        root: workspace.root().to_owned(),
+        changed_files: edits.keep(),
+        source_copies,
+        locking_command: "cargo check",
+    })
+}
+
+fn update_typescript(dir: PathBuf) -> Result<Updated> {
+    refuse_downgrade(sdk::typescript::installed_release(&dir))?;
+    let mut edits = Edits::default();
+    let source_copy = sdk::typescript::install(&dir, &mut edits)?;
+    Ok(Updated {
+        root: dir,
+        changed_files: edits.keep(),
+        source_copies: Vec::from_iter(source_copy),
+        locking_command: "npm install",
+    })
+}
+
+fn refuse_downgrade(installed: Option<Version>) -> Result<()> {
+    let Some(release) = installed.filter(|release| *release > sdk::own_release()) else {
+        return Ok(());
+    };
+    let text =
+        format!("the library is from release {release}, but this quorate is {}", sdk::VERSION);
+    Err(CliError::refused(Slug::NotApplied, text).hint("upgrade quorate"))
 }
 
 impl UpdateOutput {
-    fn text(&self, sdk: &Path) -> String {
-        let state = if self.changed_files == 0 { "is already" } else { "is now" };
-        let mut text = format!("{} {state} the library of {VERSION}", sdk.display());
+    fn text(&self, locking_command: &str) -> String {
+        let state = if self.changed_files == 0 { "already" } else { "now" };
+        let mut text =
+            format!("{} {state} has the library of {}", self.path.display(), self.version);
         if let Some(old_files) = &self.old_files {
             text += &format!("\nold files: {}", old_files.display());
+        }
+        if self.changed_files > 0 {
+            text += &format!(
+                "\nrun `{locking_command}` to update the lock file, and commit the changes"
+            );
         }
         text
     }
 }
 
-/// Returns true if the file at `path` in `sdk` has exactly the text of this release.
-fn is_current(sdk: &Path, path: &Path, new_files: &NewFiles) -> bool {
-    let Some(new_text) = path.to_str().and_then(|path| new_files.get(path)) else { return false };
-    fs::read(sdk.join(path)).is_ok_and(|bytes| bytes == new_text.as_bytes())
-}
-
-/// Writes the files that are missing or different. Returns their number.
-fn write_new_files(sdk: &Path, new_files: &NewFiles) -> Result<usize> {
-    let mut written = 0;
-    for (path, text) in new_files {
-        if is_current(sdk, Path::new(path), new_files) {
-            continue;
-        }
-        let file = sdk.join(path);
-        create_parent(&file)?;
-        fs::write(&file, text).map_err(|error| file_error("write", &file, &error))?;
-        written += 1;
+/// Moves `directories` of the project `root` to a new directory in its `target/`, and returns that directory.
+/// They are copied, because `target/` may be on another file system.
+fn move_to_target(root: &Path, directories: &[PathBuf]) -> Result<Option<PathBuf>> {
+    if directories.is_empty() {
+        return Ok(None);
     }
-    Ok(written)
-}
-
-/// Deletes the files that the new library no longer has. Returns their number.
-///
-/// Call this after [`write_new_files`]. A file of `outdated` that is still not current by then is such a leftover.
-fn delete_leftovers(sdk: &Path, outdated: &[PathBuf], new_files: &NewFiles) -> Result<usize> {
-    let mut deleted = 0;
-    for path in outdated {
-        if is_current(sdk, path, new_files) {
-            continue;
-        }
-        let file = sdk.join(path);
-        fs::remove_file(&file).map_err(|error| file_error("delete", &file, &error))?;
-        deleted += 1;
-    }
-    Ok(deleted)
-}
-
-/// Finds the language and the release of the library in `sdk`. Fails if that directory is not a library of Quorate.
-fn identify(sdk: &Path) -> Result<InstalledLibrary> {
-    let has = |file| sdk.join(file).is_file();
-    if has("guest-sdk/Cargo.toml") {
-        let release = rust_release(sdk).unwrap_or(FIRST_RUST);
-        Ok(InstalledLibrary { language: Language::Rust, release })
-    } else if has("start.ts") && has("host.d.ts") {
-        let release = typescript_release(sdk).unwrap_or(FIRST_TYPESCRIPT);
-        Ok(InstalledLibrary { language: Language::Ts, release })
-    } else {
-        let text = format!("there is no library of Quorate in {}", sdk.display());
-        Err(CliError::new(ErrorKind::Usage, Slug::NoModuleCrate, text)
-            .hint("use the directory in which `quorate new` has created sdk/"))
-    }
-}
-
-/// Reads `workspace.package.version` from the library's manifest.
-fn rust_release(sdk: &Path) -> Option<Version> {
-    let manifest: toml::Table = fs::read_to_string(sdk.join("Cargo.toml")).ok()?.parse().ok()?;
-    let version = manifest.get("workspace")?.get("package")?.get("version")?;
-    version.as_str()?.parse().ok()
-}
-
-/// Reads the line `export const VERSION = "0.1.3";` of the library.
-fn typescript_release(sdk: &Path) -> Option<Version> {
-    let source = fs::read_to_string(sdk.join("version.ts")).ok()?;
-    source.lines().find_map(|line| {
-        let value = line.strip_prefix("export const VERSION =")?;
-        let between_quotes = value.split('"').nth(1)?;
-        between_quotes.parse().ok()
-    })
-}
-
-/// Lists the files below `sdk`, relative to it. Leaves out those of other tools.
-fn list_files(sdk: &Path) -> Result<Vec<PathBuf>> {
-    let is_own = |entry: &DirEntry| {
-        let name = entry.file_name();
-        name != "target" && name != "node_modules" && !name.as_encoded_bytes().starts_with(b".")
-    };
-    let mut files = Vec::new();
-    for entry in WalkDir::new(sdk).min_depth(1).into_iter().filter_entry(is_own) {
-        let entry = entry.map_err(|error| file_error("list", sdk, &error.into()))?;
-        if !entry.file_type().is_dir() {
-            files.push(entry.path().strip_prefix(sdk).expect("the walk begins there").to_owned());
-        }
-    }
-    Ok(files)
-}
-
-/// Copies files of the library to a new directory in `target/`. Returns that directory.
-fn back_up(project: &Path, files: &[PathBuf]) -> Result<PathBuf> {
-    let target = project.join("target");
+    let target = root.join("target");
     let created = fs::create_dir_all(&target)
         .and_then(|()| tempfile::Builder::new().prefix("old-sdk-").tempdir_in(&target));
     let backup = created.map_err(|error| file_error("create", &target, &error))?.keep();
-    for file in files {
-        let from = project.join("sdk").join(file);
-        let to = backup.join(file);
-        create_parent(&to)?;
-        fs::copy(&from, to).map_err(|error| file_error("copy", &from, &error))?;
+    for directory in directories {
+        let copy = backup.join(directory.strip_prefix(root).expect("it is in the project"));
+        copy_sources(directory, &copy).map_err(|error| file_error("copy", directory, &error))?;
+        fs::remove_dir_all(directory).map_err(|error| file_error("delete", directory, &error))?;
     }
-    Ok(backup)
+    Ok(Some(backup))
 }
 
-fn create_parent(file: &Path) -> Result<()> {
-    let parent = file.parent().unwrap_or(file);
-    fs::create_dir_all(parent).map_err(|error| file_error("create", parent, &error))
+fn copy_sources(from: &Path, to: &Path) -> io::Result<()> {
+    let is_source =
+        |entry: &DirEntry| entry.file_name() != "target" && entry.file_name() != "node_modules";
+    for entry in WalkDir::new(from).into_iter().filter_entry(is_source) {
+        let entry = entry?;
+        let copy = to.join(entry.path().strip_prefix(from).expect("the walk begins there"));
+        if entry.path().is_dir() {
+            fs::create_dir_all(copy)?;
+        } else {
+            fs::copy(entry.path(), copy)?;
+        }
+    }
+    Ok(())
 }

@@ -1,11 +1,14 @@
 //! The files of a new project in TypeScript. The templates are the directories of `guest-sdk/typescript/templates/`.
 //!
-//! The build script embeds them in `TYPESCRIPT`, as pairs of a path and a text. The paths begin with `templates/`, or
-//! with `sdk/` for the library. `TEMPLATES` has the templates in Rust.
+//! The build script embeds them in `TYPESCRIPT`, as pairs of a path and a text. The paths begin with `templates/`.
+//! `TEMPLATES` has the templates in Rust.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
-use super::{TEMPLATES, TYPESCRIPT};
+use super::{TEMPLATES, TYPESCRIPT, write_files};
+use crate::error::Result;
+use crate::sdk::{self, Edits};
 
 /// The directory with the files that all templates share.
 const COMMON: &str = "common";
@@ -16,14 +19,17 @@ pub(super) fn templates() -> BTreeSet<&'static str> {
     directories.filter(|directory| *directory != COMMON).collect()
 }
 
-/// Returns the text of each file, by its path in the project.
+pub(super) fn create(dir: &Path, template: &str, name: &str) -> Result<()> {
+    let mut edits = Edits::default();
+    write_files(dir, &files(template, name), &mut edits)?;
+    sdk::typescript::install(dir, &mut edits)?;
+    edits.keep();
+    Ok(())
+}
+
+/// Returns the text of each file of the template, by its path in the project.
 pub(super) fn files(template: &str, name: &str) -> BTreeMap<String, String> {
     let mut files = BTreeMap::new();
-    for (path, text) in TYPESCRIPT {
-        if path.starts_with("sdk/") {
-            files.insert((*path).to_owned(), (*text).to_owned());
-        }
-    }
     files.insert(".gitattributes".to_owned(), super::GITATTRIBUTES.to_owned());
     // A web page does not depend on the language of its module, so it is taken from the template in Rust.
     if let Some(in_rust) = TEMPLATES.iter().find(|in_rust| in_rust.name == template) {
@@ -53,9 +59,7 @@ mod tests {
         assert!(templates().contains("counter"));
         for template in templates() {
             let files = files(template, "my-own");
-            for path in
-                [".gitattributes", ".gitignore", "tsconfig.json", "src/module.ts", "sdk/host.d.ts"]
-            {
+            for path in [".gitattributes", ".gitignore", "tsconfig.json", "src/module.ts"] {
                 assert!(files.contains_key(path), "{template} has no {path}");
             }
             assert!(files.keys().any(|path| path.ends_with(".test.ts")), "{template}");

@@ -10,7 +10,7 @@ use std::process::{Command, Output, Stdio};
 
 use quorate_tests::free_ports;
 
-use super::{CrateDir, KEEP_SDK, succeeded, target_dir};
+use super::{CrateDir, succeeded, target_dir};
 
 pub(super) const TUTORIAL: &str = include_str!("../../../../docs/start/rust.md");
 const QUICKSTART: &str = include_str!("../../../../docs/start/quickstart.md");
@@ -78,9 +78,8 @@ fn script(document: &str) -> String {
     script
 }
 
-/// Adds two lines after each `quorate new`, which keep cargo from compiling the SDK again. The first links the crate's
-/// `target` to the directory that all tests share. The second gives the crate's new copy of the SDK a fixed
-/// modification time, so that cargo considers it unchanged.
+/// Adds a line after each `quorate new`, which keeps cargo from compiling the SDK again. That line links the crate's
+/// `target` to the directory that all tests share.
 fn with_shared_builds(steps: &str) -> String {
     let mut script = String::new();
     for line in steps.lines() {
@@ -88,7 +87,6 @@ fn with_shared_builds(steps: &str) -> String {
         if let Some(arguments) = line.strip_prefix("quorate new ") {
             let name = arguments.split(' ').next().unwrap();
             script += &format!("ln -s \"$SHARED\" {name}/target\n");
-            script += &format!("sh -c '{KEEP_SDK}' sh {name}\n");
         }
     }
     script

@@ -47,12 +47,6 @@ fn built_module_has_the_checks_of_its_tests() {
         quorate(&dir.folder, &["module", "build", "--offline"])
     };
 
-    // Projects of release 0.1.3 lack this line in their manifest. Remove it, because the build must turn the checks on
-    // by itself.
-    let manifest = dir.folder.join("Cargo.toml");
-    let older = fs::read_to_string(&manifest).unwrap().replace("overflow-checks = true\n", "");
-    fs::write(manifest, older).unwrap();
-
     // Each mistake fails its command, and leaves no data. A correct command works.
     succeeded("quorate module build", &build(SOURCE));
     let code = fs::read(target_dir().join(format!("{CRATE}.wasm"))).unwrap();

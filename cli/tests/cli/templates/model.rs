@@ -19,7 +19,7 @@ const MODULE: &str = include_str!("../../../../guest-sdk/tests/collections/model
 /// unless `quorate-guest` turns that feature on.
 const DEPENDENCIES: &str = r#"[dependencies]
 postcard = { version = "1", default-features = false, features = ["alloc"] }
-quorate-guest = { path = "sdk/guest-sdk", features = ["bytes", "chrono", "decimal"] }
+quorate-guest = { version = "*", registry = "quorate", features = ["bytes", "chrono", "decimal"] }
 serde = { version = "1", features = ["derive"] }
 serde_json = "1"
 

@@ -71,7 +71,7 @@ pub(crate) fn freeze_typescript(release: &Release) -> Result<()> {
         output(npm.args(packages).current_dir(directory))
     };
 
-    // Start from the template, which has a copy of the library, and put our module and its test into it.
+    // Start from the template, which has the package of the library, and put our module and its test into it.
     quorate(directory.path(), "new depot --language ts")?;
     fs::remove_dir_all(project.join("tests"))?;
     copy_directory(&input("project"), &project)?;

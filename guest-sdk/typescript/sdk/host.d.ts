@@ -1,4 +1,4 @@
-// The functions that the runtime (QuickJS and the C code in src/) gives to the library (../sdk/). They follow
+// The functions that the runtime (QuickJS and the C code in ../runtime/src/) gives to the library. They follow
 // docs/internals/module-abi.md.
 //
 // A node calls a module with an *input*. It begins with a *header*, which has the time, the log position, a random
