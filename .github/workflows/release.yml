@@ -1,5 +1,5 @@
 # Builds all packages of a tag, tries each on its own system, and attaches them to a draft of a release on GitHub.
-# The draft waits until the tagged commit has passed CI. Nothing goes to a registry.
+# The draft waits until the tagged commit has passed CI, and no dependency has an advisory. Nothing goes to a registry.
 name: Release
 
 on:
@@ -16,6 +16,9 @@ defaults:
 jobs:
   ci:
     uses: ./.github/workflows/ci.yml
+
+  advisories:
+    uses: ./.github/workflows/advisories.yml
 
   build:
     strategy:
@@ -128,7 +131,7 @@ jobs:
           done
 
   draft:
-    needs: [ci, try-linux, try-macos]
+    needs: [ci, advisories, try-linux, try-macos]
     runs-on: ubuntu-24.04
     permissions:
       contents: write
