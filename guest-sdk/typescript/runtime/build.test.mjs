@@ -93,7 +93,7 @@ test("module gets only the globals that it uses, also through a package", () => 
   });
   // The package has got TextEncoder. The build cannot see into `eval`, so the other two globals are missing.
   assert.match(text, /^2\nundefinedundefined$/m);
-  assert.match(built.main.largest, /^the largest inputs are sdk\/ \(\d+ KiB\), <runtime>:vendor\/text.js/);
+  assert.match(built.main.largest, /^the largest inputs are quorate \(\d+ KiB\), <runtime>:vendor\/text.js/);
 });
 
 test("package has a fixed time and seed while it loads, but not for the author's top-level code", () => {
