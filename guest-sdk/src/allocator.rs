@@ -8,9 +8,11 @@
 #![expect(unsafe_code, reason = "an allocator hands out raw memory")]
 
 use std::alloc::{GlobalAlloc, Layout};
-use std::arch::wasm32::{memory_grow, memory_size};
 use std::cell::Cell;
 use std::ptr;
+
+#[cfg(test)]
+mod tests;
 
 const PAGE_BYTES: usize = 64 << 10;
 /// Size and alignment of the smallest blocks.
@@ -18,20 +20,64 @@ const BLOCK_BYTES_MIN: usize = 16;
 /// Maximum alignment. No common type needs more.
 const ALIGN_MAX: usize = 64;
 
-#[global_allocator]
-static ALLOCATOR: Allocator =
-    Allocator { free: [const { Cell::new(ptr::null_mut()) }; 32], end: Cell::new(0) };
+/// The memory from which blocks are cut. A test supplies its own.
+trait Pages {
+    /// Returns the address behind the stack and the static data.
+    fn heap_base(&self) -> usize;
+    /// Returns the number of pages from the address 0 on.
+    fn count(&self) -> usize;
+    /// Returns false if the memory cannot grow by this number of pages.
+    fn grow(&self, pages: usize) -> bool;
+}
 
-struct Allocator {
+#[cfg(target_arch = "wasm32")]
+pub(crate) use wasm::erase_free_blocks;
+
+#[cfg(target_arch = "wasm32")]
+mod wasm {
+    use std::arch::wasm32::{memory_grow, memory_size};
+
+    use super::{Allocator, Pages};
+
+    #[global_allocator]
+    static ALLOCATOR: Allocator<ModuleMemory> = Allocator::new(ModuleMemory);
+
+    // SAFETY: a module has only one thread.
+    unsafe impl Sync for Allocator<ModuleMemory> {}
+
+    struct ModuleMemory;
+
+    impl Pages for ModuleMemory {
+        fn heap_base(&self) -> usize {
+            unsafe extern "C" {
+                /// The linker defines this symbol.
+                static __heap_base: u8;
+            }
+            (&raw const __heap_base).addr()
+        }
+
+        fn count(&self) -> usize {
+            memory_size(0)
+        }
+
+        fn grow(&self, pages: usize) -> bool {
+            memory_grow(0, pages) != usize::MAX
+        }
+    }
+
+    pub(crate) fn erase_free_blocks() {
+        ALLOCATOR.erase_free_blocks();
+    }
+}
+
+struct Allocator<P> {
     /// First free block of each size; the index is the binary logarithm. A free block begins with the
     /// address of the next one.
     free: [Cell<*mut u8>; 32],
     /// End of the blocks. 0 before the first allocation.
     end: Cell<usize>,
+    pages: P,
 }
-
-// SAFETY: a module has only one thread.
-unsafe impl Sync for Allocator {}
 
 /// Returns the binary logarithm of the size of a block for `layout`.
 fn size_class(layout: Layout) -> usize {
@@ -40,37 +86,37 @@ fn size_class(layout: Layout) -> usize {
     (usize::BITS - last.leading_zeros()) as usize
 }
 
-/// Fills the free blocks with zeros, and never uses them again. A saved memory takes no room for zeros.
-pub(crate) fn erase_free_blocks() {
-    for (class, list) in ALLOCATOR.free.iter().enumerate() {
-        let mut block = list.replace(ptr::null_mut());
-        while !block.is_null() {
-            // SAFETY: a free block has the size of its class, and begins with the address of the next one.
-            unsafe {
-                let next = block.cast::<*mut u8>().read();
-                block.write_bytes(0, 1 << class);
-                block = next;
+impl<P: Pages> Allocator<P> {
+    const fn new(pages: P) -> Self {
+        Self { free: [const { Cell::new(ptr::null_mut()) }; 32], end: Cell::new(0), pages }
+    }
+
+    /// Fills the free blocks with zeros, and never uses them again. A saved memory takes no room for zeros.
+    fn erase_free_blocks(&self) {
+        for (class, list) in self.free.iter().enumerate() {
+            let mut block = list.replace(ptr::null_mut());
+            while !block.is_null() {
+                // SAFETY: a free block has the size of its class, and begins with the address of the next one.
+                unsafe {
+                    let next = block.cast::<*mut u8>().read();
+                    block.write_bytes(0, 1 << class);
+                    block = next;
+                }
             }
         }
     }
-}
 
-impl Allocator {
     /// Returns a block that was never used, or null if there is no more memory.
     #[inline(never)]
     fn add_block(&self, size: usize) -> *mut u8 {
-        unsafe extern "C" {
-            /// The linker puts this behind the stack and the static data.
-            static __heap_base: u8;
-        }
-        let begin = self.end.get().max((&raw const __heap_base).addr());
+        let begin = self.end.get().max(self.pages.heap_base());
         let mask = size.min(ALIGN_MAX).wrapping_sub(1);
         let begin = begin.wrapping_add(mask) & !mask;
         let Some(end) = begin.checked_add(size) else {
             return ptr::null_mut();
         };
-        let missing = end.saturating_sub(memory_size(0).saturating_mul(PAGE_BYTES));
-        if missing > 0 && memory_grow(0, missing.div_ceil(PAGE_BYTES)) == usize::MAX {
+        let missing = end.saturating_sub(self.pages.count().saturating_mul(PAGE_BYTES));
+        if missing > 0 && !self.pages.grow(missing.div_ceil(PAGE_BYTES)) {
             return ptr::null_mut();
         }
         self.end.set(end);
@@ -79,7 +125,7 @@ impl Allocator {
 }
 
 // SAFETY: a block is either in use or in one list, and blocks do not overlap.
-unsafe impl GlobalAlloc for Allocator {
+unsafe impl<P: Pages> GlobalAlloc for Allocator<P> {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         let class = size_class(layout);
         if class >= self.free.len() || layout.align() > ALIGN_MAX {

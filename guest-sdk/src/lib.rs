@@ -62,7 +62,7 @@
 
 #![deny(missing_docs)]
 
-#[cfg(target_arch = "wasm32")]
+#[cfg(any(target_arch = "wasm32", test))]
 mod allocator;
 mod calendar;
 mod codec;
