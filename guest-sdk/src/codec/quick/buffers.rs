@@ -9,6 +9,14 @@ use super::words::{
     ZERO_DIGITS, bytes_before, mark_escaped, mark_not_digit, mark_not_plain, short_word,
 };
 
+/// Asserts a condition on which unsafe code relies. Only the tests of this crate check it, so a module pays no fuel.
+macro_rules! test_assert {
+    ($condition:expr) => {
+        #[cfg(test)]
+        assert!($condition);
+    };
+}
+
 /// The number of zero bytes after an [`Input`]. No token has a zero, so each search ends there without a bounds check.
 pub(crate) const PADDING: usize = 32;
 
@@ -44,8 +52,15 @@ impl<'a> Input<'a> {
         Self { is_utf8: true, ..Self::of_bytes(unsafe { json.as_mut_vec() }) }
     }
 
+    #[cfg(test)]
+    fn holds_invariant(&self) -> bool {
+        // SAFETY: `of_bytes` has written the padding, and `end` never moves.
+        self.at <= self.end && unsafe { self.end.cast::<[u8; PADDING]>().read() } == [0; PADDING]
+    }
+
     #[inline(always)]
     pub(super) fn rest(&self) -> &'a [u8] {
+        test_assert!(self.holds_invariant());
         // SAFETY: by the invariant.
         unsafe { std::slice::from_raw_parts(self.at, self.end.offset_from_unsigned(self.at)) }
     }
@@ -54,6 +69,7 @@ impl<'a> Input<'a> {
     #[inline(always)]
     pub(super) fn peek<const N: usize>(&self) -> [u8; N] {
         const { assert!(N <= PADDING) };
+        test_assert!(self.holds_invariant());
         // SAFETY: by the invariant.
         unsafe { self.at.cast::<[u8; N]>().read() }
     }
@@ -98,6 +114,7 @@ impl<'a> Input<'a> {
             if *begin.add(length) != b'"' {
                 return None;
             }
+            test_assert!(self.rest()[1..=length].is_ascii());
             self.at = begin.add(length).add(1);
             Some(str::from_utf8_unchecked(std::slice::from_raw_parts(begin, length)))
         }
@@ -111,6 +128,8 @@ impl<'a> Input<'a> {
         // SAFETY: the string begins at `begin`, and at least the padding follows it. Each block gets the whole string.
         unsafe {
             let copy = |capacity: usize| {
+                test_assert!(length <= capacity);
+                test_assert!(begin.wrapping_add(capacity) <= self.end.wrapping_add(PADDING));
                 let block = alloc(Layout::from_size_align_unchecked(capacity, 1));
                 if block.is_null() {
                     return None;
@@ -129,6 +148,7 @@ impl<'a> Input<'a> {
     /// Inside a string, takes the text before the next quote, backslash or control character. `None` if it is not UTF-8.
     #[inline]
     pub(super) fn take_unescaped(&mut self) -> Option<&'a str> {
+        test_assert!(self.holds_invariant());
         // SAFETY: by the invariant.
         let mut length = unsafe { first_marked(self.at, mark_not_plain) };
         if self.rest().get(length).is_some_and(|byte| !byte.is_ascii()) {
@@ -141,6 +161,7 @@ impl<'a> Input<'a> {
                 return None;
             }
         }
+        test_assert!(str::from_utf8(&self.rest()[..length]).is_ok());
         // SAFETY: the bytes are ASCII, followed by valid UTF-8.
         Some(unsafe { str::from_utf8_unchecked(self.take_bytes(length)?) })
     }
@@ -152,6 +173,7 @@ impl<'a> Input<'a> {
 /// `begin` is a position in an [`Input`], and `mark` marks a zero.
 #[inline(always)]
 unsafe fn first_marked(begin: *const u8, mark: impl Fn(u64) -> u64) -> usize {
+    test_assert!(mark(0) != 0);
     let mut offset = 0_usize;
     loop {
         for step in [0, 8, 16, 24] {
@@ -195,11 +217,14 @@ pub(super) fn push_unescaped(output: &mut String, before: &str, text: &str, afte
         begin.copy_from_nonoverlapping(before.as_ptr(), before.len());
         let inside = begin.add(before.len());
         let copy = |word: u64, offset: usize| {
+            test_assert!(output.len() + before.len() + offset + 8 <= output.capacity());
             inside.add(offset).cast::<[u8; 8]>().write(word.to_le_bytes());
             mark_escaped(word)
         };
-        let word_at =
-            |offset: usize| u64::from_le_bytes(text.as_ptr().add(offset).cast::<[u8; 8]>().read());
+        let word_at = |offset: usize| {
+            test_assert!(offset + 8 <= text.len());
+            u64::from_le_bytes(text.as_ptr().add(offset).cast::<[u8; 8]>().read())
+        };
         let appended = match text.len().checked_sub(8) {
             // The first zero after a short text is marked.
             None => bytes_before(copy(short_word(text.as_bytes()), 0)),
@@ -213,6 +238,7 @@ pub(super) fn push_unescaped(output: &mut String, before: &str, text: &str, afte
                 offset.wrapping_add(bytes_before(copy(word_at(offset), offset)))
             }
         };
+        test_assert!(text.is_char_boundary(appended));
         let mut length = output.len().wrapping_add(before.len()).wrapping_add(appended);
         if appended == text.len() {
             inside.add(appended).copy_from_nonoverlapping(after.as_ptr(), after.len());

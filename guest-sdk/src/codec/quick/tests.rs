@@ -413,6 +413,22 @@ fn random_types_have_the_bytes_and_the_values_of_serde_json() {
     assert!(damaged_but_read > cases / 2, "the damage is too heavy to compare values");
 }
 
+/// Runs the comparison above under Valgrind, which finds each access beyond a block and each use of unwritten bytes.
+#[test]
+#[ignore = "tools"]
+fn random_types_touch_only_their_own_memory() {
+    let output = std::process::Command::new("valgrind")
+        .args(["--quiet", "--error-exitcode=1", "--partial-loads-ok=no"])
+        .arg(std::env::current_exe().unwrap())
+        .arg("random_types_have_the_bytes_and_the_values_of_serde_json")
+        .env("QUORATE_CASES", "1000")
+        .output()
+        .expect("valgrind is installed");
+    let report = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{report}{}", String::from_utf8_lossy(&output.stderr));
+    assert!(report.contains(" 1 passed"), "{report}");
+}
+
 #[test]
 fn numbers_and_texts_have_the_bytes_of_serde_json_and_read_back() {
     #[track_caller]
