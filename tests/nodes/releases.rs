@@ -3,6 +3,7 @@
 //! A *level* is a version of the behaviour that all nodes share. A cluster raises it once all its nodes support the
 //! next one.
 
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -12,7 +13,12 @@ use quorate_core::query;
 use quorate_core::records::FeatureLevels;
 use quorate_protocol::v2::{ClientMessage, ServerMessage};
 use quorate_raft::ProposeError;
+use quorate_runtime::drive::Driver;
+use quorate_storage::file_disk::FileDisk;
 use quorate_storage::memory_disk::MemoryDisk;
+use quorate_storage::state::{self, StateStore};
+use quorate_storage::{NoLog, log};
+use quorate_tests::release;
 
 use crate::memory::{Cluster, ModuleFaults, nonce, wait_until};
 
@@ -78,4 +84,40 @@ async fn client_of_ed451dc_continues_its_session() {
     client.send_frame(frame).await;
     let answer = client.next().await;
     assert!(matches!(answer, ServerMessage::SessionContinued { .. }), "{answer:?}");
+}
+
+fn files_in(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path())
+}
+
+/// Validates the state in each data directory of an archive. Returns the number of these directories.
+async fn validate_data_directories(archive: &Path) -> usize {
+    let unpacked = tempfile::tempdir().unwrap();
+    release::unpack(archive, unpacked.path()).unwrap();
+    let mut count = 0;
+    for directory in files_in(unpacked.path()).filter(|path| path.join(state::FILE).exists()) {
+        let disk = Arc::new(FileDisk::open(&directory).unwrap());
+        let identity = log::identity(&*disk).unwrap().unwrap();
+        let driver = Driver::simulation(1, 0);
+        let options = state::Options::default();
+        let state = StateStore::open(disk, driver, Arc::new(NoLog), identity, options).unwrap();
+        assert_eq!(quorate_core::validate(&*state.view()), Ok(()), "{archive:?}, {directory:?}");
+        state.close().await;
+        count += 1;
+    }
+    count
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "tools"]
+async fn records_of_every_release_fit_together() {
+    for version in release::versions() {
+        let mut directories = 0;
+        for file in files_in(&release::directory(&version)) {
+            if file.extension().is_some_and(|extension| extension == "xz") {
+                directories += validate_data_directories(&file).await;
+            }
+        }
+        assert!(directories > 0, "{version} has no data directory");
+    }
 }

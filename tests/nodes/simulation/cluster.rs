@@ -17,6 +17,7 @@
 mod seats;
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
@@ -345,11 +346,16 @@ impl Cluster {
         }
     }
 
-    /// Slows the disks of all running nodes down, until the nodes end.
-    pub fn slow_disks(&self, sync_max: Duration) {
+    /// Sets the time of a sync on the disks of all running nodes, until the nodes end.
+    pub fn set_sync_time(&self, sync: RangeInclusive<Duration>) {
         for (_, host) in self.hosts() {
-            host.driver.slow_disk(Duration::ZERO..=sync_max);
+            host.driver.slow_disk(sync.clone());
         }
+    }
+
+    /// Returns how often the running nodes have given way as stalled leaders.
+    pub fn times_given_way(&self) -> u64 {
+        self.hosts().map(|(_, host)| host.metrics.gave_way.get()).sum()
     }
 
     /// Ends a node at once, and writes `event` to the trace. For each write that was not synced, `choose` says 0 to

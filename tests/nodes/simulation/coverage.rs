@@ -16,7 +16,7 @@ pub struct Coverage(BTreeMap<String, u64>);
 ///
 /// A *seat* is a position in the cluster. A node that is *wiped* loses its disk, and a *successor* with a new id then
 /// takes its seat. A *gathered* command is sent in one HTTP request together with another call.
-const REQUIRED: [(&str, u64); 63] = [
+const REQUIRED: [(&str, u64); 68] = [
     ("answered: add", 1_000),
     ("answered: broadcast", 500),
     ("answered: fail", 100),
@@ -29,6 +29,7 @@ const REQUIRED: [(&str, u64); 63] = [
     ("burst of commands", 100),
     ("command sent again", 200),
     ("crash in the transfer of a snapshot", 5),
+    ("election with steadily slow disks", 3),
     ("first start in a seat interrupted", 5),
     ("follower needs a snapshot", 40),
     ("follower refuses entries: apply is behind", 10),
@@ -49,6 +50,7 @@ const REQUIRED: [(&str, u64); 63] = [
     ("http: stream continued", 200),
     ("memtables at their limit", 1),
     ("ill leader gave way", 50),
+    ("large answer received", 500),
     ("leader elected", 500),
     ("leader removed", 5),
     ("live: event", 10_000),
@@ -70,6 +72,9 @@ const REQUIRED: [(&str, u64); 63] = [
     ("revocation confirmed by all nodes", 2),
     ("seat taken", 50),
     ("seat wiped while others lag", 15),
+    ("served after a pause of all followers", 8),
+    ("served beside large answers", 8),
+    ("served with steadily slow disks", 8),
     ("session continued", 500),
     ("session continued by another process", 50),
     ("session expired", 5),

@@ -11,6 +11,7 @@ mod illness;
 mod members;
 mod partitions;
 mod seats;
+mod strain;
 
 use std::time::Duration;
 
@@ -22,21 +23,23 @@ use tokio::time::Instant;
 use crate::memory::{LinkFaults, Network};
 use crate::simulation::cluster::Cluster;
 use crate::simulation::deployments::VERSIONS;
-use crate::simulation::history::History;
 use crate::simulation::trace::{Party, Trace};
-use crate::simulation::workload::CLIENTS;
+use crate::simulation::workload::{CLIENTS, WorkerContext};
 use access::Revocation;
 use members::Change;
 use partitions::Shape;
 use seats::{WIPES, Wipe};
+use strain::Strain;
 
 /// Injects faults into a cluster, one after the other.
 pub struct Faults {
     random: ChaCha12Rng,
     network: Network,
     trace: Trace,
-    /// The clients' calls and answers so far. Some faults strike right after an answer.
-    history: History,
+    /// Some faults strike right after a client's answer, and some have clients of their own.
+    context: WorkerContext,
+    /// Number of patient clients so far.
+    patient_clients: u64,
 }
 
 /// Every run has these faults. Its other faults are drawn from [`RANDOM`].
@@ -83,6 +86,7 @@ enum Fault {
     LosePowerAfterFlush,
     SlowDisks,
     SlowApply,
+    Strain(Strain),
     Pause,
     /// All nodes except one are paused, as by SIGSTOP.
     PauseMajority,
@@ -125,7 +129,7 @@ impl Fault {
 }
 
 /// Random faults. A fault that is listed twice is twice as likely.
-const RANDOM: [Fault; 71] = [
+const RANDOM: [Fault; 77] = [
     Fault::Partition(Shape::LeaderInMinority),
     Fault::Partition(Shape::LeaderInMajority),
     Fault::Partition(Shape::EachAlone),
@@ -170,6 +174,12 @@ const RANDOM: [Fault; 71] = [
     Fault::LosePowerAfterFlush,
     Fault::SlowDisks,
     Fault::SlowApply,
+    Fault::Strain(Strain::SteadilySlowDisks),
+    Fault::Strain(Strain::SteadilySlowDisks),
+    Fault::Strain(Strain::PausedFollowers),
+    Fault::Strain(Strain::PausedFollowers),
+    Fault::Strain(Strain::LargeAnswers),
+    Fault::Strain(Strain::LargeAnswers),
     Fault::Pause,
     Fault::Pause,
     Fault::PauseMajority,
@@ -214,8 +224,10 @@ fn name(fault: Fault) -> String {
 }
 
 impl Faults {
-    pub fn new(random: ChaCha12Rng, network: Network, trace: Trace, history: History) -> Self {
-        Self { random, network, trace, history }
+    pub fn new(random: ChaCha12Rng, context: WorkerContext) -> Self {
+        let network = context.network.clone();
+        let trace = context.trace.clone();
+        Self { random, network, trace, context, patient_clients: 0 }
     }
 
     /// Returns the faults of a run, in their order.
@@ -301,10 +313,11 @@ impl Faults {
             Fault::BreakConnections => self.break_connections(cluster).await,
             Fault::RefuseConnections => self.refuse_connections(cluster).await,
             Fault::SlowDisks => {
-                cluster.slow_disks(SLOW_SYNC_MAX);
+                cluster.set_sync_time(Duration::ZERO..=SLOW_SYNC_MAX);
                 self.wait(1_000, 5_000).await;
             }
             Fault::SlowApply => self.slow_apply(cluster).await,
+            Fault::Strain(strain) => Box::pin(self.strain(strain, cluster)).await,
             Fault::Pause => self.pause_one(cluster).await,
             Fault::PauseMajority => self.pause_majority(cluster).await,
             Fault::FallBehind => self.fall_behind(cluster).await,
@@ -386,7 +399,7 @@ impl Faults {
     /// Slows the disks down, and cuts all power right after an acknowledgement. A command that was acknowledged before
     /// it was durable would be lost.
     async fn lose_power_everywhere(&mut self, cluster: &mut Cluster) {
-        cluster.slow_disks(SLOW_SYNC_MAX);
+        cluster.set_sync_time(Duration::ZERO..=SLOW_SYNC_MAX);
         self.wait(500, 1_500).await;
         self.wait_for_acknowledgement().await;
         for node in cluster.ids() {
@@ -399,7 +412,7 @@ impl Faults {
     async fn lose_power_at_vote(&mut self, cluster: &mut Cluster) {
         // Another fault may have left no majority for an election.
         self.heal(cluster).await;
-        cluster.slow_disks(SLOW_SYNC_MAX);
+        cluster.set_sync_time(Duration::ZERO..=SLOW_SYNC_MAX);
         let mut granted = self.network.votes_granted();
         granted.mark_unchanged();
         let node = self.leader_or_any(cluster);
@@ -417,7 +430,7 @@ impl Faults {
     /// Cuts the power of a node with a slow disk right after a flush of the state. The log must be
     /// durable up to the flushed entry.
     async fn lose_power_after_flush(&mut self, cluster: &mut Cluster) {
-        cluster.slow_disks(SLOW_SYNC_MAX);
+        cluster.set_sync_time(Duration::ZERO..=SLOW_SYNC_MAX);
         self.wait(500, 1_000).await;
         let node = self.node(cluster);
         let before = cluster.durable_applied(node);
@@ -617,9 +630,9 @@ impl Faults {
 
     /// Waits until a client gets its next answer to a command, for at most 2 s.
     async fn wait_for_acknowledgement(&self) {
-        let before = self.history.answered();
+        let before = self.context.history.answered();
         for _ in 0..2_000 {
-            if self.history.answered() > before {
+            if self.context.history.answered() > before {
                 return;
             }
             tokio::time::sleep(Duration::from_millis(1)).await;

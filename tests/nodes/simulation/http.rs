@@ -16,12 +16,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_http::SimulatedApi;
+use serde_json::Value;
 use tokio::sync::watch;
 
+use crate::memory::start::ANSWER_TIME;
 use crate::memory::{Host, Network};
 use crate::simulation::client_socket::ClientTransport;
 use crate::simulation::trace::{Party, Trace};
 pub use caller::Caller;
+use connection::Request;
 pub use subscriber::Subscriber;
 pub use watcher::Watcher;
 
@@ -56,4 +59,11 @@ impl NodeApi {
         self.stop.send_replace(true);
         tokio::time::sleep(STOP_TIME).await;
     }
+}
+
+/// Sends one query to a node. Returns `None` if it fails.
+pub async fn query(network: &Network, client: Party, node: u64, query: &[u8]) -> Option<Value> {
+    let request = Request { path: "/v1/query".into(), headers: Vec::new(), body: query.to_vec() };
+    let mut response = request.send(network, client, node, ANSWER_TIME * 2).await.ok()?;
+    if response.status == 200 { response.json().await.ok() } else { None }
 }

@@ -11,6 +11,8 @@
 //! | `leader_completeness` | a leader has all entries that were committed in earlier terms | 5.4 |
 //! | `committed` | all nodes commit the same entry at an index | 5.4.2 |
 //! | `state_safety` | all nodes have the same state at an index | 5.4.3 |
+//! | | the records of each state fit together (`quorate_core::validate`) | |
+//! | `log_positions` | a node purges, flushes, applies and commits each entry in the right order | |
 //! | `memberships` | all nodes get the same membership from an entry | 6 |
 //! | | an id is never used with two data directories | |
 //! | | a node that has lost its disk never takes part under its old id | |
@@ -29,7 +31,9 @@ mod committed;
 mod election_safety;
 mod leader_completeness;
 mod log_matching;
+mod log_positions;
 mod memberships;
+mod records_test;
 mod replicated_time;
 mod sessions;
 mod state_safety;
@@ -42,6 +46,7 @@ use std::time::Duration;
 use quorate_client::protocol::SessionId;
 use quorate_core::query;
 use quorate_core::state::Fault;
+use quorate_core::validation::{InvalidState, PacedValidation};
 use quorate_node::RaftGroup;
 use quorate_raft::RaftRole;
 use quorate_raft::{Consensus, Leadership};
@@ -51,6 +56,7 @@ use quorate_storage::log::{LogEntry, LogStore, Vote};
 use quorate_storage::state::StateStore;
 
 use crate::simulation::trace::{Party, Trace};
+use log_positions::LogPositions;
 
 /// Checks the invariants. Clones share the state.
 #[derive(Clone)]
@@ -266,8 +272,10 @@ impl Invariants {
         group: &RaftGroup,
     ) -> impl Future<Output = ()> + Send + 'static {
         let apply_status = group.apply_status().clone();
+        let log = group.log().clone();
         let state = group.state().clone();
         async move {
+            let mut validation = PacedValidation::default();
             let mut applied = apply_status.applied();
             let mut last_checked = 0;
             loop {
@@ -281,6 +289,8 @@ impl Invariants {
                     }
                 }
                 self.check_state(id, &state);
+                self.check_records(id, &state, &mut validation);
+                self.report(LogPositions::of(&log, &state).check(id));
                 if applied.changed().await.is_err() {
                     return;
                 }
@@ -317,6 +327,19 @@ impl Invariants {
             if has_just_ended {
                 let term = state.applied().map_or(0, |position| position.term);
                 self.check_expiry(id, client, session, term);
+            }
+        }
+    }
+
+    /// Checks that the records of a node fit together, if `validation` says that this is due.
+    pub fn check_records(&self, id: u64, state: &StateStore, validation: &mut PacedValidation) {
+        let view = state.view();
+        let index = view.applied_index();
+        match validation.after_entry(&*view, index) {
+            // A read fails on a disk that a fault has broken. `check_failure` judges that.
+            Ok(()) | Err(InvalidState::Unreadable(_)) => {}
+            Err(broken) => {
+                self.trace.violation(format_args!("records: node {id} at entry {index}: {broken}"));
             }
         }
     }
@@ -358,6 +381,7 @@ impl Invariants {
                 return;
             };
             self.check_log(id, &entries, bounds.first, committed);
+            self.report(LogPositions::of(&log, &state).check(id));
             if let Some(committed) = committed {
                 from = committed.index.min(bounds.end);
             }

@@ -10,6 +10,8 @@
 //! - The network splits in many ways, or loses, delays and repeats messages. A firewall makes a node look dead.
 //! - Nodes are killed, pause, or lose power. Then writes without an fsync are lost or torn.
 //! - Disks and modules are slow. One clock is wrong, or all clocks jump by hours or days.
+//! - All disks take the same time of up to 3 s for each sync, all followers are paused, or clients ask for many large
+//!   answers at once.
 //! - Leadership is transferred, nodes restart one after the other, followers need snapshots, and a copy of a node starts.
 //! - Nodes join, leave, replace dead nodes, and move to other addresses. Leaders and new nodes are killed meanwhile.
 //! - A voter loses its disk, and returns as a new node in the same *seat*, which is its stable position in the cluster.
@@ -24,9 +26,11 @@
 //!
 //! - The rules of Raft hold on every node at every moment. `invariants/` has one file for each rule.
 //! - All nodes have the same data at each log entry, and no node id is used with two disks.
+//! - The records of `core` fit together on each node, and its positions in the log are in order.
 //! - Each command takes effect exactly once, and the order of the log explains all answers.
 //! - In the long test, Porcupine finds the history linearizable, without knowing the log (`tools/judge/`).
 //! - While a minority is ill, each command and query of a client succeeds within a minute.
+//! - A client is served with steadily slow disks, and beside large answers. No leader gives way for paused followers.
 //! - Requests from the module to a client arrive in order, and no session expires early.
 //! - Over HTTP, a repeated idempotency key gets the same answer, and a stream misses no event. The field `applied` of
 //!   an error says correctly whether the command took effect.

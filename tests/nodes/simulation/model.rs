@@ -37,6 +37,9 @@ pub enum Query {
     Register(u32),
 }
 
+/// The query with the largest answer: the first 256 executed commands, in about 15 KB.
+pub const FIRST_PAGE: &[u8] = br#"{"executed":0}"#;
+
 impl Action {
     /// Returns the payload of a command. `number` identifies the command within the run.
     pub fn encode(self, number: u64) -> Vec<u8> {

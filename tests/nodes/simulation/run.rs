@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_core::query;
+use quorate_core::validation::PacedValidation;
 use quorate_node::RaftGroup;
 use quorate_tests::judge::Call;
 use tokio::sync::watch;
@@ -111,11 +112,11 @@ async fn run_cluster(seed: u64, trace: Trace) -> Option<Summary> {
     let start_watcher = |node| Watcher::start(context.clone(), WORKERS + 2 + node, node);
     let watchers: Vec<_> = cluster.ids().into_iter().map(start_watcher).collect();
 
-    let mut faults = Faults::new(generator(seed, 3), network, trace.clone(), history.clone());
+    let mut faults = Faults::new(generator(seed, 3), context.clone());
     faults.run(&mut cluster).await;
     // An ill minority leaves a healthy majority only if all voters run.
     wait_for_members(&mut cluster, &trace).await;
-    Box::pin(faults.make_minority_ill(&mut cluster, context.clone())).await;
+    Box::pin(faults.make_minority_ill(&mut cluster)).await;
 
     trace.event("run", "no more faults");
     wait_for_enough_answers(&history, &trace).await;
@@ -126,6 +127,9 @@ async fn run_cluster(seed: u64, trace: Trace) -> Option<Summary> {
     let final_state = read_final_state(context, &trace, &mut workers, subscriber, watchers).await;
     wait_until_equal(&cluster, &invariants, &trace).await;
     wait_for_access_list(&cluster, &trace).await;
+    for (id, group) in cluster.running() {
+        invariants.check_records(id, group.state(), &mut PacedValidation::default());
+    }
 
     let final_state = final_state?;
     cluster.check_deployments(final_state.data_version);

@@ -23,7 +23,7 @@ use crate::simulation::client_socket::ClientTransport;
 use crate::simulation::cluster::SESSION_TIMEOUT;
 use crate::simulation::history::{Execution, FinalState, History, Outcome};
 use crate::simulation::invariants::Invariants;
-use crate::simulation::model::{Action, Query};
+use crate::simulation::model::{Action, FIRST_PAGE, Query};
 use crate::simulation::randomness::generator;
 use crate::simulation::server_requests::ReceivedRequests;
 use crate::simulation::trace::{Party, Trace};
@@ -37,6 +37,8 @@ pub const WORKERS: u64 = 6;
 const READERS: [u64; 2] = [4, 5];
 /// The id of the client that sends little besides keep-alives.
 const IDLE: u64 = 6;
+/// Clients with this id or a higher one are *patient*: their timeouts are long enough for very slow disks.
+pub const PATIENT_CLIENTS: u64 = 200;
 /// Number of registers of the module that the clients use.
 pub const REGISTERS: u32 = 3;
 
@@ -287,6 +289,12 @@ impl Worker {
         }
     }
 
+    /// Sends the query with the largest answer. Returns `None` if it fails.
+    pub async fn first_page(&self) -> Option<Value> {
+        let QueryAnswer { answer, .. } = self.client.query_bytes(FIRST_PAGE.to_vec()).await.ok()?;
+        Some(serde_json::from_slice(&answer).expect("the module answers in JSON"))
+    }
+
     /// Queries the commands that took effect and the timers that fired.
     pub async fn final_state(&mut self) -> Option<FinalState> {
         // The query `layout` returns the state version of the module's data.
@@ -438,11 +446,12 @@ impl Worker {
 
 fn builder(context: &WorkerContext, id: u64, random: &mut ChaCha12Rng) -> ClientBuilder {
     let endpoints = context.network.known_nodes().into_iter().map(client_endpoint);
+    let patience = if id >= PATIENT_CLIENTS { 10 } else { 1 };
     Client::builder(endpoints)
-        .session_timeout(SESSION_TIMEOUT)
-        .request_timeout(Duration::from_secs(1))
-        .attempt_timeout(Duration::from_secs(1))
-        .call_timeout(Duration::from_secs(8))
+        .session_timeout(SESSION_TIMEOUT * patience)
+        .request_timeout(Duration::from_secs(1) * patience)
+        .attempt_timeout(Duration::from_secs(1) * patience)
+        .call_timeout(Duration::from_secs(8) * patience)
         .connect_timeout(Duration::from_secs(60))
         .transport(ClientTransport {
             network: context.network.clone(),

@@ -46,7 +46,7 @@ impl Faults {
                 let node = self.node(cluster);
                 let Some(version) = self.revoke(cluster).await else { return };
                 // Slow disks delay the flush. A node that wrongly confirms before its flush then loses the revocation.
-                cluster.slow_disks(SLOW_SYNC_MAX);
+                cluster.set_sync_time(Duration::ZERO..=SLOW_SYNC_MAX);
                 if confirm(cluster, &[node], version).await {
                     self.trace.count("power lost right after a confirmed revocation");
                 }

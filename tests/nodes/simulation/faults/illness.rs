@@ -10,7 +10,7 @@ use super::Faults;
 use crate::simulation::cluster::Cluster;
 use crate::simulation::model::{Action, Query};
 use crate::simulation::trace::Party;
-use crate::simulation::workload::{Worker, WorkerContext};
+use crate::simulation::workload::Worker;
 
 /// Time for a client to get a command and a query through. The waits of earlier faults, or of a second ill node, can
 /// make a leader patient for over 30 s.
@@ -76,14 +76,11 @@ fn name(illness: Illness) -> String {
 
 impl Faults {
     /// Makes a minority ill, usually with the leader, and checks that the cluster serves. Then restarts the ill nodes.
-    pub async fn make_minority_ill(&mut self, cluster: &mut Cluster, context: WorkerContext) {
-        let Ok(mut client) = Worker::connect(context, PROBING_CLIENT).await else {
+    pub async fn make_minority_ill(&mut self, cluster: &mut Cluster) {
+        let Ok(mut client) = Worker::connect(self.context.clone(), PROBING_CLIENT).await else {
             return self.trace.violation("liveness: a new client gets no session");
         };
-        let gave_way = |cluster: &Cluster| -> u64 {
-            cluster.hosts().map(|(_, host)| host.metrics.gave_way.get()).sum()
-        };
-        let gave_way_before = gave_way(cluster);
+        let gave_way_before = cluster.times_given_way();
         let minority = self.draw_minority(cluster);
         for node in &minority {
             let illness = ILLNESSES[self.below(ILLNESSES.len() as u64) as usize];
@@ -102,7 +99,7 @@ impl Faults {
             }
             self.trace.event(client.name(), format_args!("was served after {:?}", began.elapsed()));
         }
-        if gave_way(cluster) > gave_way_before {
+        if cluster.times_given_way() > gave_way_before {
             self.trace.count("ill leader gave way");
         }
 
