@@ -286,8 +286,7 @@ impl Embedder<'_> {
         let packed = packages::pack_crate(manifest, sources);
         let name = &packed.name;
         format!(
-            "    PackedCrate {{ name: {name:?}, checksum: {:?}, archive: {}, index: {} }},\n",
-            packed.checksum,
+            "    PackedCrate {{ name: {name:?}, archive: {}, index: {} }},\n",
             self.write_packed(&format!("{name}.crate"), &packed.archive),
             self.write_packed(&format!("{name}.index"), &packed.index),
         )

@@ -29,7 +29,6 @@ pub(crate) struct PackedFile {
 
 pub(crate) struct PackedCrate {
     pub(crate) name: String,
-    pub(crate) checksum: String,
     pub(crate) archive: PackedFile,
     pub(crate) index: PackedFile,
 }
@@ -62,7 +61,6 @@ pub(crate) fn pack_crate(mut manifest: Table, mut sources: Sources) -> PackedCra
             bytes: format!("{entry}\n").into_bytes(),
         },
         name,
-        checksum,
     }
 }
 

@@ -3,6 +3,7 @@
 //! The SDK is in no public registry. With its own packages, a project builds offline and on any machine, even without
 //! `quorate`. `cli/build/packages.rs` packs them. `quorate new` and `quorate module update-sdk` write them.
 
+pub(crate) mod cargo_lock;
 mod cargo_workspace;
 mod edits;
 pub(crate) mod rust;
@@ -37,8 +38,6 @@ struct PackedFile {
 #[derive(Debug)]
 struct PackedCrate {
     name: &'static str,
-    /// The SHA-256 of the archive, as in `Cargo.lock`.
-    checksum: &'static str,
     archive: PackedFile,
     index: PackedFile,
 }

@@ -139,12 +139,16 @@ fn create_crate(dir: &Path, template: &Template, name: &str) -> Result<Option<Pa
     };
     let root = workspace.root();
     check_same_release(root)?;
+    let has_own_lock = root.join("Cargo.lock").exists();
     let mut edits = Edits::default();
     let to_root = "../".repeat(dir.components().count() - root.components().count());
     write_files(dir, &crate_files(template, name, &to_root), &mut edits)?;
     complete_workspace(&workspace, &[dir, &dir.join(CLIENT)], &mut edits)?;
     workspace.check()?;
     edits.keep();
+    if has_own_lock {
+        sdk::cargo_lock::update(root);
+    }
     Ok(Some(root.to_owned()))
 }
 

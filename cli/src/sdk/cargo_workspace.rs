@@ -7,7 +7,7 @@ use cargo_metadata::MetadataCommand;
 use glob::{MatchOptions, Pattern};
 
 use super::toml_file::TomlFile;
-use super::{DIRECTORY, Edits, file_error};
+use super::{Edits, file_error};
 use crate::error::{CliError, Result, Slug};
 
 const WORKSPACE: &str = "workspace";
@@ -67,13 +67,15 @@ impl CargoWorkspace {
         manifest.save(edits)
     }
 
-    /// Keeps a pattern such as `members = ["*"]` from taking the directories of the SDK for crates.
-    pub(super) fn exclude_sdk(&self, edits: &mut Edits) -> Result<()> {
+    /// Keeps a pattern such as `members = ["*"]` from taking `directory`, or one above it, for a crate.
+    pub(crate) fn exclude(&self, directory: &Path, edits: &mut Edits) -> Result<()> {
+        let directory = directory.strip_prefix(&self.root).expect("it is below the root");
         let mut manifest = TomlFile::read(&self.root.join(MANIFEST))?;
-        for directory in [DIRECTORY, ".cargo"] {
-            let path = Path::new(directory);
+        for path in
+            directory.ancestors().filter(|path| !self.root.join(path).join(MANIFEST).exists())
+        {
             if is_listed(&manifest, "members", path)? && !is_listed(&manifest, "exclude", path)? {
-                manifest.push(WORKSPACE, "exclude", directory)?;
+                manifest.push(WORKSPACE, "exclude", &path.to_string_lossy())?;
             }
         }
         manifest.save(edits)

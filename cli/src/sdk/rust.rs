@@ -65,7 +65,8 @@ pub(crate) fn add_packages(workspace: &CargoWorkspace, edits: &mut Edits) -> Res
     let files: Vec<_> = CRATES.iter().flat_map(|packed| [&packed.archive, &packed.index]).collect();
     replace_packages(root, &installed, &files, edits)?;
     configure_registry(root, edits)?;
-    workspace.exclude_sdk(edits)
+    workspace.exclude(&root.join(DIRECTORY), edits)?;
+    workspace.exclude(&root.join(".cargo"), edits)
 }
 
 /// Gives a workspace the packages of this program, and makes all of its manifests depend on them.
@@ -79,7 +80,6 @@ pub(crate) fn update(workspace: &CargoWorkspace, edits: &mut Edits) -> Result<Ve
         if manifest.parse().is_ok() {
             depend_on_packages(&mut manifest)?;
             manifest.save(edits)?;
-            unlock_other_packages(&directory.join("Cargo.lock"), edits)?;
         }
     }
     Ok(tree.source_copies)
@@ -228,19 +228,6 @@ fn without_stand_in(
     let mut lines = vec![manifest.line_of(key.span().start), manifest.line_of(path.span().start)];
     lines.dedup();
     lines.into_iter().map(|range| Splice { range, text: String::new() }).collect()
-}
-
-/// Removes the packages that the registry no longer has from a `Cargo.lock`. Cargo adds their successors at the next
-/// build, and keeps the versions of all other crates.
-fn unlock_other_packages(path: &Path, edits: &mut Edits) -> Result<()> {
-    const ENTRY: &str = "[[package]]";
-    let Ok(lock) = fs::read_to_string(path) else { return Ok(()) };
-    let source = format!("source = \"registry+{REGISTRY_INDEX}\"");
-    let is_gone = |entry: &str| {
-        entry.contains(&source) && !CRATES.iter().any(|packed| entry.contains(packed.checksum))
-    };
-    let kept: Vec<&str> = lock.split(ENTRY).filter(|entry| !is_gone(entry)).collect();
-    edits.write(path, kept.join(ENTRY))
 }
 
 #[cfg(test)]

@@ -129,8 +129,8 @@ impl Directory {
     /// Lets cargo resolve the dependencies in `root`. Returns the names of all packages.
     #[track_caller]
     fn resolve(&self, root: &str) -> Vec<String> {
-        let update = ["update", "--workspace", "--offline"];
-        succeed(Command::new(env!("CARGO")).args(update).current_dir(self.path(root)));
+        let tree = ["tree", "--workspace", "--offline", "--depth=0"];
+        succeed(Command::new(env!("CARGO")).args(tree).current_dir(self.path(root)));
         let lock: toml::Table = self.read(&format!("{root}/Cargo.lock")).parse().unwrap();
         let packages = lock["package"].as_array().unwrap().iter();
         packages.map(|package| package["name"].as_str().unwrap().to_owned()).collect()
@@ -200,11 +200,37 @@ fn modules_join_a_workspace_and_share_its_library() {
 }
 
 #[test]
-fn workspace_of_all_directories_does_not_take_the_library_for_a_member() {
+fn locked_crate_is_raised_only_if_the_library_needs_that() {
+    let directory = Directory::workspace("['crates/*']");
+    let version_of = |name: &str| {
+        let lock: toml::Table = directory.read("Cargo.lock").parse().unwrap();
+        let mut packages = lock["package"].as_array().unwrap().iter();
+        let package = packages.find(|package| package["name"].as_str() == Some(name)).unwrap();
+        package["version"].as_str().unwrap().to_owned()
+    };
+    // A dependency of the new member that the lock lacks would let cargo raise all others by itself.
+    directory
+        .write_crate("crates/types", "serde_json = '1'\ntypeid = '1'\nserde = '1'\ntokio = '1'");
+    directory.resolve(".");
+    let kept = version_of("typeid");
+    let current = format!("\"serde_json\"\nversion = \"{}\"", version_of("serde_json"));
+    let outdated =
+        directory.read("Cargo.lock").replace(&current, "\"serde_json\"\nversion = \"1.0.1\"");
+    directory.write("Cargo.lock", &outdated);
+
+    directory.run("new crates/orders --template empty");
+    assert_once(&directory.resolve("."), &["orders", "serde_json"]);
+    assert_ne!(version_of("serde_json"), "1.0.1");
+    assert_eq!(version_of("typeid"), kept);
+}
+
+#[test]
+fn workspace_of_all_directories_takes_only_crates_for_members() {
     let directory = Directory::new();
     directory.write("Cargo.toml", "[workspace]\nmembers = ['*']\n");
     directory.write_crate("sdk", "");
     directory.run("new orders");
+    directory.run("new web/shop --language ts");
     directory.run("module update-sdk");
     assert_once(&directory.resolve("."), &["sdk", "orders", "orders-client"]);
 }

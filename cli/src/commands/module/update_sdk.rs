@@ -51,8 +51,8 @@ struct Updated {
     root: PathBuf,
     changed_files: usize,
     source_copies: Vec<PathBuf>,
-    /// The command that brings the lock file up to date.
-    locking_command: &'static str,
+    /// The last line of the report, if anything has changed.
+    next_step: &'static str,
 }
 
 pub(crate) fn run(args: &UpdateSdkArgs, options: &GlobalArgs) -> Result {
@@ -72,7 +72,7 @@ pub(crate) fn run(args: &UpdateSdkArgs, options: &GlobalArgs) -> Result {
         changed_files: updated.changed_files,
         old_files: move_to_target(&updated.root, &updated.source_copies)?,
     };
-    print_result(&output, |output| output.text(updated.locking_command), options)
+    print_result(&output, |output| output.text(updated.next_step), options)
 }
 
 fn update_rust(dir: &Path) -> Result<Updated> {
@@ -84,11 +84,13 @@ fn update_rust(dir: &Path) -> Result<Updated> {
     let mut edits = Edits::default();
     let source_copies = sdk::rust::update(&workspace, &mut edits)?;
     workspace.check()?;
+    let changed_files = edits.keep();
+    sdk::cargo_lock::update(workspace.root());
     Ok(Updated {
         root: workspace.root().to_owned(),
-        changed_files: edits.keep(),
+        changed_files,
         source_copies,
-        locking_command: "cargo check",
+        next_step: "commit the changes",
     })
 }
 
@@ -100,7 +102,7 @@ fn update_typescript(dir: PathBuf) -> Result<Updated> {
         root: dir,
         changed_files: edits.keep(),
         source_copies: Vec::from_iter(source_copy),
-        locking_command: "npm install",
+        next_step: "run `npm install` to update the lock file, and commit the changes",
     })
 }
 
@@ -114,7 +116,7 @@ fn refuse_downgrade(installed: Option<Version>) -> Result<()> {
 }
 
 impl UpdateOutput {
-    fn text(&self, locking_command: &str) -> String {
+    fn text(&self, next_step: &str) -> String {
         let state = if self.changed_files == 0 { "already" } else { "now" };
         let mut text =
             format!("{} {state} has the library of {}", self.path.display(), self.version);
@@ -122,9 +124,7 @@ impl UpdateOutput {
             text += &format!("\nold files: {}", old_files.display());
         }
         if self.changed_files > 0 {
-            text += &format!(
-                "\nrun `{locking_command}` to update the lock file, and commit the changes"
-            );
+            text += &format!("\n{next_step}");
         }
         text
     }

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use super::{TEMPLATES, TYPESCRIPT, write_files};
 use crate::error::Result;
-use crate::sdk::{self, Edits};
+use crate::sdk::{self, CargoWorkspace, Edits};
 
 /// The directory with the files that all templates share.
 const COMMON: &str = "common";
@@ -20,9 +20,13 @@ pub(super) fn templates() -> BTreeSet<&'static str> {
 }
 
 pub(super) fn create(dir: &Path, template: &str, name: &str) -> Result<()> {
+    let workspace = CargoWorkspace::enclosing(dir)?;
     let mut edits = Edits::default();
     write_files(dir, &files(template, name), &mut edits)?;
     sdk::typescript::install(dir, &mut edits)?;
+    if let Some(workspace) = &workspace {
+        workspace.exclude(dir, &mut edits)?;
+    }
     edits.keep();
     Ok(())
 }
