@@ -18,7 +18,7 @@ use crate::notes::{Note, Notes};
 const MODULES_MAX: usize = 32;
 
 /// Returns the engine that all simulations of this process share, so that a module is compiled only
-/// once.
+/// once. The user's other processes share its machine code.
 ///
 /// # Errors
 /// A [`Fault`] if the engine does not run on this computer.
@@ -27,7 +27,7 @@ pub(crate) fn shared_engine() -> Result<Arc<Engine>, Fault> {
 
     let engine = SHARED.get_or_init(|| {
         let config = Config { modules_max: MODULES_MAX, queries_max: 1 };
-        Engine::new(config).map(Arc::new)
+        Ok(Arc::new(Engine::new(config)?.with_shared_code()))
     });
     engine.clone()
 }

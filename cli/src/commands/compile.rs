@@ -8,18 +8,22 @@ use std::io::{self, Read as _, Write as _};
 use std::path::PathBuf;
 
 use clap::Args;
+use quorate_engine::SharedCode;
 
 use crate::error::{CliError, Exit, Result};
 use crate::library::quickjs_version;
 
 #[derive(Debug, Args)]
 pub(crate) struct CompileArgs {
-    /// Keep the compiled code of QuickJS in the user's cache directory
+    /// Share compiled code through the user's cache directory
     #[arg(long)]
     reuse: bool,
-    /// Keep it in the node's cache of compiled modules, unless --reuse is given
+    /// Keep the compiled code of QuickJS in the node's cache of compiled modules, unless --reuse is given
     #[arg(long, value_name = "DIR")]
     cache: Option<PathBuf>,
+    /// Memory at which the node ends this process
+    #[arg(long, value_name = "BYTES", default_value_t = u64::MAX)]
+    memory: u64,
 }
 
 pub(crate) fn run(args: &CompileArgs) -> Result {
@@ -32,13 +36,14 @@ pub(crate) fn run(args: &CompileArgs) -> Result {
     io::stdin().read_to_end(&mut code).map_err(|error| failed("read the module", error))?;
     // Modules in TypeScript contain the interpreter QuickJS, whose compiled code is worth keeping.
     let has_quickjs = quickjs_version(&code).is_some();
-    let user_cache = if args.reuse { quorate_toolchain::cache_dir().ok() } else { None };
-    let compiled = if has_quickjs && let Some(user_cache) = user_cache {
-        quorate_engine::compile_reusing(&code, &user_cache.join("code"))
+    let compiled = if args.reuse
+        && let Some(shared) = SharedCode::of_user()
+    {
+        shared.compile(&code)
     } else if has_quickjs && let Some(node_cache) = &args.cache {
         quorate_engine::compile_for_node(&code, node_cache)
     } else {
-        quorate_engine::compile(&code)
+        quorate_engine::compile_within(&code, args.memory)
     };
     let compiled = compiled.map_err(|fault| CliError::host(fault.message))?;
     io::stdout().write_all(&compiled).map_err(|error| failed("write the code", error))?;

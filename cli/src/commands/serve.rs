@@ -23,8 +23,8 @@ Examples:
 pub(crate) struct ServeArgs {
     #[command(flatten)]
     source: ConfigSourceArgs,
-    /// For the nodes of `quorate-cluster`: form a cluster without a command, and keep the compiled
-    /// code of QuickJS in the user's cache directory
+    /// For the nodes of `quorate-cluster`: form a cluster without a command, and share compiled
+    /// code through the user's cache directory
     #[arg(long = "reuse-code", hide = true)]
     is_in_test: bool,
 }

@@ -39,8 +39,7 @@ pub(crate) fn compiler() -> CompilerProcess {
     CompilerProcess::new(own_program(), &["compile"])
 }
 
-/// Like [`compiler`], for development. Every module in TypeScript contains the interpreter QuickJS. This compiler keeps
-/// the machine code of QuickJS, and reuses it for all projects of the user.
+/// Like [`compiler`], for development. This compiler shares machine code with the user's other processes.
 pub(crate) fn reusing_compiler() -> CompilerProcess {
     CompilerProcess::new(own_program(), &["compile", "--reuse"])
 }

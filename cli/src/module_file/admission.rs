@@ -9,7 +9,6 @@
 
 use std::fmt::Display;
 use std::path::Path;
-use std::sync::Arc;
 
 use quorate_core::module::{Manifest, ModuleHash, ModuleLimits, ModuleRejection};
 use quorate_core::records::NotActivated;
@@ -19,8 +18,6 @@ use quorate_sim::{Builder, Checks, Sim, StartError};
 use serde::Serialize;
 
 use crate::error::{CliError, ErrorKind, Result, Slug};
-use crate::library::quickjs_version;
-use crate::local_node::runtime::reusing_compiler;
 use crate::options::GlobalArgs;
 use crate::terminal::output::print_result;
 
@@ -47,24 +44,14 @@ pub(crate) fn engine() -> Result<Engine> {
     Engine::new(Config::default()).map_err(|fault| CliError::host(fault.message))
 }
 
-/// Returns an engine for modules in TypeScript. They all contain the interpreter QuickJS, and this engine reuses the
-/// machine code of QuickJS instead of compiling it again.
-pub(crate) fn reusing_engine() -> Result<Arc<Engine>> {
-    Ok(Arc::new(engine()?.with_compiler(reusing_compiler())))
+/// Returns an engine for development, which shares machine code with the user's other processes.
+pub(crate) fn reusing_engine() -> Result<Engine> {
+    Ok(engine()?.with_shared_code())
 }
 
-/// Returns the engine that compiles `code` fastest.
-pub(crate) fn engine_for(code: &[u8]) -> Result<Arc<Engine>> {
-    if quickjs_version(code).is_some() { reusing_engine() } else { engine().map(Arc::new) }
-}
-
-/// Returns the settings with which a simulation of `code` starts fastest.
-pub(crate) fn simulator_for(code: &[u8]) -> Result<Builder> {
-    let builder = Sim::builder().limits(|limits| limits.module = limits_for(code));
-    Ok(match quickjs_version(code) {
-        Some(_) => builder.engine(reusing_engine()?),
-        None => builder,
-    })
+/// Returns the settings of a simulation that admits `code`, if a cluster can.
+pub(crate) fn simulator_for(code: &[u8]) -> Builder {
+    Sim::builder().limits(|limits| limits.module = limits_for(code))
 }
 
 /// Returns the limits of a new cluster, raised to the size and the memory of the module if a cluster can allow these.
@@ -115,7 +102,7 @@ pub(crate) fn file_rejected(file: &Path, why: &ModuleRejection) -> CliError {
 
 /// Runs all three checks of the module `code`: the rules, compilation and `quorate_init`. `file` names it in errors.
 pub(crate) fn admit(file: &Path, code: &[u8]) -> Result<AdmittedModule> {
-    let started = simulator_for(code)?.checks(AS_ON_A_NODE).invariants(false).code(code);
+    let started = simulator_for(code).checks(AS_ON_A_NODE).invariants(false).code(code);
     let sim = started.map_err(|error| init_error(file, error))?;
     let machine = sim.into_machine();
     Ok(AdmittedModule {

@@ -5,9 +5,10 @@
 //! the cache like the program itself.
 
 use std::fmt;
-use std::fs::{self, File};
+use std::fs::{self, DirBuilder, File, Metadata, Permissions};
 use std::hash::{Hash, Hasher};
 use std::io::{self, Read as _, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
@@ -23,6 +24,10 @@ const CODE_BYTES_MAX: u64 = 512 << 20;
 const FILES_MAX: usize = 32;
 /// Maximum size of all files together, in bytes.
 const FILES_BYTES_MAX: u64 = 1 << 30;
+
+/// The permissions of a private directory.
+const PRIVATE_MODE: u32 = 0o700;
+const WRITABLE_BY_OTHERS: u32 = 0o022;
 
 const MAGIC: &[u8; 8] = b"QRTCODE2";
 /// Size of a [`CodeKey`]: two hashes.
@@ -136,6 +141,8 @@ pub trait CodeCache: fmt::Debug + Send + Sync {
 pub struct FileCache {
     directory: PathBuf,
     files_max: usize,
+    /// Reads only files that no other user can have written.
+    is_private: bool,
 }
 
 /// A file of a [`FileCache`]. The least recently used one sorts first.
@@ -161,28 +168,39 @@ impl FileCache {
                 remove(&path)?;
             }
         }
-        Ok(Self { directory, files_max: FILES_MAX })
+        Ok(Self::join(&directory))
     }
 
     /// Uses the cache that another process has opened, and leaves the temporary files of that process alone.
     pub(crate) fn join(directory: &Path) -> Self {
-        Self { directory: directory.to_owned(), files_max: FILES_MAX }
+        Self { directory: directory.to_owned(), files_max: FILES_MAX, is_private: false }
     }
 
-    pub(crate) fn with_files_max(self, files_max: usize) -> Self {
-        Self { files_max, ..self }
+    /// Like [`Self::join`], but creates `directory` if needed, and closes it to other users. Fails if the directory belongs
+    /// to another user, or is a link.
+    pub(crate) fn private(directory: &Path, files_max: usize) -> io::Result<Self> {
+        DirBuilder::new().recursive(true).mode(PRIVATE_MODE).create(directory)?;
+        let metadata = fs::symlink_metadata(directory)?;
+        if !metadata.is_dir() || !is_own(&metadata) {
+            return Err(io::ErrorKind::PermissionDenied.into());
+        }
+        if metadata.mode() & 0o777 != PRIVATE_MODE {
+            fs::set_permissions(directory, Permissions::from_mode(PRIVATE_MODE))?;
+        }
+        Ok(Self { directory: directory.to_owned(), files_max, is_private: true })
     }
 
     fn path(&self, key: CodeKey) -> PathBuf {
         self.directory.join(format!("{key}.code"))
     }
 
-    /// Returns all files, the least recently used first.
+    /// Returns all files, the least recently used first. Temporary files count too, because a killed process
+    /// leaves its own behind.
     fn files(&self) -> io::Result<Vec<CodeFile>> {
         let mut files = Vec::new();
         for entry in fs::read_dir(&self.directory)? {
             let path = entry?.path();
-            if has_extension(&path, "code") {
+            if has_extension(&path, "code") || has_extension(&path, "new") {
                 match fs::metadata(&path) {
                     Ok(metadata) => {
                         let used_at = metadata.modified()?;
@@ -224,6 +242,11 @@ impl CodeCache for FileCache {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(error),
         };
+        // The open file is checked, because another user may be able to replace a directory of its path.
+        let metadata = file.metadata()?;
+        if self.is_private && (!is_own(&metadata) || metadata.mode() & WRITABLE_BY_OTHERS != 0) {
+            return Ok(None);
+        }
         // The modification time stands for the last use. If setting it fails, the file is just removed earlier.
         let _ = file.set_modified(SystemTime::now());
         let mut bytes = Vec::new();
@@ -263,6 +286,10 @@ impl CodeCache for FileCache {
     }
 }
 
+fn is_own(metadata: &Metadata) -> bool {
+    metadata.uid() == rustix::process::geteuid().as_raw()
+}
+
 fn has_extension(path: &Path, wanted: &str) -> bool {
     path.extension().is_some_and(|extension| extension == wanted)
 }
@@ -279,6 +306,27 @@ fn remove(path: &Path) -> io::Result<()> {
         let text = format!("remove {}: {error}", path.display());
         io::Error::new(error.kind(), text)
     })
+}
+
+/// Returns the code under `key`. `None` if it is missing, unreadable or damaged.
+pub(crate) fn read(cache: &FileCache, key: CodeKey) -> Option<Vec<u8>> {
+    let sealed = cache.get(key).ok()??;
+    unseal(key, &sealed).map(<[u8]>::to_vec)
+}
+
+/// Returns the code under `key`, or else stores the result of `compile` there.
+pub(crate) fn read_or_compile(
+    cache: &FileCache,
+    key: CodeKey,
+    compile: impl FnOnce() -> wasmtime::Result<Vec<u8>>,
+) -> wasmtime::Result<Vec<u8>> {
+    if let Some(compiled) = read(cache, key) {
+        return Ok(compiled);
+    }
+    let compiled = compile()?;
+    // If this fails, the module is only compiled again next time.
+    let _ = cache.put(key, &seal(key, &compiled));
+    Ok(compiled)
 }
 
 /// Returns `code` with a seal in front.

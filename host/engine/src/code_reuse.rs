@@ -14,8 +14,6 @@
 //! Cranelift's own cache of functions does not help here: in a parallel compilation, its keys depend on the order in
 //! which the threads run.
 
-use std::fs::{self, File};
-use std::io;
 use std::ops::Range;
 use std::path::Path;
 
@@ -25,9 +23,8 @@ use wasm_encoder::{ConstExpr, DataSection, RawSection};
 use wasmparser::{Data, DataKind, Operator, Parser, Payload};
 use wasmtime::{Linker, Module, Store};
 
-use crate::cache::{self, CodeCache as _, CodeKey, EngineKey, FileCache};
-use crate::compiler::{compile, compile_with};
-use crate::config;
+use crate::cache::{self, CodeKey, EngineKey, FileCache};
+use crate::compiler::{compile_with, deserialize, with_engine};
 
 /// Each byte of the placeholder. It is not zero, because wasmtime may leave zeros out of its output.
 const PLACEHOLDER: u8 = 0xa5;
@@ -36,47 +33,36 @@ const PLACEHOLDER_BYTES_MAX: usize = 16 << 20;
 /// Size of a page of WebAssembly memory.
 const PAGE_BYTES: usize = 1 << 16;
 
-/// Works like [`compile`], but keeps templates in `directory`. Anyone who can write there can run code in this process,
-/// so protect the directory like the program itself. A module has a template if it has exactly one data segment.
-///
-/// Processes with the same directory wait for each other, so that only the first one compiles a template.
+/// Works like [`compile`](crate::compile), but keeps templates in the `directory` of a [`FileCache`] that a node has
+/// opened. It never waits for another process, because the node may need this module at once.
 ///
 /// # Errors
 /// A [`Fault`] if wasmtime cannot compile the module. An unusable directory only costs time.
-pub fn compile_reusing(code: &[u8], directory: &Path) -> Result<Vec<u8>, Fault> {
-    // The lock is held until this function returns.
-    let Ok(_lock) = lock_directory(directory) else { return compile(code) };
-    let Ok(cache) = FileCache::open(directory) else { return compile(code) };
-    compile_from_template(code, &cache)
-}
-
-/// Creates `directory` if needed, and waits for its lock. Dropping the file releases the lock.
-fn lock_directory(directory: &Path) -> io::Result<File> {
-    fs::create_dir_all(directory)?;
-    let file = File::create(directory.join("lock"))?;
-    file.lock()?;
-    Ok(file)
-}
-
-/// Works like [`compile_reusing`], in the directory of a [`FileCache`] that a node has opened. It never waits for another
-/// process, because the node may need this module at once.
-///
-/// # Errors
-/// The same as [`compile_reusing`].
 pub fn compile_for_node(code: &[u8], directory: &Path) -> Result<Vec<u8>, Fault> {
-    compile_from_template(code, &FileCache::join(directory))
+    let files = FileCache::join(directory);
+    with_engine(|engine| {
+        let patched = compile_from_template(engine, code, |template| {
+            let key = CodeKey::new(EngineKey::new(engine), hash_of(template));
+            cache::read_or_compile(&files, key, || compile_with(engine, template))
+        })?;
+        patched.map_or_else(|| compile_with(engine, code), Ok)
+    })
 }
 
-fn compile_from_template(code: &[u8], cache: &FileCache) -> Result<Vec<u8>, Fault> {
-    let fault = |error: wasmtime::Error| Fault::new(format!("{error:#}"));
-    let Some(template) = Template::of(code) else { return compile(code) };
-    // The engine needs room for only one instance, which `memory_ends_with` creates.
-    let engine = wasmtime::Engine::new(&config::wasmtime_config(1)).map_err(fault)?;
-    let compiled = compile_cached(&engine, &template.code, cache).map_err(fault)?;
-    match patch(&engine, &template, compiled) {
-        Some(patched) => Ok(patched),
-        None => compile_with(&engine, code).map_err(fault),
-    }
+/// Returns the machine code of a module, made from that of its template. `None` if the module must be compiled itself.
+/// A module has a template if it has exactly one data segment.
+pub(crate) fn compile_from_template(
+    engine: &wasmtime::Engine,
+    code: &[u8],
+    compile_template: impl FnOnce(&[u8]) -> wasmtime::Result<Vec<u8>>,
+) -> wasmtime::Result<Option<Vec<u8>>> {
+    let Some(template) = Template::of(code) else { return Ok(None) };
+    Ok(patch(engine, &template, compile_template(&template.code)?))
+}
+
+/// Returns true for the custom sections that describe a module, such as its manifest and its schema.
+pub(crate) fn changes_no_code(section: &str) -> bool {
+    section.starts_with("quorate_")
 }
 
 /// Writes the module's data into its `compiled` template. Returns `None` if that does not work.
@@ -95,39 +81,13 @@ fn patch(
     if memory_ends_with(engine, &compiled, &data).ok()? { Some(compiled) } else { None }
 }
 
-fn compile_cached(
-    engine: &wasmtime::Engine,
-    code: &[u8],
-    cache: &FileCache,
-) -> wasmtime::Result<Vec<u8>> {
-    let key = CodeKey::new(EngineKey::new(engine), hash_of(code));
-    // Cached code has a *seal* in front, with the key and a checksum. `unseal` returns `None` if they do not match.
-    if let Ok(Some(sealed)) = cache.get(key)
-        && let Some(compiled) = cache::unseal(key, &sealed)
-    {
-        return Ok(compiled.to_vec());
-    }
-    let compiled = compile_with(engine, code)?;
-    // If this fails, the template is only compiled again next time.
-    let _ = cache.put(key, &cache::seal(key, &compiled));
-    Ok(compiled)
-}
-
 /// Returns true if the memory of a new instance ends with `data`. Calls no function of the module.
 fn memory_ends_with(
     engine: &wasmtime::Engine,
     compiled: &[u8],
     data: &[u8],
 ) -> wasmtime::Result<bool> {
-    Ok(initial_memory(&load(engine, compiled)?)?.ends_with(data))
-}
-
-fn load(engine: &wasmtime::Engine, compiled: &[u8]) -> wasmtime::Result<Module> {
-    // SAFETY: this is output of the same engine, in which at most the bytes of the placeholder have changed.
-    #[expect(unsafe_code, reason = "there is no other way to load compiled code")]
-    unsafe {
-        Module::deserialize(engine, compiled)
-    }
+    Ok(initial_memory(&deserialize(engine, compiled)?)?.ends_with(data))
 }
 
 fn initial_memory(module: &Module) -> wasmtime::Result<Vec<u8>> {
@@ -175,9 +135,8 @@ impl<'a> Template<'a> {
                 }
                 // `memory_ends_with` would run a start function. Admission refuses such modules anyway.
                 Payload::StartSection { .. } => return None,
-                // Leave out the manifest and the schema. They change no code, so modules that differ in them can share
-                // a template.
-                Payload::CustomSection(section) if section.name().starts_with("quorate_") => {}
+                // Modules that differ in these sections can share a template.
+                Payload::CustomSection(section) if changes_no_code(section.name()) => {}
                 _ => {
                     template.section(&unchanged);
                 }
@@ -235,7 +194,11 @@ fn find_placeholder(compiled: &[u8], length: usize) -> Option<Range<usize>> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
+    use crate::cache::CodeCache as _;
+    use crate::{SharedCode, compile, config};
 
     const OFFSET: usize = 1 << 16;
 
@@ -262,8 +225,19 @@ mod tests {
             // The data fills the memory to its end, as the placeholder does. Only `added` changes the code, and so
             // needs a second template.
             let code = module(&letter.repeat(1 << 16), added);
-            assert!(compile_reusing(&code, directory.path()) == compile(&code));
+            assert!(compile_for_node(&code, directory.path()) == compile(&code));
             assert_eq!(templates(directory.path()), expected_templates);
+        }
+    }
+
+    #[test]
+    fn shared_code_keeps_one_template_for_all_data() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let shared = SharedCode::in_directory(directory.path().to_owned());
+        for letter in ["a", "b"] {
+            let code = module(&letter.repeat(1 << 16), 1);
+            assert!(shared.compile(&code) == compile(&code));
+            assert_eq!(templates(directory.path()), 1);
         }
     }
 
@@ -311,12 +285,12 @@ mod tests {
         let engine = wasmtime::Engine::new(&config::wasmtime_config(1)).expect("an engine");
         for data in ["the longer data", "short"] {
             let code = module(data, 1);
-            let compiled = compile_reusing(&code, directory.path()).expect("it compiles");
+            let compiled = compile_for_node(&code, directory.path()).expect("it compiles");
             // Code from a template has the data padded with zeros, so it differs from that of a full compilation.
             assert!(Ok(&compiled) != compile(&code).as_ref(), "the template was not used");
             let mut expected = vec![0; 2 << 16];
             expected[OFFSET..][..data.len()].copy_from_slice(data.as_bytes());
-            let module = load(&engine, &compiled).expect("a module");
+            let module = deserialize(&engine, &compiled).expect("a module");
             assert!(initial_memory(&module).expect("an instance") == expected);
         }
         assert_eq!(templates(directory.path()), 1);
@@ -342,6 +316,6 @@ mod tests {
     fn unusable_directory_only_costs_time() {
         let file = tempfile::NamedTempFile::new().expect("a file");
         let code = module(&"a".repeat(1 << 16), 1);
-        assert!(compile_reusing(&code, file.path()) == compile(&code));
+        assert!(compile_for_node(&code, file.path()) == compile(&code));
     }
 }

@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use quorate_core::state::Fault;
 use wasmparser::BinaryReader;
+use wasmtime::Module;
 
 use crate::shared_code::SharedCode;
 use crate::{config, reached_limit, recursion};
@@ -24,17 +25,58 @@ use crate::{config, reached_limit, recursion};
 /// # Errors
 /// A [`Fault`] if wasmtime cannot compile the module.
 pub fn compile(module: &[u8]) -> Result<Vec<u8>, Fault> {
-    // The limit of instances does not change the compiled code, so 1 will do.
+    compile_within(module, MEMORY_BYTES_MAX)
+}
+
+/// Works like [`compile`], in a process that may use `memory_bytes`. With less memory, a module whose data has wide
+/// gaps gets slower code, which has the same results.
+///
+/// # Errors
+/// The same as [`compile`].
+pub fn compile_within(module: &[u8], memory_bytes: u64) -> Result<Vec<u8>, Fault> {
+    let mut settings = config::wasmtime_config(1);
+    let image_bytes = (memory_bytes / MEMORY_PER_IMAGE_BYTE).max(IMAGE_BYTES_MIN);
+    settings.memory_guaranteed_dense_image_size(image_bytes.min(config::IMAGE_BYTES_MAX));
+    let compiled =
+        wasmtime::Engine::new(&settings).and_then(|engine| compile_with(&engine, module));
+    compiled.map_err(fault)
+}
+
+/// Gives `compile` a new engine, which has room for one instance. That limit does not change the compiled code.
+pub(crate) fn with_engine(
+    compile: impl FnOnce(&wasmtime::Engine) -> wasmtime::Result<Vec<u8>>,
+) -> Result<Vec<u8>, Fault> {
     let engine = wasmtime::Engine::new(&config::wasmtime_config(1));
-    let compiled = engine.and_then(|engine| compile_with(&engine, module));
-    compiled.map_err(|error| Fault::new(format!("{error:#}")))
+    engine.and_then(|engine| compile(&engine)).map_err(fault)
+}
+
+fn fault(error: wasmtime::Error) -> Fault {
+    Fault::new(format!("{error:#}"))
 }
 
 pub(crate) fn compile_with(engine: &wasmtime::Engine, module: &[u8]) -> wasmtime::Result<Vec<u8>> {
-    let watched = watch_stacks(module)?;
-    match SharedCode::from_environment() {
-        Some(shared) => shared.compile(engine, &watched),
-        None => engine.precompile_module(&watched),
+    match SharedCode::of_tests() {
+        Some(shared) => shared.get_or_compile(engine, module, |code| compile_anew(engine, code)),
+        None => compile_anew(engine, module),
+    }
+}
+
+pub(crate) fn compile_anew(engine: &wasmtime::Engine, module: &[u8]) -> wasmtime::Result<Vec<u8>> {
+    engine.precompile_module(&watch_stacks(module)?)
+}
+
+/// Loads machine code. `compiled` must come from a compilation in this process, from a [`CompilerProcess`], or from behind
+/// the seal of a cache.
+pub(crate) fn deserialize(engine: &wasmtime::Engine, compiled: &[u8]) -> wasmtime::Result<Module> {
+    // SAFETY: wasmtime trusts `compiled` to be the output of a compatible engine. It comes from this process, from a
+    // compiler process that this one has started, or from a cache. A cache checks a checksum over the code and over the
+    // compatibility hash of the engine.
+    //
+    // The bytes of one data segment may have been replaced in this output. No function runs before a check that they
+    // are the module's data (`code_reuse.rs`).
+    #[expect(unsafe_code, reason = "there is no other way to load compiled code")]
+    unsafe {
+        Module::deserialize(engine, compiled)
     }
 }
 
@@ -46,6 +88,10 @@ pub(crate) fn watch_stacks(module: &[u8]) -> wasmtime::Result<Vec<u8>> {
 
 /// Maximum memory of the process, in bytes.
 const MEMORY_BYTES_MAX: u64 = 1 << 30;
+/// The compiler and the node each hold several copies of an [image](config::IMAGE_BYTES_MAX) at once.
+const MEMORY_PER_IMAGE_BYTE: u64 = 16;
+/// The default of wasmtime, which the smallest node can afford.
+const IMAGE_BYTES_MIN: u64 = 16 << 20;
 const TIME_MAX: Duration = Duration::from_secs(600);
 /// Time between two checks of the limits. Without `/proc`, each check starts a process.
 const CHECK_INTERVAL: Duration =
@@ -122,10 +168,12 @@ impl CompilerProcess {
         self
     }
 
-    /// Lowers the limit on the memory of the process to `bytes`. A higher value changes nothing.
+    /// Lowers the limit on the memory of the process to `bytes`. A higher value changes nothing. The program gets the
+    /// flag `--memory=BYTES`, for [`compile_within`].
     #[must_use]
     pub fn limit_memory(mut self, bytes: u64) -> Self {
         self.memory_bytes_max = self.memory_bytes_max.min(bytes);
+        self.arguments.push(format!("--memory={}", self.memory_bytes_max).into());
         self
     }
 
@@ -257,6 +305,17 @@ mod tests {
         let failed = shell("echo too odd >&2; exit 3").compile(b"module", || true);
         let fault = failed.expect_err("it fails");
         assert_eq!(fault.message, "the compiler failed (exit status: 3): too odd");
+    }
+
+    #[test]
+    fn data_with_a_wide_gap_gets_an_image_if_the_memory_allows() {
+        const GAP_BYTES: usize = 40 << 20;
+        let module = format!(
+            r#"(module (memory 1024) (data (i32.const 0) "a") (data (i32.const {GAP_BYTES}) "z"))"#
+        );
+        let module = wat::parse_str(module).unwrap();
+        assert!(compile(&module).unwrap().len() > GAP_BYTES);
+        assert!(compile_within(&module, 128 << 20).unwrap().len() < GAP_BYTES);
     }
 
     #[test]

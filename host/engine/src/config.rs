@@ -33,6 +33,9 @@ pub const TABLE_ELEMENTS_MAX: u32 = 20_000;
 /// Most instances that one engine has at the same time, besides those for queries. A node that needs more fails.
 pub const INSTANCES_MAX: u32 = 64;
 
+/// Widest span of a module's data that always gets an *image*, which each new instance maps. Without an image, each
+/// instance copies all data. Constants can be spread that widely, because their temporary buffers leave gaps.
+pub(crate) const IMAGE_BYTES_MAX: u64 = 64 << 20;
 /// Metadata of an instance, in bytes. Enough for a module that reaches all limits of admission.
 const INSTANCE_BYTES_MAX: usize = 2 << 20;
 /// Memory that stays allocated for the next instance, in bytes.
@@ -54,6 +57,7 @@ pub(crate) fn wasmtime_config(instances_max: u32) -> Config {
         .async_stack_size(WASM_STACK_BYTES)
         .memory_may_move(false)
         .memory_init_cow(true)
+        .memory_guaranteed_dense_image_size(IMAGE_BYTES_MAX)
         .parallel_compilation(true)
         .wasm_backtrace_max_frames(std::num::NonZeroUsize::new(BACKTRACE_FRAMES_MAX))
         // The default depends on an environment variable.

@@ -10,15 +10,18 @@ use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
 use quorate_core::stored_modules::hash_of;
-use wasmtime::{Instance, Linker, Module, OptLevel, Store, Val};
+use wasmtime::{Instance, Linker, OptLevel, Store, Val};
 use wasmtime_wizer::{InstanceState, SnapshotVal, ValType, Wizer};
 
 use crate::call_graph::CallGraph;
+use crate::compiled_module::INITIALIZE;
+use crate::compiler::deserialize;
 use crate::config::{self, MEMORY_BYTES_CEILING};
 use crate::diagnostics::{Diagnostic, DiagnosticOrigin, DiagnosticSink};
 use crate::guest::Guest;
 use crate::instance::function_names;
 use crate::reached_limit::{self, MemoryLimit, STACK_POINTER, ShadowStack};
+use crate::shared_code::SharedCode;
 use crate::{imports, stack};
 
 /// The export that builds the constants. The prepared module no longer has it.
@@ -81,7 +84,13 @@ impl ConstantsRun {
         // Most of the module never runs here, so compiling quickly matters more than running quickly.
         settings.cranelift_opt_level(OptLevel::None);
         let engine = wasmtime::Engine::new(&settings)?;
-        let module = Module::new(&engine, reached_limit::export_stack_pointer(code)?)?;
+        let exported = reached_limit::export_stack_pointer(code)?;
+        let compile = |module: &[u8]| engine.precompile_module(module);
+        let compiled = match SharedCode::of_user() {
+            Some(shared) => shared.get_or_compile(&engine, &exported, compile)?,
+            None => compile(&exported)?,
+        };
+        let module = deserialize(&engine, &compiled)?;
         let mut linker = Linker::new(&engine);
         imports::define(&mut linker)?;
         let panic = Arc::new(LastPanic::default());
@@ -105,7 +114,10 @@ impl ConstantsRun {
         let is_stack_first = below_pointer.is_some_and(|bytes| bytes.iter().all(|byte| *byte == 0));
 
         let function = instance.get_typed_func::<(), ()>(&mut *store, EXPORT)?;
-        if let Err(error) = function.call(&mut *store, ()) {
+        // Wizer removes this export from the prepared module, so its effects must be in the saved memory.
+        let initialize = instance.get_func(&mut *store, INITIALIZE);
+        let initialized = initialize.map_or(Ok(()), |first| first.call(&mut *store, &[], &mut []));
+        if let Err(error) = initialized.and_then(|()| function.call(&mut *store, ())) {
             let is_out_of_fuel = error.downcast_ref() == Some(&wasmtime::Trap::OutOfFuel);
             let cause = (panic.0.lock().take())
                 .or_else(|| is_out_of_fuel.then(|| format!("they need more than {FUEL} fuel")))

@@ -19,7 +19,7 @@ use wasmtime::{Linker, Module};
 
 use crate::cache::{self, CodeCache, CodeKey, EngineKey};
 use crate::compiled_module::CompiledModule;
-use crate::compiler::{CompilerProcess, compile_with};
+use crate::compiler::{CompilerProcess, compile_with, deserialize};
 use crate::config::{self, INSTANCES_MAX};
 use crate::conversion::IdleInstances;
 use crate::deadline::Epoch;
@@ -29,6 +29,7 @@ use crate::instance::WasmInstance;
 use crate::loaded_modules::{AdmissionLimits, LoadedModule, LoadedModules};
 use crate::profile::Profile;
 use crate::query_runner::{QueryPermit, QueryRunner};
+use crate::shared_code::SharedCode;
 use crate::variables::Variables;
 use crate::{admission, imports};
 
@@ -84,6 +85,8 @@ pub struct Engine {
     cache: Option<Box<dyn CodeCache>>,
     /// `None` to compile modules in this process.
     compiler: Option<CompilerProcess>,
+    /// Saves compilations in this process. `None` on a node.
+    shared_code: Option<SharedCode>,
     /// Receives the *diagnostics* of modules: their logs, panics and traps.
     diagnostics: Arc<dyn DiagnosticSink>,
     /// `None` on a node.
@@ -140,6 +143,7 @@ impl Engine {
             compiling_ahead: Mutex::new(()),
             cache: None,
             compiler: None,
+            shared_code: None,
             diagnostics: Arc::new(TracingDiagnostics),
             profile: None,
         })
@@ -159,6 +163,13 @@ impl Engine {
     #[must_use]
     pub fn with_compiler(mut self, compiler: CompilerProcess) -> Self {
         self.compiler = Some(compiler);
+        self
+    }
+
+    /// Shares compiled code with the user's other processes, through [`SharedCode::of_user`]. Only for development.
+    #[must_use]
+    pub fn with_shared_code(mut self) -> Self {
+        self.shared_code = SharedCode::of_user();
         self
     }
 
@@ -351,14 +362,15 @@ impl Engine {
         } else if let Some(module) = self.load_from_cache(hash) {
             module
         } else {
-            let compiled = match &self.compiler {
-                Some(process) => process
+            let compiled = match (&self.compiler, &self.shared_code) {
+                (Some(process), _) => process
                     .compile(code, || !self.is_loaded(hash))
                     .map_err(|fault| Fault::new(format!("compile module {hash}: {fault}")))?,
-                None => compile_with(&self.engine, code).map_err(fault)?,
+                (None, Some(shared)) => shared.compile_with(&self.engine, code).map_err(fault)?,
+                (None, None) => compile_with(&self.engine, code).map_err(fault)?,
             };
             self.save_to_cache(hash, &compiled);
-            self.deserialize(&compiled).map_err(fault)?
+            deserialize(&self.engine, &compiled).map_err(fault)?
         };
         let reports_time = admission::reports_time(code);
         let variables = Variables::of(code);
@@ -367,19 +379,6 @@ impl Engine {
         // `None` means that a required export is missing, which admission has already ruled out.
         let module = module.ok_or_else(|| Fault::new(format!("module {hash} has no exports")))?;
         Ok(Arc::new(module))
-    }
-
-    fn deserialize(&self, compiled: &[u8]) -> wasmtime::Result<Module> {
-        // SAFETY: wasmtime trusts `compiled` to be the output of a compatible engine. It comes from this
-        // process, from the compiler process that it started, or from the cache. The cache checks
-        // a checksum over the code and over the compatibility hash of the engine.
-        //
-        // The compiler process may have replaced the bytes of one data segment in this output. It has then checked
-        // that they are the module's data (`code_reuse.rs`).
-        #[expect(unsafe_code, reason = "there is no other way to load compiled code")]
-        unsafe {
-            Module::deserialize(&self.engine, compiled)
-        }
     }
 
     /// Returns `None` if the module must be compiled. In the cache, the code follows a *seal* with a key and checksum.
@@ -396,7 +395,7 @@ impl Engine {
             tracing::warn!(%hash, "compiled code is damaged; compiling it again");
             return None;
         };
-        match self.deserialize(code) {
+        match deserialize(&self.engine, code) {
             Ok(module) => Some(module),
             Err(error) => {
                 tracing::warn!(%hash, %error, "wasmtime refuses compiled code; compiling it again");

@@ -42,9 +42,9 @@ mod variables;
 pub use admission::{ModuleInspection, ModuleItem, inspect};
 pub use cache::{CodeCache, CodeKey, EngineKey, FileCache};
 pub use callers::Callers;
-pub use code_reuse::{compile_for_node, compile_reusing};
+pub use code_reuse::compile_for_node;
 pub use compiled_module::export_name;
-pub use compiler::{CompilerProcess, compile};
+pub use compiler::{CompilerProcess, compile, compile_within};
 pub use config::{
     INSTANCES_MAX, LEVEL, MEMORY_BYTES_CEILING, TABLE_ELEMENTS_MAX, THREAD_STACK_BYTES,
 };
@@ -58,4 +58,5 @@ pub use engine::{Config, Engine, QueryError};
 pub use profile::{Profile, ProfileFrame};
 pub use prune::prune;
 pub use query_runner::QueryRunner;
+pub use shared_code::SharedCode;
 pub use variables::declare_statics;

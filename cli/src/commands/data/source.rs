@@ -11,7 +11,7 @@ use quorate_operator::{AdminClient, CountedCollections, RequestError, Unconfirme
 use quorate_rows::{DeclaredKeys, RowReader, RowReading};
 
 use crate::error::{CliError, Result, Slug};
-use crate::module_file::admission::engine_for;
+use crate::module_file::admission::reusing_engine;
 use crate::options::{Format, GlobalArgs};
 use crate::snapshot_file::SnapshotFile;
 use crate::snapshot_file::target::download_to_temporary_file;
@@ -118,9 +118,9 @@ pub(super) fn with_module<T>(
     let failed = |fault: Fault| {
         CliError::host(fault.message).hint("`quorate data export` alone needs no module")
     };
-    let engine = file.read_active_module()?.map(|code| engine_for(&code)).transpose();
+    let engine = file.read_active_module()?.map(|_| reusing_engine()).transpose();
     let loaded = match &engine {
-        Ok(Some(engine)) => RowReader::new(&file.metadata, &**engine),
+        Ok(Some(engine)) => RowReader::new(&file.metadata, engine),
         Ok(None) => Ok(RowReader::default()),
         Err(error) => Err(Fault::new(error.message())),
     };

@@ -8,7 +8,7 @@ use clap::Args;
 
 use crate::error::{CliError, Result};
 use crate::module_crate::{CrateArgs, CrateBuild, ModuleCrate, Profile};
-use crate::module_file::admission::{AdmittedModule, admit, engine, print_module};
+use crate::module_file::admission::{AdmittedModule, admit, print_module, reusing_engine};
 use crate::module_file::{relative, write_atomically};
 use crate::options::GlobalArgs;
 use crate::typescript::{self, BuildScope, BuildScript};
@@ -64,7 +64,7 @@ fn build_rust(args: &ModuleBuildArgs, options: &GlobalArgs) -> Result {
     module.features.clone_from(&args.features);
     let build = CrateBuild {
         module: &module,
-        engine: &engine()?,
+        engine: &reusing_engine()?,
         is_colored: options.is_colored(),
         stop: None,
     };

@@ -255,7 +255,7 @@ impl From<CliError> for Outcome {
 pub(super) fn run(module: &Path) -> Result {
     let mut simulations = Simulations {
         module,
-        engine: reusing_engine()?,
+        engine: Arc::new(reusing_engine()?),
         running: BTreeMap::new(),
         splits: BTreeMap::new(),
         relays: BTreeMap::new(),

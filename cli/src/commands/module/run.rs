@@ -116,7 +116,7 @@ pub(crate) fn run(args: &ModuleRunArgs, options: &GlobalArgs) -> Result {
         let text = "a profile cannot show the functions of a module in TypeScript, only those of its interpreter";
         return Err(CliError::input(text).hint("without --profile, each step shows its fuel"));
     }
-    let mut machine = run.start(simulator_for(&run.code)?)?;
+    let mut machine = run.start(simulator_for(&run.code))?;
     // The closure cannot return an error, so it stores the first one here.
     let mut printed = Ok(());
     let report = script::run(&mut machine, &run.script, run.directory, &mut |step| {
@@ -157,7 +157,7 @@ impl ScriptRun<'_> {
         let profile = Profile::default();
         let engine = engine()?.with_profile(profile.clone());
         let engine = engine.map_err(|fault| CliError::host(fault.message))?;
-        let builder = simulator_for(&self.code)?.engine(Arc::new(engine));
+        let builder = simulator_for(&self.code).engine(Arc::new(engine));
         let mut machine = self.start(builder.checks(AS_ON_A_NODE).invariants(false))?;
         // The installation is not a step of the script.
         profile.take();

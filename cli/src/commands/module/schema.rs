@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 
 use crate::error::{CliError, Result};
-use crate::module_file::admission::engine;
+use crate::module_file::admission::reusing_engine;
 use crate::module_file::schema::{append, ask_module, read_schema};
 use crate::module_file::{read_module, write_atomically};
 use crate::options::GlobalArgs;
@@ -46,7 +46,7 @@ pub(crate) fn run(args: &ModuleSchemaArgs, options: &GlobalArgs) -> Result {
         let is_webassembly = source_bytes.starts_with(b"\0asm");
         // The source is either a build that returns its schema when it is run, or a text file with the JSON.
         let schema = if is_webassembly {
-            ask_module(&engine()?, source, &source_bytes)?
+            ask_module(&reusing_engine()?, source, &source_bytes)?
         } else {
             crate::terminal::input::decode(source, &source_bytes)?.into_bytes()
         };

@@ -135,7 +135,7 @@ pub(crate) fn run(args: &ModuleSearchArgs, options: &GlobalArgs) -> Result {
     log_to_stderr(options);
     let code = read_module(&args.file)?;
     let machine = start_simulation(
-        simulator_for(&code)?,
+        simulator_for(&code),
         &args.file,
         &code,
         args.snapshot.as_deref(),

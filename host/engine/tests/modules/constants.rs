@@ -22,6 +22,12 @@ fn with_constants(body: &str) -> Vec<u8> {
     ))
 }
 
+fn first_response(code: &[u8]) -> Vec<u8> {
+    ENGINE.load(hash(code), code, &ModuleLimits::default()).unwrap().unwrap();
+    let mut instance = ENGINE.instantiate(hash(code), &ModuleLimits::default()).unwrap();
+    response(&instance.call(Export::Apply, b"", FUEL, &mut writes()).unwrap()).to_vec()
+}
+
 #[test]
 fn instance_begins_with_the_saved_memory() {
     let code = with_constants(
@@ -30,12 +36,21 @@ fn instance_begins_with_the_saved_memory() {
          (i32.store8 (i32.const 4000) (i32.const 1))",
     );
     let prepared = prepare_constants(&code).unwrap();
-    ENGINE.load(hash(&prepared), &prepared, &ModuleLimits::default()).unwrap().unwrap();
-    let mut instance = ENGINE.instantiate(hash(&prepared), &ModuleLimits::default()).unwrap();
-    assert_eq!(response(&instance.call(Export::Apply, b"", FUEL, &mut writes()).unwrap()), [42]);
+    assert_eq!(first_response(&prepared), [42]);
     // The byte in the stack is not saved, so admission still finds the stack.
     assert_eq!(inspect(&prepared).unwrap().shadow_stack_bytes, Some(4096));
     assert_eq!(prepare_constants(&prepared).unwrap(), prepared);
+}
+
+#[test]
+fn initialization_runs_before_the_constants() {
+    let code = with_constants(
+        r#"(i32.store8 (i32.const 65536) (i32.add (i32.load8_u (i32.const 65536)) (i32.const 2))))
+           (func (export "_initialize")
+             (drop (memory.grow (i32.const 1)))
+             (i32.store8 (i32.const 65536) (i32.const 40))"#,
+    );
+    assert_eq!(first_response(&prepare_constants(&code).unwrap()), [42]);
 }
 
 #[test]
