@@ -5,12 +5,12 @@
 
 mod build;
 mod cargo_run;
-mod checks;
 mod outline;
 mod outside_world;
 mod own_sources;
 mod profile;
 mod sdk_paths;
+mod singleton;
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -18,13 +18,14 @@ use std::process::{Command, Stdio};
 
 use cargo_metadata::{CrateType, Metadata, MetadataCommand, Package};
 use clap::Args;
+use quorate_core::stored_modules::hash_of;
 use quorate_toolchain::GuestToolchain;
 
 pub(crate) use self::build::{BuiltCrate, CrateBuild};
 pub(crate) use self::cargo_run::StopSwitch;
-use self::checks::CheckArguments;
 use self::own_sources::OwnSources;
 pub(crate) use self::profile::Profile;
+use self::singleton::Singleton;
 use crate::error::{CliError, ErrorKind, Result, Slug};
 
 /// Target directory of modules, inside cargo's own.
@@ -84,6 +85,24 @@ fn is_module_project(dir: &Path) -> bool {
     crate::sdk::typescript::is_project(dir)
 }
 
+/// The options of a build that depend on the crate's code.
+#[derive(Debug, Clone, Default)]
+struct BuildOptions {
+    /// The feature with which the module can return its schema, if it compiles with it.
+    schema_feature: Option<String>,
+    /// The singletons that the module has itself. The SDK supplies the others.
+    own: Vec<Singleton>,
+}
+
+impl BuildOptions {
+    fn cfgs(&self) -> Vec<String> {
+        let provided = Singleton::ALL.into_iter().filter(|singleton| !self.own.contains(singleton));
+        let provided =
+            provided.map(|singleton| format!(r#"quorate_provides="{}""#, singleton.name()));
+        [r#"getrandom_backend="custom""#.to_owned()].into_iter().chain(provided).collect()
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct ModuleCrate {
     pub(crate) package: Package,
@@ -92,7 +111,8 @@ pub(crate) struct ModuleCrate {
     metadata: Metadata,
     toolchain: GuestToolchain,
     is_offline: bool,
-    check_arguments: CheckArguments,
+    /// Cargo's arguments for the profile `release`.
+    release_defaults: Vec<String>,
     sources: OwnSources,
 }
 
@@ -105,7 +125,7 @@ impl ModuleCrate {
             GuestToolchain::find_or_install(&args.dir, args.offline).map_err(|error| {
                 CliError::refused(Slug::ToolchainMissing, error.to_string()).hint(error.hint())
             })?;
-        let check_arguments = CheckArguments::missing_in(&metadata, &package);
+        let release_defaults = profile::release_defaults(&metadata, &package);
         let sources = OwnSources::read(&package);
         Ok(Self {
             package,
@@ -113,7 +133,7 @@ impl ModuleCrate {
             metadata,
             toolchain,
             is_offline: args.offline,
-            check_arguments,
+            release_defaults,
             sources,
         })
     }
@@ -135,17 +155,31 @@ impl ModuleCrate {
     /// Each set of features has its own directory. Cargo keeps only one build of a cdylib, so a test that needs two
     /// versions of a module would otherwise compile both in each run.
     fn build_directory(&self) -> PathBuf {
-        let directory = self.target().join(TARGET_DIR);
+        let mut directory = self.target().join(TARGET_DIR);
+        // Other workspaces may share this target directory. The options of the compiler name the workspace, and cargo
+        // keeps only the build with the newest options.
+        if !self.target().starts_with(self.workspace()) {
+            let hash = hash_of(self.workspace().as_os_str().as_encoded_bytes());
+            directory.push(format!("workspace-{}", &hash.to_string()[..8]));
+        }
         if self.features.is_empty() {
             return directory;
         }
         directory.join(format!("features-{}", self.features.join("+").replace('/', "-")))
     }
 
+    /// Returns the directory in which cargo compiles. A module with singletons of its own changes the options of all
+    /// dependencies, so it must not replace those of the other modules.
+    fn cargo_directory(&self, options: &BuildOptions) -> PathBuf {
+        let mut directory = self.build_directory();
+        directory.extend(options.own.iter().map(|singleton| format!("own-{}", singleton.name())));
+        directory
+    }
+
     /// Returns the file in which the linker lists the addresses of the statics. Cargo links again if another feature
     /// is asked for, so the file belongs to the newest build with this profile.
-    fn link_map(&self, profile: Profile) -> PathBuf {
-        self.build_directory().join(format!("{}-{profile:?}.map", self.package.name))
+    fn link_map(&self, profile: Profile, options: &BuildOptions) -> PathBuf {
+        self.cargo_directory(options).join(format!("{}-{profile:?}.map", self.package.name))
     }
 
     /// Waits for other builds of this crate, and keeps them out until the result is dropped. Tests build in
@@ -167,38 +201,27 @@ impl ModuleCrate {
         Some(format!("{}/schema", sdk.rename.as_ref().unwrap_or(&sdk.name)))
     }
 
-    /// Returns the options with which the SDK serves as the logger of `log`, and as the backend of `getrandom`.
-    /// A program can have only one of each, so a project that has its own keeps it.
-    fn cfgs(&self) -> Vec<&'static str> {
-        let mut cfgs = vec![r#"getrandom_backend="custom""#];
-        if !self.sources.has_name(|name| ["set_logger", "set_boxed_logger"].contains(&name)) {
-            cfgs.push(r#"quorate_provides="log""#);
-        }
-        let is_backend =
-            |name: &str| name == "register_custom_getrandom" || name.starts_with("__getrandom_");
-        if !self.sources.has_name(is_backend) {
-            cfgs.push(r#"quorate_provides="getrandom""#);
-        }
-        cfgs
-    }
-
     /// Returns the command that compiles the module.
-    fn cargo(&self, profile: Profile, feature: Option<&str>, is_colored: bool) -> Command {
+    fn cargo(&self, profile: Profile, options: &BuildOptions, is_colored: bool) -> Command {
         let root = self.workspace();
-        let target = self.build_directory();
-        // Panic messages contain source paths. The compiler replaces `root` in these paths with the name of the
-        // package, so that the module is the same in whichever directory it is built.
-        let remapped_paths = [(root, self.package.name.as_str())];
-        let mut cargo = self.toolchain.cargo("rustc", root, &target, &remapped_paths, &self.cfgs());
+        let target = self.cargo_directory(options);
+        // Panic messages contain source paths. The compiler replaces `root` in these paths, so that the module is the
+        // same in whichever directory it is built. All modules of the workspace use one name, and so share a build.
+        let remapped_paths = [(root, "workspace")];
+        let cfgs = options.cfgs();
+        let mut cargo = self.toolchain.cargo("rustc", root, &target, &remapped_paths, &cfgs);
+        if profile.is_incremental() {
+            cargo.env("CARGO_INCREMENTAL", "1");
+        }
         // Build only the cdylib: with an rlib beside it, the linker cannot optimise the whole module.
         cargo
             .args(["--lib", "--crate-type", "cdylib"])
             .args(["--package", &self.package.id.repr])
-            .args(&self.check_arguments.of_cargo)
+            .args(&self.release_defaults)
             .args(profile.cargo_arguments())
             .stdin(Stdio::null())
             .stdout(Stdio::piped());
-        for feature in self.features.iter().map(String::as_str).chain(feature) {
+        for feature in self.features.iter().chain(&options.schema_feature) {
             cargo.args(["--features", feature]);
         }
         if self.is_offline {
@@ -209,8 +232,8 @@ impl ModuleCrate {
         } else {
             "--message-format=json"
         });
-        cargo.arg("--").args(&self.check_arguments.of_rustc);
-        cargo.arg(format!("-Clink-arg=-Map={}", self.link_map(profile).display()));
+        let link_map = self.link_map(profile, options);
+        cargo.arg("--").arg(format!("-Clink-arg=-Map={}", link_map.display()));
         cargo
     }
 

@@ -14,7 +14,7 @@ use quorate_engine::{Callers, ConstantsError, Engine, declare_statics, prepare_c
 
 use super::cargo_run::{CargoOutcome, CargoRun, Shown, StopSwitch};
 use super::outside_world::{self, OutsideUses};
-use super::{ModuleCrate, Profile};
+use super::{BuildOptions, ModuleCrate, Profile, Singleton};
 use crate::error::{CliError, Result, Slug};
 use crate::library::warn_if_outdated;
 use crate::module_file::admission::{file_rejected, limits_for, warn_of_raised_limits};
@@ -45,19 +45,18 @@ pub(crate) struct BuiltCrate {
 /// The output of cargo for the first profile.
 struct FirstBuild {
     file: PathBuf,
-    /// The feature with which the module can return its schema, if it compiles with it.
-    schema_feature: Option<String>,
+    options: BuildOptions,
 }
 
 impl CrateBuild<'_> {
     /// Builds the module with the first of `profiles` that nodes admit. Prints the compiler's messages. Blocks.
     pub(crate) fn run(&self, profiles: &[Profile]) -> Result<BuiltCrate> {
         let first = self.compile_first(profiles[0])?;
-        let feature = first.schema_feature.as_deref();
+        let options = &first.options;
         let mut code = self.first_admitted(profiles, &first)?;
         let sources = files_read_for(&first.file);
-        self.warn(&code, &sources, feature);
-        if feature.is_some() {
+        self.warn(&code, &sources, options);
+        if options.schema_feature.is_some() {
             let json = schema::ask_module(self.engine, self.name(), &code)?;
             code = schema::append(self.name(), &code, &json)?;
         }
@@ -71,25 +70,46 @@ impl CrateBuild<'_> {
     }
 
     fn compile_first(&self, profile: Profile) -> Result<FirstBuild> {
-        let schema_feature = self.module.schema_feature();
-        match self.run_cargo(profile, schema_feature.as_deref(), Shown::All)? {
-            CargoOutcome::Compiled(file) => return Ok(FirstBuild { file, schema_feature }),
-            CargoOutcome::MayLackSchema if schema_feature.is_some() => {}
+        let own = self.own_singletons()?;
+        let mut options = BuildOptions { schema_feature: self.module.schema_feature(), own };
+        match self.run_cargo(profile, &options, Shown::All)? {
+            CargoOutcome::Compiled(file) => return Ok(FirstBuild { file, options }),
+            CargoOutcome::MayLackSchema if options.schema_feature.is_some() => {}
             _ => return Err(self.module.build_failed()),
         }
-        let file = self.compile(profile, None, Shown::All)?;
+        options.schema_feature = None;
+        let file = self.compile(profile, &options, Shown::All)?;
         eprintln!("{NO_SCHEMA}");
-        Ok(FirstBuild { file, schema_feature: None })
+        Ok(FirstBuild { file, options })
+    }
+
+    /// Returns the singletons that the module has itself.
+    fn own_singletons(&self) -> Result<Vec<Singleton>> {
+        let mut own = Vec::new();
+        for singleton in Singleton::ALL {
+            if !self.module.sources.has_name(|name| singleton.is_named_by(name)) {
+                continue;
+            }
+            let mut trial = BuildOptions { schema_feature: None, own: own.clone() };
+            trial.own.push(singleton);
+            if let CargoOutcome::Compiled(file) =
+                self.run_cargo(Profile::Plain, &trial, Shown::Nothing)?
+                && singleton.is_in(&read_module(&file)?)
+            {
+                own.push(singleton);
+            }
+        }
+        Ok(own)
     }
 
     fn first_admitted(&self, profiles: &[Profile], first: &FirstBuild) -> Result<Vec<u8>> {
-        let feature = first.schema_feature.as_deref();
+        let options = &first.options;
         let mut file = first.file.clone();
         let mut profiles = profiles.iter().copied().peekable();
         let mut of_release = None;
         let mut oversized = None;
         while let Some(profile) = profiles.next() {
-            let why = match self.finish(&file, profile)? {
+            let why = match self.finish(&file, profile, options)? {
                 Ok(code) => match self.exceeded_size(&code) {
                     None => return Ok(code),
                     Some(why) => {
@@ -111,7 +131,7 @@ impl CrateBuild<'_> {
             if let Some(next) = profiles.peek() {
                 let (tried, next_one) = (profile.description(), next.description());
                 eprintln!("note: after the build {tried}, {detail}; building {next_one}");
-                file = self.compile(*next, feature, Shown::Errors)?;
+                file = self.compile(*next, options, Shown::Errors)?;
             }
         }
         // A cluster admits this module once its limit is raised.
@@ -119,7 +139,7 @@ impl CrateBuild<'_> {
             return Ok(code);
         }
         let why = of_release.expect("each list of profiles has `Release`");
-        Err(self.explain(&why, &file, feature))
+        Err(self.explain(&why, &file, options))
     }
 
     /// Returns the rejection by a new cluster, if the module is too large for it.
@@ -131,7 +151,12 @@ impl CrateBuild<'_> {
 
     /// Prunes a compiled module, prepares its constants, and lists its statics. The inner error is a rule that the
     /// module breaks.
-    fn finish(&self, file: &Path, profile: Profile) -> Result<Result<Vec<u8>, ModuleRejection>> {
+    fn finish(
+        &self,
+        file: &Path,
+        profile: Profile,
+        options: &BuildOptions,
+    ) -> Result<Result<Vec<u8>, ModuleRejection>> {
         let compiled = super::sdk_paths::without_hash(read_module(file)?);
         let pruned = prune(&compiled);
         if let Err(why) = self.engine.check(&pruned, &limits_for(&pruned)) {
@@ -145,7 +170,7 @@ impl CrateBuild<'_> {
             return Ok(Err(why));
         }
         // Without the map, the module is only slower, because each call then gets a new instance.
-        let link_map = fs::read(self.module.link_map(profile)).unwrap_or_default();
+        let link_map = fs::read(self.module.link_map(profile, options)).unwrap_or_default();
         Ok(Ok(declare_statics(code.into_owned(), &String::from_utf8_lossy(&link_map))))
     }
 
@@ -159,13 +184,13 @@ impl CrateBuild<'_> {
     }
 
     /// Returns the error for the rejected module in `file`.
-    fn explain(&self, why: &ModuleRejection, file: &Path, feature: Option<&str>) -> CliError {
+    fn explain(&self, why: &ModuleRejection, file: &Path, options: &BuildOptions) -> CliError {
         let error = file_rejected(self.name(), why);
         if why.code != IMPORT_RULE {
             return error;
         }
         let rejected = Callers::of(&prune(&read_module(file).unwrap_or_default()));
-        match self.outside_uses(feature).and_then(|uses| uses.describe_imports(rejected.imports()))
+        match self.outside_uses(options).and_then(|uses| uses.describe_imports(rejected.imports()))
         {
             Some(causes) => error.hint(causes),
             None => error,
@@ -173,25 +198,25 @@ impl CrateBuild<'_> {
     }
 
     /// Warns of code that nodes admit, but that does not work there as it does in a test.
-    fn warn(&self, code: &[u8], sources: &[PathBuf], feature: Option<&str>) {
+    fn warn(&self, code: &[u8], sources: &[PathBuf], options: &BuildOptions) {
         warn_if_outdated(code);
         for warning in self.module.sources.warnings(sources, self.module.workspace()) {
             eprintln!("{warning}");
         }
         if outside_world::may_read_clock(code) {
-            eprintln!("{}", outside_world::clock_warning(self.outside_uses(feature).as_ref()));
+            eprintln!("{}", outside_world::clock_warning(self.outside_uses(options).as_ref()));
         }
     }
 
     /// Compiles the crate once more, to see which crate calls which. `None` if that fails.
-    fn outside_uses(&self, feature: Option<&str>) -> Option<OutsideUses> {
-        let file = self.compile(Profile::Plain, feature, Shown::Errors).ok()?;
+    fn outside_uses(&self, options: &BuildOptions) -> Option<OutsideUses> {
+        let file = self.compile(Profile::Plain, options, Shown::Errors).ok()?;
         let callers = Callers::of(&prune(&fs::read(file).ok()?));
         Some(OutsideUses::new(callers, self.module.sources.crates().to_vec()))
     }
 
-    fn compile(&self, profile: Profile, feature: Option<&str>, shown: Shown) -> Result<PathBuf> {
-        match self.run_cargo(profile, feature, shown)? {
+    fn compile(&self, profile: Profile, options: &BuildOptions, shown: Shown) -> Result<PathBuf> {
+        match self.run_cargo(profile, options, shown)? {
             CargoOutcome::Compiled(file) => Ok(file),
             CargoOutcome::MayLackSchema | CargoOutcome::Failed => Err(self.module.build_failed()),
         }
@@ -200,12 +225,12 @@ impl CrateBuild<'_> {
     fn run_cargo(
         &self,
         profile: Profile,
-        feature: Option<&str>,
+        options: &BuildOptions,
         shown: Shown,
     ) -> Result<CargoOutcome> {
         let package = &self.module.package.id;
         let run = CargoRun { package, shown, stop: self.stop };
-        let outcome = run.run(self.module.cargo(profile, feature, self.is_colored));
+        let outcome = run.run(self.module.cargo(profile, options, self.is_colored));
         outcome.map_err(|error| CliError::host(format!("cannot run cargo: {error}")))
     }
 }

@@ -26,6 +26,8 @@ pub(super) enum Shown {
     All,
     /// An earlier run has shown the warnings.
     Errors,
+    /// The run is a trial, and a later run shows the messages.
+    Nothing,
 }
 
 pub(super) struct CargoRun<'a> {
@@ -64,7 +66,7 @@ impl CargoRun<'_> {
                     if is_error && !text.contains(SCHEMA_TRAIT) {
                         outcome = CargoOutcome::Failed;
                     }
-                    if is_error || self.shown == Shown::All {
+                    if self.shown == Shown::All || (self.shown == Shown::Errors && is_error) {
                         let _ = io::stderr().write_all(text.as_bytes());
                     }
                 }

@@ -1,6 +1,6 @@
 //! Searches the sources that a module's author has written, for code that behaves differently on a node.
 //!
-//! The search only leads to warnings and to options of the build.
+//! The search only leads to warnings and to trial builds. It never decides what a module contains.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -34,6 +34,9 @@ impl OwnSources {
             sources.crates.push(target.name.replace('-', "_"));
             sources.add(target.src_path.with_file_name("").as_std_path());
         }
+        for program in package.targets.iter().filter(|target| target.is_bin()) {
+            sources.files.remove(program.src_path.as_std_path());
+        }
         for dependency in &package.dependencies {
             if let Some(path) = &dependency.path
                 && dependency.kind == DependencyKind::Normal
@@ -65,7 +68,7 @@ impl OwnSources {
         &self.crates
     }
 
-    /// Returns true if the code of the module has such an identifier.
+    /// Returns true if the sources have such an identifier. The module need not contain that code.
     pub(super) fn has_name(&self, is_wanted: impl Fn(&str) -> bool) -> bool {
         self.files.values().flat_map(|outline| &outline.names).any(|name| is_wanted(name))
     }

@@ -1,5 +1,9 @@
 //! The settings with which a module in Rust is compiled.
 
+use std::fs;
+
+use cargo_metadata::{Metadata, Package};
+
 /// The profile `release` of a module. It optimises for speed, which saves fuel, and keeps the names of functions, which the
 /// logs show after a trap. Cargo's defaults are listed too, so that the profile of a workspace changes nothing.
 const RELEASE: [(&str, &str); 9] = [
@@ -10,12 +14,25 @@ const RELEASE: [(&str, &str); 9] = [
     ("panic", "'abort'"),
     ("debug", "false"),
     ("strip", "'debuginfo'"),
+    // Without these checks, a module would silently wrap an integer where its tests panic.
     ("overflow-checks", "true"),
+    // This option would also turn on the code under `cfg(debug_assertions)`, which may skip a check or fill in sample data.
     ("debug-assertions", "false"),
 ];
 
-/// Returns cargo's arguments for each setting of [`RELEASE`] that the module has not chosen itself.
-pub(super) fn release_defaults(is_chosen: impl Fn(&str) -> bool) -> Vec<String> {
+/// Returns cargo's arguments for each setting of [`RELEASE`] that the module has not chosen itself. The profile of a
+/// workspace is meant for its programs, so a member takes nothing from there. Blocks.
+pub(super) fn release_defaults(metadata: &Metadata, package: &Package) -> Vec<String> {
+    // Cargo ignores the profiles of a member.
+    let is_root = package.manifest_path.parent() == Some(&*metadata.workspace_root);
+    let manifest = if is_root { fs::read_to_string(&package.manifest_path).ok() } else { None };
+    settings_missing_in(&manifest.unwrap_or_default())
+}
+
+fn settings_missing_in(manifest: &str) -> Vec<String> {
+    let manifest = manifest.parse::<toml::Table>().unwrap_or_default();
+    let release = manifest.get("profile").and_then(|profiles| profiles.get("release"));
+    let is_chosen = |name: &str| release.is_some_and(|release| release.get(name).is_some());
     let missing = RELEASE.iter().filter(|(name, _)| !is_chosen(name));
     missing.map(|(name, value)| format!("--config=profile.release.{name}={value}")).collect()
 }
@@ -47,18 +64,16 @@ impl Profile {
             Self::Release => return vec!["--release".to_owned()],
             Self::Thin => ("quorate-thin", &["lto='thin'"]),
             Self::Small => ("quorate-small", &["opt-level='z'", "lto='fat'"]),
-            Self::Quick => (
-                "quorate-quick",
-                &["opt-level='s'", "lto='off'", "incremental=true", "codegen-units=256"],
-            ),
-            Self::Plain => (
-                "quorate-plain",
-                &["opt-level=0", "lto='off'", "incremental=true", "codegen-units=256"],
-            ),
+            Self::Quick => ("quorate-quick", &["opt-level='s'", "lto='off'", "codegen-units=256"]),
+            Self::Plain => ("quorate-plain", &["opt-level=0", "lto='off'", "codegen-units=256"]),
         };
         let settings = ["inherits='release'", "strip='debuginfo'"].iter().chain(settings);
         let settings = settings.map(|setting| format!("--config=profile.{name}.{setting}"));
         settings.chain([format!("--profile={name}")]).collect()
+    }
+
+    pub(super) fn is_incremental(self) -> bool {
+        matches!(self, Self::Quick | Self::Plain)
     }
 
     /// Completes the phrase "the build ...".
@@ -70,5 +85,19 @@ impl Profile {
             Self::Quick => "with few optimisations",
             Self::Plain => "without optimisations",
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn project_keeps_its_own_settings() {
+        let checks = "--config=profile.release.overflow-checks=true".to_owned();
+        assert!(settings_missing_in("").contains(&checks));
+        let wrapping = settings_missing_in("[profile.release]\noverflow-checks = false");
+        assert!(!wrapping.contains(&checks));
+        assert_eq!(wrapping.len(), RELEASE.len() - 1);
     }
 }

@@ -1,8 +1,7 @@
 //! Creates a crate from each template, outside of this repository. Then tests, builds and checks it.
 //!
 //! Dependencies should be compiled only once. So all crates share one target directory, which outlives the tests. They
-//! also have the same path and name: both appear in the compiler's flags, and cargo rebuilds everything if these
-//! change.
+//! also have the same path, because each workspace has a build of its own there.
 //!
 //! Cargo runs offline with the versions of this workspace, which are fetched first. The tests need a compiler for
 //! modules, which `cargo xtask soak` or `quorate module build` installs.
@@ -17,6 +16,7 @@ mod fuel;
 mod mistakes;
 mod model;
 mod partitions;
+mod rebuilds;
 mod relay;
 mod steps;
 mod watch;
@@ -68,8 +68,7 @@ impl CrateDir {
         Self::create_named(template, CRATE)
     }
 
-    /// Like [`Self::create`], with a different name for the package. Unless that name is [`CRATE`], all dependencies of
-    /// the module are compiled again.
+    /// Like [`Self::create`], with a different name for the package.
     fn create_named(template: &str, name: &str) -> Self {
         let dir = Self::lock();
         let made = quorate(&dir.parent, &["new", CRATE, "--template", template, "--name", name]);

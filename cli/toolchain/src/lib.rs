@@ -23,6 +23,10 @@ pub use error::Error;
 /// Compilation target of all modules.
 pub const TARGET: &str = "wasm32-unknown-unknown";
 
+/// Cargo joins the flags of all tables that match the target, and then ignores `build.rustflags`. This table has an
+/// unusual name, because cargo cannot merge a list with a string that the user has in the same table.
+const FLAGS_KEY: &str = r#"target.'cfg(all(all(), target_arch = "wasm32"))'.rustflags"#;
+
 /// Compiler for modules, which WebAssembly calls *guests*.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum GuestToolchain {
@@ -72,7 +76,7 @@ impl GuestToolchain {
 
     /// Creates a command that runs `cargo SUBCOMMAND` for modules in `directory`, with its output
     /// in `target_dir`. The caller may add arguments, but no target. `RUSTFLAGS` are ignored,
-    /// because they are for the user's own machine.
+    /// because they are for the user's own machine. Flags that cargo's configuration has for [`TARGET`] apply.
     ///
     /// A module contains the paths of its source files, for the messages of panics. Its bytes would
     /// therefore depend on where it was built. To prevent that, each pair in `remapped` has a directory,
@@ -85,12 +89,12 @@ impl GuestToolchain {
         directory: &Path,
         target_dir: &Path,
         remapped: &[(&Path, &str)],
-        cfgs: &[&str],
+        cfgs: &[String],
     ) -> Command {
         let mut command = process::cargo(directory);
         command.args([subcommand, "--target", TARGET]).env("CARGO_TARGET_DIR", target_dir);
-        // This variable overrides each profile, and an incremental build needs more fuel.
-        command.env_remove("CARGO_INCREMENTAL");
+        // An incremental build needs more fuel. This variable overrides each profile, and cargo's configuration.
+        command.env("CARGO_INCREMENTAL", "0");
         let mut mappings: Vec<String> =
             remapped.iter().map(|(folder, name)| format!("{}={name}", folder.display())).collect();
         if let Some(home) = cargo_home() {
@@ -110,8 +114,9 @@ impl GuestToolchain {
         let mappings = mappings.iter().map(|mapping| format!("--remap-path-prefix={mapping}"));
         let flags: Vec<String> =
             mappings.chain(cfgs.iter().map(|cfg| format!("--cfg={cfg}"))).collect();
-        // Cargo splits this variable at the ASCII unit separator, so a path may contain spaces.
-        command.env("CARGO_ENCODED_RUSTFLAGS", flags.join("\u{1f}"));
+        // Either variable would replace all other flags.
+        command.env_remove("RUSTFLAGS").env_remove("CARGO_ENCODED_RUSTFLAGS");
+        command.arg(format!("--config={FLAGS_KEY}={}", toml::Value::from(flags)));
         command
     }
 

@@ -28,6 +28,11 @@ impl Callers {
         Self { names, imported_functions: graph.imports.len(), callers }
     }
 
+    /// Returns the names of all functions.
+    pub fn names(&self) -> &[String] {
+        &self.names
+    }
+
     /// Returns the imported functions, as `module.name`.
     pub fn imports(&self) -> &[String] {
         &self.names[..self.imported_functions]

@@ -333,8 +333,9 @@ fn project_keeps_its_own_logger() {
                      fn enabled(&self, _: &log::Metadata) -> bool { false }\n\
                      fn log(&self, _: &log::Record) {}\n\
                      fn flush(&self) {}\n\
-                 }";
-    let body = "println!(\"hello\"); let _ = log::set_logger(&Silent); Ok(log::max_level() as u64)";
+                 }\n\
+                 pub fn set_up() { log::set_logger(&Silent).unwrap(); }";
+    let body = "println!(\"hello\"); set_up(); Ok(log::max_level() as u64)";
     let built = dir.build(&module(items, body));
     succeeded("quorate module build", &built);
     assert!(
@@ -342,5 +343,38 @@ fn project_keeps_its_own_logger() {
         "{}",
         stderr(&built)
     );
+    assert_eq!(run(&mut built_module(), 0).unwrap(), "0");
+
+    // Only a program calls the function here, so the module gets the logger of the SDK, which takes all levels.
+    fs::write(dir.folder.join("src/main.rs"), "fn main() { counter::set_up(); }").unwrap();
+    succeeded("quorate module build", &dir.build(&module(items, "Ok(log::max_level() as u64)")));
+    assert_eq!(run(&mut built_module(), 0).unwrap(), "5");
+}
+
+#[test]
+#[ignore = "soak"]
+fn project_keeps_its_own_backend_of_getrandom() {
+    let dir = CrateDir::with_dependencies("getrandom = \"0.4\"\n");
+    let items = "#[unsafe(no_mangle)]\n\
+                 unsafe extern \"Rust\" fn __getrandom_v03_custom(to: *mut u8, length: usize) -> std::result::Result<(), getrandom::Error> {\n\
+                     unsafe { to.write_bytes(1, length) };\n\
+                     Ok(())\n\
+                 }";
+    let built = dir.build(&module(items, "Ok(getrandom::u32().unwrap().into())"));
+    succeeded("quorate module build", &built);
+    assert_eq!(run(&mut built_module(), 0).unwrap(), 0x0101_0101.to_string());
+}
+
+#[test]
+#[ignore = "soak"]
+fn module_has_no_code_for_debugging() {
+    let dir = CrateDir::with_dependencies("other = { path = \"../other\" }\n");
+    let other = dir.parent.join("other");
+    fs::create_dir_all(other.join("src")).unwrap();
+    fs::write(other.join("Cargo.toml"), "[package]\nname = \"other\"\nedition = \"2024\"").unwrap();
+    let source = "#[macro_export] macro_rules! is_debug { () => { cfg!(debug_assertions) } }";
+    fs::write(other.join("src/lib.rs"), source).unwrap();
+    let body = "debug_assert!(false); Ok(other::is_debug!().into())";
+    succeeded("quorate module build", &dir.build(&module("", body)));
     assert_eq!(run(&mut built_module(), 0).unwrap(), "0");
 }

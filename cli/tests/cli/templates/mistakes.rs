@@ -1,6 +1,6 @@
 //! Checks that a mistake which fails in `cargo test` also fails in the built module.
 //!
-//! `quorate module build` must keep overflow checks, debug assertions and the checks of the library. The test
+//! `quorate module build` must keep overflow checks and the checks of the library. The test
 //! builds a module with such mistakes, and runs it in the simulator.
 
 use std::fs;
@@ -27,7 +27,7 @@ pub struct Bank;
 impl Bank {
     #[command(transparent)]
     fn withdraw(cx: &mut Context<Self>, order: Order) -> Result<()> {
-        debug_assert!(order.amount > 0, "nothing to withdraw");
+        assert!(order.amount > 0, "nothing to withdraw");
         FUNDS.set(cx, &(5 - order.amount - 1))
     }
 

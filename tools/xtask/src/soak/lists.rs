@@ -14,6 +14,9 @@ pub(super) const CI: &[&str] = &[
     "templates::crates::common_crates",
     "templates::crates::no_call_sees",
     "templates::crates::project_keeps_its_own_logger",
+    "templates::crates::module_has_no_code_for_debugging",
+    // Builds that share their work.
+    "templates::rebuilds::",
     // The fuel of rows in Rust.
     "templates::fuel::",
     // The tests of the TypeScript library, its comparison with the Rust library, and its tutorial.
