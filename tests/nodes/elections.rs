@@ -12,6 +12,7 @@
 use std::time::Duration;
 
 use quorate_protocol::v2::{ClientMessage, ServerMessage};
+use quorate_raft::Timing;
 use quorate_raft::rpc::Kind;
 use tokio::time::{Instant, sleep};
 
@@ -24,7 +25,11 @@ const SETTLE_TIME: Duration = Duration::from_secs(5);
 
 /// Starts an idle cluster with this many voters, which node 1 leads.
 async fn start(voters: u64) -> Cluster {
-    let mut cluster = Cluster::start().await;
+    grow(Cluster::start().await, voters).await
+}
+
+/// Adds voters to a new cluster, makes node 1 the leader, and waits until the cluster is idle.
+async fn grow(mut cluster: Cluster, voters: u64) -> Cluster {
     for seat in 4..=voters {
         cluster.join(seat).await;
     }
@@ -228,4 +233,81 @@ async fn leader_serves_if_a_round_trip_is_longer_than_the_interval_of_heartbeats
         sleep(Duration::from_secs(5)).await;
         assert_eq!(client.call(number, set("a", "1")).await, done());
     }
+}
+
+/// Ends node 1 in one of two ways, and checks that few elections lead to a successor that stays and serves.
+async fn assert_slow_disks_elect(mut cluster: Cluster, is_frozen: bool, case: &str) {
+    let term_before = term(&cluster);
+    if is_frozen {
+        cluster.hosts[&1].driver.pause();
+    } else {
+        cluster.kill_node(1).await;
+    }
+    let successor = cluster.new_leader(1).await;
+    let term_of_successor = term(&cluster);
+    assert!(term_of_successor <= term_before + 3, "{case}: {term_before} to {term_of_successor}");
+    let mut client = cluster.hosts[&successor].connect().await;
+    client.create_with([2; 16], 3_600_000).await;
+    assert_eq!(client.call(1, set("a", "1")).await, done(), "{case}");
+    assert_eq!(term(&cluster), term_of_successor, "{case}");
+    cluster.switch_off().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn elections_end_with_disks_of_any_speed() {
+    // The time of a write on each node but the leader, in milliseconds.
+    let cases: [&[u64]; 8] = [
+        &[1_600, 1_600],
+        &[30_000, 30_000],
+        &[0, 10_000],
+        &[10_000, 0],
+        &[3_000, 3_000, 3_000, 3_000],
+        &[10_000, 10_000, 0, 0],
+        &[0, 1_600, 5_000, 20_000],
+        &[20_000, 0, 0, 0],
+    ];
+    for (seed, write_times) in (0..).zip(cases) {
+        for is_frozen in [false, true] {
+            let cluster = Cluster::start_with_latency(seed, |_, _| ()).await;
+            let cluster = grow(cluster, write_times.len() as u64 + 1).await;
+            for (node, time) in (2..).zip(write_times) {
+                let time = Duration::from_millis(*time);
+                cluster.hosts[&node].driver.slow_disk(time..=time + time / 10);
+            }
+            let case = format!("{write_times:?}, frozen: {is_frozen}");
+            assert_slow_disks_elect(cluster, is_frozen, &case).await;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn elections_with_slow_disks_end_with_any_heartbeat() {
+    for heartbeat in [Duration::from_millis(50), Duration::from_secs(3)] {
+        let timing =
+            Timing { heartbeat, election_min: 5 * heartbeat, election_max: 10 * heartbeat };
+        let cluster = Cluster::start_with(move |_, setup| {
+            setup.settings.timing = timing;
+            setup.settings.gateway.quorum_age_max = timing.lease();
+        });
+        let cluster = grow(cluster.await, 3).await;
+        let time = Duration::from_secs(12);
+        for host in cluster.hosts.values() {
+            host.driver.slow_disk(time..=time);
+        }
+        assert_slow_disks_elect(cluster, true, &format!("{heartbeat:?}")).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_elections_do_not_delay_the_next_one() {
+    let mut cluster = start(3).await;
+    let term_before = term(&cluster);
+    cluster.network.lose_calls(Some(Kind::Vote));
+    cluster.kill_node(1).await;
+    sleep(Duration::from_secs(120)).await;
+    assert!(term(&cluster) > term_before + 20);
+    cluster.network.lose_calls(None);
+    let began = Instant::now();
+    cluster.new_leader(1).await;
+    assert!(began.elapsed() < Duration::from_secs(2), "{:?}", began.elapsed());
 }

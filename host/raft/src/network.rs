@@ -17,6 +17,7 @@ use super::types::{Member, NodeId};
 
 pub mod acknowledged;
 pub mod announced;
+mod elections;
 pub mod giving_way;
 pub mod hurry;
 pub mod lost_entries;
@@ -33,8 +34,10 @@ pub mod votes;
 /// time, so a snapshot does not delay a heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Lane {
-    /// Short calls with a time limit, such as heartbeats, votes and transfers of leadership.
+    /// Short calls with a time limit, such as heartbeats, pre-votes and transfers of leadership.
     Control,
+    /// Vote requests. They wait for the peer's disk, and may take as long as the peer is alive.
+    Vote,
     /// Parts of a snapshot. They may take as long as the peer is alive.
     Snapshot,
 }

@@ -37,8 +37,8 @@ impl Timing {
     ///
     /// The shortest wait is `election_min` minus the lease, but it has two lower limits:
     ///
-    /// - Three quarters of the lease. openraft also uses this wait as the time limit of a vote request, and a voter
-    ///   needs time to sync its vote to disk twice.
+    /// - Three quarters of the lease. openraft also starts the next election after this wait, and a voter needs
+    ///   time to sync its vote to disk twice. `network/elections.rs` adds time for a slow disk.
     /// - More than a heartbeat interval, because openraft requires that.
     ///
     /// For example, an election timeout of 1 to 2 s gives a lease of 1 s, and a wait of 0.75 to 1 s. The first

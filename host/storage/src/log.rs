@@ -47,7 +47,7 @@ pub use error::Error;
 use error::IntoIo;
 use file::{Database, LogWrite};
 use in_memory_log::{InMemoryLog, OnDurable};
-pub use writer::{Commit, CommitObserver, LogStats};
+pub use writer::{Commit, CommitObserver, LogStats, WriteTimes};
 
 pub const FILE: &str = "raft.redb";
 
@@ -132,6 +132,7 @@ struct LogShared {
     appended: Notify,
     progress: watch::Sender<LogProgress>,
     stats: LogStats,
+    write_times: Mutex<Option<WriteTimes>>,
     /// See [`LogStore::used_bytes`].
     frame_bytes: AtomicU64,
     config: Config,
@@ -209,6 +210,7 @@ impl LogStore {
             frame_bytes: AtomicU64::new(recovered.frame_bytes),
             in_memory: Mutex::new(InMemoryLog::new(recovered)),
             database: Mutex::new(Some(Arc::new(database))),
+            write_times: Mutex::default(),
             work: Notify::new(),
             appended: Notify::new(),
             progress: watch::Sender::new(LogProgress::default()),
@@ -285,6 +287,11 @@ impl LogStore {
     pub fn waits_after(&self) -> Option<u64> {
         let durable = self.shared().progress.borrow().durable;
         (self.shared().in_memory().newest_sequence > durable).then_some(durable)
+    }
+
+    /// Returns `None` if nothing was written since the log was opened.
+    pub fn write_times(&self) -> Option<WriteTimes> {
+        *self.shared().write_times.lock()
     }
 
     /// Returns the error that made the log fail.

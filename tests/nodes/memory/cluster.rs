@@ -110,6 +110,13 @@ impl Cluster {
         host.switch_off().await
     }
 
+    /// Ends all nodes. Those of a dropped cluster would run until the end of the test.
+    pub async fn switch_off(self) {
+        for host in self.hosts.into_values() {
+            host.switch_off().await;
+        }
+    }
+
     /// Waits until a node fails, and stops it. Returns the fault and the disk.
     pub async fn fail_node(&mut self, node: NodeId) -> (Fault, MemoryDisk) {
         let host = self.hosts.remove(&node).unwrap();

@@ -28,8 +28,8 @@ use super::network::{Listener, Network, Party};
 const CONTROL_TIME: Duration = Duration::from_secs(5);
 /// The TCP transport fails a call after this long without a sign of life.
 const SILENCE_MAX: Duration = Duration::from_secs(6);
-/// Time limit of a snapshot call in memory. Over TCP, the call lasts as long as the peer shows signs of life.
-const SNAPSHOT_TIME: Duration = Duration::from_secs(60);
+/// Time limit of a vote or snapshot call in memory. Over TCP, the call lasts as long as the peer shows signs of life.
+const LONG_CALL_TIME: Duration = Duration::from_secs(60);
 
 type Frames = BoxStream<'static, Bytes>;
 type Answers = BoxStream<'static, Result<Bytes, LinkError>>;
@@ -302,7 +302,7 @@ impl Link for MemoryLink {
         // A *lane* keeps the long calls of a snapshot apart from short ones, such as heartbeats.
         let limit = match lane {
             Lane::Control => CONTROL_TIME,
-            Lane::Snapshot => SNAPSHOT_TIME,
+            Lane::Vote | Lane::Snapshot => LONG_CALL_TIME,
         };
         let link = self.clone();
         if lane == Lane::Snapshot

@@ -39,6 +39,7 @@ use super::super::rpc::{
 use super::super::types::{LogId, Member, NodeId, Snapshot, TypeConfig, Vote};
 use super::acknowledged::{Acknowledged, DurableLogEnd};
 use super::announced::AnnouncedAddresses;
+use super::elections::{SitsOut, sits_out};
 use super::giving_way::Silence;
 use super::hurry::HurriedPeers;
 use super::pacing::Pacing;
@@ -192,7 +193,7 @@ impl PeerNetwork {
         self.network.transport.link(node, &member)
     }
 
-    /// Calls the peer. `lane` selects the time limit: control calls are short, and those of a snapshot may take long.
+    /// Calls the peer. `lane` selects the time limit: control calls are short, and the others may take long.
     async fn call(&self, lane: Lane, kind: Kind, body: &[u8]) -> Result<Bytes, LinkError> {
         self.link().call(lane, self.frame(kind, body)).await
     }
@@ -358,7 +359,14 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         request: VoteRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Rpc<VoteResponse<TypeConfig>> {
-        self.ask_vote(Kind::Vote, &request).await
+        // A voter whose disk hangs never answers, so each election would leave a call behind.
+        tokio::select! {
+            biased;
+            answer = self.ask_vote(Lane::Vote, Kind::Vote, &request) => answer,
+            () = self.wait_for_term_after(request.vote.leader_id.term) => {
+                Err(rpc_error(LinkError::Timeout { address: self.member.raft.clone() }))
+            }
+        }
     }
 
     async fn pre_vote(
@@ -366,7 +374,10 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         request: VoteRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Rpc<VoteResponse<TypeConfig>> {
-        self.ask_vote(Kind::PreVote, &request).await
+        if sits_out(&self.network.log, self.network.driver.now()) {
+            return Err(RPCError::Unreachable(Unreachable::new(&SitsOut)));
+        }
+        self.ask_vote(Lane::Control, Kind::PreVote, &request).await
     }
 
     async fn full_snapshot(
@@ -455,8 +466,17 @@ impl PeerNetwork {
         stream::iter([opening]).chain(bodies).boxed()
     }
 
+    /// Returns some time after this node has voted in a later term.
+    async fn wait_for_term_after(&self, term: u64) {
+        let Network { log, driver, timing, .. } = &self.network;
+        while log.vote().is_none_or(|vote| vote.term <= term) {
+            driver.sleep(timing.election_max).await;
+        }
+    }
+
     async fn ask_vote(
         &self,
+        lane: Lane,
         kind: Kind,
         request: &VoteRequest<TypeConfig>,
     ) -> Rpc<VoteResponse<TypeConfig>> {
@@ -464,7 +484,7 @@ impl PeerNetwork {
         // Record the request and its answer, so that the node can log why an election has failed.
         let votes = &self.network.peers.votes;
         votes.asks(self.target.node);
-        let answer = self.call(Lane::Control, kind, &body).await;
+        let answer = self.call(lane, kind, &body).await;
         votes.answered(self.target.node, &answer);
         let answer = answer.map_err(rpc_error)?;
         let answer = rpc::decode_vote_response(&answer).map_err(undecodable)?;

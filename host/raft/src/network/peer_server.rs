@@ -39,6 +39,7 @@ use super::super::timing::Timing;
 use super::super::types::{LeaderId, Member, NodeId, Snapshot, TypeConfig, Vote};
 use super::acknowledged::Acknowledged;
 use super::announced::AnnouncedAddresses;
+use super::elections::sits_out;
 use super::giving_way::{Fitness, LastPiece};
 use super::hurry::HurriedPeers;
 use super::lost_entries::CommitGuard;
@@ -358,7 +359,12 @@ impl PeerService {
             Kind::PreVote => {
                 let request =
                     rpc::decode_vote_request(&body, self.own_vote().await?).map_err(refused)?;
-                let answer = self.deps.consensus.raft().pre_vote(request).await.map_err(refused)?;
+                let raft = self.deps.consensus.raft();
+                let mut answer = raft.pre_vote(request).await.map_err(refused)?;
+                // The check comes last, because openraft answers only after it has written a vote that was under way.
+                if sits_out(&self.deps.log, self.deps.driver.now()) {
+                    answer.vote_granted = false;
+                }
                 Ok(rpc::encode_vote_response(&answer))
             }
             Kind::Transfer => {

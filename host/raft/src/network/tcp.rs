@@ -62,8 +62,7 @@ const IDLE_CONNECTIONS_MAX: usize = 8;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Total time to connect, even if the host name resolves to several addresses.
 const CONNECT_TIME: Duration = Duration::from_secs(2);
-/// Time for a call on [`Lane::Control`], which has all calls but those of a snapshot transfer. The calls of a transfer
-/// may take as long as the peer is alive.
+/// Time for a call on [`Lane::Control`]. Other calls may take as long as the peer is alive.
 const CONTROL_TIME: Duration = Duration::from_secs(5);
 /// Interval of [`FrameKind::Alive`] on a connection without other frames.
 const ALIVE_INTERVAL: Duration = Duration::from_secs(2);
@@ -164,7 +163,7 @@ impl TcpTransport {
     /// Opens a connection for calls, in a task of its own. If the caller gives up, the task still connects, and keeps
     /// the connection for the next call.
     ///
-    /// Vote requests need this, because their timeout is short. With a slow name server, each request would otherwise
+    /// Heartbeats need this, because their timeout is short. With a slow name server, each request would otherwise
     /// time out while connecting, and the next one would begin from nothing.
     async fn connect(&self, target: &Target) -> Result<Connection, LinkError> {
         let (done, opened) = oneshot::channel();
@@ -247,7 +246,7 @@ impl Link for TcpLink {
         Box::pin(async move {
             let call = transport.call(&target, &frame);
             match lane {
-                Lane::Snapshot => call.await,
+                Lane::Vote | Lane::Snapshot => call.await,
                 Lane::Control => match timeout(CONTROL_TIME, call).await {
                     Ok(answer) => answer,
                     Err(_) => Err(LinkError::Timeout { address: target.address }),

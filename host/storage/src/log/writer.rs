@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use quorate_runtime::drive::{Driver, TaskHandle};
+use quorate_runtime::drive::{Driver, Instant, TaskHandle};
 
 use super::LogShared;
 use super::end_marker::EndMarker;
@@ -37,6 +37,16 @@ pub struct Commit {
     pub entries: u64,
     /// Size of the appended entries.
     pub bytes: u64,
+}
+
+/// The times that the last two transactions have taken, with their syncs.
+#[derive(Debug, Clone, Copy)]
+pub struct WriteTimes {
+    /// Zero if there was only one transaction.
+    pub previous: Duration,
+    pub last: Duration,
+    /// The end of the last transaction.
+    pub ended_at: Instant,
 }
 
 pub trait CommitObserver: fmt::Debug + Send + Sync {
@@ -96,9 +106,12 @@ impl LogWriter {
             };
             match batch {
                 Some(batch) => {
+                    let began_at = self.driver.now();
                     // A simulation waits here, to imitate the time that a disk needs for a sync.
                     self.driver.before_sync().await;
-                    match self.commit(database, &batch) {
+                    let committed = self.commit(database, &batch);
+                    shared.record_write(began_at, self.driver.now());
+                    match committed {
                         Ok(()) => shared.complete(batch),
                         Err(error) => return shared.fail(batch.writes, error),
                     }
@@ -159,6 +172,12 @@ impl LogShared {
         for done in batch.writes.into_iter().filter_map(|queued| queued.done) {
             done(Ok(()));
         }
+    }
+
+    fn record_write(&self, began_at: Instant, ended_at: Instant) {
+        let mut times = self.write_times.lock();
+        let previous = times.map_or(Duration::ZERO, |times| times.last);
+        *times = Some(WriteTimes { previous, last: ended_at.duration_since(began_at), ended_at });
     }
 
     /// Fails the log, the writes in `failed`, and all queued writes.
