@@ -40,6 +40,24 @@ fn lose_large_messages(cluster: &Cluster, node: u64) {
     }
 }
 
+fn slow_down_disk(host: &Host, sync: Duration) {
+    host.driver.slow_disk(sync..=sync);
+}
+
+/// Lets the next write of the disk take this long, and makes that write. The disk is quick again afterwards.
+async fn hang_disk_of_leader(served: &mut Served, time: Duration) {
+    slow_down_disk(&served.cluster.hosts[&1], time);
+    assert_eq!(served.client.call(1, set("a", "1")).await, done());
+    slow_down_disk(&served.cluster.hosts[&1], Duration::ZERO);
+}
+
+/// Checks that node 1 has never given way, still leads in `term_before`, and runs the command with this number.
+async fn assert_leader_has_stayed(served: &mut Served, term_before: u64, request: u64) {
+    assert_eq!(served.cluster.hosts[&1].metrics.gave_way.get(), 0);
+    assert_eq!(term(&served.cluster), term_before);
+    assert_eq!(served.client.call(request, set("a", "1")).await, done());
+}
+
 fn term(cluster: &Cluster) -> u64 {
     cluster.hosts.values().map(|host| host.group.consensus().status().term).max().unwrap()
 }
@@ -65,6 +83,7 @@ async fn leader_whose_large_messages_are_lost_says_so_and_gives_way() {
     wait_for_problem(ill, "commands wait, but no majority has acknowledged a new entry for 6 s")
         .await;
     assert!(ill.metrics.commands_waiting.get() >= 6);
+    assert_eq!(ill.group.stall_of_commands(), ill.group.health().problem);
     assert_successor_serves(&served).await;
     served.cluster.wait_until_equal().await;
     assert_eq!(ill.metrics.gave_way.get(), 1);
@@ -113,7 +132,7 @@ async fn leader_with_a_hung_thread_names_it_and_gives_way() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn stalled_leader_gives_way_to_nodes_that_give_no_report() {
+async fn stalled_leader_that_gets_no_reports_is_replaced() {
     let served = start().await;
     served.cluster.network.refuse_calls(Kind::Progress);
     lose_large_messages(&served.cluster, 1);
@@ -246,4 +265,120 @@ async fn leader_goes_on_in_its_term_if_nobody_is_elected() {
     cluster.network.heal();
     assert_eq!(client.response().await, (1, done()));
     assert_eq!(term(&cluster), term_before);
+}
+
+#[tokio::test(start_paused = true)]
+async fn leader_that_commits_does_not_give_way_to_slow_followers() {
+    for sync_ms in [1_600, 10_000] {
+        let mut served = start().await;
+        let term_before = term(&served.cluster);
+        for follower in [2, 3] {
+            slow_down_disk(&served.cluster.hosts[&follower], Duration::from_millis(sync_ms));
+        }
+        served.cluster.hosts[&1].driver.hang("quorate-log");
+        for request in 1..=12 {
+            assert_eq!(served.client.call(request, set("a", "1")).await, done());
+        }
+        // The followers are idle for longer than they remember their waits.
+        sleep(LONG).await;
+        assert_leader_has_stayed(&mut served, term_before, 13).await;
+        served.cluster.switch_off().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn leader_that_commits_gives_way_only_once_its_followers_reach_each_other() {
+    let mut served = start().await;
+    let term_before = term(&served.cluster);
+    served.cluster.network.cut(Party::Node(2), Party::Node(3));
+    hang_disk_of_leader(&mut served, 10 * LONG).await;
+    sleep(LONG).await;
+    assert_leader_has_stayed(&mut served, term_before, 2).await;
+    served.cluster.network.heal();
+    served.cluster.new_leader(1).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn leader_that_commits_does_not_give_way_to_an_older_release() {
+    let mut served = start().await;
+    let term_before = term(&served.cluster);
+    served.cluster.network.refuse_calls(Kind::CanElect);
+    hang_disk_of_leader(&mut served, 10 * LONG).await;
+    sleep(LONG).await;
+    assert_leader_has_stayed(&mut served, term_before, 2).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn leader_that_commits_nothing_is_replaced_by_followers_with_slow_disks() {
+    let served = start().await;
+    for follower in [2, 3] {
+        slow_down_disk(&served.cluster.hosts[&follower], Duration::from_secs(10));
+    }
+    served.cluster.hosts[&1].driver.hang("quorate-apply");
+    served.client.command(1, large_command()).await;
+    assert_successor_serves(&served).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn leader_whose_disk_hangs_gives_way_once_and_remembers_it() {
+    let mut served = start().await;
+    hang_disk_of_leader(&mut served, LONG).await;
+    let cluster = &mut served.cluster;
+    let successor = cluster.new_leader(1).await;
+    sleep(LONG).await;
+    cluster.wait_until_equal().await;
+    assert_eq!(cluster.hosts[&1].metrics.gave_way.get(), 1);
+    // Among equal nodes, the lowest id would win.
+    cluster.kill_node(successor).await;
+    assert_ne!(cluster.new_leader(successor).await, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn leader_is_not_blamed_for_a_pause_of_its_followers() {
+    let mut served = start().await;
+    let term_before = term(&served.cluster);
+    // The followers return before and after the stall begins, and before and after the leader falls silent.
+    let pauses_ms = [6_900, 7_300, 9_000, 19_500, 21_000, 22_000, 23_500, 25_000, 60_000];
+    for (request, pause_ms) in (1..).zip(pauses_ms) {
+        for follower in [2, 3] {
+            served.cluster.hosts[&follower].driver.pause();
+        }
+        served.client.command(request, set("a", "1")).await;
+        sleep(Duration::from_millis(pause_ms)).await;
+        for follower in [2, 3] {
+            served.cluster.hosts[&follower].driver.resume();
+        }
+        sleep(Duration::from_secs(10)).await;
+        served.client = served.cluster.resume(&served.credentials).await;
+        assert_leader_has_stayed(&mut served, term_before, request).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn leader_that_hears_nobody_is_replaced() {
+    for sync in [Duration::ZERO, Duration::from_secs(10)] {
+        let served = start().await;
+        for follower in [2, 3] {
+            slow_down_disk(&served.cluster.hosts[&follower], sync);
+            served.cluster.network.cut_for_large(Party::Node(follower), Party::Node(1), 0);
+        }
+        assert_successor_serves(&served).await;
+        served.cluster.switch_off().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn nodes_whose_flush_hangs_say_so_and_stay_ready() {
+    let mut served = start().await;
+    let term_before = term(&served.cluster);
+    for host in served.cluster.hosts.values() {
+        host.driver.hang("quorate-flush");
+    }
+    assert_eq!(served.client.call(1, set("a", "1")).await, done());
+    sleep(LONG).await;
+    for host in served.cluster.hosts.values() {
+        wait_for_problem(host, "the flush to state.redb has not moved for 30 s").await;
+        assert_eq!(host.group.stall_of_commands(), None);
+    }
+    assert_leader_has_stayed(&mut served, term_before, 2).await;
 }

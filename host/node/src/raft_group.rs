@@ -292,6 +292,12 @@ impl RaftGroup {
         health::missing_vote(&self.node)
     }
 
+    /// Returns the stall of this node, if it holds up commands. With any other stall, the node still serves.
+    pub fn stall_of_commands(&self) -> Option<String> {
+        let stall = self.node.stalls.current().filter(|stall| stall.holds_up_commands());
+        stall.map(|stall| stall.to_string())
+    }
+
     pub fn converter(&self) -> &Converter {
         &self.converter
     }

@@ -1,8 +1,12 @@
 //! Judges a node by its progress. Heartbeats only show contact, and go on while a thread, a file or a link is stuck.
 //!
 //! A node is *stalled* if work waits at one of its parts, and that part has not moved for a while. There is one rule
-//! for all parts: **a stalled leader gives way if a majority of the other voters is much quicker.** A costly command or
-//! a slow disk on all nodes delays the others just as long, so it starts no election.
+//! for all parts: **a stalled leader gives way if a majority of the other voters says that it would do better.** If
+//! commands wait, these voters must be much quicker. A costly command or a slow disk on all nodes delays them just as
+//! long, so it starts no election. If no command waits, they must be able to elect a successor at once.
+//!
+//! A leader that no majority answers cannot tell whose fault that is. It falls silent until one does, because the
+//! others may still hear its heartbeats, and would elect no successor. That does not count as giving way.
 //!
 //! - `parts.rs` lists the parts, and reads their counters.
 //! - `large_packets.rs` is the task that looks at the one part without a counter: the network towards the leader.
@@ -14,6 +18,7 @@
 //!
 //! - The tasks only read memory and call other nodes, so no stalled file or thread can hold them up.
 //! - Waits are counted in rounds of the watch. The time for which the whole process is paused does not count.
+//! - Only an answer counts against a leader. The silence of a voter never does.
 //! - A stall never ends a node, because its data is not in doubt, and the part may move again.
 
 mod give_way;

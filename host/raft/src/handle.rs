@@ -220,17 +220,27 @@ impl PeerReports {
     }
 }
 
-/// The time of the last append or heartbeat from each node. Clones share it.
+/// The last append or heartbeat from each node. Clones share them.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct LastAppends(Arc<Mutex<BTreeMap<NodeId, Instant>>>);
+pub(crate) struct LastAppends(Arc<Mutex<BTreeMap<NodeId, LastAppend>>>);
+
+#[derive(Debug, Clone, Copy)]
+struct LastAppend {
+    term: u64,
+    at: Instant,
+}
 
 impl LastAppends {
-    pub(crate) fn arrived(&self, from: NodeId, at: Instant) {
-        self.0.lock().insert(from, at);
+    pub(crate) fn arrived(&self, from: NodeId, term: u64, at: Instant) {
+        self.0.lock().insert(from, LastAppend { term, at });
     }
 
     fn last_from(&self, node: NodeId) -> Option<Instant> {
-        self.0.lock().get(&node).copied()
+        self.0.lock().get(&node).map(|append| append.at)
+    }
+
+    fn has_term_after(&self, term: u64) -> bool {
+        self.0.lock().values().any(|append| append.term > term)
     }
 }
 
@@ -358,6 +368,13 @@ impl Consensus {
 
     pub fn leadership(&self) -> Leadership {
         *self.leadership.borrow()
+    }
+
+    /// Returns true if this node leads in `term`, and has heard of no later leader. [`Self::leadership`] alone does not
+    /// tell, because it stays the same for as long as openraft waits for the disk.
+    pub fn still_leads(&self, term: u64) -> bool {
+        let leadership = self.leadership();
+        leadership.is_leader && leadership.term == term && !self.last_appends.has_term_after(term)
     }
 
     /// The error for a request that only the leader can serve.

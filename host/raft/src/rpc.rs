@@ -118,10 +118,13 @@ pub enum Kind {
     LargeAnswer = 25,
     /// Asks the leader for the [replicated time](crate::cluster_time). The answer is microseconds as u64.
     Time = 26,
+    /// Asks a voter whether it [can elect](crate::network::giving_way::Fitness::can_elect) a successor of its leader.
+    /// The answer is one byte, 1 for yes.
+    CanElect = 27,
 }
 
 impl Kind {
-    const ALL: [Self; 22] = [
+    const ALL: [Self; 23] = [
         Self::Append,
         Self::AppendStream,
         Self::Vote,
@@ -144,6 +147,7 @@ impl Kind {
         Self::Progress,
         Self::LargeAnswer,
         Self::Time,
+        Self::CanElect,
     ];
 }
 

@@ -69,8 +69,7 @@ spec:
             {{- $liveness := dict "periodSeconds" 10 "timeoutSeconds" 5 "failureThreshold" 6 }}
             {{- include "quorate.override" (list $liveness $probes.liveness) | fromJson | toYaml | nindent 12 }}
           readinessProbe:
-            # Disks fill together. The service must keep its pods then, so that clients can read, and delete data.
-            httpGet: {path: "/readyz?exclude=disk_space", port: metrics}
+            httpGet: {path: /readyz, port: metrics}
             {{- $readiness := dict "periodSeconds" 2 "timeoutSeconds" 5 "failureThreshold" 3 }}
             {{- include "quorate.override" (list $readiness $probes.readiness) | fromJson | toYaml | nindent 12 }}
           # The service needs a moment until it sends no more requests to this pod.

@@ -170,14 +170,14 @@ async fn until_refused(cluster: &mut Cluster, node: NodeId, disk: &SmallDisk) {
     assert!(cluster.ended(node).unwrap().is_none());
 }
 
-/// Waits until the status and the readiness of the node name the disk as the problem.
+/// Waits until the status and the readiness of the node name the disk. The node stays ready, so that clients can delete data.
 async fn until_disk_is_named(cluster: &Cluster, node: NodeId) {
     wait_for("the status and /readyz name the disk", async || {
         let (_, status) = cluster.get(node, "/v1/status").await.ok()?;
-        let (code, checks) = cluster.get(node, "/readyz").await.ok()?;
+        let (code, checks) = cluster.get(node, "/readyz?verbose").await.ok()?;
         let is_in_status = status.contains(r#""disk":"the disk is "#);
-        let is_in_checks = checks.contains("[-]disk_space failed: the disk is ");
-        (is_in_status && is_in_checks && code == 503).then_some(())
+        let is_in_checks = checks.contains("[!]the disk is ");
+        (is_in_status && is_in_checks && code == 200).then_some(())
     })
     .await
     .unwrap();

@@ -2,13 +2,16 @@
 //!
 //! The format is that of etcd and Kubernetes: a list of named checks, each on a line such as `[+]leader ok`.
 //! `quorate cluster status` gets the same checks as JSON, so the two cannot disagree.
+//!
+//! A problem with which the node still answers calls is only a warning, on a line that begins with `[!]`. Such problems
+//! often come to all nodes at once, and a load balancer would then have no node left.
 
 use axum::Json;
 use axum::http::StatusCode;
 use quorate_admin_api::{FailedCheck, Health, ReadinessInfo, Status};
 
 use super::request::Params;
-use super::state::{Admin, AdminState, STILL_APPLYING};
+use super::state::{Admin, AdminState};
 use crate::health::{self, Problem, Verdict};
 use crate::raft_group::RaftGroup;
 use crate::tasks::level_upgrade::find_old_members;
@@ -82,12 +85,22 @@ fn warning_lines(admin: &AdminState) -> String {
     let problem = admin.started().and_then(|group| health::verdict(&group.node).problem);
     let tolerated = problem.filter(|problem| still_answers_calls(admin, problem));
     let at_limit = tolerated.as_ref().map(Problem::to_string);
+    let stall = admin.started().and_then(|group| group.node.stalls.current());
+    let stall = stall.filter(|stall| !stall.holds_up_commands()).map(|stall| stall.to_string());
     // This path needs no identity, so it names no caller.
     let busy =
         status.busy.map(|_| "the node is busy; `quorate cluster status` says why".to_owned());
     // Each field has the text of a warning, or `None`. For example, `certificate` warns that it expires soon.
-    let warnings =
-        [at_limit, busy, status.certificate, status.identity, status.users, status.other_cluster];
+    let warnings = [
+        at_limit,
+        stall,
+        busy,
+        status.disk,
+        status.certificate,
+        status.identity,
+        status.users,
+        status.other_cluster,
+    ];
     let mut text = String::new();
     for warning in warnings.into_iter().flatten() {
         text += &format!("[!]{}\n", warning.replace('\n', " "));
@@ -133,13 +146,12 @@ async fn run_checks(admin: &AdminState) -> Vec<Check> {
     vec![
         Check::new(LEADER_CHECK, leader_failure),
         Check::new("linearizable_read", read_failure.as_deref()),
-        Check::new("progress", status.stall.as_deref()),
+        Check::new("progress", group.stall_of_commands().as_deref()),
         // A node that should vote, but does not yet, is not ready. An orchestrator then waits before it stops the next
         // node, which could cost the majority.
         Check::new("vote", group.missing_vote().as_deref()),
         Check::new("new_clients", new_clients_failure),
         Check::new("module_loaded", module_failure(admin, &status).as_deref()),
-        Check::new("disk_space", group.reserve().problem()),
         Check::new("apply_lag", apply_lag_failure(&status).as_deref()),
         Check::new("no_fault", fault.as_deref()),
     ]
@@ -165,7 +177,8 @@ fn serving_failure(group: &RaftGroup) -> Option<&'static str> {
 async fn linearizable_read_failure(group: &RaftGroup) -> Option<String> {
     match health::prove_current(&group.node).await {
         Ok(()) => None,
-        Err(_) if group.leads_and_is_applying() => Some(STILL_APPLYING.to_owned()),
+        // Costly commands delay all nodes alike, and the leader answers them. If they stop, `progress` fails.
+        Err(_) if group.leads_and_is_applying() => None,
         Err(cause) => Some(cause.to_string()),
     }
 }

@@ -28,8 +28,7 @@ const UPLOADS_MAX: usize = 2;
 /// A failed node waits at most this long for a last scrape of its metrics. Prometheus's default interval is 1 min.
 const SCRAPE_INTERVAL_MAX: Duration = Duration::from_secs(70);
 
-pub(super) const STILL_APPLYING: &str =
-    "the leader is busy, and is still applying earlier commands";
+const STILL_APPLYING: &str = "the leader is busy, and is still applying earlier commands";
 
 /// The first argument of a handler.
 pub(super) type Admin = State<Arc<AdminState>>;

@@ -11,18 +11,18 @@ use quorate_raft::network::peer_client::ask_large_answer;
 use quorate_raft::types::{Member, NodeId};
 use tokio::time::timeout;
 
-use super::voters::{Answer, ask_voter, is_majority_of_others};
+use super::rule::short_wait;
+use super::voters::{Poll, ask_voter};
 use crate::context::NodeContext;
 
 const PAUSE: Duration = Duration::from_secs(2);
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(2);
 
 pub(crate) async fn probe_large_packets(node: NodeContext, announced: AnnouncedAddresses) {
     loop {
         node.driver.sleep(PAUSE).await;
         let test = |id, member| loses_large_packets(&node, id, member);
         let are_lost = node.consensus.leadership().is_leader
-            && is_majority_of_others(&node, &announced, test).await;
+            && Poll::take(&node, &announced, test).await.is_majority_of_others(|loses| *loses);
         node.stalls.misses_large_packets.store(are_lost, Ordering::Relaxed);
     }
 }
@@ -30,6 +30,7 @@ pub(crate) async fn probe_large_packets(node: NodeContext, announced: AnnouncedA
 /// Returns true if a large answer of this voter does not arrive, although a small one does.
 async fn loses_large_packets(node: &NodeContext, id: NodeId, member: Member) -> bool {
     let asking = ask_large_answer(&node.local_node, &*node.transport, id, &member);
-    let has_arrived = matches!(timeout(ANSWER_TIME_MAX, asking).await, Ok(Ok(())));
-    !has_arrived && matches!(ask_voter(node, id, &member).await, Answer::Report(_))
+    let time_max = 2 * short_wait(&node.settings.timing);
+    let has_arrived = matches!(timeout(time_max, asking).await, Ok(Ok(())));
+    !has_arrived && ask_voter(node, id, member).await.report().is_some()
 }

@@ -80,6 +80,8 @@ pub(super) fn waiting_parts(node: &NodeContext, gateway: GatewayProgress) -> Vec
     // Without recent answers from a majority, a leader refuses all commands.
     if !node.consensus.is_quorum_fresh(node.settings.timing.lease()) {
         add(Part::Heartbeats, Some(raft.term), true);
+        // The waits below begin only once a majority answers, so they never include a pause of the followers.
+        return parts;
     }
     if node.stalls.misses_large_packets.load(Ordering::Relaxed) {
         add(Part::Arrival, Some(raft.term), true);

@@ -15,10 +15,17 @@ pub(super) const ROUND: Duration = Duration::from_millis(250);
 const PATIENCE_MIN: Duration = Duration::from_secs(6);
 /// A part for which no command waits gets this many times the patience. A node also remembers its waits for that long.
 const LONG_PATIENCE_FACTOR: u32 = 5;
+/// A leader waits this many times the patience for voters that do not answer.
+const SILENCE_FACTOR: u32 = 3;
 
 /// Returns the time for which commands may wait without progress, before that is a stall.
 pub(super) fn patience(timing: &Timing) -> Duration {
     PATIENCE_MIN.max(3 * timing.election_max)
+}
+
+/// Returns the longest wait that a healthy node has: for its disk, or for the answer of another node.
+pub(super) fn short_wait(timing: &Timing) -> Duration {
+    patience(timing) / 6
 }
 
 /// Work has waited for too long.
@@ -26,25 +33,33 @@ pub(super) fn patience(timing: &Timing) -> Duration {
 pub(crate) struct Stall {
     /// The cause. Later parts may wait for it.
     part: Part,
-    pub(super) waited: Duration,
+    /// The time for which commands have waited, at this part or at a later one.
+    commands_waited: Duration,
     /// The time after which this wait has become a stall.
     limit: Duration,
 }
 
 impl Stall {
-    /// Returns true if a voter with this `report` would do better than the stalled leader. That is so once the leader
-    /// has waited for the patience, plus twice as long as the voter has recently had to.
+    /// Returns false if the node still serves, because it can do without the stalled part for some time.
+    pub(crate) fn holds_up_commands(&self) -> bool {
+        self.commands_waited >= self.limit
+    }
+
+    /// Returns true if a voter with this `report` would do better than the stalled leader. That is so once commands
+    /// have waited for the patience, plus twice as long as the voter has recently had to.
     ///
     /// A voter that has itself stalled as the leader reports that wait. So if the fault follows the leadership, each
     /// leader waits longer than the one before.
-    ///
-    /// A voter whose report is lost counts as having waited for the patience.
-    pub(super) fn is_outdone_by(&self, report: Option<ProgressReport>, patience: Duration) -> bool {
-        if self.part == Part::Replication && report.is_some_and(|report| report.is_occupied) {
+    pub(super) fn is_outdone_by(&self, report: ProgressReport, patience: Duration) -> bool {
+        if self.part == Part::Replication && report.is_occupied {
             return false;
         }
-        let voter_waited = report.map_or(patience, |report| report.longest_wait);
-        self.waited.saturating_sub(patience) / 2 >= voter_waited
+        self.commands_waited >= patience + 2 * report.longest_wait
+    }
+
+    /// Returns true if the leader has waited long enough for voters that do not answer.
+    pub(super) fn has_outlasted_silence(&self, patience: Duration) -> bool {
+        self.commands_waited >= SILENCE_FACTOR * patience
     }
 
     /// Returns false if this follower only waits for its leader.
@@ -113,8 +128,9 @@ impl Waits {
     }
 
     pub(super) fn stall(&self) -> Option<Stall> {
-        let commands_wait = self.of_commands() >= self.patience;
-        let limit = if commands_wait { self.patience } else { self.long_patience() };
+        let commands_waited = self.of_commands();
+        let limit =
+            if commands_waited >= self.patience { self.patience } else { self.long_patience() };
         // The waits of one stall begin in the same round, or in neighbouring ones.
         let is_cause = |wait: &&Wait| wait.waited + 2 * ROUND >= limit;
         let longest = self.waits.values().map(|wait| wait.waited).max()?;
@@ -122,7 +138,7 @@ impl Waits {
             return None;
         }
         let cause = self.waits.values().find(is_cause)?;
-        Some(Stall { part: cause.waiting.part, waited: longest, limit })
+        Some(Stall { part: cause.waiting.part, commands_waited, limit })
     }
 }
 
@@ -157,6 +173,18 @@ mod tests {
         assert!(waits.stall().is_none());
         pass(&mut waits, 2, &[stuck(Part::Log, false)]);
         assert_eq!(waits.stall().unwrap().to_string(), "no write to raft.redb has ended for 30 s");
+        assert!(!waits.stall().unwrap().holds_up_commands());
+    }
+
+    #[test]
+    fn leader_is_judged_by_the_wait_of_its_commands() {
+        let mut waits = Waits::new(PATIENCE);
+        pass(&mut waits, 100, &[stuck(Part::Log, false)]);
+        pass(&mut waits, 8, &[stuck(Part::Log, false), stuck(Part::Replication, true)]);
+        let stall = waits.stall().unwrap();
+        assert!(stall.holds_up_commands());
+        let slow = ProgressReport { longest_wait: Duration::from_secs(8), is_occupied: false };
+        assert!(!stall.is_outdone_by(slow, PATIENCE));
     }
 
     #[test]
@@ -184,8 +212,9 @@ mod tests {
 
     #[test]
     fn leader_is_outdone_only_by_a_much_quicker_voter() {
-        let report = |seconds, is_occupied| {
-            Some(ProgressReport { longest_wait: Duration::from_secs(seconds), is_occupied })
+        let report = |seconds, is_occupied| ProgressReport {
+            longest_wait: Duration::from_secs(seconds),
+            is_occupied,
         };
         // The stalled part, the voter's report, and the seconds after which the leader is outdone.
         let cases = [
@@ -193,11 +222,11 @@ mod tests {
             (Part::Apply, report(10, false), Some(26)),
             (Part::Apply, report(0, true), Some(6)),
             (Part::Replication, report(0, true), None),
-            (Part::Heartbeats, None, Some(18)),
         ];
         for (part, report, expected) in cases {
             let is_outdone = |seconds: &u64| {
-                let stall = Stall { part, waited: Duration::from_secs(*seconds), limit: PATIENCE };
+                let commands_waited = Duration::from_secs(*seconds);
+                let stall = Stall { part, commands_waited, limit: PATIENCE };
                 stall.is_outdone_by(report, PATIENCE)
             };
             assert_eq!((6..100).find(is_outdone), expected, "{part:?}, {report:?}");

@@ -8,7 +8,7 @@ use quorate_gateway::GatewayHandle;
 use quorate_raft::network::giving_way::Fitness;
 
 use super::parts::waiting_parts;
-use super::rule::{ROUND, Waits, patience};
+use super::rule::{ROUND, Waits, patience, short_wait};
 use crate::context::NodeContext;
 
 /// An ill node starts elections only after this many election timeouts without a leader. It may be the only node that
@@ -27,7 +27,9 @@ pub(crate) async fn watch_progress(node: NodeContext, gateway: GatewayHandle) {
         *stalls.current.lock() = stall;
         let is_ill = stall.is_some_and(|stall| stall.is_own_fault())
             || stalls.gave_way(driver.now()).is_some();
-        stalls.fitness.send_replace(Fitness { longest_wait: waits.longest_recent(), is_ill });
+        let longest_wait = waits.longest_recent();
+        let can_elect = is_quick(&node, longest_wait) && reaches_majority_without_leader(&node);
+        stalls.fitness.send_replace(Fitness { longest_wait, is_ill, can_elect });
 
         let leader = consensus.recent_leader(timing.election_max);
         without_leader = if leader.is_none() { without_leader + ROUND } else { Duration::ZERO };
@@ -40,4 +42,18 @@ pub(crate) async fn watch_progress(node: NodeContext, gateway: GatewayHandle) {
         metrics.commands_waiting.set(commands_waited.as_secs() as i64);
         driver.sleep(ROUND).await;
     }
+}
+
+/// Also looks at the last write of the log, because an idle node has no recent waits.
+fn is_quick(node: &NodeContext, longest_wait: Duration) -> bool {
+    let last_write = node.log.write_times().map_or(Duration::ZERO, |times| times.last);
+    longest_wait.max(last_write) <= short_wait(&node.settings.timing)
+}
+
+fn reaches_majority_without_leader(node: &NodeContext) -> bool {
+    let raft = node.consensus.status();
+    let reached = node.health_signs.reached.lock();
+    raft.voters.is_quorum(|voter| {
+        Some(*voter) != raft.leader && (*voter == node.id() || reached.contains(voter))
+    })
 }

@@ -23,6 +23,8 @@ pub struct Fitness {
     pub longest_wait: Duration,
     /// The node is stalled, or has recently given way. So it should not lead.
     pub is_ill: bool,
+    /// The node is quick enough for a short election, and reaches a majority without the leader.
+    pub can_elect: bool,
 }
 
 /// The term in which this node is silent, if there is one. Clones share it.

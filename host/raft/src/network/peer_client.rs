@@ -690,6 +690,22 @@ pub async fn ask_progress(
     Ok(rpc::ProgressReport::decode(&answer)?)
 }
 
+/// Asks a voter whether it [can elect](super::giving_way::Fitness::can_elect) a successor of this leader.
+///
+/// # Errors
+/// If the voter does not answer, or its release does not know the call.
+pub async fn ask_can_elect(
+    local_node: &LocalNode,
+    transport: &dyn Transport,
+    node: NodeId,
+    member: &Member,
+) -> Result<bool, LinkError> {
+    let to = NodeName { node, incarnation: member.incarnation };
+    let frame = local_node.envelope(to, Kind::CanElect).encode(&[]);
+    let answer = transport.link(node, member).call(Lane::Control, frame).await?;
+    Ok(answer[..] == [1])
+}
+
 /// Has a member send an answer that needs large packets.
 ///
 /// # Errors

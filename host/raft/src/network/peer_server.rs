@@ -419,6 +419,7 @@ impl PeerService {
                 Ok(Bytes::new())
             }
             Kind::Progress => Ok(self.progress_report().encode()),
+            Kind::CanElect => Ok(vec![u8::from(self.deps.fitness.borrow().can_elect)].into()),
             Kind::LargeAnswer => Ok(vec![0; rpc::LARGE_ANSWER_BYTES].into()),
             // Only `AppendStream` gets here. `answer` handles the other kinds itself.
             Kind::AppendStream
@@ -440,7 +441,7 @@ impl PeerService {
         let append = rpc::decode_append(body).map_err(refused)?;
         self.commit_guard.check_append(&append, previous).await?;
         let now = self.deps.driver.now();
-        self.deps.consensus.last_appends().arrived(leader, now);
+        self.deps.consensus.last_appends().arrived(leader, append.vote.leader_id.term, now);
         self.deps.apply_status.note_leader_commit(append.leader_commit.map(|id| id.index), now);
         Ok(append)
     }
