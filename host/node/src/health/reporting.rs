@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use quorate_raft::network::other_cluster::Sighting;
 use quorate_runtime::drive::Instant;
 
 use super::{Problem, Verdict, reached_client_limit, verdict};
@@ -110,11 +109,6 @@ fn update_metrics(node: &NodeContext, verdict: &Verdict) {
 
 /// Returns true if there is a recent sign that another cluster uses addresses of this one.
 fn sees_other_cluster(node: &NodeContext) -> bool {
-    match node.other_cluster.recent(node.driver.now()) {
-        None => false,
-        // This node has no data, but a cluster calls it as a member. That is normal for a node with `node.seat` that
-        // has lost its data. It returns under a new id, and until then its own cluster keeps calling the old id.
-        Some(Sighting::CalledWithoutData { .. }) => node.settings.seat.is_none(),
-        Some(_) => true,
-    }
+    let recent = node.other_cluster.recent(node.driver.now());
+    recent.is_some_and(|sighting| node.other_cluster.is_alarming(&sighting))
 }

@@ -142,6 +142,7 @@ pub(crate) async fn start_consensus(
         Arc::clone(&failure),
     );
     let raft = started.await.map_err(StartError::Consensus)?;
+    let other_cluster = OtherCluster::new(settings.seat.is_some());
     let node = NodeContext {
         settings: Arc::new(settings),
         driver: driver.clone(),
@@ -153,7 +154,7 @@ pub(crate) async fn start_consensus(
         consensus: raft.consensus.clone(),
         modules: Arc::clone(modules),
         local_node,
-        other_cluster: OtherCluster::default(),
+        other_cluster,
         health_signs: Arc::default(),
         stalls: Arc::default(),
         client_socket: Arc::clone(&environment.client_socket),

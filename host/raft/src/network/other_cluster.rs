@@ -15,8 +15,12 @@ use super::super::types::NodeId;
 const RECENT: Duration = Duration::from_secs(15);
 
 /// The last contact with a node of another cluster. Clones share it.
-#[derive(Debug, Clone, Default)]
-pub struct OtherCluster(Arc<Mutex<Option<(Sighting, Instant)>>>);
+#[derive(Debug, Clone)]
+pub struct OtherCluster {
+    last: Arc<Mutex<Option<(Sighting, Instant)>>>,
+    /// This node has a [seat](crate::seat), and so replaces a member whose data is lost.
+    has_seat: bool,
+}
 
 /// A contact with a node of another cluster.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -36,9 +40,20 @@ pub enum Sighting {
 }
 
 impl OtherCluster {
-    /// Records a contact, and logs it if there was none recently.
+    pub fn new(has_seat: bool) -> Self {
+        Self { last: Arc::default(), has_seat }
+    }
+
+    /// Returns false if a sighting is normal. A node that has lost its data returns to its seat under a new id, and
+    /// until then its own cluster keeps calling the old id.
+    pub fn is_alarming(&self, sighting: &Sighting) -> bool {
+        !(self.has_seat && matches!(sighting, Sighting::CalledWithoutData { .. }))
+    }
+
+    /// Records a contact. Logs an alarming one, if there was none recently.
     pub fn seen(&self, sighting: Sighting, at: Instant) {
-        if self.recent(at).is_none() {
+        let is_known = self.recent(at).is_some_and(|recent| self.is_alarming(&recent));
+        if self.is_alarming(&sighting) && !is_known {
             tracing::error!("{sighting}");
         }
         *self.last() = Some((sighting, at));
@@ -56,6 +71,6 @@ impl OtherCluster {
     }
 
     fn last(&self) -> MutexGuard<'_, Option<(Sighting, Instant)>> {
-        self.0.lock()
+        self.last.lock()
     }
 }
