@@ -52,6 +52,8 @@ _SENT_CALLS_MAX = 1024
 #: After these statuses, another attempt may have a different result: a refused token (401), a command
 #: out of order (409), a wrong partition (412), a rate limit (429), and a node that is unavailable.
 _RETRIED_STATUSES = (401, 409, 412, 429, 502, 503, 504)
+#: The status of a repeat for which the cluster has no response.
+_GONE = 410
 
 
 async def _batched_exchange(call: _Call) -> bytes:
@@ -169,7 +171,7 @@ class _Batch:
         self._sent_at = time.monotonic()
         self._restart_overdue_timer(extra_time=len(request.body) / _SLOW_UPLOAD_RATE)
         self._task = asyncio.create_task(self._run(request))
-        self._task.add_done_callback(lambda _: self._close())
+        self._task.add_done_callback(lambda _: self._end())
 
     def leave(self, call: _Call) -> None:
         """Notes that a call no longer waits, and cancels the request if no other call does."""
@@ -177,6 +179,15 @@ class _Batch:
             self._unanswered.remove(call.number)
             if not self._unanswered and self._task is not None:
                 self._task.cancel()
+
+    def may_answer(self, call: _Call) -> bool:
+        """Tells if this request may still bring the result of a call."""
+        return call.number in self._unanswered and self._task is not None and not self._task.done()
+
+    def _end(self) -> None:
+        self._close()
+        for attempt in self.attempts:
+            self._queue.settle_gone(attempt.call)
 
     def _close(self) -> None:
         if self._overdue_timer is not None:
@@ -204,7 +215,9 @@ class _Batch:
         self._unanswered.remove(attempt.call.number)
         if reply.status == 200:
             self._link.answered_after(time.monotonic() - self._sent_at)
-        if not attempt.reply.done():
+        if reply.status == _GONE:
+            self._queue.note_gone(attempt.call, reply)
+        elif not attempt.reply.done():
             attempt.finish(reply)
         elif reply.status not in _RETRIED_STATUSES:
             # The attempt has failed already, because the batch was overdue. But a further attempt would
@@ -219,10 +232,10 @@ class _Batch:
                 attempt.fail(error)
 
     async def _exchange(self, request: _HttpRequest) -> None:
-        async with asyncio.timeout(SILENCE_MAX):
+        async with asyncio.timeout(SILENCE_MAX) as silence:
             with contextlib.closing(await _AsyncResponse.send(request)) as response:
                 if request.is_batch and response.status == 200:
-                    await self._read_results(request, response)
+                    await self._read_results(request, response, silence)
                     return
                 # The headers have arrived, so the node is alive. Allow more time for a long body.
                 self._restart_overdue_timer(extra_time=SILENCE_MAX)
@@ -235,7 +248,9 @@ class _Batch:
             attempt.call.retry_after = response.headers.get("retry-after")
             self._deliver(attempt, reply)
 
-    async def _read_results(self, request: _HttpRequest, response: _AsyncResponse) -> None:
+    async def _read_results(
+        self, request: _HttpRequest, response: _AsyncResponse, silence: asyncio.Timeout
+    ) -> None:
         """Delivers each line of the response as soon as it arrives."""
         partial_line = b""
         while chunk := await response.chunk():
@@ -245,6 +260,7 @@ class _Batch:
                 self._deliver(self.attempts[result.position], result.reply)
             if self._unanswered:
                 self._restart_overdue_timer()
+                silence.reschedule(asyncio.get_running_loop().time() + SILENCE_MAX)
         if self._unanswered:
             # A different content type shows that a proxy has answered, and not a node.
             is_of_node = response.headers.get("content-type") == "application/x-ndjson"
@@ -263,6 +279,8 @@ class _CallQueue:
         self._batches: dict[int, list[_Batch]] = {}
         #: The outcomes that overdue batches have brought.
         self._late_outcomes: dict[int, _Reply] = {}
+        #: Replies with the status `_GONE`, while another batch may still bring the response.
+        self._gone: dict[int, _Reply] = {}
         self._open_batches: set[_Batch] = set()
         self._is_flush_scheduled = False
         #: Fires at the earliest deadline. One timer for all calls is much cheaper than one for each.
@@ -285,6 +303,7 @@ class _CallQueue:
     def remove(self, call: _Call) -> None:
         """Forgets a call that has ended."""
         self._late_outcomes.pop(call.number, None)
+        self._gone.pop(call.number, None)
         for batch in self._batches.pop(call.number, ()):
             batch.leave(call)
         self._free_number(call.number)
@@ -334,6 +353,19 @@ class _CallQueue:
         self._late_outcomes[call.number] = reply
         if call.number in self._attempts:
             self._attempts[call.number].finish(reply)
+
+    def note_gone(self, call: _Call, reply: _Reply) -> None:
+        # The cluster keeps no large response for a repeat. The short error of the repeat can overtake
+        # the response of the attempt that has run, so it counts only when no other batch can answer.
+        self._gone[call.number] = reply
+        self.settle_gone(call)
+
+    def settle_gone(self, call: _Call) -> None:
+        """Ends a call with its reply of the status `_GONE`, if no better one has come or can come."""
+        if call.number not in self._gone or call.number in self._late_outcomes:
+            return
+        if not any(batch.may_answer(call) for batch in self._batches.get(call.number, ())):
+            self.take_late_outcome(call, self._gone.pop(call.number))
 
     def release(self, batch: _Batch) -> None:
         """Notes that a batch is no longer open."""

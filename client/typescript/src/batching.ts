@@ -15,7 +15,7 @@
 
 import { CallRequest, type CallResult, type RequestOwner } from "./call-request.ts";
 import type { ClientCall } from "./client-call.ts";
-import { AttemptFailure, timeoutFailure } from "./errors.ts";
+import { AttemptFailure, QuorateError, timeoutFailure } from "./errors.ts";
 import type { ClusterLink } from "./link.ts";
 import { builtinModule, randomDigits } from "./platform.ts";
 import type { CallRetries } from "./retries.ts";
@@ -80,6 +80,8 @@ interface QueuedCall {
   readonly requests: CallRequest[];
   /** The outcome, if the request of an earlier attempt has brought it late. */
   outcome: CallResult | undefined;
+  /** The error `response-not-kept`, while another request of the call may still bring the response. */
+  notKept: CallResult | undefined;
 }
 
 interface CallAttempt {
@@ -145,6 +147,7 @@ class CallQueue implements RequestOwner {
       attempt: undefined,
       requests: [],
       outcome: undefined,
+      notKept: undefined,
     };
     this.lastNumber = number;
     this.pending.add(call);
@@ -222,7 +225,15 @@ class CallQueue implements RequestOwner {
   }
 
   /** The request of an earlier attempt may answer late. Its result counts only if it is an outcome. */
-  receive(request: CallRequest, call: QueuedCall, result: CallResult): void {
+  receive(request: CallRequest, call: QueuedCall, received: CallResult): void {
+    // The cluster keeps no large response for a repeat. The short error of the repeat can overtake the
+    // response of the attempt that has run, so it counts only when no other request can answer.
+    let result = received;
+    if (isResponseNotKept(result)) call.notKept = result;
+    if (call.notKept !== undefined && (result === call.notKept || !isOutcome(result))) {
+      if (call.requests.some((other) => other.mayAnswer(call))) return;
+      result = call.notKept;
+    }
     const isCurrentAttempt = call.attempt?.request === request;
     if (isCurrentAttempt) {
       this.finishAttempt(call, result);
@@ -438,6 +449,11 @@ function isOutcome(result: CallResult): boolean {
   // the last case, the call may succeed with a new token, or in a partition that a split has created.
   const { scope, needsToken, splitOff } = result.error;
   return scope === "call" && !needsToken && splitOff.length === 0;
+}
+
+function isResponseNotKept(result: CallResult): boolean {
+  const error = "error" in result ? result.error : undefined;
+  return error instanceof QuorateError && error.type === "response-not-kept";
 }
 
 /** Tells if an idempotency key means the same in the JSON of a batch as in a header. */

@@ -77,6 +77,7 @@ class CallRequest {
   private isOpen = true;
   private sentAt = 0;
   private overdueTimer: ReturnType<typeof setTimeout> | undefined;
+  private abortTimer: ReturnType<typeof setTimeout> | undefined;
 
   constructor(
     owner: RequestOwner,
@@ -109,8 +110,7 @@ class CallRequest {
     for (const call of this.calls) this.unanswered.add(call);
     this.sentAt = Date.now();
     this.restartOverdueTimer(this.uploadTime);
-    // Even an overdue request ends at some point: after `SILENCE_MAX`, its node counts as dead.
-    const abortTimer = setTimeout(() => this.exchange?.abort?.(), SILENCE_MAX);
+    this.restartAbortTimer();
     try {
       const [first] = this.calls;
       if (first && this.calls.length === 1 && !this.isNumbered) await this.sendSingle(first);
@@ -121,8 +121,13 @@ class CallRequest {
       const error = isOwnError ? cause : connectionFailure(this.url, cause);
       for (const call of this.unanswered) this.deliver(call, { error });
     }
-    clearTimeout(abortTimer);
+    clearTimeout(this.abortTimer);
     this.close();
+  }
+
+  /** Tells if this request may still bring the result of a call. */
+  mayAnswer(call: QueuedCall): boolean {
+    return this.unanswered.has(call);
   }
 
   /** Notes that a call no longer waits for this request. */
@@ -135,6 +140,12 @@ class CallRequest {
     clearTimeout(this.overdueTimer);
     if (this.isOpen) this.owner.release();
     this.isOpen = false;
+  }
+
+  /** Even an overdue request ends at some point: after `SILENCE_MAX` without progress, its node counts as dead. */
+  private restartAbortTimer(): void {
+    clearTimeout(this.abortTimer);
+    this.abortTimer = setTimeout(() => this.exchange?.abort?.(), SILENCE_MAX);
   }
 
   /** Makes the request overdue after the *patience*, the time that a node may be silent, plus `extraTime`. */
@@ -206,7 +217,9 @@ class CallRequest {
     lines[0] = this.unread + lines[0];
     this.unread = lines.pop() ?? "";
     for (const line of lines) this.deliverLine(line);
-    if (this.unanswered.size > 0) this.restartOverdueTimer();
+    if (this.unanswered.size === 0) return;
+    this.restartOverdueTimer();
+    this.restartAbortTimer();
   }
 
   private async sendSingle(call: QueuedCall): Promise<void> {

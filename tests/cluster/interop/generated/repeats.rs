@@ -5,8 +5,8 @@
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Barrier};
 use std::thread;
 
 use quorate_tests::{Cluster, Settings};
@@ -19,24 +19,31 @@ use crate::http::call;
 /// one round, in which that program sends 45 commands.
 const COMMANDS_PER_ROUND: usize = 45 * Programs::COUNT;
 
-/// Starts a proxy that cuts the connection in place of every second result. Returns its URL.
-///
-/// `results` counts the results that the node has sent.
-fn lossy_proxy(node: SocketAddr, results: Arc<AtomicUsize>) -> String {
+/// Starts a proxy, and returns its URL. It cuts a connection in place of a part of a response that `passes` refuses.
+fn proxy(node: SocketAddr, passes: impl Fn(&[u8]) -> bool + Clone + Send + 'static) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     thread::spawn(move || {
         for client in listener.incoming().flatten() {
             let Ok(server) = TcpStream::connect(node) else { continue };
-            let results = Arc::clone(&results);
-            thread::spawn(move || forward(&client, &server, &results));
+            let passes = passes.clone();
+            thread::spawn(move || forward(&client, &server, passes));
         }
     });
     url
 }
 
+/// Starts a proxy that cuts the connection in place of every second result. Returns its URL.
+///
+/// `results` counts the results that the node has sent.
+fn lossy_proxy(node: SocketAddr, results: Arc<AtomicUsize>) -> String {
+    proxy(node, move |bytes| {
+        !has_result(bytes) || !results.fetch_add(1, Ordering::Relaxed).is_multiple_of(2)
+    })
+}
+
 /// Forwards one connection. A failure only means that one side has closed it.
-fn forward(mut client: &TcpStream, mut server: &TcpStream, results: &AtomicUsize) {
+fn forward(mut client: &TcpStream, mut server: &TcpStream, passes: impl Fn(&[u8]) -> bool) {
     thread::scope(|scope| {
         scope.spawn(move || {
             let _ = io::copy(&mut client, &mut server);
@@ -45,9 +52,7 @@ fn forward(mut client: &TcpStream, mut server: &TcpStream, results: &AtomicUsize
         let mut buffer = [0; 16_384];
         while let Ok(length @ 1..) = server.read(&mut buffer) {
             let bytes = &buffer[..length];
-            let is_lost =
-                has_result(bytes) && results.fetch_add(1, Ordering::Relaxed).is_multiple_of(2);
-            if is_lost || client.write_all(bytes).is_err() {
+            if !passes(bytes) || client.write_all(bytes).is_err() {
                 break;
             }
         }
@@ -95,4 +100,34 @@ async fn commands_take_effect_once_although_responses_are_lost_and_the_leader_is
     // The proxies have really recognised, and so lost, results.
     let results = results.load(Ordering::Relaxed);
     assert!(results >= COMMANDS_PER_ROUND, "the proxies have seen only {results} results");
+}
+
+#[tokio::test]
+#[ignore = "tools"]
+async fn large_response_counts_although_the_error_of_its_repeat_comes_first() {
+    const BYTES: usize = 20_000;
+    let settings = Settings { nodes: 1, http: true, ..Settings::default() };
+    let cluster = Cluster::start_with(settings).await.unwrap();
+    let pair = format!(r#"{{"key":"large","value":"{}"}}"#, "x".repeat(BYTES));
+    call(&cluster, 0, "/v1/call/set", "large", &pair).await;
+    // Each program's response waits in the proxy until both programs have repeated their commands. It then waits for
+    // a moment longer, so that the error arrives first.
+    let all_repeated = Arc::new(Barrier::new(2 * Programs::COUNT));
+    let repeats = Arc::new(AtomicUsize::new(0));
+    let url = proxy(cluster.http_address(cluster.ids()[0]), move |bytes| {
+        if has_result(bytes) {
+            all_repeated.wait();
+            thread::sleep(std::time::Duration::from_millis(300));
+        } else if String::from_utf8_lossy(bytes).contains("response-not-kept")
+            && repeats.fetch_add(1, Ordering::Relaxed) < Programs::COUNT
+        {
+            all_repeated.wait();
+        }
+        true
+    });
+    let programs =
+        Programs::start(&cluster, &[url], &program("overtaken.ts"), &program("overtaken.py"));
+    for _ in 0..Programs::COUNT {
+        assert_eq!(programs.line().1, BYTES.to_string());
+    }
 }
