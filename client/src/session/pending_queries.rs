@@ -67,7 +67,15 @@ struct PendingQuery {
     deadline: Instant,
     /// Time to send the query, for the first time or again.
     send_at: Instant,
+    /// True while the node of the current connection owes the answer.
+    is_at_node: bool,
     backoff: Backoff,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct LastAnswer {
+    correlation: u64,
+    at: Instant,
 }
 
 #[derive(Debug)]
@@ -82,6 +90,7 @@ pub(super) struct PendingQueries {
     /// An index of `queries`, sorted by deadline.
     deadlines: BTreeSet<(Instant, u64)>,
     next_correlation: u64,
+    last_answer: Option<LastAnswer>,
     /// Size of all payloads.
     bytes: usize,
 }
@@ -99,6 +108,7 @@ impl PendingQueries {
             send_times: BTreeSet::new(),
             deadlines: BTreeSet::new(),
             next_correlation: first_correlation,
+            last_answer: None,
             bytes: 0,
         }
     }
@@ -115,7 +125,8 @@ impl PendingQueries {
         self.bytes += bytes;
         self.send_times.insert((now, correlation));
         self.deadlines.insert((deadline, correlation));
-        self.queries.insert(correlation, PendingQuery { kind, deadline, send_at: now, backoff });
+        let query = PendingQuery { kind, deadline, send_at: now, is_at_node: false, backoff };
+        self.queries.insert(correlation, query);
     }
 
     /// Returns the limit that one more query with a payload of `bytes` would exceed. Commands have the same limits.
@@ -140,6 +151,7 @@ impl PendingQueries {
         self.send_times = self.queries.keys().map(|correlation| (now, *correlation)).collect();
         for query in self.queries.values_mut() {
             query.send_at = now;
+            query.is_at_node = false;
         }
     }
 
@@ -151,15 +163,31 @@ impl PendingQueries {
         }
     }
 
+    /// Returns the correlation number of a query that must be sent now.
+    ///
+    /// A node runs queries only as fast as the connection takes their answers. So a query is not overdue while earlier
+    /// ones are being answered. A second copy would only add another large answer.
+    fn next_due(&mut self, now: Instant) -> Option<u64> {
+        loop {
+            let (_, correlation) = *self.send_times.first().filter(|(at, _)| *at <= now)?;
+            let is_at_node = self.queries.get(&correlation)?.is_at_node;
+            let earlier =
+                self.last_answer.filter(|last| is_at_node && last.correlation < correlation);
+            match earlier.map(|last| last.at + self.request_timeout) {
+                Some(overdue_at) if overdue_at > now => self.reschedule(correlation, overdue_at),
+                _ => return Some(correlation),
+            }
+        }
+    }
+
     /// Returns the next query to send, or `None` if there is nothing to send now.
     pub(super) fn next_message(&mut self, now: Instant) -> Option<ClientMessage> {
-        let (send_at, correlation) = *self.send_times.first()?;
-        if send_at > now {
-            return None;
-        }
+        let correlation = self.next_due(now)?;
         // The query stays pending, and is sent again if it has no answer by then.
         self.reschedule(correlation, now + self.request_timeout);
-        Some(match &self.queries.get(&correlation)?.kind {
+        let query = self.queries.get_mut(&correlation)?;
+        query.is_at_node = true;
+        Some(match &query.kind {
             QueryKind::Module { consistency, payload, .. } => ClientMessage::Query {
                 correlation,
                 consistency: *consistency,
@@ -191,6 +219,10 @@ impl PendingQueries {
             QueryKind::Module { .. } => {}
             QueryKind::Keyed { command, .. } => command.copy_answered(&outcome),
             QueryKind::Topology { .. } => return None,
+        }
+        query.is_at_node = false;
+        if matches!(outcome, Outcome::Success { .. } | Outcome::ApplicationError { .. }) {
+            self.last_answer = Some(LastAnswer { correlation, at: now });
         }
         let request_id = if self.reports_ids { Some(RequestId(correlation)) } else { None };
         let pause_min = match outcome {

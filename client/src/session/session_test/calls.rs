@@ -275,6 +275,23 @@ fn query_is_sent_again_and_answered_once() {
 }
 
 #[test]
+fn query_is_not_repeated_while_earlier_ones_are_answered() {
+    let mut test = TestSession::connected();
+    let _queries = [test.query(), test.query()];
+    let sent = test.sent();
+    let [ClientMessage::Query { correlation, .. }, _] = sent[..] else { panic!("{sent:?}") };
+    let repeats_after = |test: &mut TestSession, time| {
+        test.advance(time);
+        test.sent().contains(&sent[1])
+    };
+    assert!(!repeats_after(&mut test, REQUEST_TIMEOUT / 2));
+    let outcome = Outcome::Success { payload: Vec::new() };
+    test.receive(ServerMessage::QueryResponse { correlation, applied_index: LogIndex(7), outcome });
+    assert!(!repeats_after(&mut test, REQUEST_TIMEOUT / 2));
+    assert!(repeats_after(&mut test, REQUEST_TIMEOUT / 2));
+}
+
+#[test]
 fn application_error_of_a_query_is_returned() {
     let mut test = TestSession::connected();
     let mut query = test.query();
