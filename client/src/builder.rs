@@ -29,6 +29,7 @@ pub struct ClientBuilder {
     session_timeout: Option<Duration>,
     request_timeout: Duration,
     reports_query_ids: bool,
+    waits_at_sessions_max: bool,
     call_timeout: Duration,
     attempt_timeout: Duration,
     connect_timeout: Duration,
@@ -46,6 +47,7 @@ impl ClientBuilder {
             session_timeout: None,
             request_timeout: Duration::from_secs(10),
             reports_query_ids: false,
+            waits_at_sessions_max: true,
             call_timeout: Duration::from_secs(30),
             attempt_timeout: Duration::from_secs(5),
             connect_timeout: Duration::from_secs(30),
@@ -168,6 +170,14 @@ impl ClientBuilder {
         self
     }
 
+    /// Fails to connect at once if the cluster has no room for another session, instead of trying again until the
+    /// timeout. Not part of the public API.
+    #[doc(hidden)]
+    pub fn give_up_at_sessions_max(mut self) -> Self {
+        self.waits_at_sessions_max = false;
+        self
+    }
+
     /// Creates a client without connecting it. Its calls wait for [`Client::connect`].
     ///
     /// ```
@@ -197,6 +207,7 @@ impl ClientBuilder {
             session_timeout_ms: self.session_timeout.and_then(milliseconds).unwrap_or(0),
             request_timeout: self.request_timeout,
             reports_query_ids: self.reports_query_ids,
+            waits_at_sessions_max: self.waits_at_sessions_max,
             attempt_timeout: self.attempt_timeout,
             resume: self.resume,
         };

@@ -70,6 +70,8 @@ pub(crate) struct SessionConfig {
     /// Time after which an unanswered command or query is sent again.
     pub(crate) request_timeout: Duration,
     pub(crate) reports_query_ids: bool,
+    /// True if the client tries again when the cluster has no room for another session.
+    pub(crate) waits_at_sessions_max: bool,
     /// Time limit for each half of an attempt: opening the connection, and getting the session.
     pub(crate) attempt_timeout: Duration,
     /// The session of an earlier process to continue. `None` creates a new session.

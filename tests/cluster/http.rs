@@ -136,6 +136,19 @@ async fn stream_continues_through_another_node() {
 }
 
 #[tokio::test]
+async fn stream_beyond_sessions_max_is_refused_at_its_first_attempt() {
+    let genesis = "sessions-max = 1".to_owned();
+    let settings = Settings { nodes: 1, http: true, genesis, ..Settings::default() };
+    let mut cluster = Cluster::start_with(settings).await.unwrap();
+    let node = cluster.wait_for_leader().await.unwrap();
+    let _only = crate::clients::client(cluster.endpoints()).connect().await.unwrap();
+    let (status, problem) = post(&cluster, node, "/v1/stream", "", "").await;
+    assert!(status == 503 && problem.to_string().contains("sessions-max"), "{problem}");
+    let rejected = r#"quorate_sessions_rejected_total{reason="too-many-sessions"}"#;
+    assert_eq!(cluster.metrics(node).await.unwrap().get(rejected), 1);
+}
+
+#[tokio::test]
 async fn plain_stream_does_not_continue_after_a_gap() {
     let mut cluster = start("kv", false).await;
     let leader = cluster.wait_for_leader().await.unwrap();

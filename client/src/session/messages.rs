@@ -181,6 +181,9 @@ impl Session {
                 self.end_for_good(SessionEndReason::Expired);
             }
             RejectReason::HistoryLost => self.end_for_good(SessionEndReason::HistoryLost),
+            RejectReason::TooManySessions if !self.config.waits_at_sessions_max => {
+                self.end_for_good(SessionEndReason::Refused { reason, message });
+            }
             RejectReason::Overloaded | RejectReason::TooManySessions => {
                 let error = AttemptError::Refused { endpoint, reason, message };
                 self.retry(now, RetryTarget::SameEndpointLater, error);

@@ -64,6 +64,7 @@ impl TestSession {
             session_timeout_ms: SESSION_TIMEOUT_MS,
             request_timeout: REQUEST_TIMEOUT,
             reports_query_ids: false,
+            waits_at_sessions_max: true,
             attempt_timeout: ATTEMPT_TIMEOUT,
             resume,
         };

@@ -105,6 +105,8 @@ fn prepare_session(
         .transport(link.for_session(&client.acting_for()))
         // Nobody reads the client's notices about its connection, and their queue would cost memory for each stream.
         .without_event_queue()
+        // The reader gets the status 503 at once, as at the other limits, and decides itself when to try again.
+        .give_up_at_sessions_max()
         // The link opens only a few sessions at a time, and an attempt includes the wait for its turn. So a single
         // attempt may take the whole time.
         .attempt_timeout(OPEN_TIME_MAX)
@@ -419,6 +421,11 @@ async fn run_command(cluster: &Cluster, session: &Client, payload: Vec<u8>) -> R
 fn connect_problem(error: ConnectError) -> Problem {
     match error {
         ConnectError::InvalidCapabilities(error) => Problem::invalid(error),
+        ConnectError::NoSession {
+            end: SessionEndReason::Refused { reason: RejectReason::TooManySessions, message },
+        } => {
+            Problem::unavailable(&format!("{message}; see `sessions-max` in `quorate limits show`"))
+        }
         ConnectError::NoSession { end: SessionEndReason::Refused { reason, message } } => {
             let status = match reason {
                 RejectReason::InvalidCapabilities => StatusCode::UNPROCESSABLE_ENTITY,
