@@ -432,6 +432,16 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn headers_end_at_their_limit() {
+        let (server, _api, _stop) = start(ApiLimits::new(1)).await;
+        for (kib, status) in [(127, 503), (128, 431)] {
+            let header = format!("x-long: {}\r\n", "x".repeat(kib << 10));
+            let response = post(&server, "/v1/call/add", &header).await;
+            assert!(response.starts_with(&format!("HTTP/1.1 {status}")), "{response}");
+        }
+    }
+
+    #[tokio::test]
     async fn wrong_path_or_method_is_named() {
         let (server, _api, _stop) = start(ApiLimits::new(1)).await;
         let response = post(&server, "/v1/call/add/", "").await;

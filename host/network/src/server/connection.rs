@@ -19,10 +19,11 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::task::{Context, Poll};
 use std::time::{Duration, UNIX_EPOCH};
 
-use axum::http::{HeaderValue, header};
-use axum::response::Response;
+use axum::http::{HeaderValue, Request, StatusCode, header};
+use axum::response::{IntoResponse as _, Response};
 use futures::future::{Either, pending, ready};
 use futures::{FutureExt as _, StreamExt as _};
+use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -137,8 +138,13 @@ impl<H: Handshake, R: Handler<H::Peer>> ConnectionServer<H, R> {
         peer: &H::Peer,
         permit: &ConnectionPermit,
     ) {
-        let service = service_fn(move |request| {
-            self.handler.handle(request, peer, permit).then(move |mut response| {
+        let service = service_fn(move |request: Request<Incoming>| {
+            let handling = if head_bytes(&request) > BUFFER_BYTES_MAX {
+                Either::Left(ready(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE.into_response()))
+            } else {
+                Either::Right(self.handler.handle(request, peer, permit))
+            };
+            handling.then(move |mut response| {
                 self.before_sending(&mut response, connection, permit);
                 if response.extensions().get::<Detached>().is_some() {
                     connection.take_from_hyper(response);
@@ -222,6 +228,14 @@ impl<H: Handshake, R: Handler<H::Peer>> ConnectionServer<H, R> {
             tracing::debug!(%error, "an {} connection broke", self.options.name);
         }
     }
+}
+
+/// Returns the size of the path and the headers. hyper checks its limit only between two reads, so it may let twice as
+/// much through, depending on how the packets arrive.
+fn head_bytes(request: &Request<Incoming>) -> usize {
+    let path = request.uri().path_and_query().map_or(0, |path| path.as_str().len());
+    let headers = request.headers().iter().map(|(name, value)| name.as_str().len() + value.len());
+    path + headers.sum::<usize>()
 }
 
 /// Writes a response without hyper. Its body has no length, and ends with the connection.
