@@ -24,6 +24,7 @@ mod incidents;
 mod interop;
 mod job_metrics;
 mod languages;
+mod large_answers;
 mod live;
 mod many_clients;
 mod members;

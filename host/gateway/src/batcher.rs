@@ -67,6 +67,11 @@ impl QueuedOperation {
         let origin = CallOrigin { asker: None, request, arrived_at: now };
         Self { operation, requester, function: None, origin }
     }
+
+    /// Returns true for a call of the HTTP API.
+    pub(super) fn is_forwarded(&self) -> bool {
+        matches!(self.origin.request, Some(RequestName::Http(_)))
+    }
 }
 
 /// The party that waits for the result of an operation.
@@ -149,6 +154,8 @@ pub(super) struct EntryRules<'a> {
     pub(super) refuses_growth: bool,
     /// Says whether an operation is a paused command. `None` if that is not known yet, so that the operation must wait.
     pub(super) is_paused: &'a dyn Fn(&Operation) -> Option<bool>,
+    /// Says whether a connection has room for the response of a function. Otherwise its command must wait.
+    pub(super) has_room: &'a dyn Fn(ConnectionId, Option<FunctionId>) -> bool,
 }
 
 /// The operations of one entry, with the requester and the origin of each.
@@ -179,6 +186,11 @@ struct ExpectedCall {
 }
 
 impl EntryLoad {
+    /// Returns the position and the function of each call in the entry.
+    pub(super) fn functions(&self) -> impl Iterator<Item = (usize, FunctionId)> {
+        self.calls.iter().map(|call| (call.position as usize, call.function))
+    }
+
     fn fuel(&self) -> u64 {
         self.calls.iter().map(|call| call.fuel).sum()
     }
@@ -233,6 +245,14 @@ impl Batcher {
     /// Removes and returns the operations of the selected sources.
     pub(super) fn remove(&mut self, is_selected: impl Fn(Source) -> bool) -> Vec<QueuedOperation> {
         self.turns.remove(is_selected)
+    }
+
+    /// Removes and returns the selected operations. The internal queue is left alone.
+    pub(super) fn remove_operations(
+        &mut self,
+        is_selected: impl FnMut(&QueuedOperation) -> bool,
+    ) -> Vec<QueuedOperation> {
+        self.turns.remove_items(is_selected)
     }
 
     /// Drops all queued operations, and returns their requesters.
@@ -304,6 +324,12 @@ impl Batcher {
         let is_resting = self.rest_until.is_some_and(|until| rules.now < until);
         let share_min = if self.is_serial { WHOLE } else { share(1, ENTRY_OPERATIONS_MAX as u64) };
         let taken = self.turns.take(|source, queued| {
+            if let Requester::Command { connection, .. } = queued.requester
+                // The node that forwards a call has already found room for its response.
+                && !(rules.has_room)(connection, queued.function.filter(|_| !queued.is_forwarded()))
+            {
+                return None;
+            }
             let is_paused = (rules.is_paused)(&queued.operation)?;
             let fuel = match queued.function {
                 Some(function) if !is_paused => self.forecast.of(source, function),

@@ -309,13 +309,18 @@ impl Gateway {
         Ok(())
     }
 
-    /// Forgets a closed connection, and drops its queued commands. Its session lives on until it expires.
+    /// Forgets a closed connection, and drops its queued calls. Its session lives on until it expires.
     pub(super) fn disconnected(&mut self, id: ConnectionId) {
         let Some(connection) = self.clients.connections.remove(id) else {
             return;
         };
         if connection.opening.is_some() {
             self.reads.remove_opening(id);
+        }
+        if connection.pending_queries() > 0 {
+            for query in self.queries.remove(|query| query.connection == id) {
+                self.clients.connections.query_done(id, query.payload.len());
+            }
         }
         for queued in self.batcher.remove(|source| source.connection() == Some(id)) {
             match queued.requester {

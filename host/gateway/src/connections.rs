@@ -33,16 +33,23 @@ pub(super) struct Connections {
     /// still counts after its connection has closed.
     commands: PendingUsage,
     queries: PendingUsage,
+    /// The pending commands of all connections together. Beyond this, commands are still admitted, but only within
+    /// [`PendingQuota::CONNECTION_UNDER_LOAD`].
+    all_commands: PendingQuota,
+    /// The waiting queries of all connections together. Further ones are rejected as overloaded.
+    all_queries: PendingQuota,
     /// Time of the next search for idle connections.
     next_sweep: Instant,
 }
 
 impl Connections {
-    pub(super) fn new(now: Instant) -> Self {
+    pub(super) fn new(pending_bytes_max: usize, now: Instant) -> Self {
         Self {
             by_id: BTreeMap::new(),
             commands: PendingUsage::default(),
             queries: PendingUsage::default(),
+            all_commands: PendingQuota { count: 256 << 10, bytes: pending_bytes_max },
+            all_queries: PendingQuota { count: 64 << 10, bytes: pending_bytes_max / 2 },
             next_sweep: now,
         }
     }
@@ -80,7 +87,7 @@ impl Connections {
         command: CommandId,
         bytes: usize,
     ) -> bool {
-        let quota = if self.commands.has_room(bytes, PendingQuota::ALL_COMMANDS) {
+        let quota = if self.commands.has_room(bytes, self.all_commands) {
             PendingQuota::CONNECTION
         } else {
             PendingQuota::CONNECTION_UNDER_LOAD
@@ -118,7 +125,7 @@ impl Connections {
     /// Counts a query as pending and returns true, unless a quota is used up.
     pub(super) fn admit_query(&mut self, id: ConnectionId, bytes: usize) -> bool {
         let Some(connection) = self.by_id.get_mut(&id) else { return false };
-        let has_room = self.queries.has_room(bytes, PendingQuota::ALL_QUERIES)
+        let has_room = self.queries.has_room(bytes, self.all_queries)
             && connection.queries.has_room(bytes, PendingQuota::CONNECTION);
         if !has_room {
             return false;
@@ -213,9 +220,10 @@ impl Connection {
         self.queries.count
     }
 
-    /// Returns true if the client has no session, is not opening one, and was silent since `since`.
+    /// Returns true if the client has no session, waits for nothing, and was silent since `since`.
     fn is_idle_since(&self, since: Instant) -> bool {
-        self.binding.is_none() && self.opening.is_none() && self.heard_at <= since
+        let is_waiting = self.opening.is_some() || self.commands.count + self.queries.count > 0;
+        self.binding.is_none() && !is_waiting && self.heard_at <= since
     }
 
     /// Notes that the client has the outcome of every command before `lowest_pending`. It will repeat none of them, so
@@ -264,14 +272,9 @@ struct PendingQuota {
 impl PendingQuota {
     const CONNECTION: Self =
         Self { count: limits::SESSION_PENDING_MAX, bytes: limits::SESSION_PENDING_BYTES_MAX };
-    /// Applies to each connection while [`PendingQuota::ALL_COMMANDS`] is used up, so that a few
+    /// Applies to each connection while [`Connections::all_commands`] is used up, so that a few
     /// busy clients cannot lock out the others.
     const CONNECTION_UNDER_LOAD: Self = Self { count: 16, bytes: 16 << 10 };
-    /// The pending commands of all connections together. Beyond this, commands are still admitted, but only within
-    /// `CONNECTION_UNDER_LOAD`.
-    const ALL_COMMANDS: Self = Self { count: 256 << 10, bytes: 128 << 20 };
-    /// The waiting queries of all connections together. Further ones are rejected as overloaded.
-    const ALL_QUERIES: Self = Self { count: 64 << 10, bytes: 64 << 20 };
 }
 
 /// Requests that are not answered yet.
@@ -316,7 +319,7 @@ mod tests {
 
     fn connections(version: Version) -> Connections {
         let now = quorate_runtime::drive::Driver::simulation(0, 0).now();
-        let mut connections = Connections::new(now);
+        let mut connections = Connections::new(128 << 20, now);
         connections.insert(ID, String::new(), None, now);
         connections.get_mut(ID).unwrap().version = Some(version);
         connections

@@ -35,6 +35,9 @@ impl Gateway {
             tracing::debug!(id = id.number(), "closed an idle connection without a session");
             self.deps.client_socket.close(id);
         }
+        self.deps.answer_budget.tick();
+        // A busy node may never get to the branch that does this sooner.
+        self.send_waiting_requests();
         self.announce_topology();
         // The data must not grow if this disk is nearly full, or if the nodes with room on their disks do not form a
         // quorum.

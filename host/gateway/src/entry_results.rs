@@ -207,6 +207,7 @@ impl Leader<'_> {
             self.operation_completed(requester, applied, position);
         }
         if has_commands {
+            self.learn_response_sizes(load, applied);
             self.state.timers.background.yield_to_commands(self.deps.driver.now());
         }
         for event in &applied.events {

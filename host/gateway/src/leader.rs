@@ -82,6 +82,10 @@ impl Leader<'_> {
         let Some(connection) = self.state.sessions.ready_for_requests(session) else {
             return;
         };
+        if !self.deps.answer_budget.may_start(connection, None) {
+            self.state.sessions_without_room.insert(session);
+            return;
+        }
         let now = self.deps.driver.now();
         let requests = self.state.sessions.next_requests(session, &*self.deps.state.view(), now);
         let requests = match requests {

@@ -1,5 +1,6 @@
 //! State that only the leader has. It is not replicated: each new leader builds it from the replicated state.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use quorate_core::entry::Operation;
@@ -26,6 +27,8 @@ const UNKNOWN_SESSIONS_PER_SECOND: u64 = 1000;
 pub(super) struct LeaderState {
     pub(super) term: u64,
     pub(super) sessions: Sessions,
+    /// Sessions whose connections must take some answers before they get further requests of the module.
+    pub(super) sessions_without_room: BTreeSet<SessionId>,
     /// Gives new entries their time.
     pub(super) clock: ReplicatedClock,
     pub(super) timers: Timers,
@@ -72,6 +75,7 @@ impl LeaderState {
         Self {
             term,
             sessions: Sessions::new(loaded.sessions, now),
+            sessions_without_room: BTreeSet::new(),
             clock: ReplicatedClock::new(loaded.time_us, now),
             timers: Timers::new(&loaded.pauses),
             search_timers_at: None,

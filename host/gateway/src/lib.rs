@@ -24,12 +24,14 @@ use quorate_storage::state::StateStore;
 use quorate_zmtp::RateLimit;
 use tokio::sync::{mpsc, watch};
 
+use crate::answer_budget::AnswerBudget;
 use crate::genesis::Genesis;
 use crate::module_queries::Queries;
 use crate::monitor::CallMonitor;
 
 pub mod acting_for;
 mod admin_requests;
+pub mod answer_budget;
 mod background_pace;
 mod batcher;
 pub mod channels;
@@ -43,6 +45,7 @@ mod deadline_query;
 mod deadlines;
 mod description;
 mod entry_results;
+pub mod forwarded_calls;
 pub mod genesis;
 mod handle;
 mod hold;
@@ -88,7 +91,7 @@ pub use handle::{
 use hold::Holds;
 use leader::Leader;
 use leader_state::LeaderState;
-use query_scheduler::QueryScheduler;
+use query_scheduler::{CompletedBatch, QueryScheduler};
 use reads::Reads;
 use revoked_keys::RevokedKeys;
 pub use session_opening::key_of_client;
@@ -123,6 +126,8 @@ pub struct Options {
     pub quorum_age_max: Duration,
     /// A request to a client is sent again if it is not acknowledged for this long.
     pub request_retry_interval: Duration,
+    /// Limit for the payloads of all pending commands. The pending queries may have half as much.
+    pub pending_bytes_max: usize,
 }
 
 impl Default for Options {
@@ -134,6 +139,7 @@ impl Default for Options {
             seats_to_open: Vec::new(),
             quorum_age_max: Duration::from_secs(1),
             request_retry_interval: Duration::from_secs(10),
+            pending_bytes_max: 128 << 20,
         }
     }
 }
@@ -149,6 +155,7 @@ pub struct GatewayDeps {
     pub queries: Queries,
     pub monitor: CallMonitor,
     pub client_socket: Arc<dyn ClientSocket>,
+    pub answer_budget: AnswerBudget,
     /// The limits and the first module of a new cluster.
     pub genesis: Arc<Genesis>,
     /// Asks the members which feature levels they support.
@@ -232,7 +239,7 @@ impl Gateway {
             announced: Topology::default(),
             clients: Clients {
                 deps: deps.clone(),
-                connections: Connections::new(now),
+                connections: Connections::new(deps.options.pending_bytes_max, now),
                 leadership: deps.consensus.leadership(),
                 revoked: RevokedKeys::default(),
             },
@@ -305,13 +312,7 @@ impl Gateway {
                     }
                     self.reads_completed(round);
                 }
-                Some(batch) = self.queries.next() => {
-                    // The query thread has sent the answers itself. Each connection has a limit for its unanswered
-                    // queries, against which these no longer count.
-                    for (id, bytes) in self.queries.completed(batch) {
-                        self.clients.connections.query_done(id, bytes);
-                    }
-                }
+                Some(batch) = self.queries.next() => self.queries_completed(batch),
                 // This branch comes before the events of clients, so that an administrator can close sessions that
                 // flood this node.
                 Some(request) = requests.recv() => self.handle_admin_request(request),
@@ -320,6 +321,8 @@ impl Gateway {
                     self.handle_event(event);
                     self.handle_events(&mut events);
                 }
+                // A reader has room again. Its calls start below.
+                () = self.deps.answer_budget.released() => self.send_waiting_requests(),
                 // This branch only wakes the loop, so that `propose` below can send the entry that waits. The wait
                 // fails only if the store has failed, and then the node stops anyway.
                 Ok(()) = self.deps.state.wait_for_capacity(), if waits_for_flush => {}
@@ -339,6 +342,26 @@ impl Gateway {
         }
         self.is_serving.send_replace(false);
         self.clients.redirect_all(self.clients.other_leader());
+    }
+
+    fn queries_completed(&mut self, batch: CompletedBatch) {
+        let has_large_answer = batch.has_large_answer;
+        // The query thread has sent the answers itself. Each connection has a limit for its unanswered queries, against
+        // which these no longer count.
+        for (id, bytes) in self.queries.completed(batch) {
+            self.clients.connections.query_done(id, bytes);
+        }
+        if has_large_answer {
+            self.hand_back_surplus_queries();
+        }
+    }
+
+    /// Sends the module's requests to the sessions that have had no room for them.
+    fn send_waiting_requests(&mut self) {
+        let Some(mut leader) = self.leader() else { return };
+        for session in std::mem::take(&mut leader.state.sessions_without_room) {
+            leader.send_requests(session);
+        }
     }
 
     /// Returns the time of the next tick, or of the next look for timers if that is earlier.

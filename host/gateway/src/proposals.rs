@@ -64,6 +64,7 @@ impl Gateway {
             now: self.deps.driver.now(),
             refuses_growth: self.lacks_space,
             is_paused: &|operation| leader.is_paused(operation),
+            has_room: &|id, function| self.deps.answer_budget.may_start(id, function),
         })
     }
 

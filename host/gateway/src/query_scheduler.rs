@@ -1,6 +1,8 @@
 //! Runs queries on a few threads, in batches. Their sources [take turns](crate::turns) by their time. A running query
 //! cannot be interrupted, so the last free threads are kept for others.
 //!
+//! A query starts only when its connection has [room](crate::answer_budget) for the answer.
+//!
 //! The queries of a batch share one instance of the module and one view of the data, which is much faster. In return,
 //! a query can see what an earlier one left in the memory of the module, and the first slow query after many quick
 //! ones delays the rest of its batch.
@@ -14,11 +16,12 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use quorate_core::state::StateView;
 use quorate_protocol::SessionId;
-use quorate_protocol::v2::{Outcome, TraceId};
+use quorate_protocol::v2::TraceId;
 use quorate_runtime::drive::Instant;
 use quorate_runtime::metrics::{RequestKind, Slug, observe};
 
 use super::GatewayDeps;
+use super::answer_budget::{AnswerBudget, SMALL_BYTES, answer_bytes};
 use super::client_socket::ConnectionId;
 use super::module_queries::{Asker, QueryRequest};
 use super::monitor::{FunctionId, RequestName};
@@ -35,6 +38,8 @@ const THREADS_KEPT: usize = 2;
 const BATCH_QUERIES_MAX: usize = 64;
 /// After this time a thread begins no further query of its batch.
 const BATCH_TIME: Duration = Duration::from_millis(50);
+/// The same holds after this many bytes of answers, because the connections may have no room for more.
+const BATCH_BYTES_MAX: usize = 512 << 10;
 /// Each batch costs a thread and a WebAssembly instance. That pays off only for at least this much work, so quick
 /// queries are not divided into smaller batches.
 const BATCH_WORK_MIN: Duration = Duration::from_micros(500);
@@ -57,6 +62,16 @@ pub(super) struct PendingQuery {
 }
 
 impl PendingQuery {
+    /// Returns true for a query of the HTTP API.
+    pub(super) fn is_forwarded(&self) -> bool {
+        self.trace.is_some()
+    }
+
+    fn has_room(&self, budget: &AnswerBudget) -> bool {
+        // The node that forwards a query has already found room for its answer.
+        budget.may_start(self.connection, self.function.filter(|_| !self.is_forwarded()))
+    }
+
     fn name(&self) -> Option<RequestName> {
         match (&self.trace, &self.correlation) {
             (Some(trace), _) => Some(RequestName::Http(trace.clone())),
@@ -81,7 +96,7 @@ pub(super) struct QueryScheduler {
 pub(super) struct CompletedBatch {
     /// The connection of each query that was answered, and the size of its payload.
     answered: Vec<(ConnectionId, usize)>,
-    /// Queries for which there was no time.
+    /// Queries for which there was no time, or no room.
     not_run: Vec<(Source, PendingQuery)>,
     /// The source of each query in the batch.
     sources: Vec<Source>,
@@ -89,6 +104,7 @@ pub(super) struct CompletedBatch {
     costs: Vec<(Source, FunctionId, u64)>,
     /// Mean time of the answered queries.
     query_time: Duration,
+    pub(super) has_large_answer: bool,
 }
 
 impl Default for QueryScheduler {
@@ -111,10 +127,18 @@ impl QueryScheduler {
         self.ready.push(Source::of_calls(query.connection, &query.asker, query.function), query);
     }
 
+    /// Removes and returns the selected queries of those that wait for a thread.
+    pub(super) fn remove(
+        &mut self,
+        is_selected: impl FnMut(&PendingQuery) -> bool,
+    ) -> Vec<PendingQuery> {
+        self.ready.remove_items(is_selected)
+    }
+
     /// Distributes queued queries over free threads. `time_us` is the current replicated time.
     pub(super) fn start(&mut self, deps: &GatewayDeps, time_us: u64) {
         while self.ready.len() > 0 && self.running.len() < THREADS_MAX {
-            let batch = self.next_batch(THREADS_MAX - self.running.len());
+            let batch = self.next_batch(THREADS_MAX - self.running.len(), &deps.answer_budget);
             if batch.is_empty() {
                 return;
             }
@@ -126,11 +150,18 @@ impl QueryScheduler {
         }
     }
 
-    fn next_batch(&mut self, free_threads: usize) -> Vec<(Source, PendingQuery)> {
+    fn next_batch(
+        &mut self,
+        free_threads: usize,
+        budget: &AnswerBudget,
+    ) -> Vec<(Source, PendingQuery)> {
         let size = batch_size(self.ready.len(), free_threads, self.query_time);
         let batch_us = BATCH_TIME.as_micros() as u64;
         let batch = self.ready.take(|source, query| {
             if free_threads <= THREADS_KEPT && self.running_by_source.contains_key(&source) {
+                return None;
+            }
+            if !query.has_room(budget) {
                 return None;
             }
             match query.function.and_then(|function| self.forecast.of(source, function)) {
@@ -187,7 +218,7 @@ fn batch_size(ready: usize, free_threads: usize, query_time: Duration) -> usize 
     even_share.max(size_min).min(BATCH_QUERIES_MAX)
 }
 
-/// Runs queries over one view for up to [`BATCH_TIME`], and sends their answers. Blocks.
+/// Runs queries over one view for up to [`BATCH_TIME`] and [`BATCH_BYTES_MAX`], and sends their answers. Blocks.
 fn run_batch(
     deps: &GatewayDeps,
     batch: Vec<(Source, PendingQuery)>,
@@ -205,12 +236,15 @@ fn run_batch(
     // Hold the answers back. Sent one by one, each would wake the task of its connection, and take a system call.
     let mut held = Vec::with_capacity(batch.len());
     let mut held_bytes = 0;
+    let mut batch_bytes = 0;
+    let mut has_large_answer = false;
     let respond =
         |(id, correlation, outcome)| deps.respond_to_query(id, correlation, index, outcome);
     let began = deps.driver.now();
     let mut now = began;
     let mut remaining = batch.into_iter();
     while now < began + BATCH_TIME
+        && batch_bytes < BATCH_BYTES_MAX
         && let Some((source, query)) = remaining.next()
     {
         let request = QueryRequest {
@@ -224,8 +258,13 @@ fn run_batch(
             costs.push((source, function, (now - query_began).as_micros() as u64));
         }
         observe(&durations, now.saturating_duration_since(query.arrived_at));
-        if let Outcome::Success { payload } | Outcome::ApplicationError { payload, .. } = &outcome {
-            held_bytes += payload.len();
+        if let Some(bytes) = answer_bytes(&outcome) {
+            held_bytes += bytes;
+            batch_bytes += bytes;
+            has_large_answer |= bytes > SMALL_BYTES;
+            if let Some(function) = query.function {
+                deps.answer_budget.sizes().learn(function, bytes);
+            }
         }
         held.push((query.connection, query.correlation, outcome));
         if held_bytes >= HELD_BYTES_MAX {
@@ -236,7 +275,8 @@ fn run_batch(
     }
     held.into_iter().for_each(respond);
     let query_time = (now - began) / answered.len().max(1) as u32;
-    CompletedBatch { answered, not_run: remaining.collect(), sources, costs, query_time }
+    let not_run = remaining.collect();
+    CompletedBatch { answered, not_run, sources, costs, query_time, has_large_answer }
 }
 
 #[cfg(test)]
@@ -263,9 +303,16 @@ mod tests {
         }
     }
 
+    fn budget() -> AnswerBudget {
+        AnswerBudget::new(64 << 20)
+    }
+
     /// Starts all batches that may start, and returns the number of threads that stay free.
     fn fill_threads(scheduler: &mut QueryScheduler) -> usize {
-        (1..=THREADS_MAX).rev().find(|free| scheduler.next_batch(*free).is_empty()).unwrap_or(0)
+        (1..=THREADS_MAX)
+            .rev()
+            .find(|free| scheduler.next_batch(*free, &budget()).is_empty())
+            .unwrap_or(0)
     }
 
     #[test]
@@ -279,12 +326,32 @@ mod tests {
     }
 
     #[test]
+    fn queries_wait_until_their_connection_has_taken_its_answers() {
+        let budget = budget();
+        let unsent = budget.socket_reader(1, None).unsent(vec![0; 4 << 20].into());
+        let mut scheduler = QueryScheduler::default();
+        scheduler.push(query(1, "get"));
+        scheduler.push(PendingQuery { connection: ConnectionId::Socket(2), ..query(1, "get") });
+        let mut started = || -> Vec<_> {
+            let batch = scheduler.next_batch(THREADS_MAX, &budget);
+            batch.iter().map(|(_, query)| query.connection).collect()
+        };
+        assert_eq!(started(), [ConnectionId::Socket(2)]);
+        assert_eq!(started(), []);
+        drop(unsent);
+        assert_eq!(started(), [ConnectionId::Socket(1)]);
+    }
+
+    #[test]
     fn flood_of_one_caller_leaves_threads_for_another() {
         let mut scheduler = QueryScheduler::default();
         (0..1000).for_each(|_| scheduler.push(query(1, "scan")));
         assert_eq!(fill_threads(&mut scheduler), THREADS_KEPT);
         scheduler.push(query(2, "scan"));
-        assert_eq!(scheduler.next_batch(THREADS_KEPT)[0].1.asker, query(2, "scan").asker);
+        assert_eq!(
+            scheduler.next_batch(THREADS_KEPT, &budget())[0].1.asker,
+            query(2, "scan").asker
+        );
     }
 
     #[test]
@@ -294,6 +361,6 @@ mod tests {
         (0..1000).for_each(|user| scheduler.push(query(user, "scan")));
         assert_eq!(fill_threads(&mut scheduler), 1);
         scheduler.push(query(1, "get"));
-        assert_eq!(scheduler.next_batch(1)[0].1.payload, b"get");
+        assert_eq!(scheduler.next_batch(1, &budget())[0].1.payload, b"get");
     }
 }

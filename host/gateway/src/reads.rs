@@ -7,6 +7,7 @@
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
+use quorate_protocol::v2::Outcome;
 use quorate_protocol::{Nonce, SessionId};
 use quorate_raft::Consensus;
 
@@ -150,15 +151,17 @@ impl Gateway {
 }
 
 impl Clients {
+    /// Responds to a pending query that has not run.
+    pub(super) fn refuse_query(&mut self, query: PendingQuery, outcome: Outcome) {
+        self.connections.query_done(query.connection, query.payload.len());
+        let applied_index = 0;
+        self.deps.respond_to_query(query.connection, query.correlation, applied_index, outcome);
+    }
+
     /// Tells the sender of a request that this node does not lead, or could not confirm that it does.
     pub(super) fn refuse_read(&mut self, read: PendingRead) {
         match read {
-            PendingRead::Query(query) => {
-                let id = query.connection;
-                self.connections.query_done(id, query.payload.len());
-                // The log index is 0, because the query has not run.
-                self.deps.respond_to_query(id, query.correlation, 0, self.not_leader());
-            }
+            PendingRead::Query(query) => self.refuse_query(query, self.not_leader()),
             PendingRead::OpenSession { connection, nonce, .. } => {
                 let nonce = self.opening_ended(connection, nonce);
                 self.redirect_client(connection, nonce);

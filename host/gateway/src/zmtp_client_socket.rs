@@ -16,7 +16,8 @@ use quorate_zmtp::curve::PublicKey;
 use quorate_zmtp::{ConnectionEvent, ConnectionRefusal, RoutingId, ZmtpServer};
 use tokio::sync::mpsc;
 
-use super::channels::{CHANNELS_MAX, CarrierAction, ChannelFrame, Demultiplexer};
+use super::answer_budget::{AnswerBudget, COUNTED_BYTES_MIN, Disconnect, Reader};
+use super::channels::{CarrierAction, ChannelFrame, Demultiplexer};
 use super::client_socket::{Caller, ClientSocket, ClientSocketEvent, ConnectionId};
 use super::local_connections::LocalConnections;
 use super::negotiation::CHANNELS_ACCEPTED;
@@ -25,13 +26,30 @@ use super::negotiation::CHANNELS_ACCEPTED;
 pub struct ZmtpClientSocket {
     pub server: ZmtpServer,
     pub local: Arc<LocalConnections>,
+    pub answer_budget: AnswerBudget,
 }
 
 impl ZmtpClientSocket {
     fn queue(&self, socket: u64, frame: Bytes) {
-        if let Err(error) = self.server.send(RoutingId::from_number(socket), frame) {
+        let id = RoutingId::from_number(socket);
+        let queued = if frame.len() < COUNTED_BYTES_MIN {
+            self.server.send(id, frame)
+        } else {
+            self.server.send_uncounted(id, self.reader(id).unsent(frame))
+        };
+        if let Err(error) = queued {
             tracing::debug!(id = socket, %error, "a frame was not queued");
         }
+    }
+
+    fn reader(&self, id: RoutingId) -> Reader {
+        let server = self.server.clone();
+        let disconnect: Option<Disconnect> = if server.is_sibling(id) {
+            None
+        } else {
+            Some(Arc::new(move || server.disconnect_as_slow(id)))
+        };
+        self.answer_budget.socket_reader(id.get(), disconnect)
     }
 }
 
@@ -60,7 +78,8 @@ impl ClientSocket for ZmtpClientSocket {
         let counters = self.server.counters();
         let gauge = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
         metrics.client_connections.set(gauge(counters.active()));
-        metrics.client_queued_bytes.set(gauge(counters.queued_bytes()));
+        let queued_bytes = counters.queued_bytes() + self.answer_budget.unsent_bytes() as u64;
+        metrics.client_queued_bytes.set(gauge(queued_bytes));
         for (counter, count) in [
             (&metrics.client_connections_accepted, counters.accepted()),
             (&metrics.client_accept_failures, counters.accept_failures()),
@@ -165,8 +184,6 @@ async fn forward_events(
                 // one, and `Close` that it has broken the rules for channels.
                 match demultiplexer.received(id.get(), payload) {
                     Some(CarrierAction::Accept) => {
-                        // The socket now carries many channels, so its send queue must be that much larger.
-                        server.multiply_queue(id, CHANNELS_MAX);
                         // Fails if the connection has ended.
                         let _ = server.send(id, Bytes::from_static(CHANNELS_ACCEPTED));
                     }

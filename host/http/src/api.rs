@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use quorate_core::query;
+use quorate_gateway::answer_budget::AnswerBudget;
 use quorate_gateway::client_socket::Caller;
 use quorate_network::server;
 use quorate_network::tls::Tls;
@@ -25,6 +26,7 @@ use crate::limits::ApiLimits;
 use crate::link::LeaderLink;
 use crate::problem::Problem;
 use crate::query_threads::QueryThreads;
+use crate::room::AnswersInProgress;
 use crate::routes::{Route, metrics_label};
 use crate::sender::ApiClient;
 use crate::sequences::Turns;
@@ -40,8 +42,6 @@ const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(5);
 /// The reason for a refusal by a node that may be cut off from its cluster.
 pub(crate) const CUT_OFF: &str =
     "no leader confirms that this node has the newest data; use another node";
-/// Limit for the bodies of all running requests together.
-const BODY_BYTES_TOTAL: usize = 128 << 20;
 
 /// Looks up the token of a request, if it has one, in the list of clients. Returns `Ok(None)` for a client without a
 /// name, which may do everything. The error says why the request is refused.
@@ -71,6 +71,10 @@ pub struct ApiOptions {
     pub limits: ApiLimits,
     /// Limit for the live queries of all streams together.
     pub live_queries_max: usize,
+    /// Limit for the bodies of all running requests together.
+    pub body_bytes_total: usize,
+    /// The budget of the node's gateway.
+    pub answer_budget: AnswerBudget,
     pub metrics: Arc<Metrics>,
     /// Becomes true when the node stops. Streams end then, and requests get a few more seconds.
     pub stopping: watch::Receiver<bool>,
@@ -95,6 +99,7 @@ pub struct Api {
     pub(crate) body_bytes: Arc<Semaphore>,
     /// One permit for each running call of a batch.
     pub(crate) batched_calls: Semaphore,
+    pub(crate) answers_in_progress: AnswersInProgress,
     /// Keeps the numbered commands of a client in order on their way to the leader.
     pub(crate) turns: Arc<Turns>,
     /// Caches the result of [`Api::has_data`], once it is true.
@@ -122,8 +127,9 @@ impl Api {
         Self {
             log_limit: RateLimit::new(1, driver.now()),
             answer_time: ANSWER_TIME_MAX,
-            body_bytes: Arc::new(Semaphore::new(BODY_BYTES_TOTAL)),
+            body_bytes: Arc::new(Semaphore::new(options.body_bytes_total)),
             batched_calls: Semaphore::new(RUNNING_CALLS_MAX),
+            answers_in_progress: AnswersInProgress::new(),
             turns: Arc::default(),
             has_data: AtomicBool::new(false),
             users: Users::start(&options.users, options.limits, &options.metrics, &driver),
@@ -269,6 +275,7 @@ mod tests {
     use crate::body::BODY_BYTES_MAX;
     use crate::listener::serve;
 
+    const BODY_BYTES_TOTAL: usize = 4 * BODY_BYTES_MAX;
     const PAGE: &str = "https://shop.example";
     const COMMAND: &str = r#"[{"path":"/v1/call/add","key":"k"}]"#;
 
@@ -286,6 +293,8 @@ mod tests {
             tls: None,
             limits,
             live_queries_max: 0,
+            body_bytes_total: BODY_BYTES_TOTAL,
+            answer_budget: AnswerBudget::new(64 << 20),
             metrics: Arc::default(),
             stopping,
         };

@@ -8,7 +8,8 @@
 //!   command keeps its idempotency key or number. But the caller can no longer claim that the command had no effect.
 //!
 //! A client may *number* its commands, so that they run in order. Command 5 then waits for its *turn* before each
-//! attempt: it is sent only after command 4 has been sent.
+//! attempt: it is sent only after command 4 has been sent. After its turn, each attempt also waits until the reader has
+//! room for the answer (`room.rs`).
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -25,6 +26,7 @@ use crate::link::LeaderLink;
 use crate::payloads::{Encoded, RequestError, RequestJson};
 use crate::place::{NamedPlace, SPLITTING};
 use crate::problem::Problem;
+use crate::room::{AnsweredBy, CallRoom, NO_ROOM};
 use crate::sender::Sender;
 use crate::sequences::Turn;
 use crate::trace::Trace;
@@ -89,6 +91,7 @@ impl<'a> Attempts<'a> {
         api: &Api,
         trace: &Trace,
         request: &RequestJson,
+        room: &mut CallRoom<'_>,
         make_message: impl Fn(u64, ModuleHash, Vec<u8>) -> Frame + Send + Sync,
     ) -> Result<NodeAnswer, RequestError> {
         let make_message = |correlation, module, payload| {
@@ -96,7 +99,7 @@ impl<'a> Attempts<'a> {
         };
         tokio::select! {
             biased;
-            result = self.repeat(request, &make_message) => result,
+            result = self.repeat(request, room, &make_message) => result,
             // Sleeps for `answer_time`. If the node begins to stop, sleeps for at most `STOP_TIME_MAX` more.
             () = api.after(api.answer_time, STOP_TIME_MAX) => {
                 self.has_lost_one |= self.may_have_reached_leader;
@@ -110,6 +113,7 @@ impl<'a> Attempts<'a> {
     async fn repeat(
         &mut self,
         request: &RequestJson,
+        room: &mut CallRoom<'_>,
         make_message: &(impl Fn(u64, ModuleHash, Vec<u8>) -> Frame + Send + Sync),
     ) -> Result<NodeAnswer, RequestError> {
         let cluster = &self.link.cluster;
@@ -118,9 +122,9 @@ impl<'a> Attempts<'a> {
         loop {
             let failure = match cluster.encode_for_leader(request).await {
                 Ok(Encoded { module, payload }) => {
-                    self.wait_for_turn().await.map_err(RequestError::Refused)?;
+                    self.wait_for_turn_and_room(room).await?;
                     let message = |correlation| make_message(correlation, module, payload);
-                    match self.attempt(request.kind, message).await {
+                    match self.attempt(request.kind, room, message).await {
                         Ok(answer) if self.is_from_wrong_module(request, module, &answer) => {
                             FailedAttempt::refused("the module has changed")
                         }
@@ -131,6 +135,7 @@ impl<'a> Attempts<'a> {
                 Err(RequestError::NotNow(reason)) => FailedAttempt::not_sent(reason),
                 Err(refused) => return Err(refused),
             };
+            room.release();
             let delay = backoff.max(failure.retry_after.min(BACKOFF_MAX));
             self.note_failure(failure);
             // Give up if this node sees no majority. Check that only after an attempt, because the leader may have a
@@ -152,7 +157,33 @@ impl<'a> Attempts<'a> {
         }
     }
 
-    /// Waits until the request may be sent. Fails if the partition that the client expects has been split meanwhile.
+    /// Waits until the request may be sent. A command never keeps room while it waits for its turn, because the previous
+    /// command may need that room.
+    async fn wait_for_turn_and_room(
+        &mut self,
+        room: &mut CallRoom<'_>,
+    ) -> Result<(), RequestError> {
+        loop {
+            self.wait_for_turn().await.map_err(RequestError::Refused)?;
+            if !room.is_needed() {
+                return Ok(());
+            }
+            self.reason = NO_ROOM.into();
+            if let Err(refusal) = room.reserve(AnsweredBy::Leader).await {
+                // After a lost attempt, the caller must learn that the outcome is unknown.
+                return Err(if self.has_lost_one {
+                    RequestError::NotNow(NO_ROOM.to_owned())
+                } else {
+                    RequestError::Refused(refusal)
+                });
+            }
+            if self.turn.as_ref().is_some_and(|turn| !turn.has_come()) {
+                room.release();
+            }
+        }
+    }
+
+    /// Waits for the turn of a numbered command. Fails if the partition that the client expects has been split meanwhile.
     async fn wait_for_turn(&mut self) -> Result<(), Problem> {
         let waited = match &mut self.turn {
             Some(turn) => turn.wait().await,
@@ -194,6 +225,7 @@ impl<'a> Attempts<'a> {
     async fn attempt(
         &mut self,
         kind: PayloadKind,
+        room: &mut CallRoom<'_>,
         message: impl FnOnce(u64) -> Frame,
     ) -> Result<NodeAnswer, FailedAttempt> {
         let link = self.link;
@@ -215,6 +247,7 @@ impl<'a> Attempts<'a> {
             }
         };
         self.fail_if_transient(&answer)?;
+        room.received(&answer.outcome);
         // From here on, a timeout means that this node has not applied the entry of the answer.
         self.reason = BEHIND.into();
         link.cluster.wait_until_applied(answer.index).await;

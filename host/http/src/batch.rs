@@ -14,7 +14,11 @@
 //! The calls run concurrently. If commands must take effect in order, the client numbers them in a
 //! [sequence](crate::sequences). A numbered command waits for its [`Turn`], which comes when this node has sent the
 //! preceding command to the leader.
+//!
+//! A call with a large answer waits until the reader has room for it (`room.rs`). A call that has started goes on even if
+//! the reader takes no lines, so no answer lies uncounted in a call that nobody polls.
 
+use std::borrow::Cow;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,11 +26,13 @@ use std::time::Duration;
 use axum::body::{Body, Bytes};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
-use futures::{Stream, StreamExt as _};
+use futures::{Stream, StreamExt as _, stream};
+use quorate_core::function::FunctionKind;
+use quorate_gateway::answer_budget::{Reader, SMALL_BYTES};
 use quorate_network::server::REQUEST_TIME_MAX;
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
-use tokio::sync::SemaphorePermit;
+use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 use tokio::task::coop::unconstrained;
 use tokio::time::timeout;
 
@@ -37,6 +43,7 @@ use crate::idempotency_key::KEY_HEADER;
 use crate::limits::RequestPermits;
 use crate::place::NamedPlace;
 use crate::problem::{EarlierSender, Problem};
+use crate::room::{CallRoom, RequestRoom};
 use crate::routes::{ApiPath, ApiRequest, Route, UNBUFFERED};
 use crate::sender::Sender;
 use crate::sequences::{SequenceParams, Turn};
@@ -52,6 +59,9 @@ pub(crate) const RUNNING_CALLS_MAX: usize = 4096;
 /// calls wait. All users together may have 512 running requests, so their batches take at most half of
 /// [`RUNNING_CALLS_MAX`].
 const USER_CALLS_AT_ONCE: usize = 4;
+/// Maximum number of started calls with large answers in one batch. Most of them would only wait for room, and a started
+/// call takes far more memory than one that is not.
+const LARGE_CALLS_AT_ONCE: usize = 32;
 
 /// An element of the request's body. Unknown fields are refused, because a later client may use a new field to ask for
 /// a guarantee.
@@ -96,7 +106,10 @@ struct Batch {
     /// Says whether a browser or proxy may have sent this request before, without telling the client. An error must
     /// allow for that when it says whether a command was applied.
     earlier_sender: EarlierSender,
-    /// Counts the request against the limits until its last call has ended.
+    room: RequestRoom,
+    /// Has [`LARGE_CALLS_AT_ONCE`] permits.
+    large_calls: Semaphore,
+    /// Counts the request against the limits until the connection has taken its last line.
     _permits: RequestPermits,
 }
 
@@ -104,6 +117,7 @@ struct Batch {
 pub(crate) async fn run(
     api: &Arc<Api>,
     request: &ApiRequest<'_>,
+    room: RequestRoom,
     permits: RequestPermits,
 ) -> Result<Response, Problem> {
     let calls = queue_calls(api, request).await?;
@@ -115,6 +129,8 @@ pub(crate) async fn run(
         session: request.headers.get(SESSION_HEADER).cloned(),
         place: request.place,
         earlier_sender: EarlierSender::of(request.headers),
+        room,
+        large_calls: Semaphore::new(LARGE_CALLS_AT_ONCE),
         _permits: permits,
     });
     let api = Arc::clone(api);
@@ -122,28 +138,65 @@ pub(crate) async fn run(
     // ended by then get no line.
     let time_is_up = async move { api.after(REQUEST_TIME_MAX, STOP_TIME_MAX).await };
     let call_count = calls.len();
-    let lines = futures::stream::iter(calls)
+    let for_calls = Arc::clone(&batch);
+    let lines = stream::iter(calls)
         // tokio would interrupt this task after a few dozen calls, which would then get a log entry of their own.
-        .map(move |call| unconstrained(Arc::clone(&batch).run_to_line(call)))
+        .map(move |call| unconstrained(Arc::clone(&for_calls).run_to_line(call)))
         .buffer_unordered(calls_at_once)
         .take_until(time_is_up);
-    let body = body_of(lines, call_count).await;
+    let body = body_of(batch, lines, call_count).await;
     let content_type = [(header::CONTENT_TYPE, "application/x-ndjson")];
     Ok((content_type, UNBUFFERED, body).into_response())
 }
 
-/// Waits for the first lines, so that they go out in one packet with the head of the response. Later lines that are
-/// ready together share a chunk.
-async fn body_of(lines: impl Stream<Item = String> + Send + 'static, line_count: usize) -> Body {
-    let (first, rest) = Box::pin(lines.ready_chunks(CALLS_MAX)).into_future().await;
-    match first {
-        // All lines are ready, so the body has a known length. Unlike a stream, it needs no further packet for its end.
-        Some(all) if all.len() == line_count => Body::from(all.concat()),
-        first => {
-            let chunks = futures::stream::iter(first).chain(rest);
-            Body::from_stream(chunks.map(|lines| Ok::<_, Infallible>(Bytes::from(lines.concat()))))
-        }
+/// Waits for the first lines, so that they go out in one packet with the head of the response.
+async fn body_of(
+    batch: Arc<Batch>,
+    lines: impl Stream<Item = Bytes> + Send + 'static,
+    line_count: usize,
+) -> Body {
+    let (first, mut rest) = Box::pin(lines.ready_chunks(CALLS_MAX)).into_future().await;
+    let first = first.unwrap_or_default();
+    let reader = batch.room.reader.clone();
+    let first_chunks = into_chunks(&first, &reader);
+    // All lines are ready, so the body has a known length. Unlike a stream, it needs no further packet for its end.
+    if first.len() == line_count
+        && let [only] = &first_chunks[..]
+    {
+        return Body::from(only.clone());
     }
+    // The budget for answers limits this queue.
+    let (sender, mut later_chunks) = mpsc::unbounded_channel();
+    batch.api.driver.task(async move {
+        loop {
+            let lines = tokio::select! {
+                biased;
+                () = sender.closed() => return,
+                lines = rest.next() => lines,
+            };
+            let Some(lines) = lines else { return };
+            for chunk in into_chunks(&lines, &reader) {
+                // Fails if the connection has ended.
+                let _ = sender.send(chunk);
+            }
+        }
+    });
+    let later_chunks = stream::poll_fn(move |cx| {
+        let _keeps_permits = &batch;
+        later_chunks.poll_recv(cx)
+    });
+    Body::from_stream(stream::iter(first_chunks).chain(later_chunks).map(Ok::<_, Infallible>))
+}
+
+/// Joins neighbouring small lines, and counts them against the budget. A large line counts already, and is not copied.
+fn into_chunks(lines: &[Bytes], reader: &Reader) -> Vec<Bytes> {
+    let is_small = |line: &Bytes| line.len() <= SMALL_BYTES;
+    let groups = lines.chunk_by(|line, next| is_small(line) && is_small(next));
+    let to_chunk = |group: &[Bytes]| match group {
+        [line] if !is_small(line) => line.clone(),
+        small_lines => reader.unsent(small_lines.concat().into()),
+    };
+    groups.map(to_chunk).collect()
 }
 
 /// Reads the calls of a request, and gives each numbered command its turn. An error refuses the whole batch.
@@ -205,6 +258,18 @@ impl BatchedCall {
         self.route() == Some(Route::Call)
     }
 
+    fn body(&self) -> &[u8] {
+        self.body.as_deref().map(RawValue::get).unwrap_or_default().as_bytes()
+    }
+
+    fn room<'a>(&self, batch: &'a Batch) -> CallRoom<'a> {
+        let kind = if self.is_command() { FunctionKind::Command } else { FunctionKind::Query };
+        // `to_call` refuses an invalid path.
+        let path = ApiPath::parse(self.path_without_params());
+        let name = path.and_then(|path| path.decoded_name().ok().flatten());
+        batch.room.for_call(&batch.api, kind, name.as_deref(), self.body())
+    }
+
     /// Returns the turn of a numbered command, and `None` for any other call.
     fn take_turn(
         &self,
@@ -252,12 +317,11 @@ impl BatchedCall {
             }
             _ => return Err(wrong_path()),
         };
-        let body = self.body.as_deref().map(RawValue::get).unwrap_or_default();
         Ok(Call {
             sender: &batch.sender,
             trace: &batch.trace,
             name: path.decoded_name()?,
-            body: body.as_bytes(),
+            body: self.body(),
             place: batch.place,
             kind,
         })
@@ -266,11 +330,14 @@ impl BatchedCall {
 
 impl Batch {
     /// Runs a call, counts it in the metrics, and returns its line of the response.
-    async fn run_to_line(self: Arc<Self>, queued: QueuedCall) -> String {
+    async fn run_to_line(self: Arc<Self>, queued: QueuedCall) -> Bytes {
         let QueuedCall { position, call, turn } = queued;
         let began = self.api.driver.now();
         let route = call.route();
-        let (status, line) = match self.run_call(&call, turn).await {
+        let mut room = call.room(&self);
+        let _large_call_permit =
+            if room.is_needed() { self.large_calls.acquire().await.ok() } else { None };
+        let (status, line) = match Box::pin(self.run_call(&call, turn, &mut room)).await {
             Ok(answer) => (StatusCode::OK, answer_line(position, &answer)),
             Err(problem) => {
                 self.trace.log_failure(
@@ -290,13 +357,20 @@ impl Batch {
             }
         };
         self.api.count_request(route, status, began);
-        line
+        if line.len() > SMALL_BYTES { room.into_unsent(line.into()) } else { line.into() }
     }
 
-    async fn run_call(&self, call: &BatchedCall, turn: Option<Turn>) -> Result<Answer, Problem> {
-        let _permit = self.take_call_permit()?;
-        let call = call.to_call(self, turn)?;
-        call.run(&self.api).await
+    async fn run_call<'a>(
+        &'a self,
+        call: &BatchedCall,
+        turn: Option<Turn>,
+        room: &mut CallRoom<'a>,
+    ) -> Result<Answer, Problem> {
+        // The budget for answers limits the calls that need room.
+        if !room.is_needed() {
+            room.running = self.take_call_permit()?;
+        }
+        call.to_call(self, turn)?.run(&self.api, room).await
     }
 
     /// Takes one of the node's [`RUNNING_CALLS_MAX`] permits. Visitors need none: they have a limit of their own.
@@ -320,17 +394,24 @@ impl Batch {
 fn answer_line(position: usize, answer: &Answer) -> String {
     let index = answer.index;
     let body = on_one_line(&answer.json);
-    format!("{{\"call\":{position},\"status\":200,\"index\":\"{index}\",\"body\":{body}}}\n")
+    let head = format!("{{\"call\":{position},\"status\":200,\"index\":\"{index}\",\"body\":");
+    // `concat` allocates no more than the line needs.
+    [&*head, &*body, "}\n"].concat()
 }
 
 /// Returns a line such as `{"call":1,"status":400,"body":{...}}`.
 fn problem_line(position: usize, problem: &Problem) -> String {
     let status = problem.status().as_u16();
-    let body = on_one_line(&serde_json::to_string(problem).expect("a problem has JSON"));
+    let json = serde_json::to_string(problem).expect("a problem has JSON");
+    let body = on_one_line(&json);
     format!("{{\"call\":{position},\"status\":{status},\"body\":{body}}}\n")
 }
 
 /// Replaces line breaks with spaces. This changes no value, because JSON escapes the line breaks within strings.
-fn on_one_line(json: &str) -> String {
-    json.replace(['\n', '\r'], " ")
+fn on_one_line(json: &str) -> Cow<'_, str> {
+    if json.contains('\n') || json.contains('\r') {
+        json.replace(['\n', '\r'], " ").into()
+    } else {
+        json.into()
+    }
 }

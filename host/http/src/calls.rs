@@ -27,6 +27,7 @@ use crate::outcomes::{answer_json, payload_for};
 use crate::payloads::{Encoded, RequestError, RequestJson};
 use crate::place::NamedPlace;
 use crate::problem::{Applied, EarlierSender, Problem};
+use crate::room::CallRoom;
 use crate::sender::Sender;
 use crate::sequences::Turn;
 use crate::session_header::read_session;
@@ -72,30 +73,33 @@ pub(crate) struct Answer {
 }
 
 impl Call<'_> {
-    pub(crate) async fn run(self, api: &Api) -> Result<Answer, Problem> {
-        let name = self.name.as_deref();
-        match self.kind {
-            CallKind::Command(options) => {
-                run_command(api, self.sender, self.trace, name, self.body, self.place, options)
-                    .await
-            }
-            CallKind::Query { params } => {
-                run_query(api, self.sender, self.trace, name, self.body, self.place, params).await
-            }
+    pub(crate) async fn run(self, api: &Api, room: &mut CallRoom<'_>) -> Result<Answer, Problem> {
+        let Self { sender, trace, name, body, place, kind } = self;
+        let call = CallInput { sender, trace, name: name.as_deref(), body, place };
+        match kind {
+            CallKind::Command(options) => run_command(api, &call, options, room).await,
+            CallKind::Query { params } => run_query(api, &call, params, room).await,
         }
     }
+}
+
+/// The parts of a [`Call`] that commands and queries share.
+struct CallInput<'a> {
+    sender: &'a Sender,
+    trace: &'a Trace,
+    name: Option<&'a str>,
+    body: &'a [u8],
+    place: NamedPlace,
 }
 
 /// Checks a command, sends it to the leader until it gets an answer, and converts the response to JSON.
 async fn run_command(
     api: &Api,
-    sender: &Sender,
-    trace: &Trace,
-    name: Option<&str>,
-    body: &[u8],
-    place: NamedPlace,
+    call: &CallInput<'_>,
     options: CommandOptions<'_>,
+    room: &mut CallRoom<'_>,
 ) -> Result<Answer, Problem> {
+    let CallInput { sender, trace, name, body, place } = *call;
     sender.require(|caller| caller.may_command)?;
     if let Some(user) = sender.user() {
         api.users.quotas.count_command(user)?;
@@ -124,7 +128,7 @@ async fn run_command(
     let mut attempts = Attempts::new(link, sender, place).in_turn(options.turn);
     // `correlation` is the id by which this node recognises the leader's answer to an attempt.
     let make_message = |correlation, module, payload| envelope.encode(correlation, module, payload);
-    let result = match attempts.run(api, trace, &request, make_message).await {
+    let result = match attempts.run(api, trace, &request, room, make_message).await {
         Ok(answer) => read_leader_answer(api, cluster, sender, place, answer).await,
         // An attempt is *lost* if it was sent, but got no answer. The command may then have been applied.
         Err(RequestError::NotNow(reason)) if attempts.has_lost_one => Err(outcome_unknown(&reason)),
@@ -257,13 +261,11 @@ fn outcome_unknown(reason: &str) -> Problem {
 
 async fn run_query(
     api: &Api,
-    sender: &Sender,
-    trace: &Trace,
-    name: Option<&str>,
-    body: &[u8],
-    place: NamedPlace,
+    call: &CallInput<'_>,
     params: Option<&str>,
+    room: &mut CallRoom<'_>,
 ) -> Result<Answer, Problem> {
+    let CallInput { sender, trace, name, body, place } = *call;
     sender.require(|caller| caller.may_query)?;
     let started = api.started()?;
     let request = RequestJson::read(PayloadKind::Query, name, body)?.sent_by(sender).sent_to(place);
@@ -275,13 +277,14 @@ async fn run_query(
     };
     // The rarer cases are boxed, so that this future stays small.
     let answered = if let Sender::Visitor(visitors) = sender {
-        Box::pin(visitors.query(api, trace, &request, consistency)).await
+        Box::pin(visitors.query(api, trace, &request, consistency, room)).await
     } else if consistency == Consistency::Stale {
-        Box::pin(run_stale_query(started, sender, trace, &request)).await
+        Box::pin(run_stale_query(started, sender, trace, &request, room)).await
     } else {
         let make_message =
             |correlation, _module, payload| query_message(sender, correlation, payload);
-        Attempts::new(&started.link, sender, place).run(api, trace, &request, make_message).await
+        let mut attempts = Attempts::new(&started.link, sender, place);
+        attempts.run(api, trace, &request, room, make_message).await
     };
     let NodeAnswer { index, outcome } = answered.map_err(|error| error.into_problem(api))?;
     // After a split, the answer may cover only a part of the data that the sender has meant.
@@ -321,12 +324,14 @@ async fn run_stale_query(
     sender: &Sender,
     trace: &Trace,
     request: &RequestJson,
+    room: &mut CallRoom<'_>,
 ) -> Result<NodeAnswer, RequestError> {
     let cluster = &started.cluster;
     let Encoded { module, payload } = cluster.encode(request).await?;
     let asker = sender.asker();
     let function = cluster.queries.function_of(&cluster.state, module, &payload).await;
-    let thread_permit = started.stale_queries.wait_for_thread(&asker, function).await;
+    let thread_permit =
+        started.stale_queries.wait_for_thread_and_room(&asker, function, room).await?;
     let view = cluster.state.view();
     let index = view.applied_index();
     let view: Arc<dyn StateView> = view;
@@ -339,5 +344,7 @@ async fn run_stale_query(
         let time_us = 0;
         queries.over(&view, index, time_us).answer(request, &asker, &payload)
     };
-    Ok(NodeAnswer { index, outcome: cluster.driver.blocking(run).await })
+    let outcome = cluster.driver.blocking(run).await;
+    room.received(&outcome);
+    Ok(NodeAnswer { index, outcome })
 }

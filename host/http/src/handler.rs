@@ -22,6 +22,7 @@ use crate::credentials::Credentials;
 use crate::idempotency_key::KEY_HEADER;
 use crate::limits::{RequestPermits, SenderPermit};
 use crate::problem::{Applied, EarlierSender, Problem};
+use crate::room::reader_of;
 use crate::routes::{self, Route};
 use crate::sender::Sender;
 use crate::trace::{REQUEST_ID_HEADER, Trace};
@@ -57,7 +58,9 @@ impl<Peer: Sync> Handler<Peer> for ApiHandler {
         if let Some(problem) = response.extensions_mut().remove::<Problem>() {
             let problem =
                 consider_earlier_attempts(route, &head.headers, problem).in_request(&trace.id);
-            *response.body_mut() = problem.into_response().into_body();
+            // An error of the module may be as large as an answer.
+            let json = serde_json::to_vec(&problem).expect("a problem has JSON");
+            *response.body_mut() = reader_of(api, connection).unsent(json.into()).into();
             response.headers_mut().remove(header::CONTENT_LENGTH);
         }
         let id = HeaderValue::from_str(trace.id.as_str()).expect("an id is visible ASCII");
@@ -161,7 +164,7 @@ async fn admit_and_dispatch(
         let detail = format!("this node has {} busy connections already", api.limits().busy());
         return Err(api.refuse_at_limit("too-many-connections", title, &detail));
     }
-    routes::dispatch(api, sender, head, trace, &body, permits).await
+    routes::dispatch(api, sender, head, trace, &body, permits, reader_of(api, connection)).await
 }
 
 /// Counts a request among the running ones of its user, or of all visitors. Clients have no such limit.

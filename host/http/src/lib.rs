@@ -37,6 +37,7 @@ mod payloads;
 mod place;
 mod problem;
 mod query_threads;
+mod room;
 mod routes;
 mod schema;
 mod sender;

@@ -9,6 +9,9 @@ use quorate_gateway::monitor::FunctionId;
 use quorate_gateway::thread_shares::ThreadShare;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use crate::payloads::RequestError;
+use crate::room::{AnsweredBy, CallRoom};
+
 #[derive(Debug)]
 pub(crate) struct QueryThreads {
     pool: usize,
@@ -20,8 +23,26 @@ impl QueryThreads {
         Self { pool, shares: Mutex::default() }
     }
 
+    /// Waits until a query may run. The query holds no thread while it waits for room.
+    pub(crate) async fn wait_for_thread_and_room(
+        &self,
+        asker: &Asker,
+        function: FunctionId,
+        room: &mut CallRoom<'_>,
+    ) -> Result<Vec<OwnedSemaphorePermit>, RequestError> {
+        if !room.is_needed() {
+            let permits = self.wait_for_thread(asker, function).await;
+            // The queries that have run meanwhile may have had large answers.
+            if !room.is_needed() {
+                return Ok(permits);
+            }
+        }
+        room.reserve(AnsweredBy::ThisNode).await.map_err(RequestError::Refused)?;
+        Ok(self.wait_for_thread(asker, function).await)
+    }
+
     /// A flood waits at its narrowest share, so it does not stand in the queues of other callers.
-    pub(crate) async fn wait_for_thread(
+    async fn wait_for_thread(
         &self,
         asker: &Asker,
         function: FunctionId,

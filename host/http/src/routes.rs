@@ -11,11 +11,13 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, Method, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use percent_encoding::percent_decode_str;
+use quorate_gateway::answer_budget::Reader;
 
 use crate::api::Api;
 use crate::limits::RequestPermits;
 use crate::place::NamedPlace;
 use crate::problem::Problem;
+use crate::room::RequestRoom;
 use crate::sender::Sender;
 use crate::session_header::SESSION_HEADER;
 use crate::trace::Trace;
@@ -172,6 +174,7 @@ pub(crate) async fn dispatch(
     trace: &Trace,
     body: &[u8],
     permits: RequestPermits,
+    reader: Reader,
 ) -> Result<Response, Problem> {
     let path = ApiPath::parse(head.uri.path()).ok_or_else(no_such_path)?;
     let route = path.route;
@@ -209,13 +212,14 @@ pub(crate) async fn dispatch(
     if needs_right_place && !place.seems_right(api) {
         Box::pin(place.check_after_catching_up(api)).await?;
     }
+    let room = RequestRoom::new(reader, sender, trace.began);
     // All but single calls are boxed, because the largest branch decides the size of this future.
     match route {
-        Route::Call => single_call::respond(api, request.to_command().run(api).await?, permits),
-        Route::Query => single_call::respond(api, request.to_query().run(api).await?, permits),
-        Route::Calls => Box::pin(batch::run(api, request, permits)).await,
+        Route::Call => single_call::run(api, request.to_command(), &room, permits).await,
+        Route::Query => single_call::run(api, request.to_query(), &room, permits).await,
+        Route::Calls => Box::pin(batch::run(api, request, room, permits)).await,
         Route::Live => Box::pin(live::open(Arc::clone(api), request)).await,
-        Route::Stream => Box::pin(streams::open(Arc::clone(api), request)).await,
+        Route::Stream => Box::pin(streams::open(Arc::clone(api), request, room.reader)).await,
         Route::Ack => Ok(streams::acknowledge(api, request.body)?.into_response()),
         Route::Close => Ok(Box::pin(streams::close(api, request)).await?.into_response()),
         Route::Deadline => Box::pin(streams::deadline(api, request)).await,

@@ -164,6 +164,11 @@ impl Turn {
         if was_sent { Ok(()) } else { Err(out_of_order()) }
     }
 
+    /// Returns true if the previous command is on its way.
+    pub(crate) fn has_come(&self) -> bool {
+        self.is_previous_sent.as_ref().is_none_or(|is_sent| *is_sent.borrow())
+    }
+
     /// Lets the next command go if `is_sent` is true. False makes it wait again, after a failed attempt.
     pub(crate) fn set_sent(&self, is_sent: bool) {
         self.is_sent.send_replace(is_sent);

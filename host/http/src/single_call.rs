@@ -7,12 +7,14 @@ use std::borrow::Cow;
 use axum::body::{Body, Bytes};
 use axum::http::{HeaderName, HeaderValue, header};
 use axum::response::Response;
+use quorate_core::function::FunctionKind;
 
 use crate::api::Api;
 use crate::calls::{Answer, Call, CallKind, CommandOptions};
 use crate::idempotency_key::key_in;
 use crate::limits::RequestPermits;
 use crate::problem::Problem;
+use crate::room::RequestRoom;
 use crate::routes::ApiRequest;
 use crate::session_header::SESSION_HEADER;
 
@@ -49,17 +51,24 @@ impl<'a> ApiRequest<'a> {
     }
 }
 
-/// Returns the response to a successful call.
-pub(crate) fn respond(
+/// Runs the only call of a request, and returns the response.
+pub(crate) async fn run(
     api: &Api,
-    answer: Answer,
+    call: Call<'_>,
+    room: &RequestRoom,
     permits: RequestPermits,
 ) -> Result<Response, Problem> {
+    let kind = match call.kind {
+        CallKind::Command(_) => FunctionKind::Command,
+        CallKind::Query { .. } => FunctionKind::Query,
+    };
+    let mut room = room.for_call(api, kind, call.name.as_deref(), call.body);
+    let Answer { index, mut json } = call.run(api, &mut room).await?;
     let cluster = &api.started()?.cluster;
-    let Answer { index, mut json } = answer;
-    // End the body with a line break, for people who read it in a terminal.
+    // End the body with a line break, for people who read it in a terminal. `push` alone would double the capacity.
+    json.reserve_exact(1);
     json.push('\n');
-    let body = Bytes::from_owner(UnsentJson { json, _permits: permits });
+    let body = room.into_unsent(Bytes::from_owner(UnsentJson { json, _permits: permits }));
     let mut response = Response::new(Body::from(body));
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));

@@ -28,6 +28,7 @@ use quorate_client::{
 use quorate_core::module::PayloadKind;
 use quorate_core::query;
 use quorate_core::split::FROZEN;
+use quorate_gateway::answer_budget::Reader;
 use quorate_layout::names::PLACE_CAPABILITY;
 use quorate_protocol::v2::{Outcome, RejectReason, SessionClaim};
 use quorate_protocol::{RequestId, SessionId};
@@ -183,7 +184,11 @@ fn check_may_run_command(client: &ApiClient, headers: &HeaderMap) -> Result<(), 
 }
 
 /// Creates or continues a session, runs the request's command in it, and responds with the stream of its events.
-pub(crate) async fn open(api: Arc<Api>, request: &ApiRequest<'_>) -> Result<Response, Problem> {
+pub(crate) async fn open(
+    api: Arc<Api>,
+    request: &ApiRequest<'_>,
+    reader: Reader,
+) -> Result<Response, Problem> {
     let client = request.sender.require_client()?.clone();
     let StartedApi { cluster, link, streams, .. } = api.started()?;
     let options = StreamOptions::read(request, &client)?;
@@ -232,7 +237,7 @@ pub(crate) async fn open(api: Arc<Api>, request: &ApiRequest<'_>) -> Result<Resp
     // A reader that has sent no command needs the header `Quorate-Session` at once, to send commands in that session.
     // Some proxies hold the headers back until the body begins, so the body then begins with an empty SSE comment.
     let needs_greeting = !options.has_command;
-    let mut response = events.into_sse(needs_greeting);
+    let mut response = events.into_sse(needs_greeting, reader);
     if let Ok(claim) = HeaderValue::try_from(format!("{id}:{secret}")) {
         response.headers_mut().insert(SESSION_HEADER, claim);
     }

@@ -25,6 +25,7 @@ use crate::limits::{ApiLimits, StreamPermit};
 use crate::payloads::{Encoded, RequestError, RequestJson};
 use crate::problem::Problem;
 use crate::query_threads::QueryThreads;
+use crate::room::CallRoom;
 use crate::trace::Trace;
 
 /// The token with which a request asks to be treated as a visitor. Sending no token is not always enough, because a
@@ -50,6 +51,8 @@ pub(crate) struct Visitors {
     pub(crate) conversions: Semaphore,
     /// Held while the module converts the JSON of a visitor to a payload.
     encoding: Mutex<()>,
+    /// Held while a visitor waits in line for room for a large answer, so that all visitors get the turns of one reader.
+    pub(crate) waiting_for_room: Mutex<()>,
 }
 
 /// Refuses a visitor. The problem is always the same, so it does not reveal whether a closed query or route exists.
@@ -69,6 +72,7 @@ impl Visitors {
             threads: QueryThreads::new(THREAD_POOL),
             conversions: Semaphore::new(1),
             encoding: Mutex::new(()),
+            waiting_for_room: Mutex::new(()),
         }
     }
 
@@ -119,6 +123,7 @@ impl Visitors {
         trace: &Trace,
         request: &RequestJson,
         consistency: Consistency,
+        room: &mut CallRoom<'_>,
     ) -> Result<NodeAnswer, RequestError> {
         let cluster = &api.started().map_err(RequestError::Refused)?.cluster;
         if consistency != Consistency::Stale {
@@ -131,7 +136,8 @@ impl Visitors {
             // Let the active module convert the JSON to a payload. For a visitor, `encode` calls `admit` first.
             let Encoded { module, payload } = cluster.encode(request).await?;
             let function = cluster.queries.function_of(&cluster.state, module, &payload).await;
-            let thread_permit = self.threads.wait_for_thread(&Asker::Visitor, function).await;
+            let thread_permit =
+                self.threads.wait_for_thread_and_room(&Asker::Visitor, function, room).await?;
             let view = cluster.state.view();
             // Start again if a different module has become active. It may have closed the query, or may not know about
             // visitors at all.
@@ -148,7 +154,9 @@ impl Visitors {
                 let _thread_permit = thread_permit;
                 queries.over(&view, index, time_us).answer(request, &Asker::Visitor, &payload)
             };
-            return Ok(NodeAnswer { index, outcome: cluster.driver.blocking(run).await });
+            let outcome = cluster.driver.blocking(run).await;
+            room.received(&outcome);
+            return Ok(NodeAnswer { index, outcome });
         }
     }
 }

@@ -158,7 +158,8 @@ pub struct Raft {
 pub struct Gateway {
     /// Open client connections. Further ones are closed at once. 1 to 1 000 000.
     pub connections_max: u32,
-    /// Data queued to one connection. A connection that needs more is closed. 64 KiB to 1 GiB.
+    /// Messages below 1 KiB that are queued to one connection. A connection that needs more is closed.
+    /// Longer ones count against the budget for answers. 64 KiB to 1 GiB.
     pub queued_bytes_per_connection: Size,
     /// Serves clients that use protocol version 1. These are the clients of zio-raft, a Raft library for Scala.
     pub accept_version_1: bool,

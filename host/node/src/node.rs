@@ -12,6 +12,7 @@ use futures::stream::BoxStream;
 use parking_lot::Mutex;
 use quorate_core::state::Fault;
 use quorate_engine::{CompilerProcess, Engine};
+use quorate_gateway::answer_budget::AnswerBudget;
 use quorate_gateway::client_socket::ClientSocket as _;
 use quorate_gateway::local_connections::LocalConnections;
 use quorate_gateway::module_queries::EPOCH_TICK;
@@ -35,6 +36,7 @@ use crate::settings::{Environment, Settings};
 use crate::start::error::StartError;
 use crate::start::file_descriptors::ConnectionLimits;
 use crate::start::listeners::Listeners;
+use crate::start::memory_budget;
 use crate::start::resources::NodeResources;
 
 /// Capacity of the queue from the client connections to the gateway.
@@ -105,7 +107,12 @@ impl Node {
         // The gateway has one queue for the events of all clients: those on a socket, and those in this process.
         let (event_sender, client_events) = mpsc::channel(CLIENT_EVENTS_MAX);
         let local = LocalConnections::new(&event_sender, driver.clone());
-        let client_socket = ZmtpClientSocket { server: zmtp_server.clone(), local };
+        let answer_budget = AnswerBudget::new(memory_budget::for_answers(config.node.memory));
+        let client_socket = ZmtpClientSocket {
+            server: zmtp_server.clone(),
+            local,
+            answer_budget: answer_budget.clone(),
+        };
 
         // The HTTP servers start before the Raft group, so that operators can follow a long replay of the log.
         let metrics = Arc::new(Metrics::new());
@@ -124,7 +131,7 @@ impl Node {
         let health = listeners.monitoring(&admin_state).await?;
         let (stop, stopping) = watch::channel(false);
         let stop_http = watch::Sender::new(false);
-        let api = listeners.http_clients(&metrics, stop_http.subscribe()).await?;
+        let api = listeners.http_clients(&metrics, &answer_budget, stop_http.subscribe()).await?;
         if let Some((_, api)) = &api {
             admin_state.http.get_or_init(|| Arc::downgrade(api));
         }
@@ -138,6 +145,7 @@ impl Node {
             transport: Arc::new(TcpTransport::new(driver.clone(), tls.clone())),
             client_socket: Arc::new(client_socket.clone()),
             client_events,
+            answer_budget,
             engine: engine.clone(),
             // In a debug build, tests can make calls of the module panic or hang. Otherwise this is just the engine.
             modules: failpoint::add_to(engine.clone()).map_err(StartError::Engine)?,

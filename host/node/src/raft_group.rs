@@ -13,6 +13,7 @@ use quorate_core::query;
 use quorate_core::state::Fault;
 use quorate_deployment::{History, Loader, ManagerDeps, ModuleLog, ModuleManager};
 use quorate_engine::Engine;
+use quorate_gateway::answer_budget::AnswerBudget;
 use quorate_gateway::client_socket::ClientSocket;
 use quorate_gateway::converter::Converter;
 use quorate_gateway::genesis::Genesis;
@@ -113,7 +114,14 @@ impl RaftGroup {
         // of the log that they have `acknowledged`, and the part that is `kept` for them.
         let StartedRaft { peers, apply_thread, apply_loop, .. } = raft;
         let Environment {
-            driver, client_socket, client_events, engine, genesis, module_log, ..
+            driver,
+            client_socket,
+            client_events,
+            answer_budget,
+            engine,
+            genesis,
+            module_log,
+            ..
         } = environment;
 
         // The parts that serve other nodes.
@@ -138,7 +146,15 @@ impl RaftGroup {
         let (live_queries, live_query_task) = live_queries(&node, queries.clone());
         // The upgrader turns on the behaviour of a new release, its *feature level*, once all nodes support it.
         let upgrader = LevelUpgrader { node: node.clone(), announced: peers.announced.clone() };
-        let deps = gateway_deps(&node, &upgrader, &queries, &monitor, client_socket, genesis);
+        let deps = gateway_deps(
+            &node,
+            &upgrader,
+            &queries,
+            &monitor,
+            client_socket,
+            answer_budget,
+            genesis,
+        );
         let (gateway, gateway_handle, admin_requests) = Gateway::new(deps);
 
         // The part that serves deployments.
@@ -456,6 +472,7 @@ fn gateway_deps(
     queries: &Queries,
     monitor: &CallMonitor,
     client_socket: Arc<dyn ClientSocket>,
+    answer_budget: AnswerBudget,
     genesis: Arc<Genesis>,
 ) -> GatewayDeps {
     GatewayDeps {
@@ -466,6 +483,7 @@ fn gateway_deps(
         queries: queries.clone(),
         monitor: monitor.clone(),
         client_socket,
+        answer_budget,
         genesis,
         member_levels: Arc::new(upgrader.clone()),
         reserve: node.reserve.clone(),

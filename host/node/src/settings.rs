@@ -9,6 +9,7 @@ use std::time::Duration;
 use quorate_core::module::Modules;
 use quorate_deployment::ModuleLog;
 use quorate_engine::Engine;
+use quorate_gateway::answer_budget::AnswerBudget;
 use quorate_gateway::client_socket::{ClientSocket, ClientSocketEvent};
 use quorate_gateway::genesis::Genesis;
 use quorate_raft::Timing;
@@ -100,6 +101,7 @@ impl Settings {
                 ignores_revocations: config.security.file_only,
                 // The leader answers keep-alives only if a majority has acknowledged it within this time.
                 quorum_age_max: timing.lease(),
+                pending_bytes_max: memory_budget::for_each_queue(config.node.memory),
                 ..quorate_gateway::Options::default()
             },
             tuning: memory_budget::scale(tuning, config.node.memory),
@@ -165,6 +167,8 @@ pub struct Environment {
     pub transport: Arc<dyn Transport>,
     pub client_socket: Arc<dyn ClientSocket>,
     pub client_events: mpsc::Receiver<ClientSocketEvent>,
+    /// The budget that `client_socket` and the HTTP API count their answers against.
+    pub answer_budget: AnswerBudget,
     /// Runs queries.
     pub engine: Arc<Engine>,
     /// Runs modules for log entries. Usually the engine, but tests can add failures.

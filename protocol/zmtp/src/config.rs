@@ -36,8 +36,8 @@ pub struct Config {
     /// have no limit, because proxies and tests use them. Default: 1000.
     pub connections_per_address: usize,
     /// Bytes queued for a peer, plus 64 for each message. The server disconnects a peer whose queue
-    /// would exceed this. An empty queue accepts any message that a peer could send. Default: 8
-    /// MiB.
+    /// would exceed this. An empty queue accepts any message that a peer could send. A sibling may
+    /// have 64 times as much. Default: 8 MiB.
     pub outbound_bytes: usize,
     /// Bytes queued for all peers of the server. While they exceed this, each peer may have only
     /// [`outbound_bytes_floor`](Self::outbound_bytes_floor). Default: 512 MiB.

@@ -7,6 +7,7 @@
 use std::fs;
 use std::sync::Arc;
 
+use quorate_gateway::answer_budget::AnswerBudget;
 use quorate_http::users::UserOptions;
 use quorate_http::{ApiLimits, ApiOptions};
 use quorate_node::config::{Layers, load};
@@ -197,6 +198,8 @@ async fn statuses(users: UserOptions, tokens: &[String]) -> Vec<u16> {
         tls: None,
         limits: ApiLimits::new(1),
         live_queries_max: 0,
+        body_bytes_total: 4 << 20,
+        answer_budget: AnswerBudget::new(64 << 20),
         metrics: Arc::default(),
         stopping,
     };

@@ -24,6 +24,7 @@ use quorate_core::state::Fault;
 use quorate_deployment::ModuleLog;
 use quorate_engine::Engine;
 use quorate_gateway::SessionStatus;
+use quorate_gateway::answer_budget::AnswerBudget;
 use quorate_gateway::genesis::Genesis;
 use quorate_node::{RaftGroup, StartError};
 use quorate_protocol::v2::Outcome;
@@ -115,6 +116,7 @@ pub struct Host {
     /// The node's clock, tasks and threads.
     pub driver: Driver,
     clients: ClientPort,
+    answer_budget: AnswerBudget,
 }
 
 impl Host {

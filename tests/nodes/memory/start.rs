@@ -9,6 +9,7 @@ use std::time::Duration;
 use quorate_deployment::ModuleLog;
 use quorate_engine::Engine;
 use quorate_gateway as gateway;
+use quorate_gateway::answer_budget::AnswerBudget;
 use quorate_gateway::genesis::Genesis;
 use quorate_http::users::UserOptions;
 use quorate_http::{ApiLimits, ApiOptions, SimulatedApi};
@@ -103,6 +104,7 @@ impl NodeSetup {
             transport: Arc::new(MemoryTransport { network: network.clone(), node: settings.node }),
             client_socket: clients.socket.clone(),
             client_events,
+            answer_budget: AnswerBudget::new(64 << 20),
             engine: engine.clone(),
             modules: engine,
             genesis,
@@ -119,6 +121,7 @@ impl NodeSetup {
         let address = settings.member.raft.clone();
         let metrics = Arc::clone(&environment.metrics);
         let driver = environment.driver.clone();
+        let answer_budget = environment.answer_budget.clone();
 
         // Start in a task of the driver, so that switching the driver off also ends all tasks that the start has
         // spawned.
@@ -129,7 +132,7 @@ impl NodeSetup {
         });
         match started.await.expect("the start of a node does not panic") {
             Ok(group) => {
-                let host = Host { group, address, disk, metrics, driver, clients };
+                let host = Host { group, address, disk, metrics, driver, clients, answer_budget };
                 network.attach(&host.address, host.listener());
                 Ok(host)
             }
@@ -175,6 +178,8 @@ impl Host {
             // At most 32 streams.
             limits: ApiLimits::new(32),
             live_queries_max: 1000,
+            body_bytes_total: 128 << 20,
+            answer_budget: self.answer_budget.clone(),
             metrics: Arc::clone(metrics),
             stopping,
         };

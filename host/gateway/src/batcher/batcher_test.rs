@@ -51,8 +51,12 @@ impl Test {
     }
 
     fn propose(&mut self) -> Option<Batch> {
-        let rules =
-            EntryRules { now: self.now, refuses_growth: false, is_paused: &|_| Some(false) };
+        let rules = EntryRules {
+            now: self.now,
+            refuses_growth: false,
+            is_paused: &|_| Some(false),
+            has_room: &|_, _| true,
+        };
         self.batcher.next_entry(&rules)
     }
 
@@ -109,7 +113,12 @@ fn pause_goes_first_and_alone_and_nothing_is_proposed_behind_it() {
 fn marker_of_a_paused_command_stands_directly_before_it() {
     let mut test = Test::new();
     test.push_work(1, 1);
-    let rules = EntryRules { now: test.now, refuses_growth: true, is_paused: &|_| Some(true) };
+    let rules = EntryRules {
+        now: test.now,
+        refuses_growth: true,
+        is_paused: &|_| Some(true),
+        has_room: &|_, _| true,
+    };
     let operations = test.batcher.next_entry(&rules).unwrap().operations;
     assert_eq!(
         operations,

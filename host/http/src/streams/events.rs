@@ -9,10 +9,12 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::body::Body;
 use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{IntoResponse as _, Response};
-use futures::{Stream, StreamExt as _};
+use futures::{Stream, StreamExt as _, TryStreamExt as _};
 use quorate_client::{Client, ServerRequest, ServerRequests};
+use quorate_gateway::answer_budget::Reader;
 use quorate_gateway::converter::ConversionError;
 use quorate_protocol::v2::SessionClaim;
 use quorate_protocol::{RequestId, SessionId};
@@ -95,11 +97,14 @@ impl Drop for EventStream {
 impl EventStream {
     /// Returns the response. With `needs_greeting`, its body begins at once with an empty SSE comment, because some
     /// proxies hold back the headers until then.
-    pub(super) fn into_sse(self, needs_greeting: bool) -> Response {
+    pub(super) fn into_sse(self, needs_greeting: bool, reader: Reader) -> Response {
         let greeting = if needs_greeting { Some(Ok(Event::default().comment(""))) } else { None };
         let events = futures::stream::iter(greeting).chain(self.into_stream());
         let keep_alive = KeepAlive::new().interval(KEEP_ALIVE_INTERVAL);
-        (UNBUFFERED, Sse::new(events).keep_alive(keep_alive)).into_response()
+        let response = (UNBUFFERED, Sse::new(events).keep_alive(keep_alive)).into_response();
+        response.map(|body| {
+            Body::from_stream(body.into_data_stream().map_ok(move |event| reader.unsent(event)))
+        })
     }
 
     fn into_stream(self) -> impl Stream<Item = Result<Event, Infallible>> {
@@ -119,7 +124,7 @@ impl EventStream {
     async fn next(&mut self) -> Option<Event> {
         let api = Arc::clone(&self.api);
         let StartedApi { cluster, streams, .. } = api.started().ok()?;
-        let request = self.next_request().await?;
+        let mut request = self.next_request().await?;
         let event = Event::default().id(format!("{}{}", self.id_prefix, request.id));
         // This node's active module converts the payload to JSON. But the leader may already run a newer module,
         // which has sent this request. So first wait until this node has activated the leader's module.
@@ -135,6 +140,8 @@ impl EventStream {
             Err(error) => event.event("error").data(error.to_string()),
         };
         if self.acknowledgements.is_some() {
+            // An acknowledgement needs only the id.
+            request.payload = Vec::new();
             self.unacknowledged.push_back(request);
         } else {
             request.ack();

@@ -130,7 +130,13 @@ impl ConnectionPermit {
         *activity = table.add_silent(self.permits.driver.now(), &self.evict);
     }
 
-    /// Waits until the connection must close, to make room for a new one.
+    /// Returns a function that closes the connection at once, even during a response.
+    pub fn evictor(&self) -> impl Fn() + Send + Sync + use<> {
+        let evict = Arc::clone(&self.evict);
+        move || evict.notify_one()
+    }
+
+    /// Waits until the connection must close, to make room for others.
     pub(super) async fn evicted(&self) {
         self.evict.notified().await;
     }

@@ -5,6 +5,7 @@
 use std::fmt::Display;
 use std::sync::Arc;
 
+use quorate_gateway::answer_budget::AnswerBudget;
 use quorate_http::users::UserOptions;
 use quorate_http::{Api, ApiOptions};
 use quorate_network::server::HttpServer;
@@ -17,6 +18,7 @@ use tokio::sync::{mpsc, watch};
 use super::config_check::{check_user_keys, ineffective_settings};
 use super::error::StartError;
 use super::file_descriptors::ConnectionLimits;
+use super::memory_budget;
 use crate::admin::{self, AdminState};
 use crate::config::Config;
 use crate::identity::NodeIdentity;
@@ -54,14 +56,15 @@ impl Listeners<'_> {
             None => watch::channel(Arc::new(ServerSecurity::plain())).1,
         };
         let outbound_bytes = config.gateway.queued_bytes_per_connection.get() as usize;
-        let defaults = quorate_zmtp::Config::default();
+        let queue_bytes = memory_budget::for_each_queue(config.node.memory);
         let options = quorate_zmtp::Config {
             connections: limits.clients,
             sibling_connections: limits.members,
             outbound_bytes,
             // The limit for all connections together must not be below that for a single one.
-            outbound_bytes_total: defaults.outbound_bytes_total.max(outbound_bytes),
-            ..defaults
+            outbound_bytes_total: queue_bytes.max(outbound_bytes),
+            inbound_bytes_total: queue_bytes,
+            ..quorate_zmtp::Config::default()
         };
         let tasks = driver.clone();
         let spawner = Spawner::new(move |task| drop(tasks.task(task)));
@@ -115,6 +118,7 @@ impl Listeners<'_> {
     pub(crate) async fn http_clients(
         &self,
         metrics: &Arc<Metrics>,
+        answer_budget: &AnswerBudget,
         stopping: watch::Receiver<bool>,
     ) -> Result<Option<(HttpServer, Arc<Api>)>, StartError> {
         let Self { config, driver, identity, limits } = *self;
@@ -145,6 +149,8 @@ impl Listeners<'_> {
             },
             limits,
             live_queries_max: config.http.live_queries_max as usize,
+            body_bytes_total: memory_budget::for_each_queue(config.node.memory),
+            answer_budget: answer_budget.clone(),
             metrics: Arc::clone(metrics),
             stopping,
         };

@@ -15,6 +15,10 @@ const CACHE_MEMORY_MAX: u64 = 8 << 30;
 /// The memtable goes on growing up to this memory, because a larger flush changes more keys in each page that it writes.
 /// Above it, the interval of the flushes ends a memtable first. That interval also bounds the replay after a crash.
 const MEMTABLE_MEMORY_MAX: u64 = 4 << 30;
+/// The budget for answers goes on growing up to this memory.
+const ANSWERS_MEMORY_MAX: u64 = 4 << 30;
+/// The queues that clients fill go on growing up to this memory.
+const QUEUES_MEMORY_MAX: u64 = 2 << 30;
 /// With less memory, the sizes do not become smaller.
 const MEMORY_MIN: u64 = 256 << 20;
 
@@ -45,6 +49,19 @@ pub(crate) fn scale(tuning: Tuning, configured: Option<Size>) -> Tuning {
 /// Returns the bytes that the compiler may use. The other half of the memory is for the node.
 pub(crate) fn for_compiler(configured: Option<Size>) -> u64 {
     configured.map_or_else(available, Size::get).max(MEMORY_MIN) / 2
+}
+
+/// Returns the size of the [budget for answers](quorate_gateway::answer_budget).
+pub(crate) fn for_answers(configured: Option<Size>) -> usize {
+    (configured.map_or_else(available, Size::get).clamp(MEMORY_MIN, ANSWERS_MEMORY_MAX) / 4)
+        as usize
+}
+
+/// Returns the bytes for each queue that clients fill: request bodies, long frames, pending commands, and short answers.
+/// The share is small, because a request is copied several times on its way into the log.
+pub(crate) fn for_each_queue(configured: Option<Size>) -> usize {
+    (configured.map_or_else(available, Size::get).clamp(MEMORY_MIN, QUEUES_MEMORY_MAX) / 16)
+        as usize
 }
 
 fn available() -> u64 {
@@ -125,6 +142,14 @@ mod tests {
             }
             assert_eq!(available_in(root.path()), expected, "{groups} {file}");
         }
+    }
+
+    #[test]
+    fn answers_and_queues_follow_the_memory() {
+        let mib = |memory| [for_answers(Some(memory)) >> 20, for_each_queue(Some(memory)) >> 20];
+        assert_eq!(mib(Size::mib(1)), [64, 16]);
+        assert_eq!(mib(Size::mib(512)), [128, 32]);
+        assert_eq!(mib(Size::gib(64)), [1024, 128]);
     }
 
     #[test]

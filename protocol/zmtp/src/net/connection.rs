@@ -94,11 +94,11 @@ impl Connection {
                 return;
             }
         };
-        let ConnectedPeer { peer_type, key, encoder, decoder, .. } = peer;
+        let ConnectedPeer { peer_type, key, encoder, decoder, is_sibling } = peer;
         if key.is_some() {
             self.address_slot = None;
         }
-        let outbox = Arc::new(Outbox::new(self.id, Arc::clone(&self.state)));
+        let outbox = Arc::new(Outbox::new(self.id, Arc::clone(&self.state), is_sibling));
         // Do this before the event, so that the application can send at once.
         self.state.outboxes.insert(self.id, Arc::clone(&outbox));
         ServerCounters::add(&self.state.counters.connected, 1);

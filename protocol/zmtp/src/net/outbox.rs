@@ -5,7 +5,7 @@ use std::{
     mem,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
+        atomic::{AtomicBool, Ordering::Relaxed},
     },
 };
 
@@ -21,6 +21,8 @@ use crate::{
 
 /// Added to the length of each message, so that empty messages use up the queue too.
 const OVERHEAD_BYTES: usize = 64;
+/// A sibling carries the traffic of many clients, so its queue may hold this many times as much as theirs.
+const SIBLING_FACTOR: usize = 64;
 
 /// Error from [`ZmtpServer::send`](crate::ZmtpServer::send). No part of the message reaches the
 /// peer.
@@ -59,9 +61,16 @@ pub enum SendError {
     },
 }
 
+/// The party that limits the memory of a payload.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum LimitedBy {
+    Server,
+    Application,
+}
+
 #[derive(Debug)]
 pub(super) enum OutboxItem {
-    Message { payload: Bytes, envelope: Envelope },
+    Message { payload: Bytes, envelope: Envelope, limited_by: LimitedBy },
     Ping { ttl_deciseconds: u16 },
     Pong { context: Bytes },
 }
@@ -71,9 +80,9 @@ impl OutboxItem {
     pub(super) fn queued_bytes(&self) -> usize {
         OVERHEAD_BYTES
             + match self {
-                Self::Message { payload, .. } => payload.len(),
+                Self::Message { payload, limited_by: LimitedBy::Server, .. } => payload.len(),
                 Self::Pong { context } => context.len(),
-                Self::Ping { .. } => 0,
+                Self::Message { limited_by: LimitedBy::Application, .. } | Self::Ping { .. } => 0,
             }
     }
 }
@@ -89,8 +98,7 @@ pub(super) struct Outbox {
     ended: Notify,
     /// True if the peer's last message had an [`Envelope::Delimited`].
     is_delimited: AtomicBool,
-    /// Factor for the limits of the queue.
-    pub(super) factor: AtomicUsize,
+    pub(super) is_for_sibling: bool,
 }
 
 #[derive(Debug, Default)]
@@ -105,7 +113,7 @@ struct OutboxQueue {
 }
 
 impl Outbox {
-    pub(super) fn new(id: RoutingId, server: Arc<ServerState>) -> Self {
+    pub(super) fn new(id: RoutingId, server: Arc<ServerState>, is_for_sibling: bool) -> Self {
         Self {
             id,
             server,
@@ -113,11 +121,11 @@ impl Outbox {
             filled: Notify::new(),
             ended: Notify::new(),
             is_delimited: AtomicBool::new(false),
-            factor: AtomicUsize::new(1),
+            is_for_sibling,
         }
     }
 
-    pub(super) fn send(&self, payload: Bytes) -> Result<(), SendError> {
+    pub(super) fn send(&self, payload: Bytes, limited_by: LimitedBy) -> Result<(), SendError> {
         let config = &self.server.config;
         let bytes_max =
             config.outbound_bytes.saturating_sub(OVERHEAD_BYTES).max(config.payload_bytes);
@@ -126,7 +134,7 @@ impl Outbox {
         }
         let is_delimited = self.is_delimited.load(Relaxed);
         let envelope = if is_delimited { Envelope::Delimited } else { Envelope::Bare };
-        self.push(OutboxItem::Message { payload, envelope })?;
+        self.push(OutboxItem::Message { payload, envelope, limited_by })?;
         ServerCounters::add(&self.server.counters.messages_out, 1);
         Ok(())
     }
@@ -167,8 +175,8 @@ impl Outbox {
         } else {
             config.outbound_bytes_floor
         };
-        let bytes_max = bytes_max.saturating_mul(self.factor.load(Relaxed));
-        queued_bytes == 0 || queued_bytes + bytes <= bytes_max
+        let factor = if self.is_for_sibling { SIBLING_FACTOR } else { 1 };
+        queued_bytes == 0 || queued_bytes + bytes <= bytes_max.saturating_mul(factor)
     }
 
     /// Moves all items into `batch`, which must be empty. They count as queued until

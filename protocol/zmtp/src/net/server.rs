@@ -15,7 +15,11 @@ use tokio::{
 use tracing::info;
 
 use super::{
-    ServerState, acceptor::Acceptor, outbox::SendError, outboxes::Outboxes, spawner::Spawner,
+    ServerState,
+    acceptor::Acceptor,
+    outbox::{LimitedBy, SendError},
+    outboxes::Outboxes,
+    spawner::Spawner,
 };
 use crate::{
     codec::ServerSecurity,
@@ -108,15 +112,31 @@ impl ZmtpServer {
     /// # Errors
     /// The message is not queued, and the peer receives no part of it.
     pub fn send(&self, id: RoutingId, payload: Bytes) -> Result<(), SendError> {
-        let sent = self.state.outboxes.with(id, |outbox| outbox.send(payload));
+        self.queue(id, payload, LimitedBy::Server)
+    }
+
+    /// Like [`send`](Self::send), for an application that limits the memory of its messages itself. The payload does
+    /// not count against the limits of the queue. The server drops it once it is written, or the connection has ended.
+    ///
+    /// # Errors
+    /// The message is not queued, and the peer receives no part of it.
+    pub fn send_uncounted(&self, id: RoutingId, payload: Bytes) -> Result<(), SendError> {
+        self.queue(id, payload, LimitedBy::Application)
+    }
+
+    fn queue(&self, id: RoutingId, payload: Bytes, limited_by: LimitedBy) -> Result<(), SendError> {
+        let sent = self.state.outboxes.with(id, |outbox| outbox.send(payload, limited_by));
         sent.unwrap_or(Err(SendError::NotConnected { id }))
     }
 
-    /// Lets the queue of a peer hold `factor` times as much as usual, for a connection that carries the traffic of that
-    /// many clients. Does nothing if the connection does not exist.
-    pub fn multiply_queue(&self, id: RoutingId, factor: usize) {
-        let order = std::sync::atomic::Ordering::Relaxed;
-        self.state.outboxes.with(id, |outbox| outbox.factor.store(factor, order));
+    /// Returns true if the peer is a [sibling](Config::sibling_connections), another server of the same cluster.
+    pub fn is_sibling(&self, id: RoutingId) -> bool {
+        self.state.outboxes.with(id, |outbox| outbox.is_for_sibling).unwrap_or(false)
+    }
+
+    /// Closes a connection as if its queue were full. Does nothing if the connection does not exist.
+    pub fn disconnect_as_slow(&self, id: RoutingId) {
+        self.state.outboxes.with(id, |outbox| outbox.end(DisconnectReason::Slow));
     }
 
     /// Returns the number of bytes that are queued for a peer, plus 64 of overhead for each message. Bytes that

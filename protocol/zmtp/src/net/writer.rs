@@ -39,6 +39,9 @@ pub(super) struct ConnectionWriter<'a> {
     buffer: BytesMut,
     /// Long payload to be written after `buffer`. Empty if there is none.
     long_payload: Bytes,
+    /// The last payload in `buffer`, and the only one that may be longer than [`BUFFER_BYTES`]. It is kept until it is
+    /// written, because the application may count its memory until it is dropped.
+    copied_payload: Option<Bytes>,
     /// Bytes to be released in the outbox once `buffer` and `long_payload` are written.
     queued_bytes: usize,
 }
@@ -58,6 +61,7 @@ impl<'a> ConnectionWriter<'a> {
             batch: VecDeque::new(),
             buffer: output,
             long_payload: Bytes::new(),
+            copied_payload: None,
             queued_bytes: 0,
         }
     }
@@ -87,6 +91,7 @@ impl<'a> ConnectionWriter<'a> {
             while !(self.buffer.is_empty() && self.long_payload.is_empty()) {
                 self.write_some(stream).await?;
             }
+            self.copied_payload = None;
             if self.queued_bytes > 0 {
                 self.outbox.release(mem::take(&mut self.queued_bytes));
             }
@@ -109,15 +114,16 @@ impl<'a> ConnectionWriter<'a> {
             self.queued_bytes += item.queued_bytes();
             match item {
                 // Encryption needs a copy in any case.
-                OutboxItem::Message { payload, envelope }
+                OutboxItem::Message { payload, envelope, .. }
                     if payload.len() > COPIED_BYTES_MAX && !self.encoder.is_encrypted() =>
                 {
                     envelope.encode_header(payload.len(), &mut self.buffer);
                     self.long_payload = payload;
                     return;
                 }
-                OutboxItem::Message { payload, envelope } => {
+                OutboxItem::Message { payload, envelope, .. } => {
                     self.encoder.encode_message(&payload, envelope, &mut self.buffer);
+                    self.copied_payload = Some(payload);
                 }
                 OutboxItem::Ping { ttl_deciseconds } => {
                     let ttl = ttl_deciseconds.to_be_bytes();

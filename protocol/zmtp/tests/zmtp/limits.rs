@@ -51,6 +51,21 @@ async fn peer_that_does_not_read_is_disconnected_at_its_limit() {
 }
 
 #[tokio::test]
+async fn uncounted_messages_exceed_the_limit_of_the_queue_and_all_arrive() {
+    let config = Config { outbound_bytes: 64 << 10, ..Config::default() };
+    let mut server = TestServer::start(config);
+    let (mut peer, id) = server.client().await;
+    let payload = Bytes::from(vec![9; 100_000]);
+    // The test has the only thread, so nothing is written meanwhile.
+    (0..10).for_each(|_| server.send_uncounted(id, payload.clone()).unwrap());
+    peer.expect(&message(&payload).repeat(10)).await;
+    wait_for("the server drops the payloads", || payload.is_unique()).await;
+
+    server.disconnect_as_slow(id);
+    assert_eq!(server.disconnected().await, (id, DisconnectReason::Slow));
+}
+
+#[tokio::test]
 async fn empty_messages_fill_the_queue_too() {
     // Each message counts 64 bytes more than its payload, so the queue holds 100 empty ones.
     let config = Config { outbound_bytes: 6400, outbound_bytes_floor: 6400, ..Config::default() };
