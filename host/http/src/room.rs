@@ -152,9 +152,10 @@ impl CallRoom<'_> {
                 Some(visitors) => Some(visitors.waiting_for_room.lock().await),
                 None => None,
             };
-            self.held = Some(request.reader.reserve(|| self.expected_bytes()).await);
             let bytes = self.expected_bytes();
             self.in_progress = Some(api.answers_in_progress.admit(origin, bytes).await);
+            // The budget comes last, so that no call holds a part of it while it waits.
+            self.held = Some(request.reader.reserve(|| self.expected_bytes()).await);
         };
         // Boxed, so that the futures of calls with small answers stay small.
         Box::pin(timeout_at(request.refuses_from, reserving)).await.map_err(|_| {
