@@ -145,6 +145,12 @@ impl BuildScript {
         for (name, bytes) in SCRIPT_FILES {
             fs::write(directory.path().join(name), bytes).map_err(failed)?;
         }
+        // `cargo xtask js-runtime --checked` lets the tests build their modules on a runtime with assertions.
+        if cfg!(debug_assertions)
+            && let Some(runtime) = std::env::var_os("QUORATE_JS_RUNTIME")
+        {
+            fs::copy(runtime, directory.path().join("runtime.wasm")).map_err(failed)?;
+        }
         Ok(Self { directory })
     }
 

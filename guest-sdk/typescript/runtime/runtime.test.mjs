@@ -11,7 +11,7 @@ import { runInNewContext } from "node:vm";
 import { comparePlans } from "./compare-plans.mjs";
 import { snapshot } from "./snapshot.mjs";
 
-const runtime = readFileSync(new URL("runtime.wasm", import.meta.url));
+const runtime = readFileSync(process.env.QUORATE_JS_RUNTIME ?? new URL("runtime.wasm", import.meta.url));
 const TIME_US = 1_735_689_600_123_456n;
 
 /**

@@ -3,9 +3,9 @@
 //
 // Fuel repeats exactly. Each limit is in thousands, and about a tenth above the fuel that is needed.
 
-import assert from "node:assert/strict";
 import { test } from "node:test";
 import { simulate } from "quorate/test";
+import { assertFuel } from "./fuel.ts";
 import costs, { type Variety } from "./modules/costs.ts";
 
 const COPY_LIMITS: Record<Variety, number> = {
@@ -41,7 +41,7 @@ async function filled() {
 }
 
 function assertWithin(fuel: number, limit: number, what: string): void {
-  assert.ok(fuel <= 1000 * limit, `${what}: ${fuel} fuel, but the limit is ${1000 * limit}`);
+  assertFuel(fuel <= 1000 * limit, `${what}: ${fuel} fuel, but the limit is ${1000 * limit}`);
 }
 
 test("reading and writing each kind of row stays within its fuel", async () => {

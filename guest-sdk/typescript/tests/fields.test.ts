@@ -1,8 +1,8 @@
 // An unusual field slows only itself, and not its whole row. modules/fields.ts has the rows.
 
-import assert from "node:assert/strict";
 import { test } from "node:test";
 import { simulate } from "quorate/test";
+import { assertFuel } from "./fuel.ts";
 import fields, { type Variety } from "./modules/fields.ts";
 
 /** Returns a function that measures the fuel for reading and writing a row, without that of its command. */
@@ -36,19 +36,19 @@ test("one small unusual field adds only its own cost to a row", async () => {
   ];
   for (const [variety, limit] of limits) {
     const ratio = (await fuelOf(variety)) / plain;
-    assert.ok(ratio < limit, `${variety} costs ${ratio} times as much`);
+    assertFuel(ratio < limit, `${variety} costs ${ratio} times as much`);
   }
 });
 
 test("the 33rd field costs no more than the others", async () => {
   const fuelOf = await meter();
   const ratio = (await fuelOf("fields33")) / (await fuelOf("fields32"));
-  assert.ok(ratio < 1.05, `${ratio}`);
+  assertFuel(ratio < 1.05, `${ratio}`);
 });
 
 test("a field that only the library converts costs the same in a wider row", async () => {
   const fuelOf = await meter();
   const inNarrowRow = (await fuelOf("overlapping")) - (await fuelOf("plain"));
   const inWideRow = (await fuelOf("overlapping33")) - (await fuelOf("fields33"));
-  assert.ok(inWideRow < 1.1 * inNarrowRow, `${inWideRow} against ${inNarrowRow}`);
+  assertFuel(inWideRow < 1.1 * inNarrowRow, `${inWideRow} against ${inNarrowRow}`);
 });

@@ -8,6 +8,7 @@ import type { Page } from "quorate";
 import { simulate } from "quorate/test";
 import { indexedWords } from "../sdk/store/search/spellings.ts";
 import { checksumOf, drawer } from "./checksums.ts";
+import { assertFuel } from "./fuel.ts";
 import module from "./modules/search.ts";
 
 type Row = [key: string, note: { owner: string; text: string }];
@@ -46,7 +47,7 @@ async function pages(
   do {
     const page: Page<string> = await sim.query.search({ owner, text, after, limit, until: null });
     assert.ok(page.items.length <= limit && (page.next === null || page.next !== after));
-    assert.ok(sim.fuel < 250e6, `a page has used ${sim.fuel} fuel`);
+    assertFuel(sim.fuel < 250e6, `a page has used ${sim.fuel} fuel`);
     all.push(page);
     after = page.next;
   } while (after);

@@ -3,6 +3,9 @@
 //! QuickJS and the C library come from a crate, and the C compiler from a Python package. Their versions are
 //! pinned, so each build has the same bytes.
 //!
+//! With `--checked`, it builds a second runtime that only tests use, and runs them on it. That one has assertions, traps
+//! at undefined behaviour, and finds uses of freed blocks (`src/checks.c`).
+//!
 //! The runtime has no locales, because their data would not fit into a module. It has no `crypto`, because the seed
 //! of all random numbers is in the log, and so is not secret. Web APIs such as `URL` are not built here. The CLI
 //! adds them when it builds a module, because npm packages expect them as globals.
@@ -53,6 +56,17 @@ const OPTIONS: [&str; 17] = [
     "-fhosted",
 ];
 
+/// Further options of the checked build.
+const CHECKED_OPTIONS: [&str; 3] =
+    ["-UNDEBUG", "-fsanitize=undefined", "-fsanitize-trap=undefined"];
+
+/// The tests that run on the checked build: those of the runtime and of the library, and the corpora of the fuzzer.
+const CHECKED_TESTS: [&str; 3] = [
+    "typescript::runtime_passes_its_tests",
+    "typescript::library_passes_its_tests",
+    "corpora::runtime_for_typescript",
+];
+
 /// The one change to the code of QuickJS: its interpreter calls `src/spread.c` for `{ ...object }`.
 const PATCH: (&str, &str) = ("if (JS_CopyDataProperties(ctx, sp[", "if (spread(ctx, sp[");
 
@@ -75,23 +89,46 @@ const REPLACED: [&str; 11] = [
     "js_free_value_rt",
 ];
 
-pub(crate) fn run() -> Result<()> {
-    let code = build()?;
+#[derive(Debug, clap::Args)]
+pub(crate) struct JsRuntimeArgs {
+    /// Change no file, but run tests on a build with assertions and checks of memory
+    #[arg(long)]
+    checked: bool,
+}
+
+pub(crate) fn run(arguments: &JsRuntimeArgs) -> Result<()> {
+    if arguments.checked {
+        return test_checked_build();
+    }
+    let code = fs::read(build(RUNTIME, &[])?)?;
     println!("{RUNTIME}: {} bytes", code.len());
     fs::write(directory().join(RUNTIME), code)?;
     Ok(fs::write(directory().join(SOURCES), sources_digest()?)?)
+}
+
+fn test_checked_build() -> Result<()> {
+    let runtime = build("checked.wasm", &CHECKED_OPTIONS)?;
+    // Each test gets its own run, which fails if the test was renamed.
+    for test in CHECKED_TESTS {
+        let mut soak = Command::new(std::env::current_exe()?);
+        soak.args(["soak", "--all", "--seed", "1", test]).env("QUORATE_JS_RUNTIME", &runtime);
+        // Only a debug build of the program takes another runtime.
+        process::run(soak.env_remove("QUORATE_BINARY"))?;
+    }
+    Ok(())
 }
 
 fn directory() -> PathBuf {
     workspace::root().join("guest-sdk/typescript/runtime")
 }
 
-fn build() -> Result<Vec<u8>> {
+/// Builds the runtime into a file of this name in the target directory. Returns its path.
+fn build(name: &str, further_options: &[&str]) -> Result<PathBuf> {
     let scratch = workspace::target_dir().join("js-runtime");
     let sources = fetch_crate(&scratch)?;
-    let built = scratch.join(RUNTIME);
+    let built = scratch.join(name);
     let mut compiler = Command::new(install_zig()?);
-    compiler.arg("cc").args(OPTIONS);
+    compiler.arg("cc").args(OPTIONS).args(further_options);
     // The first directory with a `quickjs.c` counts.
     compiler.arg("-isystem").arg(patch_quickjs(&sources, &scratch)?);
     for headers in ["vendor/wasi-libc/include", "wasm-shim/include", "quickjs"] {
@@ -104,7 +141,7 @@ fn build() -> Result<Vec<u8>> {
         .args(libraries.map(|file| sources.join("quickjs").join(file)))
         .arg(sources.join("vendor/wasi-libc/lib/libc.a"));
     process::run(compiler.arg("-o").arg(&built))?;
-    Ok(fs::read(built)?)
+    Ok(built)
 }
 
 /// Writes a copy of `quickjs.c` with the [`PATCH`], in which the [`REPLACED`] functions are renamed. Returns its directory.
@@ -112,6 +149,8 @@ fn patch_quickjs(sources: &Path, scratch: &Path) -> Result<PathBuf> {
     let (old, new) = PATCH;
     let code = fs::read_to_string(sources.join("quickjs/quickjs.c"))?;
     ensure!(code.matches(old).count() == 1, "quickjs.c does not have `{old}` exactly once");
+    // Assertions would also enable the dumps of QuickJS, which need files.
+    let code = code.replace("#define ENABLE_DUMPS\n", "\n");
     let code =
         REPLACED.iter().try_fold(code.replace(old, new), |code, name| set_aside(&code, name))?;
     let directory = scratch.join("patched");
@@ -202,7 +241,8 @@ mod tests {
     #[test]
     #[ignore = "soak"]
     fn new_build_of_the_runtime_has_the_same_bytes() -> Result<()> {
-        assert!(build()? == fs::read(directory().join(RUNTIME))?, "{OUTDATED}");
+        let built = fs::read(build(RUNTIME, &[])?)?;
+        assert!(built == fs::read(directory().join(RUNTIME))?, "{OUTDATED}");
         Ok(())
     }
 }

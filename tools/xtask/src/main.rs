@@ -44,7 +44,7 @@ enum XtaskCommand {
     /// Build the counter that is written in C, and put it into modules/prebuilt
     ModuleC(module_c::ModuleCArgs),
     /// Build the runtime of modules in TypeScript, and put it into guest-sdk/typescript/runtime
-    JsRuntime,
+    JsRuntime(js_runtime::JsRuntimeArgs),
     /// Build a release, and all packages of it
     Package(package::PackageArgs),
     /// Record what a released commit writes and offers, in tests/releases/VERSION
@@ -62,7 +62,7 @@ fn main() -> Result<ExitCode> {
         XtaskCommand::Soak(arguments) => return soak::run(&arguments),
         XtaskCommand::Demo => run_test_program("demo", &[]),
         XtaskCommand::Modules(arguments) => modules::run(&arguments),
-        XtaskCommand::JsRuntime => js_runtime::run(),
+        XtaskCommand::JsRuntime(arguments) => js_runtime::run(&arguments),
         XtaskCommand::ModuleC(arguments) => module_c::run(&arguments),
         XtaskCommand::Package(arguments) => package::run(&arguments),
         XtaskCommand::Freeze { version, commit } => {

@@ -12,6 +12,7 @@
 
 /* Copies at least eight bytes. */
 PLAIN_LOOPS static no_inline void copy_words(uint8_t *to, const uint8_t *from, size_t length) {
+    assert(length >= 8);
     const uint8_t *last = from + length - 8;
     put_u64(to + length - 8, get_u64(last));
     for (; last - from > 24; from += 32, to += 32) {

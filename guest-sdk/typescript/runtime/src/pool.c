@@ -63,6 +63,7 @@ __attribute__((always_inline)) void *js_malloc_rt(JSRuntime *rt, size_t size) {
         if (size - 1 >= POOLED_BYTES_MAX) return quickjs_js_malloc_rt(rt, size);
         size_index = arena_get_size_index(size + sizeof(JSMallocBlockHeader));
     }
+    assert(size + sizeof(JSMallocBlockHeader) <= arena_block_sizes[size_index]);
     FreeBlock *block = pool.free_blocks[size_index];
     if (unlikely(!block)) return cut_block(rt, size_index) ?: quickjs_js_malloc_rt(rt, size);
     pool.free_blocks[size_index] = block->next;
@@ -79,6 +80,12 @@ __attribute__((always_inline)) void *js_malloc(JSContext *ctx, size_t size) {
 static INLINE void free_block(JSRuntime *rt, void *block) {
     JSMallocBlockHeader *header = js_rc(block);
     if (unlikely(header->u.block_idx != POOLED)) return quickjs_js_free_rt(rt, block);
+#ifndef NDEBUG
+    assert(header->block_size_idx < JS_ARENA_BLOCK_SIZE_COUNT);
+    block = quarantine(block);
+    if (!block) return;
+    header = js_rc(block);
+#endif
     FreeBlock **list = &pool.free_blocks[header->block_size_idx];
     ((FreeBlock *)block)->next = *list;
     *list = block;

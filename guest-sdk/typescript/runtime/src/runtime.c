@@ -75,6 +75,9 @@ static struct {
 } call;
 
 #include "memory.c"
+#ifndef NDEBUG
+#include "checks.c"
+#endif
 #include "pool.c"
 #include "objects.c"
 #include "bytes.c"
