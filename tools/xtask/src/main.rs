@@ -2,6 +2,7 @@
 
 mod check;
 mod comments;
+mod coverage;
 mod dependencies;
 mod executables;
 mod features;
@@ -37,6 +38,8 @@ enum XtaskCommand {
     Check,
     /// Run the tests that `cargo test` leaves out: those that need other tools, and the long ones
     Soak(soak::SoakArgs),
+    /// Run tests, and report which lines they reach
+    Coverage(coverage::CoverageArgs),
     /// Start three nodes, and kill the leader while a client uses its session
     Demo,
     /// Build the modules that ship, and put them into modules/prebuilt
@@ -60,6 +63,7 @@ fn main() -> Result<ExitCode> {
     match XtaskArgs::parse().command {
         XtaskCommand::Check => check::run(),
         XtaskCommand::Soak(arguments) => return soak::run(&arguments),
+        XtaskCommand::Coverage(arguments) => coverage::run(&arguments),
         XtaskCommand::Demo => run_test_program("demo", &[]),
         XtaskCommand::Modules(arguments) => modules::run(&arguments),
         XtaskCommand::JsRuntime(arguments) => js_runtime::run(&arguments),
