@@ -429,6 +429,38 @@ impl<'a, M: Module> Context<'a, M> {
         self.random().own_uuid(|bytes| uuid::Builder::from_unix_timestamp_millis(millis, &bytes))
     }
 
+    /// Returns true once this operation has done its share of work, and should leave the rest to a timer. Ask before
+    /// each unit of work, such as a row. The first answer is always false, and all nodes get the same answers.
+    ///
+    /// The share is 32 million fuel, 256 KiB of writes, 8 MiB of scans, or 1000 effects of 256 KiB in total, but at
+    /// most half of each limit. A native test has no fuel, so each answer there counts as a million.
+    ///
+    /// A cluster with a node of release 0.1.6 refuses a module that calls this.
+    ///
+    /// ```
+    /// # use quorate_guest::prelude::*;
+    /// const PRICES: Map<u64, u64> = Map::new("prices");
+    /// const ROUND_FROM: Timers<u64> = Timers::new("round-from");
+    ///
+    /// fn round_prices<M: Module>(cx: &mut Context<M>, mut from: u64) -> Result<()> {
+    ///     while let Some((id, cents)) = PRICES.range(cx, from..).next().transpose()? {
+    ///         if cx.should_yield() {
+    ///             ROUND_FROM.set(cx, &id, cx.time());
+    ///             break;
+    ///         }
+    ///         PRICES.insert(cx, &id, &cents.next_multiple_of(100))?;
+    ///         from = id + 1;
+    ///     }
+    ///     Ok(())
+    /// }
+    /// ```
+    pub fn should_yield(&self) -> bool {
+        #[cfg(target_arch = "wasm32")]
+        return crate::export::wasm::should_yield();
+        #[cfg(not(target_arch = "wasm32"))]
+        return self.read.host.should_yield();
+    }
+
     /// Returns the raw store, to write bytes.
     pub fn store_mut(&mut self) -> StoreMut<'_> {
         self.has_written = true;

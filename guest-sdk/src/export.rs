@@ -223,6 +223,7 @@ pub mod wasm {
                 out_cap: usize,
             ) -> i64;
             pub(super) fn session_client(session: *const u8, out: *mut u8, out_cap: usize) -> i64;
+            pub(super) safe fn should_yield() -> i64;
             pub(super) fn emit(effect: *const u8, effect_len: usize);
             pub(super) fn log(level: u32, text: *const u8, text_len: usize);
             pub(super) fn abort(
@@ -244,6 +245,10 @@ pub mod wasm {
     const SCAN_KEYS_ONLY: u32 = 2;
     const SCAN_IS_STEP_SPENT: u32 = 4;
     const SCAN_SESSION: u32 = 8;
+
+    pub(crate) fn should_yield() -> bool {
+        imports::should_yield() != 0
+    }
 
     /// The host functions of a WebAssembly module.
     pub(crate) struct Imports;

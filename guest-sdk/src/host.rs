@@ -103,6 +103,12 @@ pub trait Host {
     fn is_step_spent(&self) -> bool {
         false
     }
+    /// Returns true if this operation has done its share of work. WebAssembly calls its import directly, because a
+    /// method would add the import to every module.
+    #[cfg(not(target_arch = "wasm32"))]
+    fn should_yield(&self) -> bool {
+        false
+    }
     /// Adds an effect, as `wire.rs` encodes it: sends a request, sets or cancels a timer, or closes a session.
     fn emit(&self, effect: &[u8]);
     /// Writes a line to the log of this node.

@@ -143,6 +143,10 @@ fn decode_outcome(mut bytes: Vec<u8>, may_take_steps: bool) -> Result<ModuleRetu
     }
 }
 
+/// Native code uses no fuel. Each unit of work between two calls of `should_yield` counts as this much, so that a test
+/// with little data reaches the code that continues later.
+const UNIT_FUEL: u64 = 1_000_000;
+
 /// The host functions of a native module.
 struct ContextHost<'a> {
     context: RefCell<&'a mut CallContext>,
@@ -232,6 +236,13 @@ impl Host for ContextHost<'_> {
         // Native code uses no fuel, so only its writes and scans count.
         let is_spent = self.context.borrow_mut().is_step_spent(u64::MAX);
         value_or_abort(is_spent)
+    }
+
+    fn should_yield(&self) -> bool {
+        let mut context = self.context.borrow_mut();
+        let fuel = context.step_units().saturating_mul(UNIT_FUEL);
+        let fuel_left = context.limits().fuel_per_command.saturating_sub(fuel);
+        value_or_abort(context.should_yield(fuel_left))
     }
 
     fn emit(&self, effect: &[u8]) {

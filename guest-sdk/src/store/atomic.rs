@@ -159,6 +159,11 @@ impl Host for Journal<'_> {
         self.host.is_step_spent()
     }
 
+    #[cfg(not(target_arch = "wasm32"))]
+    fn should_yield(&self) -> bool {
+        self.host.should_yield()
+    }
+
     fn emit(&self, effect: &[u8]) {
         self.effects.borrow_mut().push(effect.to_vec());
     }

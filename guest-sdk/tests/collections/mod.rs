@@ -35,3 +35,4 @@ mod unfinished_indexes;
 mod unfollowed_rows;
 mod ways_back;
 mod workers;
+mod yielding;

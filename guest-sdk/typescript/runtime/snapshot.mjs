@@ -17,6 +17,8 @@ const MEMORY_STEP_BYTES = 512 << 10;
 const FREE_BYTES = 128 << 10;
 const MEMORY_BYTES_MAX = 64 << 20;
 const REQUIRED_EXPORTS = ["memory", "quorate_abi_v1", "quorate_alloc"];
+/** Allows a module to ask whether it should yield. The host never calls this export, so it shares the function of another. */
+const YIELDS_EXPORT = { name: "quorate_yields", sameAs: "quorate_abi_v1" };
 const SECTION = { custom: 0, memory: 5, export: 7, data: 11 };
 /** The magic number and the version, with which a WebAssembly file begins. */
 const HEADER_BYTES = 8;
@@ -57,12 +59,10 @@ export function snapshot(runtime, bundle, sourceMap, { keepsSource = true, toolc
   const pages = Math.min(memoryBytes, MEMORY_BYTES_MAX) / PAGE_BYTES;
   // Save neither the stack nor the zeros at the end. A new memory is all zeros anyway.
   const data = memory.subarray(STACK_BYTES, memory.findLastIndex((byte) => byte !== 0) + 1);
-  const manifest = {
-    ...JSON.parse(description.manifest),
-    quickjs: description.quickjs,
-    "reports-time": true,
-  };
+  const { yields, ...declared } = JSON.parse(description.manifest);
+  const manifest = { ...declared, quickjs: description.quickjs, "reports-time": true };
   const exportNames = [...REQUIRED_EXPORTS, ...description.exports];
+  if (yields) exportNames.push(YIELDS_EXPORT.name);
   const parts = [
     ...rewrittenRuntime(runtime, { pages, data, exportNames }),
     // Tells the host the module's name and versions.
@@ -203,7 +203,11 @@ function keptExports(content, names) {
     const name = reader.sized();
     const kind = reader.leb128();
     const index = reader.leb128();
-    if (names.includes(name.toString())) kept.push([...sized(name), kind, ...leb128(index)]);
+    const offered = [name.toString()];
+    if (offered[0] === YIELDS_EXPORT.sameAs) offered.push(YIELDS_EXPORT.name);
+    for (const wanted of offered.filter((name) => names.includes(name))) {
+      kept.push([...sized(Buffer.from(wanted)), kind, ...leb128(index)]);
+    }
   }
   return [leb128(kept.length), ...kept];
 }

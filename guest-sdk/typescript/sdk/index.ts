@@ -31,3 +31,4 @@ export { type Timers, timers } from "./store/timers.ts";
 export type { Json } from "./types/containers.ts";
 export { type Id, type Page, t } from "./types/t.ts";
 export type { Infer, KeyType, Type } from "./types/type.ts";
+export { shouldYield } from "./yielding.ts";

@@ -27,6 +27,8 @@ interface Registry {
   /** Only *typed* jobs, whose workers report with a command of the library (store/jobs/typed-jobs.ts). */
   jobs: JobsInterface[];
   outboxes: OutboxInterface[];
+  /** Set if the module's code has `shouldYield`. */
+  yields?: true;
 }
 
 export const registry: Registry = {

@@ -66,6 +66,8 @@ export function start(module: Module, { name, version, strictKeys, strictTimes }
       "migrates-down-to": versions.migratesDownTo,
       codec: "json",
       sdk: VERSION,
+      // The build turns this field into the export `quorate_yields`.
+      yields: registry.yields === true,
     },
     schema: schemaOf(commands, queries, handlers, strictTimes),
     exports: exportsOf(module, versions, commands, queries),

@@ -36,6 +36,7 @@
 //! | | a failed hook for an acknowledgement is repeated; see [`REPEATED_ACKNOWLEDGEMENTS`] |
 //! | | each idempotency key of a caller lasts an hour; see [`LONG_OWN_KEYS`] |
 //! | | no command sees what another has left in the module's variables; see [`RESET_VARIABLES`] |
+//! | | an operation can ask whether it should yield; see [`YIELDING`] |
 
 /// Level of release 0.1.0. It differs from the next level in these rules:
 ///
@@ -149,6 +150,9 @@ pub const LONG_OWN_KEYS: u32 = 11;
 
 /// Level from which an instance ends with a call that has changed the variables which its module lists.
 pub const RESET_VARIABLES: u32 = 11;
+
+/// Level from which all members admit a module that asks whether an operation should [yield](crate::step).
+pub const YIELDING: u32 = 11;
 
 /// Newest level that this release supports.
 pub const NEWEST: u32 = 11;

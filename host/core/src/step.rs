@@ -6,6 +6,9 @@
 //! The last unit may cost as much as the commands that have written its data. So a step has higher limits than a
 //! command, although its share is much smaller.
 //!
+//! Any other operation can ask whether it should *yield*, and continue in a timer. It has a share too, but keeps the
+//! limits of a command.
+//!
 //! These numbers decide which log entry writes which key. A change needs a new level.
 
 use crate::keys::TimerEvent;
@@ -26,6 +29,9 @@ const BACKGROUND_FUEL: u64 = 32_000_000;
 const WRITTEN_BYTES: u64 = 256 << 10;
 /// The share of scans. Deleting a large value takes little fuel, but a migration must keep the value for an undo.
 const SCANNED_BYTES: u64 = 8 << 20;
+/// The share of effects, for an operation that can yield.
+const EFFECTS: u64 = 1000;
+const EFFECT_BYTES: u64 = 256 << 10;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StepKind {
@@ -41,13 +47,28 @@ pub(crate) struct StepWork {
     pub(crate) fuel: u64,
     pub(crate) written_bytes: u64,
     pub(crate) scanned_bytes: u64,
+    pub(crate) effects: u64,
+    pub(crate) effect_bytes: u64,
 }
 
 impl StepWork {
+    /// Returns the share of an operation that is not a step. Half of each limit is left for its last unit.
+    pub(crate) fn share_of_operation(limits: &ModuleLimits) -> Self {
+        Self {
+            fuel: BACKGROUND_FUEL.min(limits.fuel_per_command / 2),
+            written_bytes: WRITTEN_BYTES.min(limits.write_bytes_max / 2),
+            scanned_bytes: SCANNED_BYTES,
+            effects: EFFECTS.min(limits.effects_max / 2),
+            effect_bytes: EFFECT_BYTES.min(limits.effect_bytes_max / 2),
+        }
+    }
+
     pub(crate) fn reaches(self, share: Self) -> bool {
         self.fuel >= share.fuel
             || self.written_bytes >= share.written_bytes
             || self.scanned_bytes >= share.scanned_bytes
+            || self.effects >= share.effects
+            || self.effect_bytes >= share.effect_bytes
     }
 }
 
@@ -91,17 +112,20 @@ impl StepKind {
     }
 
     pub(crate) fn share(self, of_command: &ModuleLimits) -> StepWork {
+        let foreground = StepWork {
+            fuel: FOREGROUND_FUEL,
+            written_bytes: WRITTEN_BYTES,
+            scanned_bytes: SCANNED_BYTES,
+            effects: u64::MAX,
+            effect_bytes: u64::MAX,
+        };
         match self {
-            Self::Foreground => StepWork {
-                fuel: FOREGROUND_FUEL,
-                written_bytes: WRITTEN_BYTES,
-                scanned_bytes: SCANNED_BYTES,
-            },
+            Self::Foreground => foreground,
             // A larger share would use up the budget of the log entry, whose later commands would be refused.
             Self::Background => StepWork {
                 fuel: BACKGROUND_FUEL.min(of_command.fuel_per_command),
                 written_bytes: WRITTEN_BYTES.min(of_command.write_bytes_max),
-                scanned_bytes: SCANNED_BYTES,
+                ..foreground
             },
         }
     }

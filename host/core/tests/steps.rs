@@ -65,6 +65,41 @@ fn step_may_always_begin_one_unit_and_other_calls_cannot_ask() {
     assert_eq!(context.is_step_spent(1), Err(Trap::BadArgument.into()));
 }
 
+/// A change of these numbers needs a new level.
+#[test]
+fn operation_yields_at_its_share_or_at_half_of_a_lower_limit() {
+    let units = |limits: &ModuleLimits, fuel: u64, work: fn(&mut CallContext)| {
+        let state = Arc::new(InMemoryState::default());
+        let mut context = CallContext::new(state, Access::Writes, limits.clone());
+        context.set_limits(limits, None);
+        let mut fuel_left = limits.fuel_per_command;
+        while !context.should_yield(fuel_left).unwrap() {
+            fuel_left -= fuel;
+            work(&mut context);
+        }
+        context.step_units()
+    };
+    let write = |context: &mut CallContext| context.put(b"k", &[0; 895]).unwrap();
+    // The effect 3 cancels a timer.
+    let small_effect = |context: &mut CallContext| context.emit(&[3, 0]).unwrap();
+    let large_effect = |context: &mut CallContext| context.emit(&[3; 256]).unwrap();
+    let usual = ModuleLimits::default();
+    let small = ModuleLimits {
+        fuel_per_command: 4_000_000,
+        write_bytes_max: 4096,
+        effects_max: 20,
+        effect_bytes_max: 2048,
+        ..usual
+    };
+    for (limits, expected) in [(&usual, [32, 256, 1000, 1000]), (&small, [2, 2, 10, 4])] {
+        let by_fuel = units(limits, 1_000_000, |_| {});
+        let by_writes = units(limits, 1, write);
+        let by_effects = units(limits, 1, small_effect);
+        let by_effect_bytes = units(limits, 1, large_effect);
+        assert_eq!([by_fuel, by_writes, by_effects, by_effect_bytes], expected);
+    }
+}
+
 /// Returns a machine at this level, whose commands can write 2 KiB.
 fn at_level(level: u32) -> Machine {
     let mut limits = Limits::default();

@@ -26,9 +26,13 @@ use crate::guest::{Guest, HostError};
 pub(crate) const NAMESPACE: &str = "quorate";
 
 pub(crate) const DISCARD_INSTANCE: &str = "discard_instance";
+pub(crate) const SHOULD_YIELD: &str = "should_yield";
+/// A module with this export asks [`SHOULD_YIELD`] through [`FLAG_IS_STEP_SPENT`]. All modules in TypeScript have the
+/// imports of one runtime, so older nodes could not tell by an import which of them they must refuse.
+pub(crate) const YIELDS_EXPORT: &str = "quorate_yields";
 
 /// Name, number of `i32` parameters and results of each import.
-pub(crate) const SIGNATURES: [(&str, usize, &[ValType]); 10] = [
+pub(crate) const SIGNATURES: [(&str, usize, &[ValType]); 11] = [
     ("store_get", 4, &[ValType::I64]),
     ("store_put", 4, &[]),
     ("store_delete", 2, &[]),
@@ -39,6 +43,7 @@ pub(crate) const SIGNATURES: [(&str, usize, &[ValType]); 10] = [
     ("log", 3, &[]),
     ("abort", 5, &[]),
     (DISCARD_INSTANCE, 0, &[]),
+    (SHOULD_YIELD, 0, &[ValType::I64]),
 ];
 
 const FLAG_DESCENDING: i32 = 1;
@@ -60,7 +65,8 @@ pub(crate) fn define(linker: &mut Linker<Guest>) -> Result<()> {
         .func_wrap(NAMESPACE, "emit", emit)?
         .func_wrap(NAMESPACE, "log", log)?
         .func_wrap(NAMESPACE, "abort", abort)?
-        .func_wrap(NAMESPACE, DISCARD_INSTANCE, discard_instance)?;
+        .func_wrap(NAMESPACE, DISCARD_INSTANCE, discard_instance)?
+        .func_wrap(NAMESPACE, SHOULD_YIELD, should_yield)?;
     Ok(())
 }
 
@@ -212,7 +218,17 @@ fn store_scan(
     Ok(result)
 }
 
+fn should_yield(mut caller: Caller<'_, Guest>) -> Result<i64> {
+    pay(&mut caller, cost::IS_STEP_SPENT)?;
+    let fuel = fuel_left(&caller)?;
+    let should_yield = caller.data_mut().context.should_yield(fuel).map_err(HostError::from)?;
+    Ok(i64::from(should_yield))
+}
+
 fn is_step_spent(mut caller: Caller<'_, Guest>) -> Result<i64> {
+    if caller.get_export(YIELDS_EXPORT).is_some() {
+        return should_yield(caller);
+    }
     let fuel = fuel_left(&caller)?;
     let is_spent = caller.data_mut().context.is_step_spent(fuel).map_err(HostError::from)?;
     // Pay last, so that a refused question uses the same fuel as in the releases that do not know it.

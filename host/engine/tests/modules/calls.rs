@@ -13,6 +13,7 @@
 
 use std::sync::Arc;
 
+use quorate_core::context::{Access, CallContext};
 use quorate_core::module::{Export, ModuleLimits, ModuleReturn, Modules as _, Trap};
 use quorate_core::module_input::{CallHeader, tag};
 use quorate_engine::{
@@ -21,8 +22,8 @@ use quorate_engine::{
 
 use crate::common::probe::{ABORT, DATA, LOG, PUT, Probe};
 use crate::common::{
-    ENGINE, FUEL, RecordedDiagnostics, apply, apply_function, instance, load, module, module_with,
-    pair, probe, response, run, trap, writes,
+    ENGINE, FUEL, RecordedDiagnostics, apply, apply_function, assemble, instance, load, module,
+    module_with, pair, probe, response, run, state_of, trap, writes,
 };
 
 #[test]
@@ -439,4 +440,32 @@ fn module_can_ask_for_a_new_instance() {
     let body = apply_function(&format!("(call $discard) {}", pair(0, 1)));
     let ran = run(&module_with(import, r#"(memory (export "memory") 1 1)"#, &body));
     assert!(ran.outcome.is_ok() && ran.discard_instance);
+}
+
+#[test]
+fn operation_can_ask_whether_it_should_yield_only_if_its_module_says_so() {
+    let by_import = (r#"(import "quorate" "should_yield" (func $ask (result i64)))"#, "");
+    let scan = format!(
+        r#"(import "quorate" "store_scan" (func $scan (param {}) (result i64)))"#,
+        "i32 ".repeat(8)
+    );
+    let arguments = [0, 0, 0, 0, 4, 0, 0, 0].map(|number| format!("(i32.const {number})")).concat();
+    let ask_by_flag = format!("(func $ask (result i64) (call $scan {arguments}))");
+    let with_export = format!(r#"{ask_by_flag} (func (export "quorate_yields"))"#);
+    let module = |(imports, functions): (&str, &str)| {
+        let work = format!("(loop $unit (br_if $unit (i64.eqz (call $ask)))) {}", pair(0, 1));
+        let body = format!("{functions} {}", apply_function(&work));
+        module_with(imports, r#"(memory (export "memory") 1 1)"#, &body)
+    };
+    for wat in [module(by_import), module((&scan, &with_export))] {
+        assert!(quorate_engine::can_yield(&assemble(&wat)));
+        let ran = run(&wat);
+        assert!(ran.outcome.is_ok() && (32_000_000..32_001_000).contains(&ran.fuel), "{ran:?}");
+        let mut query = CallContext::new(state_of(&[]), Access::Reads, ModuleLimits::default());
+        let asked = instance(&wat).call(Export::Apply, b"", FUEL, &mut query).unwrap();
+        assert_eq!(asked.outcome, Err(Trap::NotAllowed));
+    }
+    let older = module((&scan, &ask_by_flag));
+    assert!(!quorate_engine::can_yield(&assemble(&older)));
+    assert_eq!(run(&older).outcome, Err(Trap::BadArgument));
 }

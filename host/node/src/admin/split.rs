@@ -13,7 +13,6 @@ use axum::response::{IntoResponse as _, Response};
 use axum::{Extension, Json};
 use quorate_admin_api::{ErrorCode, PlanInfo, SplitInfo, SplitReply, SplitRequest, read_split_id};
 use quorate_core::entry::Operation;
-use quorate_core::query;
 use quorate_core::result::{OperationResult, Refusal};
 use quorate_core::split::{
     self, PARCEL_BYTES_MAX, SplitAction, SplitOperation, SplitPlan, SplitStatus,
@@ -28,7 +27,6 @@ use super::error::{HttpError, Reply};
 use super::request::{Freshness, JsonBody, Params};
 use super::state::{Admin, AdminState};
 use crate::raft_group::RaftGroup;
-use crate::tasks::level_upgrade::older_members;
 
 pub(super) const PARCEL_PATH: &str = "/v1/split/parcel";
 
@@ -132,7 +130,7 @@ impl RaftGroup {
         if !self.gateway().is_serving() {
             return Err(self.consensus().not_leader().into());
         }
-        require_level(self, operation.action.level()).await?;
+        self.require_level(operation.action.level(), "this operation of a split").await?;
         // `Expect` makes this cluster a target, which must be able to run the source's module.
         if let SplitAction::Expect(plan) = &operation.action {
             self.modules().wait_until_compiled(plan.module).await?;
@@ -165,21 +163,6 @@ pub(super) async fn confirm_leader(group: &RaftGroup) -> Result<(), HttpError> {
         return Err(group.consensus().not_leader().into());
     }
     Ok(())
-}
-
-/// Fails unless the cluster has reached the core level `needed`.
-async fn require_level(group: &RaftGroup, needed: u32) -> Result<(), HttpError> {
-    let level = query::levels(&*group.state().view())?.core;
-    if level >= needed {
-        return Ok(());
-    }
-    let reasons = older_members(&group.node, &group.members().announced, needed).await;
-    if reasons.is_empty() {
-        return Err(busy("the cluster has not raised its level after the upgrade yet"));
-    }
-    let message =
-        format!("all nodes must support this operation of a split: {}", reasons.join("; "));
-    Err(HttpError::conflict(ErrorCode::NodeTooOld, message).hint("upgrade and start all nodes"))
 }
 
 /// Fails while the data must not grow. The gateway would refuse too, but without naming the cause.
