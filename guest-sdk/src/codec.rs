@@ -432,7 +432,18 @@ pub(crate) fn from_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Malforme
 #[inline(never)]
 fn from_stored_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Malformed> {
     let json = str::from_utf8(bytes).map_err(|error| Malformed::new(error.to_string()))?;
-    serde_json::from_str(json).map_err(|error| Malformed::new(error.to_string()))
+    serde_json::from_str(json).map_err(|error| malformed_row(bytes, &error))
+}
+
+/// Names the version of a row that was read through a handle without versions.
+#[cold]
+fn malformed_row(stored: &[u8], error: &serde_json::Error) -> Malformed {
+    Malformed::new(match quorate_layout::tables::split_version(stored).version {
+        1 => error.to_string(),
+        version => {
+            format!("a row has version {version}: read it through a table with .version({version})")
+        }
+    })
 }
 
 /// Fails if an integer or a decimal in `json` was rounded when `value` was decoded from it.

@@ -337,7 +337,8 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
             .delete(&mut cx.store_mut_for(&self.declaration), limit)
     }
 
-    /// Runs one step of a migration of the whole map; see [`Module::migrate_step`].
+    /// Runs one step of a migration of the whole map; see [`Module::migrate_step`]. [`Map::migrate_each`] needs no
+    /// cursor.
     ///
     /// Calls `each` for the next `limit` entries in order, but for at most 10 000 entries and about
     /// 1 MiB. It stops earlier once the step has done its share of work, so always return its result.
@@ -358,7 +359,10 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
     ) -> Result<MigrationProgress> {
         // Visit the keys after the cursor, up to the end of the map. The cursor of the first step is empty.
         let start = match step.cursor {
-            [] => self.name().prefix(),
+            [] => {
+                self.require_readable(cx)?;
+                self.name().prefix()
+            }
             last => super::cursor::after(last.to_vec()),
         };
         let end = super::cursor::past(self.name().prefix());
@@ -373,7 +377,7 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
             if cx.is_step_spent() && last.is_some() {
                 break;
             }
-            each(cx, self.name().decode_key(&key)?, self.name().decode_value::<V, C>(&value)?)?;
+            each(cx, self.name().decode_key(&key)?, self.decode_in_migration(&value)?)?;
             last = Some(key);
         }
         // A scan may also stop at its limit of bytes, so only a step that finds no entry ends the migration.

@@ -252,13 +252,79 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
     pub fn try_migrate<M: Module, W>(
         &self,
         cx: &mut Context<'_, M>,
-        convert: impl FnMut(&ReadContext<'_>, K, W) -> Result<V>,
+        mut convert: impl FnMut(&ReadContext<'_>, K, W) -> Result<V>,
     ) -> Result<()>
     where
         C: Codec<W>,
     {
         // A map has no indexes to rebuild.
+        self.convert(cx, |cx, key, old| convert(cx, key, old), |_, _| Ok(None))
+    }
+
+    /// As [`Map::try_migrate`], but `convert` can also write to other collections. It must not set timers, submit jobs
+    /// or send requests.
+    ///
+    /// ```
+    /// # use quorate_guest::prelude::*;
+    /// const NAMES: Map<u64, String> = Map::new("users");
+    /// const MAILS: Map<u64, String> = Map::new("mails");
+    ///
+    /// fn migrate<M: Module>(cx: &mut Context<M>) -> Result<()> {
+    ///     // Version 1 stored the name and the address together.
+    ///     NAMES.migrate_with(cx, |cx, id, (name, mail): (String, String)| {
+    ///         MAILS.insert(cx, &id, &mail)?;
+    ///         Ok(name)
+    ///     })
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    /// As [`Map::try_migrate`].
+    pub fn migrate_with<M: Module, W>(
+        &self,
+        cx: &mut Context<'_, M>,
+        convert: impl FnMut(&mut Context<'_, M>, K, W) -> Result<V>,
+    ) -> Result<()>
+    where
+        C: Codec<W>,
+    {
+        distrust_rebuilds(cx);
         self.convert(cx, convert, |_, _| Ok(None))
+    }
+
+    /// Calls `each` for all entries, in order. It can remove its entry, and write to other collections, for example to
+    /// give the entries new keys. The rules of [`Map::migrate_with`] apply.
+    ///
+    /// # Errors
+    /// As [`Map::try_migrate`].
+    pub fn migrate_each<M: Module>(
+        &self,
+        cx: &mut Context<'_, M>,
+        mut each: impl FnMut(&mut Context<'_, M>, K, V) -> Result<()>,
+    ) -> Result<()> {
+        let name = self.name();
+        distrust_rebuilds(cx);
+        run(cx, name, |cx, position| {
+            self.require_readable(cx)?;
+            let next = visit(cx, name, &position.next_key, |cx, stored, value| {
+                each(cx, name.decode_key(stored)?, self.decode_in_migration(value)?)
+            })?;
+            Ok(next.map(|next_key| Position { is_converted: false, next_key }))
+        })
+    }
+
+    /// Fails if [`Map::decode_in_migration`] would take rows of several versions for one type.
+    pub(super) fn require_readable(&self, cx: &ReadContext<'_>) -> Result<()> {
+        if self.versions.newest() == 1 { require_one_version(cx, self.name()) } else { Ok(()) }
+    }
+
+    /// Decodes a value. A handle without versions stands for the one version that all rows have.
+    pub(super) fn decode_in_migration(&self, stored: &[u8]) -> Result<V> {
+        if self.versions.newest() == 1 {
+            decode_any_version::<V, C>(self.name(), stored)
+        } else {
+            self.decode(stored)
+        }
     }
 
     /// Converts all values, and then lets a table `rebuild` its indexes. `rebuild` gets the key at which to begin, and
@@ -266,7 +332,7 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
     pub(super) fn convert<M: Module, W>(
         &self,
         cx: &mut Context<'_, M>,
-        mut convert: impl FnMut(&ReadContext<'_>, K, W) -> Result<V>,
+        mut convert: impl FnMut(&mut Context<'_, M>, K, W) -> Result<V>,
         rebuild: impl FnOnce(&mut Context<'_, M>, &[u8]) -> Result<Option<Vec<u8>>>,
     ) -> Result<()>
     where
@@ -289,14 +355,21 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
                     return Ok(Some(Position { is_converted: false, next_key }));
                 }
                 bypass::note_write(cx, &self.declaration);
-                // All rows now have the newest version, so the record of the old versions is obsolete.
-                table_record::delete(cx, name)?;
+                table_record::note_converted(cx, name, self.versions.newest())?;
                 // The rebuild of the indexes starts at the beginning.
                 from.clear();
             }
             let next = rebuild(cx, &from)?;
             Ok(next.map(|next_key| Position { is_converted: true, next_key }))
         })
+    }
+}
+
+/// Leaves the indexes that earlier conversions have rebuilt to the preparation again. The author's function for the next
+/// conversion can write, and may go around them.
+pub(super) fn distrust_rebuilds<M: Module>(cx: &mut Context<'_, M>) {
+    if let Some(state) = &mut cx.conversions {
+        state.rebuilt.clear();
     }
 }
 

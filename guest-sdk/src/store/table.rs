@@ -27,6 +27,7 @@ use crate::context::{Context, ReadContext};
 use crate::error::Error;
 use crate::error::Result;
 use crate::ids;
+use crate::migration::{MigrationProgress, MigrationStep};
 use crate::module::Module;
 use crate::split::placement;
 use crate::store::atomic::atomically;
@@ -34,7 +35,7 @@ use crate::store::cursor::Bounds;
 use crate::store::declaration::is_listed;
 use crate::store::migration::activation::PreviousIndexes;
 use crate::store::migration::bypass;
-use crate::store::migration::note_indexes_built;
+use crate::store::migration::{distrust_rebuilds, note_indexes_built};
 use crate::store::sealed::Sealed as _;
 use crate::store::table::index_entry::{EntryChanges, IndexEntry};
 use crate::store::table::row_versions::RowVersions;
@@ -443,7 +444,62 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
     pub fn try_migrate<M: Module, W>(
         &self,
         cx: &mut Context<'_, M>,
-        convert: impl FnMut(&ReadContext<'_>, K, W) -> Result<V>,
+        mut convert: impl FnMut(&ReadContext<'_>, K, W) -> Result<V>,
+    ) -> Result<()>
+    where
+        C: Codec<W>,
+    {
+        self.convert(cx, |cx, key, old| convert(cx, key, old))
+    }
+
+    /// As [`Table::try_migrate`], but `convert` can also write to other collections. [`Map::migrate_with`] has the
+    /// rules and an example.
+    ///
+    /// # Errors
+    /// As [`Table::try_migrate`].
+    pub fn migrate_with<M: Module, W>(
+        &self,
+        cx: &mut Context<'_, M>,
+        convert: impl FnMut(&mut Context<'_, M>, K, W) -> Result<V>,
+    ) -> Result<()>
+    where
+        C: Codec<W>,
+    {
+        distrust_rebuilds(cx);
+        self.convert(cx, convert)
+    }
+
+    /// As [`Map::migrate_each`]. Old rows pass through the table's upgrades first.
+    ///
+    /// # Errors
+    /// As [`Map::migrate_each`].
+    pub fn migrate_each<M: Module>(
+        &self,
+        cx: &mut Context<'_, M>,
+        each: impl FnMut(&mut Context<'_, M>, K, V) -> Result<()>,
+    ) -> Result<()> {
+        self.entries.migrate_each(cx, each)
+    }
+
+    /// As [`Map::migrate_step`]. Old rows pass through the table's upgrades first.
+    ///
+    /// # Errors
+    /// As [`Map::migrate_step`].
+    pub fn migrate_step<M: Module>(
+        &self,
+        cx: &mut Context<'_, M>,
+        step: MigrationStep<'_>,
+        limit: u32,
+        each: impl FnMut(&mut Context<'_, M>, K, V) -> Result<()>,
+    ) -> Result<MigrationProgress> {
+        self.entries.migrate_step(cx, step, limit, each)
+    }
+
+    /// Converts the rows, and rebuilds the indexes.
+    fn convert<M: Module, W>(
+        &self,
+        cx: &mut Context<'_, M>,
+        convert: impl FnMut(&mut Context<'_, M>, K, W) -> Result<V>,
     ) -> Result<()>
     where
         C: Codec<W>,

@@ -26,6 +26,7 @@ mod rows;
 mod schedules;
 mod search;
 mod sessions;
+mod split_tables;
 mod steps;
 mod tables;
 mod totals;

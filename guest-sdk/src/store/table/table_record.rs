@@ -31,6 +31,16 @@ pub(super) fn write<M: Module>(
     cx.store_mut().put(&key(table), &crate::codec::to_json(record)?)
 }
 
+/// Records that a migration has given all rows this version, so that no background work converts them again.
+pub(in crate::store) fn note_converted<M: Module>(
+    cx: &mut Context<'_, M>,
+    table: Name,
+    version: u32,
+) -> Result<()> {
+    let filling = Vec::new();
+    write(cx, table, &TableRecord { oldest: version, newest: version, filling, done: 0, total: 0 })
+}
+
 pub(in crate::store) fn delete<M: Module>(cx: &mut Context<'_, M>, table: Name) -> Result<()> {
     // Most tables have no record. Look first, to avoid a needless write.
     if cx.store().get(&key(table))?.is_some() {

@@ -10,12 +10,12 @@ import { declareCollection, fieldRulesOf, type Values, valuesOf } from "./collec
 import { declareEditable, type EditOptions } from "./editable.ts";
 import { Keyed } from "./keyed.ts";
 import { declareStored } from "./migration/stored.ts";
-import { forgetVersions, watchWrites } from "./migration.ts";
+import { type Pass, watchWrites } from "./migration.ts";
 import { type Bounds, Range, type Reading, readingOf } from "./range.ts";
 import { put, remove } from "./store.ts";
 import { changedFields, type Patch } from "./table/patch.ts";
 import { withoutVersion } from "./table/row-versions.ts";
-import { requireOneVersion } from "./table/table-record.ts";
+import { requireOneVersion, writeRecord } from "./table/table-record.ts";
 
 /** A value that you get is a copy. To change it, `set` it again. */
 export class StoredMap<K, V> extends Keyed<K> {
@@ -100,15 +100,29 @@ export class StoredMap<K, V> extends Keyed<K> {
       const newValue = synchronous(toNew(oldValue, this.storedKeys.decode(key)));
       put(key, this.storedValues.encode(newValue));
     };
-    // The converted rows have no versions, so finally delete the table's record of them.
-    this.convert(this.storedKeys.prefix, convertValue, [forgetVersions(this.name)]);
+    // No background work has to convert these rows again.
+    const noteConverted: Pass = () => {
+      const version = this.writtenVersion();
+      writeRecord(this.name, { oldest: version, newest: version, filling: [], done: 0, total: 0 });
+      return undefined;
+    };
+    this.convert(this.storedKeys.prefix, convertValue, [noteConverted]);
   }
 
   /** In a migration: calls `each` for all entries, which may change any collection. The rules of `migrate` apply. */
   migrateEach(_cx: Context, each: (value: V, key: K) => Ignored): void {
-    this.convert(this.storedKeys.prefix, (key, value) => {
-      synchronous(each(this.storedValues.decode(value), this.storedKeys.decode(key)));
+    // A declaration without versions stands for the one version that all rows have.
+    const hasVersions = this.writtenVersion() > 1;
+    if (!hasVersions) requireOneVersion(this.name);
+    this.convert(this.storedKeys.prefix, (key, stored) => {
+      const value = this.storedValues.decode(hasVersions ? stored : withoutVersion(stored));
+      synchronous(each(value, this.storedKeys.decode(key)));
     });
+  }
+
+  /** Returns the version in which rows are written. */
+  protected writtenVersion(): number {
+    return 1;
   }
 }
 

@@ -235,6 +235,10 @@ export class Table<K, V> extends StoredMap<K, V> {
     return this.#useVersions();
   }
 
+  protected override writtenVersion(): number {
+    return this.#versions.newest;
+  }
+
   /**
    * Replaces `get` and the functions of `storedValues` by those that know row versions. The default ones could mistake
    * an old row for a new one. `storedValues` is changed in place, because the indexes share that object.
