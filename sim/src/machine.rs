@@ -25,6 +25,7 @@ use quorate_core::records::ActiveModule;
 use quorate_core::result::OperationResult;
 use quorate_core::state::{Order, StateView, Visit};
 use quorate_core::step::StepKind;
+use quorate_core::validation::PacedValidation;
 use quorate_guest::{Level, SessionId, Timestamp};
 
 use crate::divergence::{self, Compare};
@@ -43,6 +44,7 @@ pub(crate) mod snapshots;
 mod splits;
 mod time;
 mod users;
+mod validation;
 
 use clients::Client;
 pub use clients::{End, Request};
@@ -70,7 +72,7 @@ pub struct Checks {
     /// that are not deterministic.
     pub twice: bool,
     /// Writes a snapshot and restores it, at the log indexes 1, 2, 4, 8 and so on. The second run
-    /// then uses the restored data.
+    /// then uses the restored data. Also checks that Quorate's own records in the data fit together.
     pub snapshots: bool,
     /// Decodes and encodes all payloads again, and compares the bytes. This finds errors in the
     /// codec.
@@ -181,6 +183,8 @@ pub struct SimMachine {
     logged: Vec<(Level, String)>,
     failed_hooks: Vec<FailedHook>,
     invariants: InvariantWatch,
+    /// `None` if the simulation has started from a snapshot with wrong records.
+    validation: Option<PacedValidation>,
     /// The field paths whose data an upgrade may lose; see [`SimMachine::accept_change`].
     accepted: Vec<String>,
     /// See [`SimMachine::upgrade_warnings`].
@@ -266,6 +270,7 @@ impl SimMachine {
             logged: Vec::new(),
             failed_hooks: Vec::new(),
             invariants: InvariantWatch::default(),
+            validation: Some(PacedValidation::default()),
             accepted: Vec::new(),
             upgrade_warnings: Vec::new(),
         }
@@ -482,6 +487,7 @@ impl SimMachine {
         }
         let hooks_before = self.failed_hooks.len();
         self.commit(index, &first);
+        self.validate_records(&description)?;
         if self.ends_a_step(&entry.operations[0])? {
             // A failed hook is the likely cause of a broken invariant.
             let step = match self.failed_hooks.get(hooks_before) {

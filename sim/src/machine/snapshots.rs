@@ -104,6 +104,7 @@ impl SimMachine {
         self.state = Arc::new(state);
         self.index = restored.index;
         self.now_us = meta.time_us;
+        self.restart_validation();
         if is_older {
             self.apply(Operation::RaiseLevels(newest_levels()))?;
         }
