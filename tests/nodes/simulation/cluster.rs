@@ -27,6 +27,7 @@ use quorate_core::query;
 use quorate_core::records::MembershipPlan;
 use quorate_deployment::ModuleLog;
 use quorate_engine::Engine;
+use quorate_gateway::answer_budget::AnswerBudget;
 use quorate_gateway::genesis::Genesis;
 use quorate_node::admin::HttpError;
 use quorate_node::{Members, RaftGroup, Settings, StartError, Tuning};
@@ -54,6 +55,8 @@ const WALL_SKEW_US: i64 = 2_000_000;
 
 /// A node takes no more appends while it has more committed entries than this to apply.
 pub const APPLY_LAG_MAX: u64 = 8;
+/// Memory of a node for its answers. A few dozen large answers fill it.
+const ANSWER_BUDGET_BYTES: usize = 768 << 10;
 /// Largest drift of a wall clock, in parts per million.
 const DRIFT_PPM_MAX: i64 = 500;
 /// Time for a leader to transfer its leadership, as in `quorate serve`.
@@ -318,7 +321,9 @@ impl Cluster {
         let engine = Arc::new(engine.with_cache(self.code_cache.clone()));
         let genesis = self.genesis.clone();
         let modules = (engine, ModuleLog::new(driver.clone()));
-        let setup = NodeSetup::new(settings, driver.clone(), disk, &self.network, modules, genesis);
+        let mut setup =
+            NodeSetup::new(settings, driver.clone(), disk, &self.network, modules, genesis);
+        setup.environment.answer_budget = AnswerBudget::new(ANSWER_BUDGET_BYTES);
         (driver, tokio::time::timeout(START_TIME, setup.start()).await.ok())
     }
 

@@ -37,8 +37,8 @@ pub enum Query {
     Register(u32),
 }
 
-/// The query with the largest answer: the first 256 executed commands, in about 15 KB.
-pub const FIRST_PAGE: &[u8] = br#"{"executed":0}"#;
+/// The query for all timers that have fired. Its answer grows by about 64 bytes with each of them.
+pub const FIRED_TIMERS: &[u8] = br#""fired""#;
 
 impl Action {
     /// Returns the payload of a command. `number` identifies the command within the run.

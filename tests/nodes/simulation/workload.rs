@@ -23,7 +23,7 @@ use crate::simulation::client_socket::ClientTransport;
 use crate::simulation::cluster::SESSION_TIMEOUT;
 use crate::simulation::history::{Execution, FinalState, History, Outcome};
 use crate::simulation::invariants::Invariants;
-use crate::simulation::model::{Action, FIRST_PAGE, Query};
+use crate::simulation::model::{Action, FIRED_TIMERS, Query};
 use crate::simulation::randomness::generator;
 use crate::simulation::server_requests::ReceivedRequests;
 use crate::simulation::trace::{Party, Trace};
@@ -174,12 +174,17 @@ impl Worker {
         self.read(query).await;
     }
 
-    /// Sends several commands at once.
+    /// Sends a few additions at once.
     async fn burst(&mut self) {
         let count = 2 + self.random.next_u32() % 4;
-        let calls: Vec<_> = (0..count)
-            .map(|_| {
-                let action = Action::Add(self.operand());
+        let actions = (0..count).map(|_| Action::Add(self.operand())).collect();
+        self.commands_at_once(actions).await;
+    }
+
+    pub async fn commands_at_once(&mut self, actions: Vec<Action>) {
+        let calls: Vec<_> = actions
+            .into_iter()
+            .map(|action| {
                 let number = self.context.history.invoke(action);
                 let client = self.client.clone();
                 async move { (number, client.call_bytes(action.encode(number)).await) }
@@ -289,9 +294,9 @@ impl Worker {
         }
     }
 
-    /// Sends the query with the largest answer. Returns `None` if it fails.
-    pub async fn first_page(&self) -> Option<Value> {
-        let QueryAnswer { answer, .. } = self.client.query_bytes(FIRST_PAGE.to_vec()).await.ok()?;
+    /// Sends the query [`FIRED_TIMERS`]. Returns `None` if it fails.
+    pub async fn fired_timers(&self) -> Option<Value> {
+        let answer = self.client.query_bytes(FIRED_TIMERS.to_vec()).await.ok()?.answer;
         Some(serde_json::from_slice(&answer).expect("the module answers in JSON"))
     }
 
@@ -304,7 +309,7 @@ impl Worker {
         self.read_executions(&mut final_state).await?;
 
         // Each entry is a pair of the number of a command and its details.
-        let (fired, _) = self.query(b"\"fired\"".to_vec()).await?;
+        let (fired, _) = self.query(FIRED_TIMERS.to_vec()).await?;
         for entry in fired["fired"].as_array().expect("firings") {
             let details = &entry[1];
             // The time at which the timer was due, the time at which it fired, and how often it fired.

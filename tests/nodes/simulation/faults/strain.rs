@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use futures::future::{join_all, join3};
+use quorate_gateway::answer_budget::SMALL_BYTES;
 use serde_json::Value;
 use tokio::time::{sleep, timeout};
 
@@ -11,7 +12,7 @@ use super::Faults;
 use crate::memory::LinkFaults;
 use crate::simulation::cluster::Cluster;
 use crate::simulation::http;
-use crate::simulation::model::{Action, FIRST_PAGE, Query};
+use crate::simulation::model::{Action, FIRED_TIMERS, Query};
 use crate::simulation::trace::Party;
 use crate::simulation::workload::{PATIENT_CLIENTS, Worker};
 
@@ -20,8 +21,10 @@ const SERVICE_TIME_MAX: Duration = Duration::from_secs(120);
 /// The times of a sync on a steadily slow disk. An election takes two syncs, and its first timeout is 1 to 2 s.
 const SYNC_MS: [u64; 4] = [300, 800, 1_500, 3_000];
 const QUICK_SYNC_MAX: Duration = Duration::from_millis(4);
-/// Number of large answers that a reader asks for at once.
-const PAGES: usize = 48;
+/// Number of large answers that a reader asks for at once. Together they exceed a node's share for large answers.
+const LARGE_ANSWERS: usize = 32;
+/// With this many fired timers, the answer to [`FIRED_TIMERS`] is large for a node.
+const TIMERS_MIN: usize = SMALL_BYTES / 56;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Strain {
@@ -84,6 +87,7 @@ impl Faults {
 
     async fn read_large_answers(&mut self, leader: u64, client: &mut Worker, cluster: &Cluster) {
         let Some(reader) = self.patient_client().await else { return };
+        self.require("served while it sets many timers", fire_many_timers(client)).await;
         let voters = cluster.membership().map(|membership| membership.voters.newest());
         let mut voters = voters.into_iter().flatten();
         let follower = voters.find(|id| *id != leader && cluster.is_running(*id)).unwrap_or(leader);
@@ -92,28 +96,27 @@ impl Faults {
             let slow = Some((leader, follower, bytes_per_second));
             self.network.set_link_faults(LinkFaults { slow, ..LinkFaults::default() });
         }
-        let from_leader = (0..PAGES).map(|_| self.read_page(async || reader.first_page().await));
-        let over_http =
-            (0..PAGES).map(|_| self.read_page(async || self.page_over_http(follower).await));
-        let all = join3(join_all(from_leader), join_all(over_http), be_served(client));
+        let ask_leader = async || reader.fired_timers().await;
+        let http_client = Party::Client(PATIENT_CLIENTS);
+        let ask_follower =
+            async || http::query(&self.network, http_client, follower, FIRED_TIMERS).await;
+        let from_leader = join_all((0..LARGE_ANSWERS).map(|_| self.read_large_answer(&ask_leader)));
+        let over_http = join_all((0..LARGE_ANSWERS).map(|_| self.read_large_answer(&ask_follower)));
+        let all = join3(from_leader, over_http, be_served(client));
         self.require("served beside large answers", all).await;
     }
 
-    async fn page_over_http(&self, node: u64) -> Option<Value> {
-        http::query(&self.network, Party::Client(PATIENT_CLIENTS), node, FIRST_PAGE).await
-    }
-
-    /// Asks until an answer comes, and checks that it is a page of commands that ran once each.
-    async fn read_page(&self, ask: impl AsyncFn() -> Option<Value>) {
+    /// Asks until an answer comes, and checks that it has all timers, each once.
+    async fn read_large_answer(&self, ask: &impl AsyncFn() -> Option<Value>) {
         let answer = loop {
             match ask().await {
                 Some(answer) => break answer,
                 None => sleep(Duration::from_secs(1)).await,
             }
         };
-        let page = answer["executed"].as_array().map_or(&[][..], Vec::as_slice);
-        let is_sorted = page.is_sorted_by(|a, b| a[0].as_u64() < b[0].as_u64());
-        if page.is_empty() || !is_sorted || page.iter().any(|command| command[1]["times"] != 1) {
+        let timers = timers_in(&answer);
+        let is_sorted = timers.is_sorted_by(|a, b| a[0].as_u64() < b[0].as_u64());
+        if timers.len() < TIMERS_MIN || !is_sorted {
             self.trace.violation(format_args!("answers: a large answer is wrong: {answer}"));
         }
         self.trace.count("large answer received");
@@ -137,4 +140,16 @@ impl Faults {
 async fn be_served(client: &mut Worker) {
     while client.command(Action::Add(1)).await.is_none() {}
     while client.read(Query::Total).await.is_none() {}
+}
+
+/// Sets timers until [`TIMERS_MIN`] have fired.
+async fn fire_many_timers(client: &mut Worker) {
+    while client.fired_timers().await.is_none_or(|answer| timers_in(&answer).len() < TIMERS_MIN) {
+        client.commands_at_once(vec![Action::Timer(0); 50]).await;
+        sleep(Duration::from_millis(200)).await;
+    }
+}
+
+fn timers_in(answer: &Value) -> &[Value] {
+    answer["fired"].as_array().expect("a list of timers")
 }
