@@ -142,6 +142,17 @@ fn named_source_files_exist() {
 fn tests_that_the_guarantees_name_exist() {
     let page = fs::read_to_string(root().join("docs/guarantees.md")).unwrap();
     let lists = page.split("\n\n").filter(|paragraph| paragraph.starts_with("Tests: "));
+    assert_named_tests_exist(lists);
+}
+
+#[test]
+fn checks_of_the_invariants_exist() {
+    let page = fs::read_to_string(root().join("tests/INVARIANTS.md")).unwrap();
+    assert_named_tests_exist(page.lines());
+}
+
+/// Checks that each name in backticks is a file or a function.
+fn assert_named_tests_exist<'a>(lists: impl Iterator<Item = &'a str>) {
     let quoted = lists.flat_map(|list| list.split('`').skip(1).step_by(2));
     let mut missing: BTreeSet<&str> = quoted.filter(|name| !root().join(name).is_file()).collect();
     assert!(!missing.is_empty(), "the page names no test");

@@ -16,6 +16,7 @@ use quorate_protocol::v2::{
     ClientMessage, Outcome, RejectReason, ServerMessage, SessionCloseReason,
 };
 use quorate_protocol::{Capabilities, CreationKey, RequestId, SessionSecret};
+use quorate_runtime::drive::BLOCKING_THREADS;
 use quorate_storage::disk::Disk as _;
 use quorate_storage::memory_disk::MemoryDisk;
 
@@ -148,6 +149,19 @@ async fn keep_alives_need_no_log_entries() {
         assert_eq!(client.next().await, ServerMessage::KeepAliveResponse { timestamp });
     }
     assert_eq!(host.last_entry(), before);
+}
+
+#[tokio::test(start_paused = true)]
+async fn keep_alive_is_answered_while_all_threads_hang() {
+    let (host, mut client) = Host::with_client().await;
+    client.create().await;
+    for thread in ["quorate-log", "quorate-apply", "quorate-flush", BLOCKING_THREADS] {
+        host.driver.hang(thread);
+    }
+    client.command(1, set("a", "1")).await;
+    tokio::time::sleep(Duration::from_millis(100)).await;
+    client.send(ClientMessage::KeepAlive { timestamp: 7 }).await;
+    assert_eq!(client.next().await, ServerMessage::KeepAliveResponse { timestamp: 7 });
 }
 
 #[tokio::test(start_paused = true)]

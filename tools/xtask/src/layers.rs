@@ -1,4 +1,5 @@
-//! Checks that the crates of the product depend on each other only as [`PERMITTED`] says.
+//! Checks that the crates of the product depend on each other only as [`PERMITTED`] says, and on libraries as
+//! [`OWNERS`] says.
 
 use std::path::PathBuf;
 
@@ -57,6 +58,10 @@ const PERMITTED: &[(&str, &str)] = &[
     ("quorate", "*"),
 ];
 
+/// Libraries that only one crate may use, each with that crate.
+const OWNERS: [(&str, &str); 4] =
+    [("openraft", "raft"), ("redb", "storage"), ("wasmtime", "engine"), ("zeromq", "client")];
+
 /// The crates in these directories are not part of the product.
 const OTHER_DIRECTORIES: [&str; 3] = ["modules", "tests", "tools"];
 
@@ -93,8 +98,12 @@ pub(crate) fn check() -> Result<()> {
             continue;
         }
         for Dependency { name, kind, path } in &package.dependencies {
-            let is_checked = path.is_some() && kind.as_deref() != Some("dev");
-            if is_checked && !is_permitted(PERMITTED, short(&package.name), short(name)) {
+            let user = short(&package.name);
+            let is_refused = match path {
+                Some(_) => !is_permitted(PERMITTED, user, short(name)),
+                None => OWNERS.iter().any(|(library, owner)| library == name && *owner != user),
+            };
+            if is_refused && kind.as_deref() != Some("dev") {
                 problems.push(format!("  {} depends on {name}", package.name));
             }
         }

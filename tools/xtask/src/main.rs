@@ -12,6 +12,8 @@ mod module_c;
 mod modules;
 mod package;
 mod python;
+#[cfg(test)]
+mod reserved_names;
 mod scripts;
 mod soak;
 mod sources;
