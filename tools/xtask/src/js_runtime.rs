@@ -3,7 +3,7 @@
 //! QuickJS and the C library come from a crate, and the C compiler from a Python package. Their versions are
 //! pinned, so each build has the same bytes.
 //!
-//! With `--checked`, it builds a second runtime that only tests use, and runs them on it. That one has assertions, traps
+//! With `--checked`, it builds a second runtime that only tests use, and runs them on it. This build has assertions, traps
 //! at undefined behaviour, and finds uses of freed blocks (`src/checks.c`).
 //!
 //! The runtime has no locales, because their data would not fit into a module. It has no `crypto`, because the seed
