@@ -22,7 +22,7 @@ use quorate_protocol::{CapabilitiesError, CommitIndex, RequestId, v2};
 pub enum CallError {
     /// The cluster answered with an error. The call changed nothing. The exception is
     /// [`CallRejection::Evicted`], after which that is unknown.
-    #[error("rejected: {rejection}")]
+    #[error("rejected: {rejection}{}", describe_entry(rejection, *commit_index))]
     Rejected {
         /// The id of the command, which the node's log line has as `request`. `None` for a query, unless the client
         /// [reports its id](crate::ClientBuilder::report_query_ids).
@@ -121,7 +121,10 @@ pub enum CallRejection {
         payload: Vec<u8>,
     },
     /// The module trapped or exceeded a limit.
-    #[error("the module trapped, code {code}")]
+    #[error(
+        "the module trapped: {} ({code}); see `quorate module logs`",
+        v2::trap_name(*code).unwrap_or("unknown")
+    )]
     Trapped {
         /// Trap code, as listed in docs/internals/module-abi.md.
         code: u8,
@@ -156,6 +159,14 @@ impl std::fmt::Debug for CallRejection {
             Self::Evicted => f.write_str("Evicted"),
             Self::KeyUsed => f.write_str("KeyUsed"),
         }
+    }
+}
+
+/// Returns the end of the message for a trap. The module's log has the lines of the trap under this entry.
+fn describe_entry(rejection: &CallRejection, commit_index: Option<CommitIndex>) -> String {
+    match (rejection, commit_index) {
+        (CallRejection::Trapped { .. }, Some(index)) => format!(" for entry {index}"),
+        _ => String::new(),
     }
 }
 
@@ -411,6 +422,22 @@ pub struct CloseError;
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn trap_has_its_name_and_its_entry() {
+        let error = |code, commit_index| {
+            let rejection = CallRejection::Trapped { code };
+            CallError::Rejected { request_id: None, commit_index, rejection }.to_string()
+        };
+        assert_eq!(
+            error(2, Some(59.into())),
+            "rejected: the module trapped: panicked (2); see `quorate module logs` for entry 59"
+        );
+        assert_eq!(
+            error(200, None),
+            "rejected: the module trapped: unknown (200); see `quorate module logs`"
+        );
+    }
 
     #[test]
     fn application_error_shows_its_message_if_that_is_safe() {

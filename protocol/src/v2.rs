@@ -112,7 +112,7 @@ mod user;
 
 pub use chain::ChainLink;
 pub use client::{ClientMessage, Consistency, KeyLifetime, ReceivedRequest, SessionClaim};
-pub use outcome::Outcome;
+pub use outcome::{Outcome, trap_name};
 pub use revision::Revision;
 pub use sequence::SequencePosition;
 pub use server::{RejectReason, ServerMessage, SessionCloseReason};

@@ -133,23 +133,7 @@ impl Trap {
 
     /// Returns a stable name for operators.
     pub fn slug(self) -> &'static str {
-        match self {
-            Self::Wasm => "wasm-trap",
-            Self::Panicked => "panicked",
-            Self::OutOfFuel => "out-of-fuel",
-            Self::StackOverflow => "stack-overflow",
-            Self::BadOutcome => "bad-outcome",
-            Self::BadPointer => "bad-pointer",
-            Self::BadArgument => "bad-argument",
-            Self::WriteLimit => "write-limit",
-            Self::EffectLimit => "effect-limit",
-            Self::ResponseLimit => "response-limit",
-            Self::NotAllowed => "not-allowed",
-            Self::AllocFailed => "alloc-failed",
-            Self::NoSuchExport => "no-such-export",
-            Self::Deadline => "deadline",
-            Self::Skipped => "skipped",
-        }
+        quorate_protocol::v2::trap_name(self as u8).expect("the protocol names each trap")
     }
 }
 

@@ -6,6 +6,33 @@ use crate::{
     wire::{FrameReader, FrameWriter},
 };
 
+/// Returns the stable name for the code of [`Outcome::Trapped`]. `None` if this release does not know the code.
+///
+/// ```
+/// assert_eq!(quorate_protocol::v2::trap_name(3), Some("out-of-fuel"));
+/// ```
+#[must_use]
+pub fn trap_name(code: u8) -> Option<&'static str> {
+    Some(match code {
+        1 => "wasm-trap",
+        2 => "panicked",
+        3 => "out-of-fuel",
+        4 => "stack-overflow",
+        5 => "bad-outcome",
+        6 => "bad-pointer",
+        7 => "bad-argument",
+        8 => "write-limit",
+        9 => "effect-limit",
+        10 => "response-limit",
+        11 => "not-allowed",
+        12 => "alloc-failed",
+        13 => "no-such-export",
+        14 => "deadline",
+        15 => "skipped",
+        _ => return None,
+    })
+}
+
 /// Outcome of a command or query.
 ///
 /// The *kind* is the byte that stands for the outcome in a frame. The *identifier* of a command is its number in the
