@@ -30,7 +30,7 @@ pub(super) enum TrialActivation {
         written: WrittenCollections,
     },
     /// The migration exceeded a limit.
-    Unfinished { steps: u32, bytes: u64 },
+    Unfinished { steps: u32, bytes: u64, fuel: u64, step_fuel: u64 },
     /// The state is being migrated to another module.
     Migrating,
 }
@@ -65,10 +65,11 @@ impl CompiledCandidate<'_> {
                 report.outcome = MigrationOutcome::Failed(why.slug().to_owned());
                 report.message = Some(self.explain_failure(&why));
             }
-            TrialActivation::Unfinished { steps, bytes } => {
+            TrialActivation::Unfinished { steps, bytes, fuel, step_fuel } => {
+                report.fuel = fuel;
+                report.step_fuel = step_fuel;
                 report.outcome = MigrationOutcome::Failed("module-dry-run-unfinished".to_owned());
-                let message = format!("it did not end in {steps} steps, which wrote {bytes} bytes");
-                report.message = Some(message);
+                report.message = Some(describe_unfinished(steps, bytes));
             }
             TrialActivation::Migrating => return Err(Error::Migrating),
         }
@@ -100,7 +101,8 @@ impl CompiledCandidate<'_> {
             }
             let bytes = copy.bytes_written();
             if self.deps.driver.now() >= deadline || bytes > MIGRATION_BYTES_MAX {
-                return Ok(TrialActivation::Unfinished { steps: activation.steps, bytes });
+                let Activation { steps, fuel, step_fuel, .. } = activation;
+                return Ok(TrialActivation::Unfinished { steps, bytes, fuel, step_fuel });
             }
             yield_now().await;
         }
@@ -157,6 +159,18 @@ impl CompiledCandidate<'_> {
     }
 }
 
+/// Names the limit at which a migration was stopped, after `steps` that wrote `bytes`.
+fn describe_unfinished(steps: u32, bytes: u64) -> String {
+    let limit = if bytes > MIGRATION_BYTES_MAX {
+        format!("{} MiB of writes", MIGRATION_BYTES_MAX >> 20)
+    } else {
+        format!("{} s", MIGRATION_TIME_MAX.as_secs())
+    };
+    format!(
+        "a dry run stops a migration after {limit}; this one had run {steps} steps, which wrote {bytes} bytes"
+    )
+}
+
 #[derive(Default)]
 struct DataSize {
     keys: u64,
@@ -167,5 +181,16 @@ impl DataSize {
     fn add(&mut self, key: &[u8], value: &Value) {
         self.keys += 1;
         self.bytes += (key.len() + value.len()) as u64;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unfinished_migration_names_the_limit_that_it_has_reached() {
+        assert!(describe_unfinished(266, 1000).contains("after 20 s;"));
+        assert!(describe_unfinished(9, 300 << 20).contains("after 256 MiB of writes;"));
     }
 }
