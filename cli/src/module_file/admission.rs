@@ -13,7 +13,7 @@ use std::path::Path;
 use quorate_core::module::{Manifest, ModuleHash, ModuleLimits, ModuleRejection};
 use quorate_core::records::NotActivated;
 use quorate_core::stored_modules::hash_of;
-use quorate_engine::{Config, Engine, MEMORY_BYTES_CEILING, inspect};
+use quorate_engine::{Config, Engine, MEMORY_BYTES_CEILING, memory_bytes_max};
 use quorate_sim::{Builder, Checks, Sim, StartError};
 use serde::Serialize;
 
@@ -59,7 +59,7 @@ pub(crate) fn limits_for(code: &[u8]) -> ModuleLimits {
     let mut limits = ModuleLimits::default();
     limits.module_bytes_max =
         (code.len() as u64).clamp(limits.module_bytes_max, MODULE_BYTES_CEILING);
-    if let Some(bytes) = inspect(code).ok().and_then(|module| module.memory_bytes_max) {
+    if let Some(bytes) = memory_bytes_max(code) {
         limits.memory_bytes_max = bytes.clamp(limits.memory_bytes_max, MEMORY_BYTES_CEILING);
     }
     limits

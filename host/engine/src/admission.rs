@@ -15,7 +15,7 @@ use wasmparser::{Chunk, Parser, Payload};
 
 use self::parsed_module::ParsedModule;
 use crate::imports::{SHOULD_YIELD, YIELDS_EXPORT};
-pub use inspection::{ModuleInspection, ModuleItem, inspect};
+pub use inspection::{ModuleInspection, ModuleItem, inspect, memory_bytes_max};
 
 /// Checks `code` without running or compiling it.
 ///

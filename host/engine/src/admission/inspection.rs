@@ -1,7 +1,9 @@
 //! Description of a module for its author, even if the module is not admitted.
 
 use quorate_core::module::ModuleRejection;
-use wasmparser::{ExternalKind, FuncType, TypeRef, ValType, Validator, WasmFeatures};
+use wasmparser::{
+    ExternalKind, FuncType, Parser, Payload, TypeRef, ValType, Validator, WasmFeatures,
+};
 
 use super::parsed_module::{PAGE_BYTES, ParsedModule};
 use super::{check_header, check_length, reject, rules};
@@ -73,9 +75,7 @@ pub fn inspect(code: &[u8]) -> Result<ModuleInspection, ModuleRejection> {
         functions: module.functions.len() - module.imported_functions,
         function_joins: module.function_joins.size,
         memory_bytes: memory.map_or(0, |memory| memory.initial.saturating_mul(PAGE_BYTES)),
-        memory_bytes_max: memory
-            .and_then(|memory| memory.maximum)
-            .map(|pages| pages.saturating_mul(PAGE_BYTES)),
+        memory_bytes_max: memory_bytes_max(code),
         shadow_stack_bytes: rules::shadow_stack_bytes(&module),
         data_bytes: module.data.iter().map(|segment| segment.length).sum(),
         // With several manifests, none of them is valid.
@@ -84,6 +84,17 @@ pub fn inspect(code: &[u8]) -> Result<ModuleInspection, ModuleRejection> {
             _ => None,
         },
     })
+}
+
+/// Returns the maximum size of a module's memory in bytes, if it has one. Unlike [`inspect`], reads no function.
+pub fn memory_bytes_max(code: &[u8]) -> Option<u64> {
+    let memories =
+        Parser::new(0).parse_all(code).map_while(Result::ok).find_map(|payload| match payload {
+            Payload::MemorySection(memories) => Some(memories),
+            _ => None,
+        })?;
+    let pages = memories.into_iter().next()?.ok()?.maximum?;
+    Some(pages.saturating_mul(PAGE_BYTES))
 }
 
 fn function_type(ty: Option<&FuncType>) -> String {
