@@ -371,11 +371,14 @@ async fn leader_that_hears_nobody_is_replaced() {
 async fn nodes_whose_flush_hangs_say_so_and_stay_ready() {
     let mut served = start().await;
     let term_before = term(&served.cluster);
-    for host in served.cluster.hosts.values() {
-        host.driver.hang("quorate-flush");
-    }
     assert_eq!(served.client.call(1, set("a", "1")).await, done());
-    sleep(LONG).await;
+    served.cluster.wait_until_equal().await;
+    // The log has the command, so only the next flush meets the slow disk.
+    sleep(Duration::from_millis(50)).await;
+    for sync in [10 * LONG, Duration::ZERO] {
+        served.cluster.hosts.values().for_each(|host| slow_down_disk(host, sync));
+        sleep(LONG / 4).await;
+    }
     for host in served.cluster.hosts.values() {
         wait_for_problem(host, "the flush to state.redb has not moved for 30 s").await;
         assert_eq!(host.group.stall_of_commands(), None);

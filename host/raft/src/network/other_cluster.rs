@@ -74,3 +74,16 @@ impl OtherCluster {
         self.last.lock()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_node_with_a_seat_expects_calls_without_data() {
+        let without_data = Sighting::CalledWithoutData { node: 1 };
+        assert!(OtherCluster::new(false).is_alarming(&without_data));
+        assert!(!OtherCluster::new(true).is_alarming(&without_data));
+        assert!(OtherCluster::new(true).is_alarming(&Sighting::Called { node: 1 }));
+    }
+}
