@@ -282,7 +282,13 @@ fn query_is_not_repeated_while_earlier_ones_are_answered() {
     let [ClientMessage::Query { correlation, .. }, _] = sent[..] else { panic!("{sent:?}") };
     let repeats_after = |test: &mut TestSession, time| {
         test.advance(time);
-        test.sent().contains(&sent[1])
+        let messages = test.sent();
+        for message in &messages {
+            if let ClientMessage::KeepAlive { timestamp } = *message {
+                test.receive(ServerMessage::KeepAliveResponse { timestamp });
+            }
+        }
+        messages.contains(&sent[1])
     };
     assert!(!repeats_after(&mut test, REQUEST_TIMEOUT / 2));
     let outcome = Outcome::Success { payload: Vec::new() };
