@@ -156,6 +156,54 @@ async fn removing_a_node_must_leave_a_majority() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_node_that_has_just_died_does_not_count_for_a_removal() {
+    let mut cluster = Cluster::start().await;
+    cluster.make_leader(1).await;
+    cluster.kill_node(3).await;
+    assert_eq!(cluster.remove(2).await, Err("majority-lost".to_owned()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_planned_removal_waits_if_a_remaining_voter_fails() {
+    for is_disk_hanging in [false, true] {
+        let mut cluster = Cluster::start().await;
+        cluster.make_leader(1).await;
+        let (mut client, _) = cluster.create_session().await;
+        if is_disk_hanging {
+            // Node 3 still answers heartbeats. It lacks an entry only once the removal is planned.
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            cluster.hosts[&3].driver.hang("quorate-log");
+            cluster.remove(2).await.unwrap();
+        } else {
+            cluster.remove(2).await.unwrap();
+            cluster.kill_node(3).await;
+        }
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        assert_eq!(client.call(1, set("a", "1")).await, done());
+        assert!(cluster.hosts[&1].group.consensus().status().voters.contains(2));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn nodes_count_as_answering_between_rare_heartbeats() {
+    let cluster = Cluster::start_with(|_, setup| {
+        let timing = &mut setup.settings.timing;
+        timing.heartbeat = Duration::from_secs(7);
+        timing.election_min = Duration::from_secs(15);
+        timing.election_max = Duration::from_secs(20);
+    })
+    .await;
+    let leader = cluster.leader().await;
+    let consensus = cluster.hosts[&leader].group.consensus();
+    for _ in 0..100 {
+        tokio::time::sleep(Duration::from_millis(300)).await;
+        let follower = cluster.follower(leader);
+        assert!(consensus.status().answering.contains(&follower));
+        assert!(consensus.voter_reports().contains_key(&follower));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_open_seat_closes_by_the_clocks_of_a_majority() {
     const DAY_US: i64 = 24 * 3600 * 1_000_000;
     // A seat is open for an hour. The leader's clock jumps a day ahead: at first alone, and in

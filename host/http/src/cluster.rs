@@ -5,7 +5,6 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
 
 use quorate_client::Transport;
 use quorate_client::curve::SecretKey;
@@ -25,9 +24,6 @@ use tokio::sync::watch;
 
 use crate::problem::NEW_REASON_US;
 use crate::schema::SchemaCache;
-
-/// A follower that has heard nothing from a leader for longer than this may have missed the activation of a module.
-const SILENCE_MAX: Duration = Duration::from_secs(1);
 
 /// Returns the CURVE key that all nodes share, which changes when an operator replaces it.
 pub type ClusterKey = Arc<dyn Fn() -> Option<SecretKey> + Send + Sync>;
@@ -87,7 +83,8 @@ impl Cluster {
         let Some((index, heard_at)) = self.apply_status.index_with_leaders_module() else {
             return false;
         };
-        if self.driver.now() >= heard_at + SILENCE_MAX {
+        // A follower that has not heard from its leader lately may have missed the activation of a module.
+        if self.driver.now() >= heard_at + self.consensus.timing().silence_max() {
             return false;
         }
         self.wait_until_applied(index).await;

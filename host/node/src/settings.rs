@@ -28,6 +28,8 @@ use crate::start::memory_budget;
 /// Size of the *reserve*, a file that only holds back disk space. When the disk is nearly full, the node deletes this
 /// file, so that a flush and the log still fit.
 const RESERVE_BYTES: u64 = 64 << 20;
+/// Another node may take the seat of a member that has been silent for this long.
+const SEAT_SILENCE: Duration = Duration::from_secs(30);
 
 /// The configuration of a node.
 #[derive(Debug, Clone)]
@@ -82,6 +84,8 @@ impl Settings {
         };
         let tuning = Tuning {
             consistency_check_interval: config.raft.consistency_check_interval,
+            // A node that only waits for its next heartbeat must not lose its seat.
+            seat_silence: SEAT_SILENCE.max(timing.election_max),
             ..Tuning::default()
         };
         Self {
@@ -150,7 +154,7 @@ impl Default for Tuning {
             apply_lag_max: 256,
             consistency_check_interval: Duration::ZERO,
             consistency_check_bytes: 64 << 20,
-            seat_silence: Duration::from_secs(30),
+            seat_silence: SEAT_SILENCE,
             log: log::Config::default(),
             state: state::Options::default(),
         }

@@ -16,4 +16,5 @@ pub(crate) mod maintenance;
 pub(crate) mod members;
 pub(crate) mod migration_steps;
 mod old_entries;
+pub(crate) mod roll_call;
 pub(crate) mod split_steps;

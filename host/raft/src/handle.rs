@@ -32,6 +32,7 @@ use tokio::sync::{oneshot, watch};
 
 use super::machine::StateMachineAdapter;
 use super::membership::{MembershipError, Voters};
+use super::timing::Timing;
 use super::types::{AppliedEntry, EntryBytes, Member, NodeId, TypeConfig, Vote};
 
 pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachineAdapter>;
@@ -41,6 +42,7 @@ pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachineAdapter>;
 pub struct Consensus {
     raft: Raft,
     driver: Driver,
+    timing: Timing,
     state: StateStore,
     leadership: watch::Receiver<Leadership>,
     failure: Arc<NodeFailure>,
@@ -200,8 +202,8 @@ pub struct PeerReport {
 #[derive(Debug, Clone, Default)]
 pub struct PeerReports(Arc<Mutex<BTreeMap<NodeId, (PeerReport, Instant)>>>);
 
-/// Older reports are ignored.
-const REPORT_AGE_MAX: Duration = Duration::from_secs(5);
+/// A report is ignored once it is this many times as old as [`Timing::silence_max`].
+const REPORT_SILENCES_MAX: u32 = 5;
 
 impl PeerReports {
     /// Stores a report that arrived at `at`.
@@ -211,12 +213,13 @@ impl PeerReports {
     }
 
     /// Returns the last report, with its `wall_us` advanced to `now`. Returns `None` if the report is too old.
-    fn recent(&self, node: NodeId, now: Instant) -> Option<PeerReport> {
+    fn recent(&self, node: NodeId, now: Instant, timing: &Timing) -> Option<PeerReport> {
         let reports = self.0.lock();
         let (report, at) = *reports.get(&node)?;
         let age = now.saturating_duration_since(at);
         let wall_us = report.wall_us + age.as_micros() as u64;
-        (age <= REPORT_AGE_MAX).then_some(PeerReport { wall_us, ..report })
+        (age <= timing.silence_max() * REPORT_SILENCES_MAX)
+            .then_some(PeerReport { wall_us, ..report })
     }
 }
 
@@ -248,6 +251,7 @@ impl Consensus {
     pub(crate) fn new(
         raft: Raft,
         driver: Driver,
+        timing: Timing,
         state: StateStore,
         failure: Arc<NodeFailure>,
         reports: PeerReports,
@@ -267,7 +271,17 @@ impl Consensus {
             }
         });
         let last_appends = LastAppends::default();
-        Self { raft, driver, state, leadership, failure, reports, last_appends, own_addresses }
+        Self {
+            raft,
+            driver,
+            timing,
+            state,
+            leadership,
+            failure,
+            reports,
+            last_appends,
+            own_addresses,
+        }
     }
 
     /// Appends an entry to the log. The order of the calls is the order in the log. The returned
@@ -366,6 +380,10 @@ impl Consensus {
         }
     }
 
+    pub fn timing(&self) -> &Timing {
+        &self.timing
+    }
+
     pub fn leadership(&self) -> Leadership {
         *self.leadership.borrow()
     }
@@ -459,7 +477,12 @@ impl Consensus {
         &self.last_appends
     }
 
-    /// On the leader: returns the members that answered less than `age_max` ago.
+    /// On the leader: sends heartbeats now, ahead of their interval.
+    pub async fn send_heartbeats(&self) -> Result<(), Stopped> {
+        self.raft.trigger().heartbeat().await.map_err(|_| Stopped)
+    }
+
+    /// On the leader: returns the members that have answered a call that was sent less than `age_max` ago.
     pub fn answering(&self, age_max: Duration) -> BTreeSet<NodeId> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -478,7 +501,7 @@ impl Consensus {
             if *node == own {
                 Some(own_us)
             } else {
-                self.reports.recent(*node, now).map(|report| report.wall_us)
+                self.reports.recent(*node, now, &self.timing).map(|report| report.wall_us)
             }
         };
         let knows_majority = voters.is_quorum(|node| clock(node).is_some());
@@ -492,7 +515,9 @@ impl Consensus {
         let now = self.driver.now();
         let (own, voters) = self.own_id_and_voters();
         let others = voters.all().into_iter().filter(|node| *node != own);
-        others.filter_map(|node| Some((node, self.reports.recent(node, now)?))).collect()
+        others
+            .filter_map(|node| Some((node, self.reports.recent(node, now, &self.timing)?)))
+            .collect()
     }
 
     /// Returns true if the voters with room on their disks are not a quorum. This node, and any voter without a recent
@@ -578,7 +603,7 @@ impl Consensus {
     }
 
     pub fn status(&self) -> Status {
-        let answering = self.answering(ANSWER_AGE_MAX);
+        let answering = self.answering(self.timing.silence_max());
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         Status {
@@ -634,9 +659,6 @@ impl Consensus {
     }
 }
 
-/// `Status::answering` leaves out a member that has not answered for this long. This is a few heartbeats.
-const ANSWER_AGE_MAX: Duration = Duration::from_secs(1);
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RaftRole {
     Leader,
@@ -660,7 +682,7 @@ pub struct Status {
     /// This node leads, and has committed an entry in its term.
     pub has_committed: bool,
     pub voters: Voters,
-    /// On the leader: the members that answered recently.
+    /// On the leader: the members that answered within [`Timing::silence_max`]. One of them may have died since.
     pub answering: BTreeSet<NodeId>,
     /// On the leader: the last entry that each member is known to have.
     pub replicated: BTreeMap<NodeId, Option<u64>>,

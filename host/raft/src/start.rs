@@ -96,6 +96,7 @@ async fn start_parts(
     let consensus = Consensus::new(
         raft,
         driver,
+        *options.timing,
         state,
         failure,
         peers.reports.clone(),

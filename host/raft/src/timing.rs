@@ -23,6 +23,12 @@ impl Timing {
         self.election_max / 2
     }
 
+    /// Returns the time after which a member counts as silent. It covers more than two heartbeats, and is at least a
+    /// second, so that a busy machine does not look silent.
+    pub fn silence_max(&self) -> Duration {
+        self.election_min.max(Duration::from_secs(1))
+    }
+
     /// Returns the time for which a leader waits for the answer to a heartbeat. If a heartbeat is lost, the leader
     /// sends the next one only after this wait. That one must still arrive within the lease, so the wait is half a
     /// lease, but at least one heartbeat interval.

@@ -25,6 +25,7 @@ use super::state::Admin;
 use crate::tasks::formation::Obstacle;
 use crate::tasks::leadership::wait_for_successors;
 use crate::tasks::members::{Members, NOBODY, seats};
+use crate::tasks::roll_call::roll_call;
 
 /// Maximum number of nodes in a plan.
 const NODES_MAX: usize = 64;
@@ -171,27 +172,35 @@ impl Members {
             .hint("a node that has lost its data takes its seat again by itself"))
     }
 
-    /// Removes a node from the plan. Refuses if too few of the other voters answer.
+    /// Removes a node from the plan. Refuses if too few of the other voters are present at a roll call.
     pub async fn remove(&self, node: NodeId) -> Result<(), HttpError> {
-        self.change_plan(|plan| {
+        let remove_from = |plan: &mut MembershipPlan, present: &BTreeSet<NodeId>| {
             if plan.members.remove(&node).is_none() {
                 return Err(unknown_node(node));
             }
-            self.check_majority_without(node, plan)
-        })
-        .await?;
+            self.check_majority_without(node, plan, present)
+        };
+        let plan = self.plan().await?;
+        // Refuse at once if it would not help that everybody is present.
+        remove_from(&mut plan.clone(), &plan.members.keys().copied().collect())?;
+        let allows = |present: &BTreeSet<NodeId>| remove_from(&mut plan.clone(), present).is_ok();
+        let present = roll_call(&self.node, allows).await;
+        self.change_plan(|plan| remove_from(plan, &present)).await?;
         Ok(())
     }
 
-    /// Fails if `node` is a voter, and no majority of the voters that remain in `plan` answers.
-    fn check_majority_without(&self, node: NodeId, plan: &MembershipPlan) -> Result<(), HttpError> {
+    /// Fails if `node` is a voter, and no majority of the voters that remain in `plan` is `present`.
+    fn check_majority_without(
+        &self,
+        node: NodeId,
+        plan: &MembershipPlan,
+        present: &BTreeSet<NodeId>,
+    ) -> Result<(), HttpError> {
         let membership = self.node.consensus.membership();
-        let leader_view = self.seen(plan, &membership);
         // During a joint consensus there are two sets of voters. Use the one that will stay.
         let mut remaining_voters = membership.voters.newest();
         remaining_voters.retain(|voter| plan.members.contains_key(voter));
-        let silent: Vec<NodeId> =
-            remaining_voters.difference(&leader_view.answering).copied().collect();
+        let silent: Vec<NodeId> = remaining_voters.difference(present).copied().collect();
         let answering = remaining_voters.len() - silent.len();
         let keeps_majority = answering > remaining_voters.len() / 2;
         if membership.voters.contains(node) && !keeps_majority {
@@ -230,9 +239,6 @@ impl Members {
         if !status.voters.newest().contains(&node) {
             return refuse("has no vote, so it cannot lead");
         }
-        if !status.answering.contains(&node) {
-            return refuse("does not answer");
-        }
         if consensus.voter_reports().get(&node).is_some_and(|report| report.is_drained) {
             return refuse(
                 "is drained, or has stalled: `quorate cluster status` says how to end that",
@@ -243,6 +249,9 @@ impl Members {
         // A node that is only a little behind gets a moment to catch up.
         let has_caught_up =
             !is_far_behind && !wait_for_successors(&self.node, &successor).await.is_empty();
+        if !consensus.status().answering.contains(&node) {
+            return refuse("does not answer");
+        }
         if !has_caught_up {
             return refuse("lacks too many log entries: try again when it has copied them");
         }

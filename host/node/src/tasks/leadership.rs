@@ -7,11 +7,9 @@ use std::time::Duration;
 
 use quorate_raft::types::NodeId;
 
+use super::roll_call::roll_call;
 use crate::context::NodeContext;
 use crate::health;
-
-/// Time in which a successor must copy the committed entries, in heartbeat intervals.
-const COPY_HEARTBEATS_MAX: u32 = 10;
 
 /// Transfers leadership to a fit node, if this one has too little disk space or is drained.
 pub(super) async fn lead_only_if_fit(node: &NodeContext, is_drained: bool) {
@@ -40,25 +38,16 @@ pub(super) async fn lead_only_if_fit(node: &NodeContext, is_drained: bool) {
     }
 }
 
-/// Waits until some of the `peers` have all entries that are committed now, and returns these peers.
-/// Returns an empty set after [`COPY_HEARTBEATS_MAX`] heartbeat intervals.
+/// Waits until some of the `peers` are present at a [`roll_call`], and returns these peers. Returns an empty set if
+/// none is.
 ///
-/// A node that lacks a committed entry cannot win an election. A transfer to such a node would only hold up all
-/// commands until it expires.
+/// A transfer to any other node would only hold up all commands until it expires.
 pub(crate) async fn wait_for_successors(
     node: &NodeContext,
     peers: &BTreeSet<NodeId>,
 ) -> BTreeSet<NodeId> {
-    let committed = node.consensus.status().committed_index;
-    for _ in 0..COPY_HEARTBEATS_MAX {
-        let mut replicated = node.consensus.status().replicated;
-        replicated.retain(|peer, matched| peers.contains(peer) && *matched >= committed);
-        if !replicated.is_empty() {
-            return replicated.into_keys().collect();
-        }
-        node.driver.sleep(node.settings.timing.heartbeat).await;
-    }
-    BTreeSet::new()
+    let present = roll_call(node, |present| !present.is_disjoint(peers)).await;
+    present.intersection(peers).copied().collect()
 }
 
 /// Returns the usual time for a [`transfer`].

@@ -9,11 +9,11 @@
 //! # Invariants
 //!
 //! - An id is never used again, not even for the same host with another data directory.
-//! - The leader changes the voters only if the voters that answer are a majority before and after the change.
+//! - The leader changes the voters only if those present at a roll call are a majority before and after the change.
 //! - A removed node keeps its vote until the membership without it is committed.
 //! - The random id of a data directory lives only in its log. So a node that has lost its log is another node.
 //! - A node gets a vote only if it has the data, and supports the levels of the cluster.
-//! - A seat gets its next id only after its node has been silent for 30 s (`host/node/src/tasks/members/seats.rs`).
+//! - A seat gets its next id only after its node has been silent for at least 30 s (`host/node/src/tasks/members/seats.rs`).
 //! - Only files without a cluster, a vote or an entry are ever removed automatically.
 
 mod next_step;
@@ -33,7 +33,7 @@ pub(crate) use quorate_core::seat::NOBODY;
 use quorate_core::seat::RESERVATION_TIME;
 use quorate_core::state::Fault;
 use quorate_core::{levels, query};
-use quorate_raft::membership::{Membership, MembershipChange, MembershipError};
+use quorate_raft::membership::{Membership, MembershipChange, MembershipError, Voters};
 use quorate_raft::network::acknowledged::Acknowledged;
 use quorate_raft::network::announced::AnnouncedAddresses;
 use quorate_raft::types::{Member, NodeId};
@@ -42,6 +42,7 @@ use tokio::sync::watch;
 
 use super::leadership;
 use super::level_upgrade::{LevelError, check_supported};
+use super::roll_call::roll_call;
 use crate::context::NodeContext;
 use next_step::{Seen, Step, next_step};
 
@@ -55,6 +56,8 @@ pub(crate) enum MembersError {
     Changing,
     #[error("no other node became the leader in time")]
     NoSuccessor,
+    #[error("too few voters answer, and have all committed entries")]
+    VotersAbsent,
     #[error("cluster.name is {name:?} on the leader")]
     OtherClusterName { name: String },
     #[error("the seat is not open. `quorate cluster seat open {seat}` admits this node")]
@@ -157,6 +160,12 @@ impl Members {
             new_voters
                 .retain(|node, _| voters.contains(node) && !membership.voters.contains(*node));
             check_supported(&self.node, &self.announced, &new_voters).await?;
+            let old_and_new = Voters::new(vec![membership.voters.newest(), voters.clone()]);
+            let are_majority =
+                |present: &BTreeSet<NodeId>| old_and_new.is_quorum(|node| present.contains(node));
+            if !are_majority(&roll_call(&self.node, are_majority).await) {
+                return Err(MembersError::VotersAbsent);
+            }
         }
         Ok(self.node.consensus.change_membership(membership, change).await?)
     }

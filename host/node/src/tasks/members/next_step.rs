@@ -24,7 +24,7 @@ pub(crate) struct Seen<'a> {
     pub(crate) plan: &'a MembershipPlan,
     pub(crate) voters: &'a Voters,
     pub(crate) members: &'a BTreeMap<NodeId, Member>,
-    /// Members that answered in the last second, and the leader.
+    /// Members that answered lately, and the leader.
     pub(crate) answering: BTreeSet<NodeId>,
     /// Members that have not answered for so long that a new node may replace them without an operator (`seats.rs`).
     pub(crate) silent: BTreeSet<NodeId>,
