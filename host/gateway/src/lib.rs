@@ -31,6 +31,7 @@ use crate::monitor::CallMonitor;
 
 pub mod acting_for;
 mod admin_requests;
+mod after_failure;
 pub mod answer_budget;
 mod background_pace;
 mod batcher;
@@ -263,22 +264,32 @@ impl Gateway {
         (gateway, handle, AdminRequests { stopped, requests })
     }
 
-    /// Serves clients until [`GatewayHandle::stop`], or until the client socket or consensus ends.
+    /// Serves clients until [`GatewayHandle::stop`], or until the client socket ends. Once consensus has ended, it
+    /// only [names the members](after_failure).
     ///
     /// The future is boxed, so that it is compiled once, and not in each crate that awaits it.
     pub fn run(
         self,
-        events: mpsc::Receiver<ClientSocketEvent>,
-        admin_requests: AdminRequests,
-    ) -> BoxFuture<'static, ()> {
-        Box::pin(self.serve_clients(events, admin_requests))
-    }
-
-    async fn serve_clients(
-        mut self,
         mut events: mpsc::Receiver<ClientSocketEvent>,
         admin_requests: AdminRequests,
-    ) {
+    ) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let mut stopped = admin_requests.stopped.clone();
+            let clients = self.serve_clients(&mut events, admin_requests).await;
+            tokio::select! {
+                biased;
+                _ = stopped.wait_for(|stopped| *stopped) => {}
+                () = after_failure::name_members(clients, events) => {}
+            }
+        })
+    }
+
+    /// Returns the connections that are left when consensus has ended, or the gateway is stopped.
+    async fn serve_clients(
+        mut self,
+        events: &mut mpsc::Receiver<ClientSocketEvent>,
+        admin_requests: AdminRequests,
+    ) -> Clients {
         let AdminRequests { mut stopped, mut requests } = admin_requests;
         let mut leadership = self.deps.consensus.watch_leadership();
         let mut consistency = self.deps.apply_status.consistency_checks().status();
@@ -304,7 +315,7 @@ impl Gateway {
                 Some(round) = self.reads.next() => {
                     // A ReadIndex has ended. Only a confirmed leader may expire sessions, so `reads_completed` may now
                     // expire the overdue ones. Before that, handle the keep-alives that have arrived.
-                    self.handle_events(&mut events);
+                    self.handle_events(events);
                     // If this process was paused, its clients could not be heard. Run the overdue tick now, which
                     // postpones their deadlines by the length of the pause.
                     if self.deps.driver.now() >= self.next_tick {
@@ -319,7 +330,7 @@ impl Gateway {
                 event = events.recv() => {
                     let Some(event) = event else { break };
                     self.handle_event(event);
-                    self.handle_events(&mut events);
+                    self.handle_events(events);
                 }
                 // A reader has room again. Its calls start below.
                 () = self.deps.answer_budget.released() => self.send_waiting_requests(),
@@ -331,7 +342,7 @@ impl Gateway {
             // Check the time after every event: a busy node may never reach the last branch.
             if self.deps.driver.now() >= self.next_tick {
                 // Take the keep-alives that have arrived, before the tick looks for overdue sessions.
-                self.handle_events(&mut events);
+                self.handle_events(events);
                 self.tick();
             }
             self.look_for_timers();
@@ -342,6 +353,7 @@ impl Gateway {
         }
         self.is_serving.send_replace(false);
         self.clients.redirect_all(self.clients.other_leader());
+        self.clients
     }
 
     fn queries_completed(&mut self, batch: CompletedBatch) {

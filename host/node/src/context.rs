@@ -14,6 +14,7 @@ use quorate_runtime::drive::Driver;
 use quorate_runtime::metrics::Metrics;
 use quorate_storage::disk::Disk;
 use quorate_storage::log::LogStore;
+use quorate_storage::lost_file::LostFile;
 use quorate_storage::reserve::Reserve;
 use quorate_storage::skips::Skips;
 use quorate_storage::state::StateStore;
@@ -62,6 +63,13 @@ impl NodeContext {
     /// Returns the id of this node.
     pub(crate) fn id(&self) -> NodeId {
         self.local_node.name().node
+    }
+
+    /// Returns the lost file because of which this process may have the only copy of the data. The data of a node that
+    /// must not start again, such as a removed one, does not count.
+    pub(crate) fn lost_file(&self) -> Option<LostFile> {
+        let must_not_start = self.failure.get().is_some_and(|fault| fault.needs_operator);
+        self.disk.open_databases().lost().filter(|_| !must_not_start)
     }
 
     /// Returns true if this node has formed or joined a cluster.

@@ -25,6 +25,7 @@ use quorate_admin_api::Health;
 use quorate_core::query;
 use quorate_raft::types::NodeId;
 use quorate_runtime::drive::Instant;
+use quorate_storage::lost_file::LostFile;
 use tokio::sync::watch;
 
 use crate::context::NodeContext;
@@ -65,6 +66,8 @@ pub(crate) struct Verdict {
 /// The reason why a node is unhealthy. If several apply, the verdict has the first one.
 #[derive(Debug)]
 pub(crate) enum Problem {
+    /// The node has failed, but keeps running, so that an operator can save its data.
+    FileLost(LostFile),
     /// The node has had a fatal error, and is stopping.
     Failed,
     NoCluster {
@@ -117,6 +120,9 @@ pub(crate) fn verdict(node: &NodeContext) -> Verdict {
     }
 
     let cannot_serve = |problem| Verdict { leader: None, problem: Some(problem), voters: count };
+    if let Some(lost) = node.lost_file() {
+        return cannot_serve(Problem::FileLost(lost));
+    }
     if node.failure.get().is_some() {
         return cannot_serve(Problem::Failed);
     }
@@ -211,6 +217,7 @@ impl From<Verdict> for Health {
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::FileLost(lost) => lost.fmt(f),
             Self::Failed => f.write_str("the node has failed"),
             Self::NoCluster { obstacle: None } => {
                 f.write_str("the node is not part of a cluster yet")

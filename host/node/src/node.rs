@@ -238,9 +238,14 @@ impl Node {
     /// Waits until the node has failed, and has tried to transfer leadership. Then call
     /// [`Node::shutdown`]. This process must not start another node with the same data directory.
     /// Cancel-safe.
+    ///
+    /// A node whose files are lost waits until they are back, because its exit would destroy the data.
     pub fn failed(&self) -> BoxFuture<'_, Fault> {
         Box::pin(async {
             let fault = self.group.failure().ready_to_exit().await;
+            if self.group.node.lost_file().is_some() {
+                self.group.node.disk.open_databases().wait_until_in_place().await;
+            }
             // If the node has failed because its data differs, wait until monitoring has seen that.
             self.admin_state.show_mismatch_to_monitoring().await;
             fault

@@ -203,6 +203,7 @@ impl RaftGroup {
             // A follower whose clients wait asks the leader to *hurry*: to send entries at once, instead of in batches.
             driver.task(hurry::ask_while_clients_wait(node.clone())),
             driver.task(maintenance.run()),
+            driver.task(disk_watch::watch_files(node.clone())),
             driver.task(disk_watch::watch_free_space(node.clone())),
             driver.task(disk_watch::scrub(node.clone())),
         ];

@@ -5,6 +5,8 @@ use std::io;
 
 use redb::StorageBackend;
 
+use crate::lost_file::OpenDatabases;
+
 /// A directory of files, without subdirectories. A node uses `FileDisk`, and tests use
 /// `MemoryDisk`.
 ///
@@ -15,6 +17,16 @@ pub trait Disk: fmt::Debug + Send + Sync {
     /// # Errors
     /// `WouldBlock` if another process has the file open, or any I/O error.
     fn open_database(&self, name: &str) -> io::Result<Box<dyn StorageBackend>>;
+
+    /// Returns the record of the opened databases. It stays empty for a disk that no other program can change.
+    fn open_databases(&self) -> OpenDatabases {
+        OpenDatabases::default()
+    }
+
+    /// Creates the directory again, if another program has removed it.
+    fn ensure_directory(&self) -> io::Result<()> {
+        Ok(())
+    }
 
     /// Creates an empty file for writing. Replaces an existing file.
     fn create(&self, name: &str) -> io::Result<Box<dyn DiskFile>>;

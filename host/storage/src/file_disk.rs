@@ -14,6 +14,7 @@ use redb::backends::FileBackend;
 use rustix::io::Errno;
 
 use super::disk::{Disk, DiskFile};
+use super::lost_file::OpenDatabases;
 
 /// A process that uses the directory locks this file.
 pub const LOCK_FILE: &str = "lock";
@@ -27,6 +28,7 @@ pub struct FileDisk {
 #[derive(Debug)]
 struct FileDiskInner {
     path: PathBuf,
+    databases: OpenDatabases,
     /// Closing the file releases the lock.
     _lock: File,
 }
@@ -43,7 +45,8 @@ impl FileDisk {
             let text = format!("data directory {}: {error}", path.display());
             io::Error::new(error.kind(), text)
         })?;
-        let inner = Arc::new(FileDiskInner { path, _lock: lock });
+        let inner =
+            Arc::new(FileDiskInner { path, databases: OpenDatabases::default(), _lock: lock });
         Ok(Self { inner })
     }
 
@@ -70,7 +73,7 @@ fn named<T>(name: &str, result: io::Result<T>) -> io::Result<T> {
     result.map_err(|error| io::Error::new(error.kind(), format!("{name}: {error}")))
 }
 
-fn lock_directory(path: &Path) -> io::Result<File> {
+fn ensure_directory(path: &Path) -> io::Result<()> {
     if !path.is_dir() {
         // Only the user of the node may read the data.
         DirBuilder::new().recursive(true).mode(0o700).create(path)?;
@@ -78,6 +81,11 @@ fn lock_directory(path: &Path) -> io::Result<File> {
         let parent = path.parent().filter(|parent| *parent != Path::new(""));
         File::open(parent.unwrap_or_else(|| Path::new(".")))?.sync_all()?;
     }
+    Ok(())
+}
+
+fn lock_directory(path: &Path) -> io::Result<File> {
+    ensure_directory(path)?;
     let mut options = OpenOptions::new();
     options.read(true).write(true).create(true).truncate(false);
     let lock = options.open(path.join(LOCK_FILE))?;
@@ -96,11 +104,20 @@ impl Disk for FileDisk {
         let is_new = !path.try_exists()?;
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(false);
-        let file = named(name, options.open(path))?;
+        let file = named(name, options.open(&path))?;
+        named(name, self.inner.databases.add(&path))?;
         if is_new {
             self.sync_directory()?;
         }
         Ok(Box::new(FileBackend::new(file)))
+    }
+
+    fn open_databases(&self) -> OpenDatabases {
+        self.inner.databases.clone()
+    }
+
+    fn ensure_directory(&self) -> io::Result<()> {
+        ensure_directory(&self.inner.path)
     }
 
     fn create(&self, name: &str) -> io::Result<Box<dyn DiskFile>> {
@@ -143,12 +160,14 @@ impl Disk for FileDisk {
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        named(to, fs::rename(self.file(from)?, self.file(to)?))?;
+        named(to, self.inner.databases.rename(&self.file(from)?, &self.file(to)?))?;
         self.sync_directory()
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        match fs::remove_file(self.file(name)?) {
+        let path = self.file(name)?;
+        self.inner.databases.forget(&path);
+        match fs::remove_file(path) {
             Ok(()) => self.sync_directory(),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             Err(error) => named(name, Err(error)),

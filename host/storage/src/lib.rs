@@ -10,6 +10,7 @@ use futures::future::BoxFuture;
 pub mod disk;
 pub mod file_disk;
 pub mod log;
+pub mod lost_file;
 pub mod marker_file;
 pub mod memory_disk;
 mod redb_file;

@@ -217,8 +217,9 @@ impl LogStore {
             stats: LogStats::default(),
             config,
         });
-        let writer = writer::start(driver, shared.clone(), end_marker, observer)
-            .map_err(|source| Error::Thread { source })?;
+        let writer =
+            writer::start(driver, shared.clone(), end_marker, disk.open_databases(), observer)
+                .map_err(|source| Error::Thread { source })?;
         let handle = LogHandle { shared, driver: driver.clone(), writer: Mutex::new(Some(writer)) };
         Ok(Self { handle: Arc::new(handle) })
     }

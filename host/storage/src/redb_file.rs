@@ -9,6 +9,7 @@ use std::io;
 use std::ops::{Bound, Deref, DerefMut};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use parking_lot::Mutex;
 use redb::{BackendError, CompactionMode, DatabaseError, StorageBackend};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
@@ -36,7 +37,7 @@ pub(super) fn open(
         })
         .set_cache_size(cache_bytes)
         .set_check_integrity_on_open(check_integrity)
-        .create_with_backend(BoxedBackend(backend))?;
+        .create_with_backend(OwnFile { backend, header: Mutex::default() })?;
     Ok(Guarded(Some(database)))
 }
 
@@ -136,37 +137,57 @@ impl<T> fmt::Debug for Guarded<T> {
     }
 }
 
-/// Lets a `Box<dyn StorageBackend>` be passed to redb, which takes a concrete type.
+/// A file that only this process may write. Each commit of redb rewrites the header at offset 0. If that header has
+/// changed since the last commit, for example because `cp` has put an old copy back, the commit fails.
 #[derive(Debug)]
-struct BoxedBackend(Box<dyn StorageBackend>);
+struct OwnFile {
+    backend: Box<dyn StorageBackend>,
+    /// The bytes that this process has last written at offset 0.
+    header: Mutex<Vec<u8>>,
+}
 
-impl StorageBackend for BoxedBackend {
+impl OwnFile {
+    fn write_header(&self, bytes: &[u8]) -> Result<(), BackendError> {
+        let mut header = self.header.lock();
+        let mut found = vec![0; header.len()];
+        self.backend.read(0, &mut found)?;
+        if found != *header {
+            let text = "the disk or another program has overwritten the open file";
+            return Err(io::Error::new(io::ErrorKind::InvalidData, text).into());
+        }
+        self.backend.write(0, bytes)?;
+        bytes.clone_into(&mut header);
+        Ok(())
+    }
+}
+
+impl StorageBackend for OwnFile {
     fn len(&self) -> Result<u64, BackendError> {
-        self.0.len()
+        self.backend.len()
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
-        self.0.read(offset, out)
+        self.backend.read(offset, out)
     }
 
     fn set_len(&self, length: u64) -> Result<(), BackendError> {
-        self.0.set_len(length)
+        self.backend.set_len(length)
     }
 
     fn sync_data(&self) -> Result<(), BackendError> {
-        self.0.sync_data()
+        self.backend.sync_data()
     }
 
     fn write(&self, offset: u64, bytes: &[u8]) -> Result<(), BackendError> {
-        self.0.write(offset, bytes)
+        if offset == 0 { self.write_header(bytes) } else { self.backend.write(offset, bytes) }
     }
 
     fn close(&self) -> Result<(), BackendError> {
-        self.0.close()
+        self.backend.close()
     }
 
     fn try_lock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<bool, BackendError> {
-        self.0.try_lock_range(start, end)
+        self.backend.try_lock_range(start, end)
     }
 
     fn try_lock_shared_range(
@@ -174,22 +195,22 @@ impl StorageBackend for BoxedBackend {
         start: Bound<u64>,
         end: Bound<u64>,
     ) -> Result<bool, BackendError> {
-        self.0.try_lock_shared_range(start, end)
+        self.backend.try_lock_shared_range(start, end)
     }
 
     fn lock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<(), BackendError> {
-        self.0.lock_range(start, end)
+        self.backend.lock_range(start, end)
     }
 
     fn lock_shared_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<(), BackendError> {
-        self.0.lock_shared_range(start, end)
+        self.backend.lock_shared_range(start, end)
     }
 
     fn unlock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<(), BackendError> {
-        self.0.unlock_range(start, end)
+        self.backend.unlock_range(start, end)
     }
 
     fn query_lock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<bool, BackendError> {
-        self.0.query_lock_range(start, end)
+        self.backend.query_lock_range(start, end)
     }
 }

@@ -3,7 +3,7 @@
 //! Exported snapshots are separate from those that nodes send each other. Operators and backups
 //! download them: `begin` starts one, `show` tells when it is written, `chunk` reads it, and `end` deletes it.
 //!
-//! The last three call `admin.group()` only for its error: a node that is starting or has failed serves no snapshot.
+//! A node that is starting or has failed serves no snapshot, unless it has failed because its files are lost.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +23,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::error::{HttpError, Reply};
 use super::request::{Freshness, Params};
-use super::state::Admin;
+use super::state::{Admin, AdminState};
+use crate::raft_group::RaftGroup;
 
 /// Maximum number of exported snapshots at a time. Each is a file as large as the state. A further request gets the
 /// error `busy`.
@@ -37,12 +38,26 @@ pub(super) async fn begin(
     admin: Admin,
     Params(Freshness { stale }): Params<Freshness>,
 ) -> Reply<SnapshotInfo> {
-    let group = admin.current_group(stale).await?;
+    let group = match with_lost_file(&admin) {
+        Some(group) if stale => {
+            // The snapshot is written to the data directory, which may be gone too.
+            let disk = Arc::clone(&group.node.disk);
+            let ensured = admin.driver.blocking(move || disk.ensure_directory()).await;
+            ensured.map_err(|error| Fault::new(format!("create the data directory: {error}")))?;
+            group
+        }
+        Some(_) => {
+            let message = "the data may be old: the node has lost its files";
+            return Err(HttpError::unavailable(ErrorCode::NoLeader, message)
+                .hint("accept old data with `?stale=true`"));
+        }
+        None => admin.current_group(stale).await?,
+    };
     Ok(Json(admin.snapshots.begin(group.state()).await?))
 }
 
 pub(super) async fn show(admin: Admin, Path(id): Path<String>) -> Reply<SnapshotInfo> {
-    admin.group()?;
+    check_serves_snapshots(&admin)?;
     Ok(Json(admin.snapshots.show(&id)?))
 }
 
@@ -52,7 +67,7 @@ pub(super) async fn chunk(
 ) -> Result<impl IntoResponse, HttpError> {
     let number = number.parse();
     let number = number.map_err(|_| HttpError::invalid("the chunk is not a number"))?;
-    admin.group()?;
+    check_serves_snapshots(&admin)?;
     let chunk = admin.snapshots.chunk(&id, number).await?;
     // The download counts as complete with its last chunk.
     if admin.snapshots.show(&id)?.chunks == Some(number + 1) {
@@ -62,9 +77,21 @@ pub(super) async fn chunk(
 }
 
 pub(super) async fn end(admin: Admin, Path(id): Path<String>) -> Result<StatusCode, HttpError> {
-    admin.group()?;
+    check_serves_snapshots(&admin)?;
     admin.snapshots.end(&id)?;
     Ok(StatusCode::NO_CONTENT)
+}
+
+/// Returns the node if it keeps running only so that its data can be saved.
+fn with_lost_file(admin: &AdminState) -> Option<&RaftGroup> {
+    admin.started().filter(|group| group.node.lost_file().is_some())
+}
+
+fn check_serves_snapshots(admin: &AdminState) -> Result<(), HttpError> {
+    if with_lost_file(admin).is_none() {
+        admin.group()?;
+    }
+    Ok(())
 }
 
 /// The snapshots that operators read from this node. Cheap to clone.

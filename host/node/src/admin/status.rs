@@ -141,7 +141,8 @@ fn add_started_node(status: &mut Status, group: &RaftGroup) {
     status.committed_index = raft.committed_index.unwrap_or(0);
     status.applied_index = raft.applied_index.unwrap_or(0);
     status.members = members(group.consensus().members_for_clients(), &raft.voters);
-    status.disk = group.reserve().problem().map(str::to_owned);
+    let lost_file = group.node.lost_file().map(|lost| lost.to_string());
+    status.disk = lost_file.or_else(|| group.reserve().problem().map(str::to_owned));
     status.load =
         group.monitor().high_load().filter(|load| !load.is_busy()).map(|load| load.to_string());
     status.failures = group.monitor().unseen_failures();

@@ -14,6 +14,7 @@ use super::end_marker::EndMarker;
 use super::error::{Error, IntoIo};
 use super::file::{self, Database, LogWrite};
 use super::in_memory_log::{QueuedWrite, WriteBatch};
+use crate::lost_file::{LostFile, OpenDatabases};
 
 const STACK_BYTES: usize = 2 << 20;
 
@@ -59,11 +60,12 @@ pub(super) fn start(
     driver: &Driver,
     shared: Arc<LogShared>,
     end_marker: EndMarker,
+    files: OpenDatabases,
     observer: Option<Arc<dyn CommitObserver>>,
 ) -> io::Result<TaskHandle> {
     let database = shared.database().clone();
     let guard = FailOnExit { shared };
-    let writer = LogWriter { driver: driver.clone(), guard, database, end_marker, observer };
+    let writer = LogWriter { driver: driver.clone(), guard, database, end_marker, files, observer };
     driver.thread("quorate-log", STACK_BYTES, writer.run())
 }
 
@@ -74,6 +76,7 @@ struct LogWriter {
     /// The file `raft.end`, which records where the acknowledged log ends. After a crash, redb silently drops a damaged
     /// last commit. The next start notices that loss, because the log then ends before this marker.
     end_marker: EndMarker,
+    files: OpenDatabases,
     observer: Option<Arc<dyn CommitObserver>>,
     guard: FailOnExit,
 }
@@ -112,7 +115,7 @@ impl LogWriter {
                     let committed = self.commit(database, &batch);
                     shared.record_write(began_at, self.driver.now());
                     match committed {
-                        Ok(()) => shared.complete(batch),
+                        Ok(()) => shared.complete(batch, &self.files.check()),
                         Err(error) => return shared.fail(batch.writes, error),
                     }
                 }
@@ -157,7 +160,10 @@ fn entry_count(queued: &QueuedWrite) -> u64 {
 
 impl LogShared {
     /// Publishes that a batch is durable, and calls the callbacks of its writes.
-    fn complete(&self, batch: WriteBatch) {
+    ///
+    /// If a file is lost, the callbacks get an error, so that nothing is acknowledged. The log itself goes on, because
+    /// the flush that lets an operator save the data waits for it.
+    fn complete(&self, batch: WriteBatch, in_place: &Result<(), LostFile>) {
         // Each write has a sequence number. `durable` is the number of the last write that is on disk.
         let earlier = self.progress.borrow().durable;
         assert!(
@@ -170,7 +176,7 @@ impl LogShared {
             self.progress.send_modify(|progress| progress.durable = durable);
         }
         for done in batch.writes.into_iter().filter_map(|queued| queued.done) {
-            done(Ok(()));
+            done(in_place.clone().map_err(io::Error::other));
         }
     }
 

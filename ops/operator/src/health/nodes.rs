@@ -104,11 +104,14 @@ fn node_problems(status: &Status) -> Vec<String> {
     if status.module.is_none() {
         problems.push(format!("node {id} has no active module"));
     }
-    // Each of these fields is a sentence: another cluster has used one of our addresses, the disk is nearly full, the
-    // identity files cannot be loaded, or the keys of the users' login provider are missing.
+    // Each of these fields is a sentence: another cluster has used one of our addresses, the disk is nearly full or
+    // has lost a file, the identity files cannot be loaded, or the keys of the users' login provider are missing.
     let warnings = [&status.other_cluster, &status.disk, &status.identity, &status.users];
     for warning in warnings.into_iter().flatten() {
-        problems.push(format!("node {id}: {warning}"));
+        let problem = format!("node {id}: {warning}");
+        if !problems.contains(&problem) {
+            problems.push(problem);
+        }
     }
     problems
 }
