@@ -15,6 +15,7 @@ use self::form::FormArgs;
 use self::lead::LeadArgs;
 use self::remove::RemoveArgs;
 use self::seat::SeatCommand;
+use self::status::StatusArgs;
 use crate::error::Result;
 use crate::online::online;
 use crate::options::GlobalArgs;
@@ -23,7 +24,7 @@ use crate::options::GlobalArgs;
 pub(crate) enum ClusterCommand {
     /// Show the role, indexes and module of every node
     #[command(after_help = status::HELP)]
-    Status,
+    Status(StatusArgs),
     /// Form a new cluster from nodes that wait for this command
     #[command(after_help = form::HELP)]
     Form(FormArgs),
@@ -46,7 +47,7 @@ pub(crate) enum ClusterCommand {
 
 pub(crate) fn run(command: &ClusterCommand, options: &GlobalArgs) -> Result {
     match command {
-        ClusterCommand::Status => online(status::run(options), options),
+        ClusterCommand::Status(args) => online(status::run(args, options), options),
         ClusterCommand::Form(args) => online(form::run(args, options), options),
         ClusterCommand::Seat(command) => online(seat::run(command, options), options),
         ClusterCommand::Remove(args) => online(remove::run(args, options), options),

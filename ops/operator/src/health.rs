@@ -27,7 +27,9 @@ use self::report::find_leader;
 pub use self::service_list::{ClusterHealth, ClusterSummary, ListedPartition, ServiceList};
 pub use self::watch::ClusterWatch;
 use crate::leader::LeaderClient;
+use crate::retry::{Failed, repeat};
 use crate::survey::Survey;
+use crate::waiting::Wait;
 use crate::{AdminClient, Cluster, RequestError, Result, UnconfirmedPolicy};
 
 /// Time limit for each request to the leader.
@@ -72,6 +74,26 @@ impl Cluster {
         report.split_off = verdict.split_off;
         Ok(report)
     }
+}
+
+/// Repeats `check` until it finds a healthy cluster, and returns the last report. No check begins after `time`.
+///
+/// # Errors
+/// If the last check has reached no node, or at once if a check is refused.
+pub async fn wait_until_healthy(
+    time: Duration,
+    check: impl AsyncFn() -> Result<ClusterReport>,
+) -> Result<ClusterReport> {
+    let mut unhealthy = None;
+    let attempt = async |_| {
+        unhealthy = None;
+        let report = check().await?;
+        let Err(problems) = report.verdict() else { return Ok(report) };
+        unhealthy = Some(report);
+        Err(Failed::ForNow(problems))
+    };
+    let healthy = repeat(Wait::for_work("a healthy cluster"), Instant::now() + time, attempt).await;
+    healthy.or_else(|error| unhealthy.ok_or(error))
 }
 
 async fn list_members(mut leader: LeaderClient) -> Result<Vec<MemberStatus>> {

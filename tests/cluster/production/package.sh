@@ -40,7 +40,7 @@ _clap_complete_quorate quorate clus quorate
 # The node of a new package works, and other servers cannot connect to it.
 systemctl enable --now quorate
 quorate cluster form --timeout 1m
-until quorate cluster status; do sleep 1; done
+quorate cluster status --wait 10m
 quorate call '{"set":{"key":"a","value":"1"}}'
 [ -z "$(ss --tcp --listening --numeric --no-header | awk '$4 !~ /^127\.0\.0\.1:/')" ]
 

@@ -1,11 +1,16 @@
 //! `quorate cluster status`: shows the status of every node, and the verdict on the cluster.
 
+use std::time::Duration;
+
+use clap::Args;
 use quorate_admin_api::{Role, Status};
-use quorate_operator::health::{ClusterReport, NodeReport, NodeStatus, describe_module};
+use quorate_operator::health::{
+    ClusterReport, NodeReport, NodeStatus, describe_module, wait_until_healthy,
+};
 use quorate_protocol::v2::Member;
 
 use crate::error::{Exit, Result};
-use crate::options::GlobalArgs;
+use crate::options::{GlobalArgs, parse_timeout};
 use crate::terminal::output::{format_table, print_result};
 
 pub(crate) const HELP: &str = "\
@@ -18,7 +23,15 @@ change the exit code. Nor do stuck messages, for which `quorate service list` fa
 
 Examples:
   quorate cluster status
+  quorate cluster status --wait 10m
   quorate cluster status -o json";
+
+#[derive(Debug, Args)]
+pub(crate) struct StatusArgs {
+    /// Ask again until the cluster is healthy, for at most this long
+    #[arg(long, value_name = "TIME", value_parser = parse_timeout)]
+    wait: Option<Duration>,
+}
 
 const HEADER: [&str; 12] = [
     "NODE",
@@ -35,11 +48,17 @@ const HEADER: [&str; 12] = [
     "CLIENT,RAFT,ADMIN",
 ];
 
-pub(crate) async fn run(options: &GlobalArgs) -> Result {
-    let cluster = options.cluster_of_nodes().await?;
-    // Without this check, an unusable identity would show as a problem of each node.
-    cluster.check_operator()?;
-    let report = cluster.health(cluster.deadline()).await?;
+pub(crate) async fn run(args: &StatusArgs, options: &GlobalArgs) -> Result {
+    let check = async || {
+        let cluster = options.cluster_of_nodes().await?;
+        // Without this check, an unusable identity would show as a problem of each node.
+        cluster.check_operator()?;
+        cluster.health(cluster.deadline()).await
+    };
+    let report = match args.wait {
+        Some(time) => wait_until_healthy(time, check).await?,
+        None => check().await?,
+    };
     print_result(&report, format_report, options)?;
     // Fails if the cluster is unhealthy.
     report.verdict()?;
