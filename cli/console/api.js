@@ -7,6 +7,9 @@ const STATUS_MS_MAX = 12_000;
 /** Time limit for the other GET requests, except for a search of the history. */
 const READ_MS_MAX = 8000;
 
+/** Stands for the id of whichever node leads. `quorate console` finds that node, also if it changes meanwhile. */
+export const LEADER = "leader";
+
 /** The answer of a node or of `quorate console` to a request that failed. */
 export class RequestError extends Error {
   /** @param {{ code: string, message: string, hint?: string, objections?: import("./types.js").Objection[] }} error */

@@ -3,7 +3,7 @@
 
 /** @import { Tone } from "./elements.js" */
 /** @import { Member, Report, Status } from "./types.js" */
-import { getStatus, messageOf } from "./api.js";
+import { getStatus, LEADER, messageOf } from "./api.js";
 
 /** A report expires at these ages. An unhealthy report lasts longer, because silent nodes delay the next one. */
 const HEALTHY_MS_MAX = 6000;
@@ -97,14 +97,9 @@ export class Cluster {
     return Math.max(Math.max(...committed) - Number(status["applied-index"]), 0);
   }
 
-  /** Returns the id of the leader, or throws. */
-  leaderId() {
-    if (!this.leader) throw new Error("this needs a leader, and the console knows none at the moment");
-    return this.leader["node-id"];
-  }
-
-  /** Returns the id of the best node to read from, or throws. */
+  /** Returns the best node to read from, or throws. */
   readerId() {
+    if (this.leader) return LEADER;
     if (!this.newest) throw new Error("no node answers");
     return this.newest["node-id"];
   }

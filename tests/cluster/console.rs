@@ -47,19 +47,19 @@ async fn add_services(orders: &Cluster, console: &mut Command) -> Cluster {
 }
 
 /// A running `quorate console`.
-struct Console {
+pub(crate) struct Console {
     process: Process,
     /// The address of its page.
-    address: String,
+    pub(crate) address: String,
 }
 
 impl Console {
     /// Returns the command that starts a console for all nodes of `cluster`.
-    fn command(cluster: &Cluster) -> Command {
+    pub(crate) fn command(cluster: &Cluster) -> Command {
         cluster.quorate_command(&["console", "--port", "0"])
     }
 
-    fn start(command: &mut Command) -> Self {
+    pub(crate) fn start(command: &mut Command) -> Self {
         let (process, mut output) = Process::with_output(command);
         let first_line = output.next().unwrap().unwrap();
         let address = first_line.trim().strip_prefix("console ").unwrap().to_owned();

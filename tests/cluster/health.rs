@@ -31,7 +31,7 @@ pub(crate) fn succeeds(command: &mut Command) -> Vec<u8> {
 /// Returns the standard error of a command, which must fail with `code`: 2 for wrong usage, 3 if no node serves
 /// the request, and 5 for an unhealthy cluster.
 #[track_caller]
-fn fails(command: &mut Command, code: i32) -> String {
+pub(crate) fn fails(command: &mut Command, code: i32) -> String {
     let output = command.output().unwrap();
     let errors = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(code), "{command:?}: {errors}");

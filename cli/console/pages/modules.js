@@ -7,7 +7,7 @@
 /** @import { Content } from "../elements.js" */
 /** @import { Activation, ModuleCheck, ModuleName, ModuleOverview, Objection } from "../types.js" */
 import { ask, button, requireLeader } from "../actions.js";
-import { getFromNode, hasCode, judgeDryRun, messageOf, postToNode, RequestError } from "../api.js";
+import { getFromNode, hasCode, judgeDryRun, LEADER, messageOf, postToNode, RequestError } from "../api.js";
 import { badge, create, heading, notice, panel, short, table } from "../elements.js";
 import { count, dateAndTime, moduleName } from "../format.js";
 import { update } from "../update.js";
@@ -54,21 +54,21 @@ class Deployment {
   /** @param {File} file */
   async dryRun(file) {
     this.#showStatus("The leader runs recent commands with this module, on a copy of the data.");
-    const report = await postToNode(this.cluster.leaderId(), "/v1/modules/dry-run?deployment=true", file);
+    const report = await postToNode(LEADER, "/v1/modules/dry-run?deployment=true", file);
     this.output.replaceChildren(dryRunView(report, await judgeDryRun(report)));
   }
 
   /** @param {File} file */
   async deploy(file) {
-    const overview = await getOverview(this.cluster.leaderId());
+    const overview = await getOverview(LEADER);
     this.#showStatus("The nodes receive the module.");
-    const uploaded = await postToNode(this.cluster.leaderId(), "/v1/modules", file);
+    const uploaded = await postToNode(LEADER, "/v1/modules", file);
     await this.#replace(overview, uploaded, "Deploy");
   }
 
   /** @param {Activation} [target] By default, the previous module. */
   async rollBack(target) {
-    const overview = await getOverview(this.cluster.leaderId());
+    const overview = await getOverview(LEADER);
     const active = lastActivation(overview, overview.active);
     if (canAbortMigration(overview) && active) {
       // The old module is still the active one. Activating it again aborts the migration.
@@ -151,11 +151,11 @@ class Deployment {
       try {
         // The leader waits up to a second for the nodes to compile, so this loop needs no pause of its own.
         const options = { expected, "wait-ms": 1000, ...consent };
-        return await postToNode(this.cluster.leaderId(), `/v1/modules/${hash}/${action}`, options);
+        return await postToNode(LEADER, `/v1/modules/${hash}/${action}`, options);
       } catch (error) {
-        // The check of large data takes longer than a request may, and the timeout has the code "unreachable". The next
-        // request waits for the same check.
-        if (hasCode(error, "unreachable") && (await this.#isBeingChecked(hash))) continue;
+        // The check of large data takes longer than a request may, which leaves the outcome unknown. The next request
+        // waits for the same check.
+        if (hasCode(error, "outcome-unknown") && (await this.#isBeingChecked(hash))) continue;
         const isCompiling = hasCode(error, "module-not-ready");
         if (!isCompiling || performance.now() > deadline) throw error;
         this.#showStatus(messageOf(error));
@@ -168,7 +168,7 @@ class Deployment {
 
   /** @param {string} hash */
   async #isBeingChecked(hash) {
-    const { check } = await getOverview(this.cluster.leaderId());
+    const { check } = await getOverview(LEADER);
     return check?.hash === hash;
   }
 }

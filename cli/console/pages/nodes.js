@@ -3,7 +3,7 @@
 /** @import { Cluster, ClusterNode } from "../cluster.js" */
 /** @import { Recorder } from "../recorder.js" */
 import { ask, button } from "../actions.js";
-import { postToNode } from "../api.js";
+import { LEADER, postToNode } from "../api.js";
 import { badge, create, detail, notice, soft, table } from "../elements.js";
 import { bytes, count, duration, timeOfDay } from "../format.js";
 
@@ -94,7 +94,7 @@ function actions(cluster, { id, status, state }, output) {
   const lead = async () => {
     const text = "Clients wait for a moment, and then continue with the new leader.";
     if (!(await agrees(`Make node ${id} the leader?`, "Move the leader", text))) return;
-    await postToNode(cluster.leaderId(), `/v1/members/${id}/lead`);
+    await postToNode(LEADER, `/v1/members/${id}/lead`);
     output.replaceChildren(notice("good", `The leadership has moved to node ${id}.`));
   };
   const drain = async () => {

@@ -3,7 +3,7 @@
 /** @import { Cluster } from "../cluster.js" */
 /** @import { Session } from "../types.js" */
 import { ask, button, showError } from "../actions.js";
-import { getFromNode, postToNode } from "../api.js";
+import { getFromNode, LEADER, postToNode } from "../api.js";
 import {
   badge,
   create,
@@ -72,7 +72,7 @@ export function openSessions(main, cluster) {
     const about = facts({ Id: session.id, From: session.live?.remote, Capabilities: capabilities(session) });
     const text = create("p", {}, "Its client is told, and cannot continue it.");
     if (!(await ask(`Close session ${session.id.slice(0, 8)}?`, "Close the session", about, text))) return;
-    await postToNode(cluster.leaderId(), `/v1/sessions/${session.id}/close`);
+    await postToNode(LEADER, `/v1/sessions/${session.id}/close`);
     await load();
   };
   /** @param {Session[]} sessions */
@@ -108,7 +108,7 @@ export function openSessions(main, cluster) {
       remark,
       found.length > SHOWN_MAX ? `the first ${SHOWN_MAX}` : plural(found.length, "session"),
       !isRepeated && ", at the time of the search",
-      !cluster.leader && `, as node ${node} last knew them`,
+      node !== LEADER && `, as node ${node} last knew them`,
     );
   };
   return async () => {

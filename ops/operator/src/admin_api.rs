@@ -62,6 +62,11 @@ impl AdminClient {
         self.get("/v1/status").await
     }
 
+    /// Checks only that the process answers.
+    pub(crate) async fn ping(&self) -> Result<()> {
+        self.request(Method::GET, "/livez", Bytes::new()).await.map(drop)
+    }
+
     /// Has the node run the checks of `/readyz`.
     pub(crate) async fn readiness(&self) -> Result<ReadinessInfo> {
         self.get("/v1/status/readiness").await

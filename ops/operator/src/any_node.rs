@@ -4,8 +4,10 @@ use std::cmp::Reverse;
 
 use hyper::StatusCode;
 use quorate_admin_api::{ErrorBody, ErrorCode};
+use quorate_client::Topology;
 use tokio::time::Instant;
 
+use crate::discovery::{admins_of, leader_of};
 use crate::{AdminClient, CliError, Cluster, Discovery, RequestError, Result};
 
 /// Advice if no node answers at its admin address.
@@ -65,6 +67,24 @@ impl Cluster {
         });
         let admins: Vec<String> = nodes.into_iter().map(|node| node.member.admin).collect();
         self.first_answer(&admins, deadline, ADMIN_HINT, async |node| Ok(send(node).await?)).await
+    }
+
+    /// Like [`Self::first_answer`], for all members. The leader comes first, and loses its turn once it is replaced.
+    pub(crate) async fn ask_in_turn<T>(
+        &self,
+        topology: &Topology,
+        deadline: Instant,
+        hint: &str,
+        send: impl AsyncFn(AdminClient) -> Result<T, NodeError>,
+    ) -> Result<T> {
+        let send = async |node: AdminClient| match leader_of(topology) {
+            Some(leader) if leader.admin == node.address => {
+                let answer = self.unless_replaced(leader.node, &topology.members, send(node)).await;
+                answer.map_err(|replaced| NodeError::TryNext(replaced.to_string()))?
+            }
+            _ => send(node).await,
+        };
+        self.first_answer(&admins_of(topology), deadline, hint, send).await
     }
 
     /// Sends a request to the nodes in this order, until one answers. `hint` is the advice if no node

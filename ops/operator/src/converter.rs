@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use hyper::StatusCode;
 use quorate_admin_api::{ConversionRequest, ConversionResponse, ErrorBody, ErrorCode};
+use quorate_client::Topology;
 use quorate_core::module::PayloadKind;
 use quorate_schema::may_break_strict_times;
 use serde_json::value::RawValue;
@@ -32,8 +33,8 @@ const ROUND_TIME_MIN: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub struct PayloadConverter {
     cluster: Cluster,
-    /// The admin addresses of the nodes, in the order in which they are asked.
-    admins: Vec<String>,
+    /// The nodes that are asked.
+    topology: Topology,
     /// The client endpoints, the leader's first.
     endpoints: Vec<String>,
     /// True if a time passes although the module's strict times would refuse it.
@@ -51,7 +52,7 @@ impl Discovery {
         };
         PayloadConverter {
             cluster: self.cluster.clone(),
-            admins: self.admins(),
+            topology: self.topology.clone(),
             endpoints: self.session_endpoints(),
             allows_1970: false,
             for_client,
@@ -168,7 +169,7 @@ impl PayloadConverter {
                 }
                 answer => answer.map_err(conversion_error),
             };
-            let answer = self.cluster.first_answer(&self.admins, deadline, &hint, post).await;
+            let answer = self.cluster.ask_in_turn(&self.topology, deadline, &hint, post).await;
             answer.map_err(|error| {
                 if error.slug() == Slug::Unreachable && is_any_node_starting.load(Ordering::Relaxed)
                 {
@@ -214,6 +215,9 @@ mod tests {
     use std::io::{BufRead as _, BufReader, Write as _};
     use std::net::TcpListener;
 
+    use quorate_protocol::NodeId;
+    use quorate_protocol::v2::Member;
+
     use super::*;
 
     const STARTING: (u16, &str) = (503, r#"{"error":{"code":"no-module","message":"not yet"}}"#);
@@ -240,9 +244,11 @@ mod tests {
     async fn convert_at(admins: Vec<String>) -> Result<String> {
         let cluster = Cluster::new(Vec::new(), Duration::from_secs(8));
         let deadline = cluster.deadline();
+        let member = |(admin, id)| Member { node: NodeId(id), client: String::new(), admin };
+        let members = admins.into_iter().zip(1..).map(member).collect();
         let converter = PayloadConverter {
             cluster,
-            admins,
+            topology: Topology { leader: None, members },
             endpoints: Vec::new(),
             allows_1970: false,
             for_client: None,

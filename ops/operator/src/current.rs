@@ -37,14 +37,14 @@ impl Cluster {
             Err(error) => Err(error.into()),
         };
         let attempt = async |discovery: Discovery| {
-            self.first_answer(&discovery.admins(), deadline, ADMIN_HINT, &send).await
+            self.ask_in_turn(&discovery.topology, deadline, ADMIN_HINT, &send).await
         };
         self.retry_with_leader(deadline, attempt).await
     }
 
     /// Like [`Self::describe`], but with a linearizable query.
     pub(crate) async fn describe_current(&self, deadline: Instant) -> Result<Described> {
-        let attempt = async |discovery: Discovery| {
+        let describe = async |discovery: &Discovery| {
             // This machine may reach the leader only at an endpoint that the user has given.
             for endpoint in discovery.session_endpoints() {
                 let query = self.describe_at_leader(&endpoint);
@@ -53,6 +53,12 @@ impl Cluster {
                 }
             }
             Err(no_leader("no majority confirms a leader, so the nodes may have old data"))
+        };
+        let attempt = async |discovery: Discovery| {
+            let leader = discovery.leader().expect("an attempt has a leader").node;
+            let members = &discovery.topology.members;
+            let described = self.unless_replaced(leader, members, describe(&discovery)).await;
+            described.map_err(|replaced| no_leader(&replaced.to_string()))?
         };
         self.retry_with_leader(deadline, attempt).await
     }

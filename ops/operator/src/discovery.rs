@@ -181,7 +181,7 @@ impl Cluster {
     }
 
     /// `tunnelled` is the member at `endpoint`, if it must be asked through a tunnel.
-    async fn ask_for_topology(
+    pub(crate) async fn ask_for_topology(
         &self,
         endpoint: &str,
         tunnelled: Option<&Member>,
@@ -249,14 +249,6 @@ impl Discovery {
         }
     }
 
-    /// Returns the admin addresses of all members, the leader's first.
-    pub(crate) fn admins(&self) -> Vec<String> {
-        let mut members: Vec<&Member> = self.topology.members.iter().collect();
-        // The key is false only for the leader, and false sorts first.
-        members.sort_by_key(|member| Some(member.node) != self.topology.leader);
-        members.into_iter().map(|member| member.admin.clone()).collect()
-    }
-
     /// Returns the endpoints at which a client can open a session: the leader's, and then [`Self::usable_endpoints`].
     pub(crate) fn session_endpoints(&self) -> Vec<String> {
         let leader = self.leader().map(|leader| leader.client.clone());
@@ -293,7 +285,7 @@ impl Discovery {
         send: impl AsyncFn(AdminClient) -> Result<T, RequestError>,
     ) -> Result<T> {
         let send = async |node| Ok(send(node).await?);
-        self.cluster.first_answer(&self.admins(), deadline, ADMIN_HINT, send).await
+        self.cluster.ask_in_turn(&self.topology, deadline, ADMIN_HINT, send).await
     }
 }
 
@@ -358,6 +350,14 @@ fn lines_of(answers: &[EndpointAnswer]) -> Vec<String> {
     lines
 }
 
+/// Returns the admin addresses of all members, the leader's first.
+pub(crate) fn admins_of(topology: &Topology) -> Vec<String> {
+    let mut members: Vec<&Member> = topology.members.iter().collect();
+    // The key is false only for the leader, and false sorts first.
+    members.sort_by_key(|member| Some(member.node) != topology.leader);
+    members.into_iter().map(|member| member.admin.clone()).collect()
+}
+
 fn client_endpoints(members: &[Member]) -> Vec<String> {
     members.iter().map(|member| member.client.clone()).collect()
 }
@@ -366,7 +366,7 @@ fn has_members(topology: &Topology) -> bool {
     !topology.members.is_empty()
 }
 
-fn leader_of(topology: &Topology) -> Option<&Member> {
+pub(crate) fn leader_of(topology: &Topology) -> Option<&Member> {
     topology.members.iter().find(|member| Some(member.node) == topology.leader)
 }
 
@@ -401,7 +401,7 @@ mod tests {
                 result: Ok(Topology { leader: None, members: Vec::new() }),
             }],
         };
-        assert_eq!(discovery.admins(), ["node-2:7402", "node-1:7402", "node-3:7402"]);
+        assert_eq!(admins_of(&discovery.topology), ["node-2:7402", "node-1:7402", "node-3:7402"]);
         assert_eq!(discovery.session_endpoints(), ["tcp://node-2:7400", "tcp://node-1:7400"]);
         assert_eq!(
             discovery.all_endpoints(),

@@ -1,6 +1,9 @@
 //! Requests that only the leader can serve. They follow the leader when it changes.
 
+use bytes::Bytes;
+use hyper::Method;
 use quorate_admin_api::{ErrorBody, ErrorCode};
+use quorate_protocol::v2::Member;
 use tokio::sync::watch;
 use tokio::time::{Duration, Instant, sleep};
 
@@ -96,6 +99,35 @@ impl Cluster {
         self.leader(self.deadline()).request(unconfirmed, send).await
     }
 
+    /// Sends any request to the leader, for the console. The inner result is the leader's own response, which may be a
+    /// refusal. Only a GET request is repeated if it gets no response.
+    pub async fn forward_to_leader(
+        &self,
+        method: &Method,
+        path: &str,
+        body: &Bytes,
+        deadline: Instant,
+    ) -> Result<Result<Bytes, RequestError>> {
+        let unconfirmed = if method == Method::GET {
+            UnconfirmedPolicy::Retry
+        } else {
+            UnconfirmedPolicy::Unknown("look whether it has taken effect, before you repeat it")
+        };
+        let is_from_leader = |error: &RequestError| {
+            let not_leading = [ErrorCode::NotLeader, ErrorCode::NoLeader, ErrorCode::NotRunning];
+            matches!(error, RequestError::Refused(..))
+                && !not_leading.into_iter().any(|code| error.is_refused_with(code))
+        };
+        let send = async |node: AdminClient| match node
+            .request(method.clone(), path, body.clone())
+            .await
+        {
+            Err(error) if !is_from_leader(&error) => Err(error),
+            response => Ok(response),
+        };
+        self.leader(deadline).request(unconfirmed, send).await
+    }
+
     /// Returns a client for several requests that share a deadline.
     pub(crate) fn leader(&self, deadline: Instant) -> LeaderClient {
         LeaderClient {
@@ -103,6 +135,7 @@ impl Cluster {
             deadline: MovableDeadline(watch::Sender::new(deadline)),
             admin: None,
             known_endpoints: None,
+            members: Vec::new(),
         }
     }
 }
@@ -117,6 +150,8 @@ pub(crate) struct LeaderClient {
     /// The endpoints at which to look for the leader: the user's, and those of the members that the last search has
     /// found. `None` until a search has succeeded.
     known_endpoints: Option<Vec<String>>,
+    /// The members that the last search has found.
+    members: Vec<Member>,
 }
 
 impl LeaderClient {
@@ -136,6 +171,7 @@ impl LeaderClient {
         let discovery =
             self.cluster.discover_leader(endpoints, failed, self.deadline.get()).await?;
         self.known_endpoints = Some(discovery.all_endpoints());
+        self.members.clone_from(&discovery.topology.members);
         let leader = discovery.leader().ok_or_else(|| no_leader("no node leads"))?;
         Ok(leader.admin.clone())
     }
@@ -160,7 +196,7 @@ impl LeaderClient {
                     continue;
                 }
             };
-            let next = match send(self.cluster.node(&admin, self.deadline.get())).await {
+            let next = match self.attempt(&admin, unconfirmed, &send).await {
                 Ok(answer) => {
                     self.admin = Some(admin);
                     return Ok(answer);
@@ -175,6 +211,36 @@ impl LeaderClient {
             }
             retries.back_off().await;
         }
+    }
+
+    async fn attempt<T>(
+        &self,
+        admin: &str,
+        unconfirmed: UnconfirmedPolicy,
+        send: &impl AsyncFn(AdminClient) -> Result<T, RequestError>,
+    ) -> Result<T, RequestError> {
+        let node = self.cluster.node(admin, self.deadline.get());
+        // A request that cannot be repeated would be lost at a frozen leader, so a harmless one goes first.
+        if matches!(unconfirmed, UnconfirmedPolicy::Unknown(_))
+            && let Err(RequestError::NoAnswer(why)) = self.while_leading(admin, node.ping()).await
+        {
+            return Err(RequestError::NotSent(why));
+        }
+        self.while_leading(admin, send(node)).await
+    }
+
+    /// Waits for the `answer` of the node at `admin`, but only until another node leads.
+    async fn while_leading<T>(
+        &self,
+        admin: &str,
+        answer: impl Future<Output = Result<T, RequestError>>,
+    ) -> Result<T, RequestError> {
+        let answer = Box::pin(answer);
+        let Some(leader) = self.members.iter().rfind(|member| member.admin == admin) else {
+            return answer.await;
+        };
+        let answer = self.cluster.unless_replaced(leader.node, &self.members, answer).await;
+        answer.map_err(|replaced| RequestError::NoAnswer(replaced.to_string()))?
     }
 }
 

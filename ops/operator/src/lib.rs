@@ -46,6 +46,7 @@ mod partitions;
 mod place;
 mod progress;
 pub mod relay;
+mod replacement;
 mod retry;
 mod session;
 mod session_list;

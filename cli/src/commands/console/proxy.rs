@@ -5,6 +5,7 @@
 //! | `/status` | the report of `quorate cluster status` |
 //! | `/command`, `/query` | the module's reply to the JSON in the body |
 //! | `/nodes/ID/PATH` | the response of that node's admin API to `/PATH` |
+//! | `/nodes/leader/PATH` | the same, from whichever node leads |
 
 use std::cell::RefCell;
 
@@ -136,18 +137,22 @@ impl ClusterProxy {
     ) -> Result<Answer> {
         let path_start = node_and_path.find('/').unwrap_or(node_and_path.len());
         let (node, path) = node_and_path.split_at(path_start);
-        let admin = self.admin_address(node)?;
-        let client = cluster.node(&admin, Instant::now() + NODE_TIME_MAX);
-        match client.request(method, path, body).await {
+        let deadline = Instant::now() + NODE_TIME_MAX;
+        let response = if node == "leader" {
+            cluster.forward_to_leader(&method, path, &body, deadline).await?
+        } else {
+            cluster.node(&self.admin_address(node)?, deadline).request(method, path, body).await
+        };
+        match response {
             Ok(body) if path == "/metrics" => Ok(Answer::ok("text/plain", body)),
             Ok(body) => Ok(Answer::ok(JSON, body)),
             Err(RequestError::Refused(status, error)) => {
                 let json = serde_json::to_string(&ApiError { error });
                 Ok(Answer::error(status, json.expect("strings can be written as JSON")))
             }
-            Err(error) => Err(CliError::unreachable(format!(
-                "node {node} does not answer at {admin}: {error}"
-            ))),
+            Err(error) => {
+                Err(CliError::unreachable(format!("node {node} does not answer: {error}")))
+            }
         }
     }
 
