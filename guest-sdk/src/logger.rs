@@ -1,7 +1,9 @@
 //! Passes the lines of the crate `log` to the node, and with them those of `tracing`.
 
-use std::sync::OnceLock;
+use std::fmt::Write as _;
+use std::sync::{Mutex, MutexGuard, OnceLock};
 
+use log::kv::{self, VisitSource};
 use log::{LevelFilter, Log, Metadata, Record};
 
 use crate::export::wasm::Imports;
@@ -20,32 +22,59 @@ struct Logger {
     own_path: &'static str,
 }
 
-impl Logger {
-    fn is_own(&self, path: &str) -> bool {
-        crate_of(path) == crate_of(self.own_path)
-    }
-}
-
 fn crate_of(path: &str) -> &str {
     path.split(':').next().unwrap_or(path)
 }
 
+/// Returns the dependencies whose lines below `info` this instance has dropped.
+fn quiet_crates() -> MutexGuard<'static, Vec<String>> {
+    static QUIET: Mutex<Vec<String>> = Mutex::new(Vec::new());
+    QUIET.lock().expect("a panic ends the instance")
+}
+
+/// Appends the key-values of a line to its text, as `tracing` does with its fields.
+struct Fields<'a>(&'a mut String);
+
+impl<'kv> VisitSource<'kv> for Fields<'_> {
+    fn visit_pair(&mut self, key: kv::Key<'kv>, value: kv::Value<'kv>) -> Result<(), kv::Error> {
+        Ok(write!(self.0, " {key}={value:?}")?)
+    }
+}
+
 impl Log for Logger {
-    /// Some dependencies log each token that they parse at the level `debug`, and each line costs fuel.
+    /// Some dependencies describe each token that they parse at the level `debug`, which costs fuel. A target does not
+    /// tell them from the module's crate, so the answer is yes until a line has shown whose target it is.
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        metadata.level() <= log::Level::Info || self.is_own(metadata.target())
+        if metadata.level() <= log::Level::Info {
+            return true;
+        }
+        let name = crate_of(metadata.target());
+        // `tracing` reports each entry into a span under its own name.
+        name != "tracing" && !quiet_crates().iter().any(|quiet| quiet == name)
     }
 
     fn log(&self, record: &Record<'_>) {
         // A line can have any target, but its path names the crate that wrote it.
-        let path = record.module_path().unwrap_or_else(|| record.target());
-        let text = if self.is_own(path) {
-            record.args().to_string()
-        } else if self.enabled(record.metadata()) {
-            format!("{}: {}", crate_of(path), record.args())
-        } else {
-            return;
-        };
+        let target = record.target();
+        let path = record.module_path().unwrap_or(target);
+        let name = crate_of(path);
+        let mut text = String::new();
+        if name != crate_of(self.own_path) {
+            if record.level() > log::Level::Info {
+                let mut quiet = quiet_crates();
+                if !quiet.iter().any(|quiet| quiet == name) {
+                    quiet.push(name.to_owned());
+                }
+                return;
+            }
+            text.extend([name, ": "]);
+        }
+        if target != path {
+            text.extend([target, ": "]);
+        }
+        // A value that cannot be formatted only cuts the line short.
+        let _ = text.write_fmt(*record.args());
+        let _ = record.key_values().visit(&mut Fields(&mut text));
         let level = match record.level() {
             log::Level::Error => Level::Error,
             log::Level::Warn => Level::Warn,

@@ -144,9 +144,13 @@ async fn common_crates_give_right_answers_on_three_nodes() {
     call(&client, json!("report")).await;
     cluster.equal_hash().await.unwrap();
     let logs = succeeded("quorate module logs", &cluster.quorate(&["module", "logs"]).unwrap());
-    for line in
-        ["error: a line of log: ü", "warn: a line of tracing order=7", "asked for random numbers"]
-    {
+    for line in [
+        "error: a line of log: ü",
+        "warn: a line of tracing order=7",
+        "debug: audit::orders: a line with a target",
+        r#"info: audit: a line with fields order="A-7" items=2"#,
+        "asked for random numbers",
+    ] {
         assert!(logs.contains(line), "{logs}");
     }
 

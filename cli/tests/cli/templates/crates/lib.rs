@@ -64,6 +64,8 @@ impl Crates {
     fn report(_cx: &mut Context<Self>) -> Result<()> {
         log::error!("a line of log: {}", "ü");
         tracing::warn!(order = 7, "a line of tracing");
+        tracing::debug!(target: "audit::orders", "a line with a target");
+        log::info!(target: "audit", order = "A-7", items = 2; "a line with fields");
         Ok(())
     }
 
@@ -77,9 +79,12 @@ impl Crates {
 fn compute(name: &str, input: &str) -> anyhow::Result<String> {
     Ok(match name {
         "base64" => base64::engine::general_purpose::STANDARD.encode(input),
-        "chrono" => chrono::DateTime::parse_from_rfc3339(input)?.to_utc().format("%A %H:%M").to_string(),
+        "chrono" => {
+            chrono::DateTime::parse_from_rfc3339(input)?.to_utc().format("%A %H:%M").to_string()
+        }
         "csv" => {
-            let rows: Vec<(String, u32)> = csv::Reader::from_reader(input.as_bytes()).deserialize().try_collect()?;
+            let rows: Vec<(String, u32)> =
+                csv::Reader::from_reader(input.as_bytes()).deserialize().try_collect()?;
             format!("{rows:?}")
         }
         "ed25519-dalek" => {
@@ -89,7 +94,8 @@ fn compute(name: &str, input: &str) -> anyhow::Result<String> {
             hex::encode(&signature.to_bytes()[..8])
         }
         "flate2" => {
-            let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
+            let mut encoder =
+                flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
             encoder.write_all(input.as_bytes())?;
             let mut text = String::new();
             flate2::read::GzDecoder::new(&encoder.finish()?[..]).read_to_string(&mut text)?;
@@ -106,9 +112,13 @@ fn compute(name: &str, input: &str) -> anyhow::Result<String> {
             html
         }
         "regex" => Regex::new(r"(\d{4})-(\d\d)")?.replace_all(input, "$2/$1").into_owned(),
-        "rust_decimal" => (input.parse::<rust_decimal::Decimal>()? * rust_decimal::Decimal::from(3)).to_string(),
+        "rust_decimal" => {
+            (input.parse::<rust_decimal::Decimal>()? * rust_decimal::Decimal::from(3)).to_string()
+        }
         "semver" => semver::VersionReq::parse("^1.2")?.matches(&input.parse()?).to_string(),
-        "serde_yaml" => serde_json::to_string(&serde_yaml::from_str::<BTreeMap<String, Vec<u8>>>(input)?)?,
+        "serde_yaml" => {
+            serde_json::to_string(&serde_yaml::from_str::<BTreeMap<String, Vec<u8>>>(input)?)?
+        }
         "sha2" => hex::encode(&sha2::Sha256::digest(input)[..8]),
         "time" => {
             let format = time::format_description::well_known::Rfc3339;
