@@ -138,7 +138,9 @@ impl<'a> Cause<'a> {
 
     fn import_advice(&self) -> String {
         let import = self.chain[self.chain.len() - 1];
-        let reads_clock = self.chain.iter().any(|function| function.contains("js_sys::Date"));
+        // `uuid` and `web-time` import a browser's `now` themselves.
+        let reads_clock = import.contains(".__wbg_now_")
+            || self.chain.iter().any(|function| function.contains("js_sys::Date"));
         if import.starts_with("env.__getrandom") {
             "run `quorate module update-sdk`, which brings replicated random numbers".to_owned()
         } else if self.passes(Some("getrandom")) {
