@@ -5,6 +5,7 @@
 
 mod build;
 mod cargo_run;
+mod generators;
 mod outline;
 mod outside_world;
 mod own_sources;
@@ -234,6 +235,17 @@ impl ModuleCrate {
         });
         let link_map = self.link_map(profile, options);
         cargo.arg("--").arg(format!("-Clink-arg=-Map={}", link_map.display()));
+        cargo
+    }
+
+    /// Returns the command that lists the crates of the module.
+    fn cargo_tree(&self) -> Command {
+        let mut cargo = quorate_toolchain::process::cargo(self.workspace());
+        // The build has already downloaded these crates.
+        cargo.args(["tree", "--offline", "--package", &self.package.id.repr]);
+        for feature in &self.features {
+            cargo.args(["--features", feature]);
+        }
         cargo
     }
 

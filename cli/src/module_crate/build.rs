@@ -171,7 +171,9 @@ impl CrateBuild<'_> {
         }
         // Without the map, the module is only slower, because each call then gets a new instance.
         let link_map = fs::read(self.module.link_map(profile, options)).unwrap_or_default();
-        Ok(Ok(declare_statics(code.into_owned(), &String::from_utf8_lossy(&link_map))))
+        let link_map = String::from_utf8_lossy(&link_map);
+        super::generators::refuse_unseeded(&link_map, self.module.cargo_tree())?;
+        Ok(Ok(declare_statics(code.into_owned(), &link_map)))
     }
 
     fn constants_failed(&self, error: &ConstantsError) -> CliError {

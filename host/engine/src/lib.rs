@@ -59,4 +59,4 @@ pub use profile::{Profile, ProfileFrame};
 pub use prune::prune;
 pub use query_runner::QueryRunner;
 pub use shared_code::SharedCode;
-pub use variables::declare_statics;
+pub use variables::{declare_statics, variable_paths};

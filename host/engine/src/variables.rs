@@ -11,7 +11,7 @@ use std::sync::OnceLock;
 
 use wasmparser::{Parser, Payload};
 
-pub use link_map::declare_statics;
+pub use link_map::{declare_statics, variable_paths};
 
 const SECTION: &str = "quorate_variables";
 /// Above these limits, a comparison would cost about as much as a new instance. They are a part of the engine level.

@@ -188,6 +188,29 @@ fn build_names_the_crate_that_needs_the_outside_world() {
 
 #[test]
 #[ignore = "soak"]
+fn generator_without_a_seed_is_refused_until_it_has_one() {
+    let drawing = module("", "Ok(fastrand::u64(..))");
+    let dir = CrateDir::with_dependencies("fastrand = \"2\"\n");
+    let built = dir.build(&drawing);
+    assert_eq!(built.status.code(), Some(6));
+    assert!(stderr(&built).contains("fastrand@2.5 --features js"), "{}", stderr(&built));
+    let own_seed = "Ok(fastrand::Rng::with_seed(size.into()).u64(..))";
+    succeeded("quorate module build", &dir.build(&module("", own_seed)));
+    drop(dir);
+
+    let dir = CrateDir::with_dependencies(
+        "fastrand = { version = \"2.5\", features = [\"js\"] }\n\
+         uuid = { version = \"1\", features = [\"v4\", \"v7\", \"fast-rng\", \"js\"] }\n",
+    );
+    for source in [drawing, module("", "Ok(uuid::Uuid::new_v4().as_u64_pair().0)")] {
+        succeeded("quorate module build", &dir.build(&source));
+        let mut sim = built_module();
+        assert_ne!(run(&mut sim, 0).unwrap(), run(&mut sim, 0).unwrap());
+    }
+}
+
+#[test]
+#[ignore = "soak"]
 fn author_sees_a_static_that_is_built_again() {
     let dir = CrateDir::with_dependencies("");
     let items = "static SQUARES: std::sync::LazyLock<Vec<u64>> = std::sync::LazyLock::new(squares);\n\

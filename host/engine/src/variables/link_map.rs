@@ -33,6 +33,12 @@ pub fn declare_statics(mut code: Vec<u8>, link_map: &str) -> Vec<u8> {
     code
 }
 
+/// Returns the paths of the statics that can change, such as `shop::CACHE`.
+pub fn variable_paths(link_map: &str) -> Vec<String> {
+    let statics = link_map.lines().filter_map(Piece::in_line).filter(Piece::is_variable);
+    statics.map(|piece| piece.path()).collect()
+}
+
 fn variables(code: &[u8], link_map: &str) -> Option<Vec<Range<u32>>> {
     let pieces: Vec<Piece<'_>> = link_map.lines().filter_map(Piece::in_line).collect();
     let heap_start = pieces.iter().map(|piece| piece.range.end).max()?;
@@ -79,11 +85,17 @@ impl<'a> Piece<'a> {
         Some(Self { range: start..start.checked_add(size)?, section })
     }
 
-    fn is_variable(&self) -> bool {
+    fn path(&self) -> String {
         let symbol = self.section.splitn(3, '.').nth(2).unwrap_or_default();
-        let path = format!("{:#}", rustc_demangle::demangle(symbol));
-        let is_trusted = TRUSTED_PATHS.iter().any(|start| path.starts_with(start));
-        !self.section.starts_with(".rodata") && !is_trusted
+        format!("{:#}", rustc_demangle::demangle(symbol))
+    }
+
+    fn is_variable(&self) -> bool {
+        if self.section.starts_with(".rodata") {
+            return false;
+        }
+        let path = self.path();
+        !TRUSTED_PATHS.iter().any(|start| path.starts_with(start))
     }
 }
 
@@ -111,5 +123,6 @@ mod tests {
         assert_eq!(variables_with_data_at(0x110, MAP).unwrap(), [0x110..0x114, 0x124..0x130]);
         assert_eq!(variables_with_data_at(0x200, MAP).unwrap()[2], 0x130..0x202);
         assert_eq!(variables_with_data_at(0x110, "no map"), None);
+        assert_eq!(variable_paths(MAP), ["shop::NEXT", "cached::CACHE"]);
     }
 }
