@@ -270,6 +270,9 @@ impl From<ErrorBody> for CliError {
         failure.0.objections = error.objections;
         match error.hint {
             Some(hint) => failure.hint(hint),
+            // A later release can add imports and exports.
+            None if matches!(error.code.as_str(), "module-import" | "module-export") => failure
+                .hint("if `quorate module check` admits this module, upgrade the nodes first"),
             None => failure,
         }
     }
@@ -323,6 +326,7 @@ mod tests {
             };
             let error = CliError::from(body);
             assert_eq!((error.slug(), error.exit()), (slug, exit), "{code}");
+            assert_eq!(error.text(false).contains("upgrade the nodes"), code == "module-import");
         }
     }
 }
