@@ -68,7 +68,8 @@ async fn read_batch_late(path: &str) -> Vec<String> {
     let results: Vec<Value> = lines.map(|line| serde_json::from_str(line).unwrap()).collect();
     assert_eq!(results.len(), CALLS);
     for result in results {
-        assert_eq!(result["body"].as_str().map(str::len), Some(VALUE_BYTES), "{result}");
+        let body = &result["body"];
+        assert_eq!(body["value"].as_str().map(str::len), Some(VALUE_BYTES), "{}", body["detail"]);
     }
     calls(&cluster).await
 }
