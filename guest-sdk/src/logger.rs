@@ -23,7 +23,8 @@ struct Logger {
 }
 
 fn crate_of(path: &str) -> &str {
-    path.split(':').next().unwrap_or(path)
+    // For such short texts, a search by bytes needs less fuel than `split`.
+    path.bytes().position(|byte| byte == b':').map_or(path, |end| &path[..end])
 }
 
 /// Returns the dependencies whose lines below `info` this instance has dropped.
