@@ -58,8 +58,8 @@ fn parse_collection(name: &str) -> Result<String, String> {
     quorate_rows::collection_prefix(name).map(|_| name.to_owned())
 }
 
-/// Returns the error for a collection without keys. With empty output instead, a script would not notice a misspelled
-/// name.
+/// Returns the error for a collection that has no keys, and that the module does not declare. With empty output
+/// instead, a script would not notice a misspelled name.
 fn no_collection(name: &str, index: u64) -> CliError {
     let text = format!("there is no collection {name} with keys, as of entry {index}");
     CliError::refused(Slug::NoKey, text).hint("`quorate data list` shows the collections")

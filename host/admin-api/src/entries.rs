@@ -123,6 +123,9 @@ pub struct Entries {
     /// Always true. The CLI of 0.1.6 reads it.
     #[serde(default)]
     pub interpreted: bool,
+    /// True if the active module declares the collection.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub declared: bool,
     /// The `after` of the next page. Absent on the last one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,

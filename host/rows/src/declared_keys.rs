@@ -3,7 +3,7 @@
 //! This *typed* text exists beside the *guessed* one of `key_text.rs`, such as `739676i32` or `7u32,ann`, which needs no
 //! declaration. Each text that an operator writes may be of either kind.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::correction::{ANY_TYPES, KeyMeaning};
 use quorate_layout::key::{encoded_key, stored_key};
@@ -15,7 +15,11 @@ use crate::{KeyTypes, collection_of, key_text};
 
 /// The types of the keys in each collection. The default knows none.
 #[derive(Debug, Default)]
-pub struct DeclaredKeys(BTreeMap<String, KeyTypes>);
+pub struct DeclaredKeys {
+    types: BTreeMap<String, KeyTypes>,
+    /// The names of all collections with data, also of those whose keys have no types.
+    collections: BTreeSet<String>,
+}
 
 impl DeclaredKeys {
     pub fn new(declared: &[Declared]) -> Self {
@@ -30,13 +34,22 @@ impl DeclaredKeys {
             }
             Some((collection.name.clone(), KeyTypes::new(&names)?))
         };
-        Self(plain().filter_map(types_of).collect())
+        let with_data = declared.iter().filter(|collection| collection.kind != "timers");
+        Self {
+            types: plain().filter_map(types_of).collect(),
+            collections: with_data.map(|collection| collection.name.clone()).collect(),
+        }
+    }
+
+    /// Returns true if the module declares the collection, which may be empty.
+    pub fn has_collection(&self, name: &str) -> bool {
+        self.collections.contains(name)
     }
 
     /// Returns the typed text of a stored key. Returns `None` unless that text leads back to the key.
     pub fn show(&self, stored: &[u8]) -> Option<String> {
         let collection = collection_of(stored);
-        let types = self.0.get(collection)?;
+        let types = self.types.get(collection)?;
         let encoded = encoded_key(collection, stored)?;
         let mut texts = types.decode_whole(encoded)?;
         for (text, part) in texts.iter_mut().zip(types.parts()) {
@@ -50,7 +63,7 @@ impl DeclaredKeys {
 
     /// Returns the encoded key if `text` is a typed one. This meaning goes before all guessed ones.
     pub fn meaning(&self, collection: &str, text: &str) -> Option<KeyMeaning> {
-        let types = self.0.get(collection)?;
+        let types = self.types.get(collection)?;
         // The guessed text of the bytes `0xab` is `0xab0001`, which could also be the typed text of three bytes.
         let guessed = key_text::typed_meanings(text).into_iter().next()?;
         if guessed.types == ANY_TYPES && types.decode_whole(&guessed.bytes).is_some() {
@@ -74,7 +87,7 @@ impl DeclaredKeys {
     ///
     /// Returns `None` if `prefix` is not typed, or has only strings, whose two texts are the same.
     pub(crate) fn span(&self, collection: &str, prefix: &str) -> Option<Span> {
-        let types = self.0.get(collection)?;
+        let types = self.types.get(collection)?;
         let complete = prefix.strip_suffix(',');
         let mut texts = key_text::field_texts(complete.unwrap_or(prefix))?;
         let parts = types.parts().get(..texts.len())?;

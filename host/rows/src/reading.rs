@@ -181,7 +181,8 @@ pub fn entries<D: ModuleData>(
     if let Some((key, value)) = by_rank.into_values().next() {
         entries.push(show_row(keys, key, &value, read(key, &value)?));
     }
-    Ok(Entries { entries, interpreted: true, next: None })
+    let declared = keys.has_collection(&selection.collection);
+    Ok(Entries { entries, interpreted: true, declared, next: None })
 }
 
 /// Returns the value of exactly this stored key.
@@ -234,7 +235,7 @@ fn page<D: ModuleData>(
         })?;
     }
     let entries = entries.into_iter().collect::<Result<_, _>>()?;
-    Ok(Entries { entries, interpreted: true, next })
+    Ok(Entries { entries, interpreted: true, declared: keys.has_collection(collection), next })
 }
 
 /// Returns the stored keys that the text of a prefix can mean, in order and without overlap.

@@ -83,6 +83,13 @@ fn check_data(cluster: &Cluster, source: &[&str], long: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn declared_collection_may_be_empty() {
+    let cluster = Cluster::start(1).await.unwrap();
+    assert_eq!(stdout(&run(&cluster, &["data", "list", "values"])), "no such keys\n");
+    assert_eq!(stdout(&run(&cluster, &["data", "export", "values"])), "");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn node_without_a_majority_shows_its_data_only_on_request() {
     let mut cluster = Cluster::start(3).await.unwrap();
     stdout(&run(&cluster, &["call", "set", "key=a", "value=old"]));

@@ -52,14 +52,14 @@ pub(super) async fn run(args: &DataExportArgs, options: &GlobalArgs) -> Result {
         file.progress.end();
     }
     let form = if args.as_read { RowForm::ReadByModule } else { RowForm::Stored };
-    let count =
-        with_module(&mut file, form, |file, keys, read| print_lines(file, collection, keys, read))?;
+    let unknown = with_module(&mut file, form, |file, keys, read| {
+        let count = print_lines(file, collection, keys, read)?;
+        Ok(collection.filter(|name| count == 0 && !keys.has_collection(name)))
+    })?;
     // The scan may have stopped early. Read the rest too, so that damage anywhere in the file is reported.
     file.check_rest()?;
     file.progress.end();
-    if let Some(name) = collection
-        && count == 0
-    {
+    if let Some(name) = unknown {
         return Err(no_collection(name, file.header.index));
     }
     note_index(file.header.index, options);

@@ -54,7 +54,7 @@ pub(super) async fn run(args: &DataListArgs, options: &GlobalArgs) -> Result {
         };
         let page = args.source.entries(selection, RowForm::ReadByModule, options).await?;
         let is_filtered = args.prefix.is_some() || args.after.is_some();
-        if page.data.entries.is_empty() && !is_filtered {
+        if page.data.entries.is_empty() && !is_filtered && !page.data.declared {
             return Err(no_collection(name, page.index));
         }
         print_result(&page, |page| entries_text(&page.data), options)?;
