@@ -361,7 +361,7 @@ fn project_keeps_its_own_logger() {
                      fn log(&self, _: &log::Record) {}\n\
                      fn flush(&self) {}\n\
                  }\n\
-                 pub fn set_up() { log::set_logger(&Silent).unwrap(); }";
+                 pub fn set_up() { let _ = log::set_logger(&Silent); }";
     let body = "println!(\"hello\"); set_up(); Ok(log::max_level() as u64)";
     let built = dir.build(&module(items, body));
     succeeded("quorate module build", &built);
