@@ -236,6 +236,36 @@ async fn follower_with_full_memtables_takes_no_entries_but_votes() {
     flush_until(slow, "the follower catches up", || slow.state() == third.state()).await;
 }
 
+/// The new leader does not know where the follower's log ends, and probes at the start of its own.
+#[tokio::test(start_paused = true)]
+async fn former_leader_catches_up_while_the_start_of_the_log_keeps_moving() {
+    const KEPT: u64 = 200;
+    let mut cluster = Cluster::start_with(|_, setup| {
+        setup.settings.log_keep_bytes = 1;
+        setup.settings.tuning.log_entries_kept_min = KEPT;
+        setup.settings.tuning.state.flush_interval = Duration::from_millis(500);
+    })
+    .await;
+    let (mut client, credentials) = cluster.create_session().await;
+    let mut requests = 1..;
+    let mut write = async |client: &mut ClientConnection, commands: u64| {
+        for request in requests.by_ref().take(commands as usize) {
+            assert_eq!(client.call(request, set("a", "1")).await, done());
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    write(&mut client, 3 * KEPT).await;
+    let former = cluster.leader().await;
+    let disk = cluster.stop_node(former).await;
+    let mut client = cluster.resume(&credentials).await;
+    write(&mut client, KEPT / 5).await;
+
+    cluster.start_node(former, disk).await;
+    let missing_from = log_end(&cluster.hosts[&former]);
+    write(&mut client, KEPT / 2).await;
+    assert!(log_end(&cluster.hosts[&former]) > missing_from + KEPT / 2);
+}
+
 /// The leader must not keep its log for such a follower, or its disk would become full. The follower gets a snapshot
 /// later.
 #[tokio::test(start_paused = true)]

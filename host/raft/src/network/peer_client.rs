@@ -110,7 +110,6 @@ impl KeptLog {
             return Ok(());
         }
         let error = FellBehind { node };
-        // Repeated each second while the node does not answer.
         tracing::debug!("{error}");
         Err(RPCError::Unreachable(Unreachable::new(&error)))
     }
@@ -267,10 +266,25 @@ impl AnswerReader {
         let acknowledged_end = answer.as_ref().map_or(0, |matched| matched.next_index());
         self.pacing.record_answer(acknowledged_end);
         self.acknowledgements.record_answer(self.term, &answer)?;
-        if let Ok(matched) = &answer {
-            self.kept.require_entries_for(self.acknowledgements.peer.node, matched.as_ref())?;
-        }
         Ok(answer)
+    }
+
+    /// Returns the answer in `frame`, followed by an error if it lies before the [`KeptLog`].
+    ///
+    /// openraft must still get that answer. A new leader probes at the start of its log, which moves on under load.
+    /// Without the answer, it would probe there again and again, although the peer has much later entries.
+    fn read_and_check(
+        &self,
+        frame: Result<Bytes, LinkError>,
+    ) -> Vec<Rpc<AppendResult<TypeConfig>>> {
+        let answer = self.read(frame);
+        if let Ok(Ok(matched)) = &answer
+            && let Err(behind) =
+                self.kept.require_entries_for(self.acknowledgements.peer.node, matched.as_ref())
+        {
+            return vec![answer, Err(behind)];
+        }
+        vec![answer]
     }
 }
 
@@ -428,7 +442,6 @@ impl PeerNetwork {
         let term = first.vote.leader_id.term;
         let silence = self.network.peers.silence.clone();
         silence.check(term)?;
-        self.network.peers.kept.require_entries_for(node, first.prev_log_id.as_ref())?;
         let first_index = first.prev_log_id.next_index();
         let previous = match first.prev_log_id {
             Some(id) => EntryHash::read(&log, to_position(id)).await,
@@ -445,7 +458,8 @@ impl PeerNetwork {
         let appends = stream::iter([first]).chain(appends).take_until(silence.wait(term));
         let frames = self.frames_of(previous, appends.boxed());
         let answers = stream::once(self.link().stream(frames)).try_flatten();
-        let answers = answers.map(move |frame| reader.read(frame)).boxed();
+        let answers =
+            answers.flat_map(move |frame| stream::iter(reader.read_and_check(frame))).boxed();
         Ok(self.patience.end_at_stall(answers, node, first_index, log, driver).boxed())
     }
 
