@@ -216,7 +216,9 @@ impl Caller {
         let chosen = self.below(self.answered.len() as u64) as usize;
         let command = self.answered.swap_remove(chosen);
         let SentCommand { number, outcome: first, .. } = command;
-        if let Attempt::Final(again) = self.attempt(number, &command.request).await {
+        if let Attempt::Final(again) = self.attempt(number, &command.request).await
+            && again != Outcome::Unknown
+        {
             self.context.trace.count("http: answered command repeated");
             if again != first {
                 self.context.trace.violation(format_args!(
@@ -272,6 +274,10 @@ impl Caller {
                 | "out-of-order",
                 "unknown",
             ) => Attempt::Unknown(problem["key"].as_str().map(str::to_owned)),
+            // A key that a node has generated contains the time, so only a jump of a clock can end it early.
+            ("key-expired", "unknown") if self.has_any_clock_jumped() => {
+                Attempt::Final(Outcome::Unknown)
+            }
             // The command was applied, but its response is not JSON. The history checks that it took effect.
             ("no-json", "yes") => {
                 self.context.history.said_applied(number);
@@ -282,6 +288,13 @@ impl Caller {
                 Attempt::Final(Outcome::Unknown)
             }
         }
+    }
+
+    fn has_any_clock_jumped(&self) -> bool {
+        let counts = self.context.trace.counts();
+        ["fault: ShiftClock", "fault: ShiftAllClocks"]
+            .iter()
+            .any(|fault| counts.contains_key(*fault))
     }
 
     /// Sends a query, and records its answer in the history. A failed query has no effect, so it is not recorded.
