@@ -1,7 +1,7 @@
 //! Back pressure for answers: **a call starts only when its reader has room for the answer.**
 //!
 //! A [`Reader`] is a ZeroMQ connection, or one HTTP request. An *answer* is anything that the node sends to a reader.
-//! It counts against the node's [`AnswerBudget`] until the reader's socket has taken it.
+//! An answer counts against the node's [`AnswerBudget`] until the reader's socket has taken it.
 //!
 //! The size of an answer is known only afterwards, so a call is expected to answer as its function recently has
 //! ([`AnswerSizes`]). An answer is *large* above [`SMALL_BYTES`]. A reader has room:

@@ -131,7 +131,7 @@ impl UpdateOutput {
 }
 
 /// Moves `directories` of the project `root` to a new directory in its `target/`, and returns that directory.
-/// They are copied, because `target/` may be on another file system.
+/// The move is a copy, because `target/` may be on another file system.
 fn move_to_target(root: &Path, directories: &[PathBuf]) -> Result<Option<PathBuf>> {
     if directories.is_empty() {
         return Ok(None);
