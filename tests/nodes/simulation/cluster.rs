@@ -50,6 +50,8 @@ use crate::simulation::trace::{Party, Trace};
 
 /// 2026-01-01T00:00:00Z.
 const WALL_START_US: u64 = 1_767_225_600_000_000;
+/// The trace counts this event whenever a fault moves a wall clock.
+pub const CLOCK_JUMPED: &str = "wall clock jumped";
 /// Largest difference between two wall clocks at the start.
 const WALL_SKEW_US: i64 = 2_000_000;
 
@@ -487,6 +489,7 @@ impl Cluster {
 
     /// Moves the bad wall clock, unless its node was removed.
     pub fn shift_wall_clock(&mut self, by_us: i64) {
+        self.trace.count(CLOCK_JUMPED);
         let id = self.node_with_bad_clock;
         let Some(node) = self.nodes.get_mut(&id) else {
             return;
@@ -497,6 +500,7 @@ impl Cluster {
 
     /// Moves the wall clocks of all nodes.
     pub fn shift_all_wall_clocks(&mut self, by_us: i64) {
+        self.trace.count(CLOCK_JUMPED);
         self.trace.event("fault", format_args!("all wall clocks moved by {by_us} us"));
         self.jumped_us += by_us;
         for node in self.nodes.values_mut() {

@@ -22,6 +22,7 @@ use tokio::time::Instant;
 use super::connection::{Failure, Request, Response};
 use super::sequencer::Sequence;
 use crate::memory::start::ANSWER_TIME;
+use crate::simulation::cluster::CLOCK_JUMPED;
 use crate::simulation::history::Outcome;
 use crate::simulation::model::{Action, Query};
 use crate::simulation::randomness::generator;
@@ -291,10 +292,7 @@ impl Caller {
     }
 
     fn has_any_clock_jumped(&self) -> bool {
-        let counts = self.context.trace.counts();
-        ["fault: ShiftClock", "fault: ShiftAllClocks"]
-            .iter()
-            .any(|fault| counts.contains_key(*fault))
+        self.context.trace.counts().contains_key(CLOCK_JUMPED)
     }
 
     /// Sends a query, and records its answer in the history. A failed query has no effect, so it is not recorded.
