@@ -29,8 +29,8 @@ const TEST_FILES_MAX: usize = 512;
 /// Longest wait for another process that compiles the same module. That process may be suspended.
 const WAIT_MAX: Duration = Duration::from_secs(120);
 const LOCK_INTERVAL: Duration = Duration::from_millis(20);
-/// An [`EngineKey`] covers these files only by their level. A test must not run old code after a developer has changed
-/// one of them.
+/// An [`EngineKey`] covers these files only by their level.
+/// A test must not run old code after a developer has changed such a file.
 const SETTINGS: &str = if cfg!(debug_assertions) {
     concat!(
         include_str!("config.rs"),

@@ -32,7 +32,7 @@ pub(super) enum Strain {
     SteadilySlowDisks,
     /// All followers are paused for longer than a node may stall, and the leader runs on.
     PausedFollowers,
-    /// One client reads many large answers from the leader, and another through the HTTP API of a follower.
+    /// Two clients read many large answers: from the leader, and through the HTTP API of a follower.
     LargeAnswers,
 }
 
