@@ -45,6 +45,7 @@ mod verdict;
 
 pub use activation::{ActivatedModule, ActivationRequest};
 pub use check::history::History;
+pub use check::scratch_state::ScratchState;
 pub use compile::loader::Loader;
 pub use compile::readiness::Quorum;
 pub use course::past_activations;

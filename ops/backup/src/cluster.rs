@@ -35,6 +35,8 @@ impl From<Error> for CliError {
             Error::Damaged { .. } => refused(Slug::ArchiveDamaged)
                 .hint("`quorate explain archive-damaged` says what can be saved"),
             Error::Incomplete(_) => refused(Slug::ArchiveIncomplete),
+            Error::Purged => refused(Slug::ArchiveIncomplete)
+                .hint("name the archive of `quorate backup run` with --from or QUORATE_ARCHIVE"),
             Error::Lost(_) => refused(Slug::ArchiveIncomplete).hint(
                 "`quorate backup list` shows all gaps; after `quorate backup accept`, only new ones fail",
             ),

@@ -16,6 +16,7 @@ use quorate_core::result::Response;
 use quorate_core::state::{StateView, Value};
 use quorate_core::{keys, levels, query, split, stored_modules};
 use quorate_deployment::dry_run::answers::{Comparison, PayloadText, is_event, is_request};
+use quorate_engine::Engine;
 use quorate_upgrade::{Activation, Rebuild, TrialState};
 
 use crate::archive::Archive;
@@ -31,6 +32,30 @@ pub struct Candidate<'a> {
     pub code: &'a [u8],
     /// Argument of its migration.
     pub argument: &'a [u8],
+}
+
+/// No entry of the log has a seed for the activation of a candidate, so it gets a fixed one.
+pub(crate) const ACTIVATION_SEED: [u8; 16] = [0; 16];
+
+impl Candidate<'_> {
+    /// Stores the candidate, whose hash is `hash`, in `copy`. Returns its activation, of which no step has run.
+    pub(crate) fn activation<'s, S: TrialState>(
+        &self,
+        copy: &'s S,
+        engine: &Engine,
+        hash: ModuleHash,
+        replaced: ModuleHash,
+    ) -> Result<Activation<'s, S>> {
+        copy.store_module(hash, self.code);
+        // The candidate never runs below this level, and its library needs that level to work in steps.
+        let current = query::levels(&*copy.view())?;
+        let raised = FeatureLevels { core: current.core.max(levels::COMMON), ..current };
+        copy.write([(keys::LEVELS, Some(raised.to_bytes().into()))]);
+        let argument = self.argument.to_vec();
+        let operation = Operation::Activate { expected: Some(replaced), hash, argument };
+        let operation = Rebuild::Unproven.describe(operation, &copy.view(), engine)?;
+        Ok(Activation::new(copy, operation)?)
+    }
 }
 
 /// An operation at which the candidate has a different answer, request or failure.
@@ -102,7 +127,7 @@ pub async fn compare<E: From<Error>>(
 }
 
 /// Refuses an invalid file before the replay begins. The cluster's limits on sizes are checked at the activation.
-fn check_code(host: &dyn Host, code: &[u8]) -> Result<()> {
+pub(crate) fn check_code(host: &dyn Host, code: &[u8]) -> Result<()> {
     // The limits of the cluster are not known yet, so allow any size.
     let limits = ModuleLimits {
         module_bytes_max: u64::MAX,
@@ -225,23 +250,10 @@ impl Trial<'_> {
         hash: ModuleHash,
         replaced: ModuleHash,
     ) -> Result<Option<NotActivated>> {
-        scratch.store_module(hash, self.candidate.code);
-        // The candidate never runs below this level, and its library needs that level to work in steps.
-        let current = query::levels(&*TrialState::view(scratch))?;
-        let raised = FeatureLevels { core: current.core.max(levels::COMMON), ..current };
-        scratch.write([(keys::LEVELS, Some(raised.to_bytes().into()))]);
-        let argument = self.candidate.argument.to_vec();
-        let operation = Operation::Activate { expected: Some(replaced), hash, argument };
-        let operation = Rebuild::Unproven.describe(
-            operation,
-            &TrialState::view(scratch),
-            self.host.engine(),
-        )?;
-        let mut activation = Activation::new(scratch, operation)?;
-        // No entry of the log has a seed for this activation, so it gets a fixed one.
-        let random_seed = [0; 16];
+        let engine = self.host.engine();
+        let mut activation = self.candidate.activation(scratch, engine, hash, replaced)?;
         loop {
-            let has_next_step = activation.step(self.host.engine(), random_seed)?;
+            let has_next_step = activation.step(engine, ACTIVATION_SEED)?;
             if !has_next_step || activation.failure.is_some() {
                 return Ok(activation.failure);
             }
@@ -251,7 +263,7 @@ impl Trial<'_> {
 }
 
 /// Says why the candidate could not take the place of the module `replaced`.
-fn explain(why: &NotActivated, replaced: &Manifest) -> String {
+pub(crate) fn explain(why: &NotActivated, replaced: &Manifest) -> String {
     let detail = match why {
         NotActivated::Rejected(rejection) => rejection.detail.clone(),
         NotActivated::OtherName => "it has another name".to_owned(),

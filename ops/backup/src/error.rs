@@ -29,6 +29,9 @@ pub enum Error {
     /// The copy of a cluster has failed: no node gave what was asked for, or the cluster must not continue the archive.
     #[error("{0}")]
     Cluster(String),
+    /// A replay of a running cluster's log cannot begin.
+    #[error("the nodes have purged the first entries of their log, so only a backup has the past")]
+    Purged,
     /// The module given to `backup compare` cannot replace the active one.
     #[error("the module cannot be activated: {0}")]
     NotActivated(String),

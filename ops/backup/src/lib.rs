@@ -1,5 +1,5 @@
 //! Continuous backup. A [`Copier`] writes a cluster's snapshots and log to a [`Store`]. A [`Reader`] finds a past
-//! state there, and a [`Replay`] rebuilds it. [`mod@history`] and [`mod@compare`] observe a replay.
+//! state there, and a [`Replay`] rebuilds it. [`mod@history`], [`mod@compare`] and [`mod@bisect`] observe a replay.
 //! A [`Replica`] is a replay that follows a running cluster instead of an archive.
 //!
 //! The crate uses these words:
@@ -42,6 +42,7 @@
 
 mod access;
 mod archive;
+pub mod bisect;
 mod catalog;
 pub mod cluster;
 pub mod compare;
@@ -51,12 +52,14 @@ mod encryption;
 mod error;
 mod freshness;
 pub mod history;
+pub mod invariants;
 mod key_writes;
 mod log_reader;
 mod names;
 mod object;
 mod origin;
 mod owner;
+mod past;
 mod reader;
 pub mod recent_changes;
 mod record;
@@ -81,8 +84,9 @@ pub use key_writes::key_writes;
 pub use names::{ClusterId, TimelineId};
 pub use origin::{Cause, Origin};
 pub use owner::Owner;
+pub use past::{NodeLog, Past};
 pub use reader::{Point, Reader};
-pub use replay::{Export, Replay, Stage};
+pub use replay::{Export, Replay, Stage, Step};
 pub use replica::{Advance, Bookmark, Replica, ReplicaSite};
 pub use scratch::Host;
 pub use source::{Contact, Source, SourceSnapshot};

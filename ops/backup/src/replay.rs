@@ -28,6 +28,7 @@ use crate::archive::Archive;
 use crate::error::{Error, Result};
 use crate::log_reader::LogReader;
 use crate::names::{Name, SegmentName, SnapshotName};
+use crate::past::NodeLog;
 use crate::scratch::{Host, Scratch};
 
 /// Number of snapshot parts (objects of the archive) that are read at the same time. Each has up to 17 MiB.
@@ -47,7 +48,6 @@ pub enum Stage {
 /// A state in a temporary store, which moves forward through one span. Keeps only a few objects in memory.
 #[derive(Debug)]
 pub struct Replay<'a> {
-    archive: &'a Archive<'a>,
     /// Provides the engine for modules and a disk, and shows the progress.
     host: &'a dyn Host,
     /// The temporary store.
@@ -56,14 +56,22 @@ pub struct Replay<'a> {
     index: u64,
     /// The last entry at which the state had the cluster's hash. At first, the entry of the snapshot.
     checked: u64,
-    log: LogReader<'a>,
+    log: Log<'a>,
     current: Option<CurrentSegment>,
+}
+
+/// The source of the entries.
+#[derive(Debug)]
+enum Log<'a> {
+    Archive(&'a Archive<'a>, LogReader<'a>),
+    Nodes(NodeLog<'a>),
 }
 
 /// The segment whose entries are being applied.
 #[derive(Debug)]
 struct CurrentSegment {
-    name: SegmentName,
+    /// `None` if a node has sent the segment.
+    name: Option<SegmentName>,
     last: u64,
     /// The hash of the cluster's state after the entry `last`, if the node still knew it.
     hash: Option<[u8; 32]>,
@@ -73,15 +81,16 @@ struct CurrentSegment {
 
 /// An entry with operations, as an observer of the replay sees it: it has been applied, but its writes are not in the
 /// state yet.
-pub(crate) struct Step<'a> {
+#[derive(Debug)]
+pub struct Step<'a> {
     pub(crate) scratch: &'a Scratch,
     /// The state before the entry.
-    pub(crate) before: &'a Arc<dyn StateView>,
+    pub before: &'a Arc<dyn StateView>,
     /// The encoded entry.
-    pub(crate) content: &'a [u8],
+    pub content: &'a [u8],
     /// The operations that an operator had the cluster skip.
-    pub(crate) skips: &'a [Skip],
-    pub(crate) result: &'a EntryResult,
+    pub skips: &'a [Skip],
+    pub result: &'a EntryResult,
 }
 
 /// The state at one entry, as a snapshot.
@@ -175,15 +184,21 @@ impl<'a> Replay<'a> {
     ) -> Result<Self> {
         let scratch = Scratch::new(host, archive.timeline.cluster)?;
         let index = snapshot.upload.index;
-        let log = LogReader::after(archive, index);
-        let replay = Self { archive, host, scratch, index, checked: index, log, current: None };
-        replay.install(snapshot).await?;
+        let log = Log::Archive(archive, LogReader::after(archive, index));
+        let replay = Self { host, scratch, index, checked: index, log, current: None };
+        replay.install(archive, snapshot).await?;
         Ok(replay)
     }
 
+    /// Begins with an empty store. The entry 0 belongs to Raft, and changes no data.
+    pub(crate) fn from_first_entry(log: NodeLog<'a>, host: &'a dyn Host) -> Result<Self> {
+        let scratch = Scratch::new(host, log.cluster)?;
+        Ok(Self { host, scratch, index: 0, checked: 0, log: Log::Nodes(log), current: None })
+    }
+
     /// Feeds the chunks of a snapshot to the store, as if a leader sent them. Then loads the active module.
-    async fn install(&self, snapshot: SnapshotName) -> Result<()> {
-        let Self { archive, host, scratch, .. } = self;
+    async fn install(&self, archive: &Archive<'_>, snapshot: SnapshotName) -> Result<()> {
+        let Self { host, scratch, .. } = self;
         // If the store refuses the data of an object, the object is damaged, unless this machine has failed.
         let refused = |name, error| match error {
             ReceiveError::Fault(fault) => Error::Fault(fault),
@@ -228,7 +243,11 @@ impl<'a> Replay<'a> {
                 self.read_segment().await?;
             }
             let Some(mut current) = self.current.take() else {
-                return Err(Error::Incomplete(format!("the archive lacks entry {last}")).into());
+                let text = match self.log {
+                    Log::Archive(..) => format!("the archive lacks entry {last}"),
+                    Log::Nodes(_) => format!("no node has applied entry {last}"),
+                };
+                return Err(Error::Incomplete(text).into());
             };
             while self.index < last
                 && let Some(entry) = current.entries.pop_front()
@@ -257,14 +276,19 @@ impl<'a> Replay<'a> {
     }
 
     /// Marks the state as checked if it has the cluster's `hash`. Otherwise reports the segment as damaged.
-    fn compare_hash(&mut self, hash: [u8; 32], segment: SegmentName) -> Result<()> {
+    fn compare_hash(&mut self, hash: [u8; 32], segment: Option<SegmentName>) -> Result<()> {
         if query::meta(&*self.scratch.state.view())?.hash != hash {
             let first = self.checked + 1;
             let last = self.index;
             let problem = format!(
                 "the entries {first} to {last} lead to different data than they did in the cluster"
             );
-            return Err(self.archive.damaged(Name::Segment(segment), problem));
+            return Err(match (&self.log, segment) {
+                (Log::Archive(archive, _), Some(name)) => {
+                    archive.damaged(Name::Segment(name), problem)
+                }
+                _ => Error::fault(problem),
+            });
         }
         self.checked = self.index;
         Ok(())
@@ -272,7 +296,11 @@ impl<'a> Replay<'a> {
 
     /// Makes the next segment the current one. Returns false at the end of the span.
     async fn read_segment(&mut self) -> Result<bool> {
-        self.current = self.log.next().await?.map(|(name, segment)| CurrentSegment {
+        let next = match &mut self.log {
+            Log::Archive(_, log) => log.next().await?.map(|(name, segment)| (Some(name), segment)),
+            Log::Nodes(log) => log.segment_after(self.index).await?.map(|segment| (None, segment)),
+        };
+        self.current = next.map(|(name, segment)| CurrentSegment {
             name,
             last: segment.last(),
             hash: segment.hash,

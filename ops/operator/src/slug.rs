@@ -52,6 +52,8 @@ slugs! {
     HostError = "host-error",
     IdentityExists = "identity-exists",
     InvalidInput = "invalid-input",
+    InvariantBroken = "invariant-broken",
+    InvariantsUnchecked = "invariants-unchecked",
     NoJson = "no-json",
     KeyUsed = "key-used",
     LimitsRefused = "limits-refused",

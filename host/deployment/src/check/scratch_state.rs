@@ -20,7 +20,7 @@ const MEMORY_BYTES_MAX: usize = 32 << 20;
 
 /// The copy. It also counts what a module reads and writes. Clones share their writes and counters.
 #[derive(Debug, Clone)]
-pub(crate) struct ScratchState {
+pub struct ScratchState {
     pub(crate) base: Arc<dyn StateView>,
     writes: Arc<RwLock<ScratchWrites>>,
     /// Bytes of all keys and values written, including those that were overwritten since.
@@ -62,7 +62,7 @@ impl TrialState for ScratchState {
 }
 
 impl ScratchState {
-    pub(crate) fn new(base: Arc<dyn StateView>) -> Self {
+    pub fn new(base: Arc<dyn StateView>) -> Self {
         Self {
             base,
             writes: Arc::default(),
@@ -72,13 +72,13 @@ impl ScratchState {
     }
 
     /// Returns true if the writes in memory should [move to the disk](ScratchState::move_to_disk).
-    pub(crate) fn is_large(&self) -> bool {
+    pub fn is_large(&self) -> bool {
         self.writes.read().recent_bytes > MEMORY_BYTES_MAX
     }
 
     /// Moves the writes in memory to the temporary file. Blocks. Only one copy at a time can have such a file,
     /// because its name in the data directory is fixed.
-    pub(crate) fn move_to_disk(&self, disk: &Arc<dyn Disk>) -> Result<(), Fault> {
+    pub fn move_to_disk(&self, disk: &Arc<dyn Disk>) -> Result<(), Fault> {
         let mut writes = self.writes.write();
         let file = match writes.file.take() {
             Some(file) => file,
@@ -117,7 +117,7 @@ impl ScratchState {
         }
     }
 
-    pub(crate) fn keys_read(&self) -> u64 {
+    pub fn keys_read(&self) -> u64 {
         self.keys_read.load(Ordering::Relaxed)
     }
 

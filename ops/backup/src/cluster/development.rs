@@ -11,7 +11,7 @@ use crate::{Directory, Keys, Reader};
 
 const POLL_PAUSE: Duration = Duration::from_millis(50);
 
-/// Returns true for a cluster of `quorate dev`, which keeps an archive by itcluster.
+/// Returns true for a cluster of `quorate dev`, which keeps an archive by itself.
 pub async fn has_development_archive(cluster: &Cluster) -> Result<bool> {
     let info = cluster.ask_newest(async |node| node.archive().await).await?;
     Ok(info.directory.is_some())
