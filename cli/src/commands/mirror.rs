@@ -37,6 +37,9 @@ pub(crate) const HELP: &str = "\
 Each collection becomes a table. Without --to, prints all rows and then their changes as lines of
 JSON. After a failure, it logs a warning and tries again. The cluster never waits for it.
 
+A database on another host needs TLS and a certificate for its name, unless the URL has an sslmode.
+Name a private authority with ?sslrootcert=FILE.
+
 Other users of this host can see a password in --to. Put it into PGPASSWORD instead, or the whole
 URL into QUORATE_DATABASE.
 
@@ -47,7 +50,7 @@ Examples:
 #[derive(Debug, Clone, Args)]
 pub(crate) struct MirrorArgs {
     // clap must not parse the URL: it would repeat the password in its error.
-    /// The database, as postgres://USER@HOST/DATABASE?sslmode=verify-full
+    /// The database, as postgres://USER@HOST/DATABASE
     #[arg(long, value_name = "URL", env = "QUORATE_DATABASE", hide_env_values = true)]
     to: Option<String>,
     /// The schema for the tables

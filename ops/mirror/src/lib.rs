@@ -14,8 +14,10 @@
 //! - The rows of each partition equal its data at its bookmark. Both change in one transaction, as does a whole load.
 //! - All partitions in the copy have the same tables, and agree on the number of partitions.
 //! - The reported lag falls only with a commit of the target, by this mirror or by another.
-//! - No value stops the mirror, and none is lost: if the columns cannot show a row exactly, the row also has its bytes.
-//! - The mirror drops only what it has created. An index of a user moves with its field to a new column.
+//! - No value is lost: if PostgreSQL cannot hold a row exactly, the row also has its bytes.
+//! - A field has one column. If an object of a user keeps that from getting the field's type, the copy stops before the
+//!   first value that does not fit.
+//! - The mirror drops only what it has created, and never copies or creates an object or a grant of a user.
 //! - A transaction takes its exclusive locks before it writes, and each request to the database has a deadline.
 //! - No node waits for the mirror.
 
@@ -51,6 +53,14 @@ pub enum Error {
 impl Error {
     fn database(text: String) -> Self {
         Self::Database { text, is_refusal: false }
+    }
+
+    /// Names the table that a failed statement concerns.
+    fn in_table(mut self, table: &str) -> Self {
+        if let Self::Database { text, .. } = &mut self {
+            *text = format!("cannot write the table {table:?}: {text}");
+        }
+        self
     }
 
     fn is_refusal(&self) -> bool {

@@ -37,11 +37,12 @@ use tokio_postgres::types::Type;
 use crate::tables::{Page, Table};
 use crate::target::{Access, Position, Target};
 use crate::{Error, Result};
+use catalog::OwnColumn;
 use columns::{Batch, path, quoted};
 use connection::{Connection, FIRST_DEADLINE, Parameter};
 pub use database::Database;
 use positions::{POSITION, Positions};
-use schema::Schema;
+use schema::{Outgrown, Schema};
 
 #[derive(Debug)]
 pub struct Postgres {
@@ -58,6 +59,9 @@ pub struct Postgres {
     has_connected: bool,
     /// The tables for which the log has a warning about a row, since the last load began.
     warned_tables: BTreeSet<String>,
+    /// The fields whose types the next load must change. Without this list, each attempt would load all rows up to the
+    /// same value.
+    outgrown: Vec<Outgrown>,
 }
 
 /// A connection that holds the lock of the schema.
@@ -91,6 +95,7 @@ impl Postgres {
             deadline: FIRST_DEADLINE,
             has_connected: false,
             warned_tables: BTreeSet::new(),
+            outgrown: Vec::new(),
         })
     }
 
@@ -111,7 +116,8 @@ impl Postgres {
         }
         let schema = Schema::open(&connection, &self.schema_name, self.driver.clone()).await?;
         let positions = self.read_positions(&connection, first).await?;
-        let bookmarks = if schema.needs_load() { Vec::new() } else { positions.bookmarks.clone() };
+        let needs_load = schema.needs_load() || !self.outgrown.is_empty();
+        let bookmarks = if needs_load { Vec::new() } else { positions.bookmarks.clone() };
         self.session = Some(Session { connection, schema, positions });
         Ok(Access::Granted(bookmarks))
     }
@@ -119,6 +125,23 @@ impl Postgres {
     async fn read_positions(&self, connection: &Connection, first: &Contact) -> Result<Positions> {
         let path = path(&self.schema_name, POSITION);
         Positions::read(connection, path, first, self.endpoints.clone()).await
+    }
+
+    /// Converts the cells of the columns that keep an earlier type. Fails at a value that does not fit.
+    fn convert(&mut self, table: &Table, batch: &mut Batch) -> Result<()> {
+        for column in &mut batch.columns {
+            if !column.convert()
+                && let Some(field) = column.field.take()
+            {
+                self.outgrown.push(Outgrown { collection: table.name.clone(), names: field.names });
+                let OwnColumn { name, ty, .. } = &column.own;
+                return Err(Error::database(format!(
+                    "the copy waits, because a value does not fit the type {ty} of the column {name:?} of {:?}",
+                    table.name
+                )));
+            }
+        }
+        Ok(())
     }
 }
 
@@ -147,8 +170,9 @@ impl Target for Postgres {
     }
 
     async fn begin_load(&mut self, tables: &[Table], partitions: u32) -> Result<()> {
-        let Session { connection, schema, positions } = self.session();
-        schema.begin_load(connection, tables).await?;
+        let Session { connection, schema, positions } =
+            self.session.as_mut().expect("the target is open");
+        schema.begin_load(connection, tables, &self.outgrown).await?;
         positions.clear(connection).await?;
         for table in tables {
             let table = schema.path_of(table);
@@ -164,31 +188,35 @@ impl Target for Postgres {
         }
         let Session { connection, schema, .. } = self.session();
         locks::lock_for_writes(connection, schema.path_of(page.table)).await?;
-        self.session().delete(partition, &page).await?;
+        let in_table = |error: Error| error.in_table(&page.table.name);
+        self.session().delete(partition, &page).await.map_err(in_table)?;
         if page.rows.is_empty() {
             return Ok(());
         }
         let schema = &mut self.session().schema;
-        let batch = Batch::new(page.table, schema.own_table(page.table)?, &page.rows);
+        let mut batch = Batch::new(page.table, schema.own_table(page.table)?, &page.rows);
         for column in &batch.columns {
             if let Some(name) = column.new_name() {
                 schema.learn_name(page.table, &column.own.name, name);
             }
         }
+        self.convert(page.table, &mut batch)?;
         if let Some(problem) = batch.first_problem()
             && self.warned_tables.insert(page.table.name.clone())
         {
             let name = &page.table.name;
             tracing::warn!("a row of {name:?} has its exact form only in _key and _raw: {problem}");
         }
-        self.session().upsert(partition, page.table, &batch).await
+        self.session().upsert(partition, page.table, &batch).await.map_err(in_table)
     }
 
     async fn commit(&mut self, new_positions: &[Position]) -> Result<()> {
         let Session { connection, schema, positions } = self.session();
         schema.finish(connection).await?;
         positions.store(connection, new_positions).await?;
-        connection.commit().await
+        connection.commit().await?;
+        self.outgrown.clear();
+        Ok(())
     }
 }
 
@@ -227,9 +255,9 @@ impl Session {
         let arrays = list(&|at, _| format!("unnest(${})::{}", at + 1, batch.columns[at].own.ty));
         let table = self.schema.path_of(table);
         // `ON CONFLICT` locks each row that it meets, which is a write, so equal rows must not get there. `*=` compares
-        // bytes, so that 0 and -0 differ.
+        // bytes, so that 0 and -0 differ. Without its alias, a table with the name `excluded` would be ambiguous.
         let statement = format!(
-            "INSERT INTO {table} (_partition, {names}) \
+            "INSERT INTO {table} AS target (_partition, {names}) \
              SELECT {partition}, * FROM (SELECT {arrays}) AS given ({names}) \
              WHERE (SELECT {}::record *= {}::record FROM {table} AS stored \
                     WHERE stored._key = given._key AND stored._partition = {partition}) IS NOT TRUE \

@@ -30,7 +30,6 @@ export default defineModule({
 const COLUMNS: &str = "select string_agg(table_name || '.' || column_name || ' ' || data_type, ', ' \
                        order by table_name, column_name) from information_schema.columns \
                        where table_name in ('cards', 'drafts', 'tags') and column_name !~ '^(_|key$)'";
-const FILE_OF_CARDS: &str = "select pg_relation_filenode('cards')";
 
 #[tokio::test]
 #[ignore = "tools"]
@@ -52,8 +51,8 @@ async fn columns_follow_deployments_but_never_take_a_view_with_them() {
     let second = version(
         "2",
         [
-            r#"name: t.string().alias("title"), votes: t.u32(), color: t.string().default("red")"#,
-            r#"name: title, votes: 1, color: "blue""#,
+            r#"name: t.string().alias("title"), votes: t.uint(), color: t.string().default("red")"#,
+            r#"name: title, votes: 3e9, color: "blue""#,
             r#"map("tags", t.string(), t.boolean());"#,
             r#""drafts", "cards.old""#,
         ],
@@ -71,25 +70,28 @@ async fn columns_follow_deployments_but_never_take_a_view_with_them() {
          create index by_old on cards (old); create view open_drafts as select * from drafts",
     );
 
-    let first_file = postgres.sql(FILE_OF_CARDS);
-
     // The copy stays as it was, until no view reads the table that is dropped.
     quorate(&cluster, &["module", "deploy", &second]);
     quorate(&cluster, &["call", "remove", "id=b"]);
-    mirror.wait_for_log(r#""drafts" is removed, but used by view quorate.open_drafts"#).await;
+    mirror.wait_for_log(r#""drafts" is removed, but is used by view quorate.open_drafts"#).await;
     assert_eq!(postgres.sql("select key, old from cards order by key"), "a|1\nb|1");
     postgres.sql("drop view open_drafts");
     postgres.wait_for("select key, name, votes, color from cards", "a|first|1|red").await;
-    let second_columns =
-        "cards.color text, cards.name text, cards.votes bigint, tags.value boolean";
-    assert_eq!(postgres.sql(COLUMNS), second_columns);
+
+    // The other view keeps its column narrow, so the copy stops before the first value that does not fit.
+    mirror.wait_for_log("a column keeps its type").await;
+    quorate(&cluster, &["call", "put", "id=c", "title=third"]);
+    mirror.wait_for_log(r#"waits, because the field "votes" of "cards" changes its type"#).await;
     assert_eq!(postgres.sql("select title, votes from titles"), "first|1");
-    mirror.wait_for_log("view quorate.titles still reads it as integer").await;
-    // A rewritten table would look empty to the transactions that began before.
-    assert_eq!(postgres.sql(FILE_OF_CARDS), first_file);
+    let log = mirror.log();
+    let (_, statements) = log.rsplit_once("Then run: ").unwrap();
+    postgres.sql(statements.lines().next().unwrap());
+    postgres.wait_for("select sum(votes) from cards", "3000000001").await;
+    let second_columns =
+        "cards.color text, cards.name text, cards.votes numeric, tags.value boolean";
+    assert_eq!(postgres.sql(COLUMNS), second_columns);
 
     // A reinstall deletes all rows, and a different choice of collections drops the other tables.
-    postgres.sql("drop view titles");
     // The mirror says that it waits for a reader, and lets other readers through meanwhile.
     let (input, mut statements) = std::io::pipe().unwrap();
     let _reader = Process::spawn(postgres.client("psql").stdin(input).stdout(Stdio::null()));
@@ -99,7 +101,7 @@ async fn columns_follow_deployments_but_never_take_a_view_with_them() {
         .await;
     quorate(&cluster, &["module", "deploy", &first, "--mode=reinstall"]);
     mirror.wait_for_log("the transaction that holds one of its tables").await;
-    assert_eq!(postgres.sql("select count(*) from cards"), "1");
+    assert_eq!(postgres.sql("select count(*) from cards"), "2");
     drop(statements);
     postgres.wait_for(COLUMNS, first_columns).await;
     assert_eq!(postgres.sql("select count(*) from cards"), "0");
@@ -134,9 +136,9 @@ async fn view_survives_both_kinds_of_renames_and_their_rollback() {
     mirror.wait_for_log("loaded").await;
     postgres.sql("create view whole as select * from cards; create index on cards (note)");
 
-    // No row has one of the renamed fields.
+    // No row has one of the renamed fields. The view keeps the type of their columns.
     quorate(&cluster, &["module", "deploy", &second]);
-    postgres.wait_for(COLUMNS, "cards.due integer, cards.stars numeric, cards.title text").await;
+    postgres.wait_for(COLUMNS, "cards.due integer, cards.stars integer, cards.title text").await;
     quorate(&cluster, &["module", "rollback"]);
     quorate(&cluster, &["call", "put", "id=a", "title=first"]);
     postgres.wait_for("select key, title from whole", "a|first").await;

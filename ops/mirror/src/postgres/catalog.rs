@@ -4,6 +4,7 @@
 //! |---|---|
 //! | 1 | the `name` of a table, its `relation`, and the names of its `columns` |
 //! | 2 | also its `format`, and its `layout`, which is an [`OwnTable`] in JSON |
+//! | 3 | the same, but a main column may have a different type than its field, and no column is a second one |
 //!
 //! A mirror that knows only format 1 can still use the table, and its rows get that number.
 
@@ -16,7 +17,7 @@ use super::connection::{Connection, Parameter};
 use crate::{Error, Result};
 
 pub(super) const TABLES: &str = "_quorate_tables";
-const FORMAT: i32 = 2;
+const FORMAT: i32 = 3;
 
 #[derive(Debug, Default)]
 pub(super) struct Catalog {
@@ -47,12 +48,12 @@ pub(super) struct OwnColumn {
     pub(super) known_names: Vec<String>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Role {
-    /// Has the name, the type and the values of its field.
+    /// Has the name and the values of its field.
     Main,
-    /// Is set aside, and still gets the values of its field, because a view reads them in this type.
+    /// Only in format 2: is set aside, but has the values of its field in an earlier type, for a view.
     Second,
     /// Is set aside, and has only NULL.
     Empty,
@@ -112,7 +113,7 @@ impl Catalog {
             };
             let columns = listed.columns.iter().zip(types).filter_map(with_type).collect();
             let found = OwnTable { columns, ..listed.clone() };
-            catalog.needs_load |= found != listed;
+            catalog.needs_load |= found != listed || row.try_get::<_, i32>("format")? != FORMAT;
             if !found.columns.is_empty() {
                 catalog.tables.push(found);
             }
@@ -161,7 +162,7 @@ fn listed_table(row: &Row) -> Result<OwnTable> {
             let columns = names.into_iter().map(column).collect();
             Ok(OwnTable { collection: name.clone(), name, columns })
         }
-        FORMAT => serde_json::from_str(row.try_get("layout")?)
+        2 | FORMAT => serde_json::from_str(row.try_get("layout")?)
             .map_err(|error| unknown(format!("with an unknown layout ({error})"))),
         format => Err(unknown(format!("in the unknown format {format}"))),
     }

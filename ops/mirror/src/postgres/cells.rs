@@ -10,8 +10,6 @@ use serde_json::Value;
 const YEARS: std::ops::RangeInclusive<i32> = 1..=9999;
 /// PostgreSQL takes every number of JSON that has at most so many characters, and three digits in its exponent.
 const NUMBER_CHARS_MAX: usize = 1000;
-/// The scalars that JSON has as strings, although their columns are not `text`.
-const FORMATS: [&str; 4] = ["uuid", "date", "date-time", "decimal"];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum SqlType {
@@ -111,33 +109,38 @@ impl SqlType {
         alternatives.map(of_alternative).reduce(common).unwrap_or(Self::Jsonb)
     }
 
-    /// Returns true if this type can show some values of a stored type, with the same meaning.
-    pub(super) fn can_show(self, ty: &Type) -> bool {
-        let is_number = |ty| {
-            matches!(ty, Self::Integer | Self::Bigint | Self::Numeric | Self::Real | Self::Double)
-        };
-        let can_show = |ty: &&Type| match ty {
-            Type::Any => true,
-            Type::Enum(variants) => {
-                self == Self::Text && variants.iter().any(|variant| variant.ty == Type::Null)
-            }
-            Type::Text => FORMATS.map(Self::of_scalar).contains(&self) || self == Self::Text,
-            ty if self == Self::Text && FORMATS.iter().any(|format| ty.is(format)) => true,
-            ty => self == Self::of(ty) || (is_number(self) && is_number(Self::of(ty))),
-        };
-        self == Self::Jsonb || ty.alternatives().iter().any(can_show)
+    fn is_number(self) -> bool {
+        matches!(self, Self::Integer | Self::Bigint | Self::Numeric | Self::Real | Self::Double)
     }
 
-    /// Converts the JSON of a value whose field has a different type than the column.
-    pub(super) fn cell_of_other_type(self, json: &str) -> Cell {
-        let cell = match self {
-            Self::Integer | Self::Bigint => self.cell_of_json(json.trim_end_matches(".0")),
-            _ => self.cell_of_json(json),
+    /// Returns true if a column of this type can show some values of the type `other`, with the same meaning.
+    pub(super) fn can_show(self, other: Self) -> bool {
+        match self {
+            Self::Text => matches!(other, Self::Uuid | Self::Date | Self::Jsonb),
+            Self::Jsonb => !matches!(other, Self::Bytea | Self::Timestamp),
+            _ => self.is_number() && other.is_number(),
+        }
+    }
+
+    /// Converts the text of a cell of the type `from`, which this type [can show](Self::can_show). Returns `None`
+    /// unless the result has the same value.
+    pub(super) fn convert(self, from: Self, text: &str) -> Option<String> {
+        // Integers have no exponent.
+        let plain = match from {
+            Self::Real | Self::Double => text.parse::<f64>().ok()?.to_string(),
+            _ => text.to_owned(),
         };
-        let number = |text: &str| text.trim_matches('"').parse::<f64>().ok();
-        let is_rounded =
-            self == Self::Real && cell.text.as_deref().and_then(number) != number(json);
-        Cell { is_exact: cell.is_exact && !is_rounded, ..cell }
+        let cell = match (from, self) {
+            (Self::Jsonb, _) => self.cell_of_json(&plain),
+            (_, Self::Jsonb) if from.is_number() || from == Self::Boolean => of_jsonb(&plain),
+            _ => self.cell_of_text(&plain),
+        };
+        let is_rounded = match self {
+            Self::Real => f64::from(plain.parse::<f32>().ok()?).to_string() != plain,
+            Self::Double => plain.parse::<f64>().ok()?.to_string() != plain,
+            _ => false,
+        };
+        cell.text.filter(|_| cell.is_exact && !is_rounded)
     }
 
     /// Converts a value in JSON, without white space around it.
@@ -256,6 +259,33 @@ fn of_jsonb(json: &str) -> Cell {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn column_of_another_type_shows_a_value_exactly_or_not_at_all() {
+        use SqlType::*;
+        for (from, json, to, text) in [
+            (Bigint, "2147483647", Integer, Some("2147483647")),
+            (Bigint, "2147483648", Integer, None),
+            (Double, "100.0", Bigint, Some("100")),
+            (Double, "0.5", Bigint, None),
+            (Double, "1e-7", Numeric, Some("0.0000001")),
+            (Double, "1.5", Real, Some("1.5e0")),
+            (Double, "0.1", Real, None),
+            (Double, "1e300", Real, None),
+            (Real, "0.1", Double, Some("1e-1")),
+            (Numeric, "9007199254740992", Double, Some("9.007199254740992e15")),
+            (Numeric, "9007199254740993", Double, None),
+            (Jsonb, r#""open""#, Text, Some("open")),
+            (Jsonb, "7", Text, None),
+            (Text, r#""7""#, Jsonb, Some(r#""7""#)),
+            (Integer, "7", Jsonb, Some("7")),
+            (Double, "-0.0", Jsonb, None),
+        ] {
+            assert!(to.can_show(from));
+            let cell = from.cell_of_json(json).text.unwrap();
+            assert_eq!(to.convert(from, &cell).as_deref(), text, "{json} as {to:?}");
+        }
+    }
 
     #[test]
     fn value_that_postgresql_cannot_hold_is_marked() {

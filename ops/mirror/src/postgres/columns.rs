@@ -15,6 +15,8 @@ const FIELDS_MAX: usize = 250;
 /// The columns of PostgreSQL and of the mirror, whose names a field cannot have.
 const TAKEN: [&str; 10] =
     ["tableoid", "xmin", "cmin", "xmax", "cmax", "ctid", "_partition", "_key", "_problem", "_raw"];
+/// The start of the name of each table and column that is set aside.
+const ASIDE: &str = "_quorate_old_";
 
 /// A column that a module needs.
 #[derive(Debug, Clone)]
@@ -24,8 +26,8 @@ pub(super) struct Column {
     /// False if only the rows can tell which of the names is the current one.
     is_first_name_current: bool,
     pub(super) ty: SqlType,
-    /// The type in the module.
-    declared: Type,
+    /// True if the field has a value that its column could not show, while that kept an earlier type.
+    pub(super) is_outgrown: bool,
     source: Source,
 }
 
@@ -55,26 +57,26 @@ pub(super) struct FilledColumn {
     pub(super) own: OwnColumn,
     /// The texts, in the order of the rows.
     pub(super) cells: Vec<Option<String>>,
-    /// Has the type of `own`. `None` if the column has only NULL.
-    field: Option<Column>,
+    /// `None` if the column has only NULL.
+    pub(super) field: Option<Column>,
     /// The position of the name that the rows use, if one of them has the field.
     used_name: Option<usize>,
 }
 
 impl Column {
-    fn new(name: &str, declared: Type, source: Source) -> Self {
-        let ty = SqlType::of(&declared);
-        Self { names: vec![name.to_owned()], is_first_name_current: false, ty, declared, source }
+    fn new(name: &str, ty: SqlType, source: Source) -> Self {
+        let names = vec![name.to_owned()];
+        Self { names, is_first_name_current: false, ty, is_outgrown: false, source }
     }
 
     /// Returns all columns of a table except `_partition`.
     pub(super) fn all_of(table: &Table) -> Vec<Self> {
-        let bytes = || Type::Named("bytes".to_owned());
         let mut all = Vec::new();
         for (position, type_name) in table.key_types.iter().enumerate() {
             let is_tuple = table.key_types.len() > 1;
             let name = if is_tuple { format!("key_{}", position + 1) } else { "key".to_owned() };
-            all.push(Self::new(&name, Type::Named(type_name.clone()), Source::KeyPart(position)));
+            let ty = SqlType::of(&Type::Named(type_name.clone()));
+            all.push(Self::new(&name, ty, Source::KeyPart(position)));
         }
         let key_names: Vec<String> = all.iter().map(|column| column.names[0].clone()).collect();
         let taken: Vec<&str> = key_names.iter().map(String::as_str).chain(TAKEN).collect();
@@ -85,44 +87,51 @@ impl Column {
                     all.push(Self {
                         names: field.names().map(|name| sql_name(name, &taken)).collect(),
                         is_first_name_current: table.lists_current_names_first,
-                        ..Self::new("", field.ty.clone(), source)
+                        ..Self::new("", SqlType::of(&field.ty), source)
                     });
                 }
             }
-            ValueForm::Json(ty) => all.push(Self::new("value", ty.clone(), Source::WholeJson)),
-            ValueForm::Bytes => all.push(Self::new("value", bytes(), Source::WholeBytes)),
+            ValueForm::Json(ty) => all.push(Self::new("value", SqlType::of(ty), Source::WholeJson)),
+            ValueForm::Bytes => all.push(Self::new("value", SqlType::Bytea, Source::WholeBytes)),
             ValueForm::Missing => {}
         }
-        all.push(Self::new("_key", bytes(), Source::Key));
-        all.push(Self::new("_problem", Type::Text, Source::Problem));
-        all.push(Self::new("_raw", bytes(), Source::Raw));
+        all.push(Self::new("_key", SqlType::Bytea, Source::Key));
+        all.push(Self::new("_problem", SqlType::Text, Source::Problem));
+        all.push(Self::new("_raw", SqlType::Bytea, Source::Raw));
         all
     }
 
     pub(super) fn current_name(&self) -> Option<&String> {
         self.names.first().filter(|_| self.is_first_name_current)
     }
-
-    /// Returns true if a column of this type can show some of the values, with the same meaning.
-    pub(super) fn fits_into(&self, type_name: &str) -> bool {
-        let is_text =
-            matches!(self.source, Source::KeyPart(_) | Source::Field(_) | Source::WholeJson);
-        SqlType::named(type_name)
-            .is_some_and(|ty| ty == self.ty || (is_text && ty.can_show(&self.declared)))
-    }
 }
 
 impl FilledColumn {
     fn new(own: &OwnColumn, wanted: &[Column]) -> Self {
         let field = wanted.iter().find(|field| field.names.contains(&own.field));
-        let field = field.filter(|_| own.role != Role::Empty).zip(SqlType::named(&own.ty));
-        let field = field.map(|(field, ty)| Column { ty, ..field.clone() });
+        let field = field.filter(|_| own.role == Role::Main).cloned();
         Self { own: own.clone(), cells: Vec::new(), field, used_name: None }
     }
 
     /// Returns the name under which the rows have the field, if the mirror has expected a different one.
     pub(super) fn new_name(&self) -> Option<&String> {
         Some(&self.field.as_ref()?.names[self.used_name?]).filter(|name| **name != self.own.field)
+    }
+
+    /// Converts the cells to the type of the column, if that differs from the type of the field. Returns false if the
+    /// column cannot show one of them.
+    pub(super) fn convert(&mut self) -> bool {
+        let Some(field) = self.field.as_ref().filter(|field| field.ty.name() != self.own.ty) else {
+            return true;
+        };
+        let ty = SqlType::named(&self.own.ty).filter(|ty| ty.can_show(field.ty));
+        for text in self.cells.iter_mut().flatten() {
+            let Some(converted) = ty.and_then(|ty| ty.convert(field.ty, text)) else {
+                return false;
+            };
+            *text = converted;
+        }
+        true
     }
 
     fn source(&self) -> Option<&Source> {
@@ -169,14 +178,10 @@ impl Batch {
         let unknown = fields.keys().find(|name| !field_names.contains(*name));
         problems.extend(unknown.map(|name| format!("{name:?} has no column")));
 
-        for FilledColumn { own, cells, field, used_name } in &mut self.columns {
+        for FilledColumn { cells, field, used_name, .. } in &mut self.columns {
             let Some(Column { ty, source, names, .. }) = field else {
                 cells.push(None);
                 continue;
-            };
-            let of_json = |json: &str| match own.role {
-                Role::Second => ty.cell_of_other_type(json),
-                _ => ty.cell_of_json(json),
             };
             let cell = match source {
                 Source::KeyPart(position) => {
@@ -185,10 +190,10 @@ impl Batch {
                 Source::Field(names) => names.iter().enumerate().find_map(|(position, name)| {
                     let json = fields.get(name)?;
                     *used_name = Some(position);
-                    Some(of_json(json.get()))
+                    Some(ty.cell_of_json(json.get()))
                 }),
                 Source::WholeJson => value.map(|json| match str::from_utf8(json) {
-                    Ok(json) => of_json(json.trim()),
+                    Ok(json) => ty.cell_of_json(json.trim()),
                     Err(_) => Cell::UNFIT,
                 }),
                 Source::WholeBytes => value.map(cells::of_bytes),
@@ -200,9 +205,7 @@ impl Batch {
             };
             let cell = cell.unwrap_or(Cell::NULL);
             if !cell.is_exact {
-                let is_main = own.role == Role::Main;
-                let name = if is_main { &names[used_name.unwrap_or(0)] } else { &own.name };
-                problems.push(format!("{name:?} is not exact"));
+                problems.push(format!("{:?} is not exact", names[used_name.unwrap_or(0)]));
             }
             cells.push(cell.text);
         }
@@ -222,9 +225,14 @@ pub(super) fn sql_name(name: &str, taken: &[&str]) -> String {
     if taken.contains(&name.trim_end_matches('_')) {
         name.push('_');
     }
-    if (1..=NAME_BYTES_MAX).contains(&name.len()) && !name.contains('\0') {
-        return name;
-    }
+    if is_valid(&name) && !name.starts_with(ASIDE) { name } else { with_hash(&name) }
+}
+
+fn is_valid(name: &str) -> bool {
+    (1..=NAME_BYTES_MAX).contains(&name.len()) && !name.contains('\0')
+}
+
+fn with_hash(name: &str) -> String {
     let suffix = format!("_{}", &blake3::hash(name.as_bytes()).to_hex()[..8]);
     let start = &name[..name.floor_char_boundary(NAME_BYTES_MAX - suffix.len())];
     start.replace('\0', "") + &suffix
@@ -232,11 +240,14 @@ pub(super) fn sql_name(name: &str, taken: &[&str]) -> String {
 
 /// Returns the name for a table or a column that is set aside.
 pub(super) fn aside_name(name: &str, taken: &[String]) -> String {
-    let mut wanted = format!("_quorate_old_{name}");
-    while taken.contains(&sql_name(&wanted, &[])) {
+    let mut wanted = format!("{ASIDE}{name}");
+    loop {
+        let name = if is_valid(&wanted) { wanted.clone() } else { with_hash(&wanted) };
+        if !taken.contains(&name) {
+            return name;
+        }
         wanted.push('_');
     }
-    sql_name(&wanted, &[])
 }
 
 pub(super) fn path(schema: &str, table: &str) -> String {

@@ -11,8 +11,9 @@ use tokio_postgres::config::{SslMode, TargetSessionAttrs};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use super::connection::Connection;
+use super::errors;
+use super::tls::{self, TlsOptions};
 use super::url::{self, Options};
-use super::{errors, tls};
 use crate::{Error, Result};
 
 const DEFAULT_PORT: u16 = 5432;
@@ -27,6 +28,12 @@ const DEFAULTS: &str = "application_name='quorate mirror' tcp_user_timeout=25000
 pub struct Database {
     servers: Vec<Server>,
     /// Has no hosts. The driver would try them all, and wait forever for the first that is silent.
+    config: Config,
+    tls: TlsOptions,
+}
+
+/// The options for one address of a server.
+struct Login {
     config: Config,
     tls: MakeRustlsConnect,
 }
@@ -56,34 +63,40 @@ impl Database {
         let invalid = |why| Error::Refused(format!("the URL of the database is invalid: {why}"));
         let mut options = url::parse(url, variable).map_err(invalid)?;
         let servers = take_servers(&mut options).map_err(invalid)?;
-        // The driver leaves certificates to us, and does not know their options.
-        let mode = options.remove("sslmode");
-        let authorities = options.remove("sslrootcert");
-        let mut config = driver_config(options).map_err(invalid)?;
-        let tls = tls::configure(&mut config, mode.as_deref(), authorities.as_deref());
-        Ok(Self { servers, config, tls: MakeRustlsConnect::new(tls.map_err(Error::Refused)?) })
+        let tls = TlsOptions {
+            mode: options.remove("sslmode"),
+            authorities: options.remove("sslrootcert"),
+        };
+        let config = driver_config(options).map_err(invalid)?;
+        // Only a check: the default mode depends on the address, which is not known yet.
+        tls::configure(&mut config.clone(), &tls, true).map_err(Error::Refused)?;
+        Ok(Self { servers, config, tls })
     }
 
     /// Logs in at the first address that takes writes. With `checks_pooler`, refuses a pooler that shares sessions.
     pub(super) async fn connect(&self, driver: &Driver, checks_pooler: bool) -> Result<Connection> {
         let mut failures = Vec::new();
         for server in &self.servers {
-            let configs = self.configs_of(server).await.unwrap_or_else(|error| {
+            let addresses = self.addresses_of(server).await.unwrap_or_else(|error| {
                 failures.push((server, Error::database(format!("no address: {error}"))));
                 Vec::new()
             });
-            for config in configs {
-                match self.log_in(&config, driver).await {
-                    Ok(connection) => {
+            for address in addresses {
+                let attempt = async {
+                    let login = self.login_at(server, address)?;
+                    self.log_in(&login, driver).await.map(|connection| (login, connection))
+                };
+                match attempt.await {
+                    Ok((login, connection)) => {
                         for (other, error) in failures.iter().filter(|(at, _)| *at != server) {
                             tracing::info!("using {server} instead of {other}: {error}");
                         }
                         if checks_pooler {
-                            self.check_pooler(&connection, &config, driver).await?;
+                            self.check_pooler(&connection, &login, driver).await?;
                         }
                         return connection.with_settings().await;
                     }
-                    Err(error) => failures.push((server, error)),
+                    Err(error) => failures.push((server, self.with_default_mode(error, address))),
                 }
             }
         }
@@ -92,28 +105,43 @@ impl Database {
         Err(Error::Database { text: texts.join("; "), is_refusal })
     }
 
-    /// Returns the options for each address of a server.
-    async fn configs_of(&self, server: &Server) -> io::Result<Vec<Config>> {
-        let mut config = self.config.clone();
-        config.host(&server.host).port(server.port);
-        let addresses = match server.address {
-            Some(address) => vec![address],
-            // Like libpq, a socket ignores `sslmode`, because its data never leaves the host.
-            None if server.host.starts_with('/') => {
-                config.ssl_mode(SslMode::Disable);
-                return Ok(vec![config]);
-            }
-            None => {
-                let lookup = tokio::net::lookup_host((server.host.as_str(), server.port));
-                timeout(self.login_timeout(), lookup).await??.map(|found| found.ip()).collect()
-            }
-        };
-        Ok(addresses.into_iter().map(|address| config.clone().hostaddr(address).clone()).collect())
+    /// Returns the addresses of a server. `None` stands for its socket.
+    async fn addresses_of(&self, server: &Server) -> io::Result<Vec<Option<IpAddr>>> {
+        if server.address.is_some() || server.host.starts_with('/') {
+            return Ok(vec![server.address]);
+        }
+        let lookup = tokio::net::lookup_host((server.host.as_str(), server.port));
+        Ok(timeout(self.login_timeout(), lookup).await??.map(|found| Some(found.ip())).collect())
     }
 
-    async fn log_in(&self, config: &Config, driver: &Driver) -> Result<Connection> {
+    fn login_at(&self, server: &Server, address: Option<IpAddr>) -> Result<Login> {
+        let mut config = self.config.clone();
+        let tls = tls::configure(&mut config, &self.tls, is_local(address))
+            .map_err(|text| Error::Database { text, is_refusal: true })?;
+        config.host(&server.host).port(server.port);
+        match address {
+            Some(address) => config.hostaddr(address),
+            // Like libpq, a socket ignores `sslmode`, because its data never leaves the host.
+            None => config.ssl_mode(SslMode::Disable),
+        };
+        Ok(Login { config, tls: MakeRustlsConnect::new(tls) })
+    }
+
+    /// Adds the `sslmode` to a refusal, if psql would use a weaker one with the same URL.
+    fn with_default_mode(&self, mut error: Error, address: Option<IpAddr>) -> Error {
+        if let Error::Database { text, is_refusal: true } = &mut error
+            && self.tls.mode.is_none()
+            && !is_local(address)
+        {
+            *text += " (the URL has no sslmode, so a database on another host needs TLS, and a certificate \
+                      for its name from an authority of the system or of sslrootcert=FILE)";
+        }
+        error
+    }
+
+    async fn log_in(&self, login: &Login, driver: &Driver) -> Result<Connection> {
         let limit = self.login_timeout();
-        let login = Box::pin(Connection::log_in(config, &self.tls, driver));
+        let login = Box::pin(Connection::log_in(&login.config, &login.tls, driver));
         let too_late = |_| Error::database(format!("PostgreSQL does not answer within {limit:?}"));
         timeout(limit, login).await.map_err(too_late)?
     }
@@ -123,12 +151,12 @@ impl Database {
     async fn check_pooler(
         &self,
         connection: &Connection,
-        config: &Config,
+        login: &Login,
         driver: &Driver,
     ) -> Result<()> {
         connection.check_session().await?;
         // A role or a pool may allow only one connection, which proves nothing.
-        match self.log_in(config, driver).await {
+        match self.log_in(login, driver).await {
             Ok(second) if second.process() == connection.process() => Err(errors::shared_session()),
             _ => connection.check_session().await,
         }
@@ -143,6 +171,11 @@ impl fmt::Display for Server {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} port {}", self.host, self.port)
     }
+}
+
+/// Returns true for a socket and for a loopback address.
+fn is_local(address: Option<IpAddr>) -> bool {
+    address.is_none_or(|address| address.to_canonical().is_loopback())
 }
 
 /// Removes the options `host`, `hostaddr` and `port`, each of which is a list.
@@ -212,7 +245,9 @@ mod tests {
             _ => None,
         };
         let url = "postgres://ann@db/shop?application_name=report&keepalives_count=7";
-        let config = Database::parse(url, variable).unwrap().config;
+        let database = Database::parse(url, variable).unwrap();
+        let loopback = Some(IpAddr::from([127, 0, 0, 1]));
+        let config = database.login_at(&database.servers[0], loopback).unwrap().config;
         assert_eq!(config.get_password(), Some(&br"it's \ secret"[..]));
         assert_eq!(config.get_ssl_mode(), SslMode::Require);
         assert_eq!(config.get_application_name(), Some("report"));

@@ -40,12 +40,6 @@ pub(super) fn of_login(error: &tokio_postgres::Error) -> Error {
     Error::Database { text: format!("PostgreSQL: {}", describe(error)), is_refusal }
 }
 
-/// Returns true if PostgreSQL refuses what a statement says, so that a repeat cannot help.
-pub(super) fn is_about_definition(code: &SqlState) -> bool {
-    let classes = [INVALID_DATA, VIOLATED_CONSTRAINT, INVALID_SYNTAX_OR_ACCESS];
-    classes.iter().any(|class| code.code().starts_with(class))
-}
-
 pub(super) fn shared_session() -> Error {
     let text = "a pooler shares the sessions of PostgreSQL, as PgBouncer does in transaction mode, but the \
                 mirror needs its own: connect directly, or through a pool in session mode";
@@ -68,7 +62,9 @@ fn advice_for(code: &SqlState) -> &'static str {
 /// Returns the message together with its causes.
 pub(super) fn describe(error: &tokio_postgres::Error) -> String {
     if let Some(answer) = error.as_db_error() {
-        return answer.to_string().replace('\n', "; ");
+        // The context names the function of a trigger.
+        let context = answer.where_().map(|context| format!("\nCONTEXT: {context}"));
+        return format!("{answer}{}", context.unwrap_or_default()).replace('\n', "; ");
     }
     let causes = iter::successors(error.source(), |&cause| cause.source());
     causes.fold(error.to_string(), |text, cause| format!("{text}: {cause}"))

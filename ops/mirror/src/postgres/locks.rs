@@ -14,6 +14,9 @@ const SCHEMA_ATTEMPTS: u32 = 5;
 const SCHEMA_PAUSE: Duration = Duration::from_millis(400);
 /// After this many attempts to lock the tables, their readers get a break.
 const TABLE_ATTEMPTS: u32 = 8;
+/// The mirror looks this often if older transactions have ended, and then names them.
+const SNAPSHOT_ATTEMPTS: u32 = 20;
+const SNAPSHOT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Ordered from the strongest to the weakest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -106,6 +109,35 @@ pub(super) async fn lock_tables(
         locks[..=busy].rotate_right(1);
     }
     Err(locks[0].in_the_way(connection).await?)
+}
+
+/// Waits for the transactions that have a snapshot now, to which a table would look empty after a change of a type.
+/// The connection must be outside a transaction, in which `pg_stat_activity` would stand still.
+pub(super) async fn wait_for_older_snapshots(
+    connection: &Connection,
+    driver: &Driver,
+) -> Result<()> {
+    // Autovacuum has no user.
+    let select = "
+        SELECT virtualxid, format('pid %s (user %s, application %L)', pid, usename, application_name)
+        FROM pg_locks JOIN pg_stat_activity USING (pid)
+        WHERE virtualxid = virtualtransaction AND datname = current_database() AND backend_xmin IS NOT NULL
+          AND usename IS NOT NULL AND pid <> pg_backend_pid() AND ($1 IS NULL OR virtualxid = ANY($1))";
+    let mut older: Option<Vec<String>> = None;
+    let mut holders: Vec<String> = Vec::new();
+    for _ in 0..SNAPSHOT_ATTEMPTS {
+        let rows = connection.query(select, &[(&older, Type::TEXT_ARRAY)]).await?;
+        if rows.is_empty() {
+            return Ok(());
+        }
+        older = Some(rows.iter().map(|row| row.get(0)).collect());
+        holders = rows.iter().map(|row| row.get(1)).collect();
+        driver.sleep(SNAPSHOT_PAUSE).await;
+    }
+    Err(Error::database(format!(
+        "the copy waits to change the type of a column until older transactions end: {}",
+        holders.join(", ")
+    )))
 }
 
 /// Locks a table in the middle of a round. Only a session that changes the table itself can be in the way.

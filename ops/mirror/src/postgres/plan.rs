@@ -1,27 +1,28 @@
 //! Decides how a table of the copy follows a new module. This file has no I/O.
 //!
-//! A column stays with its field through all renames. A field with a new type gets a new column, for two reasons.
-//! PostgreSQL refuses to change a column's type under a view, and the mirror may not create that view again.
-//! Such a change would also rewrite the table, which then looks empty to older snapshots.
+//! A column stays with its field through all renames and changes of its type, and so do its grants and comments. The
+//! mirror never creates an object of a user again. If such an object keeps PostgreSQL from changing a type, the column
+//! keeps its type for as long as it can show each value. After that, the copy waits.
 //!
 //! A column or table that the module no longer needs is dropped, unless an object of a user depends on it. Then it is
-//! *set aside* under another name, and returns if the module needs it again. The copy waits only if a view would
-//! lose its values.
+//! *set aside* under another name, and returns if the module needs it again. The copy waits if a view would lose its
+//! values.
 
 use super::catalog::{OwnColumn, OwnTable, Role};
+use super::cells::SqlType;
 use super::columns::{Column, aside_name};
-use super::dependents::{self, Dependent, Kind};
+use super::dependents::{Conflict, Dependent, Kind};
 
 #[derive(Debug, Default)]
 pub(super) struct Plan {
     /// Empty if the table stays as it is.
     pub(super) steps: Vec<Step>,
-    /// The table after the steps, unless they drop it. It still has the columns of [`Step::DropColumn`].
+    /// The table after the steps, unless they drop it.
     pub(super) table: Option<OwnTable>,
-    /// The changes that cannot be made, each with the objects in its way.
-    pub(super) obstacles: Vec<String>,
-    /// The lines for the log.
-    pub(super) warnings: Vec<String>,
+    /// The conflicts for which the copy must wait.
+    pub(super) obstacles: Vec<Conflict>,
+    /// The conflicts for which a column keeps its type.
+    pub(super) postponed: Vec<Conflict>,
 }
 
 #[derive(Debug)]
@@ -34,12 +35,8 @@ pub(super) enum Step {
         from: String,
         to: String,
     },
-    /// These steps give the name `column` to a different column, which then gets the indexes and grants.
-    ReplaceColumn {
-        column: String,
-        steps: Box<[Step; 2]>,
-    },
-    /// The column stays if one of its indexes has not fitted its successor.
+    /// Rewrites the table, with NULL in these columns until the load fills them.
+    ChangeTypes(Vec<OwnColumn>),
     DropColumn(String),
     RenameTable(String),
     DeleteRows,
@@ -54,10 +51,8 @@ pub(super) fn remove(table: &OwnTable, dependents: &[Dependent], taken: &[String
     let mut plan = Plan::default();
     let mut table = table.clone();
     if table.name == table.collection {
-        if let Some(readers) = dependents::readers(dependents.iter()) {
-            let change = format!("the collection {:?} is removed", table.collection);
-            plan.obstacles.push(format!("{change}, but used by {readers}"));
-        }
+        let change = format!("the collection {:?} is removed", table.collection);
+        plan.obstacles.extend(Conflict::new(change, dependents, &[Kind::Reader]));
         table.name = aside_name(&table.collection, taken);
         plan.steps = vec![Step::DeleteRows, Step::RenameTable(table.name.clone())];
     }
@@ -72,18 +67,22 @@ pub(super) fn adapt(table: &OwnTable, wanted: &[Column], dependents: &[Dependent
         dependents,
         taken: table.columns.iter().map(|own| own.name.clone()).collect(),
         columns: Vec::new(),
+        retyped: Vec::new(),
         plan: Plan::default(),
     };
     let columns_of = |field: Option<usize>| -> Vec<OwnColumn> {
         table.columns.iter().filter(|own| field_of(own, wanted) == field).cloned().collect()
     };
     for own in columns_of(None) {
-        planner.retire(own, None);
+        planner.retire(own);
     }
     for (position, field) in wanted.iter().enumerate() {
         planner.follow(field, columns_of(Some(position)));
     }
-    let Planner { columns, mut plan, .. } = planner;
+    let Planner { columns, retyped, mut plan, .. } = planner;
+    if !retyped.is_empty() {
+        plan.steps.push(Step::ChangeTypes(retyped));
+    }
     let name = table.collection.clone();
     if table.name != name {
         plan.steps.push(Step::RenameTable(name.clone()));
@@ -125,107 +124,86 @@ struct Planner<'a> {
     /// The names that a column cannot get when it is set aside.
     taken: Vec<String>,
     columns: Vec<OwnColumn>,
+    /// The columns that get a new type.
+    retyped: Vec<OwnColumn>,
     plan: Plan,
 }
 
-/// A field, with the column that has its values from now on.
-#[derive(Clone, Copy)]
-struct Successor<'a> {
-    field: &'a Column,
-    main: &'a OwnColumn,
-}
-
 impl Planner<'_> {
-    /// Gives a field its main column, which is one of its `candidates` if the type fits.
+    /// Gives a field its main column. Only format 2 can have several `candidates`, of which the last is the newest.
     fn follow(&mut self, field: &Column, mut candidates: Vec<OwnColumn>) {
-        candidates.sort_by_key(|own| own.role);
-        let mut main = main_column(field, candidates.first());
+        candidates.sort_by_key(|own| own.role == Role::Main);
+        let previous = candidates.pop();
+        for own in candidates {
+            self.retire_duplicate(own);
+        }
+        let mut main = main_column(field, previous.as_ref());
         // An earlier name that another field has taken no longer leads to this one.
         let others: Vec<_> = self.wanted.iter().flat_map(|other| &other.names).collect();
         main.known_names.retain(|name| field.names.contains(name) || !others.contains(&name));
-        let successor = Successor { field, main: &main };
 
-        let fitting = candidates.iter().position(|own| own.ty == main.ty);
-        let fitting = fitting.map(|position| candidates.remove(position));
-        let is_kept = fitting.as_ref().is_some_and(|own| own.role == Role::Main);
-        let is_replaced = !is_kept && candidates.first().is_some_and(|own| own.role == Role::Main);
-        let replaced = is_replaced.then(|| candidates.remove(0));
-        for own in candidates {
-            self.retire(own, Some(successor));
-        }
-        match (replaced, fitting) {
-            (Some(replaced), fitting) => self.replace(replaced, fitting, successor),
-            (None, Some(fitting)) => self.rename(fitting.name, &main.name),
-            (None, None) => self.plan.steps.push(provide(&main.name, None, &main.ty)),
+        if let Some(previous) = previous {
+            if previous.ty != main.ty {
+                self.change_type(field, &previous, &mut main);
+            }
+            self.rename(previous.name, &main.name);
+        } else {
+            self.plan.steps.push(Step::AddColumn { name: main.name.clone(), ty: main.ty.clone() });
         }
         self.columns.push(main);
     }
 
-    /// The definition of an index names its column, so the successor takes the old name before it gets its own.
-    fn replace(&mut self, own: OwnColumn, fitting: Option<OwnColumn>, successor: Successor<'_>) {
-        let column = own.name.clone();
-        let has_readers = self.readers_of(&column).is_some();
-        let aside = self.set_aside(own, Some(successor));
-        let steps = Box::new([
-            Step::RenameColumn { from: column.clone(), to: aside.clone() },
-            provide(&column, fitting, &successor.main.ty),
-        ]);
-        self.plan.steps.push(Step::ReplaceColumn { column: column.clone(), steps });
-        if !has_readers {
-            self.plan.steps.push(Step::DropColumn(aside));
-        }
-        self.rename(column, &successor.main.name);
-    }
-
-    /// Drops a column that is not the main one of any field, or keeps it for the objects that depend on it.
-    fn retire(&mut self, own: OwnColumn, successor: Option<Successor<'_>>) {
-        let column = own.name.clone();
-        // A successor has got the grants.
-        let needs_column = |dependent: &Dependent| {
-            dependent.is_on(&column) && (dependent.kind != Kind::Grant || successor.is_none())
+    /// Changes the type of a column if PostgreSQL keeps all its dependents as they are.
+    fn change_type(&mut self, field: &Column, previous: &OwnColumn, main: &mut OwnColumn) {
+        let change =
+            format!("{} changes its type from {} to {}", self.describe(main), previous.ty, main.ty);
+        let dependents = self.dependents_of(previous);
+        let Some(conflict) = Conflict::new(change, &dependents, &[Kind::Reader, Kind::TypedIndex])
+        else {
+            self.retyped.push(main.clone());
+            return;
         };
-        let is_needed = self.dependents.iter().any(needs_column);
-        let aside = self.set_aside(own, successor);
-        self.rename(column, &aside);
-        if !is_needed {
-            self.plan.steps.push(Step::DropColumn(aside));
+        if !field.is_outgrown
+            && SqlType::named(&previous.ty).is_some_and(|ty| ty.can_show(field.ty))
+        {
+            main.ty.clone_from(&previous.ty);
+            self.plan.postponed.push(conflict);
+        } else {
+            self.plan.obstacles.push(conflict);
         }
     }
 
-    /// Chooses the role of a column that is set aside, and returns its new name.
-    fn set_aside(&mut self, mut own: OwnColumn, successor: Option<Successor<'_>>) -> String {
-        let readers = self.readers_of(&own.name).filter(|_| own.role != Role::Empty);
-        let field = format!("the field {:?} of {:?}", own.field, self.collection);
+    /// Gives up the column of a field that the module has removed.
+    fn retire(&mut self, own: OwnColumn) {
+        let change = format!("{} is removed", self.describe(&own));
+        let dependents = self.dependents_of(&own);
+        self.set_aside(own, change, &dependents);
+    }
+
+    /// Gives up a further column of a field. Its grants are copies that may have been revoked, so they do not keep it.
+    fn retire_duplicate(&mut self, own: OwnColumn) {
+        let change = format!("the old column {:?} of {:?} is removed", own.name, self.collection);
+        let mut dependents = self.dependents_of(&own);
+        dependents.retain(|dependent| dependent.kind != Kind::Grant);
+        self.set_aside(own, change, &dependents);
+    }
+
+    /// Drops a column, or keeps it without values if it has dependents.
+    fn set_aside(&mut self, mut own: OwnColumn, change: String, dependents: &[Dependent]) {
+        if dependents.is_empty() {
+            self.plan.steps.push(Step::DropColumn(own.name));
+            return;
+        }
+        if own.role != Role::Empty {
+            self.plan.obstacles.extend(Conflict::new(change, dependents, &[Kind::Reader]));
+        }
         if own.role == Role::Main {
-            own.name = aside_name(&own.field, &self.taken);
-            self.taken.push(own.name.clone());
+            let aside = aside_name(&own.field, &self.taken);
+            self.rename(own.name, &aside);
+            self.taken.push(aside.clone());
+            own.name = aside;
         }
-        own.role = Role::Empty;
-        let OwnColumn { name, ty, .. } = own.clone();
-        match (readers, successor) {
-            (None, _) => {}
-            (Some(readers), None) => {
-                self.plan.obstacles.push(format!("{field} is removed, but used by {readers}"));
-            }
-            (Some(readers), Some(Successor { field: wanted, main })) if !wanted.fits_into(&ty) => {
-                let change = format!("{field} changes its type from {ty} to {}", main.ty);
-                self.plan.obstacles.push(format!("{change}, but is used by {readers}"));
-            }
-            (Some(readers), Some(Successor { main, .. })) => {
-                own.role = Role::Second;
-                self.plan.warnings.push(format!(
-                    "{field} has the type {}, but {readers} still reads it as {ty} from the column {name:?}, \
-                     which has NULL for a value that does not fit: drop it, and create it again",
-                    main.ty
-                ));
-            }
-        }
-        if let Some(Successor { main, .. }) = successor {
-            own.field.clone_from(&main.field);
-            own.known_names.clone_from(&main.known_names);
-        }
-        self.columns.push(own);
-        name
+        self.columns.push(OwnColumn { role: Role::Empty, ..own });
     }
 
     fn rename(&mut self, from: String, to: &str) {
@@ -234,15 +212,12 @@ impl Planner<'_> {
         }
     }
 
-    fn readers_of(&self, column: &str) -> Option<String> {
-        dependents::readers(self.dependents.iter().filter(|dependent| dependent.is_on(column)))
+    fn describe(&self, own: &OwnColumn) -> String {
+        format!("the field {:?} of {:?}", own.field, self.collection)
     }
-}
 
-/// Returns the step after which the table has a column with this name and type: the `fitting` one, or a new one.
-fn provide(name: &str, fitting: Option<OwnColumn>, ty: &str) -> Step {
-    match fitting {
-        Some(own) => Step::RenameColumn { from: own.name, to: name.to_owned() },
-        None => Step::AddColumn { name: name.to_owned(), ty: ty.to_owned() },
+    fn dependents_of(&self, own: &OwnColumn) -> Vec<Dependent> {
+        let is_on_column = |dependent: &&Dependent| dependent.column.as_ref() == Some(&own.name);
+        self.dependents.iter().filter(is_on_column).cloned().collect()
     }
 }

@@ -8,15 +8,26 @@ use std::collections::BTreeSet;
 use quorate_runtime::drive::Driver;
 use tokio_postgres::types::Type;
 
-use super::catalog::{Catalog, OwnTable, TABLES};
+use super::catalog::{Catalog, OwnColumn, OwnTable, TABLES};
 use super::columns::{Column, path, quoted, sql_name};
 use super::connection::Connection;
-use super::dependents::{self, Kind};
-use super::locks::{Mode, TableLock, lock_tables};
+use super::dependents::{self, Dependent};
+use super::locks::{Mode, TableLock, lock_tables, wait_for_older_snapshots};
 use super::plan::{self, Plan, Step};
 use super::positions::{self, POSITION};
 use crate::tables::Table;
 use crate::{Error, Result};
+
+/// The mirror's own tables and their indexes, whose names a collection cannot have.
+const TAKEN: [&str; 4] = [POSITION, TABLES, "_quorate_position_pkey", "_quorate_tables_pkey"];
+
+/// A field with a value that its column could not show, because an object of a user keeps the column's type.
+#[derive(Debug)]
+pub(super) struct Outgrown {
+    pub(super) collection: String,
+    /// As in [`Column::names`].
+    pub(super) names: Vec<String>,
+}
 
 #[derive(Debug)]
 pub(super) struct Schema {
@@ -78,23 +89,40 @@ impl Schema {
         &mut self,
         connection: &Connection,
         tables: &[Table],
+        outgrown: &[Outgrown],
     ) -> Result<()> {
         // The first plans only say what to lock. Until the locks are taken, users can add further objects.
-        let plans = self.plan(connection, tables).await?;
+        let plans = self.plan(connection, tables, outgrown).await?;
+        if plans
+            .iter()
+            .flat_map(|plan| &plan.steps)
+            .any(|step| matches!(step, Step::ChangeTypes(_)))
+        {
+            wait_for_older_snapshots(connection, &self.driver).await?;
+        }
         let changed =
             self.catalog.tables.iter().zip(plans).filter(|(_, plan)| !plan.steps.is_empty());
         self.alterable = changed.map(|(table, _)| table.name.clone()).collect();
         connection.begin().await?;
         self.lock(connection).await?;
-        let plans = self.plan(connection, tables).await?;
+        let plans = self.plan(connection, tables, outgrown).await?;
+        self.warn_of_postponed(&plans);
 
         for (before, plan) in std::mem::take(&mut self.catalog).tables.into_iter().zip(plans) {
-            let after = self.carry_out(connection, before, plan).await?;
-            self.catalog.tables.extend(after);
+            for step in &plan.steps {
+                carry_out(connection, &self.name, &before.name, step).await?;
+                if let Step::RenameTable(name) = step {
+                    self.alterable.insert(name.clone());
+                }
+            }
+            self.catalog.tables.extend(plan.table);
         }
         for table in tables {
             if self.own_table(table).is_err() {
-                let created = self.create(connection, table).await?;
+                let created = self
+                    .create(connection, table)
+                    .await
+                    .map_err(|error| error.in_table(&table.name))?;
                 self.alterable.insert(created.name.clone());
                 self.catalog.tables.push(created);
             }
@@ -121,7 +149,7 @@ impl Schema {
             for own in table.columns.iter_mut().filter(|own| own.is_misnamed()) {
                 let from = std::mem::replace(&mut own.name, own.field.clone());
                 let step = Step::RenameColumn { from, to: own.name.clone() };
-                connection.run(&statements(&path(&self.name, &table.name), &step)).await?;
+                carry_out(connection, &self.name, &table.name, &step).await?;
                 self.is_changed = true;
             }
         }
@@ -143,66 +171,42 @@ impl Schema {
     }
 
     /// Reads the catalog again, and returns a plan for each of its tables. Fails if an object of a user is in the way.
-    async fn plan(&mut self, connection: &Connection, tables: &[Table]) -> Result<Vec<Plan>> {
+    async fn plan(
+        &mut self,
+        connection: &Connection,
+        tables: &[Table],
+        outgrown: &[Outgrown],
+    ) -> Result<Vec<Plan>> {
         self.catalog = Catalog::read(connection, &self.name).await?;
         let own_names = self.catalog.tables.iter().map(|own| own.name.clone());
         let taken: Vec<_> = own_names.chain(tables.iter().map(name_of)).collect();
         let mut plans = Vec::new();
         for own in &self.catalog.tables {
-            let dependents = dependents::of(connection, &path(&self.name, &own.name), own).await?;
+            let dependents =
+                Dependent::all_of(connection, &path(&self.name, &own.name), own).await?;
             plans.push(match tables.iter().find(|table| name_of(table) == own.collection) {
-                Some(table) => plan::adapt(own, &Column::all_of(table), &dependents),
+                Some(table) => plan::adapt(own, &wanted_columns(table, outgrown), &dependents),
                 None => plan::remove(own, &dependents, &taken),
             });
         }
-        let obstacles: Vec<_> = plans.iter().flat_map(|plan| plan.obstacles.clone()).collect();
+        let obstacles: Vec<_> = plans.iter().flat_map(|plan| &plan.obstacles).collect();
         if !obstacles.is_empty() {
-            let obstacles = obstacles.join("; ");
-            return Err(Error::database(format!(
-                "the copy waits until you drop or change what is in its way: {obstacles}"
-            )));
+            let explanation = dependents::explain(&obstacles);
+            return Err(Error::database(format!("the copy waits, because {explanation}")));
         }
         Ok(plans)
     }
 
-    /// Returns the table after the plan, unless it is dropped.
-    async fn carry_out(
-        &mut self,
-        connection: &Connection,
-        before: OwnTable,
-        plan: Plan,
-    ) -> Result<Option<OwnTable>> {
-        let path = path(&self.name, &before.name);
-        let mut after = plan.table;
-        for step in &plan.steps {
-            match step {
-                Step::ReplaceColumn { column, .. } => {
-                    let dependents = dependents::of(connection, &path, &before).await?;
-                    connection.run(&statements(&path, step)).await?;
-                    for dependent in dependents.iter().filter(|dependent| dependent.is_on(column)) {
-                        dependent.transfer(connection).await?;
-                    }
-                }
-                Step::DropColumn(column) => {
-                    let dependents = dependents::of(connection, &path, &before).await?;
-                    if !dependents.iter().any(|one| one.is_on(column) && one.kind != Kind::Grant) {
-                        connection.run(&statements(&path, step)).await?;
-                        if let Some(table) = &mut after {
-                            table.columns.retain(|own| own.name != *column);
-                        }
-                    }
-                }
-                Step::RenameTable(name) => {
-                    connection.run(&statements(&path, step)).await?;
-                    self.alterable.insert(name.clone());
-                }
-                _ => connection.run(&statements(&path, step)).await?,
-            }
+    fn warn_of_postponed(&self, plans: &[Plan]) {
+        let postponed: Vec<_> = plans.iter().flat_map(|plan| &plan.postponed).collect();
+        if !postponed.is_empty() {
+            tracing::warn!(
+                "a column keeps its type, so the copy will stop at the first value that does not fit: {} \
+                 DELETE FROM {};",
+                dependents::explain(&postponed),
+                path(&self.name, POSITION)
+            );
         }
-        for warning in plan.warnings {
-            tracing::warn!("{warning}");
-        }
-        Ok(after)
     }
 
     /// Fails if a table of a user has the name.
@@ -224,17 +228,34 @@ impl Schema {
 }
 
 fn name_of(table: &Table) -> String {
-    sql_name(&table.name, &[POSITION, TABLES])
+    sql_name(&table.name, &TAKEN)
 }
 
-fn statements(table: &str, step: &Step) -> String {
+fn wanted_columns(table: &Table, outgrown: &[Outgrown]) -> Vec<Column> {
+    let mut wanted = Column::all_of(table);
+    for field in &mut wanted {
+        field.is_outgrown =
+            outgrown.iter().any(|one| one.collection == table.name && one.names == field.names);
+    }
+    wanted
+}
+
+async fn carry_out(connection: &Connection, schema: &str, table: &str, step: &Step) -> Result<()> {
+    let statement = statement(&path(schema, table), step);
+    connection.run(&statement).await.map_err(|error| error.in_table(table))
+}
+
+fn statement(table: &str, step: &Step) -> String {
     match step {
         Step::AddColumn { name, ty } => format!("ALTER TABLE {table} ADD {} {ty}", quoted(name)),
         Step::RenameColumn { from, to } => {
             format!("ALTER TABLE {table} RENAME {} TO {}", quoted(from), quoted(to))
         }
-        Step::ReplaceColumn { steps, .. } => {
-            steps.each_ref().map(|step| statements(table, step)).join("; ")
+        Step::ChangeTypes(columns) => {
+            let change =
+                |own: &OwnColumn| format!("ALTER {} TYPE {} USING NULL", quoted(&own.name), own.ty);
+            let changes: Vec<_> = columns.iter().map(change).collect();
+            format!("ALTER TABLE {table} {}", changes.join(", "))
         }
         Step::DropColumn(name) => format!("ALTER TABLE {table} DROP {}", quoted(name)),
         Step::RenameTable(name) => format!("ALTER TABLE {table} RENAME TO {}", quoted(name)),

@@ -144,6 +144,13 @@ impl Analyst {
         lines.join("\n")
     }
 
+    /// Runs the statements that a message of the mirror ends with.
+    async fn obey(&self, message: &str) {
+        let (_, statements) =
+            message.split_once("Then run: ").unwrap_or_else(|| panic!("{message}"));
+        self.sql(statements).await;
+    }
+
     /// Waits until a session of this user waits for a lock.
     async fn wait_for_blocked(&self, user: &str) {
         let query = format!(

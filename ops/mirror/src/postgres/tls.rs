@@ -1,4 +1,5 @@
-//! Checks the certificate of PostgreSQL as libpq does for each `sslmode`.
+//! Checks the certificate of PostgreSQL as libpq does for each `sslmode`. Unlike in libpq, the default for another host
+//! is `verify-full`.
 
 use std::fs;
 use std::sync::Arc;
@@ -22,15 +23,24 @@ use x509_cert::der::{Decode as _, Encode as _};
 /// As the value of `sslrootcert`, this stands for the authorities that the system trusts.
 const SYSTEM: &str = "system";
 
-/// Sets whether `config` needs TLS, and returns the settings for it. `authorities` is the value of `sslrootcert`.
+/// The options `sslmode` and `sslrootcert`. The driver leaves certificates to the mirror, and does not know them.
+#[derive(Debug)]
+pub(super) struct TlsOptions {
+    pub(super) mode: Option<String>,
+    pub(super) authorities: Option<String>,
+}
+
+/// Sets whether `config` needs TLS, and returns the settings for it. `is_local` says that no data leaves this host.
 pub(super) fn configure(
     config: &mut Config,
-    mode: Option<&str>,
-    authorities: Option<&str>,
+    options: &TlsOptions,
+    is_local: bool,
 ) -> Result<ClientConfig, String> {
+    let authorities = options.authorities.as_deref();
     // Anybody can get a certificate from a public authority, so it proves nothing without its name.
     let is_public = authorities == Some(SYSTEM);
-    let mode = mode.unwrap_or(if is_public { "verify-full" } else { "prefer" });
+    let default_mode = if is_local && !is_public { "prefer" } else { "verify-full" };
+    let mode = options.mode.as_deref().unwrap_or(default_mode);
     config.ssl_mode(match mode {
         "verify-full" => SslMode::Require,
         _ if is_public => return Err("sslrootcert=system needs sslmode=verify-full".to_owned()),

@@ -45,6 +45,28 @@ async fn urls_mean_what_they_mean_to_psql() {
 
 #[tokio::test]
 #[ignore = "tools"]
+async fn database_that_is_not_local_must_prove_its_name_unless_the_url_says_otherwise() {
+    let server = Server::start().await;
+    // This address leads to the same server, but is no loopback address.
+    let remote = format!("{}?hostaddr=0.0.0.0", server.url());
+    let trusted = format!("{remote}&sslrootcert={}", server.path("authority.crt").display());
+    assert!(refusal(&remote).await.contains("has no sslmode"));
+    let other_name = trusted.replace("localhost", "db.invalid");
+    assert!(refusal(&other_name).await.contains("not valid for name"));
+    for url in [&trusted, &format!("{remote}&sslmode=require")] {
+        Writer::new(url).reopen().await;
+    }
+
+    // The pooler has no TLS.
+    let (_pooler, local) = server.start_pooler("session").await;
+    let remote =
+        format!("{local}?hostaddr=0.0.0.0&sslrootcert={}", server.path("authority.crt").display());
+    assert!(refusal(&remote).await.contains("does not support TLS"));
+    Writer::new(&format!("{remote}&sslmode=disable")).reopen().await;
+}
+
+#[tokio::test]
+#[ignore = "tools"]
 async fn certificate_of_version_1_is_accepted_with_each_version_of_tls() {
     let mut server = Server::start().await;
     let script = "openssl req -new -key server.key -subj /CN=localhost \

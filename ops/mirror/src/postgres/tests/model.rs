@@ -38,8 +38,10 @@ const LADDERS: [&[(&str, &str)]; 5] = [
         (r#"{"union":["string","u8"]}"#, "9"),
         (r#""any""#, "[true]"),
     ],
-    &[(r#"{"list":"u8"}"#, "[1]"), (r#"{"list":"u32"}"#, "[70000]")],
+    LISTS,
 ];
+/// These types have the same type of column.
+const LISTS: &[(&str, &str)] = &[(r#"{"list":"u8"}"#, "[1]"), (r#"{"list":"u32"}"#, "[70000]")];
 
 #[derive(Debug, Clone)]
 struct Field {
@@ -60,8 +62,6 @@ struct Object {
     kind: Kind,
     collection: String,
     field: u64,
-    /// The field's rung at that time.
-    rung: usize,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -87,7 +87,7 @@ struct Model<'a> {
 
 #[tokio::test]
 #[ignore = "tools"]
-async fn copy_follows_random_changes_and_rollbacks_unless_they_remove_what_a_view_uses() {
+async fn copy_follows_random_changes_and_rollbacks_or_waits_for_the_views_in_their_way() {
     let server = Server::start().await;
     let analyst = Analyst::of(&server).await;
     let dashboard = Analyst::of(&server).await;
@@ -262,39 +262,50 @@ impl<'a> Model<'a> {
         };
         self.analyst.sql(&statement).await;
         let collection = collection.clone();
-        self.objects.push(Object { name, kind, collection, field: *id, rung: field.rung });
+        self.objects.push(Object { name, kind, collection, field: *id });
     }
 
     /// Loads the copy for the active module, and lets a round follow.
     async fn follow(&mut self) {
         let rows = self.random.usize(1..4);
         let data = self.random_data(rows);
-        let is_in_the_way =
-            |object: &Object| object.kind == Kind::View && self.field_of(object).is_none();
-        if let Some(view) = self.objects.iter().find(|object| is_in_the_way(object)) {
-            let names: Vec<_> = self
-                .objects
-                .iter()
-                .filter(|one| is_in_the_way(one))
-                .map(|one| one.name.clone())
-                .collect();
-            let error = self.writer.load(&data).await.unwrap_err().to_string();
-            assert!(error.contains(&format!("{:?} is removed", view.collection)), "{error}");
-            for name in &names {
-                assert!(error.contains(&format!("view {name}")), "{error}");
-                self.analyst.sql(&format!("drop view {name}")).await;
-            }
-            self.objects.retain(|object| !names.contains(&object.name));
-            self.waits += 1;
-        }
-        self.writer.load(&data).await.unwrap();
+        self.load(&data).await;
         // Without the order of the names, the copy may need the next round to give a column the right one.
         if self.is_typescript {
             self.check(&data).await;
         }
         let data = self.random_data(4);
-        self.writer.round(&data).await.unwrap();
+        if let Err(error) = self.writer.round(&data).await {
+            assert!(error.to_string().contains("does not fit"), "{error}");
+            assert!(!self.writer.reopen().await);
+            self.load(&data).await;
+            self.writer.round(&data).await.unwrap();
+        }
         self.check(&data).await;
+    }
+
+    /// Repeats a load, and runs the statements that the mirror prints. These may drop only views, and only for a
+    /// field that is removed, or whose type can change.
+    async fn load(&mut self, data: &[Collection]) {
+        // Each view can stop the copy at a value, and then at the plan.
+        for _ in 0..=2 * self.objects.len() {
+            let Err(error) = self.writer.load(data).await else { return };
+            let error = error.to_string();
+            self.writer.reopen().await;
+            if error.contains("does not fit") {
+                continue;
+            }
+            self.analyst.obey(&error).await;
+            self.waits += 1;
+            let is_dropped = |object: &Object| error.contains(&format!(".{};", object.name));
+            for object in self.objects.iter().filter(|object| is_dropped(object)) {
+                assert_eq!(object.kind, Kind::View, "{error}");
+                let field = self.field_of(object);
+                assert!(field.is_none_or(|field| LADDERS[field.ladder] != LISTS), "{error}");
+            }
+            self.objects.retain(|object| !is_dropped(object));
+        }
+        panic!("the load does not end");
     }
 
     async fn check(&self, data: &[Collection]) {
@@ -332,17 +343,15 @@ impl<'a> Model<'a> {
         assert_eq!(self.analyst.sql(&format!("select {condition}")).await, "t", "{object:?}");
     }
 
-    /// A view shows each value that its type had room for. Any other value is shown too, or its row is marked.
+    /// A view shows each value exactly.
     async fn check_view(&self, view: &Object, field: &Field, data: &[Collection]) {
         let collection = data.iter().find(|one| one.table.name == view.collection).unwrap();
         let found = self.rows_of(&view.name).await;
         assert_eq!(found.len(), collection.rows.len());
         for (found, row) in found.iter().zip(collection.rows.values()) {
             let value = &row[&field.names[0]];
-            let mut wider = LADDERS[field.ladder][view.rung + 1..].iter();
-            let is_wider = wider.any(|(_, wide)| wide.parse::<Value>().unwrap() == *value);
-            let is_marked = is_wider && found["_problem"].is_string();
-            assert!(found["seen"] == *value || is_marked, "{view:?} has {found} for {value}");
+            assert_eq!(found["seen"], *value, "{view:?}");
+            assert_eq!(found["_problem"], Value::Null, "{view:?}");
         }
     }
 

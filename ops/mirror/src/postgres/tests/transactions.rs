@@ -62,6 +62,23 @@ async fn load_gives_way_to_a_report_that_locks_its_tables_in_any_order() {
 
 #[tokio::test]
 #[ignore = "tools"]
+async fn change_of_a_type_waits_for_a_report_that_has_not_read_the_table_yet() {
+    let server = Server::start().await;
+    let report = Analyst::of(&server).await;
+    let mut writer = Writer::opened(&server).await;
+    writer.load(&cards(&["n"], "u8", json!({"n": 1}))).await.unwrap();
+
+    let pid = report.sql("begin isolation level repeatable read; select pg_backend_pid()").await;
+    let wider = cards(&["n"], "u64", json!({"n": 2}));
+    let error = writer.load(&wider).await.unwrap_err().to_string();
+    assert!(error.contains(&format!("older transactions end: pid {pid} ")), "{error}");
+    assert_eq!(report.sql("select n from cards; commit").await, "1");
+    writer.load(&wider).await.unwrap();
+    assert_eq!(report.sql("select n from cards").await, "2");
+}
+
+#[tokio::test]
+#[ignore = "tools"]
 async fn request_for_a_load_is_not_lost_at_any_moment() {
     const REQUEST: &str = "delete from _quorate_position";
     let server = Server::start().await;
