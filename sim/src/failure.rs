@@ -216,6 +216,17 @@ pub enum Problem {
         /// The message of the invariant's panic, exception or error.
         message: String,
     },
+    /// A step has broken a rule of the test.
+    #[error("the rule {name} fails at {step}: {message}")]
+    #[non_exhaustive]
+    Rule {
+        /// The name that the test has given to the rule.
+        name: String,
+        /// The step, in words.
+        step: String,
+        /// The message of the rule's panic, exception or error.
+        message: String,
+    },
     /// The new module of an upgrade cannot decode a value, although the migration succeeded.
     #[error("the new module cannot read the data: {0}")]
     UnreadableData(String),

@@ -14,10 +14,11 @@
 //!   `wasm`.
 //!
 //! [`native_and_wasm!`] creates a test for both ways. [`Services`] connects several modules and partitions.
-//! [`Search`] looks for steps that break the module.
+//! [`Search`] looks for steps that break the module. [`replay()`] runs a saved call of a real cluster again.
 //!
 //! Every simulation also checks that the module is deterministic and that its payloads are encoded
-//! correctly; see [`Checks`]. After each step, it runs the module's functions with `#[invariant]`.
+//! correctly; see [`Checks`]. After each step, it runs the module's functions with `#[invariant]`, and the test's
+//! [rules](Sim::rule).
 //!
 //! ```
 //! use std::time::Duration;
@@ -68,6 +69,8 @@ mod native;
 mod notes;
 mod random;
 mod recorder;
+pub mod replay;
+mod rule;
 pub mod script;
 mod search;
 mod services;
@@ -85,7 +88,15 @@ pub use machine::{
     BrokenInvariant, Checks, ColdCall, End, FailedHook, Fuel, OperatorCaller, PayloadKind, Request,
     SimMachine, SimResult,
 };
-pub use search::{Bug, Search, SearchError, SearchReport, UnreachedFunction};
+#[doc(hidden)]
+pub use machine::{RecordedStep, Rule, StepState};
+pub use replay::replay;
+#[cfg(feature = "wasm")]
+pub use replay::replay_wasm;
+#[doc(hidden)]
+pub use rule::StepInput;
+pub use rule::{Call, Step};
+pub use search::{Bug, Search, SearchError, SearchProgress, SearchReport, UnreachedFunction};
 pub use services::{Backup, Faults, Service, ServiceCaller, Services, StoppedPair};
 #[doc(hidden)]
 pub use services::{Network, RelayError, Relays};

@@ -40,6 +40,8 @@ mod clients;
 mod invariants;
 mod modules;
 mod operator;
+mod rules;
+mod search;
 pub(crate) mod snapshots;
 mod splits;
 mod time;
@@ -51,6 +53,8 @@ pub use clients::{End, Request};
 pub use invariants::BrokenInvariant;
 use invariants::InvariantWatch;
 pub use operator::OperatorCaller;
+use rules::Rules;
+pub use rules::{RecordedStep, Rule, StepState};
 
 /// Replicated time before the first log entry, 2025-01-01, in microseconds since the Unix epoch.
 pub(crate) const START_US: u64 = 1_735_689_600_000_000;
@@ -183,6 +187,7 @@ pub struct SimMachine {
     logged: Vec<(Level, String)>,
     failed_hooks: Vec<FailedHook>,
     invariants: InvariantWatch,
+    rules: Rules,
     /// `None` if the simulation has started from a snapshot with wrong records.
     validation: Option<PacedValidation>,
     /// The field paths whose data an upgrade may lose; see [`SimMachine::accept_change`].
@@ -270,6 +275,7 @@ impl SimMachine {
             logged: Vec::new(),
             failed_hooks: Vec::new(),
             invariants: InvariantWatch::default(),
+            rules: Rules::default(),
             validation: Some(PacedValidation::default()),
             accepted: Vec::new(),
             upgrade_warnings: Vec::new(),
@@ -486,6 +492,7 @@ impl SimMachine {
             }
         }
         let hooks_before = self.failed_hooks.len();
+        let broken_rule = self.check_rules(&entry.operations[0], &first)?;
         self.commit(index, &first);
         self.validate_records(&description)?;
         if self.ends_a_step(&entry.operations[0])? {
@@ -496,7 +503,14 @@ impl SimMachine {
                 }
                 None => description,
             };
-            self.check_invariants(&step)?;
+            if !(self.invariants.skips_idle_steps
+                && search::is_idle(&entry.operations[0], &first.calls))
+            {
+                self.check_invariants(&step)?;
+            }
+            if let Some(broken) = broken_rule {
+                return Err(broken.into_problem(&step));
+            }
         }
         Ok(first)
     }
@@ -554,7 +568,7 @@ impl SimMachine {
         self.now_us = (self.now_us + 1).next_multiple_of(1000);
     }
 
-    /// Returns an independent copy that checks the invariants, and runs each operation only once.
+    /// Returns an independent copy that checks the invariants and rules, and runs each operation only once.
     pub(crate) fn copy_for_search(&self) -> Self {
         let mut copy = Self {
             state: Arc::clone(&self.state),
@@ -566,6 +580,7 @@ impl SimMachine {
             logged: Vec::new(),
             failed_hooks: Vec::new(),
             invariants: self.invariants.clone(),
+            rules: self.rules.clone(),
             accepted: self.accepted.clone(),
             upgrade_warnings: Vec::new(),
             ..*self

@@ -73,7 +73,7 @@ impl Instance for NativeInstance {
         _fuel: u64,
         context: &mut CallContext,
     ) -> Result<CallResult, Fault> {
-        let host = ContextHost { context: RefCell::new(context), notes: &self.notes };
+        let host = ContextHost::new(context, &self.notes);
         let outcome = match (self.call)(&host, guest_export(export), input) {
             Ok(bytes) => {
                 let may_take_steps =
@@ -148,10 +148,16 @@ fn decode_outcome(mut bytes: Vec<u8>, may_take_steps: bool) -> Result<ModuleRetu
 const UNIT_FUEL: u64 = 1_000_000;
 
 /// The host functions of a native module.
-struct ContextHost<'a> {
+pub(crate) struct ContextHost<'a> {
     context: RefCell<&'a mut CallContext>,
     /// Collects the module's log lines.
     notes: &'a Notes,
+}
+
+impl<'a> ContextHost<'a> {
+    pub(crate) fn new(context: &'a mut CallContext, notes: &'a Notes) -> Self {
+        Self { context: RefCell::new(context), notes }
+    }
 }
 
 /// Returns the value of a host function. On an error, ends the module's call, as a trap would in WebAssembly.
@@ -199,11 +205,11 @@ impl Host for ContextHost<'_> {
         };
         let limit = limit.min(SCAN_KEYS_MAX) as usize;
         let mut entries = Vec::new();
+        if limit == 0 {
+            return entries;
+        }
         let mut bytes = 0;
         let mut visit = |key: &[u8], value: &Value| {
-            if entries.len() == limit {
-                return Visit::Stop;
-            }
             let value: &[u8] = match parts {
                 Parts::Keys => &[],
                 Parts::KeysAndValues => value,
@@ -215,7 +221,8 @@ impl Host for ContextHost<'_> {
                 return Visit::Stop;
             }
             entries.push((key.to_vec(), value.to_vec()));
-            Visit::More
+            // Stop where the engine stops. A replay has no row beyond those that the engine has read.
+            if entries.len() == limit { Visit::Stop } else { Visit::More }
         };
         let result = self.context.borrow().scan(range.start, end_of(range), order, &mut visit);
         value_or_abort(result);

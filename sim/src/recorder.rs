@@ -27,6 +27,7 @@ pub(crate) struct RecordedCall {
     pub(crate) export: Export,
     /// The kind of the call (docs/internals/module-abi.md, "Input"). `None` for conversions from and to JSON.
     pub(crate) tag: Option<u8>,
+    pub(crate) input: Vec<u8>,
     pub(crate) outcome: Result<ModuleReturn, Trap>,
     pub(crate) fuel: u64,
     /// The fuel that the same call has needed just before, in a new instance. `None` with [`InstanceMode::Fresh`].
@@ -148,6 +149,7 @@ impl Instance for RecordingInstance {
         let call = RecordedCall {
             export,
             tag,
+            input: input.to_vec(),
             outcome: result.outcome.clone(),
             fuel: result.fuel,
             fuel_when_fresh,

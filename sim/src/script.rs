@@ -226,6 +226,8 @@ impl Runner<'_> {
             Step::Advance(step) => self.advance(&step)?,
             Step::Migrate(step) => self.dry_run_migration(&step)?,
             Step::Upgrade(step) => self.upgrade(&step)?,
+            Step::Rule(step) => self.require_rule(&step.name)?,
+            Step::Snapshot(step) => self.restore(&step)?,
             Step::Seed(step) => {
                 self.machine.restart_random_numbers(step.value);
                 String::new()
@@ -233,6 +235,17 @@ impl Runner<'_> {
         };
         self.check_new_requests()?;
         Ok(outcome)
+    }
+
+    /// A script cannot hold the code of a rule. Without the rule, it would pass although the bug is still there.
+    fn require_rule(&self, name: &str) -> StepResult {
+        if self.machine.rule_names().iter().any(|rule| rule == name) {
+            return Ok(String::new());
+        }
+        Err(StepError::new(format!(
+            "the script tests the rule {name:?}, which this simulation lacks\n  hint: run it in the test that states \
+             the rule, with `sim.run_script(script)` in Rust or `sim.runScript(script)` in TypeScript"
+        )))
     }
 
     fn create_session(&mut self, step: step::Session) -> StepResult {
@@ -333,6 +346,13 @@ impl Runner<'_> {
             }
             (Err(error), _) => Err(StepError::unexpected("success", error.to_string())),
         }
+    }
+
+    fn restore(&mut self, step: &step::Snapshot) -> StepResult {
+        step.accept.iter().for_each(|name| self.machine.accept_change(name));
+        self.sessions.clear();
+        let restored = self.machine.deploy_over_snapshot(&self.folder.join(&step.file));
+        restored.map(|()| String::new()).map_err(|error| StepError::new(error.to_string()))
     }
 
     /// Returns the bytes of a step's payload. If the script gives JSON, the module converts it.
@@ -497,8 +517,11 @@ impl Runner<'_> {
 
     fn session(&self, name: &str) -> StepResult<SessionId> {
         let session = self.sessions.get(name);
+        // A session that the script has not created, such as one of a snapshot, goes by its id.
+        let by_id = || serde_json::from_value(name.into()).ok();
         session
             .map(|session| session.id)
+            .or_else(by_id)
             .ok_or_else(|| StepError::new(format!("there is no session {name:?}")))
     }
 }

@@ -76,9 +76,9 @@ impl StateView for ChangedView {
 
 /// Shows `base` after some writes.
 #[derive(Debug, Clone)]
-pub(crate) struct WrittenView {
-    pub(crate) base: Arc<dyn StateView>,
-    pub(crate) writes: Overlay,
+pub struct WrittenView {
+    pub base: Arc<dyn StateView>,
+    pub writes: Overlay,
 }
 
 impl StateView for WrittenView {

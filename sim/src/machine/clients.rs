@@ -133,7 +133,7 @@ impl SimMachine {
         // A refused command did not use its id, so the next command gets the same id.
         let has_run = match &result {
             Ok(response) => !matches!(response, Err(Failure::Refused(_) | Failure::NoSession)),
-            Err(problem) => matches!(problem, Problem::Invariant { .. }),
+            Err(problem) => matches!(problem, Problem::Invariant { .. } | Problem::Rule { .. }),
         };
         if has_run && let Some(client) = self.clients.get_mut(&session) {
             client.last_id = id;

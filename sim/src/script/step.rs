@@ -48,6 +48,10 @@ pub(super) enum Step {
     Upgrade(Upgrade),
     /// Chooses the module's random numbers.
     Seed(Seed),
+    /// Continues with the data of a real cluster.
+    Snapshot(Snapshot),
+    /// Fails unless the simulation has a rule of the test.
+    Rule(Rule),
 }
 
 impl Step {
@@ -67,6 +71,8 @@ impl Step {
             Self::Migrate(_) => "migrate",
             Self::Upgrade(_) => "upgrade",
             Self::Seed(_) => "seed",
+            Self::Snapshot(_) => "snapshot",
+            Self::Rule(_) => "rule",
         }
     }
 }
@@ -177,8 +183,24 @@ pub(super) struct Upgrade {
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub(super) struct Snapshot {
+    /// Path relative to the directory of the script.
+    pub(super) file: PathBuf,
+    /// The names of the objections despite which upgrades go on.
+    #[serde(default)]
+    pub(super) accept: Vec<String>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub(super) struct Seed {
     pub(super) value: u64,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub(super) struct Rule {
+    pub(super) name: String,
 }
 
 #[derive(Debug, Deserialize)]

@@ -5,6 +5,7 @@
 mod checks;
 mod clients;
 mod compiled;
+mod guided_search;
 mod invariants;
 mod keys;
 mod messages;
@@ -15,7 +16,9 @@ mod random_modules;
 mod released_checks;
 mod released_modules;
 mod released_upgrades;
+mod replay;
 mod rerouting;
+mod rules;
 mod scripts;
 mod search;
 mod shipped;
