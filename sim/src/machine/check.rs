@@ -165,8 +165,16 @@ impl SimMachine {
 
     fn require_consent(&self, objections: &[Objection]) -> Result<(), StartError> {
         let open = objections.iter().filter(|objection| !objection.is_accepted(&self.accepted));
-        let lines: String =
-            open.map(|objection| format!("\n  {objection}\n    {}", objection.remedy)).collect();
+        let lines: String = open.map(lines_of).collect();
         if lines.is_empty() { Ok(()) } else { Err(StartError::LosesData(lines)) }
     }
+}
+
+/// Describes an objection, with its remedy and the ways to accept it.
+fn lines_of(objection: &Objection) -> String {
+    let Objection { name, remedy, .. } = objection;
+    format!(
+        "\n  {objection}\n    {remedy}. To go on anyway, use `sim.accept_change({name:?})` in Rust, the option \
+         `accept: [{name:?}]` in TypeScript, or `--accept '{name}'` in the CLI"
+    )
 }

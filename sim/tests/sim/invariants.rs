@@ -187,6 +187,7 @@ fn migration_that_breaks_an_invariant_is_refused_until_that_is_accepted() {
     let refused = bank_as_on_a_node().upgrade_to::<Rounding>(&[]).unwrap_err();
     let text = "invariant total-is-the-sum: it fails only with the new module: 200 is not 250";
     assert_refused(&refused.why, text);
+    assert_refused(&refused.why, r#"`sim.accept_change("invariant total-is-the-sum")`"#);
     assert_eq!(refused.sim.into_machine().broken_invariants().unwrap(), []);
 
     let mut sim = Sim::native::<Bank>();
