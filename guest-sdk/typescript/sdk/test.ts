@@ -9,17 +9,18 @@
 
 import { fromHex } from "./bytes.ts";
 import { Calls } from "./calls.ts";
+import type { NoResult } from "./functions.ts";
 import type { Commands, Module, Queries } from "./module.ts";
 import { Requests } from "./requests.ts";
 import { type TypedJobs, WORK_ON } from "./store/jobs/typed-jobs.ts";
 import { failureOf, SimulationError } from "./test/failures.ts";
-import { parse } from "./test/json.ts";
-import { decode, type Methods, methods } from "./test/methods.ts";
+import { hyphenated } from "./test/host.ts";
+import { type Methods, methods } from "./test/methods.ts";
 import { Operator } from "./test/operator.ts";
 import { type LogLine, pathOf, send } from "./test/process.ts";
+import { pack, register, requestOfKind, type Step } from "./test/rules.ts";
 import { attempt, type JobAttempt } from "./test/work.ts";
 import type { Json } from "./types/containers.ts";
-import { isObject } from "./types/object.ts";
 import { t } from "./types/t.ts";
 import type { AnyType } from "./types/type.ts";
 
@@ -32,7 +33,10 @@ export {
   type TestCluster,
 } from "./test/cluster.ts";
 export { ClusterError, SimulationError, Trap } from "./test/failures.ts";
+export { type ReplayOutcome, replay } from "./test/replay.ts";
+export type { Call, Step } from "./test/rules.ts";
 export { partitionOf, type Service, type ServiceOptions, Services } from "./test/services.ts";
+export type { State } from "./test/state.ts";
 export type { JobAttempt, LogLine };
 
 export interface ModuleOptions {
@@ -59,13 +63,15 @@ export interface SimulationOptions extends ModuleOptions {
 export interface SearchOptions {
   /** Searches with the same seed and module take the same steps. 0 by default. */
   seed?: number;
-  /** The number of steps to try, 10,000 by default. */
+  /** The number of steps to try. By default 10,000, and with `seconds` any number. */
   steps?: number;
+  /** The time to search for. Compiling the module and shrinking a bug come on top. */
+  seconds?: number;
   /** The only values for the arguments and fields with these names, as JSON. */
   values?: Record<string, Json[]>;
   /** Commands and queries to leave out, by their names for clients, such as `pay-out`. */
   except?: string[];
-  /** A module to deploy at some point of each run. */
+  /** A module to deploy at some point of the runs. */
   upgrade?: ModuleOptions;
 }
 
@@ -73,6 +79,10 @@ export interface SearchOptions {
 export interface SearchReport {
   /** The last error of each function that no call has got through. */
   neverSucceeded: Record<string, string | null>;
+  /** The timers, schedules and hooks that never ran, such as `timer reminders`. */
+  neverRan: string[];
+  /** The number of steps that were tried. */
+  steps: number;
   /** The report of `quorate module search`. */
   text: string;
 }
@@ -165,7 +175,7 @@ export class Session<C extends Commands, Q extends Queries> extends Client<C, Q>
   constructor(module: Module<C, Q>, cluster: Cluster, session: string) {
     super(module, cluster, { session });
     this.hexId = session;
-    this.id = session.replace(/^(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
+    this.id = hyphenated(session);
   }
 
   /**
@@ -173,21 +183,18 @@ export class Session<C extends Commands, Q extends Queries> extends Client<C, Q>
    * another kind that no `receive` has returned yet. `kind` is the module's declaration of these requests or jobs.
    */
   async receive<T>(kind: Requests<T> | { requests: Requests<T> }): Promise<T[]> {
-    // In a module with several kinds, a request is `{"VARIANT": request}`.
-    const { variant, payload: type } = "requests" in kind ? kind.requests : kind;
     const pending = (await this.step({ step: "requests", session: this.hexId })) as PendingRequest[];
-    const requests: unknown[] = [];
+    const requests: T[] = [];
     for (const { id, payload } of pending) {
-      const json = parse(payload);
-      const isOfKind = variant === undefined || (isObject(json) && variant in json);
-      if (!isOfKind || this.received.has(id)) continue;
-      this.received.add(id);
-      const request = decode(type, json);
-      requests.push(variant === undefined ? request : (request as Record<string, unknown>)[variant]);
+      if (this.received.has(id)) continue;
+      for (const request of requestOfKind(kind, payload)) {
+        this.received.add(id);
+        requests.push(request);
+      }
     }
     const upTo = this.lastToAcknowledge(pending);
     if (upTo !== undefined) await this.step({ step: "acknowledge", session: this.hexId, id: upTo });
-    return requests as T[];
+    return requests;
   }
 
   /** An acknowledgement covers all earlier requests, so it must stop before the first one that was not returned. */
@@ -307,10 +314,39 @@ export class Simulation<C extends Commands, Q extends Queries> extends Client<C,
     const report = (await this.step({ ...options, ...next, step: "search" })) as {
       bug: string | null;
       "never-succeeded": SearchReport["neverSucceeded"];
+      "never-ran": string[];
+      steps: number;
       text: string;
     };
     if (report.bug !== null) throw new SimulationError(`the search has found a bug:\n${report.text}`);
-    return { neverSucceeded: report["never-succeeded"], text: report.text };
+    const { steps, text } = report;
+    return { neverSucceeded: report["never-succeeded"], neverRan: report["never-ran"], steps, text };
+  }
+
+  /**
+   * Checks a rule after each later `Step` of the module, also in a search and after an upgrade. The rule fails by
+   * throwing, and the step then fails as if it had broken an invariant. It replaces an earlier rule with the same name.
+   */
+  async rule(name: string, check: (step: Step<C>) => NoResult): Promise<void> {
+    await this.step({ step: "rule", name, id: register(this.module, (_, step) => check(step)) });
+  }
+
+  /**
+   * Like `rule`, for a rule with a state of its own, such as a reference model. `check` changes a copy of `model` in
+   * place. A search goes back to earlier copies, so keep all that `check` remembers there, as plain data: objects,
+   * arrays, maps and sets, but no functions or instances of your own classes.
+   */
+  async model<S extends object>(
+    name: string,
+    model: S,
+    check: (model: S, step: Step<C>) => NoResult,
+  ): Promise<void> {
+    await this.step({ step: "rule", name, id: register(this.module, check), model: pack(model) });
+  }
+
+  /** Runs a script, such as that of a bug, with the rules of this simulation. Fails if one of its lines fails. */
+  async runScript(script: string): Promise<void> {
+    await this.step({ step: "script", script });
   }
 
   /** Runs all invariants of the module now, and returns those that fail. */

@@ -5,6 +5,7 @@
 //! at once. `guest-sdk/typescript/sdk/` has the other side.
 
 mod relays;
+mod rules;
 mod splits;
 
 use std::collections::BTreeMap;
@@ -24,6 +25,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use self::relays::RelayStep;
+use self::rules::{NewRule, RemoteRule, SentData};
 use self::splits::SplitStep;
 use super::search::{SearchOutput, SearchSettings};
 use crate::compat::is_unnamed_backtrace;
@@ -80,6 +82,10 @@ enum Step {
     Timers,
     /// Runs the module's invariants, and lists those that fail.
     BrokenInvariants,
+    /// Adds a rule about the module's steps, whose code is in the other program.
+    Rule(NewRule),
+    /// Runs the text of a script.
+    Script { script: String },
     /// Searches for a bug, on copies of the simulation.
     Search(SearchSettings),
     /// Begins, advances or undoes the split of a service. The simulation of this step is its first partition.
@@ -259,10 +265,14 @@ pub(super) fn run(module: &Path) -> Result {
         running: BTreeMap::new(),
         splits: BTreeMap::new(),
         relays: BTreeMap::new(),
+        sent_to_rules: SentData::default(),
     };
-    for line in io::stdin().lines() {
-        let line = line.map_err(|error| CliError::input(format!("cannot read a step: {error}")))?;
+    let unreadable = |error| CliError::input(format!("cannot read a step: {error}"));
+    let mut line = String::new();
+    // `lines` would keep standard input locked, but a rule reads from it too.
+    while io::stdin().read_line(&mut line).map_err(unreadable)? > 0 {
         print_json(&simulations.answer(&line))?;
+        line.clear();
     }
     Ok(Exit::OK)
 }
@@ -277,6 +287,7 @@ struct Simulations<'a> {
     splits: BTreeMap<u64, SplitDriver>,
     /// The relays of each group of services, by the number of its first simulation.
     relays: BTreeMap<u64, Relays>,
+    sent_to_rules: SentData,
 }
 
 struct Simulation {
@@ -317,12 +328,18 @@ impl Simulations<'_> {
             Step::Stop => drop(self.running.remove(&sim)),
             Step::Split(step) => return self.split(sim, step),
             Step::Relay(step) => return self.relay(sim, step),
-            step => {
-                let missing = || Outcome::Problem(format!("simulation {sim} is not running"));
-                return self.running.get_mut(&sim).ok_or_else(missing)?.run(step);
+            Step::Rule(new) => {
+                let rule = RemoteRule::new(&new, Arc::clone(&self.sent_to_rules));
+                self.simulation(sim)?.machine.add_rule(&new.name, Box::new(rule));
             }
+            step => return self.simulation(sim)?.run(step),
         }
         Ok(Value::Null)
+    }
+
+    fn simulation(&mut self, sim: u64) -> StepResult<&mut Simulation> {
+        let missing = || Outcome::Problem(format!("simulation {sim} is not running"));
+        self.running.get_mut(&sim).ok_or_else(missing)
     }
 
     fn start(&self, start: Start) -> StepResult<SimMachine> {
@@ -360,7 +377,7 @@ impl Simulation {
     fn run(&mut self, step: Step) -> StepResult {
         let machine = &mut self.machine;
         match step {
-            Step::Start(_) | Step::Stop | Step::Split(_) | Step::Relay(_) => {
+            Step::Start(_) | Step::Stop | Step::Split(_) | Step::Relay(_) | Step::Rule(_) => {
                 unreachable!("`dispatch` handles them")
             }
             Step::Logs => Ok(Value::Null),
@@ -402,6 +419,12 @@ impl Simulation {
                 Ok(report) => Ok(json!(SearchOutput::from(report))),
                 Err(error) => Err(Outcome::Problem(error.to_string())),
             },
+            Step::Script { script } => {
+                match quorate_sim::script::run(machine, &script, Path::new("."), &mut |_| {}) {
+                    Ok(_) => Ok(Value::Null),
+                    Err(error) => Err(Outcome::Problem(error.to_string())),
+                }
+            }
             Step::BrokenInvariants => {
                 let broken = machine.broken_invariants()?.into_iter();
                 Ok(broken

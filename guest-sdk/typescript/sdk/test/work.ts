@@ -3,6 +3,7 @@
 
 import type { JobsInterface } from "../store/jobs/typed-jobs.ts";
 import { BAD, wrongType } from "../types/mismatch.ts";
+import { SimulationError } from "./failures.ts";
 import { stringify } from "./json.ts";
 
 /** An attempt at a job, as its worker sees it. */
@@ -47,7 +48,11 @@ export async function attempt(
   } catch (refusal) {
     // The module has refused the report, for example because the author's `onDone` threw. Send it again with `later`:
     // the library then only stores the outcome, and runs `onDone` or `onFailed` from a timer.
-    await send(stringify({ [tag]: { job: id, error: (refusal as Error).message, ...report, later: true } }));
+    const later = { job: id, error: (refusal as Error).message, ...report, later: true };
+    await send(stringify({ [tag]: later })).catch((second) => {
+      // A report that breaks an invariant or a rule has taken effect, so the module refuses its repeat.
+      if (!(refusal instanceof SimulationError)) throw second;
+    });
     throw refusal;
   }
 }
