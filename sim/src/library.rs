@@ -31,7 +31,12 @@ pub(crate) struct Library {
     replacements: Mutex<BTreeMap<ModuleHash, Replacement>>,
     /// Collects the *notes* of the modules: their log lines, and the details of their traps.
     notes: Notes,
+    /// Creates all instances, in place of the library itself.
+    instances: Option<InstanceSource>,
 }
+
+pub(crate) type InstanceSource =
+    Box<dyn Fn(ModuleHash, &ModuleLimits) -> Result<Box<dyn Instance>, Fault> + Send + Sync>;
 
 /// The hash and the code of a module that runs in place of another.
 #[cfg(feature = "wasm")]
@@ -67,6 +72,19 @@ impl Library {
     pub(crate) fn with_engine(engine: std::sync::Arc<quorate_engine::Engine>) -> Self {
         let notes = Notes::default();
         Self { wasm: Some(WasmModules::new(engine, notes.clone())), notes, ..Self::default() }
+    }
+
+    /// Returns a library with the same modules and notes, whose instances come from `source`.
+    pub(crate) fn with_instances(&self, source: InstanceSource) -> Self {
+        Self {
+            native: Mutex::new(lock(&self.native).clone()),
+            #[cfg(feature = "wasm")]
+            wasm: self.wasm.clone(),
+            #[cfg(feature = "wasm")]
+            replacements: Mutex::new(lock(&self.replacements).clone()),
+            notes: self.notes.clone(),
+            instances: Some(source),
+        }
     }
 
     /// Adds the native module `M` under `hash`.
@@ -139,6 +157,9 @@ impl Modules for Library {
         hash: ModuleHash,
         limits: &ModuleLimits,
     ) -> Result<Box<dyn Instance>, Fault> {
+        if let Some(source) = &self.instances {
+            return source(hash, limits);
+        }
         match self.find_native(hash) {
             Some(module) => Ok(Box::new(NativeInstance::new(module.call, self.notes.clone()))),
             None => self.instantiate_wasm(hash, limits),

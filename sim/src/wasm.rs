@@ -33,6 +33,7 @@ pub(crate) fn shared_engine() -> Result<Arc<Engine>, Fault> {
 }
 
 /// An engine that collects the notes of its modules.
+#[derive(Clone)]
 pub(crate) struct WasmModules {
     engine: Arc<Engine>,
     notes: Arc<NoteCollector>,
