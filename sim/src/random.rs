@@ -37,6 +37,18 @@ impl Random {
         choices[self.below(N)]
     }
 
+    /// Draws a position, with a chance in proportion to its weight. Returns `None` if no weight is positive.
+    pub(crate) fn weighted(&mut self, weights: &[f32]) -> Option<usize> {
+        let fraction = (self.number() >> 40) as f32 / (1 << 24) as f32;
+        let mut rest = fraction * weights.iter().sum::<f32>();
+        let position = weights.iter().position(|weight| {
+            rest -= *weight;
+            rest < 0.0
+        });
+        // Rounding can leave a rest.
+        position.or_else(|| weights.iter().rposition(|weight| *weight > 0.0))
+    }
+
     /// Removes a random element of a list, which must not be empty.
     pub(crate) fn take<T>(&mut self, list: &mut Vec<T>) -> T {
         let index = self.below(list.len());

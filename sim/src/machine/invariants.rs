@@ -15,6 +15,8 @@ use crate::failure::Problem;
 #[derive(Debug, Clone, Default)]
 pub(super) struct InvariantWatch {
     is_off: bool,
+    /// True if the invariants do not run after a command or timer that has changed nothing.
+    pub(super) skips_idle_steps: bool,
     /// The invariants of each module that has been active.
     names: BTreeMap<ModuleHash, Vec<String>>,
     /// The invariants that failed at the last check. They are not reported again.
@@ -22,7 +24,7 @@ pub(super) struct InvariantWatch {
 }
 
 /// An invariant that does not hold.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[non_exhaustive]
 pub struct BrokenInvariant {
     /// The name of the function, in kebab-case.
@@ -73,6 +75,11 @@ impl SimMachine {
 
     pub(crate) fn set_checks_invariants(&mut self, is_on: bool) {
         self.invariants.is_off = !is_on;
+    }
+
+    /// Only an invariant that reads the time can miss something then, and only until the next check.
+    pub(crate) fn check_invariants_only_after_changes(&mut self) {
+        self.invariants.skips_idle_steps = true;
     }
 
     /// Keeps the invariants that fail now from being reported at the next step, which has not broken them.

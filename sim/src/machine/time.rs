@@ -57,13 +57,8 @@ impl SimMachine {
         self.advance_while(duration, |_| true)
     }
 
-    /// Like [`SimMachine::advance`], but ends after the first event at which the module fails.
-    pub(crate) fn advance_until_failed_hook(&mut self, duration: Duration) -> Result<(), Problem> {
-        let failed_before = self.failed_hooks.len();
-        self.advance_while(duration, |machine| machine.failed_hooks.len() == failed_before)
-    }
-
-    fn advance_while(
+    /// Like [`SimMachine::advance`], but ends after the first event at which `goes_on` returns false.
+    pub(crate) fn advance_while(
         &mut self,
         duration: Duration,
         goes_on: impl Fn(&Self) -> bool,
