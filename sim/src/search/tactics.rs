@@ -1,0 +1,499 @@
+//! The ways in which a run can go. Random steps alone seldom hit a limit exactly, or fill a queue.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+
+use super::explorer::{Explorer, Stop};
+use super::hash::mix;
+use super::run::Run;
+use super::signals::{Feature, Signal, bucket};
+use super::step::{Action, Call, Leaf, Origin, Sender, Step, StepId, is_within, parts};
+use super::values::{integer_in, neighbour_of};
+
+/// Usual advances get this many steps to reach each kind of timer.
+const STEPS_BEFORE_PURSUIT: u64 = 500;
+/// A longer run is too costly to repeat.
+const VARIED_CHANGES_MAX: usize = 40;
+/// A streak ends after this many refused rounds in a row.
+const REFUSALS_MAX: u32 = 8;
+const BOUNDARIES_MAX: usize = 4;
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Tactic {
+    /// Takes random steps from the start.
+    Begin,
+    /// Takes random steps from a kept state.
+    Continue,
+    /// Tries many different steps on the same kept state, each about the rows of its last step.
+    Fan,
+    /// Repeats the steps of a kept run, with a few changes.
+    Vary,
+    /// Repeats a few steps many times.
+    Streak,
+    /// Gives a number the values at which comparisons turn.
+    Boundaries,
+}
+
+impl Tactic {
+    /// Each tactic with its share of the work.
+    pub(super) const SHARES: [(Self, f64); 6] = [
+        (Self::Begin, 5.0),
+        (Self::Continue, 32.0),
+        (Self::Fan, 22.0),
+        (Self::Vary, 12.0),
+        (Self::Streak, 19.0),
+        (Self::Boundaries, 10.0),
+    ];
+}
+
+/// The way in which the rounds of a streak differ.
+#[derive(Debug, Default)]
+struct Variation {
+    /// The steps of each round.
+    block: Vec<Step>,
+    /// This string or integer counts up, wherever the steps have it.
+    counted: Option<Value>,
+    /// The first call gets new arguments.
+    draws_anew: bool,
+    /// Each round begins with an advance to the next timer, such as that for the next attempt at a job.
+    waits: bool,
+}
+
+/// The thing of which a streak makes many.
+enum Subject {
+    /// `origin` is the step from which the call has taken the value.
+    Value {
+        value: Value,
+        origin: Option<StepId>,
+    },
+    Session(StepId),
+}
+
+impl Subject {
+    fn is_in(&self, step: &Step) -> bool {
+        let call = call_in(step);
+        match self {
+            Self::Session(session) => {
+                step.id == *session
+                    || call.is_some_and(|call| call.sender == Sender::Session(*session))
+            }
+            // An equal number is mostly a coincidence.
+            Self::Value { value: Value::Number(_), origin } => *origin == Some(step.id),
+            Self::Value { value, origin } => call.is_some_and(|call| {
+                matches!(&call.sender, Sender::User { id, .. } if value == id.as_str())
+                    || call
+                        .leaves
+                        .iter()
+                        .any(|leaf| call.payload.pointer(&leaf.pointer) == Some(value))
+                    || *origin == Some(step.id)
+            }),
+        }
+    }
+}
+
+impl<'a> Explorer<'a, '_> {
+    pub(super) fn lead(&mut self, tactic: Tactic) -> Result<(), Stop> {
+        let mut run =
+            if matches!(tactic, Tactic::Begin) { self.new_run() } else { self.kept_run() };
+        let length = match tactic {
+            Tactic::Begin => self.random.one_of([20, 40, 80]),
+            Tactic::Continue => self.random.one_of([4, 8, 12, 24]),
+            Tactic::Fan => return self.fan(&run, 12),
+            Tactic::Vary if run.changes() <= VARIED_CHANGES_MAX => {
+                run = self.vary(&run)?;
+                4
+            }
+            Tactic::Vary => return Ok(()),
+            Tactic::Streak => return self.streak(run),
+            Tactic::Boundaries => return self.boundaries(&run),
+        };
+        self.wander(&mut run, length)
+    }
+
+    fn wander(&mut self, run: &mut Run<'a>, length: usize) -> Result<(), Stop> {
+        let may_upgrade = self.setup.upgrade.is_some() && !run.has_upgraded();
+        let upgrade_at = self.random.below(length.max(40));
+        for position in 0..length {
+            if may_upgrade && position == upgrade_at {
+                self.take_new(run, Action::Upgrade)?;
+            }
+            let action = self.choose(run, |chooser| chooser.any_action())?;
+            self.take_new(run, action)?;
+        }
+        if self.steps() >= STEPS_BEFORE_PURSUIT {
+            self.pursue_timer(run)?;
+        }
+        Ok(())
+    }
+
+    /// A wrong step often shows only when a timer fires, so some of the steps get an advance or another step after them.
+    fn fan(&mut self, run: &Run<'a>, steps: usize) -> Result<(), Stop> {
+        self.follows_last_step = true;
+        let mut fork = run.clone();
+        let mut tried = BTreeSet::new();
+        for _ in 0..2 * steps {
+            let action = self.choose(&fork, |chooser| chooser.any_action())?;
+            let function = match &action {
+                Action::Call(call) => Some(call.function.hash()),
+                _ => None,
+            };
+            if function.is_some_and(|function| tried.contains(&function)) {
+                continue;
+            }
+            if self.take_new(&mut fork, action)?.has_changed_state {
+                tried.extend(function);
+                let action = match self.random.below(6) {
+                    0 => Some(Action::Advance {
+                        milliseconds: self.choose(&fork, |chooser| chooser.wait())?,
+                    }),
+                    1 => Some(self.choose(&fork, |chooser| chooser.any_action())?),
+                    _ => None,
+                };
+                action.map(|action| self.take_new(&mut fork, action)).transpose()?;
+                fork = run.clone();
+            }
+        }
+        self.follows_last_step = false;
+        Ok(())
+    }
+
+    /// Adds to the effort for an aim, and returns the effort before.
+    fn spend(&mut self, aim: u64, effort: u64) -> u64 {
+        let spent = self.efforts.entry(aim).or_default();
+        *spent += effort;
+        *spent - effort
+    }
+
+    /// Takes the steps of a run again. Links make later steps follow a changed value.
+    fn vary(&mut self, original: &Run<'a>) -> Result<Run<'a>, Stop> {
+        let steps = Vec::from_iter(original.steps().iter().filter(|taken| !taken.is_idle));
+        let mut run = Run::new(self.setup, original.seed());
+        let percent = (self.random.one_of([150, 300]) / steps.len().max(3)) as u32;
+        for taken in steps {
+            let mut step = taken.step.clone();
+            if self.random.happens(percent) && step.action != Action::Upgrade {
+                match (self.random.below(8), &mut step.action) {
+                    (0, _) => continue,
+                    (1, action) => drop(self.take_new(&mut run, action.clone())?),
+                    (2..=4, Action::Call(call)) => self.change_a_part(&run, call),
+                    _ => {
+                        for _ in 0..self.random.one_of([1, 2, 4]) {
+                            let action = self.choose(&run, |chooser| chooser.any_action())?;
+                            self.take_new(&mut run, action)?;
+                        }
+                    }
+                }
+            }
+            self.take(&mut run, step)?;
+        }
+        Ok(run)
+    }
+
+    /// Draws the sender or one argument anew.
+    fn change_a_part(&mut self, run: &Run<'a>, call: &mut Call) {
+        let other = self.choose(run, |chooser| chooser.call_like(call));
+        self.forget_choices();
+        let Some(other) = other else { return };
+        let mut differing = parts(&other.payload, "", "");
+        // Only the arguments themselves are swapped, because the fields further inside may belong to different variants.
+        differing.retain(|part| {
+            part.pointer.matches('/').count() <= 2
+                && call.payload.pointer(&part.pointer).is_some_and(|old| old != part.value)
+        });
+        match differing.get(self.random.below(differing.len() + 1).max(1)) {
+            Some(part) => {
+                call.set(&part.pointer, part.value.clone());
+                let links =
+                    other.links.iter().filter(|link| is_within(&link.target, &part.pointer));
+                call.links.extend(links.cloned());
+            }
+            None => call.sender = other.sender.clone(),
+        }
+    }
+
+    /// Repeats a call, to cross a limit such as the seats of one user or the size of a batch.
+    fn streak(&mut self, mut run: Run<'a>) -> Result<(), Stop> {
+        let changes = run
+            .steps()
+            .iter()
+            .filter(|taken| !taken.is_idle && taken.step.action != Action::Upgrade);
+        let mut steps = Vec::from_iter(changes.map(|taken| taken.step.clone()));
+        // Each function gets its turn.
+        let effort =
+            |at: &usize| call_in(&steps[*at]).map(|call| self.efforts.get(&call.function.hash()));
+        let calls = (0..steps.len()).rev().filter(|at| effort(at).is_some());
+        let Some(last) = calls.take(12).min_by_key(effort) else { return Ok(()) };
+        steps.truncate(last + 1);
+        let call = call_in(&steps[last]).expect("the step is a call").clone();
+        let function = call.function.hash();
+        // The first long streak of a function exceeds the usual sizes of a batch.
+        let has_been_long = self.spend(!function, 0) > 0;
+        let rounds = if has_been_long {
+            self.random.one_of([3, 4, 6, 6, 11, 11, 21, 34, 34, 52, 66, 102])
+        } else {
+            34
+        };
+        let mut variation = self.variation(&steps, &call);
+        let mut successes = 0;
+        let mut refusals = 0;
+        let first_step = self.steps();
+        while successes < rounds && refusals < REFUSALS_MAX {
+            if self.round(&mut run, &variation, successes + u64::from(refusals) + 1)? {
+                successes += 1;
+                refusals = 0;
+            } else {
+                refusals += 1;
+                if successes < 2 || refusals > 1 {
+                    variation = self.variation(&steps, &call);
+                }
+            }
+        }
+        self.spend(function, self.steps() - first_step);
+        self.spend(!function, successes / 34);
+        self.judge(&run, Feature::new(Signal::Footprint, function, bucket(successes)));
+        if successes > 2 {
+            self.fan(&run, 12)?;
+            self.wander(&mut run, 6)?;
+        }
+        Ok(())
+    }
+
+    /// `call` is the last of `steps`.
+    fn variation(&mut self, steps: &[Step], call: &Call) -> Variation {
+        let mut variation = Variation::default();
+        let mut length = 1;
+        match self.random.below(12) {
+            0 => {}
+            1 => variation.waits = true,
+            2 => length = self.random.one_of([2, 2, 3]),
+            3 => variation.draws_anew = true,
+            _ => {
+                // Each round has another user, session or row, with the steps that have prepared the original one.
+                let subject = self.subject(call);
+                let is_about =
+                    |step: &&Step| subject.as_ref().is_some_and(|subject| subject.is_in(step));
+                let preparation = steps[..steps.len() - 1].iter().filter(is_about);
+                variation
+                    .block
+                    .extend(preparation.take(self.random.one_of([0, 1, 1, 2, 3])).cloned());
+                if let Some(Subject::Value { value, .. }) = subject
+                    && (value.is_string() || variation.block.is_empty())
+                {
+                    variation.counted = Some(value);
+                }
+            }
+        }
+        variation.block.extend_from_slice(&steps[steps.len().saturating_sub(length)..]);
+        variation
+    }
+
+    fn subject(&mut self, call: &Call) -> Option<Subject> {
+        let mut subjects = Vec::new();
+        for leaf in call.leaves.iter() {
+            let link = call.links.iter().find(|link| link.target == leaf.pointer);
+            let origin = link.and_then(|link| match link.origin {
+                Origin::Step { step, .. } => Some(step),
+                Origin::Clock { .. } => None,
+            });
+            let value = call.payload.pointer(&leaf.pointer).cloned();
+            subjects.extend(value.map(|value| Subject::Value { value, origin }));
+        }
+        match &call.sender {
+            Sender::Client => {}
+            Sender::Session(session) => subjects.push(Subject::Session(*session)),
+            Sender::User { id, .. } => {
+                subjects.push(Subject::Value { value: id.as_str().into(), origin: None })
+            }
+        }
+        if subjects.is_empty() { None } else { Some(self.random.take(&mut subjects)) }
+    }
+
+    /// Takes the steps of a block once more. Returns true if the last one has had an effect.
+    fn round(
+        &mut self,
+        run: &mut Run<'a>,
+        variation: &Variation,
+        number: u64,
+    ) -> Result<bool, Stop> {
+        if variation.waits {
+            let now_us = run.machine().time().as_micros();
+            let due_us =
+                run.machine().first_timers(1)?.first().map_or(now_us, |(due_us, _)| *due_us);
+            let seconds = due_us.saturating_sub(now_us).div_ceil(1_000_000).max(1);
+            self.take_new(run, Action::Advance { milliseconds: seconds * 1000 })?;
+        }
+        let mut new_ids: BTreeMap<StepId, StepId> = BTreeMap::new();
+        let mut draws_anew = variation.draws_anew;
+        let mut has_effect = true;
+        for original in &variation.block {
+            let mut step = self.step(original.action.clone());
+            rename_steps(&mut step.action, &new_ids);
+            new_ids.insert(original.id, step.id);
+            if let Action::Call(call) = &mut step.action {
+                if std::mem::take(&mut draws_anew) {
+                    self.draw_unused(run, call);
+                }
+                variation.counted.iter().for_each(|counted| count_up(call, counted, number));
+            }
+            has_effect = self.take(run, step)?.has_changed_state;
+        }
+        Ok(has_effect)
+    }
+
+    /// Prefers arguments that the run has not sent yet.
+    fn draw_unused(&mut self, run: &Run<'a>, call: &mut Call) {
+        for _ in 0..8 {
+            let Some(other) = self.choose(run, |chooser| chooser.call_like(call)) else { return };
+            *call = Call { sender: call.sender.clone(), ..other };
+            let mut sent =
+                run.steps().iter().rev().take(100).filter_map(|taken| call_in(&taken.step));
+            if sent.all(|sent| sent.payload != call.payload) {
+                return;
+            }
+        }
+    }
+
+    /// Sends a call with three successive values of one integer. If the operands of a comparison move evenly with
+    /// it, their difference tells the value at which they meet (Choi et al., 2019). Then tries this value and its
+    /// neighbours.
+    fn boundaries(&mut self, run: &Run<'a>) -> Result<(), Stop> {
+        let has_integer = |call: &Call| call.leaves.iter().any(|leaf| leaf.range.is_some());
+        self.follows_last_step = self.random.happens(50);
+        let drawn = (0..4).find_map(|_| match self.choose(run, |chooser| chooser.any_action()) {
+            Ok(Action::Call(call)) if has_integer(&call) => Some(call),
+            _ => None,
+        });
+        self.forget_choices();
+        let Some(mut call) = drawn.filter(|_| self.setup.probe.coverage().is_some()) else {
+            return Ok(());
+        };
+        let mut integers =
+            Vec::from_iter(call.leaves.iter().filter(|leaf| leaf.range.is_some()).cloned());
+        let Leaf { pointer, field, range } = self.random.take(&mut integers);
+        let range = range.expect("the leaf is an integer");
+        // An id has no boundaries, and those of an amount are soon known.
+        let aim = mix(call.function.hash(), field);
+        let failures = self.spend(aim, 0);
+        if self.random.below(4 + failures as usize) >= 4 {
+            return Ok(());
+        }
+        self.spend(aim, 1);
+        let is_time = call
+            .links
+            .iter()
+            .any(|link| link.target == pointer && matches!(link.origin, Origin::Clock { .. }));
+        let now_us = i128::from(run.machine().time().as_micros());
+        let drawn = call.payload.pointer(&pointer).and_then(integer_in).unwrap_or(0);
+        let start = if is_time {
+            now_us + 3_600_000_000
+        } else {
+            drawn.min(range.end() - 2).max(*range.start())
+        };
+        let mut samples = Vec::new();
+        for value in (start..start + 3).filter(|value| range.contains(value)) {
+            call.set(&pointer, json!(value));
+            self.differences = Some(Vec::new());
+            self.take_new(&mut run.clone(), Action::Call(call.clone()))?;
+            samples.extend(self.differences.take());
+        }
+        let mut points = turning_points(&samples);
+        points.retain(|_, distance| range.contains(&(start + *distance)));
+        let mut boundaries = BTreeSet::new();
+        for (comparison, distance) in points {
+            let tries = self.spend(mix(aim, comparison), 1);
+            if self.random.below(2 + tries as usize / 2) < 2 {
+                boundaries.insert(start + distance);
+            }
+        }
+        let mut boundaries = Vec::from_iter(boundaries);
+        if !boundaries.is_empty() {
+            self.efforts.insert(aim, failures / 2);
+        }
+        for _ in 0..boundaries.len().min(BOUNDARIES_MAX) {
+            let boundary = self.random.take(&mut boundaries);
+            let followed = self.random.one_of([-1, 0, 0, 1]);
+            for offset in (-1..=1).filter(|offset| range.contains(&(boundary + offset))) {
+                call.set(&pointer, json!(boundary + offset));
+                let mut fork = run.clone();
+                if self.take_new(&mut fork, Action::Call(call.clone()))?.has_changed_state
+                    && offset == followed
+                {
+                    self.wander(&mut fork, 3)?;
+                }
+            }
+            if !is_time && boundary.abs() > 4 {
+                self.knowledge.learn(field, json!(boundary));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn call_in(step: &Step) -> Option<&Call> {
+    match &step.action {
+        Action::Call(call) => Some(call),
+        _ => None,
+    }
+}
+
+/// Lets a step use the sessions and values of its own round.
+fn rename_steps(action: &mut Action, new_ids: &BTreeMap<StepId, StepId>) {
+    let rename = |id: &mut StepId| *id = new_ids.get(id).copied().unwrap_or(*id);
+    match action {
+        Action::Acknowledge { session } | Action::End { session, .. } => rename(session),
+        Action::Call(call) => {
+            if let Sender::Session(session) = &mut call.sender {
+                rename(session);
+            }
+            for link in &mut call.links {
+                if let Origin::Step { step, .. } = &mut link.origin {
+                    rename(step);
+                }
+            }
+        }
+        _ => {}
+    }
+}
+
+fn count_up(call: &mut Call, counted: &Value, number: u64) {
+    if let Sender::User { id, .. } = &mut call.sender
+        && counted == id.as_str()
+    {
+        *id = neighbour_of(id, number);
+    }
+    for leaf in call.leaves.clone().iter() {
+        let old = call.payload.pointer(&leaf.pointer).filter(|old| *old == counted);
+        let new = match (old, &leaf.range) {
+            (Some(Value::String(old)), None) => neighbour_of(old, number).into(),
+            (Some(old), Some(range)) => {
+                json!((integer_in(old).unwrap_or(0) + i128::from(number)).min(*range.end()))
+            }
+            _ => continue,
+        };
+        call.set(&leaf.pointer, new);
+    }
+}
+
+/// Gets the differences of all comparisons for three successive values. Returns for each comparison the distance from the
+/// first value at which its difference would be zero.
+fn turning_points(samples: &[Vec<u8>]) -> BTreeMap<u64, i128> {
+    /// Few differences change, so compare many at a time.
+    const CHUNK_BYTES: usize = 256;
+    let mut distances = BTreeMap::new();
+    let [first, second, third] = samples else { return distances };
+    let chunks =
+        first.chunks(CHUNK_BYTES).zip(second.chunks(CHUNK_BYTES)).zip(third.chunks(CHUNK_BYTES));
+    for (chunk, ((first, second), third)) in
+        chunks.enumerate().filter(|(_, ((first, second), _))| first != second)
+    {
+        for at in 0..CHUNK_BYTES / 8 {
+            let [first, second, third] = [first, second, third]
+                .map(|chunk| i128::from(i64::from_le_bytes(chunk.as_chunks().0[at])));
+            if second != first && third - second == second - first {
+                distances.insert((chunk * CHUNK_BYTES + at) as u64, -first / (second - first));
+            }
+        }
+    }
+    distances
+}
