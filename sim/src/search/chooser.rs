@@ -1,324 +1,296 @@
-//! Chooses the steps of a run.
+//! Chooses the next step of a run.
 //!
-//! Each run has its own mix, which leaves out some kinds of steps and favours others. This is *swarm testing* (Groce
-//! et al., 2012): a queue fills up only in a run that seldom empties it.
+//! Each run has its own [`Taste`], which leaves out some kinds of steps and favours others. This is *swarm testing*
+//! (Groce et al., 2012): a queue fills up only in a run that seldom empties it.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
+use std::collections::BTreeMap;
+use std::rc::Rc;
 
-use quorate_layout::names::CLIENT_CAPABILITY;
-use serde_json::Value;
+use quorate_layout::names::{
+    CLIENT_CAPABILITY, SCHEDULE_PREFIX, SLOTS_CAPABILITY, WORKER_CAPABILITY,
+};
+use serde_json::{Value, json};
 
-use super::interface::{Function, Interface};
-use super::memory::{self, Event};
-use super::openings::Openings;
-use super::run::{Outcome, Run};
-use super::step::{Action, Call, Sender, Step, StepId};
+use super::hash::{hash, mix, stem};
+use super::interface::Function;
+use super::knowledge::{CAPABILITY, CLAIMS, Choice, Knowledge};
+use super::memory::{Event, ValueKind};
+use super::run::Run;
+use super::step::{Action, Call, Sender, StepId};
 use super::values::{Drawer, NAMES, Taste};
 use crate::failure::Problem;
-use crate::machine::{End, PayloadKind, SimMachine};
+use crate::machine::{End, PayloadKind};
 use crate::random::Random;
 
-/// The name of the author's values for the capabilities of sessions. A stored job has a field of the same name.
-pub(super) const CAPABILITY: &str = "capability";
-/// The name of the author's values for the claims of users.
-pub(super) const CLAIMS: &str = "claims";
-
-const SESSIONS_MAX: usize = 4;
-/// The repeats in a streak. A job has ten attempts by default.
-const STREAK_CALLS: usize = 12;
-/// A streak draws this often to get new arguments.
-const DRAWS_MAX: usize = 20;
-/// A call usually continues one of this many newest events.
-const RECENT_EVENTS: usize = 4;
-/// An advance covers at most this many times the wait for the next timer. So a timer that repeats fires only a few times.
-const TIMER_PERIODS_MAX: u64 = 20;
-/// Only this many stored values are searched for jobs, because a simulation may begin with a large snapshot.
-const STORED_VALUES_MAX: usize = 1000;
-
-/// The knowledge that all runs share.
-#[derive(Debug)]
-pub(super) struct Sources {
-    first: Interface,
-    upgraded: Option<Interface>,
-    hints: BTreeMap<String, Vec<Value>>,
-    /// Capabilities for sessions, each as `NAME=VALUE`.
-    capabilities: BTreeSet<String>,
-    pub(super) openings: Openings,
-}
-
-impl Sources {
-    pub(super) fn new(
-        first: Interface,
-        upgraded: Option<Interface>,
-        hints: BTreeMap<String, Vec<Value>>,
-    ) -> Self {
-        let given = hints.get(CAPABILITY).into_iter().flatten().filter_map(Value::as_str);
-        let mut capabilities: BTreeSet<String> = given.map(str::to_owned).collect();
-        for interface in std::iter::once(&first).chain(&upgraded) {
-            capabilities.extend(interface.worker_capabilities.clone());
-            let examples = interface.functions.iter().flat_map(|function| &function.examples);
-            capabilities.extend(examples.filter(|example| example.contains('=')).cloned());
-        }
-        Self { first, upgraded, hints, capabilities, openings: Openings::default() }
-    }
-
-    pub(super) fn interfaces(&self) -> impl Iterator<Item = &Interface> {
-        std::iter::once(&self.first).chain(&self.upgraded)
-    }
-
-    /// Removes a function. Returns false if neither module has it.
-    pub(super) fn exclude(&mut self, name: &str) -> bool {
-        let mut is_known = false;
-        for Interface { functions, .. } in
-            std::iter::once(&mut self.first).chain(&mut self.upgraded)
-        {
-            is_known |= functions.iter().any(|function| function.id.name == name);
-            functions.retain(|function| function.id.name != name);
-        }
-        is_known
-    }
-
-    /// Adds the capabilities that stored jobs need, so that the sessions of later runs can be their workers.
-    pub(super) fn learn_capabilities(&mut self, machine: &SimMachine) {
-        for value in machine.data().values().take(STORED_VALUES_MAX) {
-            let Ok(row) = serde_json::from_slice::<Value>(value) else { continue };
-            let needed = row[CAPABILITY].as_str().filter(|needed| needed.contains('='));
-            self.capabilities.extend(needed.map(str::to_owned));
-        }
-    }
-}
+const SESSIONS_MAX: usize = 5;
+/// An advance aims at one of this many next timers.
+pub(super) const TIMERS_MAX: usize = 100;
+/// An advance does not aim at a later time, such as an extreme argument.
+const WAIT_MAX_US: u64 = 10 * 366 * 86_400 * 1_000_000;
 
 #[derive(Debug, Clone, Copy)]
-enum Kind<'a> {
-    Call(&'a Function),
+enum Other {
     Session,
     Acknowledge,
     End,
     Advance,
-    /// Advances to the next timer.
-    Wait,
-    /// Sends this call again.
-    Repeat(&'a Call),
-    /// Sends this call again, with other arguments.
-    Vary(&'a Call),
 }
 
+/// The steps that are no calls, each with the weights that a taste can give it.
+const OTHERS: [(Other, [f32; 4]); 4] = [
+    (Other::Session, [0.5, 1.0, 2.0, 3.0]),
+    (Other::Acknowledge, [0.0, 0.0, 0.5, 1.5]),
+    (Other::End, [0.0, 0.5, 1.0, 3.0]),
+    (Other::Advance, [0.5, 3.0, 5.0, 12.0]),
+];
+
+/// Chooses one step.
 pub(super) struct Chooser<'a> {
-    sources: &'a Sources,
-    random: &'a mut Random,
-    /// The module that is active.
-    interface: &'a Interface,
-    /// Each kind of step, as often as its weight says.
-    mix: Vec<Kind<'a>>,
-    taste: Taste,
-    events: Vec<Event>,
-    /// The remaining steps of the opening.
-    opening: &'a [Step],
-    /// The remaining steps of the streak that follows the opening, the last one first.
-    streak: Vec<Kind<'a>>,
-    /// The ids of the remaining steps after the opening.
-    ids: Range<StepId>,
-    upgrade_at: Option<StepId>,
+    pub(super) knowledge: &'a Knowledge,
+    pub(super) random: &'a mut Random,
+    pub(super) run: &'a Run<'a>,
+    pub(super) taste: Taste,
+    /// Limits the focus to the events of the run's last step.
+    pub(super) follows_last_step: bool,
+    /// The choices that the step's result will judge.
+    pub(super) choices: Vec<Choice>,
 }
 
 impl<'a> Chooser<'a> {
-    pub(super) fn new(sources: &'a Sources, random: &'a mut Random, has_upgrade: bool) -> Self {
-        let opening = sources.openings.choose(random);
-        let first_id = opening.last().map_or(0, |step| step.id + 1);
-        let streak = streak_after(opening, random);
-        let length = streak.len() + random.one_of([20, 40, 100]);
-        let upgrade_at = first_id + random.below(length);
-        let taste = Taste {
-            new_percent: random.one_of([15, 30, 50]),
-            extreme_percent: random.one_of([0, 0, 2, 15]),
-        };
-        Self {
-            sources,
-            interface: &sources.first,
-            mix: mix_of(&sources.first, random),
-            random,
-            taste,
-            events: Vec::new(),
-            opening,
-            streak,
-            ids: first_id..first_id + length,
-            upgrade_at: if has_upgrade { Some(upgrade_at) } else { None },
-        }
-    }
-
-    /// Returns `None` at the end of the run.
-    pub(super) fn next_step(&mut self, run: &Run<'_>) -> Result<Option<Step>, Problem> {
-        if let Some(step) = self.opening.split_off_first() {
-            return Ok(Some(step.clone()));
-        }
-        let Some(id) = self.ids.next() else { return Ok(None) };
-        if self.upgrade_at == Some(id) {
-            self.interface = self.sources.upgraded.as_ref().unwrap_or(self.interface);
-            self.mix = mix_of(self.interface, self.random);
-            return Ok(Some(Step { id, action: Action::Upgrade }));
-        }
-        let sessions = run.live_sessions();
-        let session = self.random.pick(&sessions).copied();
-        let kind = match self.streak.pop() {
-            Some(kind) => kind,
-            None if sessions.is_empty() && self.random.happens(15) => Kind::Session,
-            None => self.mix[self.random.below(self.mix.len())],
-        };
-        let action = match (kind, session) {
-            (Kind::Call(function), _) => Action::Call(self.call(function, &sessions)),
-            (Kind::Repeat(call), _) => Action::Call(call.clone()),
-            (Kind::Vary(call), _) => Action::Call(self.vary(call, run)),
-            (Kind::Advance, _) => self.advance(run.machine())?,
-            (Kind::Wait, _) => {
-                Action::Advance { milliseconds: wait_for_timer(run.machine())?.unwrap_or(1000) }
+    pub(super) fn any_action(&mut self) -> Result<Action, Problem> {
+        let functions = &self.knowledge.interface(self.run.has_upgraded()).functions;
+        let focus = self.focus();
+        let context = focus.as_ref().map_or(0, |event| event.context);
+        let filled = self.run.signals().filled_collections();
+        let after_focus = |function: &Function| Choice::new(context, function.hash);
+        let in_state = |function: &Function| Choice::new(filled, !function.hash);
+        let scores = &self.knowledge.scores;
+        let mut weights = Vec::from_iter(functions.iter().map(|function| {
+            if function.id.kind == PayloadKind::Query {
+                return self.taste.pick(function.hash, [0.0, 0.3, 0.6, 1.2]);
             }
-            (Kind::Acknowledge, Some(session)) => Action::Acknowledge { session },
-            (kind, Some(session))
-                if matches!(kind, Kind::End) || sessions.len() == SESSIONS_MAX =>
-            {
-                Action::End {
-                    session,
-                    end: self.random.one_of([End::Expired, End::ClosedByClient]),
-                }
-            }
-            _ => Action::Session { capabilities: self.capabilities() },
-        };
-        Ok(Some(Step { id, action }))
-    }
-
-    /// Keeps the values of the step that `run` has just taken.
-    pub(super) fn remember(&mut self, run: &Run<'_>, outcome: &Outcome) {
-        if let (Outcome::Succeeded, Some(taken)) = (outcome, run.steps().last()) {
-            memory::remember(&mut self.events, taken);
+            // Prefer a command that is untried after such an event, or works better than usual, as `pay` does after `order`.
+            let choice = after_focus(function);
+            let usual = scores.general_rate(choice) + 0.04;
+            let curiosity = 4.0 / (1.0 + scores.tries(choice)).powi(2);
+            let fit = 0.15 + (scores.hope(choice) / usual.sqrt()).min(3.0) + curiosity;
+            // Without any order, `pay` is hopeless.
+            let chance = (0.05 + 8.0 * scores.hope(in_state(function))).min(1.0);
+            let liking = self.taste.pick(function.hash, [0.0, 1.0, 2.0, 2.0, 3.0, 6.0]);
+            fit * chance * if self.follows_last_step { 2.0 } else { liking }
+        }));
+        // The shares of the other steps do not depend on the number of functions.
+        let scale = weights.iter().sum::<f32>().max(1.0) / 30.0;
+        let sessions = self.run.sessions();
+        for (other, choices) in OTHERS {
+            let urgency = match other {
+                Other::Advance => 1.0,
+                Other::Session if sessions.is_empty() => 2.0,
+                Other::Session if sessions.len() >= SESSIONS_MAX => 0.0,
+                Other::Acknowledge | Other::End if sessions.is_empty() => 0.0,
+                // Many modules ignore sessions.
+                _ => (0.2 + 3.0 * scores.rate(Choice::new(0, other as u64))).min(1.5),
+            };
+            weights.push(scale * urgency * self.taste.pick(other as u64, choices));
         }
-    }
-
-    fn call(&mut self, function: &Function, sessions: &[StepId]) -> Call {
-        let oldest = if self.random.happens(60) {
-            self.events.len().saturating_sub(RECENT_EVENTS)
-        } else {
-            0
-        };
-        let positions = Vec::from_iter(oldest..self.events.len());
-        let focus = self.random.pick(&positions).copied();
-        let may_call = |sender: &&Sender| match sender {
-            Sender::Client => function.is_open_to_clients(),
-            Sender::Session(session) => function.is_open_to_clients() && sessions.contains(session),
-            Sender::User { .. } => function.is_open_to_users(),
-        };
-        let same_sender = focus.map(|position| &self.events[position].sender).filter(may_call);
-        let sender = match same_sender {
-            Some(sender) if self.random.happens(70) => sender.clone(),
-            _ => any_sender(function, sessions, self.sources, self.random),
-        };
-        self.draw(function, sender, focus)
-    }
-
-    /// Prefers arguments that the run has not sent yet.
-    fn vary(&mut self, call: &Call, run: &Run<'_>) -> Call {
-        let mut functions = self.interface.functions.iter();
-        // The upgrade may have removed the function.
-        let Some(function) = functions.find(|function| function.id == call.function) else {
-            return call.clone();
-        };
-        for _ in 0..DRAWS_MAX {
-            let varied = self.draw(function, call.sender.clone(), None);
-            if run.steps().iter().all(|taken| taken.observed["sent"] != varied.payload) {
-                return varied;
-            }
+        let position = self.random.weighted(&weights).expect("an advance is always possible");
+        if let Some(function) = functions.get(position) {
+            self.choices.extend([after_focus(function), in_state(function)]);
+            return Ok(Action::Call(self.call(function, focus)));
         }
-        call.clone()
+        let (other, _) = OTHERS[position - functions.len()];
+        self.choices.push(Choice::new(0, other as u64));
+        Ok(match other {
+            Other::Session => Action::Session { capabilities: self.capabilities() },
+            Other::Acknowledge => Action::Acknowledge { session: self.session(focus.as_deref()) },
+            Other::End => Action::End {
+                session: self.session(focus.as_deref()),
+                end: self.random.one_of([End::Expired, End::ClosedByClient]),
+            },
+            Other::Advance => Action::Advance { milliseconds: self.wait()? },
+        })
     }
 
-    /// `focus` is the position of the event that the call continues.
-    fn draw(&mut self, function: &Function, sender: Sender, focus: Option<usize>) -> Call {
-        let mut drawer = Drawer {
-            random: self.random,
-            interface: self.interface,
-            function,
-            hints: &self.sources.hints,
-            taste: self.taste,
-            events: &self.events,
-            focus: focus.map(|position| &self.events[position]),
-            links: Vec::new(),
-        };
+    /// Returns a new call of the same function, or `None` if an upgrade has removed it.
+    pub(super) fn call_like(&mut self, call: &Call) -> Option<Call> {
+        let functions = &self.knowledge.interface(self.run.has_upgraded()).functions;
+        let function = functions.iter().find(|function| function.id == call.function)?;
+        let focus = self.focus();
+        Some(self.call(function, focus))
+    }
+
+    /// Returns the event that the step continues, mostly a recent one.
+    fn focus(&mut self) -> Option<Rc<Event>> {
+        let last =
+            self.run.steps().iter().rev().find(|taken| !taken.is_idle && !taken.events.is_empty());
+        if let Some(last) = last
+            && (self.follows_last_step || self.random.happens(30))
+        {
+            return self.random.pick(&last.events).cloned();
+        }
+        let events = &self.run.memory().events;
+        let recent = self.random.one_of([2, 3, 5, 10, usize::MAX]);
+        self.random.pick(&events[events.len().saturating_sub(recent)..]).cloned()
+    }
+
+    fn call(&mut self, function: &'a Function, focus: Option<Rc<Event>>) -> Call {
+        let mut drawer = Drawer::new(self, function, focus);
         let payload = drawer.payload();
-        Call { function: function.id.clone(), sender, payload, links: drawer.links }
+        let (links, leaves) =
+            (std::mem::take(&mut drawer.links), std::mem::take(&mut drawer.leaves));
+        let focus = drawer.focus;
+        let sender = self.sender(function, focus);
+        Call { function: function.id.clone(), sender, payload, links, leaves: leaves.into() }
+    }
+
+    fn sender(&mut self, function: &'a Function, focus: Option<Rc<Event>>) -> Sender {
+        let sessions = self.run.sessions();
+        let may_call = |sender: &Sender| match sender {
+            Sender::Client => function.is_open_to_clients,
+            Sender::Session(name) => function.is_open_to_clients && sessions.contains_key(name),
+            Sender::User { .. } => function.is_open_to_users,
+        };
+        let any_session = self.random.pick(&Vec::from_iter(sessions.keys())).map(|name| **name);
+        let named_session = focus.as_deref().and_then(|event| self.session_in(event));
+        let any_user = Sender::User { id: String::new(), claims: Value::Null };
+        let candidates = [
+            (6.0, focus.as_ref().map(|event| event.sender.clone())),
+            (6.0, named_session.map(Sender::Session)),
+            (3.0, any_session.map(Sender::Session)),
+            (1.0, Some(Sender::Client)),
+            (4.0, Some(any_user)),
+        ];
+        let choice =
+            |position: usize| Choice::new(function.hash, mix(hash("sender"), position as u64));
+        let weights =
+            Vec::from_iter(candidates.iter().enumerate().map(|(at, (weight, sender))| {
+                let rate = self.knowledge.scores.rate(choice(at)) + 0.02;
+                if sender.as_ref().is_some_and(may_call) { weight * rate } else { 0.0 }
+            }));
+        let Some(position) = self.random.weighted(&weights) else { return Sender::Client };
+        self.choices.push(choice(position));
+        match candidates.into_iter().nth(position).and_then(|(_, sender)| sender) {
+            Some(Sender::User { id, .. }) if id.is_empty() => {
+                let id = Drawer::new(self, function, focus).user_id();
+                Sender::User { id, claims: self.claims(function) }
+            }
+            sender => sender.unwrap_or(Sender::Client),
+        }
+    }
+
+    /// Without values of the author, tries the usual roles, and the examples of the function.
+    fn claims(&mut self, function: &Function) -> Value {
+        let roles =
+            ["admin", "staff"].into_iter().chain(function.examples.iter().map(String::as_str));
+        let mut all = match self.knowledge.hints.get(CLAIMS) {
+            Some(given) => given.clone(),
+            None => roles.map(|role| json!({ "role": role })).collect(),
+        };
+        all.push(Value::Null);
+        let choice = |at: usize| Choice::new(function.hash, mix(hash(CLAIMS), at as u64));
+        let mut weights =
+            Vec::from_iter((0..all.len()).map(|at| self.knowledge.scores.rate(choice(at)) + 0.01));
+        weights[all.len() - 1] *= all.len() as f32;
+        let position = self.random.weighted(&weights).expect("each weight is positive");
+        self.choices.push(choice(position));
+        all.swap_remove(position)
+    }
+
+    /// Returns the live session whose id is among the values of an event, such as the holder of a lock.
+    fn session_in(&self, event: &Event) -> Option<StepId> {
+        let texts = event.values.iter().filter_map(|known| known.value.as_str());
+        texts.filter(|text| text.len() == 36).find_map(|text| {
+            let mut sessions = self.run.sessions().iter();
+            sessions.find(|(_, id)| id.to_string() == text).map(|(name, _)| *name)
+        })
+    }
+
+    /// The run must have a session.
+    fn session(&mut self, focus: Option<&Event>) -> StepId {
+        let sessions = self.run.sessions();
+        match focus.map(|event| &event.sender) {
+            Some(Sender::Session(name))
+                if sessions.contains_key(name) && self.random.happens(50) =>
+            {
+                *name
+            }
+            _ => *sessions.keys().nth(self.random.below(sessions.len())).expect("a session exists"),
+        }
     }
 
     fn capabilities(&mut self) -> BTreeMap<String, String> {
+        let mut known = Vec::from_iter(self.knowledge.capabilities.iter().map(String::as_str));
+        // A stored job names the capability that its worker needs.
+        let field = stem(CAPABILITY);
+        for shelf in self.run.memory().shelves.iter().filter(|shelf| shelf.source.stem == field) {
+            let texts = shelf.values.iter().filter_map(|needed| needed.value().as_str());
+            known.extend(texts.filter(|text| text.contains('=')));
+        }
+        let may_vary = !self.knowledge.hints.contains_key(CAPABILITY);
         let mut capabilities = BTreeMap::new();
-        let known = Vec::from_iter(&self.sources.capabilities);
-        while self.random.happens(if capabilities.is_empty() { 70 } else { 20 })
+        while self.random.happens(if capabilities.is_empty() { 80 } else { 25 })
             && let Some(capability) = self.random.pick(&known)
         {
-            let (name, value) = capability.split_once('=').unwrap_or((capability, ""));
+            let (name, mut value) = capability.split_once('=').unwrap_or((capability, ""));
+            if name == WORKER_CAPABILITY {
+                if self.random.happens(30) {
+                    capabilities.insert(SLOTS_CAPABILITY.to_owned(), "4".to_owned());
+                }
+            } else if may_vary && self.random.happens(30) {
+                value = self.random.one_of(NAMES);
+            }
             capabilities.insert(name.to_owned(), value.to_owned());
             // A module may admit only one client as a worker, whose name often is that of the capability.
-            if self.random.happens(50) {
+            if self.random.happens(30) {
                 capabilities.entry(CLIENT_CAPABILITY.to_owned()).or_insert_with(|| name.to_owned());
             }
         }
         capabilities
     }
 
-    fn advance(&mut self, machine: &SimMachine) -> Result<Action, Problem> {
-        let any = self.random.one_of([1, 1000, 60_000, 3_600_000, 86_400_000]);
-        let milliseconds = match wait_for_timer(machine)? {
-            Some(wait) if self.random.happens(50) => wait,
-            Some(wait) => any.min(wait.saturating_mul(TIMER_PERIODS_MAX)),
-            None => any,
+    /// Returns the milliseconds of an advance. It mostly ends at or near a timer, or a time in the data.
+    pub(super) fn wait(&mut self) -> Result<u64, Problem> {
+        let mut timers = self.run.machine().first_timers(TIMERS_MAX)?;
+        let is_scheduled = |key: &[u8]| key.starts_with(SCHEDULE_PREFIX.as_bytes());
+        if timers.iter().any(|(_, key)| !is_scheduled(key)) && self.random.happens(75) {
+            timers.retain(|(_, key)| !is_scheduled(key));
+        }
+        let target_us = match self.random.below(10) {
+            0..=1 => timers.first().map(|(due_us, _)| *due_us),
+            2..=3 => self.random.pick(&timers).map(|(due_us, _)| *due_us),
+            4..=6 => self.run.newest_timer_us(),
+            7..=8 => self.known_time_us(),
+            _ => None,
         };
-        Ok(Action::Advance { milliseconds })
+        let now_us = self.run.machine().time().as_micros();
+        let wait_us = target_us.and_then(|target_us| target_us.checked_sub(now_us));
+        let Some(wait_us) = wait_us.filter(|wait_us| (1..WAIT_MAX_US).contains(wait_us)) else {
+            let seconds = [1, 1, 10, 60, 600, 3600, 6 * 3600, 86_400, 7 * 86_400, 31 * 86_400];
+            return Ok(self.random.one_of(seconds) * 1000);
+        };
+        let exact = wait_us.div_ceil(1000);
+        let seconds = wait_us.div_ceil(1_000_000);
+        let milliseconds = match self.random.below(10) {
+            0 => exact,
+            1 => exact - 1,
+            2 => (seconds - 1) * 1000,
+            3 => seconds / 2 * 1000,
+            4 => (seconds + 1) * 1000,
+            _ => seconds * 1000,
+        };
+        Ok(milliseconds.max(1))
     }
-}
 
-/// Returns the milliseconds until the next timer is due, rounded up to a second.
-fn wait_for_timer(machine: &SimMachine) -> Result<Option<u64>, Problem> {
-    let Some((due, _)) = machine.timers()?.into_iter().next() else { return Ok(None) };
-    let wait_us = due.as_micros().saturating_sub(machine.time().as_micros());
-    Ok(Some(wait_us.div_ceil(1_000_000).max(1) * 1000))
-}
-
-/// Sometimes returns a *streak*: many more calls like the last one of the opening. Random steps would hardly reach a
-/// limit, such as the seats of one user or the last attempt at a job.
-fn streak_after<'a>(opening: &'a [Step], random: &mut Random) -> Vec<Kind<'a>> {
-    let Some(Step { action: Action::Call(call), .. }) = opening.last() else { return Vec::new() };
-    match random.below(6) {
-        0 => [Kind::Repeat(call), Kind::Wait].repeat(STREAK_CALLS),
-        1 => [Kind::Vary(call)].repeat(2 * STREAK_CALLS),
-        _ => Vec::new(),
-    }
-}
-
-fn mix_of<'a>(interface: &'a Interface, random: &mut Random) -> Vec<Kind<'a>> {
-    let mut mix = Vec::new();
-    let mut add = |kind, weights: [usize; 6]| mix.extend(vec![kind; random.one_of(weights)]);
-    for function in &interface.functions {
-        let is_query = function.id.kind == PayloadKind::Query;
-        add(Kind::Call(function), if is_query { [0, 1, 1, 1, 2, 2] } else { [0, 2, 4, 4, 8, 12] });
-    }
-    add(Kind::Session, [1, 2, 2, 3, 3, 4]);
-    add(Kind::Acknowledge, [0, 0, 0, 1, 1, 2]);
-    add(Kind::End, [0, 0, 1, 1, 2, 3]);
-    add(Kind::Advance, [0, 1, 1, 2, 3, 8]);
-    mix
-}
-
-fn any_sender(
-    function: &Function,
-    sessions: &[StepId],
-    sources: &Sources,
-    random: &mut Random,
-) -> Sender {
-    if !function.is_open_to_clients() || (function.is_open_to_users() && random.happens(40)) {
-        let claims = sources.hints.get(CLAIMS).and_then(|claims| random.pick(claims));
-        let claims = claims.filter(|_| random.happens(50)).cloned().unwrap_or_default();
-        return Sender::User { id: random.one_of(NAMES).to_owned(), claims };
-    }
-    match random.pick(sessions) {
-        Some(session) if random.happens(80) => Sender::Session(*session),
-        _ => Sender::Client,
+    /// Returns a time that a call or row has had, in microseconds.
+    fn known_time_us(&mut self) -> Option<u64> {
+        /// Times in microseconds are above this, and those in milliseconds below.
+        const MICROSECONDS_MIN: u64 = 100_000_000_000_000;
+        let shelves = self.run.memory().shelves.iter();
+        let times = shelves.filter(|shelf| shelf.source.kind == ValueKind::Time);
+        let times = times.flat_map(|shelf| shelf.values.iter().rev().take(3));
+        let times = times.filter_map(|known| known.value().as_u64());
+        let times = times.map(|time| if time < MICROSECONDS_MIN { time * 1000 } else { time });
+        let now_us = self.run.machine().time().as_micros();
+        self.random.pick(&Vec::from_iter(times.filter(|time_us| *time_us > now_us))).copied()
     }
 }

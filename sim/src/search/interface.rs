@@ -1,10 +1,10 @@
 //! Finds the functions of a module in its schema (specified in host/schema/src/lib.rs).
 
 use quorate_layout::calls::JOB_FUNCTION;
-use quorate_layout::names::WORKER_CAPABILITY;
 use quorate_schema::references;
 use serde_json::{Value, json};
 
+use super::hash::{hash, mix};
 use super::report::SearchError;
 use super::step::parts;
 use crate::machine::{PayloadKind, SimMachine};
@@ -21,6 +21,10 @@ pub(super) struct FunctionId {
 }
 
 impl FunctionId {
+    pub(super) fn hash(&self) -> u64 {
+        mix(self.kind as u64, hash(&self.name))
+    }
+
     pub(super) fn kind_name(&self) -> &'static str {
         if self.kind == PayloadKind::Query { "query" } else { "command" }
     }
@@ -33,15 +37,31 @@ pub(super) struct Function {
     pub(super) schema: Value,
     /// The words in backticks in its descriptions.
     pub(super) examples: Vec<String>,
+    /// The numbers in its descriptions.
+    pub(super) numbers: Vec<i128>,
+    /// The hash of `id`.
+    pub(super) hash: u64,
+    pub(super) is_open_to_users: bool,
+    pub(super) is_open_to_clients: bool,
 }
 
 impl Function {
-    pub(super) fn is_open_to_users(&self) -> bool {
-        self.schema["x-users"] == true
-    }
-
-    pub(super) fn is_open_to_clients(&self) -> bool {
-        self.schema["x-clients"] != false
+    fn new(id: FunctionId, schema: Value) -> Self {
+        let words = descriptions(&schema)
+            .into_iter()
+            .flat_map(|text| text.split([' ', '.', ';', '`', '%']));
+        Self {
+            examples: examples_in(&schema),
+            numbers: words
+                .filter_map(|word| word.replace([',', '_'], "").parse::<u64>().ok())
+                .map(i128::from)
+                .collect(),
+            hash: id.hash(),
+            is_open_to_users: schema["x-users"] == true,
+            is_open_to_clients: schema["x-clients"] != false,
+            id,
+            schema,
+        }
     }
 }
 
@@ -50,8 +70,8 @@ impl Function {
 pub(super) struct Interface {
     pub(super) functions: Vec<Function>,
     pub(super) invariants: Vec<String>,
-    /// The capabilities with which a session works on the typed jobs, such as `work-on=mails`.
-    pub(super) worker_capabilities: Vec<String>,
+    /// The words in backticks in all descriptions.
+    pub(super) examples: Vec<String>,
     schema: Value,
 }
 
@@ -65,24 +85,21 @@ impl Interface {
         let mut interface = Self {
             functions: Vec::new(),
             invariants: machine.invariant_names()?,
-            worker_capabilities: Vec::new(),
+            examples: examples_in(&schema),
             schema,
         };
         let mut functions = interface.functions_of(PayloadKind::Command);
         functions.extend(interface.functions_of(PayloadKind::Query));
         for (jobs, result) in interface.schema["job-results"].as_object().into_iter().flatten() {
             functions.push(job_report(jobs, result));
-            interface.worker_capabilities.push(format!("{WORKER_CAPABILITY}={jobs}"));
         }
         interface.functions = functions;
         Ok(interface)
     }
 
     fn functions_of(&self, kind: PayloadKind) -> Vec<Function> {
-        let function = |name: &str, schema: &Value| Function {
-            id: FunctionId { kind, name: name.to_owned() },
-            schema: schema.clone(),
-            examples: examples_in(schema),
+        let function = |name: &str, schema: &Value| {
+            Function::new(FunctionId { kind, name: name.to_owned() }, schema.clone())
         };
         let kind_name = FunctionId { kind, name: String::new() }.kind_name();
         let declared = &self.schema[kind_name];
@@ -120,6 +137,17 @@ impl Interface {
     /// Returns the names of the messages that the module accepts from other clusters.
     pub(super) fn messages(&self) -> impl Iterator<Item = &String> {
         self.schema["messages"].as_object().into_iter().flat_map(|messages| messages.keys())
+    }
+
+    /// Returns the names of the typed jobs.
+    pub(super) fn jobs(&self) -> impl Iterator<Item = &String> {
+        self.schema["job-results"].as_object().into_iter().flat_map(|jobs| jobs.keys())
+    }
+
+    /// Returns the codes and names of the module's named errors.
+    pub(super) fn errors(&self) -> impl Iterator<Item = (u64, &str)> {
+        let errors = self.schema["errors"].as_array().into_iter().flatten();
+        errors.filter_map(|error| error["code"].as_u64().zip(error["name"].as_str()))
     }
 
     /// Follows the references of a schema to the definition of its type.
@@ -163,15 +191,21 @@ fn job_report(jobs: &str, result: &Value) -> Function {
     });
     let schema =
         json!({ "properties": { &name: { "oneOf": [done, failed] } }, "required": [name] });
-    Function { id: FunctionId { kind: PayloadKind::Command, name }, schema, examples: Vec::new() }
+    Function::new(FunctionId { kind: PayloadKind::Command, name }, schema)
+}
+
+fn descriptions(schema: &Value) -> Vec<&str> {
+    let descriptions = parts(schema, "", "").into_iter().filter(|part| part.field == "description");
+    descriptions.filter_map(|part| part.value.as_str()).collect()
 }
 
 fn examples_in(schema: &Value) -> Vec<String> {
     let all = parts(schema, "", "");
-    let descriptions = all.iter().filter(|part| part.field == "description");
-    let texts = descriptions.filter_map(|part| part.value.as_str());
+    let texts = descriptions(schema).into_iter();
     let quoted = texts.flat_map(|text| text.split('`').skip(1).step_by(2));
-    // Backticks also quote the names of parameters.
-    let is_parameter = |word: &str| all.iter().any(|part| part.field == word);
-    quoted.filter(|word| !is_parameter(word)).map(str::to_owned).collect()
+    // Backticks also quote the names of parameters, and blocks of code.
+    let is_example = |word: &&str| {
+        !word.is_empty() && !word.contains('\n') && all.iter().all(|part| part.field != *word)
+    };
+    quoted.filter(is_example).map(str::to_owned).collect()
 }

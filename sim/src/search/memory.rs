@@ -1,87 +1,160 @@
-//! The values that a run has sent and received.
+//! The values that a run has sent, received and stored.
 //!
 //! A call mostly succeeds with values that fit together, such as a seat and the session that holds it. So the values
-//! of one step stay together in an [`Event`], and a new call can continue that event.
+//! of one call, row or request stay together in an [`Event`], and a new call can continue that event.
+
+use std::rc::Rc;
 
 use serde_json::Value;
 
-use super::step::{Action, Origin, Sender, TakenStep, parts};
+use super::hash::{hash, mix, stem};
+use super::layout::Row;
+use super::step::{Origin, Sender, StepId};
 
 /// An event keeps at most this many values of a long answer.
-const VALUES_MAX: usize = 100;
+const EVENT_VALUES_MAX: usize = 100;
+const VALUES_PER_SOURCE_MAX: usize = 48;
+const EVENTS_MAX: usize = 64;
+/// No amount is this large, but each time in milliseconds or microseconds is.
+const TIME_MIN: u64 = 1_000_000_000_000;
 
-/// A successful call, a new session, or a request to a session.
+/// A successful call, a written row, a new session, or a request to a session.
 #[derive(Debug)]
 pub(super) struct Event {
+    /// The step that has caused it. `None` for the data at the start.
+    pub(super) step: Option<StepId>,
     /// The sender of the call, or the session.
     pub(super) sender: Sender,
+    /// The hash of the function, or of the collection and the shape of the row.
+    pub(super) context: u64,
     pub(super) values: Vec<KnownValue>,
 }
 
 /// A string or a number.
 #[derive(Debug)]
 pub(super) struct KnownValue {
-    /// The name of its field. A plain result has the name of its function.
-    field: String,
+    pub(super) source: Source,
     pub(super) value: Value,
-    pub(super) origin: Origin,
 }
 
-impl KnownValue {
-    /// Returns true if the names suggest that the value suits this field, as with `seats` and `seat`, or `id` and `job`.
-    pub(super) fn is_meant_for(&self, field: &str) -> bool {
-        let own = stem(&self.field);
-        own.is_empty() || own == stem(field)
+/// The origin that several values share, such as the field `owner` of the rows of `orders`.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Source {
+    pub(super) id: u64,
+    /// The [`stem`] of the field. A key has that of its collection, and a plain result that of its function.
+    pub(super) stem: u64,
+    pub(super) kind: ValueKind,
+    /// True for a key, a plain result, and a field that is just called `id`. Such a value may suit any name.
+    pub(super) is_id: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ValueKind {
+    String,
+    Number,
+    Time,
+}
+
+impl Event {
+    pub(super) fn new(step: Option<StepId>, sender: Sender, context: u64) -> Self {
+        Self { step, sender, context, values: Vec::new() }
     }
-}
 
-/// Removes the case, separators, a plural and the suffix `id` from a name.
-fn stem(name: &str) -> String {
-    let letters = name.to_lowercase().replace(['_', '-'], "");
-    let singular = letters.strip_suffix('s').unwrap_or(&letters);
-    singular.strip_suffix("id").unwrap_or(singular).to_owned()
-}
-
-/// Adds the events of a step that has succeeded.
-pub(super) fn remember(events: &mut Vec<Event>, taken: &TakenStep) {
-    for mut event in events_of(taken) {
-        // A string such as a random id keeps its first origin, so that shrinking can remove the steps that pass it on.
-        for known in event.values.iter_mut().filter(|known| known.value.is_string()) {
-            let mut earlier = events.iter().flat_map(|event| &event.values);
-            if let Some(first) = earlier.find(|earlier| earlier.value == known.value) {
-                known.origin = first.origin.clone();
-            }
+    pub(super) fn of_row(step: Option<StepId>, sender: Sender, row: &Row, shape: u64) -> Self {
+        let mut event = Self::new(step, sender, mix(row.collection, shape));
+        for (position, part) in (0..).zip(&row.key) {
+            event.add_part(mix(row.collection, position), row.collection_stem, true, part);
         }
-        events.push(event);
+        event.add_part(row.collection, row.collection_stem, false, &row.value);
+        event
+    }
+
+    /// Adds all strings and numbers in `value`. `group` names the payload, and `name` is that of its function.
+    pub(super) fn add(&mut self, group: u64, name: &str, value: &Value) {
+        self.add_part(group, stem(name), true, value);
+    }
+
+    fn add_part(&mut self, group: u64, field: u64, is_id: bool, value: &Value) {
+        let kind = match value {
+            _ if self.values.len() >= EVENT_VALUES_MAX => return,
+            Value::Null | Value::Bool(_) => return,
+            Value::Array(items) => {
+                return items.iter().for_each(|item| self.add_part(group, field, is_id, item));
+            }
+            Value::Object(fields) => {
+                for (name, inner) in fields {
+                    self.add_part(group, stem(name), name == "id", inner);
+                }
+                return;
+            }
+            Value::String(_) => ValueKind::String,
+            Value::Number(number) if number.as_u64() >= Some(TIME_MIN) => ValueKind::Time,
+            Value::Number(_) => ValueKind::Number,
+        };
+        let source = Source { id: mix(mix(group, field), kind as u64), stem: field, kind, is_id };
+        self.values.push(KnownValue { source, value: value.clone() });
+    }
+
+    /// Returns the way to find the value at `position` again, when the steps are repeated.
+    pub(super) fn origin_of(&self, position: usize) -> Option<Origin> {
+        let source = self.values[position].source.id;
+        let nth = self.values[..position].iter().filter(|known| known.source.id == source).count();
+        Some(Origin::Step { step: self.step?, source, nth })
     }
 }
 
-fn events_of(taken: &TakenStep) -> Vec<Event> {
-    let mut events = Vec::new();
-    let mut add = |sender: Sender, pointers: &[&str], field: &str| {
-        let values = pointers.iter().flat_map(|pointer| values_at(taken, pointer, field));
-        events.push(Event { sender, values: values.take(VALUES_MAX).collect() });
-    };
-    match &taken.step.action {
-        Action::Call(call) => add(call.sender.clone(), &["/sent", "/result"], &call.function.name),
-        Action::Session { .. } => add(Sender::Session(taken.step.id), &["/result"], "session"),
-        _ => {}
-    }
-    for session in taken.observed["requests"].as_object().into_iter().flat_map(|all| all.keys()) {
-        let sender = Sender::Session(session.parse().expect("a run names a session by its step"));
-        add(sender, &[&format!("/requests/{session}")], "request");
-    }
-    events
+/// Returns the name of the values that a function gets. All functions share it, since `order` means the same in each.
+pub(super) fn sent_group() -> u64 {
+    hash("sent")
 }
 
-fn values_at(taken: &TakenStep, pointer: &str, field: &str) -> Vec<KnownValue> {
-    let Some(value) = taken.observed.pointer(pointer) else { return Vec::new() };
-    let all = parts(value, pointer, field).into_iter();
-    all.filter(|part| part.value.is_string() || part.value.is_number())
-        .map(|part| KnownValue {
-            field: part.field.to_owned(),
-            value: part.value.clone(),
-            origin: Origin::Step { step: taken.step.id, pointer: part.pointer },
-        })
-        .collect()
+/// A value, as its event and its position there.
+#[derive(Debug, Clone)]
+pub(super) struct Recalled {
+    pub(super) event: Rc<Event>,
+    pub(super) position: usize,
+}
+
+impl Recalled {
+    pub(super) fn value(&self) -> &Value {
+        &self.event.values[self.position].value
+    }
+}
+
+/// The distinct values of a source, the newest last.
+#[derive(Debug, Clone)]
+pub(super) struct Shelf {
+    pub(super) source: Source,
+    pub(super) values: Rc<Vec<Recalled>>,
+}
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Memory {
+    /// The newest events, the newest last.
+    pub(super) events: Vec<Rc<Event>>,
+    /// Sorted by the id of the source.
+    pub(super) shelves: Vec<Shelf>,
+}
+
+impl Memory {
+    pub(super) fn add(&mut self, event: &Rc<Event>) {
+        for (position, KnownValue { source, value }) in event.values.iter().enumerate() {
+            let found = self.shelves.binary_search_by_key(&source.id, |shelf| shelf.source.id);
+            let at = found.unwrap_or_else(|at| {
+                self.shelves.insert(at, Shelf { source: *source, values: Rc::default() });
+                at
+            });
+            let values = Rc::make_mut(&mut self.shelves[at].values);
+            match values.iter().rposition(|known| known.value() == value) {
+                Some(old) => drop(values.remove(old)),
+                None if values.len() == VALUES_PER_SOURCE_MAX => drop(values.remove(0)),
+                None => {}
+            }
+            values.push(Recalled { event: Rc::clone(event), position });
+        }
+        if self.events.len() == EVENTS_MAX {
+            self.events.remove(0);
+        }
+        self.events.push(Rc::clone(event));
+    }
 }

@@ -1,16 +1,21 @@
 //! Draws the payload of a call from its JSON Schema.
 //!
 //! Bugs show where calls meet on the same data. So most values come from earlier steps, and new ones from small sets.
+//! Each string and number is drawn in a lottery among its possible sources. A source gains weight if its name suits the
+//! field, and if calls with its values have had an effect.
 
-use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
+use std::rc::Rc;
 
-use quorate_schema::TIMESTAMP_DESCRIPTIONS;
+use quorate_schema::{TIMESTAMP_DESCRIPTIONS, rfc3339};
 use serde_json::{Map, Value, json};
 
+use super::chooser::Chooser;
+use super::hash::{mix, stem};
 use super::interface::{Function, Interface};
-use super::memory::{Event, KnownValue};
-use super::step::{Link, Origin, pointer_to};
+use super::knowledge::Choice;
+use super::memory::{Event, Recalled, Shelf, ValueKind};
+use super::step::{Leaf, Link, Origin, pointer_to};
 use crate::random::Random;
 
 pub(super) const NAMES: [&str; 3] = ["ann", "bob", "eve"];
@@ -18,27 +23,82 @@ pub(super) const NAMES: [&str; 3] = ["ann", "bob", "eve"];
 const DEEP: usize = 8;
 const DEPTH_MAX: usize = 32;
 const ITEMS_MAX: u64 = 3;
+/// A payload with this many values gets no further long list.
+const LEAVES_MAX: usize = 40;
+const DAY_SECONDS: i64 = 86_400;
 
-/// The way in which one run draws its values.
+/// The preferences of one run.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Taste {
-    /// The chance of a new value in place of a known one.
-    pub(super) new_percent: u32,
+    salt: u64,
     /// The chance that a new value is unusual, such as an empty string or the largest integer.
-    pub(super) extreme_percent: u32,
+    extreme_percent: u32,
+    long_list_percent: u32,
+    /// The chance that an optional field has a value.
+    option_percent: u32,
+}
+
+impl Taste {
+    pub(super) fn new(random: &mut Random) -> Self {
+        Self {
+            salt: random.number(),
+            extreme_percent: random.one_of([0, 0, 0, 0, 2, 15]),
+            long_list_percent: random.one_of([0, 0, 3, 25]),
+            option_percent: random.one_of([15, 50, 50, 85]),
+        }
+    }
+
+    /// Returns the weight that this run gives to the thing with this name.
+    pub(super) fn pick<const N: usize>(self, name: u64, weights: [f32; N]) -> f32 {
+        weights[mix(self.salt, name) as usize % N]
+    }
+}
+
+/// A way to make up a value.
+#[derive(Debug, Clone, Copy)]
+enum Invention {
+    Tiny,
+    Round,
+    Large,
+    /// A number in a description of the function.
+    Documented,
+    /// A number at which a comparison has turned.
+    Boundary,
+    /// A number or word in an error of the function.
+    FromError,
+    /// A time near the present.
+    Soon,
+    Name,
+    /// A string that no step has used.
+    Unused,
+    Example,
+    NearExample,
+    /// An example of another function, or of a type.
+    OtherExample,
+    /// A string of the format in the schema.
+    Formatted,
+    /// A string of a common format.
+    Guess,
+}
+
+/// The winner of a lottery.
+enum Drawn {
+    Known(Recalled),
+    New(Invention),
 }
 
 /// Draws one payload.
-pub(super) struct Drawer<'a> {
-    pub(super) random: &'a mut Random,
-    pub(super) interface: &'a Interface,
-    pub(super) function: &'a Function,
-    pub(super) hints: &'a BTreeMap<String, Vec<Value>>,
-    pub(super) taste: Taste,
-    pub(super) events: &'a [Event],
-    /// The event that the call continues.
-    pub(super) focus: Option<&'a Event>,
+pub(super) struct Drawer<'a, 'b> {
+    chooser: &'b mut Chooser<'a>,
+    interface: &'a Interface,
+    function: &'a Function,
+    /// The event that the call continues. The first value from another event moves it there.
+    pub(super) focus: Option<Rc<Event>>,
+    has_used_focus: bool,
+    /// The strings and numbers in the payload so far.
+    used: Vec<Value>,
     pub(super) links: Vec<Link>,
+    pub(super) leaves: Vec<Leaf>,
 }
 
 /// The position of a value in the payload.
@@ -64,7 +124,24 @@ impl<'a> Slot<'a> {
     }
 }
 
-impl<'a> Drawer<'a> {
+impl<'a, 'b> Drawer<'a, 'b> {
+    pub(super) fn new(
+        chooser: &'b mut Chooser<'a>,
+        function: &'a Function,
+        focus: Option<Rc<Event>>,
+    ) -> Self {
+        Self {
+            interface: chooser.knowledge.interface(chooser.run.has_upgraded()),
+            chooser,
+            function,
+            focus,
+            has_used_focus: false,
+            used: Vec::new(),
+            links: Vec::new(),
+            leaves: Vec::new(),
+        }
+    }
+
     pub(super) fn payload(&mut self) -> Value {
         let Function { id, schema, .. } = self.function;
         self.draw(schema, &Slot { pointer: String::new(), field: &id.name, depth: 0 })
@@ -78,7 +155,8 @@ impl<'a> Drawer<'a> {
         if let Some(hint) = self.hint(schema, slot) {
             return hint;
         }
-        if let Some(value) = schema["enum"].as_array().and_then(|all| self.random.pick(all)) {
+        if let Some(value) = schema["enum"].as_array().and_then(|all| self.chooser.random.pick(all))
+        {
             return value.clone();
         }
         if slot.depth > DEPTH_MAX {
@@ -103,27 +181,29 @@ impl<'a> Drawer<'a> {
 
     /// Returns a value that the author has given for the field, unless the value belongs further inside.
     fn hint(&mut self, schema: &Value, slot: &Slot<'_>) -> Option<Value> {
-        let hint = self.random.pick(self.hints.get(slot.field)?)?;
+        let hint = self.chooser.random.pick(self.chooser.knowledge.hints.get(slot.field)?)?;
         let wraps_arguments = slot.depth <= 1 && schema.get("properties").is_some();
         let is_for_items = schema["type"] == "array" && !hint.is_array();
         if wraps_arguments || is_for_items { None } else { Some(hint.clone()) }
     }
 
     fn variant(&mut self, all: &'a [Value], slot: &Slot<'_>) -> Option<&'a Value> {
-        let smallest = all.iter().min_by_key(|variant| variant.to_string().matches("$ref").count());
-        if slot.depth > DEEP { smallest } else { self.random.pick(all) }
+        if slot.depth > DEEP {
+            return all.iter().min_by_key(|variant| variant.to_string().matches("$ref").count());
+        }
+        self.chooser.random.pick(all)
     }
 
     /// Draws a value for a schema without variants and parts.
     fn draw_plain(&mut self, schema: &'a Value, slot: &Slot<'a>) -> Value {
         let type_name = match &schema["type"] {
-            Value::Array(names) => self.random.pick(names).and_then(Value::as_str),
+            Value::Array(names) => self.chooser.random.pick(names).and_then(Value::as_str),
             _ if schema.get("properties").is_some() => Some("object"),
             name => name.as_str(),
         };
         let any = ["string", "integer", "boolean", "null"];
-        match type_name.unwrap_or_else(|| any[self.random.below(any.len())]) {
-            "boolean" => self.random.happens(50).into(),
+        match type_name.unwrap_or_else(|| any[self.chooser.random.below(any.len())]) {
+            "boolean" => self.chooser.random.happens(50).into(),
             "integer" => self.integer(schema, slot),
             "number" => self.number(slot),
             "string" => self.string(schema, slot),
@@ -148,10 +228,16 @@ impl<'a> Drawer<'a> {
 
     /// Draws the length of a list or map.
     fn count(&mut self, slot: &Slot<'_>) -> u64 {
+        let may_be_long = self.used.len() < LEAVES_MAX && slot.depth < DEEP / 2;
         match slot.depth {
             DEEP.. => 0,
-            _ if self.random.happens(50) => 1,
-            _ => self.random.number() % (ITEMS_MAX + 1),
+            _ if may_be_long
+                && self.chooser.random.happens(self.chooser.taste.long_list_percent) =>
+            {
+                self.chooser.random.one_of([4, 4, 5, 6, 9, 11, 17, 33])
+            }
+            _ if self.chooser.random.happens(50) => 1,
+            _ => self.chooser.random.number() % (ITEMS_MAX + 1),
         }
     }
 
@@ -172,52 +258,101 @@ impl<'a> Drawer<'a> {
 
     fn fields(&mut self, schema: &'a Value, slot: &Slot<'a>) -> Map<String, Value> {
         let required = schema["required"].as_array().map_or(&[][..], Vec::as_slice);
+        let percent = self.chooser.taste.option_percent;
         let mut fields = Map::new();
         for (name, field) in schema["properties"].as_object().into_iter().flatten() {
             let is_required = required.iter().any(|required| required == name);
-            if is_required || (slot.depth < DEEP && self.random.happens(50)) {
+            if is_required || (slot.depth < DEEP && self.chooser.random.happens(percent)) {
                 fields.insert(name.clone(), self.draw(field, &slot.field(name)));
             }
         }
         fields
     }
 
-    /// Returns a value of an earlier step that `fits`, or `None` if the value should be new.
-    fn known(&mut self, slot: &Slot<'_>, fits: &dyn Fn(&Value) -> bool) -> Option<Value> {
-        if self.random.happens(self.taste.new_percent) {
-            return None;
+    /// Draws the source of a value. `inventions` compete with the known values of this kind, each with its weight.
+    fn lottery(
+        &mut self,
+        field: &str,
+        kind: ValueKind,
+        fits: &dyn Fn(&Value) -> bool,
+        inventions: &[(Invention, f32)],
+    ) -> Drawn {
+        let Chooser { knowledge, run, taste, .. } = *self.chooser;
+        let field = stem(field);
+        let choice = |source: u64| Choice::new(self.function.hash, mix(field, source));
+        let weight = |source: u64, prior: f32| {
+            let rate = knowledge.scores.rate(choice(source));
+            prior
+                * (rate * rate.sqrt() + 0.005)
+                * taste.pick(mix(field, source), [0.3, 1.0, 1.0, 3.0])
+        };
+        let is_possible = |shelf: &&Shelf| {
+            shelf.source.kind == kind
+                && shelf.values.last().is_some_and(|known| fits(known.value()))
+        };
+        let shelves = Vec::from_iter(run.memory().shelves.iter().filter(is_possible));
+        let focus = self.focus.as_ref().map_or(&[][..], |event| &event.values);
+        // The many sources whose names do not suit the field share one weight.
+        let share = 1.0 / (1.0 + shelves.len() as f32 / 8.0);
+        let mut weights = Vec::with_capacity(shelves.len() + inventions.len());
+        for Shelf { source, .. } in &shelves {
+            let mut prior = if source.is_id { 2.5 * share } else { 0.8 * share };
+            if source.stem == field {
+                prior = if kind == ValueKind::String || source.is_id { 6.0 } else { 2.0 };
+            }
+            if focus.iter().any(|known| known.source.id == source.id) {
+                prior *= 4.0;
+            }
+            weights.push(weight(source.id, prior));
         }
-        let is_meant = |known: &KnownValue| known.is_meant_for(slot.field) && fits(&known.value);
-        let is_possible = |known: &KnownValue| fits(&known.value);
-        let focus = self.focus.map_or(&[][..], std::slice::from_ref);
-        let known = self
-            .known_in(focus, 70, &is_meant)
-            .or_else(|| self.known_in(self.events, 75, &is_meant))
-            .or_else(|| self.known_in(focus, 40, &is_possible))
-            .or_else(|| self.known_in(self.events, 40, &is_possible))?;
-        self.links.push(Link { target: slot.pointer.clone(), origin: known.origin.clone() });
-        Some(known.value.clone())
+        weights
+            .extend(inventions.iter().map(|(invention, prior)| weight(*invention as u64, *prior)));
+        let position = self.chooser.random.weighted(&weights).expect("a value can be invented");
+        match shelves.get(position) {
+            Some(shelf) => {
+                self.chooser.choices.push(choice(shelf.source.id));
+                Drawn::Known(self.recall(shelf))
+            }
+            None => {
+                let (invention, _) = inventions[position - shelves.len()];
+                self.chooser.choices.push(choice(invention as u64));
+                Drawn::New(invention)
+            }
+        }
     }
 
-    /// Chooses an event first, so that the values of a long answer do not crowd out all others.
-    fn known_in(
-        &mut self,
-        events: &'a [Event],
-        percent: u32,
-        is_wanted: &dyn Fn(&KnownValue) -> bool,
-    ) -> Option<&'a KnownValue> {
-        if !self.random.happens(percent) {
-            return None;
+    /// Prefers the value in the focus, and then a recent one.
+    fn recall(&mut self, shelf: &Shelf) -> Recalled {
+        let random = &mut *self.chooser.random;
+        if let Some(event) = &self.focus {
+            let is_wanted = |at: &usize| {
+                let known = &event.values[*at];
+                known.source.id == shelf.source.id && !self.used.contains(&known.value)
+            };
+            let positions = Vec::from_iter((0..event.values.len()).filter(is_wanted));
+            if let Some(position) = random.pick(&positions).filter(|_| random.happens(85)) {
+                self.has_used_focus = true;
+                return Recalled { event: Rc::clone(event), position: *position };
+            }
         }
-        let useful =
-            Vec::from_iter(events.iter().filter(|event| event.values.iter().any(is_wanted)));
-        let event = self.random.pick(&useful)?;
-        let values = Vec::from_iter(event.values.iter().filter(|known| is_wanted(known)));
-        self.random.pick(&values).copied()
+        let recent = random.one_of([1, 3, usize::MAX]).saturating_add(self.used.len());
+        let values = &shelf.values[shelf.values.len().saturating_sub(recent)..];
+        let known = values[random.below(values.len())].clone();
+        if !self.has_used_focus {
+            self.has_used_focus = true;
+            self.focus = Some(Rc::clone(&known.event));
+        }
+        known
+    }
+
+    fn linked(&mut self, known: &Recalled, slot: &Slot<'_>) -> Value {
+        let origin = known.event.origin_of(known.position);
+        self.links.extend(origin.map(|origin| Link { target: slot.pointer.clone(), origin }));
+        known.value().clone()
     }
 
     fn is_extreme(&mut self) -> bool {
-        self.random.happens(self.taste.extreme_percent)
+        self.chooser.random.happens(self.chooser.taste.extreme_percent)
     }
 
     fn integer(&mut self, schema: &Value, slot: &Slot<'_>) -> Value {
@@ -225,35 +360,115 @@ impl<'a> Drawer<'a> {
         let is_time = schema["description"].as_str().is_some_and(|text| {
             TIMESTAMP_DESCRIPTIONS.iter().any(|sentence| text.starts_with(sentence))
         });
-        let fits = |value: &Value| integer_in(value).is_some_and(|known| range.contains(&known));
         let integer = if self.is_extreme() {
-            self.random.one_of([*range.start(), *range.end(), range.end() - 1, range.end() / 2, -1])
+            let extremes = [*range.start(), *range.end(), range.end() - 1, range.end() / 2, -1];
+            self.chooser.random.one_of(extremes)
         } else if is_time {
+            self.time(slot)
+        } else {
+            self.amount(slot, &range)
+        };
+        let integer = json!(integer.min(*range.end()).max(*range.start()));
+        self.used.push(integer.clone());
+        let field = stem(slot.field);
+        self.leaves.push(Leaf { pointer: slot.pointer.clone(), field, range: Some(range) });
+        integer
+    }
+
+    fn time(&mut self, slot: &Slot<'_>) -> i128 {
+        let drawn =
+            self.lottery(slot.field, ValueKind::Time, &|_| true, &[(Invention::Soon, 12.0)]);
+        let hours = [1, 2, 3, 24, 48, 72, 7 * 24, 30 * 24].map(|hours| hours * 3600);
+        let seconds = if self.chooser.random.happens(40) {
+            self.chooser.random.one_of([-DAY_SECONDS, -60, 0, 1, 10, 60, 120, 600])
+        } else {
+            self.chooser.random.one_of(hours)
+        };
+        let Drawn::Known(known) = drawn else {
             // The run fills in the value.
-            let seconds = self.random.one_of([-60, 0, 1, 60, 3600, 86_400]);
             self.links
                 .push(Link { target: slot.pointer.clone(), origin: Origin::Clock { seconds } });
-            0
-        } else if let Some(known) = self.known(slot, &fits) {
-            if self.random.happens(90) {
-                return known;
-            }
-            // A neighbour of a known value finds a limit that is off by one.
-            self.links.pop();
-            integer_in(&known).unwrap_or(0) + self.random.one_of([-1, 1])
-        } else {
-            let odd = i128::from(self.random.number() % 10_000);
-            self.random.one_of([0, 1, 1, 1, 2, 2, 3, 5, 10, 100, 1000, odd, odd])
+            return 0;
         };
-        json!(integer.min(*range.end()).max(*range.start()))
+        if self.chooser.random.happens(60) {
+            return integer_in(&self.linked(&known, slot)).unwrap_or(0);
+        }
+        integer_in(known.value()).unwrap_or(0) + i128::from(seconds) * 1_000_000
+    }
+
+    fn amount(&mut self, slot: &Slot<'_>, range: &RangeInclusive<i128>) -> i128 {
+        let knowledge = self.chooser.knowledge;
+        let boundaries = knowledge.learned(stem(slot.field));
+        let in_errors = knowledge.learned(self.function.hash).iter();
+        let in_errors = Vec::from_iter(in_errors.filter_map(integer_in));
+        let inventions = [
+            (Invention::Tiny, 5.0),
+            (Invention::Round, 4.0),
+            (Invention::Large, 2.0),
+            (Invention::Documented, weight_if(!self.function.numbers.is_empty(), 2.0)),
+            (Invention::Boundary, weight_if(!boundaries.is_empty(), 3.0)),
+            (Invention::FromError, weight_if(!in_errors.is_empty(), 1.0)),
+        ];
+        let fits = |value: &Value| integer_in(value).is_some_and(|known| range.contains(&known));
+        let drawn = self.lottery(slot.field, ValueKind::Number, &fits, &inventions);
+        let random = &mut *self.chooser.random;
+        let base = match drawn {
+            Drawn::Known(known) if fits(known.value()) && random.happens(80) => {
+                return integer_in(&self.linked(&known, slot)).unwrap_or(0);
+            }
+            // A limit is often what remains of one number after another.
+            Drawn::Known(known) => {
+                let own = integer_in(known.value()).unwrap_or(0);
+                let beside = known
+                    .event
+                    .values
+                    .iter()
+                    .filter(|other| other.source.kind == ValueKind::Number);
+                let beside = Vec::from_iter(beside.filter_map(|other| integer_in(&other.value)));
+                let other = random.pick(&beside).copied().unwrap_or(0);
+                return random.one_of([
+                    own - 1,
+                    own + 1,
+                    own + 1,
+                    own / 2,
+                    (own - other).abs(),
+                    own + other,
+                ]);
+            }
+            Drawn::New(Invention::Tiny) => return random.one_of([0, 1, 1, 1, 2, 2, 3, 4]),
+            Drawn::New(Invention::Round) => {
+                return random.one_of([5, 7, 10, 10, 20, 30, 50, 60, 100]);
+            }
+            Drawn::New(Invention::Documented) => random.pick(&self.function.numbers).copied(),
+            Drawn::New(Invention::Boundary) => random.pick(boundaries).and_then(integer_in),
+            Drawn::New(Invention::FromError) => random.pick(&in_errors).copied(),
+            Drawn::New(_) => {
+                let odd = i128::from(random.number() % 10_000);
+                return random.one_of([
+                    250,
+                    500,
+                    1000,
+                    1000,
+                    3600,
+                    10_000,
+                    100_000,
+                    odd,
+                    odd,
+                    odd / 10,
+                ]);
+            }
+        };
+        base.unwrap_or(0) + random.one_of([-1, 0, 0, 1])
     }
 
     fn number(&mut self, slot: &Slot<'_>) -> Value {
         if self.is_extreme() {
-            return self.random.one_of([-1.0, 1e-9, 1e300, -1e300]).into();
+            return self.chooser.random.one_of([-1.0, 1e-9, 1e300, -1e300]).into();
         }
-        let known = self.known(slot, &Value::is_number);
-        known.unwrap_or_else(|| self.random.one_of([0.0, 0.1, 0.2, 1.0, 2.5, 100.0]).into())
+        match self.lottery(slot.field, ValueKind::Number, &|_| true, &[(Invention::Round, 8.0)]) {
+            Drawn::Known(known) => self.linked(&known, slot),
+            Drawn::New(_) => self.chooser.random.one_of([0.0, 0.1, 0.2, 1.0, 2.5, 100.0]).into(),
+        }
     }
 
     fn string(&mut self, schema: &Value, slot: &Slot<'_>) -> Value {
@@ -261,50 +476,117 @@ impl<'a> Drawer<'a> {
             // The same length tells a UUID or date from most other strings.
             let fits =
                 |value: &Value| value.as_str().is_some_and(|text| text.len() == formatted.len());
-            return self.known(slot, &fits).unwrap_or_else(|| formatted.into());
+            return match self.lottery(
+                slot.field,
+                ValueKind::String,
+                &fits,
+                &[(Invention::Formatted, 8.0)],
+            ) {
+                Drawn::Known(known) => self.linked(&known, slot),
+                Drawn::New(_) => formatted.into(),
+            };
         }
+        self.leaves.push(Leaf {
+            pointer: slot.pointer.clone(),
+            field: stem(slot.field),
+            range: None,
+        });
         if self.is_extreme() {
             let long = "x".repeat(300);
-            return self.random.one_of(["", " ann", "ANN", "Zoë 東京", &long]).into();
+            return self.chooser.random.one_of(["", " ann", "ANN", "Zoë 東京", &long]).into();
         }
-        self.known(slot, &Value::is_string).unwrap_or_else(|| self.new_string().into())
+        let links = self.links.len();
+        let mut text = self.text(slot);
+        // The same value twice, as in a transfer to oneself, should be possible but not usual.
+        for _ in 0..3 {
+            if self.used.contains(&text) && self.chooser.random.happens(85) {
+                self.links.truncate(links);
+                self.chooser.choices.pop();
+                text = self.text(slot);
+            }
+        }
+        self.used.push(text.clone());
+        text
+    }
+
+    fn text(&mut self, slot: &Slot<'_>) -> Value {
+        let examples = &self.function.examples;
+        let in_errors = self.chooser.knowledge.learned(self.function.hash).iter();
+        let in_errors = Vec::from_iter(in_errors.filter(|word| word.is_string()));
+        let inventions = [
+            (Invention::Name, 6.0),
+            (Invention::Unused, 0.4 + self.used.len() as f32 / 4.0),
+            (Invention::Example, weight_if(!examples.is_empty(), 5.0)),
+            (Invention::NearExample, weight_if(!examples.is_empty(), 2.0)),
+            (Invention::OtherExample, weight_if(!self.interface.examples.is_empty(), 0.7)),
+            (Invention::FromError, weight_if(!in_errors.is_empty(), 0.3)),
+            (Invention::Guess, 0.3),
+        ];
+        let invention = match self.lottery(slot.field, ValueKind::String, &|_| true, &inventions) {
+            Drawn::Known(known) => return self.linked(&known, slot),
+            Drawn::New(invention) => invention,
+        };
+        let random = &mut *self.chooser.random;
+        match invention {
+            Invention::Unused => format!("new{}", random.below(10_000)).into(),
+            Invention::Example => random.pick(examples).cloned().into(),
+            Invention::NearExample => random
+                .pick(examples)
+                .map(|example| neighbour_of(example, random.one_of([1, 1, 2, 3])))
+                .into(),
+            Invention::OtherExample => random.pick(&self.interface.examples).cloned().into(),
+            Invention::FromError => in_errors[random.below(in_errors.len())].clone(),
+            Invention::Guess => {
+                random.one_of(["ann@example.com", "A1", "A2", "2025-01-02", "EUR", "1"]).into()
+            }
+            _ => random.one_of(NAMES).into(),
+        }
+    }
+
+    /// Draws the id of the user who sends the call, such as the owner of the row in the focus.
+    pub(super) fn user_id(&mut self) -> String {
+        let fits = |value: &Value| value.as_str().is_some_and(|id| (1..=64).contains(&id.len()));
+        let inventions = [(Invention::Name, 8.0), (Invention::Unused, 0.5)];
+        match self.lottery("user", ValueKind::String, &fits, &inventions) {
+            Drawn::Known(known) if fits(known.value()) => {
+                known.value().as_str().unwrap_or_default().to_owned()
+            }
+            Drawn::New(Invention::Unused) => format!("new{}", self.chooser.random.below(10_000)),
+            _ => self.chooser.random.one_of(NAMES).to_owned(),
+        }
     }
 
     fn formatted(&mut self, schema: &Value) -> Option<String> {
-        let digit = self.random.one_of([1, 2, 3]);
+        let random = &mut *self.chooser.random;
+        let digit = random.one_of([1, 2, 3]);
+        let days = random.one_of([-1, 0, 0, 1, 1, 2, 2, 3, 4, 7, 31]);
+        let now_us = self.chooser.run.machine().time().as_micros();
+        let day = || {
+            rfc3339(now_us.saturating_add_signed(days * DAY_SECONDS * 1_000_000))[..10].to_owned()
+        };
         Some(match schema["format"].as_str() {
             Some("uuid") => format!("00000000-0000-4000-8000-00000000000{digit}"),
-            Some("date") => format!("2025-01-0{digit}"),
-            Some("date-time") => format!("2025-01-0{digit}T12:00:00Z"),
-            Some("partial-date-time") => format!("2025-01-0{digit}T12:00:00"),
+            Some("date") => day(),
+            Some("date-time") => format!("{}T1{digit}:00:00Z", day()),
+            Some("partial-date-time") => format!("{}T1{digit}:00:00", day()),
             _ if schema["contentEncoding"] == "base64" => format!("AAA{digit}"),
             // Most patterns are those of decimal numbers.
-            _ if schema.get("pattern").is_some() && self.random.happens(70) => {
-                format!("{digit}.50")
-            }
+            _ if schema.get("pattern").is_some() && random.happens(70) => format!("{digit}.50"),
             _ => return None,
         })
     }
+}
 
-    fn new_string(&mut self) -> String {
-        let documented = match self.random.pick(&self.interface.functions) {
-            Some(other) if self.random.happens(25) => other,
-            _ => self.function,
-        };
-        match self.random.pick(&documented.examples) {
-            Some(example) if self.random.happens(40) => example.clone(),
-            Some(example) if self.random.happens(40) => self.neighbour_of(example),
-            _ => self.random.one_of(NAMES).to_owned(),
-        }
-    }
+fn weight_if(is_possible: bool, weight: f32) -> f32 {
+    if is_possible { weight } else { 0.0 }
+}
 
-    /// Changes the last character a little, which makes a second seat of `A1`.
-    fn neighbour_of(&mut self, example: &str) -> String {
-        let mut text = example.to_owned();
-        let last = text.pop().map(|last| u32::from(last) + self.random.one_of([1, 2]));
-        text.extend(last.and_then(char::from_u32));
-        text
-    }
+/// Adds to the number at the end of a text, or appends one. This makes a second seat of `A1`.
+pub(super) fn neighbour_of(text: &str, distance: u64) -> String {
+    let start = text.trim_end_matches(|letter: char| letter.is_ascii_digit());
+    let digits = &text[start.len()..];
+    let number = digits.parse::<u64>().unwrap_or(0).saturating_add(distance);
+    format!("{start}{number:0width$}", width = digits.len())
 }
 
 pub(super) fn integer_in(value: &Value) -> Option<i128> {
