@@ -339,7 +339,7 @@ impl Builder {
     }
 }
 
-fn read_snapshot(path: &Path) -> Result<Restored, StartError> {
+pub(crate) fn read_snapshot(path: &Path) -> Result<Restored, StartError> {
     let failed = |error| StartError::Read { path: path.display().to_string(), error };
     let file = File::open(path).map_err(failed)?;
     snapshots::restore(SeekableSource(file)).map_err(|error| match error {

@@ -1,20 +1,26 @@
 //! Searches for a sequence of steps that breaks a module.
 //!
-//! A search consists of *runs*. Each run takes some dozen random steps on a copy of the same simulation:
+//! A search consists of *runs*. Each takes some dozen steps on a copy of the simulation, mostly from a state in which an
+//! earlier run has reached something new.
 //!
 //! | file | job |
 //! |---|---|
-//! | `interface.rs` | finds the functions in the module's schema |
+//! | `explorer.rs` | begins the runs, and `tactics.rs` leads them |
 //! | `chooser.rs` | chooses the next step, and `values.rs` the arguments of a call |
-//! | `memory.rs` | keeps the values that the run has sent and received, so that later calls can use them |
-//! | `openings.rs` | keeps the beginnings of earlier runs, so that later runs get further |
-//! | `run.rs` | takes a step, and recognises a bug |
-//! | `shrink.rs` | removes and simplifies the steps that have led to a bug |
-//! | `step.rs` | writes the remaining steps as a script |
+//! | `interface.rs`, `layout.rs` | read the module's functions, and its collections |
+//! | `memory.rs`, `knowledge.rs` | keep the values of a run, and the choices that have worked in all runs |
+//! | `run.rs` | takes a step, and recognises a bug. `probe.rs` shows it the module's calls |
+//! | `instrument.rs`, `coverage.rs` | add counters to a compiled module, and read them |
+//! | `signals.rs` | describes a step by what it writes, with or without counters |
+//! | `corpus.rs` | keeps the runs that have reached something new |
+//! | `tally.rs` | notes what has run, for `report.rs` |
+//! | `shrink.rs` | removes and simplifies the steps that have led to a bug, and `step.rs` writes them as a script |
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 #[cfg(feature = "wasm")]
 use std::path::Path;
+use std::time::Duration;
 
 use quorate_guest::native::ExportedModule;
 use serde::Serialize;
@@ -23,33 +29,55 @@ use serde_json::Value;
 use crate::builder;
 use crate::failure::{Problem, StartError};
 use crate::machine::SimMachine;
-use crate::random::Random;
 use crate::sim::Sim;
 
 mod chooser;
+mod corpus;
+#[cfg_attr(not(feature = "wasm"), path = "search/no_coverage.rs")]
+mod coverage;
+mod explorer;
+mod hash;
+#[cfg(feature = "wasm")]
+mod instrument;
 mod interface;
+mod knowledge;
+mod layout;
 mod memory;
-mod openings;
+mod probe;
 mod report;
 mod run;
 mod shrink;
+mod signals;
 mod step;
+mod tactics;
+mod tally;
 mod values;
+#[cfg(feature = "wasm")]
+mod wasm_parts;
 
-use chooser::{CAPABILITY, CLAIMS, Chooser, Sources};
+use coverage::Coverage;
+use explorer::{Budget, Explorer};
 use interface::Interface;
-use report::Tally;
-pub use report::{Bug, SearchError, SearchReport, UnreachedFunction};
-use run::{Finding, Run, Setup, Upgrade};
-use step::Action;
+use knowledge::{CAPABILITY, CLAIMS, Knowledge};
+use layout::Layout;
+use probe::Probe;
+pub use report::{Bug, SearchError, SearchProgress, SearchReport, UnreachedFunction};
+use run::{Setup, Upgrade};
+use tally::Tally;
 
 const DEFAULT_STEPS: u64 = 10_000;
+/// By default, a search prints its progress after this many seconds, and then as often.
+const PRINT_SECONDS: u64 = 10;
 
-/// A search for steps that break an invariant, make the module trap, or make a hook fail.
+/// A search for steps that break an invariant or a rule, make the module trap, or make a hook fail.
 ///
-/// The search draws calls from the module's schema. Their arguments are values that it has sent or received, examples
-/// that the doc comments have in backticks, and simple or extreme values. It also begins and ends sessions, and lets
-/// time pass. It shrinks a failure to a short script, which `quorate module run` replays.
+/// The search draws calls from the module's schema. Their arguments are values that it has sent, received or found in
+/// the data, examples that the doc comments have in backticks, and simple or extreme values. It also begins and ends
+/// sessions, and lets time pass. It continues from the steps that have reached something new, and shrinks a failure to a
+/// short script, which `quorate module run` replays.
+///
+/// With `Sim::wasm`, the search sees which code each step runs, and finds the numbers at which comparisons turn. With
+/// native code, it sees only what calls write, return and log.
 ///
 /// ```
 /// use quorate_guest::prelude::*;
@@ -84,12 +112,34 @@ const DEFAULT_STEPS: u64 = 10_000;
 pub struct Search {
     start: SimMachine,
     seed: u64,
-    steps: u64,
+    steps: Option<u64>,
+    time: Option<Duration>,
+    progress: ProgressCallback,
     hints: BTreeMap<String, Vec<Value>>,
     excluded: BTreeSet<String>,
     upgrade: Option<Upgrade>,
     /// The first mistake in these settings.
     mistake: Option<SearchError>,
+}
+
+struct ProgressCallback(Box<dyn FnMut(&SearchProgress) + Send>);
+
+impl fmt::Debug for ProgressCallback {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("ProgressCallback")
+    }
+}
+
+impl Default for ProgressCallback {
+    fn default() -> Self {
+        let mut due_seconds = PRINT_SECONDS;
+        Self(Box::new(move |progress| {
+            if progress.elapsed.as_secs() >= due_seconds {
+                due_seconds = progress.elapsed.as_secs() + PRINT_SECONDS;
+                eprintln!("search: {progress}");
+            }
+        }))
+    }
 }
 
 impl Search {
@@ -105,7 +155,9 @@ impl Search {
         Self {
             start: machine.copy_for_search(),
             seed: 0,
-            steps: DEFAULT_STEPS,
+            steps: None,
+            time: None,
+            progress: ProgressCallback::default(),
             hints: BTreeMap::new(),
             excluded: BTreeSet::new(),
             upgrade: None,
@@ -119,9 +171,23 @@ impl Search {
         self
     }
 
-    /// Sets the number of steps to try, by default 10,000.
+    /// Sets the number of steps to try, by default 10,000. With a [`Search::time`], there is no limit by default.
     pub fn steps(mut self, steps: u64) -> Self {
-        self.steps = steps;
+        self.steps = Some(steps);
+        self
+    }
+
+    /// Ends the search after this time. Compiling the module and shrinking a bug come on top.
+    ///
+    /// The time decides only how many steps the search takes. [`Search::steps`] with the number in the report repeats them.
+    pub fn time(mut self, time: Duration) -> Self {
+        self.time = Some(time);
+        self
+    }
+
+    /// Calls `report` about once a second. By default, the search prints a line to standard error every ten seconds.
+    pub fn progress(mut self, report: impl FnMut(&SearchProgress) + Send + 'static) -> Self {
+        self.progress = ProgressCallback(Box::new(report));
         self
     }
 
@@ -189,106 +255,89 @@ impl Search {
         }
     }
 
-    /// Runs the search until it has found a bug, or has taken all its steps.
+    /// Runs the search until it has found a bug, or has used its steps or its time.
     ///
     /// # Errors
     /// If the search cannot call the module, if an invariant fails already, or if the settings name something that the
     /// module lacks.
-    pub fn try_run(mut self) -> Result<SearchReport, SearchError> {
+    pub fn try_run(self) -> Result<SearchReport, SearchError> {
+        on_large_stack(|| self.search())
+    }
+
+    fn search(mut self) -> Result<SearchReport, SearchError> {
         if let Some(mistake) = self.mistake.take() {
             return Err(mistake);
         }
         if let Some(broken) = self.start.tolerate_broken_invariants()?.into_iter().next() {
             return Err(SearchError::BrokenAtStart(broken));
         }
-        let mut sources = self.sources()?;
-        let setup = Setup { start: &self.start, upgrade: self.upgrade.as_ref() };
-        let mut random = Random::new(self.seed);
-        let mut tally = Tally::new(sources.interfaces());
-        let mut finding = None;
-        while finding.is_none() && tally.steps < self.steps {
-            finding = self.one_run(setup, &mut sources, &mut random, &mut tally)?;
+        let mut layout = Layout::default();
+        let knowledge = self.knowledge(&mut layout)?;
+        let exact = Setup::exact(&self.start, &layout, self.upgrade.as_ref())?;
+        let library = self.start.library();
+        let coverage =
+            Coverage::new(library, &self.start.active_code()?, &self.start.limits().module);
+        let quick = exact.quick(Probe::new(library, coverage))?;
+        let default_steps = if self.time.is_some() { u64::MAX } else { DEFAULT_STEPS };
+        let budget =
+            Budget::new(self.steps.unwrap_or(default_steps), self.time, &mut *self.progress.0);
+        let tally = Tally::new(&knowledge, &layout, &self.start, self.upgrade.is_some())?;
+        let mut explorer = Explorer::new(&quick, knowledge, tally, budget, self.seed);
+        let finding = explorer.explore(&exact)?;
+        if finding.is_none() && !explorer.tally.has_success() {
+            return Err(SearchError::NothingSucceeded(explorer.tally.never_succeeded()));
         }
-        if finding.is_none() && !tally.has_success() {
-            return Err(SearchError::NothingSucceeded(tally.unreached()));
-        }
-        let invariants = sources.interfaces().flat_map(|interface| interface.invariants.clone());
-        let messages = sources.interfaces().flat_map(Interface::messages);
-        let mut not_tried = BTreeSet::from_iter(messages.map(|name| format!("message {name}")));
-        if self.upgrade.is_some() && !tally.has_upgraded {
-            not_tried.insert("upgrade".to_owned());
-        }
-        Ok(SearchReport {
-            seed: self.seed,
-            steps: tally.steps,
-            invariants: BTreeSet::from_iter(invariants).into_iter().collect(),
-            never_succeeded: tally.unreached(),
-            not_tried: not_tried.into_iter().collect(),
-            bug: finding.map(|finding| shrink::to_bug(setup, finding)),
-        })
+        let mut report = explorer.report(self.seed, self.start.rule_names());
+        report.bug = finding.map(|finding| shrink::to_bug(&quick, &exact, finding));
+        Ok(report)
     }
 
-    /// Reads the schemas of both modules, and compares the settings with them.
-    fn sources(&self) -> Result<Sources, SearchError> {
+    /// Reads the schemas and the collections of both modules, and compares the settings with them.
+    fn knowledge(&self, layout: &mut Layout) -> Result<Knowledge, SearchError> {
         let mut machine = self.start.copy_for_search();
         let first = Interface::of(&mut machine)?;
+        layout.add(&machine.description()?);
         let mut upgraded = None;
         if let Some(Upgrade { code, argument, .. }) = &self.upgrade {
             match machine.upgrade(code, argument) {
-                Ok(()) => upgraded = Some(Interface::of(&mut machine)?),
+                Ok(()) => {
+                    upgraded = Some(Interface::of(&mut machine)?);
+                    layout.add(&machine.description()?);
+                }
                 // The first run meets this failure again, and reports it as a bug.
                 Err(StartError::LosesData(_) | StartError::Problem(Problem::Invariant { .. })) => {}
                 Err(error) => return Err(error.into()),
             }
         }
-        let mut sources = Sources::new(first, upgraded, self.hints.clone());
+        let mut knowledge = Knowledge::new(first, upgraded, self.hints.clone());
         for name in self.hints.keys() {
             let is_known = [CAPABILITY, CLAIMS].contains(&name.as_str())
-                || sources.interfaces().any(|interface| interface.has_field(name));
+                || knowledge.interfaces().any(|interface| interface.has_field(name));
             if !is_known {
                 return Err(SearchError::UnknownField(name.clone()));
             }
         }
         for name in &self.excluded {
-            if !sources.exclude(name) {
+            if !knowledge.exclude(name) {
                 return Err(SearchError::UnknownFunction(name.clone()));
             }
         }
-        sources.learn_capabilities(&self.start);
-        Ok(sources)
+        Ok(knowledge)
     }
+}
 
-    fn one_run(
-        &self,
-        setup: Setup<'_>,
-        sources: &mut Sources,
-        random: &mut Random,
-        tally: &mut Tally,
-    ) -> Result<Option<Finding>, SearchError> {
-        // A small seed reads better in a script.
-        let mut run = Run::new(setup, Some(random.number() % 1_000_000));
-        let mut chooser = Chooser::new(sources, random, setup.upgrade.is_some());
-        while tally.steps < self.steps
-            && let Some(step) = chooser.next_step(&run)?
-        {
-            let called = match &step.action {
-                Action::Call(call) => Some(call.function.clone()),
-                _ => None,
-            };
-            tally.steps += 1;
-            tally.has_upgraded |= step.action == Action::Upgrade;
-            match run.take(step) {
-                Ok(outcome) => {
-                    if let Some(function) = &called {
-                        tally.count_call(function, &outcome);
-                    }
-                    chooser.remember(&run, &outcome);
-                }
-                Err(cause) => return Ok(Some(run.into_finding(cause))),
-            }
-        }
-        sources.learn_capabilities(run.machine());
-        sources.openings.learn(run.steps(), random);
-        Ok(None)
-    }
+/// On the stack of a usual thread, the engine would start a thread for each call.
+#[cfg(feature = "wasm")]
+fn on_large_stack<T: Send>(work: impl FnOnce() -> T + Send) -> T {
+    std::thread::scope(|scope| {
+        let builder = std::thread::Builder::new().stack_size(quorate_engine::THREAD_STACK_BYTES);
+        let thread = builder.name("search".to_owned()).spawn_scoped(scope, work);
+        let joined = thread.expect("the system can start a thread").join();
+        joined.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
+}
+
+#[cfg(not(feature = "wasm"))]
+fn on_large_stack<T>(work: impl FnOnce() -> T) -> T {
+    work()
 }

@@ -67,7 +67,6 @@ impl SimMachine {
     }
 
     /// Loads the active module of a restored snapshot, to report errors early.
-    #[cfg(feature = "wasm")]
     pub(crate) fn load_active(&self) -> Result<(), StartError> {
         query::load_active_module(&*self.state, &*self.library)?;
         Ok(())

@@ -4,6 +4,7 @@
 //! always runs at the newest level, so it raises the level of an older snapshot.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 
 use quorate_core::entry::Operation;
@@ -109,6 +110,17 @@ impl SimMachine {
             self.apply(Operation::RaiseLevels(newest_levels()))?;
         }
         Ok(())
+    }
+
+    /// Replaces the data by that of a snapshot file, and deploys the module that was active over it.
+    pub(crate) fn deploy_over_snapshot(&mut self, path: &Path) -> Result<(), StartError> {
+        let code = self.active_code()?;
+        self.clients.clear();
+        self.restore(crate::builder::read_snapshot(path)?)?;
+        self.load_active()?;
+        self.tolerate_broken_invariants()?;
+        self.end_restored_split()?;
+        self.upgrade(&code, &[])
     }
 
     /// Ends the split in which a snapshot was taken, as a restore does. A target that is ready switches, because it

@@ -1,9 +1,8 @@
 //! The result of a search.
 
 use std::fmt;
+use std::time::Duration;
 
-use super::interface::{FunctionId, Interface};
-use super::run::Outcome;
 use crate::failure::{Problem, StartError};
 use crate::machine::BrokenInvariant;
 
@@ -17,12 +16,52 @@ pub struct SearchReport {
     pub steps: u64,
     /// The names of the module's invariants.
     pub invariants: Vec<String>,
+    /// The names of the simulation's rules.
+    pub rules: Vec<String>,
     /// The functions that no call has got through. The search says nothing about their effects.
     pub never_succeeded: Vec<UnreachedFunction>,
     /// The parts of the module that the search has not run, such as `message credit`, or `upgrade` in a short search.
     pub not_tried: Vec<String>,
+    /// The timers, schedules and hooks that never ran, such as `timer reminders`.
+    pub never_ran: Vec<String>,
+    /// The named errors that no call has returned. Native code does not list its errors.
+    pub errors_never_returned: Vec<String>,
+    /// In a compiled module in Rust, the author's functions that were never called, and the lines whose checks never ran in full.
+    ///
+    /// A check is an assertion, an `unwrap`, an index or arithmetic that can overflow. Other lines leave no trace in the
+    /// module, and neither do inlined functions. So code that is missing here need not have run, and an inlined copy of
+    /// a listed function may have.
+    pub unreached_code: Vec<String>,
+    /// True if the coverage of the module's code has guided the whole search.
+    pub has_coverage: bool,
     /// The first bug that was found.
     pub bug: Option<Bug>,
+}
+
+/// The state of a running [`Search`](crate::Search).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SearchProgress {
+    /// The time since the first step.
+    pub elapsed: Duration,
+    /// The number of steps so far.
+    pub steps: u64,
+    /// The number of steps that have reached something new.
+    pub discoveries: u64,
+    /// The number of commands and queries that have not succeeded yet.
+    pub unreached_functions: usize,
+}
+
+impl fmt::Display for SearchProgress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { elapsed, steps, discoveries, unreached_functions } = self;
+        write!(
+            f,
+            "{} s: {steps} steps, of which {discoveries} reached something new",
+            elapsed.as_secs()
+        )?;
+        write!(f, "; functions without a success: {unreached_functions}")
+    }
 }
 
 /// A short sequence of steps that breaks a module.
@@ -101,13 +140,27 @@ impl SearchReport {
         if let Some(Bug { cause, .. }) = &self.bug {
             return format!("{cause}\nfound after {steps} steps with the seed {seed}");
         }
-        let mut text = format!("no bug in {steps} steps with the seed {seed}\n");
-        text += &match self.invariants.as_slice() {
-            [] => "the module has no invariants, so only traps and failed hooks count".to_owned(),
-            names => format!("invariants: {}", names.join(", ")),
-        };
-        if !self.not_tried.is_empty() {
-            text += &format!("\nnot tried: {}", self.not_tried.join(", "));
+        let mut text = format!("no bug in {steps} steps with the seed {seed}");
+        if self.invariants.is_empty() && self.rules.is_empty() {
+            text += "\nthe module has no invariants, so only traps and failed hooks count";
+        }
+        if !self.has_coverage {
+            text += "\nwithout coverage of the code, the search has followed only writes, results and log lines";
+        }
+        for (title, names) in [
+            ("invariants", &self.invariants),
+            ("rules", &self.rules),
+            ("not tried", &self.not_tried),
+            ("never ran", &self.never_ran),
+            ("errors that no call returned", &self.errors_never_returned),
+            (
+                "code that never ran in full, except perhaps where it is inlined",
+                &self.unreached_code,
+            ),
+        ] {
+            if !names.is_empty() {
+                text += &format!("\n{title}: {}", names.join(", "));
+            }
         }
         if !self.never_succeeded.is_empty() {
             text += &format!("\nthese functions never succeeded:{}", lines(&self.never_succeeded));
@@ -122,53 +175,5 @@ impl fmt::Display for SearchReport {
             writeln!(f, "# {line}")?;
         }
         self.bug.iter().try_for_each(|bug| f.write_str(&bug.script))
-    }
-}
-
-/// Counts the steps of a search, and follows the functions until they succeed.
-#[derive(Debug)]
-pub(super) struct Tally {
-    pub(super) steps: u64,
-    pub(super) has_upgraded: bool,
-    has_success: bool,
-    unreached: Vec<(FunctionId, UnreachedFunction)>,
-}
-
-impl Tally {
-    pub(super) fn new<'a>(interfaces: impl Iterator<Item = &'a Interface>) -> Self {
-        let mut unreached = Vec::new();
-        for id in interfaces.flat_map(|interface| &interface.functions).map(|function| &function.id)
-        {
-            if unreached.iter().all(|(known, _)| known != id) {
-                let name = id.name.clone();
-                unreached
-                    .push((id.clone(), UnreachedFunction { name, calls: 0, last_error: None }));
-            }
-        }
-        Self { steps: 0, has_upgraded: false, has_success: false, unreached }
-    }
-
-    pub(super) fn count_call(&mut self, function: &FunctionId, outcome: &Outcome) {
-        let position = self.unreached.iter().position(|(id, _)| id == function);
-        match (outcome, position) {
-            (Outcome::Succeeded, Some(position)) => {
-                self.has_success = true;
-                self.unreached.remove(position);
-            }
-            (Outcome::Refused(error), Some(position)) => {
-                let (_, function) = &mut self.unreached[position];
-                function.calls += 1;
-                function.last_error = Some(error.clone());
-            }
-            _ => {}
-        }
-    }
-
-    pub(super) fn has_success(&self) -> bool {
-        self.has_success
-    }
-
-    pub(super) fn unreached(&self) -> Vec<UnreachedFunction> {
-        self.unreached.iter().map(|(_, function)| function.clone()).collect()
     }
 }

@@ -7,20 +7,44 @@
 use serde_json::{Value, json};
 
 use super::report::Bug;
-use super::run::{Finding, Run, Setup};
-use super::step::{self, Action, Call, Sender, Step, StepId, parts};
+use super::run::{CauseKind, Finding, Run, Setup};
+use super::step::{self, Action, Call, Origin, Sender, Step, StepId, parts};
 use super::values::integer_in;
 
-/// Shrinking ends after this many steps of all candidates together.
-const STEPS_MAX: usize = 20_000;
+/// Shrinking ends after this many steps and timers of all candidates together.
+const STEPS_MAX: u64 = 40_000;
+/// The pairs of more steps than this are too many to try.
+const PAIRED_STEPS_MAX: usize = 30;
 /// A script sets no seed if its steps show the bug with each of these.
 const OTHER_SEEDS: [Option<u64>; 5] = [None, Some(1), Some(2), Some(3), Some(4)];
 
-pub(super) fn to_bug(setup: Setup<'_>, finding: Finding) -> Bug {
-    let mut shrinker = Shrinker { setup, best: finding, steps_left: STEPS_MAX };
+/// Takes the steps from the start, and returns their bug. Also returns the number of steps and timers that have run.
+fn replay(setup: &Setup<'_>, steps: Vec<Step>, seed: Option<u64>) -> (Option<Finding>, u64) {
+    let mut run = Run::new(setup, seed);
+    let mut cost = 0;
+    for step in steps {
+        let result = run.take(step, &|_| true);
+        cost += result.as_ref().map_or(1, |observation| observation.calls.len().max(1) as u64);
+        if let Err(cause) = result {
+            return (Some(run.finding(cause)), cost);
+        }
+    }
+    (None, cost)
+}
+
+/// Returns the bug that the steps of a finding show with another setup.
+pub(super) fn confirm(exact: &Setup<'_>, finding: &Finding) -> Option<Finding> {
+    replay(exact, finding.plain_steps(), finding.seed).0
+}
+
+/// Shrinks a confirmed finding with the `quick` setup, and confirms the result.
+pub(super) fn to_bug(quick: &Setup<'_>, exact: &Setup<'_>, finding: Finding) -> Bug {
+    let mut shrinker = Shrinker { setup: quick, best: finding.clone(), steps_left: STEPS_MAX };
     shrinker.shrink();
+    shrinker.best = confirm(exact, &shrinker.best).unwrap_or(finding);
+    shrinker.setup = exact;
     let seed = shrinker.best.seed.filter(|_| shrinker.needs_seed());
-    let upgrade = setup.upgrade.map_or(Value::Null, |upgrade| {
+    let upgrade = exact.upgrade.map_or(Value::Null, |upgrade| {
         let mut fields = json!({ "file": upgrade.file });
         if !upgrade.argument.is_empty() {
             let digits = upgrade.argument.iter().map(|byte| format!("{byte:02x}"));
@@ -29,31 +53,58 @@ pub(super) fn to_bug(setup: Setup<'_>, finding: Finding) -> Bug {
         fields
     });
     let Finding { steps, cause, .. } = shrinker.best;
-    Bug { cause: cause.text, script: step::script(&steps, &upgrade, seed) }
+    let mut script = step::script(&steps, &exact.sessions, &upgrade, seed);
+    if let CauseKind::Rule(name) = &cause.kind {
+        script = format!("{}\n{script}", json!({ "rule": { "name": name } }));
+    }
+    Bug { cause: cause.text, script }
 }
 
 struct Shrinker<'a> {
-    setup: Setup<'a>,
+    setup: &'a Setup<'a>,
     best: Finding,
-    steps_left: usize,
+    steps_left: u64,
 }
 
 impl Shrinker<'_> {
     fn shrink(&mut self) {
+        let mut steps = self.linked_to_first_origins();
         let last = self.best.steps.len() - 1;
-        let numbered = self.best.steps.iter().enumerate();
-        let effective = numbered.filter(|(at, taken)| *at == last || !taken.has_changed_nothing());
-        self.try_candidate(effective.map(|(_, taken)| taken.step.clone()).collect());
+        let mut is_needed =
+            self.best.steps.iter().enumerate().map(|(at, taken)| at == last || !taken.is_idle);
+        steps.retain(|_| is_needed.next() == Some(true));
+        self.try_candidate(steps);
         self.remove_ranges();
         loop {
             let before = self.steps();
             for candidates in [merges, removals, simplifications] {
                 while self.try_any(candidates) {}
             }
-            if self.steps() == before {
+            if self.steps() == before || self.steps_left == 0 {
                 break;
             }
         }
+    }
+
+    /// Links each string to the step that has first had it. The steps that only pass on a random id can then be removed.
+    fn linked_to_first_origins(&self) -> Vec<Step> {
+        let first_origin = |value: &Value| {
+            let mut events = self.best.steps.iter().flat_map(|taken| &taken.events);
+            events.find_map(|event| {
+                event.origin_of(event.values.iter().position(|known| known.value == *value)?)
+            })
+        };
+        let mut steps = self.steps();
+        for step in &mut steps {
+            let Action::Call(call) = &mut step.action else { continue };
+            for link in &mut call.links {
+                let text = call.payload.pointer(&link.target).filter(|value| value.is_string());
+                if let Some(origin @ Origin::Step { .. }) = text.and_then(first_origin) {
+                    link.origin = origin;
+                }
+            }
+        }
+        steps
     }
 
     /// Removes halves, then quarters, and so on down to single steps.
@@ -74,32 +125,29 @@ impl Shrinker<'_> {
     }
 
     fn steps(&self) -> Vec<Step> {
-        self.best.steps.iter().map(|taken| taken.step.clone()).collect()
+        self.best.plain_steps()
     }
 
     /// Keeps the first of the candidates that shows the bug. Returns false if none does.
     fn try_any(&mut self, candidates: fn(&[Step]) -> Vec<Vec<Step>>) -> bool {
-        candidates(&self.steps()).into_iter().any(|candidate| self.try_candidate(candidate))
+        self.steps_left > 0
+            && candidates(&self.steps()).into_iter().any(|candidate| self.try_candidate(candidate))
     }
 
     fn try_candidate(&mut self, candidate: Vec<Step>) -> bool {
-        let Some(steps_left) = self.steps_left.checked_sub(candidate.len()) else { return false };
-        self.steps_left = steps_left;
-        match self.replay(candidate, self.best.seed) {
+        if self.steps_left == 0 {
+            return false;
+        }
+        let (finding, cost) = replay(self.setup, candidate, self.best.seed);
+        self.steps_left = self.steps_left.saturating_sub(cost);
+        match finding.filter(|finding| finding.cause.kind == self.best.cause.kind) {
             // A link may have brought back a value that the candidate has changed.
-            Some(finding) if finding.steps != self.best.steps => {
+            Some(finding) if finding.plain_steps() != self.steps() => {
                 self.best = finding;
                 true
             }
             _ => false,
         }
-    }
-
-    /// Returns the run if it shows the same bug.
-    fn replay(&self, steps: Vec<Step>, seed: Option<u64>) -> Option<Finding> {
-        let mut run = Run::new(self.setup, seed);
-        let cause = steps.into_iter().find_map(|step| run.take(step).err())?;
-        if cause.kind == self.best.cause.kind { Some(run.into_finding(cause)) } else { None }
     }
 
     /// Returns true if the bug depends on the module's random numbers. A script has no links, so they are left out.
@@ -110,8 +158,10 @@ impl Shrinker<'_> {
             Vec::from_iter(finding.steps.iter().map(|taken| taken.late_fields.clone()))
         };
         !OTHER_SEEDS.into_iter().all(|seed| {
-            let finding = self.replay(literal.clone(), seed);
-            finding.is_some_and(|finding| lines(&finding) == lines(&self.best))
+            let (finding, _) = replay(self.setup, literal.clone(), seed);
+            finding.is_some_and(|finding| {
+                finding.cause.kind == self.best.cause.kind && lines(&finding) == lines(&self.best)
+            })
         })
     }
 }
@@ -131,13 +181,18 @@ fn removals(steps: &[Step]) -> Vec<Vec<Step>> {
     };
     let last = steps.len() - 1;
     let singles = (0..last).map(|at| without(at, at));
-    let pairs = (0..last).flat_map(|second| (0..second).map(move |first| (first, second)));
+    let pairs = (0..last)
+        .filter(|_| last <= PAIRED_STEPS_MAX)
+        .flat_map(|second| (0..second).map(move |first| (first, second)));
     singles.chain(pairs.map(|(first, second)| without(first, second))).collect()
 }
 
 /// Returns the candidates in which two advances, calls, sessions or strings have become one.
 fn merges(steps: &[Step]) -> Vec<Vec<Step>> {
     let mut candidates = Vec::new();
+    if steps.len() > PAIRED_STEPS_MAX {
+        return candidates;
+    }
     let mut strings: Vec<&Value> = Vec::new();
     for (position, step) in steps.iter().enumerate() {
         for (earlier_position, earlier) in steps[..position].iter().enumerate() {
@@ -188,7 +243,7 @@ fn with_numbers_added(call: &Call, other: &Call) -> Call {
         if let (Some(own), Some(addend)) = (part.value.as_i64(), addend.and_then(Value::as_i64))
             && (own != addend || numbers.len() == 1)
         {
-            set(&mut sum, &part.pointer, own.saturating_add(addend).into());
+            sum.set(&part.pointer, own.saturating_add(addend).into());
         }
     }
     sum
@@ -213,7 +268,7 @@ fn with_string_replaced(steps: &[Step], old: &Value, new: &Value) -> Vec<Step> {
     for call in calls_in(&mut steps) {
         let original = call.payload.clone();
         for part in parts(&original, "", "").into_iter().filter(|part| part.value == old) {
-            set(call, &part.pointer, new.clone());
+            call.set(&part.pointer, new.clone());
         }
     }
     steps
@@ -243,6 +298,9 @@ fn simpler_actions(action: &Action) -> Vec<Action> {
             capabilities.keys().map(without).collect()
         }
         Action::Call(call) => simpler_calls(call).into_iter().map(Action::Call).collect(),
+        Action::Advance { milliseconds } if milliseconds % 1000 != 0 => {
+            vec![Action::Advance { milliseconds: milliseconds.next_multiple_of(1000) }]
+        }
         _ => Vec::new(),
     }
 }
@@ -252,10 +310,14 @@ fn simpler_calls(call: &Call) -> Vec<Call> {
     if call.sender != Sender::Client {
         calls.push(Call { sender: Sender::Client, ..call.clone() });
     }
+    if let Sender::User { id, claims: Value::Object(_) } = &call.sender {
+        let sender = Sender::User { id: id.clone(), claims: Value::Null };
+        calls.push(Call { sender, ..call.clone() });
+    }
     for part in parts(&call.payload, "", "") {
         for value in simpler_values(part.value) {
             let mut simpler = call.clone();
-            set(&mut simpler, &part.pointer, value);
+            simpler.set(&part.pointer, value);
             calls.push(simpler);
         }
     }
@@ -281,15 +343,5 @@ fn simpler_values(value: &Value) -> Vec<Value> {
             let smaller = [1, 2, 10, 100, 1000].into_iter().filter(|small| *small < size);
             smaller.map(|small| json!(small)).collect()
         }
-    }
-}
-
-/// Replaces a value of a payload, which then no longer follows an earlier step.
-fn set(call: &mut Call, pointer: &str, value: Value) {
-    let is_replaced =
-        |target: &str| target == pointer || target.starts_with(&format!("{pointer}/"));
-    call.links.retain(|link| !is_replaced(&link.target));
-    if let Some(target) = call.payload.pointer_mut(pointer) {
-        *target = value;
     }
 }

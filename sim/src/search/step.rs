@@ -1,13 +1,17 @@
 //! The steps of a search, and their lines in a script (docs/reference/scripts.md).
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::rc::Rc;
 
+use quorate_guest::SessionId;
 use serde_json::{Value, json};
 
 use super::interface::FunctionId;
-use crate::machine::{End, PayloadKind};
+use super::memory::Event;
+use crate::machine::End;
 
-/// Names a step within its run. A step keeps its id while shrinking removes others.
+/// Names a step within its search. A step keeps its id while shrinking removes others.
 pub(super) type StepId = usize;
 
 #[derive(Debug, Clone, PartialEq)]
@@ -43,6 +47,32 @@ pub(super) struct Call {
     pub(super) sender: Sender,
     pub(super) payload: Value,
     pub(super) links: Vec<Link>,
+    pub(super) leaves: Rc<[Leaf]>,
+}
+
+impl Call {
+    /// Replaces a value of the payload, which then follows no earlier step.
+    pub(super) fn set(&mut self, pointer: &str, value: Value) {
+        self.links.retain(|link| !is_within(&link.target, pointer));
+        if let Some(target) = self.payload.pointer_mut(pointer) {
+            *target = value;
+        }
+    }
+}
+
+/// Returns true if the JSON pointer `inner` leads to the value at `outer`, or into it.
+pub(super) fn is_within(inner: &str, outer: &str) -> bool {
+    inner.strip_prefix(outer).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+/// A string or integer in a payload that the search may change freely.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) struct Leaf {
+    pub(super) pointer: String,
+    /// The stem of the name of its field.
+    pub(super) field: u64,
+    /// `None` for a string.
+    pub(super) range: Option<RangeInclusive<i128>>,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -67,43 +97,50 @@ pub(super) struct Link {
 
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Origin {
-    /// A step has sent or received the value. `pointer` is a JSON pointer into [`TakenStep::observed`].
-    Step { step: StepId, pointer: String },
+    /// A step has sent, received or written the value. It is the `nth` one with this source in [`TakenStep::events`].
+    Step { step: StepId, source: u64, nth: usize },
     /// The value is a timestamp, this many seconds after the time of the call.
     Clock { seconds: i64 },
 }
 
 /// A step as it has happened.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug)]
 pub(super) struct TakenStep {
     pub(super) step: Step,
-    /// `{"sent":PAYLOAD,"result":RESULT,"requests":{"SESSION":[REQUEST]}}`.
-    pub(super) observed: Value,
+    pub(super) events: Vec<Rc<Event>>,
     pub(super) is_refused: bool,
+    /// True if the step has changed nothing.
+    pub(super) is_idle: bool,
     /// The fields of the step's line that are known only afterwards, such as `{"fails":true}`.
     pub(super) late_fields: Value,
 }
 
 impl TakenStep {
     pub(super) fn new(step: Step) -> Self {
-        Self { step, observed: json!({}), is_refused: false, late_fields: json!({}) }
-    }
-
-    pub(super) fn has_changed_nothing(&self) -> bool {
-        let is_query = |call: &Call| call.function.kind == PayloadKind::Query;
-        self.is_refused || matches!(&self.step.action, Action::Call(call) if is_query(call))
+        Self {
+            step,
+            events: Vec::new(),
+            is_refused: false,
+            is_idle: false,
+            late_fields: Value::Null,
+        }
     }
 }
 
 /// Writes the steps as a script. `upgrade` has the fields of an upgrade. With a `seed`, the script sets it at its start
-/// and after the upgrade, as the run has done.
-pub(super) fn script(steps: &[TakenStep], upgrade: &Value, seed: Option<u64>) -> String {
-    let is_session = |taken: &&TakenStep| matches!(taken.step.action, Action::Session { .. });
+/// and after the upgrade, as the run has done. It names the sessions that exist at the start by their ids.
+pub(super) fn script(
+    steps: &[Rc<TakenStep>],
+    start_sessions: &BTreeMap<StepId, SessionId>,
+    upgrade: &Value,
+    seed: Option<u64>,
+) -> String {
+    let is_session = |taken: &&Rc<TakenStep>| matches!(taken.step.action, Action::Session { .. });
     let sessions: Vec<StepId> =
         steps.iter().filter(is_session).map(|taken| taken.step.id).collect();
-    let name_of = |session: StepId| {
-        let position = sessions.iter().position(|id| *id == session);
-        format!("s{}", position.expect("a step is taken only if its session exists") + 1)
+    let name_of = |session: StepId| match sessions.iter().position(|id| *id == session) {
+        Some(position) => format!("s{}", position + 1),
+        None => start_sessions[&session].to_string(),
     };
     let seed_line = seed.map(|seed| json!({ "seed": { "value": seed } }));
     let mut lines = Vec::from_iter(seed_line.clone());
@@ -172,5 +209,8 @@ pub(super) fn parts<'a>(value: &'a Value, pointer: &str, field: &'a str) -> Vec<
 
 /// Returns the JSON pointer to the field `name` of the object at `parent`.
 pub(super) fn pointer_to(parent: &str, name: &str) -> String {
+    if !name.as_bytes().contains(&b'/') && !name.as_bytes().contains(&b'~') {
+        return [parent, "/", name].concat();
+    }
     format!("{parent}/{}", name.replace('~', "~0").replace('/', "~1"))
 }

@@ -35,7 +35,7 @@ Examples:
   quorate module run counter.wasm --script counter.jsonl --profile fuel.svg
   quorate module run counter.wasm --script - -o json";
 
-const SCRIPT_BYTES_MAX: u64 = 256 << 20;
+pub(super) const SCRIPT_BYTES_MAX: u64 = 256 << 20;
 const COSTLIEST_FUNCTIONS: usize = 15;
 
 #[derive(Debug, Args)]

@@ -2,27 +2,34 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
 
 use clap::Args;
-use quorate_sim::{Search, SearchError, SearchReport, SimMachine};
+use quorate_operator::Progress as _;
+use quorate_sim::{Search, SearchError, SearchReport, SimMachine, script};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use super::run::start_simulation;
+use super::run::{SCRIPT_BYTES_MAX, start_simulation};
 use crate::error::{CliError, Exit, Result, Slug};
 use crate::module_file::admission::{simulator_for, start_error};
 use crate::module_file::read_module;
-use crate::options::GlobalArgs;
+use crate::options::{GlobalArgs, parse_timeout};
+use crate::terminal::input::read_text;
 use crate::terminal::output::{log_to_stderr, print_result};
+use crate::terminal::progress::ProgressBar;
 
 pub(crate) const HELP: &str = "\
-Takes random steps in the simulator: calls, sessions that begin and end, and passing time. Exit
-code 1 if a step breaks an invariant, traps, or makes a hook or the upgrade fail. The output is
-then a short script, which `quorate module run` replays.
+Takes steps in the simulator: calls, sessions that begin and end, and passing time. It keeps and
+varies the steps that reach new code. Exit code 1 if a step breaks an invariant, traps, or makes a
+hook or the upgrade fail. The output is then a short script, which `quorate module run` replays.
+Otherwise it lists what the search has not reached.
 
 Examples:
   quorate module search target/seats.wasm > bug.jsonl
   quorate module run target/seats.wasm --script bug.jsonl
+  quorate module search target/seats.wasm --time 5m --script setup.jsonl
   quorate module search v1.wasm --upgrade v2.wasm
   quorate module search shop.wasm --value seat=A1 --value 'claims={\"role\":\"staff\"}'";
 
@@ -34,21 +41,27 @@ pub(crate) struct ModuleSearchArgs {
     /// The same seed gives the same steps
     #[arg(long, value_name = "NUMBER", default_value_t = 0)]
     seed: u64,
-    /// Number of steps to try
-    #[arg(long, value_name = "COUNT", default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(1..))]
-    steps: u64,
+    /// Number of steps to try; by default 10000, and with --time any number
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
+    steps: Option<u64>,
+    /// Search for this long, such as 60s
+    #[arg(long, value_name = "DURATION", value_parser = parse_timeout)]
+    time: Option<Duration>,
     /// Give each parameter or field NAME only the listed values; VALUE is JSON, or else a string
     #[arg(long, value_name = "NAME=VALUE", value_parser = parse_value)]
     value: Vec<NamedValue>,
     /// Never call this command or query
     #[arg(long, value_name = "FUNCTION")]
     except: Vec<String>,
-    /// Deploy this module at some point of each run
+    /// Deploy this module at some point of the runs
     #[arg(long, value_name = "FILE")]
     upgrade: Option<PathBuf>,
     /// Start with the data of this file from `quorate snapshot save`, and upgrade it to the module
     #[arg(long, value_name = "FILE")]
     snapshot: Option<PathBuf>,
+    /// Run this script first, and start with its data and sessions
+    #[arg(long, value_name = "FILE")]
+    script: Option<PathBuf>,
     /// Let upgrades go on despite the objection with this name
     #[arg(long, value_name = "NAME")]
     accept: Vec<String>,
@@ -72,6 +85,8 @@ fn parse_value(text: &str) -> Result<NamedValue, &'static str> {
 pub(super) struct SearchSettings {
     seed: u64,
     steps: Option<u64>,
+    #[serde(rename = "seconds", deserialize_with = "seconds")]
+    time: Option<Duration>,
     values: BTreeMap<String, Vec<Value>>,
     except: Vec<String>,
     upgrade: Option<PathBuf>,
@@ -79,11 +94,23 @@ pub(super) struct SearchSettings {
     argument: String,
 }
 
+fn seconds<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<Duration>, D::Error> {
+    let time = Option::<f64>::deserialize(from)?.map(Duration::try_from_secs_f64).transpose();
+    time.map_err(|_| serde::de::Error::custom("`seconds` must be a positive number"))
+}
+
 impl SearchSettings {
     pub(super) fn search(self, machine: &SimMachine) -> Result<SearchReport, SearchError> {
+        self.prepare(machine).try_run()
+    }
+
+    fn prepare(self, machine: &SimMachine) -> Search {
         let mut search = Search::on_machine(machine).seed(self.seed).except(self.except);
         if let Some(steps) = self.steps {
             search = search.steps(steps);
+        }
+        if let Some(time) = self.time {
+            search = search.time(time);
         }
         for (name, values) in self.values {
             search = search.values(&name, values);
@@ -91,7 +118,7 @@ impl SearchSettings {
         if let Some(file) = self.upgrade {
             search = search.upgrade(file, self.argument.as_bytes());
         }
-        search.try_run()
+        search
     }
 }
 
@@ -102,9 +129,14 @@ pub(super) struct SearchOutput {
     seed: String,
     steps: u64,
     invariants: Vec<String>,
+    rules: Vec<String>,
     /// The last error of each function that never succeeded.
     never_succeeded: BTreeMap<String, Option<String>>,
     not_tried: Vec<String>,
+    never_ran: Vec<String>,
+    errors_never_returned: Vec<String>,
+    unreached_code: Vec<String>,
+    has_coverage: bool,
     /// Null if the search has found no bug, as is `script`.
     bug: Option<String>,
     script: Option<String>,
@@ -120,7 +152,12 @@ impl From<SearchReport> for SearchOutput {
             seed: report.seed.to_string(),
             steps: report.steps,
             invariants: report.invariants,
+            rules: report.rules,
             not_tried: report.not_tried,
+            never_ran: report.never_ran,
+            errors_never_returned: report.errors_never_returned,
+            unreached_code: report.unreached_code,
+            has_coverage: report.has_coverage,
             never_succeeded: unreached
                 .map(|function| (function.name, function.last_error))
                 .collect(),
@@ -134,29 +171,32 @@ impl From<SearchReport> for SearchOutput {
 pub(crate) fn run(args: &ModuleSearchArgs, options: &GlobalArgs) -> Result {
     log_to_stderr(options);
     let code = read_module(&args.file)?;
-    let machine = start_simulation(
+    let mut machine = start_simulation(
         simulator_for(&code),
         &args.file,
         &code,
         args.snapshot.as_deref(),
         &args.accept,
     )?;
-    // A script's paths are relative to its own directory, which is not known here.
-    let upgrade = args.upgrade.as_deref().map(std::path::absolute).transpose();
-    let upgrade = upgrade.map_err(|error| CliError::input(format!("--upgrade: {error}")))?;
+    let opening = set_up(&mut machine, args)?;
     let mut settings = SearchSettings {
         seed: args.seed,
-        steps: Some(args.steps),
+        steps: args.steps,
+        time: args.time,
         except: args.except.clone(),
-        upgrade,
+        upgrade: args.upgrade.as_deref().map(absolute).transpose()?,
         ..SearchSettings::default()
     };
     for NamedValue { name, value } in args.value.clone() {
         settings.values.entry(name).or_default().push(value);
     }
     let failed_file = args.upgrade.as_deref().unwrap_or(&args.file);
-    let output =
-        SearchOutput::from(settings.search(&machine).map_err(|error| failed(failed_file, error))?);
+    let mut report = with_progress(settings.prepare(&machine), options)
+        .map_err(|error| failed(failed_file, error))?;
+    if let Some(bug) = &mut report.bug {
+        bug.script.insert_str(0, &opening);
+    }
+    let output = SearchOutput::from(report);
     print_result(&output, |output| output.text.clone(), options)?;
     match output.bug {
         None => Ok(Exit::OK),
@@ -165,6 +205,46 @@ pub(crate) fn run(args: &ModuleSearchArgs, options: &GlobalArgs) -> Result {
             args.file.display()
         ))),
     }
+}
+
+/// Runs the script of `--script`. Returns the steps that lead a saved script to the start of the search.
+fn set_up(machine: &mut SimMachine, args: &ModuleSearchArgs) -> Result<String> {
+    let mut opening = String::new();
+    if let Some(snapshot) = &args.snapshot {
+        let mut fields = json!({ "file": absolute(snapshot)?.to_string_lossy() });
+        if !args.accept.is_empty() {
+            fields["accept"] = json!(args.accept);
+        }
+        opening = format!("{}\n", json!({ "snapshot": fields }));
+    }
+    if let Some(file) = &args.script {
+        let text = read_text(file, SCRIPT_BYTES_MAX)?;
+        let directory = file.parent().unwrap_or_else(|| Path::new(""));
+        script::run(machine, &text, directory, &mut |_| {}).map_err(|error| {
+            CliError::refused(Slug::ScriptFailed, format!("{}: {error}", file.display()))
+        })?;
+        opening += &format!("{}\n", quorate_protocol::text::normalize(&text).trim_end());
+    }
+    Ok(opening)
+}
+
+/// A script's paths are relative to its own directory, which is not known here.
+fn absolute(path: &Path) -> Result<PathBuf> {
+    std::path::absolute(path)
+        .map_err(|error| CliError::input(format!("{}: {error}", path.display())))
+}
+
+/// Without a terminal, the search prints a line now and then.
+fn with_progress(search: Search, options: &GlobalArgs) -> Result<SearchReport, SearchError> {
+    let bar = Arc::new(ProgressBar::new(options));
+    if !bar.is_shown() {
+        return search.try_run();
+    }
+    bar.begin(0, "compiling the module with counters");
+    let shown = Arc::clone(&bar);
+    let report = search.progress(move |progress| shown.set_message(progress.to_string())).try_run();
+    bar.end();
+    report
 }
 
 fn failed(file: &Path, error: SearchError) -> CliError {
