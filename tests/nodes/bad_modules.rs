@@ -219,6 +219,19 @@ async fn costly_commands_wait_for_their_turns_and_none_is_refused() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn due_timer_does_not_wait_for_a_tick() {
+    let cluster = good_cluster().await;
+    let host = leader(&cluster).await;
+    let mut client = client(&cluster, 1, 60_000).await;
+    for request in 1..=5 {
+        assert_eq!(client.call(request, payload('s')).await, done());
+        // The time is virtual, and a tick comes every 100 ms.
+        sleep(Duration::from_millis(10)).await;
+        assert_eq!(timers(host), 0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn bad_timers_let_others_fire_and_their_pause_outlasts_the_leader_and_a_rollback() {
     let cluster = good_cluster().await;
     let mut other = client(&cluster, 255, 60_000).await;

@@ -1,9 +1,8 @@
 //! The work that the gateway does at each tick of its clock.
 //!
 //! Every node closes idle connections, tells clients about changes of the leader or the members, and looks at the free
-//! disk space. The leader also expires sessions and idempotency keys, fires the timers of the module, and resends the
-//! module's requests that clients have not acknowledged. The steps of a module's background work are timers too, but
-//! they also fire between two ticks.
+//! disk space. The leader also expires sessions and idempotency keys, and resends the module's requests that clients
+//! have not acknowledged. The module's timers fire when they are due, and a tick tries those again that could not.
 //!
 //! No session expires while the leader has no majority. Such a leader may have been replaced, so it does not answer
 //! keep-alives, and must not count that time against the clients.
@@ -20,10 +19,8 @@ use super::source::Source;
 use super::timers::Firing;
 use super::{Gateway, Role};
 
-/// Interval at which the gateway looks for deadlines and timers.
+/// Interval at which the gateway looks for deadlines.
 pub(super) const TICK: Duration = Duration::from_millis(100);
-/// Pause between two reads of a long list of timers.
-const SEARCH_PAUSE: Duration = Duration::from_millis(2);
 
 impl Gateway {
     pub(super) fn tick(&mut self) {
@@ -61,11 +58,14 @@ impl Gateway {
         });
     }
 
-    /// Returns the time at which the leader looks for timers between two ticks: for the next step of the module's
-    /// [background work](crate::background_pace), or to go on reading a long list.
+    /// Returns the time at which the leader looks for timers: when the next is due, or when the pause of the module's
+    /// [background work](crate::background_pace) ends.
     pub(super) fn next_look_for_timers(&self) -> Option<Instant> {
         let Role::Leader(leader) = &self.role else { return None };
-        leader.timers.background.paused_until().into_iter().chain(leader.search_timers_at).min()
+        let now = self.deps.driver.now();
+        let wait_us = leader.timers.next_look_us().saturating_sub(leader.clock.now_us(now));
+        let look = now + Duration::from_micros(wait_us).min(TICK);
+        Some(leader.timers.background.paused_until().map_or(look, |end| end.min(look)))
     }
 
     pub(super) fn look_for_timers(&mut self) {
@@ -138,8 +138,6 @@ impl Leader<'_> {
             has_space: !self.lacks_space,
             room_in: &|source| self.batcher.room_in(source),
         });
-        self.state.search_timers_at =
-            if timers.is_searching() { Some(self.deps.driver.now() + SEARCH_PAUSE) } else { None };
         let started = match started {
             Ok(started) => started,
             Err(fault) => return self.deps.consensus.fail(fault),

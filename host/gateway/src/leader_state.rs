@@ -32,8 +32,6 @@ pub(super) struct LeaderState {
     /// Gives new entries their time.
     pub(super) clock: ReplicatedClock,
     pub(super) timers: Timers,
-    /// Set while the leader [is searching](Timers::is_searching) for due timers.
-    pub(super) search_timers_at: Option<Instant>,
     /// The functions of the active module.
     pub(super) functions: Arc<ModuleFunctions>,
     pub(super) pauses: Pauses,
@@ -78,7 +76,6 @@ impl LeaderState {
             sessions_without_room: BTreeSet::new(),
             clock: ReplicatedClock::new(loaded.time_us, now),
             timers: Timers::new(&loaded.pauses),
-            search_timers_at: None,
             functions: functions.known(loaded.module),
             pauses: loaded.pauses,
             key_expiry: KeyExpiry::new(now),

@@ -22,6 +22,8 @@ use super::source::Source;
 
 /// A lane reads at most this many timers at a time, because the gateway's task waits meanwhile.
 const READ_MAX: usize = 1024;
+/// Pause between two reads of a long list of timers.
+const SEARCH_PAUSE_US: u64 = 2_000;
 /// At most this many functions step aside because of their fuel.
 const ASIDE_MAX: usize = 16;
 /// The fuel of at most this many functions is counted.
@@ -35,6 +37,8 @@ pub(super) struct Timers {
     firing: BTreeMap<DueTimer, Source>,
     /// The fuel of each function since the common lane was last idle.
     fuel: BTreeMap<FunctionId, u64>,
+    /// The replicated time of the next look. A timer that is due but cannot fire does not count: it waits for a tick.
+    look_us: u64,
     pub(super) background: BackgroundPace,
 }
 
@@ -94,6 +98,15 @@ impl Lane {
         self.missed_us.unwrap_or(self.next.due_us)
     }
 
+    /// Returns the first time after `now_us` at which the lane has something new to read.
+    fn next_look_us(&self, now_us: u64) -> u64 {
+        if self.stop == Stop::ReadLimit {
+            return now_us + SEARCH_PAUSE_US;
+        }
+        let times = [self.earliest_us(), self.next.due_us];
+        times.into_iter().find(|due_us| *due_us > now_us).unwrap_or(u64::MAX)
+    }
+
     /// Reads on, and returns up to `room` due timers that are wanted.
     fn read(
         &mut self,
@@ -141,6 +154,7 @@ impl Timers {
             paused: BTreeSet::new(),
             firing: BTreeMap::new(),
             fuel: BTreeMap::new(),
+            look_us: 0,
             background: BackgroundPace::default(),
         };
         timers.set_pauses(pauses);
@@ -162,6 +176,11 @@ impl Timers {
 
     /// Notes that the module has set a timer.
     pub(super) fn set(&mut self, due_us: u64) {
+        self.go_back_to(due_us);
+        self.look_us = self.look_us.min(due_us);
+    }
+
+    fn go_back_to(&mut self, due_us: u64) {
         self.lanes.values_mut().for_each(|lane| lane.go_back_to(due_us));
     }
 
@@ -170,9 +189,9 @@ impl Timers {
         self.lanes.values().any(|lane| lane.stop == Stop::QueueFull)
     }
 
-    /// Returns true if a lane should soon read on, without waiting for an entry or a tick.
-    pub(super) fn is_searching(&self) -> bool {
-        self.lanes.values().any(|lane| lane.stop == Stop::ReadLimit)
+    /// Returns the replicated time at which [`Self::start_firing`] may find another timer.
+    pub(super) fn next_look_us(&self) -> u64 {
+        self.look_us
     }
 
     /// Returns due timers with their sources. The caller must queue them, and report the end of each.
@@ -181,12 +200,14 @@ impl Timers {
         firing: &Firing<'_>,
     ) -> Result<Vec<(Source, DueTimer)>, Fault> {
         let mut started = Vec::new();
+        // After a fault, the next look must not come at once.
+        self.look_us = u64::MAX;
         for source in self.lanes.keys().copied().collect::<Vec<_>>() {
             for timer in self.read_lane(source, firing)? {
                 if is_background(&timer)
                     && !(firing.has_space && self.background.try_begin(firing.now))
                 {
-                    self.set(timer.due_us);
+                    self.go_back_to(timer.due_us);
                 } else {
                     self.firing.insert(timer.clone(), source);
                     started.push((source, timer));
@@ -194,6 +215,8 @@ impl Timers {
             }
             self.reset_if_idle(source);
         }
+        let looks = self.lanes.values().map(|lane| lane.next_look_us(firing.now_us));
+        self.look_us = looks.min().unwrap_or(u64::MAX);
         Ok(started)
     }
 
@@ -227,7 +250,7 @@ impl Timers {
         if source == Source::Timers {
             self.fuel.clear();
         } else if let Some(lane) = self.lanes.remove(&source) {
-            self.set(lane.earliest_us());
+            self.go_back_to(lane.earliest_us());
         }
     }
 
@@ -258,7 +281,7 @@ impl Timers {
     /// Notes that a timer was refused, or withdrawn from its queue. It is found again if it still exists.
     pub(super) fn not_fired(&mut self, timer: &DueTimer, now: Instant) {
         self.end(timer, now);
-        self.set(timer.due_us);
+        self.go_back_to(timer.due_us);
     }
 
     fn end(&mut self, timer: &DueTimer, now: Instant) {

@@ -87,6 +87,36 @@ fn overdue_timers_of_different_functions_keep_their_order() {
 }
 
 #[test]
+fn next_look_is_when_the_next_timer_is_due() {
+    let mut test = Test::new(10);
+    test.set("late", 0, 70);
+    test.set("early", 0, 30);
+    assert_eq!(test.step(), None);
+    assert_eq!(test.timers.next_look_us(), 30);
+
+    test.now_us = 30;
+    assert_eq!(test.step().as_deref(), Some("early"));
+    assert_eq!(test.timers.next_look_us(), 70);
+
+    test.set("at once", 0, 30);
+    assert_eq!(test.timers.next_look_us(), 30);
+}
+
+#[test]
+fn due_timer_that_cannot_fire_does_not_keep_the_leader_busy() {
+    let mut test = Test::new(10);
+    test.set("refused", 0, 5);
+    test.set("refused", 1, 5);
+    test.step();
+    test.withdraw();
+    assert_eq!(test.timers.next_look_us(), u64::MAX);
+
+    test.pause(&["refused"]);
+    assert_eq!(test.step(), None);
+    assert_eq!(test.timers.next_look_us(), u64::MAX);
+}
+
+#[test]
 fn costly_timers_step_aside_for_a_later_one() {
     let mut test = Test::new(9);
     (0..20_000).for_each(|number| test.set("bad", number, 1));
