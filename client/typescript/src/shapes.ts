@@ -56,28 +56,38 @@ function hasField(object: Record<string, unknown>, name: string): boolean {
   return Object.getOwnPropertyDescriptor(object, name) !== undefined && object[name] !== undefined;
 }
 
-/** Matches a string or a number in JSON. Strings are matched so that digits inside them are skipped. */
-const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
+/**
+ * Matches a number in JSON, or a run of other text, in which a string counts whole so that its digits
+ * are skipped. Long runs save calls, and their limit saves the stack.
+ */
+const RUN_OR_NUMBER = /(?:[^"\d-]|"[^"\\]*(?:\\.[^"\\]*)*"){1,200}|-?\d[\d.eE+-]*/g;
 const JSON_INTEGER = /^(0|-?[1-9]\d*)$/;
 
 /** Parses JSON. Every integer becomes a `bigint`. */
 function parse(text: string): unknown {
   // To get past `JSON.parse` unrounded, each integer becomes a string that begins with a random mark.
   let mark = "";
-  const marked = text.replace(STRING_OR_NUMBER, (token) => {
+  const marked = text.replace(RUN_OR_NUMBER, (token) => {
     if (!JSON_INTEGER.test(token)) return token;
     mark ||= randomDigits();
     return `"${mark}${token}"`;
   });
   try {
-    if (mark === "") return JSON.parse(text);
-    return JSON.parse(marked, (_, value) => {
-      const isMarked = typeof value === "string" && value.startsWith(mark);
-      return isMarked ? BigInt(value.slice(mark.length)) : value;
-    });
+    return mark === "" ? JSON.parse(text) : unmark(JSON.parse(marked), mark);
   } catch {
     throw new QuorateError("http", `the response is not JSON: ${text}`, "unknown");
   }
+}
+
+/** Turns each marked string into a `bigint`, in place. A reviver of `JSON.parse` is far slower. */
+function unmark(value: unknown, mark: string): unknown {
+  if (typeof value === "string") {
+    return value.startsWith(mark) ? BigInt(value.slice(mark.length)) : value;
+  }
+  if (typeof value !== "object" || value === null) return value;
+  const parts = value as Record<string, unknown>;
+  for (const key of Object.keys(parts)) parts[key] = unmark(parts[key], mark);
+  return parts;
 }
 
 /** Gives each integer of a parsed value the type that the module declares. */
@@ -94,9 +104,12 @@ function decode(
     return value.map((item, position) => decode(types, item, innerShape(shape, position), applied));
   }
   if (!isObject(value)) return value;
-  const fields = Object.entries(value).map(([name, field]) => {
-    return [name, decode(types, field, innerShape(shape, name), applied)];
-  });
+  const fields = Object.entries(value);
+  for (const field of fields) {
+    // A string is the same in each shape.
+    if (typeof field[1] === "string") continue;
+    field[1] = decode(types, field[1], innerShape(shape, field[0]), applied);
+  }
   return Object.fromEntries(fields);
 }
 
