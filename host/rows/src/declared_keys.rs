@@ -65,7 +65,7 @@ impl DeclaredKeys {
     pub fn meaning(&self, collection: &str, text: &str) -> Option<KeyMeaning> {
         let types = self.types.get(collection)?;
         // The guessed text of the bytes `0xab` is `0xab0001`, which could also be the typed text of three bytes.
-        let guessed = key_text::typed_meanings(text).into_iter().next()?;
+        let guessed = key_text::literal_meaning(text)?;
         if guessed.types == ANY_TYPES && types.decode_whole(&guessed.bytes).is_some() {
             return Some(guessed);
         }

@@ -36,6 +36,9 @@ const INTEGER_GUESSES: [IntegerGuess; 6] = [
     IntegerGuess { name: "u16", bits_max: 8, doubt: 4 },
 ];
 
+/// No field has a doubt below 2, so a key of several fields has at least this doubt.
+const SPLIT_DOUBT_MIN: usize = 4;
+
 /// A possible meaning of the next bytes of a key.
 struct Field {
     text: String,
@@ -60,6 +63,12 @@ pub(crate) fn show(key: &[u8]) -> String {
         && !string.starts_with(char::is_control)
     {
         return show_string(&string);
+    }
+    let whole = guesses(key).into_iter().filter(|field| field.bytes == key.len());
+    if let Some(field) = whole.min_by_key(|field| field.doubt)
+        && field.doubt < SPLIT_DOUBT_MIN
+    {
+        return field.text;
     }
     let mut best = best_first_fields(key);
     // Follow the best split from the start.
@@ -173,9 +182,8 @@ pub(crate) fn meanings(text: &str) -> Vec<Vec<u8>> {
 /// 2. one string with the whole text,
 /// 3. an integer of any other type, such as `42u32`.
 pub(crate) fn typed_meanings(text: &str) -> Vec<KeyMeaning> {
-    let literal = if text.is_empty() { Some(Vec::new()) } else { parse(text) };
     let mut candidates: Vec<Vec<ParsedField>> = Vec::new();
-    candidates.extend(literal);
+    candidates.extend(literal_fields(text));
     candidates.push(vec![string_field(text)]);
     for name in INTEGERS {
         if let Some(integer) = parse_non_string(&format!("{text}{}", suffix(name))) {
@@ -191,6 +199,15 @@ pub(crate) fn typed_meanings(text: &str) -> Vec<KeyMeaning> {
         }
     }
     meanings
+}
+
+/// Returns the inverse of [`show`], with its types.
+pub(crate) fn literal_meaning(text: &str) -> Option<KeyMeaning> {
+    Some(meaning_of(&literal_fields(text)?))
+}
+
+fn literal_fields(text: &str) -> Option<Vec<ParsedField>> {
+    if text.is_empty() { Some(Vec::new()) } else { parse(text) }
 }
 
 fn meaning_of(fields: &[ParsedField]) -> KeyMeaning {
