@@ -3,7 +3,11 @@
 /** @import { Cluster } from "./cluster.js" */
 /** @import { Content, Properties } from "./elements.js" */
 import { messageOf } from "./api.js";
-import { create } from "./elements.js";
+import { create, prose } from "./elements.js";
+
+/** @param {unknown} error */
+export const errorNotice = (error) =>
+  create("p", { class: "notice bad", role: "alert" }, prose(messageOf(error)));
 
 /**
  * Shows the error of an action.
@@ -11,7 +15,7 @@ import { create } from "./elements.js";
  * @param {unknown} error
  */
 export function showError(output, error) {
-  output.replaceChildren(create("p", { class: "notice bad", role: "alert" }, messageOf(error)));
+  output.replaceChildren(errorNotice(error));
 }
 
 /**
@@ -97,4 +101,29 @@ export function showDialog(title, properties, ...content) {
       resolve(dialog.returnValue);
     };
   });
+}
+
+/** Closes all dialogs, as if the user had cancelled them. */
+export function closeDialogs() {
+  for (const dialog of document.querySelectorAll("dialog")) dialog.close();
+}
+
+/**
+ * The first click of a double click can open or close a dialog, and so put another button below the pointer. This
+ * drops the second click in that case.
+ */
+export function keepDoubleClicksInTheirDialog() {
+  /** @type {Element | null} */
+  let dialogOfFirstClick = null;
+  /** @param {MouseEvent} event */
+  const check = (event) => {
+    const dialog = /** @type {Element} */ (event.target).closest("dialog");
+    if (event.detail <= 1) dialogOfFirstClick = dialog;
+    if (dialog === dialogOfFirstClick) return;
+    event.preventDefault();
+    event.stopPropagation();
+  };
+  // The second `mousedown` would select a word.
+  addEventListener("mousedown", check, { capture: true });
+  addEventListener("click", check, { capture: true });
 }

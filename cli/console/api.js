@@ -1,11 +1,31 @@
 // Requests to `quorate console`, the process that serves this page. That process passes them on to the nodes.
 
-/** @import { CallKind, Corrected, Correction, DryRun, History, Report } from "./types.js" */
+/** @import { Corrected, Correction, DryRun, History, Report } from "./types.js" */
+import { isJson } from "./format.js";
 
 /** Time limit for the status. `quorate console` needs at most 8 s for it, even if nodes are silent. */
 const STATUS_MS_MAX = 12_000;
 /** Time limit for the other GET requests, except for a search of the history. */
 const READ_MS_MAX = 8000;
+/** After this time without an answer, the outcome of a command or correction is unknown. */
+const KEYED_MS_MAX = 30_000;
+/** The same for other changes. `quorate console` waits up to 60 s for a node. */
+const CHANGE_MS_MAX = 65_000;
+
+/** After these errors, a change may have been applied. */
+const UNCONFIRMED = ["no-answer", "outcome-unknown", "node-error", "timeout", "fault"];
+/** These errors hold for all attempts at a change. The cluster has stored them, or they follow from its data. */
+const VERDICTS = [
+  "application-error",
+  "module-trapped",
+  "function-paused",
+  "correction-refused",
+  "value-changed",
+  "module-rejected",
+  "module-data-unreadable",
+  "module-migration-failed",
+  "module-migration-aborted",
+];
 
 /** Stands for the id of whichever node leads. `quorate console` finds that node, also if it changes meanwhile. */
 export const LEADER = "leader";
@@ -16,6 +36,8 @@ export class RequestError extends Error {
   constructor({ code, message, hint, objections = [] }) {
     super(hint ? `${message}\n${hint}` : message);
     this.code = code;
+    /** The message without the hint. */
+    this.reason = message;
     this.objections = objections;
   }
 }
@@ -27,10 +49,10 @@ export const chosenCluster = new URLSearchParams(location.search).get("cluster")
 
 /**
  * @param {string} path
- * @param {RequestInit} options
+ * @param {RequestInit & { headers?: Record<string, string> }} options
  */
 async function request(path, options) {
-  const headers = new Headers({ authorization: `Bearer ${secret}` });
+  const headers = new Headers({ ...options.headers, authorization: `Bearer ${secret}` });
   if (chosenCluster !== null) headers.set("quorate-cluster", chosenCluster);
   /** @returns {never} */
   const fail = () => {
@@ -42,7 +64,8 @@ async function request(path, options) {
   const response = await fetch(path, { ...options, headers }).catch(fail);
   const text = await response.text().catch(fail);
   // The metrics of a node are plain text. Every other answer is JSON, also an error.
-  if (response.headers.get("content-type") === "text/plain") return text;
+  if (response.ok && response.headers.get("content-type") === "text/plain") return text;
+  if (!isJson(text)) fail();
   const body = JSON.parse(text);
   if (!response.ok) throw new RequestError(body.error);
   return body;
@@ -79,6 +102,7 @@ export const postToNode = (node, path, body = {}) =>
   request(`/nodes/${node}${path}`, {
     method: "POST",
     body: body instanceof Blob ? body : JSON.stringify(body),
+    signal: AbortSignal.timeout(CHANGE_MS_MAX),
   });
 
 /**
@@ -90,13 +114,26 @@ export const postToNode = (node, path, body = {}) =>
 export const judgeDryRun = (report) =>
   request("/dry-run-problem", { method: "POST", body: JSON.stringify(report) });
 
+/** @typedef {{ index: string, answer: string }} Reply */
+
 /**
- * Sends a command or a query to the module.
- * @param {CallKind} kind
  * @param {string} json
- * @returns {Promise<{ index: string, answer: string }>}
+ * @returns {Promise<Reply>}
  */
-export const callModule = (kind, json) => request(`/${kind}`, { method: "POST", body: json });
+export const postQuery = (json) => request("/query", { method: "POST", body: json });
+
+/**
+ * @param {string} json
+ * @param {string} key The idempotency key.
+ * @returns {Promise<Reply>}
+ */
+export const postCommand = (json, key) =>
+  request("/command", {
+    method: "POST",
+    headers: { "idempotency-key": key },
+    body: json,
+    signal: AbortSignal.timeout(KEYED_MS_MAX),
+  });
 
 /**
  * Sends a *correction*, an operator's change of one row or job. `quorate console` finds the leader, and repeats the
@@ -105,7 +142,11 @@ export const callModule = (kind, json) => request(`/${kind}`, { method: "POST", 
  * @returns {Promise<Corrected>}
  */
 export const postCorrection = (correction) =>
-  request("/correction", { method: "POST", body: JSON.stringify(correction) });
+  request("/correction", {
+    method: "POST",
+    body: JSON.stringify(correction),
+    signal: AbortSignal.timeout(KEYED_MS_MAX),
+  });
 
 /**
  * Searches the archive for the changes of a row. This has no time limit, but ends when `signal` is aborted.
@@ -132,3 +173,16 @@ export const messageOf = (error) => (error instanceof Error ? error.message : St
  * @param {string} code
  */
 export const hasCode = (error, code) => error instanceof RequestError && error.code === code;
+
+/**
+ * Returns true if the failed attempt may have taken effect.
+ * @param {unknown} error
+ */
+export const isUnconfirmed = (error) => UNCONFIRMED.some((code) => hasCode(error, code));
+
+/**
+ * Returns true if the error proves that no attempt at the change has taken effect.
+ * @param {unknown} error
+ */
+export const isVerdict = (error) =>
+  error instanceof RequestError && (VERDICTS.includes(error.code) || error.objections.length > 0);

@@ -32,6 +32,8 @@ export class Cluster {
   checkedAt = null;
   /** The name of the service, or else of the cluster. Empty before the first report. */
   name = "";
+  /** @type {string | null} The random id of the cluster. Null until a node has answered. */
+  id = null;
   /** The start of a command line for this cluster, such as `quorate --service bank`. */
   cli = "quorate";
 
@@ -45,6 +47,7 @@ export class Cluster {
       this.checkedAt = Date.now();
       const clusterName = this.#nodes.find((node) => node.status)?.status?.["cluster-name"];
       this.name = report.service ?? clusterName ?? this.name;
+      this.id ??= this.newest?.["cluster-id"] ?? null;
       if (report["service-flags"]) this.cli = `quorate ${report["service-flags"]}`;
     } catch (error) {
       this.#report = null;

@@ -1,7 +1,7 @@
 // The dialog in which an operator confirms a *correction*: a change of one row, or another attempt for a job.
 //
 // The dialog stays open until the correction is applied or the user gives up. So an error never takes the input away,
-// and the user can repeat a correction whose outcome is unknown.
+// and the same input stays the same intention (intention.js).
 
 /** @import { Cluster } from "./cluster.js" */
 /** @import { Content } from "./elements.js" */
@@ -9,16 +9,12 @@
 import { button, needsLeader, showDialog } from "./actions.js";
 import { hasCode, messageOf, postCorrection } from "./api.js";
 import { create, notice, present } from "./elements.js";
+import { count } from "./format.js";
+import { Intention } from "./intention.js";
 import { readEntry } from "./stored.js";
 import { differenceView } from "./values.js";
 
-/**
- * With these errors, the module has refused a correction. A repeat with the same idempotency key would get the same
- * refusal.
- */
-const FINAL_REFUSALS = ["value-changed", "correction-refused"];
-/** With these errors, a correction may have been applied. */
-const UNKNOWN_OUTCOMES = ["outcome-unknown", "node-error", "no-answer"];
+/** @typedef {Corrected & { key?: string }} Applied Has the key that was sent, since the form may show another. */
 
 /**
  * @typedef {object} Question The contents of one dialog.
@@ -35,7 +31,7 @@ const UNKNOWN_OUTCOMES = ["outcome-unknown", "node-error", "no-answer"];
  * Shows the dialog. Returns the log entry that has applied the correction, or null if the user has left.
  * @param {Cluster} cluster
  * @param {Question} question
- * @returns {Promise<Corrected | null>}
+ * @returns {Promise<Applied | null>}
  */
 export function askForCorrection(cluster, question) {
   return new CorrectionDialog(cluster, question).show();
@@ -46,12 +42,13 @@ class CorrectionDialog {
   #question;
   /** The correction applies only if the row still has this value. */
   #seen;
-  #sender = new CorrectionSender();
+  /** @type {Map<string, Intention<Corrected>>} By the JSON of the correction. */
+  #intentions = new Map();
   #form = create("form", { class: "correction" });
   #output = create("div");
   /** @type {Promise<unknown>} The last attempt to send the correction. */
   #attempt = Promise.resolve();
-  /** @type {Corrected | null} The log entry that has applied the correction. */
+  /** @type {Applied | null} The log entry that has applied the correction. */
   #appliedAt = null;
 
   /**
@@ -67,15 +64,13 @@ class CorrectionDialog {
   async show() {
     const { title, action, isDestructive, content } = this.#question;
     const style = isDestructive ? "main destructive" : "main";
-    const submit = button(action, this.#output, () => this.#startAttempt(), { type: "submit", class: style });
+    const submit = button(action, this.#output, () => this.#send(), { type: "submit", class: style });
     const cancel = create("button", { type: "button", onclick: () => this.#close() }, "Cancel");
     const buttons = create("div", { class: "buttons" }, cancel, needsLeader(this.#cluster, submit));
     this.#form.append(...present([content, this.#output, buttons]));
     await showDialog(title, { class: "medium" }, this.#form);
     // Closing the dialog does not stop a correction that is on its way, so the caller must learn its outcome.
-    // The button is busy for as long as an attempt runs.
-    const isUnderWay = submit.ariaBusy !== null;
-    if (isUnderWay) await this.#attempt;
+    await this.#attempt;
     return this.#appliedAt;
   }
 
@@ -83,42 +78,56 @@ class CorrectionDialog {
     this.#form.closest("dialog")?.close();
   }
 
-  #startAttempt() {
-    this.#attempt = this.#send();
-    return this.#attempt;
-  }
-
   async #send() {
-    this.#output.replaceChildren();
     const row = this.#seen;
     const seen = row && { format: row.format, value: row.value, unreadable: row.unreadable !== undefined };
     const correction = { ...this.#question.read(), seen };
-    try {
-      await this.#question.check?.();
-      this.#appliedAt = await this.#sender.send(correction);
-      this.#close();
-    } catch (error) {
-      if (this.#seen && hasCode(error, "value-changed")) return this.#showConflict(this.#seen);
-      if (!this.#sender.mayHaveApplied) throw error;
-      const advice = `It may have been applied. Press "${this.#question.action}" again: it takes effect only once.`;
-      throw new Error(`${messageOf(error)}\n${advice}`);
-    }
+    const json = JSON.stringify(correction);
+    let intention = this.#intentions.get(json);
+    if (!intention || intention.outcome === "refused") intention = this.#intend(correction);
+    this.#intentions.set(json, intention);
+    this.#attempt = intention.run(this.#output);
+    await this.#attempt;
+  }
+
+  /**
+   * @param {Correction} correction
+   * @returns {Intention<Corrected>}
+   */
+  #intend(correction) {
+    return new Intention({
+      title: this.#question.title.replace(/\?$/, ""),
+      send: async (key) => {
+        // A lost answer to the check must not count as one to the correction.
+        await this.#question.check?.().catch((error) => Promise.reject(new Error(messageOf(error))));
+        return postCorrection({ ...correction, "idempotency-key": key });
+      },
+      onDone: (corrected) => {
+        this.#appliedAt = { ...corrected, key: correction.key };
+        const isOpen = this.#form.isConnected;
+        this.#close();
+        return !isOpen && notice("good", `It was applied at log entry ${count(corrected.index)}.`);
+      },
+      onRefused: async (error) => {
+        if (!this.#seen || !hasCode(error, "value-changed") || !this.#form.isConnected) throw error;
+        return this.#conflictView(this.#seen);
+      },
+    });
   }
 
   /**
    * Shows what somebody else has changed. The user must accept it before the correction can succeed.
    * @param {Entry} outdated
    */
-  async #showConflict(outdated) {
+  async #conflictView(outdated) {
     const current = await readEntry(this.#cluster, outdated.collection, outdated.key);
     if (!current) throw new Error("The row was deleted after you opened it. Nothing was changed.");
-    const conflict = notice(
+    return notice(
       "warning",
       create("p", { role: "alert" }, "The row has changed after you opened it, so nothing was done."),
       differenceView(outdated, current),
       button("Continue with the new row", this.#output, async () => this.#accept(current)),
     );
-    this.#output.replaceChildren(conflict);
   }
 
   /**
@@ -129,35 +138,5 @@ class CorrectionDialog {
     this.#seen = current;
     const advice = `Press "${this.#question.action}" to change the new row.`;
     this.#output.replaceChildren(notice("unknown", advice));
-  }
-}
-
-/** Gives a repeated correction the idempotency key of its first attempt, so that it takes effect only once. */
-class CorrectionSender {
-  /**
-   * The last correction and its idempotency key. A final refusal clears it, so that the next attempt gets a new key.
-   * @type {{ json: string, key: string } | null}
-   */
-  #lastSent = null;
-  /** Becomes true when an attempt has an unknown outcome. Only a final refusal makes it false again. */
-  mayHaveApplied = false;
-
-  /**
-   * Returns the log entry that has applied the correction.
-   * @param {Correction} correction
-   */
-  async send(correction) {
-    const json = JSON.stringify(correction);
-    if (this.#lastSent?.json !== json) this.#lastSent = { json, key: crypto.randomUUID() };
-    try {
-      return await postCorrection({ ...correction, "idempotency-key": this.#lastSent.key });
-    } catch (error) {
-      if (UNKNOWN_OUTCOMES.some((code) => hasCode(error, code))) this.mayHaveApplied = true;
-      if (FINAL_REFUSALS.some((code) => hasCode(error, code))) {
-        this.#lastSent = null;
-        this.mayHaveApplied = false;
-      }
-      throw error;
-    }
   }
 }

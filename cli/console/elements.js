@@ -97,7 +97,7 @@ export const heading = (title, ...content) =>
 export const panel = (...content) => create("div", { class: "panel" }, ...content);
 
 /** @param {string} text */
-export const placeholder = (text) => create("p", { class: "empty" }, text);
+export const placeholder = (text) => create("p", { class: "empty" }, prose(text));
 
 /**
  * Creates text in a muted colour.

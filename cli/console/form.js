@@ -6,7 +6,7 @@
 import { create, detail, docComment } from "./elements.js";
 import { isJson } from "./format.js";
 import { joinObject } from "./json-text.js";
-import { example, fieldNames, resolve, typeText } from "./schema.js";
+import { example, fieldNames, findMismatch, resolve, typeText } from "./schema.js";
 
 /**
  * Creates the control of a field: a menu if its type has fixed values, and otherwise a text input. `read` returns the
@@ -69,7 +69,7 @@ function objectText(entries) {
   return joinObject(entries.flatMap(([name, json]) => (json === undefined ? [] : [[name, json]])));
 }
 
-/** @typedef {ReturnType<typeof controlOf> & { key: string, elements: HTMLElement[] }} Field */
+/** @typedef {ReturnType<typeof controlOf> & { key: string, type?: Type, elements: HTMLElement[] }} Field */
 
 /**
  * @param {Schema} schema
@@ -86,7 +86,7 @@ function fieldOf(schema, key, type, isRequired) {
   const kind = `${typeText(schema, type, 1)}${isRequired ? "" : ", optional"}`;
   const label = create("label", { for: control.id }, `${key} `, detail(kind));
   const description = create("span", { class: "soft" }, docComment(resolved.description ?? ""));
-  return { key, control, read, elements: [label, control, description] };
+  return { key, type, control, read, elements: [label, control, description] };
 }
 
 /**
@@ -120,20 +120,48 @@ function argumentsOf(schema, { name, content, isWrapped }, order) {
 }
 
 /**
- * Creates the fields of a variant. Calls `show` with the JSON text at once, and after each change.
+ * Returns a sentence about the field if its input does not fit its type.
+ * @param {Schema} schema
+ * @param {Field} field
+ */
+function mistakeOf(schema, { key, type, control, read }) {
+  const json = read();
+  if (json === undefined) return [];
+  if (!isJson(json)) return [`The field \`${key}\` is not JSON. A string needs quotes.`];
+  const mismatch = findMismatch(schema, type, JSON.parse(json), key);
+  if (!mismatch) return [];
+  const problem = control.value === "" ? "is empty, but needs" : "needs";
+  return [`The field \`${mismatch.path}\` ${problem} ${mismatch.expected}.`];
+}
+
+/**
+ * @typedef {object} Form
+ * @property {HTMLElement} element
+ * @property {() => string} json Returns the JSON text of the whole variant.
+ * @property {() => Map<string, string>} inputs Returns the text in each field, by its name.
+ * @property {() => string[]} mistakes Names the fields that do not fit their types. Only the module has the last word.
+ */
+
+/**
  * @param {Schema} schema
  * @param {Variant} variant
  * @param {string[]} order Names of fields, as the module has declared them.
- * @param {(json: string) => void} show
+ * @param {() => void} oninput
+ * @param {Map<string, string>} [inputs] The text with which the fields begin.
+ * @returns {Form}
  */
-export function fieldsOf(schema, variant, order, show) {
+export function formOf(schema, variant, order, oninput, inputs) {
   const { fields, readPayload } = argumentsOf(schema, variant, order);
-  const changed = () => {
-    // Clear the old errors. Reading sets those that still apply.
-    for (const { control } of fields) control.setCustomValidity("");
-    show(readPayload());
-  };
-  changed();
+  for (const { key, control } of fields) control.value = inputs?.get(key) ?? control.value;
   const elements = fields.flatMap((field) => field.elements);
-  return create("div", { class: "fields", oninput: changed }, elements);
+  return {
+    element: create("div", { class: "fields", oninput }, elements),
+    json() {
+      // Clear the old errors. Reading sets those that still apply.
+      for (const { control } of fields) control.setCustomValidity("");
+      return readPayload();
+    },
+    inputs: () => new Map(fields.map(({ key, control }) => [key, control.value])),
+    mistakes: () => fields.flatMap((field) => mistakeOf(schema, field)),
+  };
 }

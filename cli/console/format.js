@@ -23,11 +23,21 @@ export const amount = (number) => (number >= 100 ? count(number) : String(Number
 export const plural = (number, one, many = `${one}s`) =>
   `${count(number)} ${Number(number) === 1 ? one : many}`;
 
+const BYTE_UNITS = ["B", "KiB", "MiB", "GiB", "TiB"];
+
 /** @param {number} number */
 export function bytes(number) {
-  const units = ["B", "KiB", "MiB", "GiB", "TiB"];
-  const power = Math.min(Math.floor(Math.log2(Math.max(number, 1)) / 10), units.length - 1);
-  return `${amount(number / 1024 ** power)} ${units[power]}`;
+  const power = Math.min(Math.floor(Math.log2(Math.max(number, 1)) / 10), BYTE_UNITS.length - 1);
+  return `${amount(number / 1024 ** power)} ${BYTE_UNITS[power]}`;
+}
+
+/**
+ * Formats a setting without rounding, in the largest unit that divides it.
+ * @param {number} number
+ */
+export function exactBytes(number) {
+  const power = number === 0 ? 0 : BYTE_UNITS.findLastIndex((_, power) => number % 1024 ** power === 0);
+  return `${count(number / 1024 ** power)} ${BYTE_UNITS[power]}`;
 }
 
 /**
@@ -44,6 +54,21 @@ export function duration(seconds) {
   }));
   const shown = parts.slice(first, first + 2).filter(({ number }) => number > 0);
   return shown.map(({ number, unit }) => `${number} ${unit}`).join(" ");
+}
+
+/**
+ * Formats a setting without rounding, such as `1 h 30 s`.
+ * @param {number} milliseconds
+ */
+export function exactDuration(milliseconds) {
+  const lengths = { d: 86_400_000, h: 3_600_000, min: 60_000, s: 1000, ms: 1 };
+  const parts = [];
+  let rest = milliseconds;
+  for (const [unit, length] of Object.entries(lengths)) {
+    if (rest >= length) parts.push(`${count(Math.floor(rest / length))} ${unit}`);
+    rest %= length;
+  }
+  return parts.join(" ") || "0 ms";
 }
 
 /**

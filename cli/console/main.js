@@ -1,10 +1,12 @@
 // The entry point of the console. Shows the verdict on the cluster's health, and below it the page that the URL's
 // fragment names. Refreshes both.
 
-import { requireLeader } from "./actions.js";
+import { closeDialogs, keepDoubleClicksInTheirDialog, requireLeader } from "./actions.js";
 import { messageOf } from "./api.js";
 import { Cluster } from "./cluster.js";
+import { restoreCommands } from "./commands.js";
 import { create, prose } from "./elements.js";
+import { Intention } from "./intention.js";
 import { offerClusters } from "./menu.js";
 import { openCall } from "./pages/call.js";
 import { openClients } from "./pages/clients.js";
@@ -86,6 +88,8 @@ function openPage() {
   const problem = find("#problem");
   find("main").replaceWith(main);
   problem.hidden = true;
+  closeDialogs();
+  Intention.clearResults();
   const refresh = page.open(main, cluster, recorder);
   refreshPage = oneAtATime(async () => {
     const isBeforeFirstCheck = cluster.checkedAt === null && cluster.failure === null;
@@ -103,6 +107,8 @@ function openPage() {
 
 addEventListener("hashchange", openPage);
 document.addEventListener("visibilitychange", showVerdict);
+keepDoubleClicksInTheirDialog();
+new MutationObserver(Intention.keepVisible).observe(document.body, { childList: true, subtree: true });
 openPage();
 offerClusters(find("#cluster"));
 
@@ -122,6 +128,7 @@ setInterval(() => {
 // because the node that they ask may be silent.
 for (;;) {
   await cluster.check();
+  restoreCommands(cluster);
   showVerdict();
   const measured = measure();
   // These two pages show metrics, so they are refreshed again when the new ones have arrived.

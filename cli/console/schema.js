@@ -105,6 +105,44 @@ export function example(schema, written, depth = 0) {
 }
 
 /**
+ * Returns the first part of a value that does not fit its type, or undefined. It checks only kinds, fixed values and
+ * the ranges of numbers.
+ * @param {Schema} schema
+ * @param {Type | undefined} written
+ * @param {any} value
+ * @param {string} path The field path of the value, such as `order.items[0]`.
+ * @returns {{ path: string, expected: string } | undefined}
+ */
+export function findMismatch(schema, written, value, path) {
+  const type = resolve(schema, written);
+  const mismatch = { path, expected: `the type \`${typeText(schema, written, 1)}\`` };
+  const choices = type.oneOf ?? type.anyOf;
+  if (choices)
+    return choices.every((choice) => findMismatch(schema, choice, value, path)) ? mismatch : undefined;
+  const fixedValues = type.const === undefined ? type.enum : [type.const];
+  if (fixedValues && !fixedValues.includes(value)) return mismatch;
+  const kind = value === null ? "null" : Array.isArray(value) ? "array" : typeof value;
+  const fits = (/** @type {string} */ name) =>
+    name === kind || (name === "integer" && Number.isInteger(value));
+  if (type.type && ![type.type].flat().some(fits)) return mismatch;
+  if (kind === "number") {
+    if (value < (type.minimum ?? -Infinity)) return { path, expected: `at least ${type.minimum}` };
+    if (value > (type.maximum ?? Infinity)) return { path, expected: `at most ${type.maximum}` };
+  }
+  if (kind === "array") {
+    /** @type {(item: unknown, at: number) => ReturnType<typeof findMismatch>} */
+    const check = (item, at) =>
+      findMismatch(schema, type.prefixItems?.[at] ?? type.items, item, `${path}[${at}]`);
+    return value.map(check).find(Boolean);
+  }
+  if (kind !== "object") return undefined;
+  const names = fieldNames(type).filter((name) => name in value || type.required?.includes(name));
+  return names
+    .map((name) => findMismatch(schema, type.properties?.[name], value[name], `${path}.${name}`))
+    .find(Boolean);
+}
+
+/**
  * Writes a type as in TypeScript, such as `{ id: integer, owner?: User }`. A named type shows its fields only at
  * `depth` 0, and otherwise its name.
  * @param {Schema} schema

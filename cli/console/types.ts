@@ -31,6 +31,7 @@ export interface Status {
   "node-id": string;
   name: string;
   "cluster-name": string;
+  "cluster-id": string | null;
   role: string;
   leader: string | null;
   health?: { problem?: string; voters: number; "voters-answering": number };
@@ -446,7 +447,10 @@ export interface History {
 /** A job is "pausing" between a failed attempt and the next one. */
 export type JobState = "waiting" | "running" | "pausing" | "failed";
 
-export type JobCounts = Record<JobState | "finished" | "workers", number>;
+export type JobCounts = Record<JobState | "finished" | "workers", number> & {
+  /** Idle sessions that have a capability, which a job may or may not need. */
+  "possible-workers"?: number;
+};
 
 export interface Job {
   id: string;
@@ -485,6 +489,7 @@ export interface Type {
   enum?: unknown[];
   default?: unknown;
   minimum?: number;
+  maximum?: number;
   oneOf?: Type[];
   anyOf?: Type[];
   properties?: Record<string, Type>;

@@ -2,13 +2,14 @@
 // A variant is one command or query in the module's schema. Its form (form.js) writes the JSON that is sent.
 
 /** @import { Cluster } from "../cluster.js" */
+/** @import { Form } from "../form.js" */
 /** @import { Variant } from "../schema.js" */
 /** @import { CallKind, Schema } from "../types.js" */
-import { button, requireLeader } from "../actions.js";
-import { callModule, getFromNode, hasCode, postToNode } from "../api.js";
-import { create, docComment, heading, panel, soft } from "../elements.js";
-import { fieldsOf } from "../form.js";
-import { count, indented } from "../format.js";
+import { button, errorNotice, requireLeader } from "../actions.js";
+import { getFromNode, hasCode, messageOf, postQuery, postToNode } from "../api.js";
+import { CommandSender, replyView } from "../commands.js";
+import { create, docComment, heading, notice } from "../elements.js";
+import { formOf } from "../form.js";
 import { example, fieldNames, resultText, typeText, variants } from "../schema.js";
 
 /**
@@ -57,27 +58,6 @@ function errorList(schema) {
   return items.length > 0 && create("details", { class: "soft" }, summary, create("ul", {}, items));
 }
 
-/** @param {string} text */
-const quoteForShell = (text) => `'${text.replaceAll("'", "'\\''")}'`;
-
-/**
- * Sends a call. Returns the view of its answer, and of the shell command that does the same.
- * @param {Cluster} cluster
- * @param {CallKind} kind
- * @param {string} json
- */
-async function sendCall(cluster, kind, json) {
-  const { answer, index } = await callModule(kind, json);
-  const command = kind === "command" ? "call" : "query";
-  const shell = `${cluster.cli} ${command} ${quoteForShell(json)}`;
-  return [
-    heading("Answer", soft(`at log entry ${count(index)}`)),
-    panel(create("pre", {}, indented(answer))),
-    heading("In a shell"),
-    panel(create("pre", {}, shell)),
-  ];
-}
-
 /**
  * Returns the schema of the active module, or null if there is none.
  * @param {Cluster} cluster
@@ -96,31 +76,65 @@ class CallEditor {
   kind = "query";
   payload = create("textarea", { spellcheck: "false" });
   #cluster;
+  #onChoice;
   /** @type {Schema | null} Without a schema there is no form, and the user writes the JSON. */
   #schema = null;
-  #variantChoice = create("select", { onchange: () => this.#openVariant(), hidden: true });
-  #form = create("div", { class: "form" });
+  #variantChoice = create("select", { onchange: () => this.#choose(), hidden: true });
+  #formArea = create("div", { class: "form" });
+  /** @type {Form | null} */
+  #form = null;
   /** Numbers the calls of `#openVariant`, so that a slow call does not overwrite the form of a later one. */
   #latestOpening = 0;
 
-  /** @param {Cluster} cluster */
-  constructor(cluster) {
+  /**
+   * @param {Cluster} cluster
+   * @param {() => void} onChoice Runs when the user has chosen another function.
+   */
+  constructor(cluster, onChoice) {
     this.#cluster = cluster;
+    this.#onChoice = onChoice;
   }
 
   view() {
     const kinds = [this.#radio("query", "Query"), this.#radio("command", "Command, which may change data")];
     return [
       create("div", { class: "buttons" }, kinds, this.#variantChoice),
-      this.#form,
+      this.#formArea,
       create("label", {}, "JSON", this.payload),
     ];
   }
 
-  /** @param {Schema | null} schema */
-  useSchema(schema) {
+  /**
+   * Shows the functions of a module. The user's choice and input stay.
+   * @param {Schema | null} schema
+   */
+  async useSchema(schema) {
+    const isFirst = this.#schema === null;
+    const chosen = this.#variantChoice.value;
     this.#schema = schema;
-    return this.#openKind(this.kind);
+    this.#offerVariants();
+    if (chosen) this.#variantChoice.value = chosen;
+    await this.#openVariant();
+    if (isFirst) return;
+    const advice =
+      chosen && !this.#variantChoice.value ? `It has no ${this.kind} ${chosen}.` : "Check your input.";
+    this.#formArea.prepend(notice("warning", `Another module has become active. ${advice}`));
+  }
+
+  /**
+   * Returns a function that adds the wrong fields of the current input to an error about that input.
+   * @returns {(error: unknown) => unknown}
+   */
+  explainer() {
+    const mistakes = this.#isWrittenByHand() ? [] : (this.#form?.mistakes() ?? []);
+    return (error) =>
+      mistakes.length > 0 && hasCode(error, "invalid-input")
+        ? new Error([...mistakes, messageOf(error)].join("\n"))
+        : error;
+  }
+
+  #isWrittenByHand() {
+    return this.payload.value !== (this.#form?.json() ?? "");
   }
 
   /**
@@ -128,52 +142,59 @@ class CallEditor {
    * @param {string} title
    */
   #radio(kind, title) {
-    const onchange = () => this.#openKind(kind);
+    const onchange = () => {
+      this.kind = kind;
+      this.#offerVariants();
+      this.#choose();
+    };
     const input = create("input", { type: "radio", name: "kind", checked: kind === this.kind, onchange });
     return create("label", {}, input, ` ${title}`);
   }
 
-  /**
-   * Offers the variants of a kind, and opens the first.
-   * @param {CallKind} kind
-   */
-  #openKind(kind) {
-    this.kind = kind;
-    const names = this.#schema ? variants(this.#schema, kind).map(({ name }) => name) : [];
+  #offerVariants() {
+    const names = this.#schema ? variants(this.#schema, this.kind).map(({ name }) => name) : [];
     this.#variantChoice.replaceChildren(...names.map((name) => create("option", {}, name)));
-    this.#variantChoice.ariaLabel = kind;
+    this.#variantChoice.ariaLabel = this.kind;
     this.#variantChoice.hidden = names.length === 0;
-    return this.#openVariant();
   }
 
+  /** Opens the function that the user has chosen, with an empty form. */
+  #choose() {
+    this.#onChoice();
+    this.#form = null;
+    this.#formArea.replaceChildren();
+    this.payload.value = "";
+    this.#openVariant();
+  }
+
+  /** Replaces the form. The new one takes over the input of the fields that both have. */
   async #openVariant() {
     this.#latestOpening += 1;
     const thisOpening = this.#latestOpening;
     const schema = this.#schema;
-    this.#form.replaceChildren();
-    this.payload.value = "";
-    if (!schema) return;
-    const variant = variants(schema, this.kind).at(this.#variantChoice.selectedIndex);
-    const order = variant ? await declaredOrder(this.#cluster, schema, this.kind, variant) : [];
+    const variant = schema ? variants(schema, this.kind)[this.#variantChoice.selectedIndex] : undefined;
+    const order = schema && variant ? await declaredOrder(this.#cluster, schema, this.kind, variant) : [];
     if (thisOpening !== this.#latestOpening) return;
-    this.#form.replaceChildren(this.#variantView(schema, variant, order));
+    const keepsJson = this.#isWrittenByHand();
+    const focusedId = document.activeElement?.id;
+    const showJson = () => {
+      this.payload.value = this.#form?.json() ?? "";
+    };
+    this.#form = schema && variant ? formOf(schema, variant, order, showJson, this.#form?.inputs()) : null;
+    if (this.#form && !keepsJson) showJson();
+    this.#formArea.replaceChildren(...(schema ? [this.#variantView(schema, variant)] : []));
+    if (focusedId) document.getElementById(focusedId)?.focus();
   }
 
   /**
    * @param {Schema} schema
    * @param {Variant | undefined} variant
-   * @param {string[]} order The names of the variant's fields.
    */
-  #variantView(schema, variant, order) {
-    /** @param {string} json */
-    const showJson = (json) => {
-      this.payload.value = json;
-    };
+  #variantView(schema, variant) {
     const resultType = create("code", {}, resultText(schema, this.kind, variant));
     const returns = create("p", { class: "soft" }, "Returns ", resultType);
     const description = variant?.description ? create("p", {}, docComment(variant.description)) : null;
-    const fields = variant && fieldsOf(schema, variant, order, showJson);
-    return create("div", {}, description, fields, returns, errorList(schema));
+    return create("div", {}, description, this.#form?.element, returns, errorList(schema));
   }
 }
 
@@ -185,12 +206,21 @@ export function openCall(main, cluster) {
   let hasLoadedSchema = false;
   /** @type {string | undefined} The hash of the module whose schema the editor has. */
   let loadedHash;
-  const editor = new CallEditor(cluster);
   const output = create("div", { "aria-live": "polite" });
+  const commands = new CommandSender(cluster, output);
+  const editor = new CallEditor(cluster, () => output.replaceChildren());
   const send = async () => {
-    output.replaceChildren();
-    const answer = await sendCall(cluster, editor.kind, editor.payload.value);
-    output.replaceChildren(...answer);
+    const json = editor.payload.value;
+    const explain = editor.explainer();
+    if (editor.kind === "command") return commands.send(json, explain);
+    // The choice of another function removes this element, so a late answer does not appear below that function.
+    const result = create("div");
+    output.replaceChildren(result);
+    try {
+      result.append(...replyView(await postQuery(json), `${cluster.cli} query`, json));
+    } catch (error) {
+      result.append(errorNotice(explain(error)));
+    }
   };
   const sendButton = button("Send", output, send, { class: "main", type: "submit" });
   const buttons = create("div", { class: "buttons" }, sendButton);
@@ -199,8 +229,8 @@ export function openCall(main, cluster) {
   return async () => {
     requireLeader(cluster, [sendButton]);
     const hash = cluster.newest?.module?.hash;
-    // The console calls this function regularly. Keep the form, and the user's input, unless a different module has
-    // become active. `hash` is undefined while no node answers.
+    // The console calls this function regularly. Read the schema again only if a different module has become active.
+    // `hash` is undefined while no node answers.
     const isOtherModule = Boolean(hash) && hash !== loadedHash;
     if (hasLoadedSchema && !isOtherModule) return;
     const schema = await activeSchema(cluster);

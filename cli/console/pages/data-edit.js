@@ -83,7 +83,7 @@ export function addRow(cluster, collection) {
     };
   };
   const question = { title: `Add a row to ${collection.name}`, action: "Add", content, read };
-  return correct(cluster, collection, question, () => `${rowTitle(collection, key.value)} was added`);
+  return correct(cluster, collection, question, (added) => `${rowTitle(collection, added)} was added`);
 }
 
 /** @type {Form} Sends only the fields that the user has changed. */
@@ -149,14 +149,14 @@ function deleteRow(cluster, collection, entry) {
  * @param {Cluster} cluster
  * @param {Collection} collection
  * @param {Question} question
- * @param {() => string} describe Says what was done.
+ * @param {(key: string) => string} describe Says what was done with the row that has this key.
  */
 async function correct(cluster, collection, question, describe) {
   const check = () => checkVersion(cluster, collection);
   const corrected = await askForCorrection(cluster, { ...question, check });
   if (corrected === null) return null;
   const partition = corrected.partition ? ` of partition ${corrected.partition}` : "";
-  return `${describe()}, at log entry ${count(corrected.index)}${partition}.`;
+  return `${describe(corrected.key ?? "")}, at log entry ${count(corrected.index)}${partition}.`;
 }
 
 /**

@@ -2,6 +2,7 @@
 
 /** @import { Collection, Index } from "../types.js" */
 import { create } from "../elements.js";
+import { dateAndTime } from "../format.js";
 
 /**
  * The parameters for `/v1/data/rows`. The bounds apply to the field of `index`, or without one to the key.
@@ -33,6 +34,37 @@ function indexOption({ name, field, unique, staged }) {
   return create("option", { value: name, disabled: !isReadable }, name, remarks);
 }
 
+/** The largest fraction of a second in each type of time. */
+const LAST_FRACTIONS = new Map([
+  ["timestamp", ".999999Z"],
+  ["date-time", ".999999999Z"],
+]);
+/** A time as the page shows it. The seconds or the whole time of day may be missing. */
+const LOCAL_TIME = /^\d{4}-\d\d-\d\d( \d\d:\d\d(:\d\d)?)?$/;
+/** One part of a key: a quoted string, or the text up to a comma. */
+const KEY_PART = /\s*"(?:[^"\\]|\\.)*"|[^,]+/g;
+
+/**
+ * Converts the local times in a bound to RFC 3339. The page shows no fractions, so a time stands for its whole second,
+ * minute or day, of which this takes the first or the last instant.
+ * @param {string} bound
+ * @param {string[]} types The types of the parts.
+ * @param {"first" | "last"} instant
+ */
+function withExactTimes(bound, types, instant) {
+  const remainingTypes = [...types];
+  return bound.replace(KEY_PART, (part) => {
+    const lastFraction = LAST_FRACTIONS.get(remainingTypes.shift() ?? "");
+    const text = part.trim();
+    if (!lastFraction || !LOCAL_TIME.test(text)) return part;
+    const filler = instant === "first" ? "0000-00-00 00:00:00" : "0000-00-00 23:59:59";
+    const time = Date.parse((text + filler.slice(text.length)).replace(" ", "T"));
+    // JavaScript takes 31 February for a day in March. The node refuses it.
+    if (Number.isNaN(time) || !dateAndTime(time).startsWith(text)) return part;
+    return new Date(time).toISOString().replace(".000Z", instant === "first" ? "Z" : lastFraction);
+  });
+}
+
 /** @param {string} label */
 const boundField = (label) =>
   create("input", { type: "search", "aria-label": label, spellcheck: "false", autocomplete: "off" });
@@ -62,13 +94,16 @@ export function createFilter(collection, apply) {
     create("option", { value: "true" }, "descending"),
   );
 
+  const chosenTypes = () => {
+    const chosen = collection.indexes.find(({ name }) => name === index.value);
+    return chosen ? chosen.field : collection.key;
+  };
   const adaptToCondition = () => {
     upperBound.hidden = condition.value !== "range";
   };
   /** Offers the conditions that suit the chosen index, and clears the bounds. */
   const adaptToIndex = () => {
-    const chosen = collection.indexes.find(({ name }) => name === index.value);
-    const types = chosen ? chosen.field : collection.key;
+    const types = chosenTypes();
     const options = conditionsFor(types).map((name) => create("option", { value: name }, CONDITIONS[name]));
     condition.replaceChildren(...options);
     for (const field of [value, upperBound]) {
@@ -87,9 +122,13 @@ export function createFilter(collection, apply) {
 
   const read = () => {
     // An empty field sets no bound.
-    const first = value.value || undefined;
-    const last = upperBound.value || undefined;
-    const bounds = condition.value === "range" ? { from: first, to: last } : { [condition.value]: first };
+    /** @type {(field: HTMLInputElement, instant: "first" | "last") => string | undefined} */
+    const boundOf = (field, instant) =>
+      withExactTimes(field.value, chosenTypes() ?? [], instant) || undefined;
+    const from = boundOf(value, "first");
+    const to = boundOf(condition.value === "range" ? upperBound : value, "last");
+    const isRange = condition.value === "range" || from !== to;
+    const bounds = isRange ? { from, to } : { [condition.value]: from };
     return { index: index.value || undefined, descending: order.value || undefined, ...bounds };
   };
   /** @param {Event} event */

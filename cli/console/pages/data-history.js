@@ -4,7 +4,7 @@
 // minutes, so the user starts the search. An archive can lack changes, so the result always says what was searched.
 
 /** @import { Change, History } from "../types.js" */
-import { button } from "../actions.js";
+import { button, showError } from "../actions.js";
 import { getHistory } from "../api.js";
 import { badge, create, detail, list, notice, panel, placeholder, prose, soft } from "../elements.js";
 import { count, dateAndTime } from "../format.js";
@@ -20,6 +20,7 @@ const PERIODS = [
 const NO_ARCHIVE = "The history is in the archive of the backup. Start `quorate console --from ARCHIVE`.";
 
 /**
+ * Returns the view, and a function that repeats the search if the user has started one.
  * @param {string} collection
  * @param {string} key
  * @param {AbortSignal} signal Ends a running search.
@@ -63,7 +64,10 @@ export function historyView(collection, key, signal) {
   // The second argument of `button` is the element in which an error of the search appears.
   const controls = [spacer, period, button("Show the history", footer, start)];
   const title = create("div", { class: "heading" }, create("h3", {}, "History"), controls);
-  return create("section", { "aria-label": "History" }, title, changes, footer);
+  const refresh = () => {
+    if (latestSearch > 0) start().catch((error) => showError(footer, error));
+  };
+  return { element: create("section", { "aria-label": "History" }, title, changes, footer), refresh };
 }
 
 /**

@@ -3,7 +3,7 @@
 /** @import { Cluster } from "../cluster.js" */
 /** @import { Collection, Entry } from "../types.js" */
 import { button, needsLeader, showDialog, showError } from "../actions.js";
-import { create, notice, panel, placeholder, soft } from "../elements.js";
+import { create, notice, panel, placeholder, prose, soft } from "../elements.js";
 import { bytes, indented } from "../format.js";
 import { decodeEntry, readEntry } from "../stored.js";
 import { entryView } from "../values.js";
@@ -28,7 +28,10 @@ export async function showRow(cluster, collection, key, onCorrected) {
       const correct = async () => {
         output.replaceChildren();
         const result = await ask(cluster, collection, entry);
-        if (result) output.replaceChildren(notice("good", result));
+        if (result) {
+          output.replaceChildren(notice("good", result));
+          history.refresh();
+        }
         // Read the row also if the user has left, because somebody else may have changed it.
         await Promise.all([load(), result && onCorrected(result)]);
       };
@@ -49,7 +52,7 @@ export async function showRow(cluster, collection, key, onCorrected) {
   const closeButton = create("form", { method: "dialog", class: "close" }, create("button", {}, "Close"));
   const history = historyView(collection.name, key, closed.signal);
   load();
-  await showDialog(rowTitle(collection, key), { class: "drawer" }, closeButton, output, row, history);
+  await showDialog(rowTitle(collection, key), { class: "drawer" }, closeButton, output, row, history.element);
   closed.abort();
 }
 
@@ -77,7 +80,7 @@ function rowView(collection, entry, buttons) {
       soft(`${isJson ? "JSON" : entry.format}, ${bytes(entry.bytes)}`),
       buttons,
     ),
-    problem && notice("warning", problem),
+    problem && notice("warning", prose(problem)),
     panel(entryView(collection, entry)),
     fields && json,
   );

@@ -107,11 +107,13 @@ class DataPage {
     this.#count().catch((error) => showError(this.#output, error));
     const collections = this.#collections();
     const name = this.#chosen?.name ?? nameInAddress();
-    const collection = collections.find((other) => other.name === name) ?? mostInteresting(collections);
+    const collection = name ? collections.find((other) => other.name === name) : mostInteresting(collections);
     if (!collection) {
       this.#chosen = undefined;
-      this.#menu.replaceChildren();
-      return this.#content.replaceChildren(panel(placeholder("The module has stored nothing.")));
+      this.#drawMenu();
+      this.#drawSizes();
+      const text = name ? `There is no collection "${name}".` : "The module has stored nothing.";
+      return this.#content.replaceChildren(panel(placeholder(text)));
     }
     const canKeepFilter = this.#chosen && isSameExceptForCount(this.#chosen, collection);
     if (!canKeepFilter) return this.#open(collection);
@@ -183,7 +185,7 @@ class DataPage {
     this.#menu.replaceChildren(
       ...this.#menuGroup("Tables", tables),
       ...this.#menuGroup(tables.length > 0 ? "Other collections" : "Collections", others),
-      this.#catalog?.complete ? "" : placeholder("There may be more collections."),
+      ...(this.#catalog?.complete ? [] : [placeholder("There may be more collections.")]),
     );
   }
 

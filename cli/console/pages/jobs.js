@@ -5,11 +5,23 @@
 
 /** @import { Cluster } from "../cluster.js" */
 /** @import { Column } from "../elements.js" */
-/** @import { Catalog, Collection, Job, JobCounts, JobState } from "../types.js" */
+/** @import { Catalog, Collection, Job, JobCounts, JobState, Status } from "../types.js" */
 import { button, needsLeader } from "../actions.js";
+import { getFromNode } from "../api.js";
 import { askForCorrection } from "../correction.js";
-import { badge, create, detail, facts, heading, notice, prose, short, soft, table } from "../elements.js";
-import { count } from "../format.js";
+import {
+  badge,
+  create,
+  detail,
+  facts,
+  heading,
+  notice,
+  placeholder,
+  short,
+  soft,
+  table,
+} from "../elements.js";
+import { count, plural } from "../format.js";
 import { Pager } from "../pager.js";
 import { readCatalog, readData, readOnce, SourceView, showCatalogError } from "../stored.js";
 import { valueView } from "../values.js";
@@ -50,6 +62,8 @@ class JobsPage {
   #queues = [];
   /** @type {{ queue: string, state: JobState } | null} The jobs that are listed. */
   #chosen = null;
+  /** @type {Set<string>} The names of the paused timers. The timers of a queue have its name. */
+  #paused = new Set();
 
   /**
    * @param {HTMLElement} main
@@ -78,13 +92,17 @@ class JobsPage {
     let catalog;
     try {
       catalog = await readCatalog(this.#cluster);
+      // The last check of the health may be older than a pause.
+      /** @type {Status} */
+      const { paused = [] } = await getFromNode(this.#cluster.readerId(), "/v1/status");
+      this.#paused = new Set(paused.filter(({ kind }) => kind === "timer").map(({ name }) => name));
     } catch (error) {
       return showCatalogError(this.#output, error);
     }
     this.#source.show(catalog);
     // Only a queue has `jobs`, the counts of its jobs and workers.
     this.#queues = catalog.collections.flatMap(({ jobs, ...rest }) => (jobs ? [{ ...rest, jobs }] : []));
-    await Promise.all([this.#showQueues(catalog), this.#timers.reload()]);
+    await Promise.all([this.#showQueues(catalog), this.#timers.reload(this.#paused)]);
   }
 
   /**
@@ -94,7 +112,7 @@ class JobsPage {
   async #showQueues({ described }) {
     if (this.#queues.length === 0) {
       const text = described === "no" ? UNKNOWN_QUEUES : "The module has no jobs.";
-      this.#overview.replaceChildren(create("p", { class: "empty" }, prose(text)));
+      this.#overview.replaceChildren(placeholder(text));
       return this.#list.replaceChildren();
     }
     const chosen = this.#chosen;
@@ -195,13 +213,15 @@ class JobsPage {
       },
       { title: "Attempts", value: attemptsView, style: "number" },
     ];
+    /** @param {Job} job */
+    const due = (job) => dueView(job.due, this.#paused.has(queue.name));
     if (state === "running") {
       columns.push(
         { title: "Worker", value: ({ worker }) => worker && short(worker) },
-        { title: "Lease ends", value: ({ due }) => dueView(due) },
+        { title: "Lease ends", value: due },
       );
     }
-    if (state === "pausing") columns.push({ title: "Next attempt", value: ({ due }) => dueView(due) });
+    if (state === "pausing") columns.push({ title: "Next attempt", value: due });
     if (state === "failed" && queue.editable) {
       /** @param {Job} job */
       const value = (job) =>
@@ -242,7 +262,10 @@ class JobsPage {
 /** @param {Queue} queue */
 function workersView({ jobs }) {
   const lacksWorker = Number(jobs.workers) === 0 && Number(jobs.waiting) > 0;
-  return lacksWorker ? badge("warning", "no worker") : count(jobs.workers);
+  if (lacksWorker) return badge("warning", "no worker");
+  // A waiting job proves that no idle session takes it.
+  const possible = Number(jobs.waiting) === 0 ? Number(jobs["possible-workers"] ?? 0) : 0;
+  return [count(jobs.workers), possible > 0 && detail(`${plural(possible, "idle session")} might take jobs`)];
 }
 
 /** @param {Job["payload"]} payload */

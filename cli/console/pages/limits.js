@@ -4,7 +4,7 @@
 /** @import { Limit } from "../types.js" */
 import { getFromNode } from "../api.js";
 import { create, heading, panel, prose, soft, table } from "../elements.js";
-import { bytes, count, duration } from "../format.js";
+import { count, exactBytes, exactDuration } from "../format.js";
 import { update } from "../update.js";
 
 /**
@@ -12,9 +12,8 @@ import { update } from "../update.js";
  * @param {string} unit
  */
 function withUnit(value, unit) {
-  if (unit === "bytes") return bytes(value);
-  if (unit !== "milliseconds") return count(value);
-  return value > 0 && value % 1000 === 0 ? duration(value / 1000) : `${count(value)} ms`;
+  if (unit === "bytes") return exactBytes(value);
+  return unit === "milliseconds" ? exactDuration(value) : count(value);
 }
 
 /**

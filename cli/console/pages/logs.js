@@ -157,6 +157,24 @@ const lineTable = (rows, empty) =>
     ({ key }) => key,
   );
 
+/**
+ * Returns the matching rows, and the other rows of their calls. The line that names a failed call lacks its exception.
+ * @param {Row[]} rows Newest first.
+ * @param {(row: Row) => boolean} matches
+ */
+function withTheirCalls(rows, matches) {
+  const entries = new Set(rows.filter(matches).map(({ entry }) => entry));
+  // A query has no log entry. Its panic and its trap directly precede the line that names it.
+  const preceding = new Set();
+  return rows.filter((row) => {
+    if (row.entry) return entries.has(row.entry);
+    const isFailure = row.kind === "panic" || row.kind === "trap";
+    const isShown = matches(row) || (isFailure && preceding.has(`${row.nodes} ${row.number}`));
+    if (isShown && row.kind !== "panic") preceding.add(`${row.nodes} ${Number(row.number) - 1}`);
+    return isShown;
+  });
+}
+
 /** @type {(value: string, title: string) => HTMLElement} */
 const option = (value, title) => create("option", { value, "data-key": value }, title);
 
@@ -195,12 +213,9 @@ class RowFilter {
     const words = this.#words.value.toLowerCase().split(/\s+/).filter(Boolean);
     const shownTones = this.#level.value.split(" ");
     const node = this.#node.value;
-    return rows.filter(
-      (row) =>
-        shownTones.includes(toneOf(row)) &&
-        (node === "" || row.nodes.includes(node)) &&
-        words.every((word) => searchText(row).includes(word)),
-    );
+    const ofNode = rows.filter((row) => node === "" || row.nodes.includes(node));
+    const found = withTheirCalls(ofNode, (row) => words.every((word) => searchText(row).includes(word)));
+    return found.filter((row) => shownTones.includes(toneOf(row)));
   }
 }
 

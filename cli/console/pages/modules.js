@@ -7,9 +7,19 @@
 /** @import { Content } from "../elements.js" */
 /** @import { Activation, ModuleCheck, ModuleName, ModuleOverview, Objection } from "../types.js" */
 import { ask, button, requireLeader } from "../actions.js";
-import { getFromNode, hasCode, judgeDryRun, LEADER, messageOf, postToNode, RequestError } from "../api.js";
-import { badge, create, heading, notice, panel, short, table } from "../elements.js";
+import {
+  getFromNode,
+  hasCode,
+  isVerdict,
+  judgeDryRun,
+  LEADER,
+  messageOf,
+  postToNode,
+  RequestError,
+} from "../api.js";
+import { badge, create, heading, notice, panel, prose, short, table } from "../elements.js";
 import { count, dateAndTime, moduleName } from "../format.js";
+import { Intention } from "../intention.js";
 import { update } from "../update.js";
 import { dryRunView } from "./dry-run.js";
 import { canAbortMigration, progressNotices } from "./module-progress.js";
@@ -48,17 +58,17 @@ class Deployment {
 
   /** @param {string} text */
   #showStatus(text) {
-    this.output.replaceChildren(notice("unknown", text));
+    this.output.replaceChildren(notice("unknown", prose(text)));
   }
 
-  /** @param {File} file */
+  /** @param {Blob} file */
   async dryRun(file) {
     this.#showStatus("The leader runs recent commands with this module, on a copy of the data.");
     const report = await postToNode(LEADER, "/v1/modules/dry-run?deployment=true", file);
     this.output.replaceChildren(dryRunView(report, await judgeDryRun(report)));
   }
 
-  /** @param {File} file */
+  /** @param {Blob} file */
   async deploy(file) {
     const overview = await getOverview(LEADER);
     this.#showStatus("The nodes receive the module.");
@@ -69,12 +79,13 @@ class Deployment {
   /** @param {Activation} [target] By default, the previous module. */
   async rollBack(target) {
     const overview = await getOverview(LEADER);
+    if (!this.output.isConnected) return;
     const active = lastActivation(overview, overview.active);
     if (canAbortMigration(overview) && active) {
       // The old module is still the active one. Activating it again aborts the migration.
       const agrees = await ask(`Abort the migration, and keep ${moduleName(active)}?`, "Abort the migration");
       if (!agrees) return this.#showStatus("Nothing was changed.");
-      return this.#activate(active, overview.active);
+      return this.#activate(active, { expected: overview.active });
     }
     const module = target ?? lastActivation(overview, overview.previous);
     if (!module) throw new Error("no other module was active before");
@@ -97,8 +108,11 @@ class Deployment {
     this.#showStatus(`The leader checks ${moduleName(module)} against the clients and the data.`);
     // Without the mark, the cluster takes the return to an earlier module for a rollback.
     const deployment = action === "Deploy" && lastActivation(overview, module.hash) !== undefined;
+    const options = { expected: overview.active, deployment };
     /** @type {ModuleCheck} */
-    const check = await this.#postWhenCompiled(module.hash, "check", overview.active, { deployment });
+    const check = await this.#postWhenCompiled(module.hash, "check", options, (text) =>
+      this.#showStatus(text),
+    );
     if (!check.objections)
       throw new Error("the leader is too old to give a verdict; upgrade the nodes first");
     // The leader sends advice in `hint` only if the module cannot decode a stored value.
@@ -106,35 +120,43 @@ class Deployment {
       throw new Error(`${moduleName(module)} cannot read the data: ${check.data.error} (${check.data.hint})`);
     }
     const question = questionFor(overview, module, action);
-    /** @type {Objection[]} */
-    let objections = check.objections;
-    /** @type {string[]} */
-    const accept = [];
-    while (await askToReplace(question, check, objections)) {
-      accept.push(...objections.map(({ name }) => name));
-      try {
-        return await this.#activate(module, overview.active, { accept, deployment });
-      } catch (error) {
+    /** @type {(objections: Objection[], accepted: string[]) => Promise<void>} */
+    const askAndActivate = async (objections, accepted) => {
+      this.output.replaceChildren();
+      const agrees = this.output.isConnected && (await askToReplace(question, check, objections));
+      if (!agrees) return this.#showStatus("Nothing was changed.");
+      const accept = [...accepted, ...objections.map(({ name }) => name)];
+      await this.#activate(module, { ...options, accept }, async (error) => {
         // The rest of a long check, or the rows that were written during the question, can add objections.
-        if (!(error instanceof RequestError) || error.objections.length === 0) throw error;
-        objections = error.objections;
-      }
-    }
-    this.#showStatus("Nothing was changed.");
+        const added = error instanceof RequestError ? error.objections : [];
+        if (added.length === 0 || !this.output.isConnected) throw error;
+        await askAndActivate(added, accept);
+        return null;
+      });
+    };
+    await askAndActivate(check.objections, []);
   }
 
   /**
    * @param {ModuleName} module
-   * @param {string | null} expected
-   * @param {object} [consent] The options for the changes of the data that the user has agreed to.
+   * @param {object} options Has `expected`, and the objections that the user has accepted.
+   * @param {(error: unknown) => Promise<Content>} [onRefused]
    */
-  async #activate(module, expected, consent) {
-    this.#showStatus(`The nodes activate ${moduleName(module)}.`);
-    const { index, outcome } = await this.#postWhenCompiled(module.hash, "activate", expected, consent);
-    // `notice` leaves out a part that is `false`.
-    const preface = outcome === "migration-aborted" && "The migration was aborted. ";
-    const text = `${moduleName(module)} is active, as of log entry ${count(index)}.`;
-    this.output.replaceChildren(notice("good", preface, text));
+  #activate(module, options, onRefused) {
+    /** @type {Intention<{ index: string, outcome: string }>} */
+    const intention = new Intention({
+      title: `Activate ${moduleName(module)}`,
+      send: (_key, showProgress) => {
+        showProgress(`The nodes activate ${moduleName(module)}.`);
+        return this.#postWhenCompiled(module.hash, "activate", options, showProgress);
+      },
+      onDone: ({ index, outcome }) => {
+        const preface = outcome === "migration-aborted" && "The migration was aborted. ";
+        return notice("good", preface, `${moduleName(module)} is active, as of log entry ${count(index)}.`);
+      },
+      onRefused,
+    });
+    return intention.run(this.output);
   }
 
   /**
@@ -142,23 +164,27 @@ class Deployment {
    * while the leader is still checking the data.
    * @param {string} hash
    * @param {"check" | "activate"} action
-   * @param {string | null} expected
-   * @param {object} [consent]
+   * @param {object} options
+   * @param {(text: string) => void} showProgress
    */
-  async #postWhenCompiled(hash, action, expected, consent) {
+  async #postWhenCompiled(hash, action, options, showProgress) {
     const deadline = performance.now() + COMPILE_MS;
+    /** @type {unknown} The error of an earlier request that may still take effect. */
+    let unconfirmed = null;
     for (;;) {
       try {
         // The leader waits up to a second for the nodes to compile, so this loop needs no pause of its own.
-        const options = { expected, "wait-ms": 1000, ...consent };
-        return await postToNode(LEADER, `/v1/modules/${hash}/${action}`, options);
+        return await postToNode(LEADER, `/v1/modules/${hash}/${action}`, { ...options, "wait-ms": 1000 });
       } catch (error) {
         // The check of large data takes longer than a request may, which leaves the outcome unknown. The next request
         // waits for the same check.
-        if (hasCode(error, "outcome-unknown") && (await this.#isBeingChecked(hash))) continue;
-        const isCompiling = hasCode(error, "module-not-ready");
-        if (!isCompiling || performance.now() > deadline) throw error;
-        this.#showStatus(messageOf(error));
+        if (hasCode(error, "outcome-unknown") && (await this.#isBeingChecked(hash))) {
+          unconfirmed = error;
+          continue;
+        }
+        const isCompiling = hasCode(error, "module-not-ready") && performance.now() < deadline;
+        if (!isCompiling) throw isVerdict(error) ? error : (unconfirmed ?? error);
+        showProgress(messageOf(error));
       }
       // If the user has left the page, stop repeating a check. An activation goes on, because the user has agreed to
       // it.
@@ -168,8 +194,8 @@ class Deployment {
 
   /** @param {string} hash */
   async #isBeingChecked(hash) {
-    const { check } = await getOverview(LEADER);
-    return check?.hash === hash;
+    const overview = await getOverview(LEADER).catch(() => null);
+    return overview?.check?.hash === hash;
   }
 }
 
@@ -194,13 +220,28 @@ function questionFor(overview, module, action) {
   };
 }
 
+/**
+ * Reads the chosen file. A browser refuses this if the file has changed since the choice.
+ * @param {HTMLInputElement} input
+ */
+async function readChosen(input) {
+  const file = input.files?.[0];
+  if (!file) throw new Error("choose a file first");
+  try {
+    return new Blob([await file.arrayBuffer()]);
+  } catch {
+    input.value = "";
+    throw new Error(`${file.name} has changed or moved since you chose it; choose it again`);
+  }
+}
+
 /** @param {ModuleOverview["refused"]} refused */
 function failuresTable(refused) {
   return table(
     [
       { title: "Hash", value: ({ hash }) => short(hash) },
       { title: "Log entry", value: ({ index }) => count(index), style: "number" },
-      { title: "Reason", value: ({ message }) => message, style: "wide" },
+      { title: "Reason", value: ({ message }) => prose(message), style: "wide" },
     ],
     refused.toReversed(),
     "",
@@ -239,16 +280,12 @@ export function openModules(main, cluster) {
   const output = create("div", { "aria-live": "polite" });
   const deployment = new Deployment(cluster, output);
   const file = create("input", { type: "file", accept: ".wasm", onchange: () => output.replaceChildren() });
-  const chosenFile = () => {
-    if (!file.files?.[0]) throw new Error("choose a file first");
-    return file.files[0];
-  };
   const controls = create(
     "div",
     { class: "buttons padded" },
     create("label", { class: "grow" }, "Module ", file),
-    button("Dry run", output, async () => deployment.dryRun(chosenFile())),
-    button("Deploy", output, async () => deployment.deploy(chosenFile()), { class: "main" }),
+    button("Dry run", output, async () => deployment.dryRun(await readChosen(file))),
+    button("Deploy", output, async () => deployment.deploy(await readChosen(file)), { class: "main" }),
     button("Roll back", output, () => deployment.rollBack()),
   );
   main.append(heading("Change the module"), panel(controls), output, overviewArea);

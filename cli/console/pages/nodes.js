@@ -4,8 +4,9 @@
 /** @import { Recorder } from "../recorder.js" */
 import { ask, button } from "../actions.js";
 import { LEADER, postToNode } from "../api.js";
-import { badge, create, detail, notice, soft, table } from "../elements.js";
+import { badge, create, detail, notice, prose, soft, table } from "../elements.js";
 import { bytes, count, duration, timeOfDay } from "../format.js";
+import { Intention } from "../intention.js";
 
 /**
  * @param {Cluster} cluster
@@ -56,7 +57,7 @@ export function nodeTable(cluster, recorder, output) {
 
 /** @param {ClusterNode} node */
 function state({ state, tone, status, last, problems }) {
-  const reasons = problems.map((text) => detail(text.replace(/^node \d+:? (does not answer: )?/, "")));
+  const reasons = problems.map((text) => detail(prose(text.replace(/^node \d+:? (does not answer: )?/, ""))));
   const seen = !status && last && detail(`last seen at ${timeOfDay(last.time)}`);
   return [badge(tone, state), " ", status?.drained && badge("unknown", "drained"), ...reasons, seen];
 }
@@ -86,26 +87,36 @@ function actions(cluster, { id, status, state }, output) {
   // Nodes of different clusters can have the same id. A request could then reach the wrong one.
   const isUnique = cluster.nodes.filter((node) => node.id === id).length === 1;
   if (!status || !cluster.leader || !isUnique) return null;
-  /** @type {(question: string, action: string, text: string) => Promise<boolean>} */
-  const agrees = (question, action, text) => {
+  /** @param {{ title: string, action: string, effect: string, send: () => Promise<unknown>, result: string }} change */
+  const askAndRun = async ({ title, action, effect, send, result }) => {
     output.replaceChildren();
-    return ask(question, action, create("p", {}, text));
+    if (!(await ask(`${title}?`, action, create("p", {}, effect)))) return;
+    await new Intention({ title, send, onDone: () => notice("good", result) }).run(output);
   };
-  const lead = async () => {
-    const text = "Clients wait for a moment, and then continue with the new leader.";
-    if (!(await agrees(`Make node ${id} the leader?`, "Move the leader", text))) return;
-    await postToNode(LEADER, `/v1/members/${id}/lead`);
-    output.replaceChildren(notice("good", `The leadership has moved to node ${id}.`));
-  };
-  const drain = async () => {
-    const text = "It still votes and stores data, but leads only while no other node can.";
-    if (await agrees(`Drain node ${id}?`, "Drain", text))
-      await postToNode(id, "/v1/drain", { drained: true });
-  };
-  const endDrain = async () => {
-    if (!(await agrees(`End the drain of node ${id}?`, "End the drain", "It can lead again."))) return;
-    await postToNode(id, "/v1/drain", { drained: false });
-  };
+  const lead = () =>
+    askAndRun({
+      title: `Make node ${id} the leader`,
+      action: "Move the leader",
+      effect: "Clients wait for a moment, and then continue with the new leader.",
+      send: () => postToNode(LEADER, `/v1/members/${id}/lead`),
+      result: `The leadership has moved to node ${id}.`,
+    });
+  const drain = () =>
+    askAndRun({
+      title: `Drain node ${id}`,
+      action: "Drain",
+      effect: "It still votes and stores data, but leads only while no other node can.",
+      send: () => postToNode(id, "/v1/drain", { drained: true }),
+      result: `Node ${id} was drained.`,
+    });
+  const endDrain = () =>
+    askAndRun({
+      title: `End the drain of node ${id}`,
+      action: "End the drain",
+      effect: "It can lead again.",
+      send: () => postToNode(id, "/v1/drain", { drained: false }),
+      result: `The drain of node ${id} has ended.`,
+    });
   if (status.drained) return button("End drain", output, endDrain);
   return [state === "follower" && button("Lead", output, lead), button("Drain", output, drain)];
 }

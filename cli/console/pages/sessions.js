@@ -3,20 +3,22 @@
 /** @import { Cluster } from "../cluster.js" */
 /** @import { Session } from "../types.js" */
 import { ask, button, showError } from "../actions.js";
-import { getFromNode, LEADER, postToNode } from "../api.js";
+import { getFromNode, hasCode, LEADER, postToNode } from "../api.js";
 import {
   badge,
   create,
   detail,
   facts,
   heading,
+  notice,
   panel,
   searchField,
   short,
   soft,
   table,
 } from "../elements.js";
-import { bytes, count, dateAndTime, duration, plural } from "../format.js";
+import { bytes, count, dateAndTime, duration, exactDuration, plural } from "../format.js";
+import { Intention } from "../intention.js";
 import { update } from "../update.js";
 
 const SHOWN_MAX = 100;
@@ -71,9 +73,21 @@ export function openSessions(main, cluster) {
     output.replaceChildren();
     const about = facts({ Id: session.id, From: session.live?.remote, Capabilities: capabilities(session) });
     const text = create("p", {}, "Its client is told, and cannot continue it.");
-    if (!(await ask(`Close session ${session.id.slice(0, 8)}?`, "Close the session", about, text))) return;
-    await postToNode(LEADER, `/v1/sessions/${session.id}/close`);
-    await load();
+    const name = session.id.slice(0, 8);
+    const title = `Close session ${name}`;
+    if (!(await ask(`${title}?`, "Close the session", about, text))) return;
+    const send = () =>
+      postToNode(LEADER, `/v1/sessions/${session.id}/close`).catch((error) => {
+        // An earlier attempt may have closed it.
+        if (!hasCode(error, "no-session")) throw error;
+      });
+    const onDone = () => {
+      isRepeated = true;
+      return notice("good", `Session ${name} has ended.`);
+    };
+    await new Intention({ title, send, onDone }).run(output);
+    // The refresh reports a list that cannot be read. An error here would hide the result.
+    await load().catch(() => {});
   };
   /** @param {Session[]} sessions */
   const view = (sessions) =>
@@ -134,7 +148,7 @@ function connection({ live, generation }) {
 /** @param {Session} session */
 const created = (session) => [
   dateAndTime(session["created-at"]),
-  detail(`timeout ${duration(session["timeout-ms"] / 1000)}`),
+  detail(`timeout ${exactDuration(session["timeout-ms"])}`),
 ];
 
 /** @param {Session} session */

@@ -8,9 +8,11 @@
 /** @import { Column, Content } from "../elements.js" */
 /** @import { Timer } from "../types.js" */
 import { badge, create, detail, heading, soft, table } from "../elements.js";
-import { dateAndTime, duration } from "../format.js";
+import { dateAndTime, duration, exactDuration } from "../format.js";
 import { Pager } from "../pager.js";
 import { readData } from "../stored.js";
+
+/** @typedef {Timer & { isPaused: boolean }} ListedTimer */
 
 const PAGE_TIMERS = "20";
 const UNKNOWN_ERROR = "This node has not logged the error. The next attempt will.";
@@ -18,10 +20,16 @@ const UNKNOWN_ERROR = "This node has not logged the error. The next attempt will
 /**
  * Shows a time, and its distance from now.
  * @param {string | null | undefined} time
+ * @param {boolean} [isPaused] True if an operator keeps the timer from firing.
  * @returns {Content}
  */
-export function dueView(time) {
+export function dueView(time, isPaused) {
   if (!time) return soft("–");
+  if (isPaused)
+    return [
+      soft("not before the pause ends"),
+      detail(`set for ${Number.isNaN(Date.parse(time)) ? time : dateAndTime(time)}`),
+    ];
   const seconds = (Date.parse(time) - Date.now()) / 1000;
   // A module can set a timer beyond the years that the browser reads.
   if (Number.isNaN(seconds)) return time;
@@ -31,8 +39,11 @@ export function dueView(time) {
 /** @param {string | null | undefined} error */
 export const errorView = (error) => (error ? create("div", { class: "excerpt error" }, error) : soft("–"));
 
-/** @param {Timer} timer */
-const stateView = (timer) => (timer["failing-since"] ? badge("bad", "failing") : badge("unknown", "waiting"));
+/** @param {ListedTimer} timer */
+function stateView(timer) {
+  if (timer.isPaused) return badge("warning", "paused");
+  return timer["failing-since"] ? badge("bad", "failing") : badge("unknown", "waiting");
+}
 
 /** @param {Timer} timer */
 const keyView = ({ key }) => (key ? create("code", {}, key) : soft("–"));
@@ -40,12 +51,12 @@ const keyView = ({ key }) => (key ? create("code", {}, key) : soft("–"));
 /** @param {Timer} timer */
 function intervalView({ "every-ms": interval }) {
   if (interval === undefined) return soft("once");
-  return `every ${interval < 1000 ? `${interval} ms` : duration(interval / 1000)}`;
+  return `every ${exactDuration(interval)}`;
 }
 
 /**
  * The three lists. `show` is the parameter that selects their timers at `/v1/data/timers`.
- * @type {{ show: string, title: string, remark: string, empty: string, columns: Column<Timer>[] }[]}
+ * @type {{ show: string, title: string, remark: string, empty: string, columns: Column<ListedTimer>[] }[]}
  */
 const LISTS = [
   {
@@ -62,7 +73,7 @@ const LISTS = [
         style: "wide",
       },
       { title: "Failing since", value: (timer) => dueView(timer["failing-since"]) },
-      { title: "Next attempt", value: ({ due }) => dueView(due) },
+      { title: "Next attempt", value: ({ due, isPaused }) => dueView(due, isPaused) },
     ],
   },
   {
@@ -74,7 +85,7 @@ const LISTS = [
       { title: "Name", value: ({ name }) => name },
       { title: "Expression", value: ({ expression }) => create("code", {}, expression), style: "wide" },
       { title: "State", value: stateView },
-      { title: "Next run", value: ({ due }) => dueView(due) },
+      { title: "Next run", value: ({ due, isPaused }) => dueView(due, isPaused) },
     ],
   },
   {
@@ -87,7 +98,7 @@ const LISTS = [
       { title: "Key", value: keyView, style: "wide" },
       { title: "Fires", value: intervalView },
       { title: "State", value: stateView },
-      { title: "Due", value: ({ due }) => dueView(due) },
+      { title: "Due", value: ({ due, isPaused }) => dueView(due, isPaused) },
     ],
   },
 ];
@@ -102,8 +113,11 @@ export class TimerLists {
     this.#cluster = cluster;
   }
 
-  /** Shows the first page of each list. */
-  async reload() {
+  /**
+   * Shows the first page of each list.
+   * @param {Set<string>} paused The names of the paused timers.
+   */
+  async reload(paused) {
     this.element.replaceChildren();
     const reads = LISTS.map(({ show, title, remark, empty, columns }) => {
       const pager = new Pager();
@@ -112,7 +126,10 @@ export class TimerLists {
       );
       return pager.show({
         read: (after) => this.#read(show, after),
-        view: (timers) => table(columns, timers, empty),
+        view: (timers) => {
+          const listed = timers.map((timer) => ({ ...timer, isPaused: paused.has(timer.name) }));
+          return table(columns, listed, empty);
+        },
       });
     });
     await Promise.all(reads);

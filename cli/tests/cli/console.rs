@@ -37,6 +37,27 @@ impl Console {
         let authorization = format!("Authorization: Bearer {}\r\n", self.secret);
         request(&self.address, &format!("GET {path}"), &authorization, "").parse().unwrap()
     }
+
+    /// Each of the `headers` ends with a line break.
+    fn post(&self, path: &str, headers: &str, body: &str) -> Value {
+        let headers = format!("Authorization: Bearer {}\r\n{headers}", self.secret);
+        request(&self.address, &format!("POST {path}"), &headers, body).parse().unwrap()
+    }
+}
+
+#[test]
+fn command_runs_once_for_each_idempotency_key_and_never_without_one() {
+    let dev = start_with(Command::new(QUORATE), 1, &["--module", "counter"]);
+    let console = Console::start(&dev, &[]);
+    let add = r#"{"add":1}"#;
+    assert_eq!(console.post("/command", "", add)["error"]["code"], "invalid-input");
+    for (key, total) in [("first", "1"), ("first", "1"), ("second", "2"), ("first", "1")] {
+        let reply = console.post("/command", &format!("Idempotency-Key: {key}\r\n"), add);
+        assert_eq!(reply["answer"], total, "{reply}");
+    }
+    // The page offers this way to repeat a command, in case its console has ended.
+    assert_eq!(dev.json(&["call", add, "--idempotency-key", "second"])["response"], 2);
+    assert_eq!(dev.json(&["query", "null"])["response"], 2);
 }
 
 #[test]

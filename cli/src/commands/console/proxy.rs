@@ -3,7 +3,8 @@
 //! | path | answer |
 //! |---|---|
 //! | `/status` | the report of `quorate cluster status` |
-//! | `/command`, `/query` | the module's reply to the JSON in the body |
+//! | `/command` | the module's response to the JSON in the body. The header `Idempotency-Key` names the command |
+//! | `/query` | the module's answer to the JSON in the body |
 //! | `/nodes/ID/PATH` | the response of that node's admin API to `/PATH` |
 //! | `/nodes/leader/PATH` | the same, from whichever node leads |
 
@@ -11,11 +12,14 @@ use std::cell::RefCell;
 
 use bytes::Bytes;
 use hyper::Method;
+use hyper::http::request::Parts;
 use quorate_admin_api::{ApiError, CorrectionAction, CorrectionRequest};
 use quorate_layout::place::Place;
 use quorate_operator::corrections::MadeCorrection;
 use quorate_operator::health::ClusterWatch;
-use quorate_operator::{CallKind, CallOptions, Cluster, Partitions, RequestError, UserPayload};
+use quorate_operator::{
+    CallKind, CallOptions, Cluster, IdempotencyKey, Partitions, RequestError, UserPayload,
+};
 use quorate_protocol::v2::Member;
 use serde_json::json;
 use serde_json::value::RawValue;
@@ -23,7 +27,7 @@ use tokio::time::{Duration, Instant};
 
 use super::answer::{Answer, JSON};
 use crate::cluster_choice::ListedCluster;
-use crate::error::{CliError, Result};
+use crate::error::{CliError, ErrorKind, Result, Slug};
 
 /// Time for a node to answer. Activating a module can take this long.
 const NODE_TIME_MAX: Duration = Duration::from_secs(60);
@@ -69,16 +73,17 @@ impl ClusterProxy {
         }
     }
 
-    pub(super) async fn answer(&self, path: &str, method: Method, body: Bytes) -> Result<Answer> {
+    pub(super) async fn answer(&self, head: &Parts, body: Bytes) -> Result<Answer> {
+        let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
         let watch = self.watch.as_ref().map_err(CliError::clone)?;
         let cluster = &watch.cluster();
         if let Some(node_and_path) = path.strip_prefix("/nodes/") {
-            return self.ask_node(cluster, node_and_path, method, body).await;
+            return self.ask_node(cluster, node_and_path, &head.method, body).await;
         }
         match path {
             "/status" => self.status(watch).await,
-            "/command" => call(cluster, CallKind::Command, &body).await,
-            "/query" => call(cluster, CallKind::Query, &body).await,
+            "/command" => call(cluster, CallKind::Command, &command_options(head)?, &body).await,
+            "/query" => call(cluster, CallKind::Query, &CallOptions::default(), &body).await,
             _ => Err(CliError::input(format!("there is no {path}"))),
         }
     }
@@ -132,16 +137,17 @@ impl ClusterProxy {
         &self,
         cluster: &Cluster,
         node_and_path: &str,
-        method: Method,
+        method: &Method,
         body: Bytes,
     ) -> Result<Answer> {
         let path_start = node_and_path.find('/').unwrap_or(node_and_path.len());
         let (node, path) = node_and_path.split_at(path_start);
         let deadline = Instant::now() + NODE_TIME_MAX;
         let response = if node == "leader" {
-            cluster.forward_to_leader(&method, path, &body, deadline).await?
+            cluster.forward_to_leader(method, path, &body, deadline).await?
         } else {
-            cluster.node(&self.admin_address(node)?, deadline).request(method, path, body).await
+            let client = cluster.node(&self.admin_address(node)?, deadline);
+            client.request(method.clone(), path, body).await
         };
         match response {
             Ok(body) if path == "/metrics" => Ok(Answer::ok("text/plain", body)),
@@ -149,6 +155,10 @@ impl ClusterProxy {
             Err(RequestError::Refused(status, error)) => {
                 let json = serde_json::to_string(&ApiError { error });
                 Ok(Answer::error(status, json.expect("strings can be written as JSON")))
+            }
+            Err(error @ RequestError::NoAnswer(_)) if method != Method::GET => {
+                let text = format!("node {node} does not answer: {error}");
+                Err(CliError::new(ErrorKind::Unknown, Slug::OutcomeUnknown, text))
             }
             Err(error) => {
                 Err(CliError::unreachable(format!("node {node} does not answer: {error}")))
@@ -165,14 +175,25 @@ impl ClusterProxy {
     }
 }
 
+/// Only the page knows whether a request repeats an earlier one, so a command without its key is refused.
+fn command_options(head: &Parts) -> Result<CallOptions> {
+    let key = head.headers.get("idempotency-key").and_then(|key| key.to_str().ok());
+    let key = key.ok_or_else(|| CliError::input("a command needs an idempotency key"))?;
+    Ok(CallOptions { idempotency_key: IdempotencyKey::given(key)?, ..CallOptions::default() })
+}
+
 /// Sends a command or query, as `quorate call` and `quorate query` do.
-async fn call(cluster: &Cluster, kind: CallKind, body: &[u8]) -> Result<Answer> {
+async fn call(
+    cluster: &Cluster,
+    kind: CallKind,
+    options: &CallOptions,
+    body: &[u8],
+) -> Result<Answer> {
     let deadline = cluster.deadline();
     let json: Box<RawValue> = serde_json::from_slice(body)
         .map_err(|error| CliError::input(format!("this is not JSON: {error}")))?;
     let discovery = cluster.discover(deadline).await?;
-    let reply =
-        discovery.call(kind, UserPayload::Json(json), &CallOptions::default(), deadline).await?;
+    let reply = discovery.call(kind, UserPayload::Json(json), options, deadline).await?;
     Ok(Answer::json(&json!({ "index": reply.index.to_string(), "answer": reply.payload.text() })))
 }
 

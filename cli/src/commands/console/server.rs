@@ -86,10 +86,7 @@ impl ConsoleServer {
                 let query = head.uri.query().unwrap_or_default();
                 Ok(Answer::json(&self.histories.answer(cluster, query).await?))
             }
-            _ => {
-                let cluster = self.cluster(&head.headers)?;
-                cluster.answer(path_and_query, head.method.clone(), body).await
-            }
+            _ => self.cluster(&head.headers)?.answer(&head, body).await,
         }
     }
 
