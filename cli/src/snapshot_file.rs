@@ -41,6 +41,7 @@ pub(crate) struct SnapshotFile {
     pub(crate) progress: ProgressBar,
     /// Names the file in errors.
     name: String,
+    file: File,
     records: Cursor,
     /// A second cursor, if the snapshot was saved during a migration. The values from before the migration are in
     /// separate records, later in the file.
@@ -85,7 +86,13 @@ impl SnapshotFile {
 
         let progress = ProgressBar::new(options);
         progress.begin(header.keys, "reading the snapshot");
-        Ok(Self { header, bytes, metadata, progress, name, records, undo_values })
+        let file = file.try_clone().map_err(|error| failed(error.into()))?;
+        Ok(Self { header, bytes, metadata, progress, name, file, records, undo_values })
+    }
+
+    /// Returns the chunks of the whole file, which a state store can install.
+    pub(crate) fn chunks(&self) -> SeekableSource<&File> {
+        SeekableSource(&self.file)
     }
 
     /// Adds the code of the active module to the metadata, and returns it. Call this before any scan.

@@ -1,5 +1,6 @@
 //! `quorate data` and its subcommands.
 
+pub(crate) mod check;
 mod correct;
 mod export;
 mod failed_jobs;
@@ -9,6 +10,7 @@ mod source;
 
 use clap::Subcommand;
 
+use super::backup::replay::on_module_thread;
 use crate::error::{CliError, Result, Slug};
 use crate::online::online;
 use crate::options::GlobalArgs;
@@ -24,6 +26,9 @@ pub(crate) enum DataCommand {
     /// Print all keys and values, as lines of JSON
     #[command(after_help = export::HELP)]
     Export(export::DataExportArgs),
+    /// Check the data against the invariants of the module
+    #[command(after_help = check::HELP)]
+    Check(check::DataCheckArgs),
     /// Create or replace one row
     #[command(after_help = correct::SET_HELP)]
     Set(correct::DataSetArgs),
@@ -46,6 +51,7 @@ pub(crate) fn run(command: &DataCommand, options: &GlobalArgs) -> Result {
         DataCommand::List(args) => online(list::run(args, options), options),
         DataCommand::Get(args) => online(get::run(args, options), options),
         DataCommand::Export(args) => online(export::run(args, options), options),
+        DataCommand::Check(args) => on_module_thread(|| check::run(args, options), options),
         DataCommand::Set(args) => online(correct::set(args, options), options),
         DataCommand::Patch(args) => online(correct::patch(args, options), options),
         DataCommand::Delete(args) => online(correct::delete(args, options), options),

@@ -16,7 +16,7 @@ use tempfile::TempDir;
 
 use crate::error::{CliError, Result};
 use crate::local_node::runtime::driver;
-use crate::module_file::admission::engine;
+use crate::module_file::admission::{engine, reusing_engine};
 use crate::online::online;
 use crate::options::GlobalArgs;
 use crate::terminal::progress::ProgressBar;
@@ -68,6 +68,14 @@ impl ThisHost {
     /// Like [`Self::new`], but logs the lines and traps of modules, for a replay that tries a new module.
     pub(super) fn with_module_log(options: &GlobalArgs) -> Result<Self> {
         Self::with_engine(engine()?, options)
+    }
+
+    /// Returns a host for a developer's commands, which reuses machine code, and passes all diagnostics to `sink`.
+    pub(crate) fn reporting_to(
+        sink: Arc<dyn DiagnosticSink>,
+        options: &GlobalArgs,
+    ) -> Result<Self> {
+        Self::with_engine(reusing_engine()?.with_diagnostics(sink), options)
     }
 
     fn with_engine(engine: Engine, options: &GlobalArgs) -> Result<Self> {
