@@ -165,7 +165,9 @@ impl std::fmt::Debug for CallRejection {
 /// Returns the end of the message for a trap. The module's log has the lines of the trap under this entry.
 fn describe_entry(rejection: &CallRejection, commit_index: Option<CommitIndex>) -> String {
     match (rejection, commit_index) {
-        (CallRejection::Trapped { .. }, Some(index)) => format!(" for entry {index}"),
+        (CallRejection::Trapped { .. }, Some(index)) => {
+            format!(" for entry {index}; `quorate replay save {index}` turns the call into a test")
+        }
         _ => String::new(),
     }
 }
@@ -431,7 +433,8 @@ mod tests {
         };
         assert_eq!(
             error(2, Some(59.into())),
-            "rejected: the module trapped: panicked (2); see `quorate module logs` for entry 59"
+            "rejected: the module trapped: panicked (2); see `quorate module logs` for entry 59; \
+             `quorate replay save 59` turns the call into a test"
         );
         assert_eq!(
             error(200, None),

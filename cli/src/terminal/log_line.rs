@@ -1,6 +1,8 @@
 //! Formats a log line, panic or trap of a module for the terminal. A node reports these through its admin API.
 
 use quorate_admin_api::{LineKind, ModuleLine};
+use quorate_core::module::Export;
+use quorate_engine::export_name;
 use quorate_operator::escape::one_line;
 
 use crate::compat::is_unnamed_function;
@@ -9,6 +11,20 @@ use crate::compat::is_unnamed_function;
 const UNKNOWN: &str = "?";
 
 pub(crate) fn format_line(line: &ModuleLine) -> String {
+    format_event(line) + &format_replay(line)
+}
+
+/// For a failed command, timer or hook, formats a line with the command that turns it into a test.
+fn format_replay(line: &ModuleLine) -> String {
+    let exports = [Export::Apply, Export::UserCommand].map(|export| Some(export_name(export)));
+    let has_failed = line.failed_hook || exports.contains(&line.export.as_deref());
+    match &line.entry {
+        Some(entry) if has_failed => format!("\n  as a test: quorate replay save {entry}"),
+        _ => String::new(),
+    }
+}
+
+fn format_event(line: &ModuleLine) -> String {
     let text = one_line(&line.text);
     match line.kind {
         LineKind::Log => match &line.level {

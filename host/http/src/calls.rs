@@ -233,7 +233,8 @@ async fn read_leader_answer(
     }
     // True if the cluster has looked up the idempotency key, so that the outcome also holds for earlier attempts.
     let covers_all_attempts = answer.covers_all_attempts();
-    match payload_for(sender, cluster, answer.outcome).await {
+    let payload = payload_for(sender, cluster, answer.outcome).await;
+    match payload.map_err(|problem| problem.in_entry(answer.index)) {
         Ok(payload) => Ok(CommandResponse { index: answer.index, payload }),
         Err(problem) if covers_all_attempts => Err(problem.covering_all_attempts()),
         Err(problem) => Err(problem),

@@ -247,6 +247,14 @@ impl Problem {
         Self { request: Some(id.as_str().into()), ..self }
     }
 
+    /// If the module has trapped, names the command that replays the log entry `index`.
+    pub(crate) fn in_entry(mut self, index: u64) -> Self {
+        if self.slug() == MODULE_TRAPPED && index > 0 {
+            self.detail += &format!("; `quorate replay save {index}` turns the call into a test");
+        }
+        self
+    }
+
     /// Returns true for a trap, an error of the module, or the refusal of a paused function.
     pub(crate) fn is_answer_of_module(&self) -> bool {
         self.code.is_some() || self.slug() == MODULE_TRAPPED

@@ -73,7 +73,9 @@ pub async fn call_error(
 /// Converts the error of a call that had no effect, and that the module has not answered.
 pub(crate) fn unanswered_error(error: CallError) -> CliError {
     match error {
-        CallError::Rejected { rejection: CallRejection::Trapped { code }, .. } => trap_error(code),
+        CallError::Rejected { rejection: CallRejection::Trapped { code }, commit_index, .. } => {
+            trap_error(code, commit_index.map(|index| index.get()))
+        }
         CallError::Rejected { rejection: rejection @ CallRejection::KeyUsed, .. } => {
             CliError::refused(Slug::KeyUsed, rejection.to_string())
                 .hint("a repeat needs the same arguments and the same session; a new command needs a new key")
@@ -155,10 +157,15 @@ pub(crate) async fn application_error(
     CliError::refused(Slug::ApplicationError, text).hint("the command changed nothing")
 }
 
-pub(crate) fn trap_error(code: u8) -> CliError {
+/// `entry` is the log index of a command. A query has none.
+pub(crate) fn trap_error(code: u8, entry: Option<u64>) -> CliError {
     let trap = Trap::from_code(code).map_or("unknown", Trap::slug);
     let text = format!("the module trapped: {trap} ({code})");
-    CliError::refused(Slug::ModuleTrapped, text).hint("the command changed nothing")
+    let mut hint = "the command changed nothing".to_owned();
+    if let Some(entry) = entry {
+        hint += &format!("\nas a test: quorate replay save {entry}");
+    }
+    CliError::refused(Slug::ModuleTrapped, text).hint(hint)
 }
 
 fn text_or_hex(payload: Vec<u8>) -> String {

@@ -294,9 +294,9 @@ impl KeyedConnection {
                 let error = application_error(&self.converter, code, payload, deadline).await;
                 Ok(KeyedOutcome::Refused(error.in_request(None, request)))
             }
-            Outcome::Trapped { code } => {
-                Ok(KeyedOutcome::Refused(trap_error(code).in_request(None, request)))
-            }
+            Outcome::Trapped { code } => Ok(KeyedOutcome::Refused(
+                trap_error(code, Some(answer.index)).in_request(None, request),
+            )),
             Outcome::TooLarge { bytes_max } => {
                 let text = format!("a command has at most {bytes_max} bytes");
                 Ok(KeyedOutcome::Refused(CliError::refused(Slug::NotApplied, text)))
