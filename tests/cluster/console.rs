@@ -1,9 +1,11 @@
 //! Tests the web pages of `quorate console` in Chromium, and checks the types of its scripts.
 //!
-//! This file starts a cluster and the console. The steps and checks of each test are in `console/browser.js`, and
-//! those for the pages Data and Jobs in `console/application.js`.
+//! This file starts a cluster and the console. The steps and checks of each test are in `console/browser.js`, and in
+//! the scripts that it loads.
 //!
 //! If `QUORATE_PICTURES` names a directory, the tests save pictures of the pages there: light, dark and narrow.
+
+mod surroundings;
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -97,7 +99,11 @@ async fn run_in_browser(scenario: &str, module: &str) {
 /// Starts `browser.js`, and carries out its requests until it ends.
 ///
 /// To change the cluster, the script prints a request such as `["kill","2"]`, and waits for a line in return.
-async fn run_script(scenario: &str, parameters: &serde_json::Value, cluster: &mut Cluster) {
+async fn serve_script(
+    scenario: &str,
+    parameters: &serde_json::Value,
+    mut carry_out: impl AsyncFnMut(&[&str]),
+) {
     let environment = Environment::browser();
     let mut command = environment.command();
     command.arg(in_repository("tests/cluster/console/browser.js"));
@@ -107,21 +113,39 @@ async fn run_script(scenario: &str, parameters: &serde_json::Value, cluster: &mu
     for line in requests {
         let words: Vec<String> = serde_json::from_str(&line.unwrap()).unwrap();
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
-        let node = |id: &str| NodeId(id.parse().unwrap());
-        match &words[..] {
-            ["kill", id] => cluster.kill_node(node(id)).unwrap(),
-            ["restart", id] => cluster.restart_node(node(id)).unwrap(),
-            ["pause", id] => cluster.pause_node(node(id)).await.unwrap(),
-            ["resume", id] => cluster.resume_node(node(id)).unwrap(),
-            ["quorate", arguments @ ..] => {
-                let output = cluster.quorate(arguments).unwrap();
-                assert!(output.status.success(), "{output:?}");
-            }
-            _ => panic!("the script asks for {words:?}"),
-        }
+        carry_out(&words).await;
         writeln!(answers, "done").unwrap();
     }
     assert!(browser.wait().unwrap().success(), "the script has printed its error");
+}
+
+/// Like [`serve_script`], with the requests for the nodes of `cluster` and for the CLI.
+async fn run_script(scenario: &str, parameters: &serde_json::Value, cluster: &mut Cluster) {
+    let node = |id: &str| NodeId(id.parse().unwrap());
+    let carry_out = async |words: &[&str]| match words {
+        ["kill", id] => cluster.kill_node(node(id)).unwrap(),
+        ["restart", id] => cluster.restart_node(node(id)).unwrap(),
+        ["pause", id] => cluster.pause_node(node(id)).await.unwrap(),
+        ["resume", id] => cluster.resume_node(node(id)).unwrap(),
+        ["quorate", arguments @ ..] => {
+            let output = cluster.quorate(arguments).unwrap();
+            assert!(output.status.success(), "{output:?}");
+        }
+        _ => panic!("the script asks for {words:?}"),
+    };
+    serve_script(scenario, parameters, carry_out).await;
+}
+
+#[tokio::test]
+#[ignore = "tools"]
+async fn command_runs_once_despite_double_clicks_and_lost_answers() {
+    run_in_browser("commands", "counter").await;
+}
+
+#[tokio::test]
+#[ignore = "soak"]
+async fn changes_of_the_cluster_survive_double_clicks_and_lost_answers() {
+    run_in_browser("changes", "kv").await;
 }
 
 #[tokio::test]
@@ -154,7 +178,7 @@ async fn pages_show_and_correct_the_application() {
     // A second console has the identity of a viewer, an operator who may not read the data.
     let viewer = cluster.keys().join("viewer");
     let viewer_console = Console::start(Console::command(&cluster).env("QUORATE_IDENTITY", viewer));
-    let parameters = json!({ "address": console.address, "viewerAddress": viewer_console.address });
+    let parameters = json!({ "address": console.address, "otherAddress": viewer_console.address });
     run_script("application", &parameters, &mut cluster).await;
 }
 

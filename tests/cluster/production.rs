@@ -5,7 +5,7 @@
 //! Scripts in `production/` stand in for `ssh`, `scp` and `systemctl`. The tests need root, and are skipped without
 //! it.
 
-mod backup;
+pub(crate) mod backup;
 mod kubernetes;
 mod packages;
 mod seats;

@@ -8,7 +8,7 @@
 // The text of a row has nothing between its cells. So the patterns below run the cells together.
 
 const assert = require("node:assert");
-const { MARKUP, UNTIL_COMPILED, helpers, onCluster, picture, setting } = require("./steps.js");
+const { MARKUP, UNTIL_COMPILED, helpers, onCluster, picture, searchHistoryUntil, setting } = require("./steps.js");
 
 /** The amount of the first visit. A JavaScript number would round it, which the pages must not do. */
 const U64_MAX = "18446744073709551615";
@@ -82,6 +82,11 @@ async function readRows(page) {
   // These characters have a meaning in a URL, so the page must escape them.
   await search("a&b #");
   await see("No row matches.");
+  // The index takes a time as the table shows it: local, and without its fraction.
+  await chooseIndex("by-time");
+  const time = await row("V-7").locator("time").textContent();
+  await search(time);
+  await seeKeys("7");
   await chooseIndex("Key");
 }
 
@@ -134,23 +139,23 @@ async function readHistory(page) {
   const { press, named } = dataHelpers(page);
   const drawer = named("visits 1");
   const correction = drawer.getByRole("listitem").filter({ hasText: /correction.*by admin/ });
-  // The backup may not have copied the correction yet.
-  for (let searches = 0; (await correction.count()) === 0; searches += 1) {
-    assert.ok(searches < 100, "the history lacks the correction");
-    const answered = page.waitForResponse(/\/history\?/, UNTIL_COMPILED);
-    await press("Show the history", drawer);
-    await answered;
-    await drawer.getByText(/^Searched from|nothing of this time/).waitFor();
-  }
+  await searchHistoryUntil(page, correction);
   assert.deepEqual(await correction.locator("del, ins").allTextContents(), [U64_MAX, "18446744073709551614"]);
   await drawer.getByRole("listitem").filter({ hasText: "Created" }).filter({ hasText: MARKUP }).waitFor();
   await picture(page, "row");
+
+  // The next correction repeats the search.
+  await press("Edit", drawer);
+  await page.getByRole("textbox", { name: /^doctor / }).fill("7");
+  const searchedAgain = page.waitForResponse(/\/history\?/, UNTIL_COMPILED);
+  await press("Save");
+  await searchedAgain;
   await press("Close", drawer);
 }
 
 /** An operator adds a row, replaces it, and deletes it after a question. */
 async function setAndDeleteRows(page) {
-  const { press, row, see, named, openCollection } = dataHelpers(page);
+  const { press, row, see, doubleClick, loseAnswer, named, openCollection } = dataHelpers(page);
   await openCollection("notes");
   await press("Add a row");
   await page.getByLabel("Key", { exact: true }).fill("door");
@@ -158,21 +163,25 @@ async function setAndDeleteRows(page) {
 
   // The first attempt adds the row, but its answer gets lost. The second attempt must count as a repeat and succeed,
   // instead of failing because the row exists.
-  const loseAnswer = async (route) => {
-    await route.fetch();
-    await route.abort();
-  };
-  await page.route("**/correction", loseAnswer, { times: 1 });
+  await loseAnswer("**/correction");
   await press("Add");
-  await see("It may have been applied.");
-  await press("Add");
+  await see("The outcome is unknown");
+  await picture(page, "unknown-correction");
+  await doubleClick("Add");
   await press("door", row("is open"));
 
   await press("Edit", named("notes door"));
   await page.getByLabel("JSON").fill('"is shut"');
+  // The question about an unknown outcome stays after its dialog is closed.
+  await loseAnswer("**/correction");
   await press("Save");
-  await row("is shut").waitFor();
+  await see("The outcome is unknown");
+  await press("Cancel");
   await press("Close", named("notes door"));
+  await press("Ask again");
+  await see("It was applied at log entry");
+  await press("Refresh");
+  await row("is shut").waitFor();
 
   await press(MARKUP);
   const question = named(`Delete notes ${MARKUP}?`);
@@ -182,7 +191,7 @@ async function setAndDeleteRows(page) {
   // The button ignores a click until it has learned that the question is closed.
   await page.locator("button[aria-busy]").first().waitFor({ state: "detached" });
   await press("Delete");
-  await press("Delete the row", question);
+  await doubleClick("Delete the row", question);
   await see("This row does not exist any more.");
   await row(MARKUP).waitFor({ state: "detached" });
   await press("Close");
@@ -213,11 +222,13 @@ async function openReadOnlyCollection(page) {
   // The address remembers the collection.
   await page.reload();
   await page.getByRole("heading", { name: "receipts" }).waitFor();
+  await page.goto(`${setting.address}#data/nothing`);
+  await see('There is no collection "nothing".');
 }
 
 /** The page "Jobs" shows what waits, what runs and what has failed, and tries a failed job again. */
 async function useJobs(page) {
-  const { open, press, row, see, dialog } = helpers(page);
+  const { open, press, row, see, doubleClick, loseAnswer, dialog } = helpers(page);
   const rowIn = (name) => page.getByRole("region", { name, exact: true }).getByRole("row");
   // The page reads only on request.
   const refreshUntil = async (locator) => {
@@ -235,6 +246,12 @@ async function useJobs(page) {
   await rowIn("Schedules").filter({ hasText: /new-year0 0 1 1 \*/ }).waitFor();
   await rowIn("Timers").filter({ hasText: "follow-ups" }).filter({ hasText: MARKUP }).waitFor();
 
+  for (const name of ["new-year", "follow-ups"]) {
+    await onCluster("quorate", "module", "pause", name);
+    await press("Refresh");
+    await row(new RegExp(`^${name}.*pausednot before the pause ends`)).waitFor();
+  }
+
   await row(/^invoices.*no worker/).waitFor();
   await press("Waiting in invoices: 1");
   await rowIn("Jobs").filter({ hasText: '{"visit":1}' }).waitFor();
@@ -249,22 +266,40 @@ async function useJobs(page) {
   await picture(page, "jobs");
   await press("Try again", failed);
   await picture(page, "try-again");
-  await press("Try again", dialog);
+  await loseAnswer("**/correction");
+  await doubleClick("Try again", dialog);
+  await press("Ask again");
   await see("of reminders gets another attempt");
   // The second attempt fails with the same error, so the number of attempts becomes 2.
   await refreshUntil(failed.filter({ hasText: /exit code 12Try again/ }));
 }
 
-/** A viewer gets an explanation instead of the data, and no button that changes anything. */
+/** A viewer gets an explanation instead of the data. Each change is refused, which leaves no outcome unknown. */
 async function useAsViewer(page) {
-  const { open, see } = helpers(page);
-  await page.goto(setting.viewerAddress);
+  const { open, press, see, node, dialog } = helpers(page);
+  await page.goto(setting.otherAddress);
   for (const name of ["Data", "Jobs"]) {
     await open(name);
     await page.getByRole("heading", { name, exact: true }).waitFor();
     await see("Your identity cannot open this page");
     assert.deepEqual(await page.locator("main button").allTextContents(), ["Refresh"]);
   }
+  const alert = (text) => page.getByRole("alert").filter({ hasText: text }).waitFor();
+  await open("Cluster");
+  await press("Drain", node(1));
+  await press("Drain", dialog);
+  await alert("viewer may look, but not change anything");
+  await open("Call");
+  await page.getByRole("radio", { name: "Command" }).check();
+  await page.getByLabel("command", { exact: true }).selectOption("fill");
+  await press("Send");
+  await alert("your identity may not send this");
+  // The backticks of the hint mark code.
+  await page.getByRole("alert").locator("code").getByText("quorate access list").waitFor();
+  await picture(page, "viewer");
+  await open("Logs");
+  await see("cannot ring");
+  assert.equal(await page.getByText(/The outcome is unknown|Lines may be missing/).count(), 0);
 }
 
 async function application(page) {

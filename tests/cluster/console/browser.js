@@ -1,5 +1,5 @@
 // Uses the console in Chromium: node browser.js SCENARIO SETTING. console.rs starts it.
-// SCENARIO is `pages`, `application`, `clients`, `incident`, `contact` or `services`.
+// SCENARIO is one of the names in `SCENARIOS`.
 // SETTING is JSON with the console's address and process id, the HTTP address of a node, and the file of the module.
 // If QUORATE_PICTURES names a directory, it also takes pictures in both colour schemes and on a phone.
 //
@@ -10,9 +10,12 @@
 
 const assert = require("node:assert");
 const fs = require("node:fs");
+const os = require("node:os");
 const path = require("node:path");
 const { chromium } = require("playwright-core");
 const { application } = require("./application.js");
+const intentions = require("./intentions.js");
+const surroundings = require("./surroundings.js");
 const { MARKUP, UNTIL_COMPILED, confirmations, helpers, onCluster, picture, setting } = require("./steps.js");
 
 const { address, consoleProcess, http, module: moduleFile } = setting;
@@ -74,6 +77,7 @@ async function useCall(page) {
   // The form shows the fields in the order in which the module declares them, although all are optional.
   await page.getByRole("radio", { name: "Query" }).check();
   await page.getByLabel("query", { exact: true }).selectOption("range");
+  assert.equal(await page.getByText("at log entry").count(), 0, "the answer of another function is gone");
   // This text is from the module's description of the query.
   await see("up to RANGE_ENTRIES_MAX.");
   const labels = await page.locator(".fields label").allTextContents();
@@ -89,9 +93,15 @@ async function useCall(page) {
   await picture(page, "call");
 
   // An invalid input is reported. The form must not send the last valid value instead.
-  await page.getByRole("textbox", { name: /^limit / }).fill("5x");
-  await press("Send");
-  await page.getByRole("alert").filter({ hasText: "this is not JSON" }).waitFor();
+  for (const [input, message] of [
+    ["5x", "The field limit is not JSON."],
+    ['"5"', "The field limit needs the type integer."],
+    ["-5", "The field limit needs at least 0."],
+  ]) {
+    await page.getByRole("textbox", { name: /^limit / }).fill(input);
+    await press("Send");
+    await page.getByRole("alert").filter({ hasText: message }).waitFor();
+  }
 
   // Indenting JSON keeps large integers, the order of the fields, and punctuation inside strings.
   const indented = await page.evaluate(async (text) => (await import("/format.js")).indented(text),
@@ -211,6 +221,36 @@ async function useModules(page) {
   await dialog.getByText("the stored data was not checked").waitFor(UNTIL_COMPILED);
   await press("Cancel", dialog);
   await see("Nothing was changed.");
+
+  await choose(Buffer.from(code.toString("latin1").replaceAll('"version":"0.1.0"', '"version":"0.0.9"'), "latin1"));
+  await press("Deploy");
+  await dialog.getByLabel("0.0.9 is older than the active 0.1.0").waitFor(UNTIL_COMPILED);
+  await press("Cancel", dialog);
+  await see("Nothing was changed.");
+}
+
+/** The module's file is built again after the user has chosen it. Then somebody else deploys it during a call. */
+async function useRebuiltModule(page) {
+  const { open, press, see } = helpers(page);
+  const directory = fs.mkdtempSync(path.join(os.tmpdir(), "quorate-console-"));
+  const file = path.join(directory, "kv.wasm");
+  fs.copyFileSync(moduleFile, file);
+  fs.utimesSync(file, 0, 1000);
+  await page.getByLabel("Module").setInputFiles(file);
+  fs.appendFileSync(file, "\0\x06\x05later");
+  await press("Deploy");
+  await see("kv.wasm has changed or moved since you chose it");
+
+  await open("Call");
+  await page.getByRole("radio", { name: "Command" }).check();
+  await page.getByLabel("command", { exact: true }).selectOption("set");
+  await page.getByRole("textbox", { name: /^key / }).fill("ha");
+  await onCluster("quorate", "module", "deploy", file, "--yes", "--timeout", "300s");
+  fs.rmSync(directory, { recursive: true });
+  await see("Another module has become active.");
+  await page.keyboard.type("lf");
+  assert.equal(await page.getByLabel("JSON").inputValue(), '{"set":{"key":"half","value":""}}');
+  await picture(page, "call-after-deployment");
 }
 
 /** The page "Sessions" lists, searches and closes sessions. */
@@ -251,11 +291,15 @@ async function clients(page) {
 /** Scenario: uses each page of a healthy cluster with the module kv. */
 async function pages(page) {
   const { open, row, see } = helpers(page);
-  for (const use of [useCluster, useCall, useData, useFunctions, useModules, useSessions]) await use(page);
+  for (const use of [useCluster, useCall, useData, useFunctions, useModules, useRebuiltModule, useSessions]) {
+    await use(page);
+  }
   await open("Clients");
   await see("This cluster has no identities");
   await open("Limits");
   await row(/memory-max64 MiB/).waitFor();
+  await onCluster("quorate", "limits", "set", "session-timeout-max=3630s");
+  await row(/session-timeout-max1 h 30 s/).waitFor();
   await picture(page, "limits");
 }
 
@@ -280,12 +324,11 @@ async function useLogs(page) {
   const functions = await page.locator(".backtrace li").allTextContents();
   assert.ok(functions.length > 1 && functions.every((name) => !name.startsWith("_ZN")), functions.join());
   await picture(page, "logs");
-  // The search ignores case. It keeps the row of the panic, and hides the row with the backtrace.
-  await page.getByRole("searchbox").fill("ATTEMPT TO ADD");
-  await row("Backtrace").waitFor({ state: "detached" });
-  assert.equal(await panic.count(), 1);
   await page.getByRole("searchbox").fill("nothing has this");
   await see("No line matches.");
+  // The search ignores case. It finds the line about the call, and keeps the panic of that call.
+  await page.getByRole("searchbox").fill("FAILED: OUTCOME");
+  await panic.waitFor();
 }
 
 /**
@@ -457,7 +500,7 @@ function collectProblems(page) {
   page.on("console", (message) => {
     if (message.type() === "error") problems.push(message.text());
   });
-  const origins = [address, setting.viewerAddress ?? address].map((text) => new URL(text).origin);
+  const origins = [address, setting.otherAddress ?? address].map((text) => new URL(text).origin);
   page.on("request", (request) => {
     // `MARKUP` has an image with the address `x`. So a request for `/x` means that it was shown as HTML.
     const { origin, pathname } = new URL(request.url());
@@ -467,16 +510,18 @@ function collectProblems(page) {
   return problems;
 }
 
+const SCENARIOS = { pages, application, clients, incident, contact, services, ...intentions, ...surroundings };
+
 (async () => {
   const candidates = process.env.PATH.split(path.delimiter).map((directory) => path.join(directory, "chromium"));
   const browser = await chromium.launch({ executablePath: candidates.find(fs.existsSync) });
   try {
-    const page = await browser.newPage();
+    // The pages show local times, which must differ from UTC here.
+    const page = await browser.newPage({ timezoneId: "Asia/Kolkata" });
     page.setDefaultTimeout(90_000);
     const problems = collectProblems(page);
     await page.goto(address);
-    const scenario = { pages, application, clients, incident, contact, services }[process.argv[2]];
-    await scenario(page).catch(async (error) => {
+    await SCENARIOS[process.argv[2]](page).catch(async (error) => {
       console.error(problems, await page.locator("body").innerText());
       throw error;
     });

@@ -18,6 +18,7 @@ const Visit = t.object({
 const visits = table("visits", sequence("a-sequence"), Visit)
   .index("byDoctor", t.uint(), (visit) => visit.doctor)
   .index("byCode", t.string(), (visit) => visit.code, { unique: true })
+  .index("byTime", t.timestamp(), (visit) => visit.time)
   .indexEach("byWord", t.string(), (visit) => words(visit.patient));
 const notes = map("notes", t.string(), t.string());
 // Operators may not correct these rows.

@@ -77,7 +77,7 @@ grep 'can be restored' /var/log/quorate-backup-verify.log
 ";
 
 /// Finds `weed` on the `PATH`, or installs it from conda-forge in the user's cache directory.
-fn seaweedfs() -> Result<PathBuf> {
+pub(crate) fn seaweedfs() -> Result<PathBuf> {
     let directory = cache_dir()?.with_file_name("quorate-tests").join("seaweedfs-4");
     let installed = directory.join("bin/weed");
     let path = env::var_os("PATH").unwrap_or_default();
