@@ -1,0 +1,439 @@
+//! Saves a call of a log entry, for `quorate replay save`.
+//!
+//! `core` applies the entry once to list its calls. To save a call, it applies the entry again, and stops just before
+//! that call. The [`CallContext`] at this point has all that the module could see, including the writes of earlier
+//! operations. The call then runs on a view of this context, which notes each read.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use quorate_core::apply::{EntryResult, Skip, apply_skipping};
+use quorate_core::context::{CallContext, CallError};
+use quorate_core::entry::{Entry, Operation};
+use quorate_core::module::{
+    CallResult, Export, Instance, ModuleHash, ModuleLimits, Modules as _, WithInstances,
+};
+use quorate_core::state::{Fault, Order, StateView, Value, Visit, key_after};
+use quorate_core::{keys, module_input, query};
+use quorate_guest::SessionId;
+use quorate_guest::native::ExportedModule;
+
+use super::call::{Call, Input};
+use super::data::{SavedData, SavedSession, session_of};
+use super::outcome::Outcome;
+use super::runner::{Runner, Scene, protocol_id, settle};
+use super::{FORMAT, Replay, ReplayError, SavedModule, description};
+use crate::library::Library;
+use crate::recorder::{InstanceMode, RecordedCall, Recorder};
+
+const NOTICE: &str = "This file contains data of users. Read it before you commit or share it.";
+
+/// An entry of a cluster's log, and the calls that it has made.
+#[derive(Debug)]
+pub struct LoggedEntry {
+    source: Source,
+    result: EntryResult,
+    calls: Vec<LoggedCall>,
+}
+
+/// A call that can be saved.
+#[derive(Debug)]
+pub struct LoggedCall {
+    /// The function, the arguments, the caller and the time.
+    pub call: Call,
+    /// The outcome in the cluster. No invariant has run for it.
+    pub outcome: Outcome,
+    input: Input,
+    /// The number of earlier [attempts](Attempt) in the entry.
+    attempt: usize,
+    ran: RecordedCall,
+    runner: Arc<Runner>,
+}
+
+/// Additions to the rows that a call has read.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct SaveOptions<'a> {
+    /// Saves all rows and sessions.
+    pub whole_state: bool,
+    /// Also saves the rows that the call reads in this WebAssembly module, and takes the invariants from it.
+    pub module: Option<&'a [u8]>,
+    /// The names of invariants that must hold after the call. The rows that they read are saved too.
+    pub invariants: &'a [String],
+}
+
+/// All that is needed to apply an entry.
+#[derive(Debug)]
+struct Source {
+    library: Arc<Library>,
+    before: Arc<dyn StateView>,
+    index: u64,
+    content: Vec<u8>,
+    skips: Vec<Skip>,
+}
+
+impl LoggedEntry {
+    /// Applies the encoded entry `content` to the state `before`, which has the code of the module.
+    ///
+    /// # Errors
+    /// [`ReplayError::Fault`] if the state or the entry cannot be read.
+    pub fn new(
+        before: &Arc<dyn StateView>,
+        index: u64,
+        content: &[u8],
+        skips: &[Skip],
+    ) -> Result<Self, ReplayError> {
+        let library = Arc::new(Library::with_engine(crate::wasm::shared_engine()?));
+        let before = Arc::clone(before);
+        Self::apply(Source {
+            library,
+            before,
+            index,
+            content: content.to_vec(),
+            skips: skips.to_vec(),
+        })
+    }
+
+    /// Like [`LoggedEntry::new`], but runs `M` as native code in place of the active module.
+    #[doc(hidden)]
+    pub fn native<M: ExportedModule>(
+        before: &Arc<dyn StateView>,
+        index: u64,
+        content: &[u8],
+    ) -> Result<Self, ReplayError> {
+        let library = Arc::new(Library::native());
+        if let Some(active) = query::active_module(&**before)? {
+            library.insert::<M>(active.hash).map_err(ReplayError::Module)?;
+        }
+        let before = Arc::clone(before);
+        Self::apply(Source { library, before, index, content: content.to_vec(), skips: Vec::new() })
+    }
+
+    fn apply(source: Source) -> Result<Self, ReplayError> {
+        let watch = Arc::default();
+        let result = source.apply(&watch)?;
+        let attempts = std::mem::take(&mut lock(&watch).attempts);
+        let mut calls: Vec<LoggedCall> = Vec::new();
+        for (number, attempt) in attempts.iter().enumerate() {
+            // After a trap in a used instance, `core` repeats the call, and only the second attempt counts.
+            if attempts.get(number + 1).is_some_and(|next| next.ran.input == attempt.ran.input) {
+                continue;
+            }
+            let runner = match calls.last() {
+                Some(last) if last.runner.hash == attempt.module => Arc::clone(&last.runner),
+                _ => Arc::new(source.runner(attempt.module)?),
+            };
+            calls.push(attempt.describe(number, runner)?);
+        }
+        Ok(Self { source, result, calls })
+    }
+
+    /// Returns the commands, job reports, timers and session hooks of the entry, in order.
+    pub fn calls(&self) -> &[LoggedCall] {
+        &self.calls
+    }
+
+    /// Returns the results and the writes of the whole entry.
+    #[doc(hidden)]
+    pub fn result(&self) -> &EntryResult {
+        &self.result
+    }
+
+    /// Saves the call with this position in [`LoggedEntry::calls`].
+    ///
+    /// # Errors
+    /// [`ReplayError::NotSaved`] if there is no such call, or if it has a different outcome outside of its entry.
+    /// [`ReplayError::Module`] if the module of `options` does not fit, or an invariant does not exist.
+    pub fn save(&self, number: usize, options: &SaveOptions<'_>) -> Result<Replay, ReplayError> {
+        let index = self.source.index;
+        let no_call = || ReplayError::NotSaved(format!("entry {index} has no such call"));
+        let logged = self.calls.get(number).ok_or_else(no_call)?;
+        let runner = &*logged.runner;
+        let module = SavedModule {
+            name: runner.manifest.name.clone(),
+            version: runner.manifest.version.clone(),
+            state_version: runner.manifest.state_version,
+            sha256: runner.hash.to_string(),
+        };
+        let other = options.module.map(|code| Runner::wasm(code, &runner.limits)).transpose()?;
+        let newest = other.as_ref().unwrap_or(runner);
+        newest.check_fits(&module)?;
+
+        let view = Arc::new(NotingView::new(self.source.context_at(logged.attempt)?));
+        if options.whole_state {
+            view.note_whole_state(self.source.sessions()?)?;
+        }
+        // A fix often asks for the caller.
+        if let Some(session) = logged.call.session {
+            view.note_session(session)?;
+        }
+        let ran = view.run(logged, |scene| runner.call(scene))?;
+        if (&ran.outcome, &ran.writes, &ran.effects)
+            != (&logged.ran.outcome, &logged.ran.writes, &logged.ran.effects)
+        {
+            return Err(ReplayError::NotSaved(format!(
+                "the {} has a different outcome without the earlier calls of entry {index}; it may be at the limit \
+                 of its fuel, or depend on the module's memory",
+                logged.call.function
+            )));
+        }
+        let invariants_after = |writes: &_| {
+            view.run(logged, |scene| newest.broken_invariants(scene, writes, options.invariants))
+        };
+        let broken_invariants = invariants_after(&ran.writes)?;
+        // An invariant stops at the first wrong row. Before the call it holds, and so reads all that it needs after a fix.
+        invariants_after(&BTreeMap::new())?;
+        if let Some(other) = &other {
+            invariants_after(&view.run(logged, |scene| other.call(scene))?.writes)?;
+        }
+        Ok(Replay {
+            quorate_replay: FORMAT,
+            notice: NOTICE.to_owned(),
+            module,
+            call: logged.call.clone(),
+            recorded: Outcome { broken_invariants, ..logged.outcome.clone() },
+            invariants: options.invariants.to_vec(),
+            data: std::mem::take(&mut *lock(&view.noted)),
+            input: logged.input.clone(),
+            limits: runner.limits.clone(),
+        })
+    }
+}
+
+impl Source {
+    fn apply(&self, watch: &Arc<Mutex<Watch>>) -> Result<EntryResult, Fault> {
+        let recorder = Recorder::new(Arc::clone(&self.library), InstanceMode::Fresh);
+        let instantiate =
+            |module: ModuleHash, limits: &ModuleLimits| -> Result<Box<dyn Instance>, Fault> {
+                let instance = recorder.modules().instantiate(module, limits)?;
+                Ok(Box::new(WatchedInstance {
+                    instance,
+                    module,
+                    recorder: recorder.clone(),
+                    watch: Arc::clone(watch),
+                }))
+            };
+        let modules = WithInstances::new(&*self.library, instantiate);
+        apply_skipping(&self.before, &modules, self.index, &self.content, &self.skips, None)
+    }
+
+    /// Applies the entry up to an attempt, and returns the context that the attempt would get.
+    fn context_at(&self, attempt: usize) -> Result<CallContext, Fault> {
+        let watch = Arc::new(Mutex::new(Watch { stop_at: Some(attempt), ..Watch::default() }));
+        let applied = self.apply(&watch);
+        let context = lock(&watch).context.take();
+        context.ok_or_else(|| {
+            applied.err().unwrap_or_else(|| Fault::new("a second run of the entry has fewer calls"))
+        })
+    }
+
+    fn runner(&self, hash: ModuleHash) -> Result<Runner, Fault> {
+        let manifest = query::load_module(&*self.before, &*self.library, hash)?;
+        let limits = query::limits(&*self.before)?.module;
+        Ok(Runner { library: Arc::clone(&self.library), hash, manifest, limits })
+    }
+
+    /// Returns each session that exists at some point of the entry.
+    fn sessions(&self) -> Result<Vec<SessionId>, Fault> {
+        let mut sessions = Vec::new();
+        let (start, end) = keys::profiles();
+        self.before.scan(&start, Some(&end), Order::Ascending, &mut |key, _| {
+            sessions.extend(session_of(key));
+            Visit::More
+        })?;
+        let entry = Entry::decode(&self.content).map_err(|error| Fault::new(error.to_string()))?;
+        for operation in entry.operations {
+            if let Operation::CreateSession(new) = operation {
+                sessions.push(SessionId::from_bytes(new.session.0));
+            }
+        }
+        Ok(sessions)
+    }
+}
+
+/// Collects the calls of an entry.
+#[derive(Debug, Default)]
+struct Watch {
+    attempts: Vec<Attempt>,
+    /// Ends the entry before the attempt with this number, and keeps its `context`.
+    stop_at: Option<usize>,
+    context: Option<CallContext>,
+}
+
+/// One run of a call that can be saved.
+#[derive(Debug)]
+struct Attempt {
+    module: ModuleHash,
+    client_of_session: Option<String>,
+    client_without_session: Option<String>,
+    ran: RecordedCall,
+}
+
+impl Attempt {
+    fn describe(&self, number: usize, runner: Arc<Runner>) -> Result<LoggedCall, Fault> {
+        let decoded = description::decode(self.ran.export, &self.ran.input, |kind, payload| {
+            runner.show(kind, payload)
+        });
+        let (mut call, mut input) =
+            decoded.ok_or_else(|| Fault::new("a call has a malformed input"))?;
+        call.client =
+            self.client_of_session.clone().or_else(|| self.client_without_session.clone());
+        input.client_without_session.clone_from(&self.client_without_session);
+        input.units = Some(self.ran.step_units).filter(|units| *units > 0);
+        let outcome = Outcome::of(&self.ran, Vec::new(), &input, &runner);
+        Ok(LoggedCall { call, outcome, input, attempt: number, ran: self.ran.clone(), runner })
+    }
+}
+
+#[derive(Debug)]
+struct WatchedInstance {
+    instance: Box<dyn Instance>,
+    module: ModuleHash,
+    /// Records the calls of `instance`.
+    recorder: Recorder,
+    watch: Arc<Mutex<Watch>>,
+}
+
+impl Instance for WatchedInstance {
+    fn call(
+        &mut self,
+        export: Export,
+        input: &[u8],
+        fuel: u64,
+        context: &mut CallContext,
+    ) -> Result<CallResult, Fault> {
+        let is_event = matches!(export, Export::Apply | Export::UserCommand);
+        let tag = module_input::split(input).map(|(tag, _)| tag);
+        if !is_event || !tag.is_some_and(description::can_be_saved) {
+            return self.instance.call(export, input, fuel, context);
+        }
+        let mut watch = lock(&self.watch);
+        if watch.stop_at == Some(watch.attempts.len()) {
+            watch.context = Some(std::mem::take(context));
+            return Err(Fault::new("the entry has reached the call to save"));
+        }
+        let result = self.instance.call(export, input, fuel, context)?;
+        let ran = self.recorder.take().pop().expect("a call was made");
+        let client_of = |session| {
+            context.session_client(quorate_protocol::SessionId(session)).map_err(fault_of)
+        };
+        watch.attempts.push(Attempt {
+            module: self.module,
+            client_of_session: client_of(description::session_in(input))?,
+            client_without_session: client_of([0; 16])?,
+            ran: settle(ran, context.limits()),
+        });
+        Ok(result)
+    }
+}
+
+/// Shows the state as the context of a call does, and notes all that is read.
+#[derive(Debug)]
+struct NotingView {
+    context: CallContext,
+    noted: Mutex<SavedData>,
+}
+
+impl NotingView {
+    fn new(context: CallContext) -> Self {
+        Self { context, noted: Mutex::default() }
+    }
+
+    /// Runs `work` on this view. An ended session looks live until it is noted, so `work` runs again if it finds one.
+    fn run<T>(
+        self: &Arc<Self>,
+        logged: &LoggedCall,
+        work: impl Fn(&Scene<'_>) -> Result<T, ReplayError>,
+    ) -> Result<T, ReplayError> {
+        loop {
+            let ended_sessions = lock(&self.noted).ended_sessions();
+            let scene = Scene {
+                call: &logged.call,
+                input: &logged.input,
+                state: self.clone(),
+                ended_sessions,
+            };
+            let result = work(&scene)?;
+            if lock(&self.noted).ended_sessions() == scene.ended_sessions {
+                return Ok(result);
+            }
+        }
+    }
+
+    fn note_session(&self, id: SessionId) -> Result<SavedSession, Fault> {
+        let session = SavedSession {
+            live: self.context.is_session_live(protocol_id(id)).map_err(fault_of)?,
+            client: self.context.session_client(protocol_id(id)).map_err(fault_of)?,
+        };
+        lock(&self.noted).sessions.insert(id, session.clone());
+        Ok(session)
+    }
+
+    fn note_whole_state(&self, sessions: Vec<SessionId>) -> Result<(), Fault> {
+        let (start, end) = keys::module_data();
+        self.scan(&start, Some(&end), Order::Ascending, &mut |_, _| Visit::More)?;
+        for session in sessions {
+            self.note_session(session)?;
+        }
+        lock(&self.noted).is_whole_state = true;
+        Ok(())
+    }
+}
+
+impl StateView for NotingView {
+    fn get(&self, key: &[u8]) -> Result<Option<Value>, Fault> {
+        if let Some(session) = session_of(key) {
+            return Ok(self.note_session(session)?.profile());
+        }
+        let value = self.context.get(module_key(key)?).map_err(fault_of)?;
+        let mut noted = lock(&self.noted);
+        if let Some(value) = &value {
+            noted.rows.0.insert(key.to_vec(), value.clone());
+        } else {
+            noted.absent.insert(key.to_vec());
+        }
+        Ok(value)
+    }
+
+    fn scan(
+        &self,
+        start: &[u8],
+        end: Option<&[u8]>,
+        order: Order,
+        visit: &mut dyn FnMut(&[u8], &Value) -> Visit,
+    ) -> Result<(), Fault> {
+        let mut range = (start.to_vec(), end.map_or_else(|| keys::module_data().1, <[u8]>::to_vec));
+        let mut note_and_visit = |key: &[u8], value: &Value| {
+            let key = keys::module_entry(key);
+            lock(&self.noted).rows.0.insert(key.clone(), value.clone());
+            let answer = visit(&key, value);
+            match (answer, order) {
+                (Visit::More, _) => {}
+                (Visit::Stop, Order::Ascending) => range.1 = key_after(&key),
+                (Visit::Stop, Order::Descending) => range.0 = key,
+            }
+            answer
+        };
+        let module_end = end.and_then(keys::module_key_of);
+        self.context
+            .scan(module_key(start)?, module_end, order, &mut note_and_visit)
+            .map_err(fault_of)?;
+        lock(&self.noted).ranges.push(range);
+        Ok(())
+    }
+}
+
+fn module_key(state_key: &[u8]) -> Result<&[u8], Fault> {
+    keys::module_key_of(state_key)
+        .ok_or_else(|| Fault::new("a call reads outside of the module's data"))
+}
+
+fn fault_of(error: CallError) -> Fault {
+    match error {
+        CallError::Fault(fault) => fault,
+        CallError::Trap(trap) => Fault::new(format!("a read has trapped with {}", trap.slug())),
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
