@@ -13,7 +13,7 @@ use crate::cluster_choice::Sources;
 use crate::commands::{
     access, backup, call, cluster, completion, config, console, data, dev, doctor, explain,
     generate, identity, limits, man_pages, mirror, module, new, pair, probe, query, relay, repair,
-    serve, service, session, snapshot, stream, version, work,
+    replay, serve, service, session, snapshot, stream, version, work,
 };
 use crate::options::GlobalArgs;
 
@@ -104,6 +104,9 @@ pub(crate) enum Command {
     /// Back up a cluster continuously, and go back to any moment
     #[command(subcommand)]
     Backup(backup::BackupCommand),
+    /// Turn a call of a cluster into a test, and find the call that has broken an invariant
+    #[command(subcommand)]
+    Replay(replay::ReplayCommand),
     /// Keep a copy of the data in PostgreSQL, or print its changes, until Ctrl-C or SIGTERM
     #[command(after_help = mirror::HELP)]
     Mirror(mirror::MirrorArgs),

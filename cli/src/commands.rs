@@ -24,6 +24,7 @@ pub(crate) mod probe;
 pub(crate) mod query;
 pub(crate) mod relay;
 pub(crate) mod repair;
+pub(crate) mod replay;
 pub(crate) mod serve;
 pub(crate) mod service;
 pub(crate) mod session;

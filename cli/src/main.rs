@@ -97,6 +97,7 @@ fn run(command: &Command, options: &GlobalArgs) -> Result {
         Command::Data(command) => data::run(command, options),
         Command::Snapshot(command) => snapshot::run(command, options),
         Command::Backup(command) => backup::run(command, options),
+        Command::Replay(command) => replay::run(command, options),
         Command::Mirror(args) => mirror::run(args, options),
         Command::Repair(command) => repair::run(command, options),
         Command::Config(command) => config::run(command, options),

@@ -18,7 +18,7 @@ pub(crate) mod replay;
 pub(crate) mod restore;
 pub(crate) mod row_history;
 mod run;
-mod search;
+pub(crate) mod search;
 mod verify;
 
 use clap::Subcommand;

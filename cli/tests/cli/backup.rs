@@ -51,7 +51,7 @@ fn backup(archive: &str, arguments: &[&str]) -> Vec<Value> {
 
 /// Checks the exit code, and a part of standard error.
 #[track_caller]
-fn assert_fails(output: &Output, code: i32, text: &str) {
+pub(crate) fn assert_fails(output: &Output, code: i32, text: &str) {
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.code() == Some(code) && errors.contains(text), "{output:?}");
 }
@@ -67,14 +67,14 @@ pub(crate) fn metric_at(address: &str, name: &str) -> Option<f64> {
 }
 
 /// A running `quorate backup run`. It is killed if the test fails.
-struct BackupProcess {
+pub(crate) struct BackupProcess {
     child: Process,
     /// The address at which the process serves its metrics.
     metrics: String,
 }
 
 impl BackupProcess {
-    fn start(endpoint: &str, archive: &str) -> Self {
+    pub(crate) fn start(endpoint: &str, archive: &str) -> Self {
         let mut run = Command::new(QUORATE);
         run.args(["backup", "run", "--to", archive]);
         Self::spawn(run, endpoint)
@@ -95,12 +95,12 @@ impl BackupProcess {
 
     /// Waits until the archive has its first snapshot. An archive begins with a snapshot, so its last index is at least
     /// 1 from then on.
-    fn wait_for_first_snapshot(&self) {
+    pub(crate) fn wait_for_first_snapshot(&self) {
         self.wait_until_at_least("last_index", 1.0);
     }
 
     /// Waits until the archive has this log entry. `index` is a string, as in the JSON of the CLI.
-    fn wait_for_entry(&self, index: &Value) {
+    pub(crate) fn wait_for_entry(&self, index: &Value) {
         self.wait_until_at_least("last_index", index.as_str().unwrap().parse().unwrap());
     }
 

@@ -20,5 +20,6 @@ mod modules;
 mod partitions;
 mod readme;
 mod s3;
+mod saved_calls;
 mod services;
 mod templates;

@@ -12,7 +12,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use quorate_core::entry::Entry;
-use quorate_core::query;
+use quorate_core::{query, stored_modules};
 use quorate_deployment::ScratchState;
 use quorate_upgrade::TrialState as _;
 
@@ -45,7 +45,7 @@ pub struct Findings {
     pub older_failures: Vec<(u64, BrokenInvariant)>,
     /// There are several ranges if the archive has gaps.
     pub searched: Vec<RangeInclusive<u64>>,
-    /// The states with an active module, in these entries.
+    /// The states in these entries, without those before the first data.
     pub states: u64,
     /// The number of states in which each invariant was checked.
     pub checks: BTreeMap<String, u64>,
@@ -231,8 +231,7 @@ impl<'a> Search<'_, 'a> {
         for invariant in broken.filter(|invariant| !self.failing.contains(&invariant.name)) {
             self.findings.older_failures.push((index, invariant.clone()));
         }
-        self.accept(Point::end_of(index), outcome, copy);
-        Ok(())
+        self.accept(Point::end_of(index), outcome, copy)
     }
 
     /// Checks the state at the end of a range, if it was skipped.
@@ -246,8 +245,7 @@ impl<'a> Search<'_, 'a> {
             self.pace.narrow(point);
             return Err(Stop::Narrow);
         }
-        self.accept(point, outcome, copy);
-        Ok(())
+        Ok(self.accept(point, outcome, copy)?)
     }
 
     /// Checks the states after the operations of an entry. Sets `last_point` to the last of them.
@@ -274,8 +272,7 @@ impl<'a> Search<'_, 'a> {
         let copy = self.state_after(step, point.position)?;
         let outcome = self.check.run(&copy)?;
         let Some(invariant) = self.new_failure(&outcome) else {
-            self.accept(point, outcome, &copy);
-            return Ok(());
+            return Ok(self.accept(point, outcome, &copy)?);
         };
         if self.pace.skipped > 0 {
             self.pace.narrow(point);
@@ -283,7 +280,7 @@ impl<'a> Search<'_, 'a> {
         }
         let origin = self.origin(step, point.position)?;
         let held_before = self.holding.contains(&invariant.name);
-        self.accept(point, outcome, &copy);
+        self.accept(point, outcome, &copy)?;
         self.findings.breach = Some(Breach { origin, invariant, held_before });
         Err(Stop::Found)
     }
@@ -316,7 +313,12 @@ impl<'a> Search<'_, 'a> {
     }
 
     /// Adds a check, and the states that were skipped before it, to the findings.
-    fn accept(&mut self, point: Point, outcome: Result<Verdicts, Obstacle>, copy: &ScratchState) {
+    fn accept(
+        &mut self,
+        point: Point,
+        outcome: Result<Verdicts, Obstacle>,
+        copy: &ScratchState,
+    ) -> Result<()> {
         self.findings.skipped += self.pace.skipped;
         self.findings.states += self.pace.skipped;
         self.pace.count_check(copy.keys_read());
@@ -324,8 +326,8 @@ impl<'a> Search<'_, 'a> {
         self.holding.clear();
         let Verdicts { holding, broken } = match outcome {
             Ok(verdicts) => verdicts,
-            // Before the first module, there is no data.
-            Err(Obstacle::NoModule) => return,
+            // Until the application is installed, there is nothing to check.
+            Err(_) if stored_modules::is_data_empty(copy)? => return Ok(()),
             Err(obstacle) => {
                 self.findings.obstacles.insert(obstacle);
                 Verdicts::default()
@@ -341,6 +343,7 @@ impl<'a> Search<'_, 'a> {
             *self.findings.checks.entry(name.clone()).or_default() += 1;
             self.failing.insert(name);
         }
+        Ok(())
     }
 }
 

@@ -14,7 +14,7 @@ const CELL_CHARS_MAX: usize = 200;
 
 /// The operation of the log that has caused a change or an answer.
 #[derive(Debug, Serialize)]
-pub(super) struct OriginOutput {
+pub(crate) struct OriginOutput {
     time: String,
     index: String,
     /// The position of the operation in its log entry.
@@ -45,11 +45,11 @@ impl From<Origin> for OriginOutput {
 }
 
 impl OriginOutput {
-    pub(super) const HEADER: &str =
+    pub(crate) const HEADER: &str =
         "TIME                         ENTRY         CALLER      COMMAND";
 
     /// Rows are printed as they are found, so the columns have fixed widths.
-    pub(super) fn row(&self) -> String {
+    pub(crate) fn row(&self) -> String {
         let caller = match (&self.caller, &self.user) {
             (Some(caller), _) => caller.clone(),
             (None, Some(user)) => format!("user:{}", cell(user)),
@@ -61,14 +61,14 @@ impl OriginOutput {
 }
 
 /// Returns the start of a string that a user has supplied, on one line.
-pub(super) fn cell(text: &str) -> String {
+pub(crate) fn cell(text: &str) -> String {
     let is_cut = text.chars().nth(CELL_CHARS_MAX).is_some();
     let ellipsis = if is_cut { "…" } else { "" };
     one_line(&format!("{text:.CELL_CHARS_MAX$}{ellipsis}"))
 }
 
 /// Names the ranges of log indexes that were searched, such as `entries 1..40, 52..90`.
-pub(super) fn describe_searched(searched: &[RangeInclusive<u64>]) -> String {
+pub(crate) fn describe_searched(searched: &[RangeInclusive<u64>]) -> String {
     let ranges: Vec<String> = searched
         .iter()
         .filter(|range| !range.is_empty())
