@@ -41,7 +41,7 @@ const LAST_FRACTIONS = new Map([
 ]);
 /** A time as the page shows it. The seconds or the whole time of day may be missing. */
 const LOCAL_TIME = /^\d{4}-\d\d-\d\d( \d\d:\d\d(:\d\d)?)?$/;
-/** One part of a key: a quoted string, or the text up to a comma. */
+/** Matches a part of a key: a quoted string, or the text up to a comma. */
 const KEY_PART = /\s*"(?:[^"\\]|\\.)*"|[^,]+/g;
 
 /**
