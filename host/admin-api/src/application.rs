@@ -118,14 +118,17 @@ pub struct CatalogIndex {
 
 /// The number of jobs in each [`JobStage`], and of those that have finished.
 #[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "kebab-case")]
 pub struct JobCounts {
     pub waiting: u64,
     pub running: u64,
     pub pausing: u64,
     pub failed: u64,
     pub finished: u64,
-    /// The number of sessions that take these jobs. Counting stops at the same limit as for `keys`.
+    /// The number of sessions that have one of these jobs, or have asked for them by name. Counting stops at 1,000.
     pub workers: u64,
+    /// The number of idle sessions with some other capability. Only a job shows whether it needs that capability.
+    pub possible_workers: u64,
 }
 
 /// The start of a stored value.

@@ -10,8 +10,9 @@ use quorate_core::codec::Record as _;
 use quorate_core::keys::{self, TimerEvent};
 use quorate_core::levels;
 use quorate_core::memory::InMemoryState;
-use quorate_core::records::{FeatureLevels, Timer};
+use quorate_core::records::{FeatureLevels, SessionProfile, Timer};
 use quorate_layout::jobs::{Counters, FAILED, JOB, WAITING, WORKER};
+use quorate_protocol::{CreationKey, SessionId};
 use quorate_upgrade::declared::{Column, Declared, IndexOptions};
 use serde_json::{Value, json};
 
@@ -278,6 +279,32 @@ fn jobs_are_listed_by_their_state() {
     assert_eq!(pausing.due.as_deref(), Some("1970-01-01T00:00:09.000Z"));
     assert_eq!(pausing.error.as_deref(), Some("no"));
     assert_eq!(pausing.payload.text, "9007199254740993");
+}
+
+#[test]
+fn session_counts_as_a_worker_only_with_a_job_or_the_name_of_the_jobs() {
+    for (capability, value, jobs, workers, possible_workers) in [
+        ("work-on", "mails", "[]", 1, 0),
+        ("send", "v1", "[4]", 1, 0),
+        ("role", "billing", "[]", 0, 1),
+        ("work-on", "payouts", "[]", 0, 0),
+        ("quorate.client", "shop", "[]", 0, 0),
+    ] {
+        let mut fixture = Fixture::default();
+        let session = SessionId([7; 16]);
+        let profile = SessionProfile {
+            created_us: 0,
+            timeout_ms: 1000,
+            creation_key: CreationKey([0; 16]),
+            secret_hash: [0; 32],
+            capabilities: [(capability.to_owned(), value.to_owned())].into(),
+        };
+        fixture.state.0.insert(keys::profile(session), profile.to_bytes().into());
+        fixture.put("mails", &[&[WORKER], &session.0], &format!(r#"{{"jobs":{jobs}}}"#));
+        let counts = fixture.application().job_counts("mails").unwrap();
+        assert_eq!(counts.workers, workers, "{capability}={value}");
+        assert_eq!(counts.possible_workers, possible_workers, "{capability}={value}");
+    }
 }
 
 #[test]

@@ -1,12 +1,18 @@
 //! Reads the jobs of a collection by their state, without a scan of all jobs. A job is *waiting* for a worker,
 //! *running* at one, *pausing* between two attempts, or *failed* after its last attempt.
 
+use std::collections::BTreeMap;
+
 use quorate_admin_api::{Excerpt, JobCounts, JobInfo, JobPage, JobSelection, JobStage, rfc3339};
 use quorate_core::keys::{self, TimerEvent};
-use quorate_core::records::{self, Timer};
-use quorate_core::state::{Fault, Order, StateView};
+use quorate_core::records::{self, SessionProfile, Timer};
+use quorate_core::state::{Fault, Order, StateView, key_after};
 use quorate_layout::jobs::{Counters, FAILED, JOB, JobSummary, WAITING, WORKER, WorkerSummary};
 use quorate_layout::key::stored_key;
+use quorate_layout::names::{
+    CLIENT_CAPABILITY, PLACE_CAPABILITY, SLOTS_CAPABILITY, WORKER_CAPABILITY,
+};
+use quorate_protocol::SessionId;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -17,6 +23,8 @@ use crate::{Application, ReadError};
 const PAYLOAD_CHARS_MAX: usize = 2000;
 /// The search for the oldest waiting job reads one key for each capability, but at most this many.
 const CAPABILITIES_MAX: usize = 1000;
+/// The count of workers reads at most this many records.
+const WORKERS_MAX: usize = 1000;
 
 /// The numbers of a collection of jobs that take only a few reads, however many jobs it has.
 #[derive(Debug)]
@@ -103,10 +111,33 @@ impl Application {
     }
 
     pub(crate) fn job_counts(&self, name: &str) -> Result<JobCounts, Fault> {
-        let workers = Span::with_prefix(state_key(name, &[WORKER])).count(&*self.state)?.keys;
         let Counters { waiting, pausing, running, failed, finished, .. } =
             read_counters(&*self.state, name)?;
-        Ok(JobCounts { waiting, running, pausing, failed, finished, workers })
+        let mut counts =
+            JobCounts { waiting, running, pausing, failed, finished, ..JobCounts::default() };
+        // For plain jobs, the library records each session that has any capability, so a record proves nothing.
+        let mut rest = Span::with_prefix(state_key(name, &[WORKER]));
+        for _ in 0..WORKERS_MAX {
+            let Some(record) = rest.first(&*self.state, Order::Ascending)? else { break };
+            let has_job = !decode::<WorkerSummary>(name, &record.value)?.jobs.is_empty();
+            let capabilities = self.capabilities_of_worker(&record.key)?;
+            let named_jobs = capabilities.get(WORKER_CAPABILITY);
+            if has_job || named_jobs.is_some_and(|jobs| jobs == name) {
+                counts.workers += 1;
+            } else if named_jobs.is_none() && capabilities.keys().any(|name| is_offer(name)) {
+                counts.possible_workers += 1;
+            }
+            rest.start = key_after(&record.key);
+        }
+        Ok(counts)
+    }
+
+    /// The key of a worker's record ends with its session. A session that has ended has no capabilities.
+    fn capabilities_of_worker(&self, key: &[u8]) -> Result<BTreeMap<String, String>, Fault> {
+        let Some(session) = key.last_chunk() else { return Ok(BTreeMap::new()) };
+        let profile: Option<SessionProfile> =
+            records::read(&*self.state, &keys::profile(SessionId(*session)))?;
+        Ok(profile.map(|profile| profile.capabilities).unwrap_or_default())
     }
 
     fn job(&self, name: &str, id: u64) -> Result<Option<JobInfo>, Fault> {
@@ -128,6 +159,11 @@ impl Application {
             payload: Excerpt::new(payload, PAYLOAD_CHARS_MAX),
         }))
     }
+}
+
+/// Returns false for the capabilities that describe a session, and offer no work.
+fn is_offer(capability: &str) -> bool {
+    ![CLIENT_CAPABILITY, PLACE_CAPABILITY, SLOTS_CAPABILITY].contains(&capability)
 }
 
 fn id_at_end(key: &[u8]) -> Option<u64> {

@@ -43,7 +43,7 @@ pub(crate) struct KeyCount {
 
 pub(crate) struct Found {
     pub(crate) key: Vec<u8>,
-    value: Value,
+    pub(crate) value: Value,
 }
 
 /// Returns the smallest key that is larger than all keys with this prefix. Such a key exists, because no key of the
