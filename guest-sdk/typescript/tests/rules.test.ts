@@ -137,7 +137,9 @@ test("a rule that a report breaks fails the work", async () => {
 test("the search shrinks a broken rule to a script that needs the rule", async () => {
   const sim = await start();
   await sim.rule("holder is told", holderIsTold);
-  const report = await sim.search({ except: ["mark", "push", "pop"] }).then(() => "", String);
+  const report = await sim
+    .search({ except: ["mark", "push", "pop"], values: { lock: [1] } })
+    .then(() => "", String);
   assert.match(report, /the rule holder is told fails: the holder is not told/);
   const script = report.match(/^\{.*/gm) ?? [];
   // The rule, a session, `acquire` and `revoke-lock`.

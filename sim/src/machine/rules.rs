@@ -116,15 +116,13 @@ impl RecordedStep<'_> {
 pub struct StepState(Arc<dyn StateView>);
 
 impl StepState {
-    /// Returns all keys and values of the module.
-    pub fn data(&self) -> Result<BTreeMap<Vec<u8>, Value>, Fault> {
-        let mut data = Vec::new();
+    /// Visits all keys and values of the module, in order.
+    pub fn for_each_row(&self, visit: &mut dyn FnMut(&[u8], &Value)) -> Result<(), Fault> {
         let end = [MODULE_DATA + 1];
         self.0.scan(&[MODULE_DATA], Some(&end), Order::Ascending, &mut |key, value| {
-            data.push((key[1..].to_vec(), Arc::clone(value)));
+            visit(&key[1..], value);
             Visit::More
-        })?;
-        Ok(data.into_iter().collect())
+        })
     }
 
     /// Returns the sessions that have begun and not ended.

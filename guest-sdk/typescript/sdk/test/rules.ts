@@ -60,7 +60,8 @@ interface Check {
   requests: [session: string, payload: string][];
   changes: Change[];
   writes: Change[];
-  sessions: { before: string[]; after: string[] };
+  sessionsBefore: string[];
+  sessionsAfter: string[];
 }
 
 /**
@@ -85,8 +86,8 @@ export class Step<C extends Commands = Commands> {
 
   constructor(module: Module, commands: Calls, check: Check) {
     this.#check = check;
-    this.before = new State([], check.sessions.before);
-    this.after = new State(check.writes, check.sessions.after);
+    this.before = new State([], check.sessionsBefore);
+    this.after = new State(check.writes, check.sessionsAfter);
     this.call = callOf(commands, check) as Call<C>;
     this.error = failureOf(module, check.result, check.user !== null);
     this.time = check.time / 1000;

@@ -6,14 +6,15 @@
 //! The other program keeps a copy of the module's data, and a check carries only the changes to that copy. The state of
 //! a model travels in each check and verdict, and is kept here. So it follows the forks of a search.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use quorate_core::state::{Fault, Value as Bytes};
-use quorate_guest::{SessionEnd, SessionId};
+use quorate_guest::{SessionEnd, SessionId, User};
 use quorate_sim::{Call, RecordedStep, Rule, StepState};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::Outcome;
@@ -30,6 +31,45 @@ pub(super) struct NewRule {
     id: u64,
     /// The first state of a model, in a format that only the other program knows.
     model: Option<String>,
+}
+
+/// A line of the output that is not the answer to a request.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "kebab-case")]
+enum Callback<'a> {
+    Check(Check<'a>),
+}
+
+/// A step, for one rule. Payloads and the user are JSON in a string, so that wide integers stay exact.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Check<'a> {
+    rule: u64,
+    model: Option<&'a str>,
+    call: Value,
+    /// Replicated time in microseconds.
+    time: u64,
+    session: Option<SessionId>,
+    user: Option<String>,
+    caller: Option<&'a str>,
+    result: Outcome,
+    requests: Vec<(SessionId, Cow<'a, str>)>,
+    /// Turn the other program's copy into the data before the step.
+    changes: Vec<Change>,
+    /// Turn the data before the step into the data after it.
+    writes: Vec<Change>,
+    sessions_before: Vec<SessionId>,
+    sessions_after: Vec<SessionId>,
+}
+
+/// A key and its new value, in hexadecimal. The value is null for a deletion.
+#[derive(Debug, Serialize)]
+struct Change(String, Option<String>);
+
+impl Change {
+    fn new(key: &[u8], value: Option<&[u8]>) -> Self {
+        Self(hex::encode(key), value.map(hex::encode))
+    }
 }
 
 #[derive(Debug, Deserialize)]
@@ -51,55 +91,61 @@ impl RemoteRule {
         Self { id: rule.id, model: rule.model.as_deref().map(Arc::from), sent }
     }
 
-    fn check_of(&self, step: &RecordedStep<'_>) -> Result<Value, Fault> {
+    fn check_of<'a>(&'a self, step: &'a RecordedStep<'_>) -> Result<Check<'a>, Fault> {
         let result = match &step.result {
             Ok(response) => Outcome::Ok(String::from_utf8_lossy(response).into()),
             Err(failure) => failure.clone().into(),
         };
         let requests = step.requests()?.into_iter();
-        let requests = requests.map(|(to, payload)| json!([to, String::from_utf8_lossy(payload)]));
-        let writes = step.writes().map(|(key, value)| change(key, value));
-        let mut check = json!({
-            "rule": self.id,
-            "model": self.model.as_deref(),
-            "call": call_of(step),
-            "time": step.input.time.as_micros(),
-            "session": step.input.session,
-            "user": step.input.user.as_ref().map(|user| user.to_json()),
-            "caller": step.caller,
-            "result": result,
-            "requests": Vec::from_iter(requests),
-            "writes": Vec::from_iter(writes),
-            "sessions": { "before": sessions_of(&step.before)?, "after": sessions_of(&step.after)? },
-        });
-        // This comes last, because an error after it would leave the two copies different.
-        check["changes"] = self.changes_to(step.before.data()?).into();
-        Ok(check)
+        Ok(Check {
+            rule: self.id,
+            model: self.model.as_deref(),
+            call: call_of(step),
+            time: step.input.time.as_micros(),
+            session: step.input.session,
+            user: step.input.user.as_ref().map(User::to_json),
+            caller: step.caller.as_deref(),
+            result,
+            requests: requests.map(|(to, json)| (to, String::from_utf8_lossy(json))).collect(),
+            writes: step.writes().map(|(key, value)| Change::new(key, value)).collect(),
+            sessions_before: step.before.sessions()?,
+            sessions_after: step.after.sessions()?,
+            // This comes last, because an error after it would leave the two copies different.
+            changes: self.changes_to(&step.before)?,
+        })
     }
 
-    /// Returns the changes that turn the other program's copy into `data`, and takes them as sent.
-    fn changes_to(&self, data: BTreeMap<Vec<u8>, Bytes>) -> Vec<Value> {
+    /// Returns the changes that turn the other program's copy into the data of `state`, and takes them as sent.
+    fn changes_to(&self, state: &StepState) -> Result<Vec<Change>, Fault> {
         let mut sent = self.sent.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut changes = Vec::new();
+        let mut changed = Vec::new();
         let mut old = sent.iter().peekable();
-        for (key, value) in &data {
-            while let Some((deleted, _)) = old.next_if(|(old_key, _)| *old_key < key) {
-                changes.push(change(deleted, None));
+        state.for_each_row(&mut |key, value| {
+            while let Some((deleted, _)) = old.next_if(|(old_key, _)| old_key.as_slice() < key) {
+                changed.push((deleted.clone(), None));
             }
             if old.next_if(|(old_key, _)| *old_key == key).is_none_or(|(_, old)| old != value) {
-                changes.push(change(key, Some(value)));
+                changed.push((key.to_vec(), Some(Arc::clone(value))));
             }
+        })?;
+        changed.extend(old.map(|(deleted, _)| (deleted.clone(), None)));
+
+        let mut changes = Vec::new();
+        for (key, value) in changed {
+            changes.push(Change::new(&key, value.as_deref()));
+            match value {
+                Some(value) => sent.insert(key, value),
+                None => sent.remove(&key),
+            };
         }
-        changes.extend(old.map(|(deleted, _)| change(deleted, None)));
-        *sent = data;
-        changes
+        Ok(changes)
     }
 }
 
 impl Rule for RemoteRule {
     fn check(&mut self, step: &RecordedStep<'_>) -> Result<(), String> {
         let check = self.check_of(step).map_err(|fault| fault.to_string())?;
-        print_json(&json!({ "check": check })).map_err(|error| error.message())?;
+        print_json(&Callback::Check(check)).map_err(|error| error.message())?;
         let verdict =
             read_verdict().map_err(|error| format!("cannot read its verdict: {error}"))?;
         if let Some(model) = verdict.model {
@@ -119,17 +165,7 @@ fn read_verdict() -> io::Result<Verdict> {
     Ok(serde_json::from_str(&line)?)
 }
 
-/// Returns a key and its new value in hexadecimal. The value is null for a deletion.
-fn change(key: &[u8], value: Option<&[u8]>) -> Value {
-    json!([hex::encode(key), value.map(hex::encode)])
-}
-
-fn sessions_of(state: &StepState) -> Result<Vec<String>, Fault> {
-    Ok(state.sessions()?.iter().map(SessionId::to_string).collect())
-}
-
 fn call_of(step: &RecordedStep<'_>) -> Value {
-    // JSON in a string, so that wide integers stay exact.
     let payload = String::from_utf8_lossy(step.input.payload);
     match &step.input.call {
         Call::Command { .. } => json!({ "kind": "command", "payload": payload }),
