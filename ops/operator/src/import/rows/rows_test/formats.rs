@@ -1,0 +1,89 @@
+//! The options that a refusal proposes, and the values that they give.
+
+use super::*;
+
+/// Returns the formats that the refusal of a column proposes, and then its values.
+#[track_caller]
+fn settled(ty: &Value, cells: &[&str]) -> String {
+    let fields = json!({ "id": of("integer"), "v": ty });
+    let file: String = cells.iter().map(|cell| format!("1;{cell}\n")).collect();
+    let file = format!("id;v\n{file}");
+    let error = read(&fields, &file).err().unwrap_or_default();
+    let words = error.lines().last().unwrap_or_default().split("--format").skip(1);
+    let formats: Vec<_> = words.map(|word| word.trim().trim_matches('\'').to_owned()).collect();
+    let options = RowOptions { formats: formats.clone(), ..RowOptions::default() };
+    let rows = read_with(&fields, &file, &options).expect(&error);
+    let values = rows.iter().map(|row| row.split_once("\"v\":").unwrap().1.trim_end_matches('}'));
+    format!("{} -> {}", formats.join(" "), values.collect::<Vec<_>>().join(" "))
+}
+
+#[test]
+fn one_refusal_has_all_formats_of_a_column() {
+    let amount = nullable(&of("number"));
+    for (ty, cells, expected) in [
+        (
+            &amount,
+            &["-$30.93", "Not available", "($1,250)", "$0.020713949999999999"][..],
+            "v=drop:$ v=null:Not available v=replace:(:- v=drop:) v=point v=round -> -30.93 null -1250 2.071395e-2",
+        ),
+        (&amount, &["Rs.500", "Rs.1.5"], "v=drop:Rs. -> 500 1.5"),
+        (&date(), &["08-02-2024", "26-01-2024"], r#" -> "2024-02-08" "2024-01-26""#),
+        (&date(), &["2/3/99", "01/29/16"], r#"v=years-from:1970 -> "1999-02-03" "2016-01-29""#),
+        (
+            &nullable(&date()),
+            &["2024-03", "0000-00-00"],
+            r#"v=null:0000-00-00 v=%Y-%m -> "2024-03-01" null"#,
+        ),
+        (&time(), &["1577934245"], "v=seconds -> 1577934245000000"),
+        (&json!({ "enum": ["debit"] }), &["Debit"], r#"v=replace:Debit:debit -> "debit""#),
+    ] {
+        assert_eq!(settled(ty, cells), expected);
+    }
+}
+
+#[test]
+fn no_option_is_guessed_for_a_column_with_two_meanings() {
+    for (ty, cells, end) in [
+        (date(), "01/02/2024", "'v=dmy|mdy'"),
+        (date(), "24/01/26", "'v=dmy|ymd'"),
+        (date(), "13/02/2024\n1;02/13/2024\n1;01/02/2024", "`--skip-lines 4`"),
+        (nullable(&of("string")), "NA", "'v=null|text:NA'"),
+        (of("number"), "$5\n1;€5", "`--skip-lines 2,3`"),
+        (of("number"), "1.5K\n1;900", "`--skip-lines 2`"),
+        (time(), "2024-03-01 09:30 PST", "'v=replace:PST:OFFSET'"),
+    ] {
+        let error = read(&json!({ "id": of("integer"), "v": ty }), format!("id;v\n1;{cells}\n"));
+        assert!(error.as_ref().unwrap_err().trim_end().ends_with(end), "{error:?}");
+    }
+}
+
+#[test]
+fn refusal_names_the_problems_of_all_columns_and_lines() {
+    let fields = json!({
+        "day": date(), "amountEur": of("number"), "waehrung": of("string"), "change": of("integer"),
+    });
+    let file = b"Day;Amount (EUR);W\xe4hrung;Change %;Change\n1.3.24;5 \x80;x;9;1;\n2.3.24;oops;x;9;2;\nTotal;5\n";
+    let error = read(&fields, file).unwrap_err();
+    let options = "--encoding windows-1252 --column '#3=waehrung' --column 'Change %=' --skip-lines 4 \
+                   --format 'amountEur=drop:€' --format 'day=years-from:1970'\n";
+    assert!(error.contains(options) && error.contains(r#""oops" is not a number"#), "{error}");
+
+    let options = RowOptions {
+        encoding: Encoding::for_label(b"windows-1252"),
+        columns: vec![choice("Währung", Some("waehrung")), choice("#4", None)],
+        formats: vec!["Amount (EUR)=drop:€".to_owned(), "Day=%d.%m.%y".to_owned()],
+        skipped_lines: vec![3, 4],
+        ..RowOptions::default()
+    };
+    let row = r#"2 {"day":"2024-03-01","amountEur":5,"waehrung":"x","change":1}"#;
+    assert_eq!(read_with(&fields, file, &options).unwrap(), [row]);
+}
+
+#[test]
+fn option_replaces_a_missing_header() {
+    let options = RowOptions { header: Some("id;fullName".to_owned()), ..RowOptions::default() };
+    assert_eq!(
+        read_with(&people(), "7;a,b", &options).unwrap(),
+        [r#"1 {"id":7,"fullName":"a,b"}"#]
+    );
+}
