@@ -6,7 +6,7 @@ use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use quorate_operator::import::{
     Backslashes, ByteNotation, ColumnChoice, CommandFile, DateOrder, DecimalMark, EmptyRows,
-    ImportLabel, ImportOptions, Imported, Quotes, RowOptions, UtcOffset, import,
+    Encoding, ImportLabel, ImportOptions, Imported, Quotes, RowOptions, UtcOffset, import,
 };
 use quorate_operator::{CallKind, Cluster, IdempotencyKey, Partitions};
 use serde::Serialize;
@@ -29,6 +29,7 @@ With --lines, the commands are applied in order, up to the first refusal, and --
 After an interruption or a correction, run it again, without --from-line: it applies no line twice.
 To import a file again, or a new file at the same path, give each import its own --label.
 With a NAME, the file has rows for that command: CSV with a header, a JSON array or JSON lines.
+If any row does not fit, nothing is sent, and the error names all problems with their options.
 
 In a service with partitions, each command is routed by its partition key. A command without one
 needs --partition.
@@ -61,6 +62,9 @@ pub(crate) struct CommandArgs {
     /// With --lines: send all commands from this line on, whatever earlier runs have sent
     #[arg(long, value_name = "N", requires = "lines", conflicts_with_all = ["hex", "file", "session"])]
     from_line: Option<usize>,
+    /// With --lines: continue an import of the same commands that began at a different path or on a different machine
+    #[arg(long = "continue", requires = "lines", conflicts_with_all = ["hex", "file", "session", "from_line"])]
+    continues: bool,
     /// Accept a time early in 1970, which is usually a mistake: timestamps are in microseconds
     #[arg(long)]
     allow_1970: bool,
@@ -72,9 +76,21 @@ pub(crate) struct CommandArgs {
 #[derive(Debug, Args)]
 #[group(requires_all = ["lines", "arguments"], conflicts_with = "session")]
 struct RowArgs {
-    /// With rows: give the column NAME to FIELD, such as day or visit.day, or without a FIELD leave it out
+    /// With rows: give the column NAME, or #3 for the third, to FIELD, such as visit.day. Without a FIELD, leave it out
     #[arg(long, value_name = "NAME=[FIELD]", value_parser = parse_column)]
     column: Vec<ColumnChoice>,
+    /// With rows: how a column is written, such as price=drop:$, note=null:n/a or day=%d.%m.%y. Can be repeated
+    #[arg(long, value_name = "COLUMN=FORMAT")]
+    format: Vec<String>,
+    /// With rows: the encoding of a file without a byte order mark, such as windows-1252 or shift_jis
+    #[arg(long, value_name = "NAME", value_parser = parse_encoding)]
+    encoding: Option<&'static Encoding>,
+    /// With CSV: the line with the titles, for a file that lacks it, such as 'id;name'
+    #[arg(long, value_name = "TITLES")]
+    header: Option<String>,
+    /// With rows: leave out these lines, such as those with totals
+    #[arg(long, value_name = "N,...", value_delimiter = ',')]
+    skip_lines: Vec<usize>,
     /// With rows: the order of a date such as 01/02/2024
     #[arg(long, value_name = "ORDER", value_parser = either([("dmy", DateOrder::DayFirst), ("mdy", DateOrder::MonthFirst)]))]
     date_order: Option<DateOrder>,
@@ -111,9 +127,17 @@ struct RowArgs {
 }
 
 impl RowArgs {
-    fn options(&self, command: &str) -> RowOptions {
+    fn options(&self, command: &str, allows_1970: bool) -> RowOptions {
+        let words: Vec<_> =
+            std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
         RowOptions {
             command: command.to_owned(),
+            command_line: shlex::try_join(words.iter().map(String::as_str)).unwrap_or_default(),
+            header: self.header.clone(),
+            formats: self.format.clone(),
+            encoding: self.encoding,
+            skipped_lines: self.skip_lines.clone(),
+            allows_1970,
             columns: self.column.clone(),
             date_order: self.date_order,
             decimal_mark: self.decimal_mark,
@@ -134,6 +158,11 @@ fn parse_column(text: &str) -> Result<ColumnChoice, &'static str> {
     let (column, field) = text.rsplit_once('=').ok_or("expected NAME=FIELD, or NAME=")?;
     let field = if field.is_empty() { None } else { Some(field.to_owned()) };
     Ok(ColumnChoice { column: column.to_owned(), field })
+}
+
+fn parse_encoding(name: &str) -> Result<&'static Encoding, &'static str> {
+    Encoding::for_label_no_replacement(name.as_bytes())
+        .ok_or("expected an encoding such as windows-1252, iso-8859-2, shift_jis or utf-16le")
 }
 
 fn parse_offset(text: &str) -> Result<UtcOffset, &'static str> {
@@ -214,7 +243,7 @@ async fn import_lines(
         [] => CommandFile::open(path)?,
         [command] => {
             let schema = partitions.schema(Instant::now() + options.timeout).await?;
-            CommandFile::open_rows(path, &schema, args.rows.options(command))?
+            CommandFile::open_rows(path, &schema, args.rows.options(command, args.allow_1970))?
         }
         [_, field, ..] => {
             let text =
@@ -225,6 +254,7 @@ async fn import_lines(
     let import_options = ImportOptions {
         label: args.label.clone(),
         from_line: args.from_line,
+        continues: args.continues,
         allows_1970: args.allow_1970,
         // The journal records which lines were applied, so that a later run skips them. `None` keeps it in the user's
         // state directory.

@@ -44,13 +44,17 @@ impl Expected {
 struct Import {
     dev: Dev,
     directory: TempDir,
+    file_name: &'static str,
 }
 
 impl Import {
     /// Starts one node with the module `counter`.
     fn new() -> Self {
-        let dev = start_with(Command::new(QUORATE), 1, &["--module", "counter"]);
-        Self { dev, directory: TempDir::new().unwrap() }
+        Self::of(start_with(Command::new(QUORATE), 1, &["--module", "counter"]))
+    }
+
+    fn of(dev: Dev) -> Self {
+        Self { dev, directory: TempDir::new().unwrap(), file_name: "commands.jsonl" }
     }
 
     /// Returns the directory in which the CLI keeps its journals.
@@ -60,7 +64,7 @@ impl Import {
 
     /// Writes `text` to the file of commands, and returns the command that imports it.
     fn command(&self, text: &str) -> Command {
-        let file = self.directory.path().join("commands.jsonl");
+        let file = self.directory.path().join(self.file_name);
         fs::write(&file, text).unwrap();
         let mut command = Command::new(QUORATE);
         command.args(["call", "--endpoints", &self.dev.endpoint, "--timeout", "30s", "--lines"]);
@@ -101,7 +105,14 @@ fn each_line_is_applied_once_however_the_file_is_edited() {
     // saves the file with a byte order mark, a comment and other line ends.
     fs::remove_dir_all(import.journals()).unwrap();
     let saved = format!("\u{feff}# Two\n\n{}", adding(&[1, 1])).replace('\n', "\r\n");
-    import.check(&saved, &[], Expected::success("applied 0 commands, and skipped 2", 2));
+    for _ in 0..2 {
+        import.check(&saved, &[], Expected::bad_input("add `--continue`", 2));
+    }
+    import.check(
+        &saved,
+        &["--continue"],
+        Expected::success("applied 0 commands, and skipped 2", 2),
+    );
 
     // The import stops at an invalid command, and continues there after the correction.
     import.check(&adding(&[1, 1, 10, -1, 1000]), &[], Expected::bad_input("stopped at line 4", 12));
@@ -130,6 +141,43 @@ fn each_line_is_applied_once_however_the_file_is_edited() {
 }
 
 #[test]
+fn equal_lines_at_another_path_are_neither_skipped_nor_repeated() {
+    let mut import = Import::new();
+    import.check(&adding(&[1, 10, -1]), &[], Expected::bad_input("stopped at line 3", 11));
+
+    // The file is corrected and moved. Only the user knows that it is the same.
+    import.file_name = "moved.jsonl";
+    let moved = adding(&[1, 10, 100]);
+    import.check(&moved, &[], Expected::bad_input("a different path", 11));
+    import.check(&moved, &["--continue"], Expected::success("applied 1 commands", 111));
+
+    // A different file has the same lines, or begins with them.
+    import.file_name = "other.jsonl";
+    import.check(&adding(&[1, 10, 100, 5]), &[], Expected::bad_input("a different path", 111));
+    import.check(&moved, &[], Expected::bad_input("a different path", 111));
+    import.check(&moved, &["--label", "south"], Expected::success("applied 3 commands", 222));
+    import.file_name = "third.jsonl";
+    import.check(&moved, &["--label", "south"], Expected::bad_input("a different path", 222));
+
+    // The same first line does not make a twin.
+    import.check(&adding(&[1, 2]), &[], Expected::success("applied 2 commands", 225));
+}
+
+#[test]
+fn command_line_of_a_refusal_imports_the_file() {
+    let import = Import::of(crate::dev::start(1));
+    let mut command = import.command("");
+    let rows = b"Key;Value (EUR);Clerk's note\nJ\xfcrgen;5;x\nKey;Value (EUR);Clerk's note\n";
+    fs::write(import.directory.path().join(import.file_name), rows).unwrap();
+    let errors = String::from_utf8(command.arg("set").output().unwrap().stderr).unwrap();
+
+    let mut shell = Command::new("sh");
+    shell.args(["-c", errors.lines().last().unwrap()]);
+    quorate_tests::succeed(shell.env("XDG_STATE_HOME", import.directory.path()));
+    assert_eq!(import.dev.json(&["query", "get", "key=Jürgen"])["response"]["value"], "5");
+}
+
+#[test]
 fn longer_pipe_is_not_taken_for_a_finished_one() {
     let import = Import::new();
     // Imports from standard input. Returns the exit code (2 for bad input), and the counter afterwards.
@@ -155,7 +203,7 @@ fn longer_pipe_is_not_taken_for_a_finished_one() {
 
 #[test]
 fn refused_line_can_be_corrected() {
-    let import = Import { dev: crate::dev::start(1), directory: TempDir::new().unwrap() };
+    let import = Import::of(crate::dev::start(1));
     let set = |key: &str| format!("{}\n", json!({ "set": { "key": key, "value": "1" } }));
 
     // The module `kv` refuses the long key of line 1, so line 2 is not sent.
@@ -232,7 +280,7 @@ fn new_label_does_not_repeat_an_unfinished_import() {
 
 #[test]
 fn run_that_applies_nothing_gives_its_reason_in_json() {
-    let import = Import { dev: crate::dev::start(1), directory: TempDir::new().unwrap() };
+    let import = Import::of(crate::dev::start(1));
     let run = |text: &str| -> Value {
         let output = import.command(text).args(["set", "-o", "json"]).output().unwrap();
         serde_json::from_slice(&output.stdout).unwrap()
@@ -296,7 +344,7 @@ fn array_of_commands_continues_at_its_item() {
 
 #[test]
 fn refusal_in_a_batch_stops_all_later_rows() {
-    let import = Import { dev: crate::dev::start(1), directory: TempDir::new().unwrap() };
+    let import = Import::of(crate::dev::start(1));
     let run = |key_of_50: &str| {
         let row = |row| match row {
             50 => format!("{key_of_50};x\r\n"),

@@ -18,12 +18,13 @@
 //! - A pipe was imported to its end, and a different input begins with the same command.
 //! - The cluster was restored from a backup.
 //! - An import of the same commands with a different label is not finished.
+//! - The same commands came from a different path or machine. `--continue` says that the file is the same.
 //!
 //! Nothing is sent until all checks have passed. The steps are:
 //!
 //! 1. Check that each line is JSON (`file.rs`), or that each row fits its command (`rows.rs`).
 //! 2. Find out whether each cluster still has the data of an earlier run (`past.rs`).
-//! 3. Look for times in a wrong unit, with the module's schema (`mistakes.rs`).
+//! 3. Look for times in a wrong unit, with the module's schema.
 //! 4. Choose the partition of each command (`router.rs`), and compare the commands with the journals (`target.rs`).
 //! 5. Send the remaining commands in batches (`batch.rs`). Follow the rows that a split has moved (`forwarding.rs`), and
 //!    notice a split that happens meanwhile (`split_watch.rs`).
@@ -37,8 +38,6 @@ mod input;
 mod journal;
 mod json_values;
 mod label;
-mod line_reader;
-mod mistakes;
 mod past;
 mod router;
 mod rows;
@@ -48,23 +47,24 @@ mod target;
 
 use std::path::PathBuf;
 
-use quorate_schema::Schema;
+use quorate_schema::{Definition, Schema};
 use tokio::time::Instant;
 
 use self::batch::Batch;
 pub use self::file::CommandFile;
 use self::forwarding::Forwarder;
+use self::journal::JournalFiles;
 pub use self::label::ImportLabel;
 use self::past::Past;
 use self::router::Router;
 pub use self::rows::{
-    Backslashes, ByteNotation, ColumnChoice, DateOrder, DecimalMark, EmptyRows, Quotes, RowOptions,
-    UtcOffset,
+    Backslashes, ByteNotation, ColumnChoice, DateOrder, DecimalMark, EmptyRows, Encoding, Quotes,
+    RowOptions, UtcOffset,
 };
 use self::split_watch::SplitWatch;
 pub use self::summary::{Imported, NothingApplied};
 use self::target::Target;
-use crate::{CliError, ErrorKind, Partitions, Progress, Result, Slug};
+use crate::{CliError, ErrorKind, Partitions, Progress, Result, Slug, SuspectTime};
 
 const FROM_LINE_HINT: &str = "nothing was sent; `--from-line N` sends all commands from line N on";
 const NEW_LABEL_HINT: &str = "begin a new import with a new `--label`, such as today's date";
@@ -74,6 +74,8 @@ pub struct ImportOptions {
     pub label: Option<ImportLabel>,
     /// Sends all commands from this line on as new ones, whatever earlier runs have sent.
     pub from_line: Option<usize>,
+    /// Takes an earlier import of the same commands, from a different path or machine, for a run of this one.
+    pub continues: bool,
     /// Accepts timestamps in early 1970. They are refused by default, because they are usually seconds or milliseconds
     /// in a field that expects microseconds.
     pub allows_1970: bool,
@@ -91,22 +93,22 @@ pub async fn import(
     if file.may_be_array()? {
         let schema = find_schema(partitions, partitions.all()?[0].deadline()).await?;
         if schema.is_some_and(|schema| !schema.commands().is_empty()) {
-            file = file.into_array()?;
+            file.read_as_array()?;
         }
     }
     let file = &file;
     let from_line = options.from_line;
     check_from_line(file, from_line)?;
-    let directory = match &options.journal_directory {
-        Some(directory) => directory.clone(),
-        None => default_journal_directory()?,
-    };
+    let state_home = || Some(xdg::BaseDirectories::new().state_home?.join("quorate"));
+    let directory = options.journal_directory.clone().or_else(state_home);
+    let directory = directory
+        .ok_or_else(|| CliError::host("set HOME or XDG_STATE_HOME, to keep the progress there"))?;
     let clusters = partitions.all()?;
 
-    let label = options.label.as_ref();
+    let journals = JournalFiles::read(directory, file, options.label.as_ref())?;
     let mut pasts = Vec::new();
     for &cluster in &clusters {
-        pasts.push(cluster.naming_errors(Past::of(cluster, file, label, &directory)).await?);
+        pasts.push(cluster.naming_errors(Past::of(cluster, &journals)).await?);
     }
     if from_line.is_none() {
         refuse_restored(file, &pasts)?;
@@ -114,8 +116,8 @@ pub async fn import(
     }
 
     let schema = find_schema(partitions, clusters[0].deadline()).await?;
-    if let Some(schema) = &schema {
-        mistakes::check(file, schema, options)?;
+    if let Some(schema) = schema.as_ref().filter(|_| !options.allows_1970) {
+        check_times(file, schema, from_line.unwrap_or(0))?;
     }
     let router = Router::new(file, schema.as_ref(), partitions.count());
     // A split during this run would make commands without a partition key reach only half of their data.
@@ -129,7 +131,7 @@ pub async fn import(
     if file.count == 0 {
         return Ok(Imported { applied: 0, skipped: 0, reason: Some(reason) });
     }
-    targets.iter().try_for_each(Target::save_journal)?;
+    targets.iter().try_for_each(|target| target.journal.save())?;
 
     progress.begin(file.count as u64, "sending commands");
     let result =
@@ -137,9 +139,9 @@ pub async fn import(
             .await;
     progress.end();
     if result.is_ok() {
-        targets.iter_mut().for_each(|target| target.finish(file));
+        targets.iter_mut().for_each(|target| target.journal.finish(file.pipe_hash()));
     }
-    let saved = targets.iter().try_for_each(Target::save_journal);
+    let saved = targets.iter().try_for_each(|target| target.journal.save());
     let applied = outcome_of_run(result, saved)?;
     let reason = if applied == 0 { Some(reason) } else { None };
     Ok(Imported { applied, skipped: file.count - applied, reason })
@@ -164,17 +166,27 @@ fn check_from_line(file: &CommandFile, from_line: Option<usize>) -> Result<()> {
     Ok(())
 }
 
-fn default_journal_directory() -> Result<PathBuf> {
-    match xdg::BaseDirectories::new().state_home {
-        Some(state) => Ok(state.join("quorate")),
-        None => Err(CliError::host("set HOME or XDG_STATE_HOME, to keep the progress there")),
+/// Refuses a time that is a number in a unit other than microseconds.
+fn check_times(file: &CommandFile, schema: &Schema, first_line: usize) -> Result<()> {
+    let has_times = schema.types.values().any(Definition::is_timestamp);
+    for line in file.commands().take_while(|_| has_times) {
+        let line = line?;
+        if let Some(time) =
+            SuspectTime::find(schema, line.json.get()).filter(|_| line.number >= first_line)
+        {
+            return Err(CliError::input(format!("{}: {time}", file.location(line.number))).hint(format!(
+                "nothing was sent; write \"{}\". If the number is right, add --allow-1970 to `quorate call`",
+                time.meant()
+            )));
+        }
     }
+    Ok(())
 }
 
 /// Fails if a cluster was restored from a backup after an earlier run. Only the user can find out which commands the
 /// backup had.
 fn refuse_restored(file: &CommandFile, pasts: &[Past<'_>]) -> Result<()> {
-    let restored: Vec<_> = pasts.iter().filter(|past| past.is_restored).collect();
+    let restored: Vec<_> = pasts.iter().filter(|past| past.relatives.is_restored).collect();
     if restored.is_empty() {
         return Ok(());
     }
@@ -193,8 +205,10 @@ fn refuse_restored(file: &CommandFile, pasts: &[Past<'_>]) -> Result<()> {
 /// Fails if the same commands were sent in part with a different label. A label such as the date may have changed between
 /// a crash and the repeat, which must not apply that part twice.
 fn refuse_unfinished(file: &CommandFile, pasts: &[Past<'_>]) -> Result<()> {
-    let Some(other) = pasts.iter().find_map(|past| past.unfinished.as_ref()) else { return Ok(()) };
-    let option = match &other.label {
+    let Some(other) = pasts.iter().find_map(|past| past.relatives.unfinished.as_ref()) else {
+        return Ok(());
+    };
+    let option = match other {
         Some(label) => format!("with `--label {label}`"),
         None => "without `--label`".to_owned(),
     };
@@ -203,6 +217,14 @@ fn refuse_unfinished(file: &CommandFile, pasts: &[Past<'_>]) -> Result<()> {
         "nothing was sent; run the command {option} to continue it, and add `--from-line {}` to give up its remaining lines",
         file.last_line + 1
     )))
+}
+
+/// Only the user knows whether equal commands are the same file again, or a different one.
+fn twin_error(text: &str) -> CliError {
+    CliError::input(text).hint(format!(
+        "nothing was applied; if this is the same file, add `--continue`, which applies no line twice\n\
+         if it is a different file, {NEW_LABEL_HINT}"
+    ))
 }
 
 /// Gets the schema of the active module. Several partitions need it to route the commands. One cluster can do without.
@@ -216,14 +238,14 @@ async fn find_schema(partitions: &Partitions, deadline: Instant) -> Result<Optio
 }
 
 fn open_targets<'a>(pasts: Vec<Past<'a>>, options: &ImportOptions) -> Result<Vec<Target<'a>>> {
-    let is_any_restored = pasts.iter().any(|past| past.is_restored);
+    let is_any_restored = pasts.iter().any(|past| past.relatives.is_restored);
     let mut targets = Vec::new();
     for past in pasts {
         let cluster = past.cluster;
         // After a restore, `from_line` concerns only the restored partitions. The others have lost nothing.
-        let keeps_its_journal = is_any_restored && !past.is_restored;
+        let keeps_its_journal = is_any_restored && !past.relatives.is_restored;
         let own_from_line = if keeps_its_journal { None } else { options.from_line };
-        let target = Target::open(past, options.label.as_ref(), own_from_line);
+        let target = Target::open(past, options, own_from_line);
         targets.push(target.map_err(|error| cluster.name_partition(error))?);
     }
     Ok(targets)
@@ -239,13 +261,7 @@ fn resume_targets(
     for command in router.commands() {
         let command = command?;
         for (target_index, target) in targets.iter_mut().enumerate() {
-            if target_index == command.target_index {
-                target.read_own_command(&command.line);
-            } else {
-                // A journal identifies its input by all commands, because two inputs may differ only in the commands
-                // for other partitions.
-                target.read_other_command(&command.line);
-            }
+            target.read_command(&command.line, target_index == command.target_index);
         }
     }
     for target in targets {
@@ -267,7 +283,7 @@ async fn send_all(
     from_line: Option<usize>,
     progress: &dyn Progress,
 ) -> Result<usize> {
-    let mut done_counts: Vec<_> = targets.iter().map(Target::done_count).collect();
+    let mut done_counts: Vec<_> = targets.iter().map(|target| target.journal.state.done).collect();
     let mut position = done_counts.iter().sum::<usize>();
     let remaining = router.commands().filter(|command| {
         let Ok(command) = command else { return true };
@@ -290,7 +306,7 @@ async fn send_all(
         if let Some(previous) = unsaved_target.replace(target_index)
             && previous != target_index
         {
-            targets[previous].save_journal()?;
+            targets[previous].journal.save()?;
         }
 
         let target = &mut targets[target_index];
@@ -311,7 +327,8 @@ async fn send_all(
             if let Err(error) = result {
                 let line = batch.lines[0].number;
                 let stop = stopped_at(line, file, target, from_line, &error);
-                return Err(watch.explain_stop(stop, line, target.pending_count()).await);
+                let pending = target.journal.state.pending_count();
+                return Err(watch.explain_stop(stop, line, pending).await);
             }
         }
     }
@@ -328,6 +345,10 @@ fn stopped_at(
     error: &CliError,
 ) -> CliError {
     let text = format!("stopped at {}: {}", file.location(line), error.message());
+    if target.has_met_twin {
+        return twin_error(&text);
+    }
+    let pending = target.journal.state.pending_count();
     let skip = format!("`--from-line {}`", line + 1);
     let rerun = match from_line {
         None => "the same command",
@@ -339,11 +360,11 @@ fn stopped_at(
     // and forgotten its idempotency key.
     let is_unsafe_to_repeat = error.slug() == Slug::OutcomeUnknown;
     if is_unsafe_to_repeat {
-        let hint = match target.pending_count() {
+        let hint = match pending {
             0 | 1 => format!(
                 "look at the data: if it has this line, continue with {skip}, or else with `--from-line {line}`"
             ),
-            pending => format!(
+            _ => format!(
                 "look at the data: it has up to {pending} commands from this line on, without a gap. Continue with \
                  `--from-line` and the first line that it lacks"
             ),
@@ -352,7 +373,7 @@ fn stopped_at(
     }
     // In the second, the command was sent but not answered. A repeat is safe while the cluster remembers the
     // idempotency key. The exit code changes, because `UNREACHABLE` would tell a script that the line was not applied.
-    let is_unanswered = target.pending_count() > 0 && error.is_unreachable();
+    let is_unanswered = pending > 0 && error.is_unreachable();
     if is_unanswered {
         let hint =
             format!("run {rerun} again within 55 minutes; it continues, and applies no line twice");

@@ -94,8 +94,8 @@ async fn cut_off_leader_does_not_pass_its_data_off_as_current() {
         ("viewer", "session list", 0),
         ("viewer", "generate ts --out kv.ts --check", 3),
         ("billing", "generate ts --out kv.ts --check", 3),
-        ("admin", "call --lines input", 3),
-        ("billing", "call --lines input", 3),
+        ("admin", "call --lines input --continue", 3),
+        ("billing", "call --lines input --continue", 3),
     ];
     for (identity, line, _) in cases {
         let output = start(&cluster, identity, line, "60s").wait_with_output().unwrap();

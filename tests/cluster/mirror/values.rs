@@ -176,7 +176,7 @@ async fn table_returns_unchanged_through_csv_the_import_and_the_mirror() {
             .sql(&format!("\\copy (table original order by id) to '{file}' (header, {format})"));
         if !options.is_empty() {
             let refused = import(&["--label", label]).output().unwrap();
-            assert!(String::from_utf8_lossy(&refused.stderr).contains("nothing was sent; add `--"));
+            assert!(String::from_utf8_lossy(&refused.stderr).contains("check these options"));
         }
         succeed(import(options).args(["--label", label]));
         postgres.wait_for("select name from people order by key desc limit 1", label).await;

@@ -2,14 +2,12 @@
 
 use std::path::Path;
 
-use quorate_protocol::text::without_byte_order_mark;
 use quorate_schema::Schema;
-use serde_json::value::RawValue;
 
-use super::input::{Input, Items, UTF_8_HINT, unreadable, until_end};
+use super::input::{Input, Items};
 use super::journal::chain_hash;
-use super::line_reader::{LINE_BYTES_MAX, LineReader};
-use super::rows::{RowOptions, Rows};
+use super::json_values::JsonValue;
+use super::rows::{RowOptions, Rows, report};
 use crate::{CliError, Result};
 
 /// An input whose lines have been checked.
@@ -37,28 +35,40 @@ enum Format {
     Rows(Box<Rows>),
 }
 
-#[derive(Debug)]
-pub(super) struct CommandLine {
-    /// The number of the line, from 1. In an array, which may be a single line, this is the number of the item.
-    pub(super) number: usize,
-    pub(super) json: Box<RawValue>,
-}
+/// A command, with the number by which messages and `--from-line` name it.
+pub(super) type CommandLine = JsonValue;
 
 impl CommandFile {
     /// Checks all commands. `-` stands for standard input. A pipe is copied to a temporary file first. Blocks.
     pub fn open(path: &Path) -> Result<Self> {
-        let input = Input::open(path)?;
+        let input = Input::open(path, None)?;
         // An array that fits into a line may be a command. Only the schema tells (`Self::may_be_array`).
+        let is_line = |value: JsonValue| !value.json.get().contains(['\n', '\r']);
         let is_array = input.opening_bracket()? == Some(b'[')
-            && next_command(&input, &mut input.lines()).is_err();
-        Self::scan(input, if is_array { Format::Array } else { Format::Lines })
+            && !input.json_values(false).next().is_some_and(|first| first.is_ok_and(is_line));
+        let mut file = Self::unscanned(input, if is_array { Format::Array } else { Format::Lines });
+        let hint = "nothing was sent; each line needs a whole command, such as {\"add\":5}. For rows, name their \
+                    command: `quorate call add --lines FILE`";
+        file.scan().map_err(|error| error.hint(hint))?;
+        Ok(file)
     }
 
-    /// Like [`Self::open`], for a file whose rows each go to one command.
+    /// Like [`Self::open`], for a file whose rows each go to one command. The error names all problems of the rows.
     pub fn open_rows(path: &Path, schema: &Schema, options: RowOptions) -> Result<Self> {
-        let input = Input::open(path)?;
-        let rows = Rows::new(&input, schema, options)?;
-        Self::scan(input, Format::Rows(Box::new(rows)))
+        let input = Input::open(path, options.encoding)?;
+        let rows = match Rows::new(&input, schema, options.clone()) {
+            Ok(rows) => rows,
+            Err(_) => return Err(report(input, schema, options)),
+        };
+        let header_line = rows.line_after_title();
+        let mut file = Self::unscanned(input, Format::Rows(Box::new(rows)));
+        if file.scan().is_err() {
+            return Err(report(file.input, schema, options));
+        }
+        if let Some(line) = header_line {
+            tracing::warn!("skipping the title above line {line} of {}", file.name());
+        }
+        Ok(file)
     }
 
     /// Returns true if the first line is an array, which is a command only if the module's commands have no names.
@@ -66,34 +76,31 @@ impl CommandFile {
         Ok(matches!(self.format, Format::Lines) && self.input.opening_bracket()? == Some(b'['))
     }
 
-    pub(super) fn into_array(self) -> Result<Self> {
-        Self::scan(self.input, Format::Array)
+    pub(super) fn read_as_array(&mut self) -> Result<()> {
+        self.format = Format::Array;
+        self.scan()
     }
 
-    fn scan(input: Input, format: Format) -> Result<Self> {
-        let mut file = Self {
-            input,
-            format,
-            origin: String::new(),
-            hash: String::new(),
-            count: 0,
-            last_line: 0,
-        };
+    fn unscanned(input: Input, format: Format) -> Self {
+        Self { input, format, origin: String::new(), hash: String::new(), count: 0, last_line: 0 }
+    }
+
+    fn scan(&mut self) -> Result<()> {
         let mut count = 0;
         let mut last_line = 0;
         let mut first_command = None;
         let mut hash = String::new();
-        for command in file.commands() {
+        for command in self.commands() {
             let CommandLine { number, json } = command?;
             count += 1;
             last_line = number;
             hash = chain_hash(&hash, json.get());
             first_command.get_or_insert(json);
         }
-        file.origin = match (&file.input.path, &file.format) {
+        self.origin = match (&self.input.path, &self.format) {
             // A table may be empty.
             (_, Format::Lines | Format::Array) if count == 0 => {
-                return Err(CliError::input(format!("{} has no command", file.name())));
+                return Err(CliError::input(format!("{} has no command", self.name())));
             }
             // The rows of one file can go to several commands.
             (Some(path), Format::Rows(rows)) => {
@@ -102,7 +109,10 @@ impl CommandFile {
             (Some(path), _) => path.display().to_string(),
             (None, _) => first_command.map(|json| json.get().to_owned()).unwrap_or_default(),
         };
-        Ok(Self { hash, count, last_line, ..file })
+        self.hash = hash;
+        self.count = count;
+        self.last_line = last_line;
+        Ok(())
     }
 
     /// Returns `None` for a file. The hash tells apart two pipes that have the same first command.
@@ -118,20 +128,13 @@ impl CommandFile {
     /// Reads the file from its start. Fails once the file has changed, so all readers get the same commands.
     pub(super) fn commands(&self) -> Items<'_, CommandLine> {
         match &self.format {
-            Format::Lines => {
-                let mut lines = self.input.lines();
-                until_end(move || next_command(&self.input, &mut lines))
-            }
-            Format::Array => {
-                Box::new(self.input.json_values(true).map(|item| {
-                    item.map(|item| CommandLine { number: item.number, json: item.json })
-                }))
-            }
+            Format::Lines => self.input.json_values(false),
+            Format::Array => self.input.json_values(true),
             Format::Rows(rows) => rows.commands(&self.input),
         }
     }
 
-    /// Names a command in messages, by its [number](CommandLine::number).
+    /// Names a command in messages, by its [number](JsonValue::number).
     pub(super) fn location(&self, number: usize) -> String {
         let is_array = match &self.format {
             Format::Lines => false,
@@ -142,50 +145,13 @@ impl CommandFile {
     }
 }
 
-fn next_command(input: &Input, lines: &mut LineReader<'_>) -> Result<Option<CommandLine>> {
-    while lines.advance().map_err(|error| unreadable(&input.name, &error))? {
-        let number = lines.number();
-        if let Some(json) = parse_line(&input.name, number, lines.line())? {
-            return Ok(Some(CommandLine { number, json }));
-        }
-    }
-    Ok(None)
-}
-
-/// Returns `None` for an empty line or a comment.
-fn parse_line(name: &str, number: usize, line: &[u8]) -> Result<Option<Box<RawValue>>> {
-    // The reader cuts an overlong line off just beyond the limit. So measure the line with its byte order mark:
-    // without these bytes, a line that was cut off could seem to fit.
-    let is_too_long = line.len() > LINE_BYTES_MAX;
-    let line = without_byte_order_mark(line);
-    let invalid = |problem: &str| CliError::input(format!("line {number} of {name} {problem}"));
-    if is_too_long {
-        return Err(invalid(&format!("is longer than {}MiB", LINE_BYTES_MAX >> 20)));
-    }
-    let Ok(text) = str::from_utf8(line).map(str::trim) else {
-        return Err(invalid("is not UTF-8").hint(UTF_8_HINT));
-    };
-    if text.is_empty() || text.starts_with('#') {
-        return Ok(None);
-    }
-    match serde_json::from_slice(line) {
-        Ok(json) => Ok(Some(json)),
-        Err(error) => {
-            // The parser has seen only this line, so its own line number would mislead.
-            let cause = error.to_string().replace(" line 1 column", " column");
-            Err(invalid(&format!("is not JSON: {cause}"))
-                    .hint("nothing was sent; each line needs a whole command, such as {\"add\":5}. For rows, name their command: `quorate call add --lines FILE`"))
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::fs;
 
     use tempfile::NamedTempFile;
 
-    use super::super::line_reader::BUFFER_BYTES;
+    use super::super::input::{BUFFER_BYTES, LINE_BYTES_MAX};
     use super::*;
 
     fn save(bytes: &[u8]) -> NamedTempFile {
@@ -218,9 +184,9 @@ mod tests {
             (&b"[{\"add\":1},\n{\"add\":2}"[..], "the array has no end"),
             (b"[\n1]\n[2]", "text follows the end of the array"),
             (long("[\"").as_bytes(), "too long for a command"),
-            // The limit of a line is 16 MiB.
-            (long("1").as_bytes(), "is longer than 16"),
-            (b"\x1f\x8b\x08\0\0\0\0\0", "is compressed with gzip"),
+            (long("1").as_bytes(), "too long for a command"),
+            (b"1 2", "text follows the end of a value"),
+            (b"\x1f\x8b\x08\0\0\0\0\0", "is compressed"),
             (b"1\0\n\0", "is not UTF-8"),
             (b"\xff\xfe\"\0\0\xd8\"\0", "has a damaged character"),
             (b"1\n\"caf\xe9\"", "line 2 of"),

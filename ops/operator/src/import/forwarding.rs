@@ -7,7 +7,6 @@
 use serde_json::value::RawValue;
 
 use super::past::Past;
-use super::target::Applied;
 use crate::keyed::{KeyedCommand, KeyedOutcome, KeyedSender, digest};
 use crate::{CliError, Result};
 
@@ -19,13 +18,6 @@ struct Receiver {
     /// The cluster's applied index before this run of the import. A command up to this index was applied by an earlier
     /// run.
     index_before_run: u64,
-}
-
-/// A command that its first partition has refused.
-pub(super) struct RefusedCommand<'a> {
-    pub(super) json: &'a RawValue,
-    pub(super) idempotency_key: [u8; 16],
-    pub(super) refusal: CliError,
 }
 
 impl Forwarder {
@@ -40,22 +32,25 @@ impl Forwarder {
 
     /// Sends the command on, if the refusal names another partition. `before_sending` runs just before each attempt.
     ///
-    /// Returns `Ok(Err(_))` if the command is refused for good. After `Err(_)`, it may have been applied.
+    /// Returns true if this run has applied the command, and false if an earlier one has. Returns `Ok(Err(_))` if
+    /// the command is refused for good. After `Err(_)`, it may have been applied.
     pub(super) async fn forward(
         &mut self,
-        refused: RefusedCommand<'_>,
+        json: &RawValue,
+        idempotency_key: [u8; 16],
+        refusal: CliError,
         before_sending: impl FnMut() -> Result<()>,
-    ) -> Result<Result<Applied>> {
-        let Some(owner) = refused.refusal.index_of_owner(self.0.len()) else {
-            return Ok(Err(refused.refusal));
+    ) -> Result<Result<bool>> {
+        let Some(owner) = refusal.index_of_owner(self.0.len()) else {
+            return Ok(Err(refusal));
         };
         // Derive a new idempotency key. The import numbers the commands of each partition separately, and makes the
         // keys from these numbers. So the receiver may already know the original key, from a different command.
-        let text = format!("forwarded {} {}", hex::encode(refused.idempotency_key), refused.json);
-        let command = KeyedCommand::from_json(digest(&text), refused.json);
+        let text = format!("forwarded {} {}", hex::encode(idempotency_key), json);
+        let command = KeyedCommand::from_json(digest(&text), json);
         let receiver = &mut self.0[owner];
         Ok(match receiver.sender.send(&command, before_sending).await? {
-            KeyedOutcome::Applied(index) => Ok(Applied::at(index, receiver.index_before_run)),
+            KeyedOutcome::Applied(index) => Ok(index > receiver.index_before_run),
             KeyedOutcome::Refused(error) => Err(error),
         })
     }

@@ -1,29 +1,28 @@
-//! The bytes of an import, from a file or a pipe.
+//! The text of an import, from a file or a pipe.
 //!
-//! The input can be larger than the memory. So it is read in pieces, and again for each step of the import.
+//! The input can be larger than the memory. So it is read in pieces, and again for each step of the import. Each pass
+//! must see the same commands, so every read fails once the file has changed.
 
-use std::fs::File;
-use std::io::{self, BufRead, Read};
+use std::fs::{File, Metadata};
+use std::io::{self, BufRead, BufReader, Read};
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
+use encoding_rs::Encoding;
+use encoding_rs_io::DecodeReaderBytesBuilder;
+
 use super::json_values::{JsonError, JsonValue, JsonValues};
-use super::line_reader::{LineReader, UnchangedFile};
 use crate::{CliError, Result};
 
-/// The path that stands for standard input.
-const STANDARD_INPUT: &str = "-";
-pub(super) const UTF_8_HINT: &str = "save the file as UTF-8";
-
+/// 16 MiB, which is more than any cluster accepts in a command.
+pub(super) const LINE_BYTES_MAX: usize = 16 << 20;
+pub(super) const BUFFER_BYTES: usize = 256 << 10;
 /// This many bytes are enough to recognise the format of a file, and to find its header.
 const START_BYTES: u64 = 64 << 10;
-/// The first bytes of compressed files, with the program that unpacks them.
-const COMPRESSED: [(&[u8], &str); 5] = [
-    (b"\x1f\x8b", "gzip"),
-    (b"\x28\xb5\x2f\xfd", "zstd"),
-    (b"\xfd7zXZ", "xz"),
-    (b"BZh", "bzip2"),
-    (b"PK\x03\x04", "zip"),
-];
+/// The first bytes of the files of gzip, zstd, xz, bzip2 and zip.
+const COMPRESSED: [&[u8]; 5] =
+    [b"\x1f\x8b", b"\x28\xb5\x2f\xfd", b"\xfd7zXZ", b"BZh", b"PK\x03\x04"];
+const ENCODING_HINT: &str = "save the file as UTF-8. For rows, `--encoding` can name its encoding";
 
 #[derive(Debug)]
 pub(super) struct Input {
@@ -31,63 +30,81 @@ pub(super) struct Input {
     pub(super) name: String,
     /// The canonical path. `None` for a pipe.
     pub(super) path: Option<PathBuf>,
-    /// Fails every read once the file on disk has changed.
-    file: UnchangedFile,
+    /// As a byte order mark or the user names it. `None` stands for UTF-8.
+    pub(super) encoding: Option<&'static Encoding>,
+    file: File,
+    original: Metadata,
 }
 
 impl Input {
     /// `-` stands for standard input. A pipe is copied to a temporary file first. Blocks.
-    pub(super) fn open(path: &Path) -> Result<Self> {
-        if path.to_str() == Some(STANDARD_INPUT) {
-            return Self::from_pipe(io::stdin(), "standard input".to_owned());
-        }
-        let name = path.display().to_string();
-        let file = File::open(path).map_err(|error| unreadable(&name, &error))?;
-        match canonical_regular_file(path) {
-            Some(canonical) => Self::new(file, name, Some(canonical)),
-            None => Self::from_pipe(file, name),
-        }
-    }
-
-    fn from_pipe(pipe: impl Read, name: String) -> Result<Self> {
-        let copy = copy_to_temporary_file(pipe).map_err(|error| {
-            let directory = std::env::temp_dir();
-            CliError::input(format!("cannot copy {name} to {}: {error}", directory.display()))
-        })?;
-        Self::new(copy, name, None)
-    }
-
-    /// Refuses compressed files, and others that are not text. An error about their first line would not help the user.
-    fn new(file: File, name: String, path: Option<PathBuf>) -> Result<Self> {
-        let file = UnchangedFile::new(file).map_err(|error| unreadable(&name, &error))?;
-        let input = Self { name, path, file };
-        let name = &input.name;
-        let start = input.start()?;
-        if let Some((_, program)) = COMPRESSED.iter().find(|(magic, _)| start.starts_with(magic)) {
-            let text = format!("{name} is compressed with {program}");
-            let hint = match *program {
-                "zip" => "unpack it, or pipe it to `--lines -`. Save a spreadsheet as CSV",
-                _ => "unpack it, or pipe it to `--lines -`",
-            };
-            return Err(CliError::input(text).hint(hint));
-        }
-        // UTF-16 without its mark looks like this. Further on, a cell may have any bytes.
-        if start.iter().take(2).any(|byte| *byte == 0) {
-            return Err(CliError::input(format!("{name} is not UTF-8")).hint(UTF_8_HINT));
-        }
-        if input.file.is_damaged_utf_16().map_err(|error| unreadable(name, &error))? {
-            return Err(CliError::input(format!("{name} has a damaged character in UTF-16"))
-                .hint(UTF_8_HINT));
-        }
+    pub(super) fn open(path: &Path, encoding: Option<&'static Encoding>) -> Result<Self> {
+        let is_stdin = path == Path::new("-");
+        let name = if is_stdin { "standard input".to_owned() } else { path.display().to_string() };
+        let canonical = path.canonicalize().ok().filter(|path| !is_stdin && path.is_file());
+        let open = || File::open(path).map_err(|error| unreadable(&name, &error));
+        let file = match canonical {
+            Some(_) => open()?,
+            None if is_stdin => copy_to_temporary_file(io::stdin(), &name)?,
+            None => copy_to_temporary_file(open()?, &name)?,
+        };
+        let original = file.metadata().map_err(|error| unreadable(&name, &error))?;
+        let mut input = Self { name, path: canonical, encoding, file, original };
+        let start = input.start_of(ByteReader { input: &input, position: 0 })?;
+        input.encoding = Encoding::for_bom(&start).map(|(marked, _)| marked).or(encoding);
+        input.check_is_text(&start)?;
         Ok(input)
     }
 
-    /// Returns the beginning of the [text](UnchangedFile::text).
+    /// Refuses a file that is not text as a whole. An error about its first line would not help the user.
+    fn check_is_text(&self, start: &[u8]) -> Result<()> {
+        let name = &self.name;
+        if COMPRESSED.iter().any(|magic| start.starts_with(magic)) {
+            return Err(CliError::input(format!("{name} is compressed"))
+                .hint("unpack it, or pipe it to `--lines -`. Save a spreadsheet as CSV"));
+        }
+        // UTF-16 without its mark looks like this. Further on, a cell may have any bytes.
+        if self.start()?.iter().take(2).any(|byte| *byte == 0) {
+            return Err(CliError::input(format!("{name} is not UTF-8")).hint(ENCODING_HINT));
+        }
+        // The decoder turns each damaged character into U+FFFD, which an import would store in silence.
+        let is_damaged = |line: &[u8]| String::from_utf8_lossy(line).contains('\u{fffd}');
+        if let Some(encoding) = self.encoding.filter(|encoding| *encoding != encoding_rs::UTF_8)
+            && self.find_line(is_damaged)?.is_some()
+        {
+            let text = format!("{name} has a damaged character in {}", encoding.name());
+            return Err(CliError::input(text).hint(ENCODING_HINT));
+        }
+        Ok(())
+    }
+
+    /// Returns a new reader, which begins after the byte order mark. Without an encoding, all bytes stay as they are, so
+    /// that an error can name the cell that is not UTF-8.
+    pub(super) fn text(&self) -> Box<dyn BufRead + Send + '_> {
+        let mut decoder = DecodeReaderBytesBuilder::new();
+        decoder.encoding(self.encoding.filter(|encoding| *encoding != encoding_rs::UTF_8));
+        decoder.strip_bom(true).utf8_passthru(true);
+        let text = decoder.build(ByteReader { input: self, position: 0 });
+        let capacity = BUFFER_BYTES.min(self.original.len() as usize + 1);
+        Box::new(BufReader::with_capacity(capacity, text))
+    }
+
+    /// Returns the beginning of the [text](Self::text).
     pub(super) fn start(&self) -> Result<Vec<u8>> {
+        self.start_of(self.text())
+    }
+
+    fn start_of(&self, reader: impl Read) -> Result<Vec<u8>> {
         let mut start = Vec::new();
-        let read = self.file.text().take(START_BYTES).read_to_end(&mut start);
+        let read = reader.take(START_BYTES).read_to_end(&mut start);
         read.map_err(|error| unreadable(&self.name, &error))?;
         Ok(start)
+    }
+
+    pub(super) fn find_line(&self, is_wanted: impl Fn(&[u8]) -> bool) -> Result<Option<Vec<u8>>> {
+        let mut lines = self.text().split(b'\n');
+        let line = lines.find(|line| line.as_ref().map_or(true, |line| is_wanted(line)));
+        line.transpose().map_err(|error| unreadable(&self.name, &error))
     }
 
     /// Returns `[` or `{` if the text begins with it, after any comments. In a file that is named as CSV, that is a title.
@@ -96,33 +113,41 @@ impl Input {
         if ["csv", "tsv"].iter().any(|table| extension.eq_ignore_ascii_case(table)) {
             return Ok(None);
         }
-        let first = JsonValues::new(self.file.text(), false).skip_space();
+        let first = JsonValues::new(self.text(), false).skip_space();
         let first = first.map_err(|error| unreadable(&self.name, &error))?;
         Ok(first.filter(|byte| matches!(byte, b'[' | b'{')))
     }
 
-    pub(super) fn text_from(&self, offset: usize) -> Result<impl BufRead + Send> {
-        let mut text = self.file.text();
-        let skipped = io::copy(&mut text.by_ref().take(offset as u64), &mut io::sink());
-        skipped.map_err(|error| unreadable(&self.name, &error))?;
-        Ok(text)
-    }
-
-    pub(super) fn lines(&self) -> LineReader<'_> {
-        self.file.lines()
-    }
-
     pub(super) fn json_values(&self, is_array: bool) -> Items<'_, JsonValue> {
-        let mut values = JsonValues::new(self.file.text(), is_array);
+        let mut values = JsonValues::new(self.text(), is_array);
         until_end(move || {
             values.next_value().map_err(|error| match error {
                 JsonError::Io(error) => unreadable(&self.name, &error),
                 JsonError::Syntax { line, cause } => {
                     CliError::input(format!("line {line} of {} is not JSON: {cause}", self.name))
-                        .hint("nothing was sent")
                 }
             })
         })
+    }
+}
+
+/// Has its own position, so that readers of the same file do not disturb each other.
+struct ByteReader<'a> {
+    input: &'a Input,
+    position: u64,
+}
+
+impl Read for ByteReader<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let Input { file, original, .. } = self.input;
+        let count = file.read_at(buffer, self.position)?;
+        // Check after the read, so that a change during the read is noticed too.
+        let current = file.metadata()?;
+        if current.len() != original.len() || current.modified()? != original.modified()? {
+            return Err(io::Error::other("it has changed during the import"));
+        }
+        self.position += count as u64;
+        Ok(count)
     }
 }
 
@@ -141,17 +166,22 @@ pub(super) fn until_end<'a, T>(
     }))
 }
 
-/// Returns `None` if `path` leads to something that can be read only once, such as a pipe.
-fn canonical_regular_file(path: &Path) -> Option<PathBuf> {
-    path.canonicalize().ok().filter(|canonical| canonical.is_file())
-}
-
-fn copy_to_temporary_file(mut pipe: impl Read) -> io::Result<File> {
-    let mut file = tempfile::tempfile()?;
-    io::copy(&mut pipe, &mut file)?;
-    Ok(file)
+fn copy_to_temporary_file(mut pipe: impl Read, name: &str) -> Result<File> {
+    let copy = |mut file: File| io::copy(&mut pipe, &mut file).map(|_| file);
+    tempfile::tempfile().and_then(copy).map_err(|error| {
+        let directory = std::env::temp_dir();
+        CliError::input(format!("cannot copy {name} to {}: {error}", directory.display()))
+    })
 }
 
 pub(super) fn unreadable(name: &str, error: &io::Error) -> CliError {
     CliError::input(format!("cannot read {name}: {error}"))
+}
+
+/// Returns the offset after each LF, CRLF or CR.
+pub(super) fn line_ends(bytes: &[u8]) -> impl Iterator<Item = usize> {
+    (1..=bytes.len()).filter(|&end| match bytes[end - 1] {
+        b'\r' => bytes.get(end) != Some(&b'\n'),
+        byte => byte == b'\n',
+    })
 }

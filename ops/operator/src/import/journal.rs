@@ -15,15 +15,18 @@
 //!
 //! Release 0.1.3 wrote such journals. Their fields, their names and the way in which keys are derived must not change.
 
+use std::collections::HashSet;
 use std::fs::{self, File};
-use std::io::{self, Read as _};
+use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
 
+use super::file::CommandFile;
 use super::label::ImportLabel;
+use super::past::Past;
 use crate::keyed::{ChainStart, REPEATABLE_TIME, digest};
 use crate::{CliError, ErrorKind, Result, Slug};
 
@@ -35,17 +38,17 @@ const CHAINED_PREFIX: &str = "chain ";
 /// The content of the file.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-struct ImportState {
+pub(super) struct ImportState {
     /// A hash over all commands that the input had in the first run. Every idempotency key is derived from it. Empty
     /// until the import has begun.
-    id: String,
+    pub(super) id: String,
     /// The log index of the last reinstallation (an activation that deleted all data) before the import, or 0.
-    reinstalled: u64,
+    pub(super) reinstalled: u64,
     /// The log index and time of the last activation of a module before the import. It serves to recognise a cluster
     /// that was restored from a backup of this one: that cluster has a new id, but the same activation (`past.rs`).
     activation: String,
     /// The number of commands that are applied, or that the user has skipped with `--from-line`.
-    done: usize,
+    pub(super) done: usize,
     /// The [`chain_hash`] of the commands that are done.
     hash: String,
     /// Number of refusals of the next command. This number goes into the command's idempotency key, because the
@@ -60,7 +63,7 @@ struct ImportState {
     /// its journal is named after its first command. Two inputs with the same first command thus share a journal, and
     /// this hash tells them apart.
     #[serde(default)]
-    finished: Option<String>,
+    pub(super) finished: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     label: Option<ImportLabel>,
     /// The hash of all commands that the input had in the last run. Releases before 0.1.6 do not write it.
@@ -68,123 +71,76 @@ struct ImportState {
     input: Option<String>,
     /// The time at which a run first reached the end of `input`, in microseconds since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    finished_at: Option<u64>,
+    pub(super) finished_at: Option<u64>,
+}
+
+impl ImportState {
+    /// Begins an import. The caller completes `id` with [`chain_hash`] and every command of the input.
+    pub(super) fn new(id: String, label: Option<ImportLabel>, past: &Past<'_>) -> Self {
+        let activation = past.last_activation.clone();
+        Self { id, label, reinstalled: past.reinstall_index, activation, ..Self::default() }
+    }
+
+    pub(super) fn pending_count(&self) -> usize {
+        if self.pending.is_some() { self.chained.max(1) } else { 0 }
+    }
+
+    /// Returns the number of commands that are done or pending.
+    pub(super) fn sent_count(&self) -> usize {
+        self.done + self.pending_count()
+    }
+
+    pub(super) fn sent_hash(&self) -> &str {
+        let pending = self.pending.as_ref();
+        pending
+            .map_or(&self.hash, |PendingCommand(hash, _)| hash.trim_start_matches(CHAINED_PREFIX))
+    }
+
+    /// Returns the hashes by which this import is recognised at the start of a file: that of its whole input, and that of
+    /// the commands that it has sent, unless it is finished.
+    fn known_hashes(&self) -> impl Iterator<Item = &str> {
+        let sent = if self.finished_at.is_none() { Some(self.sent_hash()) } else { None };
+        self.input.as_deref().into_iter().chain(sent)
+    }
 }
 
 fn is_zero(count: &usize) -> bool {
     *count == 0
 }
 
-/// A command whose outcome is unknown. In the file, this is an array of its two fields.
+/// A command whose outcome is unknown: the [`chain_hash`] of all commands up to and including it, and the time of its
+/// first attempt.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-#[serde(from = "(String, SystemTime)", into = "(String, SystemTime)")]
-struct PendingCommand {
-    /// The [`chain_hash`] of all commands up to and including this one.
-    hash: String,
-    first_attempt: SystemTime,
-}
-
-impl From<(String, SystemTime)> for PendingCommand {
-    fn from((hash, first_attempt): (String, SystemTime)) -> Self {
-        Self { hash, first_attempt }
-    }
-}
-
-impl From<PendingCommand> for (String, SystemTime) {
-    fn from(pending: PendingCommand) -> Self {
-        (pending.hash, pending.first_attempt)
-    }
-}
+struct PendingCommand(String, SystemTime);
 
 /// An open journal. Its file is locked. Only [`Self::begin_attempt`] and [`Self::save`] write to it.
 pub(super) struct Journal {
     path: PathBuf,
     file: File,
-    state: ImportState,
+    pub(super) state: ImportState,
 }
 
 impl Journal {
-    /// Opens or creates the file. Fails while another import has it open.
-    pub(super) fn open(path: PathBuf) -> Result<Self> {
-        let mut journal = Self::open_as_empty(path)?;
-        let state = read_state(&journal.file);
-        journal.state = state.map_err(|error| unusable(&journal.path, &error))?;
-        Ok(journal)
-    }
-
-    /// Like [`Self::open`], but ignores the content of the file, even if it is damaged.
-    pub(super) fn open_as_empty(path: PathBuf) -> Result<Self> {
-        match open_locked(&path) {
-            Ok(file) => Ok(Self { path, file, state: ImportState::default() }),
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                let text = "the same import is running already";
-                Err(CliError::refused(Slug::NotApplied, text)
-                    .hint("nothing was sent; wait until the other process has ended"))
-            }
-            Err(error) => Err(unusable(&path, &error)),
-        }
-    }
-
-    /// Returns true if no import has begun.
-    pub(super) fn is_empty(&self) -> bool {
-        self.state.id.is_empty()
-    }
-
-    /// Returns the log index of the last reinstallation before the import began, or 0.
-    pub(super) fn reinstall_index(&self) -> u64 {
-        self.state.reinstalled
-    }
-
-    /// Forgets all progress, and begins a new import. The id of the import starts as `id_seed`. To complete the id,
-    /// the caller must then pass every command of the input to [`Self::add_to_id`].
-    pub(super) fn restart(
-        &mut self,
-        id_seed: String,
-        label: Option<&ImportLabel>,
-        reinstall_index: u64,
-        activation: String,
-    ) {
-        self.state = ImportState {
-            id: id_seed,
-            label: label.cloned(),
-            reinstalled: reinstall_index,
-            activation,
-            ..ImportState::default()
+    /// Opens or creates the file. Fails while another import has it open. `starts_over` ignores its content, even if it is
+    /// damaged.
+    pub(super) fn open(path: PathBuf, starts_over: bool) -> Result<Self> {
+        let open = || -> io::Result<Self> {
+            path.parent().map_or(Ok(()), fs::create_dir_all)?;
+            let file =
+                File::options().read(true).write(true).create(true).truncate(false).open(&path)?;
+            file.try_lock()?;
+            let json = if starts_over { String::new() } else { io::read_to_string(&file)? };
+            let state =
+                if json.is_empty() { ImportState::default() } else { serde_json::from_str(&json)? };
+            Ok(Self { path: path.clone(), file, state })
         };
-    }
-
-    pub(super) fn add_to_id(&mut self, command: &str) {
-        self.state.id = chain_hash(&self.state.id, command);
-    }
-
-    pub(super) fn done_count(&self) -> usize {
-        self.state.done
-    }
-
-    pub(super) fn pending_count(&self) -> usize {
-        if self.state.pending.is_some() { self.state.chained.max(1) } else { 0 }
-    }
-
-    /// Returns the number of commands that are done or pending.
-    pub(super) fn sent_count(&self) -> usize {
-        self.state.done + self.pending_count()
-    }
-
-    /// Returns the hash of the commands that are done or pending.
-    pub(super) fn sent_hash(&self) -> &str {
-        match &self.state.pending {
-            Some(pending) => pending.hash.trim_start_matches(CHAINED_PREFIX),
-            None => &self.state.hash,
-        }
-    }
-
-    /// Returns the hash of the input, if that was a pipe and the last run has reached its end.
-    pub(super) fn finished_pipe(&self) -> Option<&str> {
-        self.state.finished.as_deref()
-    }
-
-    pub(super) fn finished_at(&self) -> Option<u64> {
-        self.state.finished_at
+        open().map_err(|error| match error.kind() {
+            io::ErrorKind::WouldBlock => {
+                CliError::refused(Slug::NotApplied, "the same import is running already")
+                    .hint("nothing was sent; wait until the other process has ended")
+            }
+            _ => unusable(&path, &error),
+        })
     }
 
     /// Records the hash of all commands of this run. A finished import is unfinished again if its file has grown.
@@ -222,20 +178,20 @@ impl Journal {
     ) -> Result<()> {
         let now = SystemTime::now();
         let first_attempt =
-            self.state.pending.as_ref().map_or(now, |pending| pending.first_attempt);
+            self.state.pending.as_ref().map_or(now, |PendingCommand(_, time)| *time);
         if !now.duration_since(first_attempt).is_ok_and(|age| age < REPEATABLE_TIME) {
             let text = "an earlier attempt may have been applied, and the cluster may have forgotten it by now";
             return Err(CliError::new(ErrorKind::Unknown, Slug::OutcomeUnknown, text));
         }
         let count = commands.len();
-        let saved_count = if is_chained { self.state.chained } else { self.pending_count() };
+        let saved_count = if is_chained { self.state.chained } else { self.state.pending_count() };
         if count <= saved_count {
             return Ok(());
         }
         let hash =
             commands.fold(self.state.hash.clone(), |hash, command| chain_hash(&hash, command));
         let hash = if is_chained { format!("{CHAINED_PREFIX}{hash}") } else { hash };
-        self.state.pending = Some(PendingCommand { hash, first_attempt });
+        self.state.pending = Some(PendingCommand(hash, first_attempt));
         self.state.chained = if is_chained { count } else { 0 };
         self.save()
     }
@@ -254,6 +210,11 @@ impl Journal {
     /// Gives the next command a new idempotency key. It is unsent again, and so are the commands that waited for it.
     pub(super) fn note_refusal(&mut self) {
         self.state.refusals += 1;
+        self.withdraw();
+    }
+
+    /// Makes the pending commands unsent again. They keep their idempotency keys.
+    pub(super) fn withdraw(&mut self) {
         self.state.pending = None;
         self.state.chained = 0;
     }
@@ -264,110 +225,114 @@ impl Journal {
     }
 }
 
-/// An import that has sent some of its commands, and has not reached its end.
-pub(super) struct UnfinishedImport {
-    pub(super) label: Option<ImportLabel>,
-}
-
-/// The journals of one import, one for each cluster to which it was sent. Their names are `import-INPUT-CLUSTER.json`, or
-/// with a label `import-INPUT.LABEL-CLUSTER.json`.
-pub(super) struct JournalFiles<'a> {
-    directory: &'a Path,
-    /// The part of the names that all imports of the input share.
-    input_prefix: String,
-    /// The part of the names before the id of the cluster.
+/// The journals of all imports. Their names are `import-ORIGIN-CLUSTER.json`, or with a label
+/// `import-ORIGIN.LABEL-CLUSTER.json`.
+pub(super) struct JournalFiles {
+    directory: PathBuf,
+    /// The part of the names of this import before the id of the cluster.
     prefix: String,
+    /// The hash of the commands of this import.
+    input: String,
+    /// Damaged journals are left out.
+    journals: Vec<SavedJournal>,
 }
 
-impl<'a> JournalFiles<'a> {
-    /// `origin` identifies the input: it is the path of a file, or the first command of a pipe.
-    pub(super) fn new(directory: &'a Path, origin: &str, label: Option<&ImportLabel>) -> Self {
-        let input_prefix = format!("import-{}", hex::encode(digest(origin)));
-        let prefix = match label {
-            Some(label) => format!("{input_prefix}.{}-", hex::encode(digest(&label.to_string()))),
-            None => format!("{input_prefix}-"),
-        };
-        Self { directory, input_prefix, prefix }
+struct SavedJournal {
+    name: String,
+    state: ImportState,
+    /// True if that import has the same label but another origin, and this input begins with its commands. The file
+    /// may have moved, or two files may have equal lines.
+    is_twin: bool,
+}
+
+impl JournalFiles {
+    pub(super) fn read(
+        directory: PathBuf,
+        file: &CommandFile,
+        label: Option<&ImportLabel>,
+    ) -> Result<Self> {
+        let hash_of = |text: &str| hex::encode(digest(text));
+        let label_part = label.map(|label| format!(".{}", hash_of(&label.to_string())));
+        let prefix = format!("import-{}{}-", hash_of(&file.origin), label_part.unwrap_or_default());
+        let mut journals = Vec::new();
+        for entry in fs::read_dir(&directory).into_iter().flatten().flatten() {
+            let name = entry.file_name().to_string_lossy().into_owned();
+            if name.starts_with("import-")
+                && let Ok(json) = fs::read(entry.path())
+                && let Ok(state) = serde_json::from_slice::<ImportState>(&json)
+            {
+                let is_twin = state.label.as_ref() == label && !name.starts_with(&prefix);
+                journals.push(SavedJournal { name, state, is_twin });
+            }
+        }
+        let candidates = journals.iter().filter(|journal| journal.is_twin);
+        let wanted: HashSet<_> =
+            candidates.flat_map(|journal| journal.state.known_hashes()).collect();
+        let mut found = HashSet::new();
+        let mut hash = String::new();
+        for command in file.commands().take_while(|_| !wanted.is_empty()) {
+            hash = chain_hash(&hash, command?.json.get());
+            found.extend(wanted.get(&*hash).map(ToString::to_string));
+        }
+        for SavedJournal { state, is_twin, .. } in &mut journals {
+            *is_twin &= state.known_hashes().any(|hash| found.contains(hash));
+        }
+        Ok(Self { directory, prefix, input: file.hash.clone(), journals })
     }
 
     pub(super) fn path_for(&self, cluster_id: &str) -> PathBuf {
-        self.directory.join(self.name_for(cluster_id))
+        self.directory.join(format!("{}{cluster_id}.json", self.prefix))
     }
 
-    /// Returns true if the cluster has a readable journal.
-    pub(super) fn exists_for(&self, cluster_id: &str) -> bool {
-        !self.readable_states(|name| name == self.name_for(cluster_id)).is_empty()
-    }
-
-    /// Returns, from each readable journal, the last activation before its import began.
-    pub(super) fn activations(&self) -> Vec<String> {
-        let states = self.readable_states(|name| name.starts_with(&self.prefix));
-        states.into_iter().map(|state| state.activation).collect()
-    }
-
-    /// Looks among all labels for an unfinished import whose commands have the hash `input`, and whose data the last
-    /// reinstallation has not deleted.
-    pub(super) fn find_unfinished(
+    /// Compares this import with the others. `activations` are those of the cluster since its last reinstallation.
+    pub(super) fn relatives(
         &self,
         cluster_id: &str,
-        input: &str,
         reinstall_index: u64,
-    ) -> Option<UnfinishedImport> {
+        activations: &[String],
+    ) -> Relatives {
         let suffix = format!("-{cluster_id}.json");
-        let states = self.readable_states(|name| {
-            name.starts_with(&self.input_prefix) && name.ends_with(&suffix)
+        let is_here = |journal: &SavedJournal| journal.name.ends_with(&suffix);
+        let is_own = |journal: &SavedJournal| journal.name.starts_with(&self.prefix);
+        let mut begun = self.journals.iter().filter(|journal| {
+            is_here(journal)
+                && journal.state.reinstalled == reinstall_index
+                && journal.state.sent_count() > 0
         });
-        let is_unfinished = |state: &ImportState| {
-            state.input.as_deref() == Some(input)
-                && state.reinstalled == reinstall_index
-                && state.finished_at.is_none()
-                && (state.done > 0 || state.pending.is_some())
-        };
-        states.into_iter().find(is_unfinished).map(|state| UnfinishedImport { label: state.label })
-    }
-
-    fn name_for(&self, cluster_id: &str) -> String {
-        format!("{}{cluster_id}.json", self.prefix)
-    }
-
-    /// Reads the journals whose file names are wanted. Skips damaged ones.
-    fn readable_states(&self, is_wanted: impl Fn(&str) -> bool) -> Vec<ImportState> {
-        let Ok(entries) = fs::read_dir(self.directory) else { return Vec::new() };
-        let mut states = Vec::new();
-        for entry in entries.flatten() {
-            if is_wanted(&entry.file_name().to_string_lossy())
-                && let Ok(json) = fs::read(entry.path())
-                && let Ok(state) = serde_json::from_slice(&json)
-            {
-                states.push(state);
-            }
+        if begun.clone().any(is_own) {
+            return Relatives::default();
         }
-        states
+        // There is no journal for this cluster, but the journal of another cluster names one of its activations.
+        let mut same = self.journals.iter().filter(|journal| journal.is_twin || is_own(journal));
+        let is_restored = !same.clone().any(is_here)
+            && same.any(|journal| activations.contains(&journal.state.activation));
+        let twins = begun.clone().filter(|journal| journal.is_twin);
+        let twin = twins.max_by_key(|journal| journal.state.sent_count());
+        let unfinished = begun.find(|SavedJournal { state, is_twin, .. }| {
+            !is_twin && state.input.as_ref() == Some(&self.input) && state.finished_at.is_none()
+        });
+        Relatives {
+            is_restored,
+            twin: twin.map(|journal| self.directory.join(&journal.name)),
+            unfinished: unfinished.map(|journal| journal.state.label.clone()),
+        }
     }
+}
+
+/// The earlier imports that a new one could repeat.
+#[derive(Default)]
+pub(super) struct Relatives {
+    /// True if the input was sent to the cluster from which this one was restored.
+    pub(super) is_restored: bool,
+    /// The journal of a [twin](SavedJournal::is_twin).
+    pub(super) twin: Option<PathBuf>,
+    /// The label of a different import that has sent only a part of the same commands.
+    pub(super) unfinished: Option<Option<ImportLabel>>,
 }
 
 /// Extends the hash of a sequence of commands by one more. The hash of no command is the empty string.
 pub(super) fn chain_hash(hash: &str, command: &str) -> String {
     hex::encode(digest(&format!("{hash} {command}")))
-}
-
-/// Fails with [`io::ErrorKind::WouldBlock`] if the file is locked already.
-fn open_locked(path: &Path) -> io::Result<File> {
-    if let Some(directory) = path.parent() {
-        fs::create_dir_all(directory)?;
-    }
-    let file = File::options().read(true).write(true).create(true).truncate(false).open(path)?;
-    file.try_lock()?;
-    Ok(file)
-}
-
-fn read_state(mut file: &File) -> io::Result<ImportState> {
-    let mut json = String::new();
-    file.read_to_string(&mut json)?;
-    if json.is_empty() {
-        return Ok(ImportState::default());
-    }
-    Ok(serde_json::from_str(&json)?)
 }
 
 fn write_state(file: &File, state: &ImportState) -> io::Result<()> {
@@ -377,7 +342,7 @@ fn write_state(file: &File, state: &ImportState) -> io::Result<()> {
     file.sync_data()
 }
 
-fn unusable(path: &Path, error: &io::Error) -> CliError {
+pub(super) fn unusable(path: &Path, error: &io::Error) -> CliError {
     CliError::host(format!("cannot keep the progress in {}: {error}", path.display()))
 }
 
@@ -389,7 +354,7 @@ mod tests {
     #[test]
     fn pending_command_is_repeated_only_unchanged_and_in_time() {
         let directory = tempfile::tempdir().unwrap();
-        let open = || Journal::open(directory.path().join("journal"));
+        let open = || Journal::open(directory.path().join("journal"), false);
         let hash_of_a = chain_hash("", "a");
 
         let mut first = open().unwrap();
@@ -402,11 +367,11 @@ mod tests {
 
         let mut second = open().unwrap();
         assert_eq!(second.idempotency_key(0), first_key);
-        assert_eq!(second.sent_count(), 2);
-        assert_eq!(second.sent_hash(), chain_hash(&hash_of_a, "b"));
+        assert_eq!(second.state.sent_count(), 2);
+        assert_eq!(second.state.sent_hash(), chain_hash(&hash_of_a, "b"));
         assert_eq!(second.begin_attempt(["b"].into_iter(), false), Ok(()));
         // Make the first attempt so old that the cluster may have forgotten its idempotency key.
-        second.state.pending.as_mut().unwrap().first_attempt -= REPEATABLE_TIME;
+        second.state.pending.as_mut().unwrap().1 -= REPEATABLE_TIME;
         assert_eq!(
             second.begin_attempt(["b"].into_iter(), false).unwrap_err().exit(),
             Exit::UNKNOWN
@@ -414,14 +379,14 @@ mod tests {
 
         second.note_refusal();
         assert_ne!(second.idempotency_key(0), first_key);
-        assert_eq!(second.sent_count(), 1);
-        assert_eq!(second.sent_hash(), hash_of_a);
+        assert_eq!(second.state.sent_count(), 1);
+        assert_eq!(second.state.sent_hash(), hash_of_a);
     }
 
     #[test]
     fn batch_stays_pending_until_its_last_command_is_done() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        let open = || Journal::open(file.path().to_owned()).unwrap();
+        let open = || Journal::open(file.path().to_owned(), false).unwrap();
         let mut first = open();
         first.begin_attempt(["a", "b", "c"].into_iter(), true).unwrap();
         let key_of_b = first.idempotency_key(1);
@@ -432,20 +397,29 @@ mod tests {
         second.begin_attempt(["a"].into_iter(), true).unwrap();
         second.advance("a");
         assert_eq!(second.idempotency_key(0), key_of_b);
-        assert_eq!(second.pending_count(), 2);
-        assert_eq!(second.sent_hash(), chain_hash(&chain_hash(&chain_hash("", "a"), "b"), "c"));
+        assert_eq!(second.state.pending_count(), 2);
+        assert_eq!(
+            second.state.sent_hash(),
+            chain_hash(&chain_hash(&chain_hash("", "a"), "b"), "c")
+        );
         second.advance("b");
         second.advance("c");
-        assert_eq!(second.pending_count(), 0);
+        assert_eq!(second.state.pending_count(), 0);
     }
 
     #[test]
     fn largest_state_fits_into_one_sector() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        let mut journal = Journal::open(file.path().to_owned()).unwrap();
+        let mut journal = Journal::open(file.path().to_owned(), false).unwrap();
         let label = "x".repeat(64).parse().unwrap();
         let activation = format!("{} 2026-01-02T03:04:05.678Z", u64::MAX);
-        journal.restart(chain_hash("", "id"), Some(&label), u64::MAX, activation);
+        journal.state = ImportState {
+            id: chain_hash("", "id"),
+            label: Some(label),
+            reinstalled: u64::MAX,
+            activation,
+            ..ImportState::default()
+        };
         journal.set_input(&chain_hash("", "input"));
         journal.advance("a");
         journal.state.done = 1 << 40;
@@ -462,10 +436,10 @@ mod tests {
         );
         let file = tempfile::NamedTempFile::new().unwrap();
         fs::write(&file, json).unwrap();
-        let journal = Journal::open(file.path().to_owned()).unwrap();
+        let journal = Journal::open(file.path().to_owned(), false).unwrap();
         // The key is derived from the fields `id`, `done` and `refusals`.
         assert_eq!(journal.idempotency_key(0), digest("ab 2 1"));
-        assert_eq!(journal.sent_hash(), "ef");
+        assert_eq!(journal.state.sent_hash(), "ef");
         journal.save().unwrap();
         assert_eq!(fs::read_to_string(&file).unwrap(), format!("{json:512}"));
     }

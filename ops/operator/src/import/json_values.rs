@@ -4,7 +4,7 @@ use std::io::{self, BufRead};
 
 use serde_json::value::RawValue;
 
-use super::line_reader::LINE_BYTES_MAX;
+use super::input::{LINE_BYTES_MAX, line_ends};
 
 #[derive(Debug)]
 pub(super) enum JsonError {
@@ -18,11 +18,10 @@ impl From<io::Error> for JsonError {
     }
 }
 
+#[derive(Debug)]
 pub(super) struct JsonValue {
     /// The position in the array, from 1. Outside an array, this is the line.
     pub(super) number: usize,
-    /// The line in which the value begins.
-    pub(super) line: usize,
     pub(super) json: Box<RawValue>,
 }
 
@@ -42,6 +41,7 @@ impl<R: BufRead> JsonValues<R> {
 
     /// Do not call this again after `None` or an error.
     pub(super) fn next_value(&mut self) -> Result<Option<JsonValue>, JsonError> {
+        let previous_end = self.line;
         let has_value =
             if self.is_array { self.find_item()? } else { self.skip_space()?.is_some() };
         if !has_value {
@@ -51,19 +51,22 @@ impl<R: BufRead> JsonValues<R> {
         let line = self.line;
         let number = if self.is_array { self.count } else { line };
         let bytes = self.take_value()?;
+        let is_too_long = bytes.len() > LINE_BYTES_MAX;
         let cause = match serde_json::from_slice(&bytes) {
-            Ok(json) => return Ok(Some(JsonValue { number, line, json })),
+            // Each value needs a number of its own.
+            _ if !self.is_array && self.count > 1 && line == previous_end => {
+                "text follows the end of a value".to_owned()
+            }
+            Ok(json) if !is_too_long => return Ok(Some(JsonValue { number, json })),
             Err(_) if str::from_utf8(&bytes).is_err_and(|error| error.error_len().is_some()) => {
                 "it is not UTF-8".to_owned()
             }
-            Err(error) if error.is_eof() && bytes.len() > LINE_BYTES_MAX => {
-                "a value is too long for a command".to_owned()
-            }
             // The parser has seen only this value, so its own position would mislead.
-            Err(error) => {
+            Err(error) if !(is_too_long && error.is_eof()) => {
                 let position = format!(" at line {} column {}", error.line(), error.column());
                 error.to_string().replace(&position, "")
             }
+            _ => "a value is too long for a command".to_owned(),
         };
         Err(JsonError::Syntax { line, cause })
     }
@@ -100,22 +103,30 @@ impl<R: BufRead> JsonValues<R> {
         let mut bytes = Vec::new();
         let mut depth = 0_usize;
         let mut is_in_string = false;
-        while let Some(byte) = self.peek()?
-            && bytes.len() <= LINE_BYTES_MAX
-        {
-            let is_separator = matches!(byte, b',' | b']') || byte.is_ascii_whitespace();
-            if is_separator && depth == 0 && !is_in_string && !bytes.is_empty() {
-                break;
-            }
-            bytes.extend(self.take()?);
+        let mut is_escaped = false;
+        let mut ends_value = |byte: &u8| {
             match byte {
+                _ if is_escaped => is_escaped = false,
                 b'"' => is_in_string = !is_in_string,
-                b'\\' if is_in_string => bytes.extend(self.take()?),
-                b'[' | b'{' if !is_in_string => depth += 1,
-                b']' | b'}' if !is_in_string => depth = depth.saturating_sub(1),
+                _ if is_in_string => is_escaped = *byte == b'\\',
+                b',' | b']' | b' ' | b'\t' | b'\n' | b'\r' if depth == 0 => return true,
+                b'[' | b'{' => depth += 1,
+                b']' | b'}' => depth = depth.saturating_sub(1),
                 _ => {}
             }
+            false
+        };
+        while bytes.len() <= LINE_BYTES_MAX {
+            let buffer = self.input.fill_buf()?;
+            let length = buffer.iter().position(&mut ends_value).unwrap_or(buffer.len());
+            let is_last = length < buffer.len() || buffer.is_empty();
+            bytes.extend_from_slice(&buffer[..length]);
+            self.input.consume(length);
+            if is_last {
+                break;
+            }
         }
+        self.line += line_ends(&bytes).count();
         Ok(bytes)
     }
 
@@ -126,6 +137,8 @@ impl<R: BufRead> JsonValues<R> {
             match self.peek()? {
                 Some(b'#') => is_in_comment = true,
                 Some(b'\n' | b'\r') => is_in_comment = false,
+                // Files that were joined can each have a byte order mark.
+                Some(0xef | 0xbb | 0xbf) => {}
                 Some(byte) if is_in_comment || byte.is_ascii_whitespace() => {}
                 other => return Ok(other),
             }

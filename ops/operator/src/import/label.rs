@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 const BYTES_MAX: usize = 64;
 
 /// The user's name for one import of an input, such as a date. Each label has its own journals and idempotency keys.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImportLabel(String);
 
 impl FromStr for ImportLabel {

@@ -1,19 +1,23 @@
 //! Turns each row of a file into a command. The file has CSV (`table.rs`), a JSON array or JSON lines.
 //!
 //! The types of the command say how to read each value (`value_type.rs`, `values.rs`). A value that could mean two things,
-//! or that would lose digits, is refused. An option then says what it means.
+//! or that would lose digits, is refused. An option then says what it means (`notation.rs`). The error has all problems of
+//! the file, with their options (`report.rs`).
 //!
 //! The delimiter does not tell which program wrote a file, but other cells often do. So a first pass, the *survey*,
 //! gathers their [`Evidence`], and all later passes read the file with it.
 
 mod bytes;
+mod columns;
 mod csv;
 mod escaping;
 mod field_path;
+mod notation;
 mod nulls;
 mod numbers;
 mod postgres_array;
 mod problem;
+mod report;
 #[cfg(test)]
 mod rows_test;
 mod table;
@@ -22,30 +26,44 @@ mod times;
 mod value_type;
 mod values;
 
+pub use encoding_rs::Encoding;
 use quorate_schema::Schema;
 use serde_json::value::RawValue;
 
 pub use self::bytes::ByteNotation;
 pub use self::csv::{Backslashes, Quotes};
 use self::escaping::Escaping;
+use self::notation::Notation;
 pub use self::numbers::DecimalMark;
-use self::numbers::ShownMarks;
-use self::problem::Problem;
-use self::table::{Header, Table};
+use self::problem::Finding;
+pub(super) use self::report::report;
+use self::table::{Header, Table, title_of};
 use self::table_rows::TableRows;
 pub use self::times::{DateOrder, UtcOffset};
-use self::value_type::{FieldType, ValueType};
-use self::values::{JsonObject, ValueReader, WrongValue};
+use self::value_type::ValueType;
+use self::values::{JsonObject, ValueReader};
 use super::file::CommandLine;
 use super::input::{Input, Items, until_end};
 use super::json_values::JsonValue;
+use crate::escape::one_line;
 use crate::{CliError, Result};
 
 #[derive(Debug, Clone, Default)]
 pub struct RowOptions {
     /// The name of the command that gets each row.
     pub command: String,
+    /// The user's command line, to which an error adds options.
+    pub command_line: String,
+    /// The line with the titles, for a file that lacks it.
+    pub header: Option<String>,
     pub columns: Vec<ColumnChoice>,
+    /// Each is `COLUMN=FORMAT`.
+    pub formats: Vec<String>,
+    pub encoding: Option<&'static Encoding>,
+    /// The numbers of lines that are no rows, or of items in a JSON array.
+    pub skipped_lines: Vec<usize>,
+    /// Takes a small number for microseconds, although it is more likely seconds or milliseconds.
+    pub allows_1970: bool,
     pub date_order: Option<DateOrder>,
     pub decimal_mark: Option<DecimalMark>,
     /// Applies to the times that have no offset of their own.
@@ -80,12 +98,9 @@ pub enum EmptyRows {
 }
 
 impl RowOptions {
-    /// Returns `None` if the column is left out.
-    fn field_for(&self, column: String) -> Option<String> {
-        match self.columns.iter().find(|choice| choice.column == column) {
-            Some(choice) => choice.field.clone(),
-            None => Some(column),
-        }
+    /// A later choice replaces an earlier one.
+    fn choice_for(&self, column: &str) -> Option<&ColumnChoice> {
+        self.columns.iter().rfind(|choice| choice.column == column)
     }
 
     fn describes_csv(&self) -> bool {
@@ -99,64 +114,58 @@ impl RowOptions {
 /// The facts from the whole file that leave a doubtful cell with one meaning.
 #[derive(Debug, Clone, Default)]
 struct Evidence {
-    marks: ShownMarks,
+    /// For each field, by its id.
+    notations: Vec<Notation>,
     escaping: Escaping,
+    /// True if a row has as many cells as the header.
+    has_row_like_header: bool,
 }
 
 /// All that is needed to read the rows of one file.
 #[derive(Debug)]
 pub(super) struct Rows {
     options: RowOptions,
+    argument: ValueType,
     layout: Layout,
     evidence: Evidence,
 }
 
 #[derive(Debug)]
 enum Layout {
-    Csv { fields: Vec<FieldType>, header: Header },
-    Json { argument: ValueType, is_array: bool },
+    Csv(Header),
+    Json { is_array: bool },
 }
 
-impl Layout {
-    fn survey(&self, input: &Input, options: &RowOptions) -> Result<Evidence> {
-        Ok(match self {
-            Self::Csv { fields, header } => {
-                let table = Table { name: &input.name, fields, options };
-                let text = input.text_from(header.offset)?;
-                TableRows::new(table, header, Evidence::default(), text).survey()
-            }
-            Self::Json { argument, is_array } if argument.has_fractions() => {
-                let mut values = ValueReader::new(options, ShownMarks::default());
-                // The next pass reports the errors.
-                for row in input.json_values(*is_array).flatten() {
-                    let _ = values.row(argument, &row.json);
-                }
-                Evidence { marks: values.marks, ..Evidence::default() }
-            }
-            Self::Json { .. } => Evidence::default(),
-        })
-    }
+struct Row {
+    /// The line, or the position in a JSON array.
+    number: usize,
+    /// Has no meaning if the row has a problem.
+    json: String,
+    /// True if at most half of the cells have a value, as in a line with totals.
+    is_sparse: bool,
 }
+
+/// Returns the next row, and leaves its problems in the reader.
+type NextRow<'a> = Box<dyn FnMut(&mut ValueReader<'a>) -> Result<Option<Row>> + Send + 'a>;
 
 impl Rows {
     pub(super) fn new(input: &Input, schema: &Schema, options: RowOptions) -> Result<Self> {
-        let argument = argument_of(schema, &options.command)?;
+        let (argument, paths) = argument_of(schema, &options.command)?;
+        let notations = Notation::of_fields(&argument, paths, &options)?;
+        let evidence = Evidence { notations, ..Evidence::default() };
         let start = input.start()?;
         let name = &input.name;
         if start.trim_ascii().is_empty() {
             return Err(CliError::input(format!("{name} is empty")));
         }
-        let layout = match (argument, input.opening_bracket()?) {
-            (ValueType::Object(fields), None) => {
-                let header =
-                    Table { name, fields: &fields, options: &options }.find_header(&start)?;
-                Layout::Csv { fields, header }
-            }
+        let layout = match (&argument, input.opening_bracket()?) {
+            (ValueType::Object(fields), None) => Layout::Csv(
+                Table { name, fields, options: &options }.find_header(&start, &evidence)?,
+            ),
             (_, None) if input.json_values(false).next().is_some_and(|first| first.is_err()) => {
-                let text = format!(
-                    "`{}` has no named fields for columns, and {name} is not JSON",
-                    options.command
-                );
+                let command = &options.command;
+                let text =
+                    format!("`{command}` has no named fields for columns, and {name} is not JSON");
                 return Err(refusal(text, "write each value as JSON, on a line of its own"));
             }
             _ if options.describes_csv() => {
@@ -165,10 +174,51 @@ impl Rows {
                     "leave out `--null`, `--backslashes`, `--quotes` and `--fill-short-rows`";
                 return Err(refusal(text, advice));
             }
-            (argument, bracket) => Layout::Json { argument, is_array: bracket == Some(b'[') },
+            (_, bracket) => Layout::Json { is_array: bracket == Some(b'[') },
         };
-        let evidence = layout.survey(input, &options)?;
-        Ok(Self { options, layout, evidence })
+        let mut rows = Self { options, argument, layout, evidence };
+        // The survey. The next pass reports the problems.
+        let mut values = rows.values();
+        let mut next_row = rows.reader(input);
+        while let Ok(Some(_)) = next_row(&mut values) {
+            values.findings.clear();
+        }
+        drop(next_row);
+        rows.evidence = values.evidence;
+        Ok(rows)
+    }
+
+    /// Returns the state for a new pass, with the problems of the header.
+    fn values(&self) -> ValueReader<'_> {
+        let mut values = ValueReader::new(&self.options, self.evidence.clone());
+        values
+            .findings
+            .extend(self.header().into_iter().flat_map(|header| header.findings.clone()));
+        values
+    }
+
+    fn reader<'a>(&'a self, input: &'a Input) -> NextRow<'a> {
+        let Self { options, argument, .. } = self;
+        if let Some(header) = self.header() {
+            let table =
+                Table { name: &input.name, fields: argument.fields().unwrap_or_default(), options };
+            let mut rows = TableRows::new(table, header, input.text());
+            return Box::new(move |values| rows.next_row(values));
+        }
+        let mut items = input.json_values(self.is_array()).filter(|item| {
+            !item.as_ref().is_ok_and(|item| options.skipped_lines.contains(&item.number))
+        });
+        Box::new(move |values| {
+            let Some(JsonValue { number, json }) = items.next().transpose()? else {
+                return Ok(None);
+            };
+            values.number = number;
+            Ok(Some(Row { number, json: values.row(argument, &json), is_sparse: false }))
+        })
+    }
+
+    fn header(&self) -> Option<&Header> {
+        if let Layout::Csv(header) = &self.layout { Some(header) } else { None }
     }
 
     pub(super) fn command_name(&self) -> &str {
@@ -176,50 +226,52 @@ impl Rows {
     }
 
     pub(super) fn is_array(&self) -> bool {
-        matches!(self.layout, Layout::Json { is_array: true, .. })
+        matches!(self.layout, Layout::Json { is_array: true })
     }
 
-    /// Reads `input` from its start.
+    /// Returns the line of the header, if there is a title above it.
+    pub(super) fn line_after_title(&self) -> Option<usize> {
+        self.header().filter(|header| header.has_title).map(|header| header.record.line)
+    }
+
+    /// Reads `input` from its start, up to the first problem.
     pub(super) fn commands<'a>(&'a self, input: &'a Input) -> Items<'a, CommandLine> {
-        let options = &self.options;
-        match &self.layout {
-            Layout::Csv { fields, header } => {
-                let table = Table { name: &input.name, fields, options };
-                let text = match input.text_from(header.offset) {
-                    Ok(text) => text,
-                    Err(error) => return Box::new(std::iter::once(Err(error))),
-                };
-                let mut rows = TableRows::new(table, header, self.evidence.clone(), text);
-                until_end(move || {
-                    rows.next_row()?.map(|(line, row)| self.command(line, &row)).transpose()
-                })
+        let mut values = self.values();
+        let mut next_row = self.reader(input);
+        until_end(move || {
+            let row = next_row(&mut values)?;
+            if let Some(finding) = values.findings.first() {
+                return Err(CliError::input(self.describe(finding, input)));
             }
-            Layout::Json { argument, is_array } => {
-                let mut values = ValueReader::new(options, self.evidence.marks.clone());
-                Box::new(input.json_values(*is_array).map(move |row| {
-                    let JsonValue { number, line, json } = row?;
-                    let row = values.row(argument, &json).map_err(|wrong| {
-                        let item =
-                            if *is_array { format!(", item {number}") } else { String::new() };
-                        wrong_json_row(&format!("line {line} of {}{item}", input.name), &wrong)
-                    })?;
-                    self.command(number, &row)
-                }))
-            }
-        }
+            let Some(Row { number, json, .. }) = row else { return Ok(None) };
+            let mut command = JsonObject::default();
+            command.push(&self.options.command, &json);
+            let json =
+                RawValue::from_string(command.finish()).expect("each value is converted to JSON");
+            Ok(Some(CommandLine { number, json }))
+        })
     }
 
-    fn command(&self, number: usize, row: &str) -> Result<CommandLine> {
-        let mut command = JsonObject::default();
-        command.push(&self.options.command, row);
-        let json = RawValue::from_string(command.finish());
-        let json =
-            json.map_err(|error| CliError::input(format!("row {number} is not JSON: {error}")))?;
-        Ok(CommandLine { number, json })
+    fn describe(&self, finding: &Finding, input: &Input) -> String {
+        let Finding { number, column, field, shown, problem } = finding;
+        let path = &self.evidence.notations[*field].path;
+        let place = match (&self.layout, column) {
+            (Layout::Csv(header), Some(column)) => {
+                let title = header.record.cells.get(*column).map(title_of).unwrap_or_default();
+                format!(", column {} ({title:?})", column + 1)
+            }
+            _ if path.is_empty() => String::new(),
+            _ => format!(", at {path:?}"),
+        };
+        let unit = if self.is_array() { "item" } else { "line" };
+        let subject =
+            if shown.is_empty() { String::new() } else { format!(": {}", one_line(shown)) };
+        format!("{unit} {number} of {}{place}{subject} {problem}", input.name)
     }
 }
 
-fn argument_of(schema: &Schema, name: &str) -> Result<ValueType> {
+/// Returns the type of the command's argument, and the paths of its fields.
+fn argument_of(schema: &Schema, name: &str) -> Result<(ValueType, Vec<String>)> {
     let commands = schema.commands();
     let Some(command) = commands.iter().find(|command| command.has_name(name)) else {
         let text = format!("{} has no command `{name}`", schema.name);
@@ -233,28 +285,4 @@ fn argument_of(schema: &Schema, name: &str) -> Result<ValueType> {
 
 fn refusal(text: String, advice: &str) -> CliError {
     CliError::input(text).hint(format!("nothing was sent; {advice}"))
-}
-
-/// `--column` applies only to the keys of the row itself, so only their errors offer it.
-fn wrong_json_row(location: &str, wrong: &WrongValue) -> CliError {
-    let advice = match &wrong.problem {
-        Problem::UnknownField(key) if wrong.path.is_empty() => format!(
-            "add `--column '{key}='` to leave the key out, or `--column '{key}=FIELD'` to give it to a field"
-        ),
-        Problem::MissingField(field) if wrong.path.is_empty() => {
-            format!("add the field to the row, or give it another key with `--column KEY={field}`")
-        }
-        _ => return wrong_value(location, wrong),
-    };
-    refusal(format!("{location}: {} {}", wrong.shown, wrong.problem), &advice)
-}
-
-fn wrong_value(location: &str, WrongValue { path, shown, problem }: &WrongValue) -> CliError {
-    let path: Vec<_> = path.iter().rev().map(String::as_str).collect();
-    let field = if path.is_empty() { String::new() } else { format!(", at {:?}", path.join(".")) };
-    let text = format!("{location}{field}: {shown} {problem}");
-    refusal(
-        text,
-        problem.advice().as_deref().unwrap_or("correct the value, or the type of its field"),
-    )
 }

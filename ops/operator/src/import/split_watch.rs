@@ -77,18 +77,10 @@ impl<'a> SplitWatch<'a> {
         let mut hint = format!(
             "the service was split during the import: with all partitions in the services file, continue with `--from-line {line}`"
         );
-        match pending {
-            0 => {}
-            1 => {
-                hint +=
-                    "\nthat line may have been applied before the split, so look at the data first"
-            }
-            _ => {
-                hint += &format!(
-                    "\nup to {pending} commands from that line on may have been applied before the split, so look at the \
-                     data first"
-                );
-            }
+        if pending > 0 {
+            hint += &format!(
+                "\nup to {pending} commands from that line on may have been applied before the split, so look at the data first"
+            );
         }
         if let Some(last) = self.last_keyless_line {
             hint += &format!("\n{}", keyless_advice(last));

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::NEW_LABEL_HINT;
 use super::file::CommandFile;
-use super::target::Target;
+use super::target::{Resumption, Target};
 
 #[derive(Debug, Serialize)]
 pub struct Imported {
@@ -41,12 +41,15 @@ impl NothingApplied {
         targets: &[Target<'_>],
         from_line: Option<usize>,
     ) -> Self {
-        let ends: Option<Vec<_>> = targets.iter().map(Target::finished_at).collect();
+        let ends: Option<Vec<_>> =
+            targets.iter().map(|target| target.journal.state.finished_at).collect();
+        let is_continued =
+            |target: &Target<'_>| matches!(target.resumption, Resumption::Continued { .. });
         match ends.into_iter().flatten().max() {
             _ if file.count == 0 => Self::NoRows,
             _ if from_line.is_some() => Self::FromLine,
             Some(end) => Self::Finished { finished_at: rfc3339(end) },
-            None if targets.iter().any(Target::is_continued) => Self::EarlierRun,
+            None if targets.iter().any(is_continued) => Self::EarlierRun,
             None => Self::KnownToCluster,
         }
     }

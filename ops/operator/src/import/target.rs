@@ -15,13 +15,14 @@ use std::time::{Duration, SystemTime};
 use quorate_admin_api::rfc3339;
 use tokio::time::Instant;
 
+use super::ImportOptions;
 use super::file::{CommandFile, CommandLine};
-use super::forwarding::{Forwarder, RefusedCommand};
-use super::journal::{Journal, chain_hash};
+use super::forwarding::Forwarder;
+use super::journal::{ImportState, Journal, chain_hash, unusable};
 use super::label::ImportLabel;
 use super::past::Past;
 use crate::keyed::{KeyedCommand, KeyedOutcome, KeyedSender};
-use crate::{Cluster, Result};
+use crate::{CliError, Cluster, Result};
 
 /// Half of the commands that a node lets one connection have in flight.
 const BATCH_COMMANDS_MAX: usize = quorate_protocol::limits::SESSION_PENDING_MAX / 2;
@@ -30,11 +31,15 @@ const BATCH_TIME: Duration = Duration::from_millis(250);
 
 pub(super) struct Target<'a> {
     pub(super) cluster: &'a Cluster,
-    journal: Journal,
-    resumption: Resumption,
+    pub(super) journal: Journal,
+    pub(super) resumption: Resumption,
     sender: KeyedSender,
     /// The cluster's applied index before this run.
     index_before_run: u64,
+    /// True until the first answer, if only another import can have sent the first command of this run.
+    expects_new: bool,
+    /// Set if the cluster knew that command nevertheless.
+    pub(super) has_met_twin: bool,
     /// The number of commands for the next batch.
     pub(super) batch_size: usize,
     /// The number of commands that this run has applied.
@@ -42,7 +47,7 @@ pub(super) struct Target<'a> {
 }
 
 /// Says whether the import is new or continues an earlier run, and so what the first pass has to do.
-enum Resumption {
+pub(super) enum Resumption {
     /// The import begins. The first pass hashes all commands into the id of the import, from which the idempotency keys
     /// are derived. It also marks the commands before `from_line` as done.
     New { from_line: Option<usize> },
@@ -51,43 +56,38 @@ enum Resumption {
     Continued { left_to_hash: usize, hash: String },
 }
 
-/// Says when a command took effect.
-pub(super) enum Applied {
-    InThisRun,
-    /// The cluster has recognised the idempotency key.
-    InEarlierRun,
-}
-
-impl Applied {
-    /// Judges a command that the log entry `index` has executed.
-    pub(super) fn at(index: u64, index_before_run: u64) -> Self {
-        if index > index_before_run { Self::InThisRun } else { Self::InEarlierRun }
-    }
-}
-
 impl<'a> Target<'a> {
     /// Opens and locks the journal. `past` is the state of the cluster before this run. With `from_line`, the import
     /// begins again, whatever the journal says.
     pub(super) fn open(
         past: Past<'a>,
-        label: Option<&ImportLabel>,
+        options: &ImportOptions,
         from_line: Option<usize>,
     ) -> Result<Self> {
-        let mut journal = match from_line {
-            None => Journal::open(past.journal_path)?,
-            Some(_) => Journal::open_as_empty(past.journal_path)?,
-        };
+        let label = options.label.as_ref();
+        if let Some(twin) = past.relatives.twin.as_ref().filter(|_| from_line.is_none()) {
+            if !options.continues {
+                let text = "an import from a different path or pipe has sent these commands, or the first of them";
+                return Err(super::twin_error(text));
+            }
+            std::fs::rename(twin, &past.journal_path).map_err(|error| unusable(twin, &error))?;
+        }
+        let mut journal = Journal::open(past.journal_path.clone(), from_line.is_some())?;
         // A reinstallation of the module deletes all data. If one has happened since the import began, start again.
-        let is_data_deleted = past.reinstall_index > journal.reinstall_index();
-        let resumption = if journal.is_empty() || is_data_deleted {
+        let is_data_deleted = past.reinstall_index > journal.state.reinstalled;
+        let resumption = if journal.state.id.is_empty() || is_data_deleted {
             let seed = id_seed(past.reinstall_index, label, from_line);
-            journal.restart(seed, label, past.reinstall_index, past.last_activation);
+            journal.state = ImportState::new(seed, label.cloned(), &past);
             Resumption::New { from_line }
         } else {
-            Resumption::Continued { left_to_hash: journal.sent_count(), hash: String::new() }
+            Resumption::Continued { left_to_hash: journal.state.sent_count(), hash: String::new() }
         };
         Ok(Self {
             cluster: past.cluster,
+            expects_new: label.is_none()
+                && !options.continues
+                && journal.state.pending_count() == 0,
+            has_met_twin: false,
             journal,
             resumption,
             sender: KeyedSender::new(past.cluster),
@@ -97,30 +97,22 @@ impl<'a> Target<'a> {
         })
     }
 
-    /// In the first pass, takes a command that goes to this target.
-    pub(super) fn read_own_command(&mut self, line: &CommandLine) {
+    /// In the first pass, takes each command. One for another partition counts for the id too, because two different
+    /// inputs can have the same commands for this partition.
+    pub(super) fn read_command(&mut self, line: &CommandLine, is_own: bool) {
         let command = line.json.get();
         match &mut self.resumption {
             Resumption::New { from_line } => {
-                self.journal.add_to_id(command);
-                if from_line.is_some_and(|first| line.number < first) {
+                self.journal.state.id = chain_hash(&self.journal.state.id, command);
+                if is_own && from_line.is_some_and(|first| line.number < first) {
                     self.journal.advance(command);
                 }
             }
-            Resumption::Continued { left_to_hash, hash } => {
-                if *left_to_hash > 0 {
-                    *left_to_hash -= 1;
-                    *hash = chain_hash(hash, command);
-                }
+            Resumption::Continued { left_to_hash, hash } if is_own && *left_to_hash > 0 => {
+                *left_to_hash -= 1;
+                *hash = chain_hash(hash, command);
             }
-        }
-    }
-
-    /// In the first pass, takes a command that goes to another partition. It counts for the id too, because two
-    /// different inputs can have the same commands for this partition.
-    pub(super) fn read_other_command(&mut self, line: &CommandLine) {
-        if matches!(self.resumption, Resumption::New { .. }) {
-            self.journal.add_to_id(line.json.get());
+            Resumption::Continued { .. } => {}
         }
     }
 
@@ -129,16 +121,16 @@ impl<'a> Target<'a> {
         let name = file.name();
         // Input from a pipe has no path, so its journal is named after its first command. The journal may thus belong
         // to a finished import of different input. Only the user knows whether this input continues that one.
-        if let Some(finished) = self.journal.finished_pipe()
-            && file.pipe_hash() != Some(finished)
+        if let Some(finished) = &self.journal.state.finished
+            && file.pipe_hash().is_some_and(|hash| hash != finished)
         {
             return Err(format!("{name} begins like the input of a finished import"));
         }
         if let Resumption::Continued { hash, .. } = &self.resumption
-            && hash != self.journal.sent_hash()
+            && hash != self.journal.state.sent_hash()
         {
-            let sent = self.journal.sent_count();
-            let earlier = match self.finished_at() {
+            let sent = self.journal.state.sent_count();
+            let earlier = match self.journal.state.finished_at {
                 Some(end) => format!("an import that finished at {}", rfc3339(end)),
                 None => "an earlier run".to_owned(),
             };
@@ -150,23 +142,9 @@ impl<'a> Target<'a> {
         Ok(())
     }
 
-    pub(super) fn is_continued(&self) -> bool {
-        matches!(self.resumption, Resumption::Continued { .. })
-    }
-
-    /// Returns the time at which the import finished, in microseconds since 1970.
-    pub(super) fn finished_at(&self) -> Option<u64> {
-        self.journal.finished_at()
-    }
-
-    /// Returns the number of this target's commands that are done.
-    pub(super) fn done_count(&self) -> usize {
-        self.journal.done_count()
-    }
-
     /// Sends a batch, and removes the lines that are done, at least one. An error is about the first line that is left.
     ///
-    /// The journal records the outcomes only in memory. The next call saves them, and so does [`Self::save_journal`].
+    /// The journal records the outcomes only in memory. The next call saves them, and so does [`Journal::save`].
     /// If `partition_count` is set, the commands are sent only while the service has this number of partitions.
     pub(super) async fn send(
         &mut self,
@@ -185,9 +163,7 @@ impl<'a> Target<'a> {
         // `begin_attempt` marks the commands as pending. If `?` returns an error here or below, they stay pending. In
         // contrast, an error in `result` means that the cluster has refused the command.
         let begin_attempt = |count| {
-            let is_chained = true;
-            self.journal
-                .begin_attempt(lines.iter().take(count).map(|line| line.json.get()), is_chained)
+            self.journal.begin_attempt(lines.iter().take(count).map(|line| line.json.get()), true)
         };
         let outcomes = self.sender.send_batch(&commands, chain, begin_attempt).await?;
         self.resize_batches(commands.len(), outcomes.len(), started.elapsed());
@@ -195,20 +171,25 @@ impl<'a> Target<'a> {
         for (command, outcome) in commands.iter().zip(outcomes) {
             let json = &*lines[0].json;
             let result = match outcome {
-                KeyedOutcome::Applied(index) => Ok(Applied::at(index, self.index_before_run)),
+                KeyedOutcome::Applied(index) => Ok(index > self.index_before_run),
                 KeyedOutcome::Refused(refusal) => {
                     // If a split has moved the row, the forwarder tries its new partition. Any other refusal stands.
-                    let refused =
-                        RefusedCommand { json, idempotency_key: command.idempotency_key, refusal };
                     let begin_attempt =
                         || self.journal.begin_attempt([json.get()].into_iter(), false);
-                    forwarder.forward(refused, begin_attempt).await?
+                    forwarder.forward(json, command.idempotency_key, refusal, begin_attempt).await?
                 }
             };
-            match result.inspect_err(|_| self.journal.note_refusal())? {
-                Applied::InThisRun => self.applied += 1,
-                Applied::InEarlierRun => {}
+            let is_new = result.inspect_err(|_| self.journal.note_refusal())?;
+            // The first batch has only this command, so the run has had no effect.
+            if self.expects_new && !is_new {
+                self.journal.withdraw();
+                self.has_met_twin = true;
+                return Err(CliError::input(
+                    "the cluster has applied the same commands within the last hour",
+                ));
             }
+            self.applied += usize::from(is_new);
+            self.expects_new = false;
             self.journal.advance(json.get());
             lines.pop_front();
         }
@@ -221,20 +202,6 @@ impl<'a> Target<'a> {
         } else if time < BATCH_TIME {
             self.batch_size = self.batch_size.max(2 * sent).min(BATCH_COMMANDS_MAX);
         }
-    }
-
-    /// Returns the number of commands that were sent, and whose outcome is unknown.
-    pub(super) fn pending_count(&self) -> usize {
-        self.journal.pending_count()
-    }
-
-    pub(super) fn save_journal(&self) -> Result<()> {
-        self.journal.save()
-    }
-
-    /// Records in memory that all commands of `file` are done.
-    pub(super) fn finish(&mut self, file: &CommandFile) {
-        self.journal.finish(file.pipe_hash());
     }
 }
 

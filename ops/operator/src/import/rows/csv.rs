@@ -3,11 +3,12 @@
 //! This uses `csv-core`, because `csv` hides what an exact import needs: whether an empty cell has quotes, and whether a
 //! quote is ever closed. Neither knows the escapes of databases, so this file reads those cells itself.
 
-use std::io::{self, BufRead};
+use std::io::{self, BufRead, Read as _};
 
 use csv_core::{ReadFieldResult, Reader, ReaderBuilder};
 
-use crate::import::line_reader::LINE_BYTES_MAX;
+use super::problem::Problem;
+use crate::import::input::{LINE_BYTES_MAX, line_ends};
 
 /// The only escape that stands for no character. A cell keeps it as it is.
 pub(super) const ESCAPED_NULL: &str = r"\N";
@@ -34,35 +35,6 @@ pub(super) struct Dialect {
     pub(super) quotes: Option<Quotes>,
 }
 
-#[derive(Debug, Clone, Copy)]
-pub(super) enum CellError {
-    /// The cell begins with a quote, but does not end with the closing one.
-    UnclosedQuote,
-    /// The cell begins with a quote, whose meaning the dialect does not say.
-    AmbiguousQuote,
-    UnknownEscape,
-}
-
-#[derive(Debug)]
-pub(super) enum CsvError {
-    Io(io::Error),
-    /// Columns count from 1.
-    Cell {
-        line: usize,
-        column: usize,
-        error: CellError,
-    },
-    TooLong {
-        line: usize,
-    },
-}
-
-impl From<io::Error> for CsvError {
-    fn from(error: io::Error) -> Self {
-        Self::Io(error)
-    }
-}
-
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub(super) struct Cell {
     pub(super) bytes: Vec<u8>,
@@ -74,6 +46,10 @@ impl Cell {
     /// Returns true if the file has exactly these bytes. Only such a cell can be null instead of a text.
     pub(super) fn is_bare(&self) -> bool {
         !self.is_quoted && !self.is_escaped
+    }
+
+    pub(super) fn is_blank(&self) -> bool {
+        self.bytes.trim_ascii().is_empty()
     }
 }
 
@@ -92,6 +68,14 @@ pub(super) struct Record {
     pub(super) cells: Vec<Cell>,
     /// `None` if the file ends without one.
     pub(super) line_end: Option<LineEnd>,
+    /// The first cell that is not well-formed, from 0, with its problem.
+    pub(super) damage: Option<(usize, Problem)>,
+}
+
+impl Record {
+    fn note_damage(&mut self, problem: Problem) {
+        self.damage.get_or_insert((self.cells.len(), problem));
+    }
 }
 
 pub(super) struct CsvReader<R> {
@@ -100,7 +84,7 @@ pub(super) struct CsvReader<R> {
     parser: Box<Reader>,
     /// True if spaces before a cell are no part of it.
     pub(super) is_padded: bool,
-    line: usize,
+    pub(super) line: usize,
     /// The current cell as the file has it.
     raw: Vec<u8>,
     output: Vec<u8>,
@@ -123,8 +107,13 @@ impl<R: BufRead> CsvReader<R> {
         }
     }
 
-    pub(super) fn next_record(&mut self) -> Result<Option<Record>, CsvError> {
-        let mut record = Record { line: self.line, cells: Vec::new(), line_end: None };
+    pub(super) fn skip_bytes(&mut self, count: usize) -> io::Result<u64> {
+        io::copy(&mut self.input.by_ref().take(count as u64), &mut io::sink())
+    }
+
+    pub(super) fn next_record(&mut self) -> io::Result<Option<Record>> {
+        let mut record =
+            Record { line: self.line, cells: Vec::new(), line_end: None, damage: None };
         match self.input.fill_buf()?.first().copied() {
             None => return Ok(None),
             // The parser would skip this line, which is a NULL in a table with one column.
@@ -142,7 +131,7 @@ impl<R: BufRead> CsvReader<R> {
     }
 
     /// Adds a cell to `record`, which may take `room` further bytes. Returns true if the cell is its last.
-    fn read_cell(&mut self, record: &mut Record, room: &mut usize) -> Result<bool, CsvError> {
+    fn read_cell(&mut self, record: &mut Record, room: &mut usize) -> io::Result<bool> {
         while self.is_padded && self.skip(b' ')? {}
         let is_quoted =
             self.dialect.quotes != Some(Quotes::Text) && self.input.fill_buf()?.starts_with(b"\"");
@@ -158,10 +147,7 @@ impl<R: BufRead> CsvReader<R> {
         is_quoted: bool,
         record: &mut Record,
         room: &mut usize,
-    ) -> Result<bool, CsvError> {
-        let column = record.cells.len() + 1;
-        let wrong_quote =
-            CsvError::Cell { line: self.line, column, error: CellError::UnclosedQuote };
+    ) -> io::Result<bool> {
         let mut bytes = Vec::new();
         self.raw.clear();
         let (is_last, is_end_of_file) = loop {
@@ -171,11 +157,7 @@ impl<R: BufRead> CsvReader<R> {
             self.raw.extend_from_slice(&input[..read]);
             bytes.extend_from_slice(&self.output[..written]);
             self.input.consume(read);
-            *room = match room.checked_sub(read) {
-                Some(room) => room,
-                None if is_quoted => return Err(wrong_quote),
-                None => return Err(CsvError::TooLong { line: record.line }),
-            };
+            *room = room.checked_sub(read).ok_or_else(|| too_long(record))?;
             match result {
                 ReadFieldResult::InputEmpty | ReadFieldResult::OutputFull => {}
                 ReadFieldResult::Field { record_end } => break (record_end, is_end_of_file),
@@ -187,7 +169,12 @@ impl<R: BufRead> CsvReader<R> {
             // In the file, each quote of the text is doubled, and two more enclose it.
             let quotes = bytes.iter().filter(|byte| **byte == b'"').count();
             if self.raw.len() != bytes.len() + quotes + 2 || !self.raw.ends_with(b"\"") {
-                return Err(wrong_quote);
+                let has_escape = self.raw.windows(2).any(|pair| pair == br#"\""#);
+                record.note_damage(if has_escape {
+                    Problem::EscapedQuote
+                } else {
+                    Problem::UnclosedQuote
+                });
             }
             self.line += line_ends(&bytes).count();
         }
@@ -204,21 +191,15 @@ impl<R: BufRead> CsvReader<R> {
         is_quoted: bool,
         record: &mut Record,
         room: &mut usize,
-    ) -> Result<bool, CsvError> {
-        let line = self.line;
-        let column = record.cells.len() + 1;
-        let wrong = |error| CsvError::Cell { line, column, error };
-        if is_quoted && self.dialect.quotes.is_none() {
-            return Err(wrong(CellError::AmbiguousQuote));
-        }
+    ) -> io::Result<bool> {
         let delimiter = self.dialect.delimiter;
         let mut cell = Cell { is_quoted, ..Cell::default() };
         let mut is_in_quotes = is_quoted && self.skip(b'"')?;
         let mut has_null = false;
+        let mut has_unknown_escape = false;
         let is_last = loop {
-            *room = room.checked_sub(1).ok_or(CsvError::TooLong { line: record.line })?;
+            *room = room.checked_sub(1).ok_or_else(|| too_long(record))?;
             match self.take()? {
-                None if is_in_quotes => return Err(wrong(CellError::UnclosedQuote)),
                 Some(b'"') if is_in_quotes && !self.skip(b'"')? => is_in_quotes = false,
                 None => break true,
                 Some(b'\n') if !is_in_quotes => {
@@ -230,23 +211,24 @@ impl<R: BufRead> CsvReader<R> {
                     break true;
                 }
                 Some(byte) if !is_in_quotes && byte == delimiter => break false,
-                Some(_) if is_quoted && !is_in_quotes => {
-                    return Err(wrong(CellError::UnclosedQuote));
-                }
+                Some(_) if is_quoted && !is_in_quotes => record.note_damage(Problem::UnclosedQuote),
                 Some(b'\\') if self.skip(b'N')? => {
                     has_null = true;
                     cell.bytes.extend(ESCAPED_NULL.bytes());
                 }
                 Some(b'\\') => {
                     let byte = self.take()?.and_then(|byte| unescape(byte, delimiter));
-                    cell.bytes.push(byte.ok_or_else(|| wrong(CellError::UnknownEscape))?);
+                    has_unknown_escape |= byte.is_none();
+                    cell.bytes.push(byte.unwrap_or(b'\\'));
                     cell.is_escaped = true;
                 }
                 Some(byte) => cell.bytes.push(byte),
             }
         };
-        if has_null && cell.bytes != ESCAPED_NULL.as_bytes() {
-            return Err(wrong(CellError::UnknownEscape));
+        if is_in_quotes {
+            record.note_damage(Problem::UnclosedQuote);
+        } else if has_unknown_escape || (has_null && cell.bytes != ESCAPED_NULL.as_bytes()) {
+            record.note_damage(Problem::UnknownEscape);
         }
         record.cells.push(cell);
         Ok(is_last)
@@ -295,10 +277,9 @@ fn unescape(byte: u8, delimiter: u8) -> Option<u8> {
     })
 }
 
-/// Returns the offset after each LF, CRLF or CR.
-pub(super) fn line_ends(bytes: &[u8]) -> impl Iterator<Item = usize> {
-    (1..=bytes.len()).filter(|&end| match bytes[end - 1] {
-        b'\r' => bytes.get(end) != Some(&b'\n'),
-        byte => byte == b'\n',
-    })
+fn too_long(record: &Record) -> io::Error {
+    io::Error::other(format!(
+        "line {} is too long for a command, or has an unclosed quote",
+        record.line
+    ))
 }

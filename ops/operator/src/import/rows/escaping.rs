@@ -48,14 +48,14 @@ impl Escaping {
     }
 
     /// Returns true if neither an option nor a cell rules out a program that never quotes.
-    fn may_lack_quotes(self, dialect: Dialect) -> bool {
+    pub(super) fn may_lack_quotes(self, dialect: Dialect) -> bool {
         let is_likely = DELIMITERS_WITHOUT_QUOTES.contains(&dialect.delimiter)
             || dialect.has_escapes
             || self.has_unusual_cell;
         is_likely && dialect.quotes.is_none() && !self.has_needed_quotes
     }
 
-    fn proves_quotes(self, dialect: Dialect) -> bool {
+    pub(super) fn proves_quotes(self, dialect: Dialect) -> bool {
         dialect.quotes.map_or(self.has_needed_quotes, |quotes| quotes == Quotes::Enclose)
     }
 

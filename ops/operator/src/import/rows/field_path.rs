@@ -1,6 +1,6 @@
 //! Gives the columns of a flat row to the fields of nested objects, such as `visit.day`.
 
-use super::value_type::{FieldType, ValueType, find_field};
+use super::value_type::{FieldType, find_field};
 use super::values::JsonObject;
 
 /// Leads from the argument of a command to one of its fields. It has the index of a field for each object on the way.
@@ -8,11 +8,6 @@ use super::values::JsonObject;
 pub(super) struct FieldPath(Vec<usize>);
 
 impl FieldPath {
-    /// Finds a field of the object itself.
-    pub(super) fn find_own(fields: &[FieldType], name: &str) -> Option<Self> {
-        find_field(fields, name).map(|index| Self(vec![index]))
-    }
-
     /// Finds a field by a path such as `visit.day`. If the only field is an object, the path may begin inside it.
     pub(super) fn find(fields: &[FieldType], name: &str) -> Option<Self> {
         let within = |index: usize, rest: &str| {
@@ -26,7 +21,9 @@ impl FieldPath {
             })
         };
         let in_only_field = || if fields.len() == 1 { within(0, name) } else { None };
-        Self::find_own(fields, name).or_else(by_path).or_else(in_only_field)
+        let own = || find_field(fields, name).map(|index| Self(vec![index]));
+        let is_exact = fields.iter().any(|typed| typed.field.has_name(name));
+        if is_exact { own() } else { by_path().or_else(own).or_else(in_only_field) }
     }
 
     /// Returns the paths of all fields that are not objects.
@@ -48,8 +45,8 @@ impl FieldPath {
         })
     }
 
-    pub(super) fn ty<'a>(&self, fields: &'a [FieldType]) -> &'a ValueType {
-        &self.steps(fields).last().expect("a path is not empty").ty
+    pub(super) fn field<'a>(&self, fields: &'a [FieldType]) -> &'a FieldType {
+        self.steps(fields).last().expect("a path is not empty")
     }
 
     pub(super) fn name(&self, fields: &[FieldType]) -> String {
@@ -71,22 +68,24 @@ impl FieldPath {
         self.0.starts_with(&other.0) || other.0.starts_with(&self.0)
     }
 
-    /// Returns a required field that `given` leaves without a value.
-    pub(super) fn find_missing(fields: &[FieldType], given: &[&Self]) -> Option<Self> {
-        let given: Vec<_> = given.iter().map(|path| &path.0[..]).collect();
-        missing_indexes(fields, &given).map(Self)
-    }
-}
-
-fn missing_indexes(fields: &[FieldType], given: &[&[usize]]) -> Option<Vec<usize>> {
-    fields.iter().enumerate().find_map(|(index, typed)| {
-        let inner: Vec<_> = given.iter().filter_map(|path| path.strip_prefix(&[index])).collect();
-        match inner[..] {
-            [] if typed.field.is_required => Some(vec![index]),
-            [] | [[]] => None,
-            _ => Some([vec![index], missing_indexes(typed.ty.fields()?, &inner)?].concat()),
+    /// Returns the required fields that `given` leaves without a value.
+    pub(super) fn missing(fields: &[FieldType], given: &[&Self]) -> Vec<Self> {
+        let mut missing = Vec::new();
+        for (index, typed) in fields.iter().enumerate() {
+            let mut own = given.iter().filter(|path| path.0[0] == index).peekable();
+            match own.peek() {
+                None if typed.field.is_required => missing.push(Self(vec![index])),
+                Some(path) if path.0.len() > 1 => {
+                    let inner: Vec<_> = own.map(|path| Self(path.0[1..].to_vec())).collect();
+                    let fields = typed.ty.fields().unwrap_or_default();
+                    let inner = Self::missing(fields, &Vec::from_iter(&inner)).into_iter();
+                    missing.extend(inner.map(|Self(inner)| Self([vec![index], inner].concat())));
+                }
+                _ => {}
+            }
         }
-    })
+        missing
+    }
 }
 
 /// A single value of a flat row.
@@ -108,11 +107,11 @@ impl<'a> FlatValue<'a> {
 /// Returns the JSON of an object, with its fields in the order of `values`, whose paths must not overlap.
 ///
 /// A field is null or left out if it allows that, and all its values are null. `convert` gets every other value.
-pub(super) fn nest<E>(
+pub(super) fn nest(
     fields: &[FieldType],
     values: &[FlatValue<'_>],
-    convert: &mut impl FnMut(FlatValue<'_>, &ValueType) -> Result<String, E>,
-) -> Result<String, E> {
+    convert: &mut impl FnMut(FlatValue<'_>, &FieldType) -> String,
+) -> String {
     let mut object = JsonObject::default();
     for (position, value) in values.iter().enumerate() {
         let index = value.path[0];
@@ -130,10 +129,10 @@ pub(super) fn nest<E>(
         let json = match typed.ty.fields() {
             _ if is_null && typed.ty.has_null() => "null".to_owned(),
             _ if is_null && !typed.field.is_required => continue,
-            Some(fields) if !inner.is_empty() => nest(fields, &inner, convert)?,
-            _ => convert(*value, &typed.ty)?,
+            Some(fields) if !inner.is_empty() => nest(fields, &inner, convert),
+            _ => convert(*value, typed),
         };
         object.push(&typed.field.name, &json);
     }
-    Ok(object.finish())
+    object.finish()
 }

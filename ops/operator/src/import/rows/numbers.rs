@@ -1,26 +1,28 @@
 //! Reads numbers as databases and spreadsheets write them, such as `-1234.5`, `1.234,5` and `1 234`.
 
 use std::borrow::Cow;
-use std::collections::HashSet;
 use std::fmt;
 use std::ops::RangeInclusive;
 
+use super::notation::Notation;
 use super::problem::Problem;
-use super::value_type::NumberColumn;
 
 /// A decimal of the Rust library has 96 bits, of which at most 28 digits follow the point.
 const DECIMAL_BITS: u32 = 96;
 const DECIMAL_SCALE_MAX: usize = 28;
 /// No float has more significant digits.
 const FLOAT_DIGITS_MAX: usize = 767;
+/// A float of 64 bits, and one of 32, hold all integers with this many digits.
+const WHOLE_DIGITS_MAX: [usize; 2] = [15, 7];
 /// Separators of thousands, besides the point and the comma.
 const GAPS: [char; 6] = [' ', '\u{a0}', '\u{2009}', '\u{202f}', '\'', '’'];
+const CURRENCY_SIGNS: [char; 8] = ['$', '€', '£', '¥', '₹', '₽', '₩', '₺'];
 /// A spreadsheet gives a number an exponent from twelve digits on, and few ids have more than thirty.
 const EXPONENTS_OF_IDS: RangeInclusive<i32> = 11..=29;
 /// No integer or decimal has more digits.
 const WRITTEN_OUT_DIGITS_MAX: u32 = 40;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DecimalMark {
     Point,
     Comma,
@@ -28,10 +30,11 @@ pub enum DecimalMark {
 
 impl DecimalMark {
     /// Returns the mark that `text` shows by itself, or `None` if it has no point or comma.
-    pub(super) fn of(text: &str) -> Result<Option<Self>, Problem> {
+    fn of(text: &str) -> Result<Option<Self>, Problem> {
+        let text = split_sign(text).1;
         let Some(last) = text.rfind(['.', ',']) else { return Ok(None) };
         let mark = if text[last..].starts_with('.') { Self::Point } else { Self::Comma };
-        let before = split_sign(&text[..last]).1;
+        let before = &text[..last];
         let after = &text[last + 1..];
         if before.contains(mark.char()) {
             return Ok(Some(mark.other()));
@@ -40,16 +43,6 @@ impl DecimalMark {
             return Err(Problem::AmbiguousNumber);
         }
         Ok(Some(mark))
-    }
-
-    /// Returns the mark of an integer. `1.000` is no more likely to be 1 than 1000, in any format.
-    pub(super) fn of_integer(text: &str) -> Result<Self, Problem> {
-        match Self::of(text) {
-            Ok(mark) => Ok(mark.unwrap_or(Self::Point)),
-            Err(ambiguous) if text.ends_with("000") => Err(ambiguous),
-            Err(_) if text.contains('.') => Err(Problem::UnnamedThousands("comma")),
-            Err(_) => Err(Problem::UnnamedThousands("point")),
-        }
     }
 
     fn char(self) -> char {
@@ -67,32 +60,57 @@ impl DecimalMark {
     }
 }
 
-/// The decimal marks that the numbers of each column show by themselves, as `0.5` does and `1.500` does not.
-#[derive(Debug, Clone, Default)]
-pub(super) struct ShownMarks(HashSet<(NumberColumn, DecimalMark)>);
-
-impl ShownMarks {
-    /// Reads a number, and notes its mark. `1.500` has a fraction if its column shows points, and no comma.
-    pub(super) fn parse<'t>(
-        &mut self,
-        column: NumberColumn,
-        text: &'t str,
-    ) -> Result<Number<'t>, Problem> {
-        match DecimalMark::of(text) {
-            Ok(shown) => {
-                let number = Number::parse(text, shown.unwrap_or(DecimalMark::Point))?;
-                self.0.extend(shown.map(|mark| (column, mark)));
-                Ok(number)
-            }
-            Err(ambiguous) => {
-                let mark = if text.contains('.') { DecimalMark::Point } else { DecimalMark::Comma };
-                let is_shown = |mark| self.0.contains(&(column, mark));
-                if is_shown(mark) && !is_shown(mark.other()) {
-                    return Number::parse(text, mark);
-                }
-                Err(ambiguous)
-            }
+/// Reads a number, and notes its mark. `1.500` has a fraction if its column shows points, and no comma. For an integer,
+/// `1.000` is no more likely to be 1 than 1000.
+pub(super) fn read<'t>(
+    text: &'t str,
+    is_integer: bool,
+    notation: &mut Notation,
+) -> Result<Number<'t>, Problem> {
+    let written = if text.contains('.') { DecimalMark::Point } else { DecimalMark::Comma };
+    let shown = DecimalMark::of(text);
+    let mark = match (notation.decimal_mark, &shown) {
+        (Some(mark), _) => mark,
+        (None, Ok(shown)) => shown.unwrap_or(DecimalMark::Point),
+        (None, Err(_)) if is_integer && !split_sign(text).1.ends_with("000") => {
+            notation.shown_marks.insert(written.other());
+            return Err(Problem::UnnamedThousands);
         }
+        (None, Err(_)) if !is_integer && notation.shown_marks.iter().eq([&written]) => written,
+        (None, Err(ambiguous)) => return Err(ambiguous.clone()),
+    };
+    let number =
+        Number::parse(text, mark).map_err(|problem| unit(text, notation).unwrap_or(problem))?;
+    notation.shown_marks.extend(shown.ok().flatten());
+    notation.has_number_without_unit |= !number.whole.is_empty();
+    Ok(number)
+}
+
+/// Returns the problem of a text that has something around a number, such as `-$30.93`, `5 kg` or `(12.50)`.
+fn unit(text: &str, notation: &Notation) -> Option<Problem> {
+    let first = text.find(|char: char| char.is_ascii_digit())?;
+    let last = text.rfind(|char: char| char.is_ascii_digit())?;
+    let digits = &text[first..=last];
+    Number::parse(digits, DecimalMark::Point)
+        .or_else(|_| Number::parse(digits, DecimalMark::Comma))
+        .ok()?;
+    let mut units = [&text[..first], &text[last + 1..]].into_iter().map(|around| {
+        let unit =
+            around.trim_matches(|char: char| char.is_whitespace() || "+-−–()".contains(char));
+        // The point of `Rs.500` belongs to the unit, and that of `$.50` to the number.
+        if unit.contains(char::is_alphabetic) { unit } else { unit.trim_matches(['.', ',']) }
+    });
+    match units.find(|unit| !unit.is_empty()) {
+        // Without its letters, `INV-001` would be negative.
+        Some(unit) if unit.contains(char::is_alphabetic) && text.contains(&format!("{unit}-")) => {
+            None
+        }
+        Some(unit) if unit.contains(CURRENCY_SIGNS) || !notation.has_number_without_unit => {
+            Some(Problem::Unit(unit.to_owned()))
+        }
+        Some(_) => Some(Problem::OddUnit),
+        None if text.starts_with('(') && text.ends_with(')') => Some(Problem::Parentheses),
+        None => None,
     }
 }
 
@@ -192,8 +210,8 @@ impl<'a> Number<'a> {
         Err(Problem::OutOfRange { min, max })
     }
 
-    /// Refuses a number whose digits the nearest float does not give back, such as an id of 64 bits.
-    pub(super) fn float(&self, is_single: bool) -> Result<String, Problem> {
+    /// Refuses a number whose digits the nearest float does not give back, such as an id of 64 bits, unless it `rounds`.
+    pub(super) fn float(&self, is_single: bool, rounds: bool) -> Result<String, Problem> {
         let text = self.to_string();
         let digits = significant_digits(&text);
         let (nearest, shortest) = if is_single {
@@ -206,22 +224,27 @@ impl<'a> Number<'a> {
         let precision = digits.len().saturating_sub(1).min(FLOAT_DIGITS_MAX);
         let is_exact = significant_digits(&shortest) == digits
             || significant_digits(&format!("{nearest:.precision$e}")) == digits;
-        if nearest.is_finite() && is_exact { Ok(text) } else { Err(Problem::Inexact) }
+        if nearest.is_finite() && (is_exact || rounds) {
+            return Ok(if is_exact { text } else { shortest });
+        }
+        let keeps_whole = nearest.is_normal()
+            && nearest.trunc().abs().to_string().len() <= WHOLE_DIGITS_MAX[usize::from(is_single)];
+        Err(if keeps_whole { Problem::TooPrecise } else { Problem::Inexact })
     }
 
-    /// Refuses a number that the library would round.
-    pub(super) fn decimal(&self) -> Result<String, Problem> {
-        if self.exponent.is_some() {
-            return Err(Problem::Exponent);
+    /// Refuses a number that the library would round, unless it `rounds`.
+    pub(super) fn decimal(&self, rounds: bool) -> Result<String, Problem> {
+        let fits = |fraction: &str| {
+            let mantissa = format!("0{}{fraction}", self.whole).parse::<u128>();
+            fraction.len() <= DECIMAL_SCALE_MAX
+                && mantissa.is_ok_and(|number| number >> DECIMAL_BITS == 0)
+        };
+        match self.exponent {
+            Some(_) => Err(Problem::Exponent),
+            None if !fits("") => Err(Problem::Inexact),
+            None if rounds || fits(self.fraction.trim_end_matches('0')) => Ok(self.to_string()),
+            None => Err(Problem::TooPrecise),
         }
-        let fraction = self.fraction.trim_end_matches('0');
-        let mantissa = format!("0{}{fraction}", self.whole).parse::<u128>();
-        if fraction.len() > DECIMAL_SCALE_MAX
-            || !mantissa.is_ok_and(|number| number >> DECIMAL_BITS == 0)
-        {
-            return Err(Problem::Inexact);
-        }
-        Ok(self.to_string())
     }
 }
 
@@ -237,11 +260,14 @@ impl fmt::Display for Number<'_> {
     }
 }
 
-/// Returns true for a negative number, and the text after the sign.
+/// Returns true for a negative number, and the text without the sign. Some banks write `12.50-`, but `12.-` is 12.
 fn split_sign(text: &str) -> (bool, &str) {
-    match text.strip_prefix(['-', '−']) {
-        Some(rest) => (true, rest),
-        None => (false, text.strip_prefix('+').unwrap_or(text)),
+    let before_minus = text.strip_suffix('-').map(str::trim_end);
+    let before_minus =
+        before_minus.filter(|rest| rest.ends_with(|char: char| char.is_ascii_digit()));
+    match text.strip_prefix(['-', '−', '–']).or(before_minus) {
+        Some(rest) => (true, rest.trim_start()),
+        None => (false, text.strip_prefix('+').unwrap_or(text).trim_start()),
     }
 }
 

@@ -1,142 +1,150 @@
-//! The reasons why a value of a row is refused.
+//! The reasons why a row is refused.
 
-/// Each text continues a sentence that begins with the value.
+/// A problem, and the place where a file has it.
+#[derive(Debug, Clone)]
+pub(super) struct Finding {
+    /// The line, or the position in a JSON array.
+    pub(super) number: usize,
+    /// The column of a table, from 0.
+    pub(super) column: Option<usize>,
+    /// The [id](super::value_type::FieldType::id) of the field, or 0 for the whole row.
+    pub(super) field: usize,
+    /// The beginning of the value, as the subject of the problem's sentence. Empty if the subject is the row.
+    pub(super) shown: String,
+    pub(super) problem: Problem,
+}
+
+impl Finding {
+    pub(super) fn of_line(
+        number: usize,
+        column: Option<usize>,
+        shown: String,
+        problem: Problem,
+    ) -> Self {
+        Self { number, column, field: 0, shown, problem }
+    }
+}
+
+/// Each text continues a sentence that begins with the value. `report.rs` adds the option that settles the problem.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Problem {
     #[error("is not {0}")]
     Expected(&'static str),
     #[error("is not one of {0:?}")]
     NoChoice(Vec<String>),
+    /// Holds the word of the file, and the word for it. `true|false` leaves the choice to the user.
+    #[error("may mean {1}")]
+    OtherWord(String, String),
     #[error("is not from {min} to {max}")]
     OutOfRange { min: i128, max: i128 },
-    #[error("may have a decimal mark or a separator of thousands")]
+    #[error("may have a separator of thousands or a decimal mark (see `--decimal-mark`)")]
     AmbiguousNumber,
-    /// Holds the name of the only decimal mark that makes the value an integer.
     #[error("is an integer only if it has a separator of thousands")]
-    UnnamedThousands(&'static str),
-    #[error("is written as a float, which may have rounded it")]
-    RoundedInteger,
-    #[error("has an exponent, so a spreadsheet may have rounded it")]
+    UnnamedThousands,
+    #[error("has the unit {0:?}")]
+    Unit(String),
+    /// A unit that only some numbers have may change them, as `K` and `DR` do.
+    #[error("has a unit that other numbers lack. `--format` can drop or replace it")]
+    OddUnit,
+    #[error("is in parentheses, which mark a negative amount in accounting")]
+    Parentheses,
+    #[error("is written as a float, which may have rounded it. Export all digits if any are lost")]
     Exponent,
-    #[error("cannot be stored exactly as a number of this field")]
+    #[error("is more precise than this field, and rounding may make two rows equal")]
+    TooPrecise,
+    #[error("cannot be stored exactly. Give the field a type that holds it, such as a string")]
     Inexact,
-    #[error("is not a finite number")]
+    #[error("is not a finite number. Give the field a type that holds it, such as a string")]
     NotFinite,
-    #[error("may have the day or the month first")]
+    #[error("has more than one order of day, month and year")]
     AmbiguousDate,
-    #[error("has no year of four digits")]
+    #[error("has a year of two digits, which may be from 1970 to 2069")]
     ShortYear,
-    #[error("has no offset from UTC")]
+    #[error("is written in an unusual way")]
+    Pattern(&'static str),
+    #[error("has no offset from UTC, such as +01:00 or Z")]
     NoOffset,
+    #[error("has the name of a time zone instead of an offset, such as +01:00")]
+    Zone(String),
     #[error("is before 1970, which a timestamp cannot be")]
     Before1970,
-    #[error("has more digits of a second than this field keeps")]
-    TooPrecise,
-    #[error("has more than the six digits of a second that a timestamp keeps")]
-    Nanoseconds,
+    #[error("may count {0} since 1970. If it counts microseconds, add `--allow-1970` instead")]
+    TimeUnit(&'static str),
     #[error("may be hexadecimal or base64")]
     AmbiguousBytes,
     #[error("has no prefix that marks it as hexadecimal")]
     BareHex,
-    #[error("is not base64 or hexadecimal")]
+    #[error("has raw bytes. Export the column with `hex(...)`, and add `--bytes hex`")]
     RawBytes,
-    /// `usual` is the way in which the file's format writes null.
     #[error("may be null or a value")]
-    AmbiguousNull { word: String, usual: &'static str },
-    #[error("may be null, but this field needs a value")]
-    AmbiguousRequired { usual: &'static str },
-    #[error("is no value of this field, but may be null")]
+    AmbiguousNull(String),
+    #[error("may be null, which this field is not. For a text, add `--format FIELD=text:{0}`")]
+    AmbiguousRequired(String),
+    #[error("seems to stand for null")]
     UnnamedNull(String),
-    #[error("has a backslash that may be an escape or a part of the text")]
+    #[error(r"seems to be null. If it is the empty string, add `--null '\N'` instead")]
+    AmbiguousEmpty,
+    #[error("is no value, but this field needs one. Fill it in, or make the field nullable")]
+    Null,
+    #[error("has a backslash that may be text, or an escape of PostgreSQL or MySQL")]
     AmbiguousBackslash,
+    #[error("has an unknown escape. Use `--backslashes text` if the file has no escapes")]
+    UnknownEscape,
+    #[error("ends with a carriage return. With escapes, as from MySQL, that is a part of the text")]
+    LoneCr,
     #[error("has quotes that may enclose the text or be a part of it")]
     AmbiguousQuotes,
-    #[error("is followed by a carriage return, which other rows lack")]
+    #[error("is followed by a carriage return, which is a part of the text if quotes are too")]
     AmbiguousCr,
-    #[error("may be the empty string, as bcp writes it")]
+    #[error("is the empty string if quotes are text, as from bcp")]
     LoneNul,
-    #[error("is no value, but this field needs one")]
-    Null,
-    #[error("is one of two kinds of empty cells in this column, but the field has no null")]
-    NullAndEmpty,
-    #[error("is no plausible time in microseconds since 1970")]
-    ImplausibleTime,
-    #[error("is not in a column with a name")]
-    UnnamedColumn,
+    #[error("does not end with its closing quote. In quotes, write each quote of the text twice")]
+    UnclosedQuote,
+    #[error("begins with a quote that encloses nothing")]
+    StrayQuote,
+    #[error("has quotes with backslashes")]
+    EscapedQuote,
     #[error("is not UTF-8")]
     NotUtf8,
-    #[error("has no field `{0}`")]
+    #[error("is not in a column with a name")]
+    UnnamedColumn,
+    /// `key` names the column in `--column`, and `similar` is a field that may be meant.
+    #[error("has no field. Leave it out, or name one after the `=`")]
+    UnknownColumn { key: String, similar: Option<String> },
+    #[error("has no column for the field `{0}`")]
     MissingField(String),
-    #[error("has the field {0:?}, which the command does not know")]
-    UnknownField(String),
-    #[error("has the field `{0}` twice")]
-    RepeatedField(String),
+    #[error("has the key {0:?} twice")]
+    RepeatedKey(String),
+    #[error("has {0} columns instead of {1}. A cell with a delimiter or line break needs quotes")]
+    Length(usize, usize),
+    #[error("lacks the last cells, which are empty unless the file is cut off")]
+    ShortRow,
+    #[error("is empty, but the command would take it")]
+    EmptyRow,
+    #[error("looks like a row, but is above the header. Move it below")]
+    AboveHeader,
+    #[error("seems to be no row, but {0}")]
+    NoRow(&'static str),
 }
 
-pub(super) const QUOTES_HINT: &str = "add `--quotes enclose` if quotes enclose cells, as in CSV, or `--quotes text` if \
-                                      they are ordinary characters";
-
 impl Problem {
-    /// Returns true if the value has the type of its field, once an option says how to read it.
-    pub(super) fn needs_option(&self) -> bool {
-        self.option().is_some()
+    pub(super) fn is_about_columns(&self) -> bool {
+        matches!(self, Self::UnknownColumn { .. } | Self::MissingField(_))
     }
 
-    pub(super) fn advice(&self) -> Option<String> {
-        let advice = match self {
-            Self::Inexact => {
-                "round it in the export, or give the field a type that holds it, such as a string"
-            }
-            Self::NotFinite => "give the field a type that holds it, such as a string",
-            Self::ShortYear => "write dates as 2024-03-01",
-            Self::Null | Self::NullAndEmpty => "fill it in, or make the field nullable",
-            Self::ImplausibleTime => "write the time as 2024-03-01T09:30:00Z",
-            Self::UnnamedColumn => {
-                "add `--column =` to leave out the columns without a name, or give this one a name"
-            }
-            Self::RawBytes => "export the column with `hex(...)`, and add `--bytes hex`",
-            Self::NotUtf8 => crate::import::input::UTF_8_HINT,
-            _ => return self.option(),
-        };
-        Some(advice.to_owned())
+    /// Returns true if the value is of a different kind than its field. With any other problem, it has the right type.
+    pub(super) fn is_misfit(&self) -> bool {
+        use Problem::*;
+        matches!(self, Expected(_) | NoChoice(_) | OtherWord(..) | OutOfRange { .. } | Before1970)
+            || matches!(self, Unit(_) | OddUnit | Parentheses | Pattern(_) | UnnamedNull(_) | Null)
+            || matches!(self, UnnamedColumn | Length(..) | ShortRow)
     }
+}
 
-    fn option(&self) -> Option<String> {
-        let advice = match self {
-            Self::AmbiguousNumber => "add `--decimal-mark point` or `--decimal-mark comma`",
-            Self::UnnamedThousands(mark) => &format!(
-                "add `--decimal-mark {mark}` if it has one. Otherwise give the field a type with fractions"
-            ),
-            Self::Exponent | Self::RoundedInteger => {
-                "export the column as text, with all digits, or add `--allow-exponents` if none are lost"
-            }
-            Self::AmbiguousDate => "add `--date-order dmy` or `--date-order mdy`",
-            Self::NoOffset => "add the offset of such times, as in `--utc-offset +01:00`",
-            Self::Nanoseconds => "add `--cut-nanoseconds`, unless these digits tell two rows apart",
-            Self::AmbiguousBytes => "add `--bytes hex` or `--bytes base64`",
-            Self::BareHex => "add `--bytes hex`",
-            Self::AmbiguousNull { word, usual } => &format!(
-                "add `--null '{word}'` if it is null, or `--null '{usual}'` if it is a value"
-            ),
-            Self::AmbiguousRequired { usual } => &format!(
-                "add `--null '{usual}'` if it is a value. If it is null, fill it in, or make the field nullable"
-            ),
-            Self::UnnamedNull(word) => &format!(
-                "add `--null '{word}'` if it is null, and also `--null ''` if empty strings are null too"
-            ),
-            Self::AmbiguousBackslash => {
-                "add `--backslashes escape` for the text formats of PostgreSQL, MySQL and ClickHouse, or \
-                 `--backslashes text` if backslashes are ordinary characters"
-            }
-            Self::AmbiguousQuotes => QUOTES_HINT,
-            Self::AmbiguousCr => {
-                "add `--quotes text` if it is a part of the text, as from MySQL, or `--quotes enclose` if it ends the row"
-            }
-            Self::LoneNul => {
-                "add `--quotes text` if it is empty, or `--quotes enclose` if it is the character"
-            }
-            _ => return None,
-        };
-        Some(advice.to_owned())
+/// Returns the beginning of a value, for a message.
+pub(super) fn shorten(text: &str) -> String {
+    match text.char_indices().nth(60) {
+        Some((end, _)) => format!("{}...", &text[..end]),
+        None => text.to_owned(),
     }
 }

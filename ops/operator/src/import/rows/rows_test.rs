@@ -1,4 +1,5 @@
 mod exports;
+mod formats;
 mod nested;
 mod notations;
 
@@ -134,10 +135,12 @@ fn numbers_keep_their_digits_or_are_refused() {
             ("1e-999", "!exactly"),
             ("NaN", "!not a finite"),
             ("1,2,3", "!not a number"),
-            ("5 €", "!not a number"),
+            ("5 €", "!v=drop:€"),
+            ("1.234,50-", "-1234.50"),
+            ("12.-", "!not a number"),
         ],
     );
-    check(&decimal(), &[("19.90", r#""19.90""#), ("0.00000000000000000000000000001", "!exactly")]);
+    check(&decimal(), &[("19.90", r#""19.90""#), ("0.00000000000000000000000000001", "!v=round")]);
     check(&of("string"), &[("007", r#""007""#), (" NaN ", r#"" NaN ""#)]);
     check(
         &json!({ "anyOf": [of("number"), { "const": "NaN" }] }),
@@ -159,11 +162,11 @@ fn dates_and_times_are_read_only_if_they_have_one_meaning() {
             ("2024-03-01 00:00:00", march),
             ("13/03/2024", r#""2024-03-13""#),
             ("3/13/2024", r#""2024-03-13""#),
-            ("01/03/2024", "!day or the month"),
-            ("01.03.24", "!four digits"),
+            ("01/03/2024", "!v=dmy|mdy"),
+            ("01.03.24", "!v=years-from:1970"),
             ("2024-02-30", "!not a date"),
             ("0044-03-15 BC", "!not a date"),
-            ("2024-03-01 09:30", "!not a date"),
+            ("2024-03-01 09:30", "!v=round"),
             ("45352", "!not a date"),
         ],
     );
@@ -176,15 +179,15 @@ fn dates_and_times_are_read_only_if_they_have_one_meaning() {
             // As a number, this time would look like nanoseconds.
             ("9999-12-31 00:00:00+00", r#""9999-12-31T00:00:00Z""#),
             ("2020-01-02 03:04:05", "!no offset"),
-            ("2020-01-02T03:04:05.0000001Z", "!digits of a second"),
+            ("2020-01-02T03:04:05.0000001Z", "!v=round"),
             ("1969-12-31 23:59:59+00", "!before 1970"),
             ("45352", "!not a date"),
-            ("20240313093002", "!no plausible time"),
-            ("20240313093002123", "!no plausible time"),
+            ("20240313093002", "!v=%Y%m%d%H%M%S"),
+            ("20240313093002123", "!not a plausible time"),
         ],
     );
     let days = read(&json!({ "at": time() }), r#"{"at":45123}"#);
-    assert!(days.unwrap_err().contains("no plausible time"));
+    assert!(days.unwrap_err().contains("not a plausible time"));
     let cutting = RowOptions { cuts_nanoseconds: true, ..RowOptions::default() };
     let cases = [
         ("2020-01-02T03:04:05.123456789Z", "1577934245123456"),
@@ -212,7 +215,7 @@ fn dates_and_times_are_read_only_if_they_have_one_meaning() {
 
 #[test]
 fn cells_of_postgresql_are_read() {
-    check(&of("boolean"), &[("t", "true"), ("FALSE", "false"), ("2", "!true or false")]);
+    check(&of("boolean"), &[("t", "true"), ("FALSE", "false"), ("2", "!true|false")]);
     check(
         &bytes(),
         &[
@@ -232,19 +235,19 @@ fn cells_of_postgresql_are_read() {
             ),
             ("{}", "[]"),
             (r#"["a", null]"#, r#"["a",null]"#),
-            ("{{a}}", "!not a single value"),
+            ("{{a}}", "!single values"),
             (r#"{"a}"#, "!not an array"),
             ("[0:0]={a}", "!not JSON"),
         ],
     );
     check(
         &list(&list(&of("integer"))),
-        &[("{{1,2},{3,4}}", "[[1,2],[3,4]]"), ("{{1,NULL}}", r#"!at "0.1""#)],
+        &[("{{1,2},{3,4}}", "[[1,2],[3,4]]"), ("{{1,NULL}}", "!needs one")],
     );
     check(&list(&bytes()), &[(r#"{"\\x00ff"}"#, r#"["AP8="]"#)]);
     check(&json!(true), &[(r#"{"id": 1780480268876910593}"#, r#"{"id": 1780480268876910593}"#)]);
     let exact = r#"["\\", 19.90, "\" 1234567890.123456789"]"#;
-    check(&json!(true), &[(exact, exact), (r#"{"p": [1234567890.123456789]}"#, "!exactly")]);
+    check(&json!(true), &[(exact, exact), (r#"{"p": [1234567890.123456789]}"#, "!v=round")]);
     let uuid = "a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11";
     check(
         &json!({ "type": "string", "format": "uuid" }),
@@ -265,7 +268,6 @@ fn null_and_the_empty_string_stay_apart() {
         read_as("v?", of("string"), file).unwrap(),
         [r#"2 {"id":1}"#, r#"3 {"id":2,"v":""}"#]
     );
-    assert!(read_as("v", of("string"), file).unwrap_err().contains("two kinds of empty cells"));
     assert_eq!(read_as("v", of("string"), "id,v\n1,").unwrap(), [r#"2 {"id":1,"v":""}"#]);
 
     // psql writes a NULL in the only column as an empty line.
@@ -311,15 +313,18 @@ fn spreadsheet_has_a_title_and_gaps() {
 fn row_above_a_header_is_never_taken_for_a_title() {
     let fields = json!({ "name": of("string"), "city?": of("string"), "count?": of("integer") });
     for (file, cause) in [
-        ("name,city\nann,Bonn\nname,city,count\nbob,Oslo,2", "line 3 of FILE has 3 columns"),
-        ("NULL\nname\nzoe", "line 1 of FILE looks like a row"),
-        ("ann\nname\nzoe", "line 1 of FILE looks like a row"),
-        ("ann,,\nname,city,count\nzoe,Rome,1", "line 1 of FILE looks like a row"),
-        ("\"Send\nname,city\nann,Bonn\"", "FILE has an unclosed quote"),
-        ("name,age\nann,3\nname\nbob", "line 1 of FILE: `add` has no field"),
+        (
+            "name,city\nann,Bonn\nname,city,count\nbob,Oslo,2",
+            r#"line 3 of FILE: "name" has 3 columns"#,
+        ),
+        ("NULL\nname\nzoe", "looks like a row"),
+        ("ann\nname\nzoe", "looks like a row"),
+        ("ann,,\nname,city,count\nzoe,Rome,1", "looks like a row"),
+        ("\"Send\nname,city\nann,Bonn\"", "closing quote"),
+        ("name,age\nann,3\nname\nbob", r#"("age") has no field"#),
     ] {
         let error = read(&fields, file).expect_err(cause);
-        assert!(error.starts_with(cause), "{error}");
+        assert!(error.contains(cause), "{error}");
     }
     let rows = read(&fields, "name\n\"Send\nname,city\nann,Bonn\"").unwrap();
     assert_eq!(rows, [r#"2 {"name":"Send\nname,city\nann,Bonn"}"#]);
@@ -351,10 +356,7 @@ fn columns_can_be_renamed_and_left_out() {
 fn short_row_is_filled_only_with_the_option_that_its_error_names() {
     let fields = json!({ "id": of("integer"), "note": nullable(&of("string")) });
     let error = read(&fields, "id,note\n1\n").unwrap_err();
-    assert!(
-        error.contains("empty cells at the end") && error.contains("--fill-short-rows"),
-        "{error}"
-    );
+    assert!(error.contains("--fill-short-rows"), "{error}");
     let options = RowOptions { fills_short_rows: true, ..RowOptions::default() };
     assert_eq!(
         read_with(&fields, "id,note\n1\n", &options).unwrap(),
@@ -401,32 +403,33 @@ fn wrong_file_is_refused_with_its_line() {
     for (file, cause) in [
         (&b""[..], "FILE is empty"),
         (b"1,a\n", "FILE has no header with the fields of `add`"),
-        (b"id\n1\n", "line 1 of FILE: no column is for the field `fullName`"),
-        (b"id,fullName,age\n", "line 1 of FILE: `add` has no field for the column \"age\""),
-        (b"id,fullName,ID\n", "line 1 of FILE: two columns"),
-        (b"1,a\nid,fullName\n", "line 1 of FILE looks like a row"),
-        (b"id,fullName\n1,a\nid,fullName\n", "line 3 of FILE repeats the header"),
-        (b"id,fullName\n1,a\n\xef\xbb\xbfid,fullName\n", "line 3 of FILE repeats the header"),
+        (b"id\n1\n", "line 1 of FILE has no column for the field `fullName`"),
+        (b"id,fullName,age\n", r#"line 1 of FILE, column 3 ("age") has no field"#),
+        (b"id,fullName,ID\n", r#"line 1 of FILE, column 3 ("ID") has no field"#),
+        (b"1,a\nid,fullName\n", r#"line 1 of FILE: "1" looks like a row"#),
+        (b"id,fullName\n1,a\nid,fullName\n", r#"line 3 of FILE: "id" seems to be no row"#),
+        (b"id,fullName\n1,a\n\xef\xbb\xbfid,fullName\n", r#"line 3 of FILE: "\u{feff}id" seems"#),
         (b"id\tfullName\n1\t\\N\n", r#"line 2 of FILE, column 2 ("fullName"): "\\N" may be null"#),
-        (b"id,fullName\n--,--------\n1,a\n", "line 2 of FILE underlines the header"),
-        (b"id,fullName\n1,a,b\n", "line 2 of FILE has 3 columns"),
-        (b"id,fullName\n1\n", "line 2 of FILE has 1 columns"),
+        (b"id,fullName\n--,--------\n1,a\n", r#"line 2 of FILE: "--" seems to be no row"#),
+        (b"id,fullName\n1,a,b\n", r#"line 2 of FILE: "1" has 3 columns"#),
+        (b"id,fullName\n1,a,\n2,b\n", r#"line 2 of FILE: "1" has 3 columns"#),
+        (b"fullName,id\na\n", r#"line 2 of FILE: "a" has 1 columns"#),
         (b"id,fullName,\n1,a,b\n", "line 2 of FILE, column 3"),
-        (b"id,fullName\n1,\"a\n2,b\n", "line 2 of FILE, column 2: the cell does not end"),
-        (b"id,fullName\n1,\"a\"\"", "line 2 of FILE, column 2: the cell does not end"),
-        (b"id,fullName\n1,\"a\" b\n", "line 2 of FILE, column 2: the cell does not end"),
         (
-            b"id,fullName\n1,caf\xe9\n",
-            "line 2 of FILE, column 2 (\"fullName\"): \"caf\u{fffd}\" is not UTF-8",
+            b"id,fullName\n1,\"a\n2,b\n",
+            r#"line 2 of FILE, column 2 ("fullName"): "a\n2,b\n" does not"#,
         ),
+        (b"id,fullName\n1,\"a\"\"", r#"line 2 of FILE, column 2 ("fullName"): "a\"" does not"#),
+        (b"id,fullName\n1,\"a\" b\n", r#"line 2 of FILE, column 2 ("fullName"): "a b" does not"#),
+        (b"id,fullName\n1,caf\xe9\n", r#"FILE is not UTF-8. If "1,café" looks wrong"#),
         (b"i\0d\0", "FILE is not UTF-8"),
         (
             b"[\n{\"id\":1.5,\"fullName\":\"a\"}]",
-            "line 2 of FILE, item 1, at \"id\": 1.5 is not an integer",
+            r#"item 1 of FILE, at "id": 1.5 is not an integer"#,
         ),
-        (b"{\"id\":1,\"id\":2}", "line 1 of FILE: {\"id\":1,\"id\":2} has the field `id` twice"),
-        (b"{\"id\":1}", "line 1 of FILE: {\"id\":1} has no field `fullName`"),
-        (b"{\"age\":1}", "line 1 of FILE: {\"age\":1} has the field \"age\""),
+        (b"{\"id\":1,\"id\":2}", r#"line 1 of FILE: {"id":1,"id":2} has the key "id" twice"#),
+        (b"{\"id\":1}", "line 1 of FILE has no column for the field `fullName`"),
+        (b"{\"age\":1}", r#"line 1 of FILE: the key "age" has no field"#),
         (b"\n{\"id\":1,", "line 2 of FILE is not JSON"),
     ] {
         let error = read(&people(), file).expect_err(cause);

@@ -1,13 +1,16 @@
-//! Reads a CSV file as a table: finds its header and its delimiter, and gives each column to a field of the command.
+//! Reads a CSV file as a table: finds its header and its delimiter.
 
 use std::io;
 
-use super::csv::{Backslashes, Cell, CsvReader, Dialect, Quotes, Record, line_ends};
+use super::columns::{Column, Titles};
+use super::csv::{Backslashes, Cell, CsvReader, Dialect, Quotes, Record};
 use super::field_path::FieldPath;
-use super::table_rows::TableRows;
+use super::problem::{Finding, Problem};
+use super::table_rows::{TableRows, shown};
 use super::value_type::FieldType;
+use super::values::ValueReader;
 use super::{Evidence, RowOptions, refusal};
-use crate::import::input::UTF_8_HINT;
+use crate::import::input::line_ends;
 use crate::{CliError, Result};
 
 /// If several fit the header equally well, the first one counts.
@@ -22,23 +25,10 @@ pub(super) struct Header {
     pub(super) dialect: Dialect,
     pub(super) record: Record,
     pub(super) columns: Vec<Column>,
-}
-
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum Column {
-    Field(FieldPath),
-    LeftOut,
-    /// Spreadsheets add such columns beside a table. They must be empty.
-    Unnamed,
-}
-
-impl Column {
-    pub(super) fn path(&self) -> Option<&FieldPath> {
-        match self {
-            Self::Field(path) => Some(path),
-            Self::LeftOut | Self::Unnamed => None,
-        }
-    }
+    /// The problems of the header, and of the lines above it.
+    pub(super) findings: Vec<Finding>,
+    /// True if the lines above the header have any text.
+    pub(super) has_title: bool,
 }
 
 /// The file, and the command that gets its rows.
@@ -50,157 +40,111 @@ pub(super) struct Table<'a> {
 }
 
 impl Table<'_> {
-    /// Takes the first line of `start` that is a valid header. The lines above it are a title.
-    pub(super) fn find_header(self, start: &[u8]) -> Result<Header> {
-        // The line that names the most fields is most likely meant as the header, so its error is the one to report.
+    /// Takes the first line of `start` that is a valid header, or else the line that names the most fields. The lines
+    /// above it are a title.
+    pub(super) fn find_header(self, start: &[u8], evidence: &Evidence) -> Result<Header> {
+        let start = self.options.header.as_ref().map_or(start, |header| header.as_bytes());
         let mut most_known = 0;
-        let mut error = self.no_header();
-        let offsets = [0].into_iter().chain(line_ends(start));
-        for (line, offset) in (1..=HEADER_LINE_MAX).zip(offsets) {
+        let mut best: Option<Header> = None;
+        let lines = (1..=HEADER_LINE_MAX).zip([0].into_iter().chain(line_ends(start)));
+        'search: for (line, offset) in lines {
             for delimiter in DELIMITERS {
-                let mut reader =
-                    CsvReader::new(&start[offset..], self.first_dialect(delimiter), line);
-                let Ok(Some(record)) = reader.next_record() else { continue };
-                let known = self.count_known(&record);
-                if known <= most_known {
-                    continue;
-                }
-                match self.columns(&record) {
-                    Ok(columns) => {
-                        let dialect = self.dialect(delimiter, &record);
-                        let header = Header { offset, dialect, record, columns };
-                        self.check_title(&start[..offset], &header)?;
-                        if !start[..offset].trim_ascii().is_empty() {
-                            tracing::warn!("skipping the title above line {line} of {}", self.name);
-                        }
-                        return Ok(header);
-                    }
-                    Err(wrong_header) => {
-                        most_known = known;
-                        error = wrong_header;
+                if let Some((known, header)) = self.header_at(start, offset, line, delimiter)
+                    && known > most_known
+                {
+                    most_known = known;
+                    if best.insert(header).findings.is_empty() {
+                        break 'search;
                     }
                 }
             }
         }
-        Err(error)
+        let mut header = best.ok_or_else(|| self.no_header())?;
+        let above = self.check_title(&start[..header.offset], &header, evidence);
+        header.findings.extend(above);
+        Ok(header)
     }
 
-    /// Returns the dialect up to the header, in which a quote is no part of a name.
-    fn first_dialect(self, delimiter: u8) -> Dialect {
-        let has_escapes = self.options.backslashes == Some(Backslashes::Escape);
-        Dialect { delimiter, has_escapes, quotes: self.options.quotes.or(Some(Quotes::Enclose)) }
-    }
-
-    fn dialect(self, delimiter: u8, header: &Record) -> Dialect {
-        let dialect = self.first_dialect(delimiter);
-        if header.cells.iter().any(|title| title.is_quoted) {
-            return dialect;
+    /// Reads a line as a header, and counts its known titles.
+    fn header_at(
+        self,
+        start: &[u8],
+        offset: usize,
+        line: usize,
+        delimiter: u8,
+    ) -> Option<(usize, Header)> {
+        let Self { fields, options, .. } = self;
+        let has_escapes = options.backslashes == Some(Backslashes::Escape);
+        let mut dialect = Dialect { delimiter, has_escapes, quotes: options.quotes };
+        let record = CsvReader::new(&start[offset..], dialect, line).next_record().ok()??;
+        // `name;` is no title, although it finds the field `name`.
+        let first = &record.cells[0].bytes;
+        let has_other_delimiter = record.cells.len() == 1
+            && [first.first(), first.last()].iter().flatten().any(|byte| DELIMITERS.contains(byte));
+        let is_skipped = options.header.is_none() && options.skipped_lines.contains(&line);
+        if record.damage.is_some() || has_other_delimiter || is_skipped {
+            return None;
         }
-        Dialect { quotes: self.options.quotes, ..dialect }
+        // A quote is no part of a name.
+        if record.cells.iter().any(|title| title.is_quoted) {
+            dialect.quotes = Some(Quotes::Enclose);
+        }
+        let titles: Vec<_> = record.cells.iter().map(title_of).collect();
+        let is_known = |title: &&String| {
+            options.choice_for(title).is_some() || FieldPath::find(fields, title).is_some()
+        };
+        let known = titles.iter().filter(|title| !title.is_empty()).filter(is_known).count();
+        let titles = Titles { titles: &titles, fields, options, parent: "" };
+        let columns = titles.columns();
+        let finding = |(column, problem)| Finding::of_line(line, column, String::new(), problem);
+        let findings = titles.problems(&columns).into_iter().map(finding).collect();
+        let has_title = !start[..offset].trim_ascii().is_empty();
+        Some((known, Header { offset, dialect, record, columns, findings, has_title }))
     }
 
     fn no_header(self) -> CliError {
         let Self { name, options, .. } = self;
         let command = &options.command;
-        let names = self.unused_fields(&[]).join(", ");
+        let names: Vec<_> =
+            FieldPath::leaves(self.fields).iter().map(|leaf| leaf.name(self.fields)).collect();
+        let names = names.join(", ");
         let text = format!("{name} has no header with the fields of `{command}`: {names}");
-        let advice = "add a line with the names of the columns. If it is there, give each column to \
-                      one of these fields with `--column NAME=FIELD`";
+        let advice = "give each column to one of these fields with `--column TITLE=FIELD`. If there are no titles, \
+                      name them with the delimiter of the file, as in `--header 'id;name'`";
         refusal(text, advice)
     }
 
-    /// Returns the names of the fields that could take a further column.
-    fn unused_fields(self, used: &[&FieldPath]) -> Vec<String> {
-        let leaves = FieldPath::leaves(self.fields).into_iter();
-        let unused = leaves.filter(|leaf| !used.iter().any(|path| path.overlaps(leaf)));
-        unused.map(|leaf| leaf.name(self.fields)).collect()
-    }
-
-    fn count_known(self, record: &Record) -> usize {
-        let mut known: Vec<_> = record.cells.iter().filter_map(|cell| self.column(cell)).collect();
-        known.retain(|column| *column != Column::Unnamed);
-        known.len()
-    }
-
-    /// Returns `None` if the command has no such field.
-    fn column(self, title: &Cell) -> Option<Column> {
-        let title = title_of(title);
-        match self.options.field_for(title) {
-            None => Some(Column::LeftOut),
-            Some(name) if name.is_empty() => Some(Column::Unnamed),
-            Some(name) => FieldPath::find(self.fields, &name).map(Column::Field),
-        }
-    }
-
-    fn columns(self, header: &Record) -> Result<Vec<Column>> {
-        let location = format!("line {} of {}", header.line, self.name);
-        let command = &self.options.command;
-        if header.cells.iter().any(|cell| str::from_utf8(&cell.bytes).is_err()) {
-            return Err(refusal(format!("{location} is not UTF-8"), UTF_8_HINT));
-        }
-        let columns: Vec<_> = header.cells.iter().map(|cell| self.column(cell)).collect();
-        let paths: Vec<_> = columns.iter().flatten().filter_map(Column::path).collect();
-        for (index, column) in columns.iter().enumerate() {
-            let title = title_of(&header.cells[index]);
-            let mut earlier = columns[..index].iter().flatten().filter_map(Column::path);
-            let problem = match column {
-                None => format!("`{command}` has no field for the column {title:?}"),
-                Some(Column::Field(path)) if earlier.any(|other| other.overlaps(path)) => {
-                    format!("two columns are for the field `{}`", path.name(self.fields))
-                }
-                Some(_) => continue,
-            };
-            let mut advice = format!("add `--column '{title}='` to leave the column out");
-            let unused = self.unused_fields(&paths).join(", ");
-            if !unused.is_empty() {
-                advice +=
-                    &format!(", or `--column '{title}=FIELD'` with one of these fields: {unused}");
-            }
-            return Err(refusal(format!("{location}: {problem}"), &advice));
-        }
-        if let Some(missing) = FieldPath::find_missing(self.fields, &paths) {
-            let field = missing.name(self.fields);
-            let text = format!("{location}: no column is for the field `{field}` of `{command}`");
-            let mut advice = "add such a column to the file".to_owned();
-            if paths.len() < columns.len() {
-                advice += &format!(", or use one that is left out, with `--column NAME={field}`");
-            }
-            return Err(refusal(text, &advice));
-        }
-        Ok(columns.into_iter().flatten().collect())
-    }
-
     /// Refuses a title that looks like a row, as after a table was sorted together with its header.
-    fn check_title(self, title: &[u8], header: &Header) -> Result<()> {
-        let header_line = header.record.line;
-        let mut reader = CsvReader::new(title, self.first_dialect(header.dialect.delimiter), 1);
-        loop {
-            let problem = match reader.next_record() {
-                Ok(None) => return Ok(()),
-                Ok(Some(record)) if !self.looks_like_row(&record, header) => continue,
-                Ok(Some(record)) => {
-                    format!("line {} of {} looks like a row", record.line, self.name)
-                }
+    fn check_title(self, title: &[u8], header: &Header, evidence: &Evidence) -> Vec<Finding> {
+        let mut reader = CsvReader::new(title, header.dialect, 1);
+        let mut findings = Vec::new();
+        while let Ok(Some(record)) = reader.next_record() {
+            let filled = filled_cells(&record);
+            let problem = match &record.damage {
+                _ if self.options.skipped_lines.contains(&record.line) => continue,
                 // The header may be the text of a cell.
-                Err(_) => format!("{} has an unclosed quote", self.name),
+                Some(_) => Problem::UnclosedQuote,
+                None if record.cells.len() != header.columns.len() || filled == 0 => continue,
+                None if self.is_row(&record, header, evidence) => Problem::AboveHeader,
+                None if filled > 1.max(filled_cells(&header.record) / 2) => {
+                    Problem::NoRow("a title")
+                }
+                None => continue,
             };
-            let text = format!("{problem}, above the header in line {header_line}");
-            return Err(refusal(text, "move it below the header, or delete it"));
+            findings.push(Finding::of_line(record.line, None, shown(&record.cells[0]), problem));
         }
+        findings
     }
 
-    fn looks_like_row(self, record: &Record, header: &Header) -> bool {
-        let filled = filled_cells(record);
-        if record.cells.len() != header.columns.len() || filled == 0 {
-            return false;
-        }
+    /// Returns true if the record is a valid row, at least with options.
+    fn is_row(self, record: &Record, header: &Header, evidence: &Evidence) -> bool {
         let has_required_fields = header.columns.iter().zip(&record.cells).all(|(column, cell)| {
-            let Column::Field(path) = column else { return true };
-            path.is_optional(self.fields) || !cell.bytes.trim_ascii().is_empty()
+            column.path().is_none_or(|path| path.is_optional(self.fields) || !cell.is_blank())
         });
-        let mut rows = TableRows::new(self, header, Evidence::default(), io::empty());
-        let is_valid = has_required_fields && rows.fits(record);
-        is_valid || filled > 1.max(filled_cells(&header.record) / 2)
+        let mut values = ValueReader::new(self.options, evidence.clone());
+        TableRows::new(self, header, Box::new(io::empty()))
+            .convert(&mut record.cells.clone(), &mut values);
+        has_required_fields && !values.findings.iter().any(|finding| finding.problem.is_misfit())
     }
 }
 
@@ -210,5 +154,5 @@ pub(super) fn title_of(cell: &Cell) -> String {
 }
 
 pub(super) fn filled_cells(record: &Record) -> usize {
-    record.cells.iter().filter(|cell| !cell.bytes.trim_ascii().is_empty()).count()
+    record.cells.iter().filter(|cell| !cell.is_blank()).count()
 }

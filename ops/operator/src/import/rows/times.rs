@@ -1,19 +1,40 @@
 //! Reads dates and times as databases and spreadsheets write them, such as `2024-03-01 09:30:00+00`, `1.3.2024` and
 //! `Mar 1, 2024 9:30 AM`.
 
-use chrono::{Month, NaiveDate, NaiveDateTime, NaiveTime};
+use chrono::format::{Parsed, StrftimeItems};
+use chrono::{Datelike as _, Month, NaiveDate, NaiveDateTime, NaiveTime, Timelike as _};
 
+use super::notation::Notation;
 use super::numbers::is_digits;
 use super::problem::Problem;
 
 const NO_DATE: Problem = Problem::Expected("a date such as 2024-03-01");
 const NO_TIME: Problem = Problem::Expected("a time such as 2024-03-01T09:30:00Z");
 
-/// The order of a date whose year comes last.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+const CLOCKS: [&str; 4] = ["%I:%M:%S%.f %p", "%I:%M %p", "%H:%M:%S%.f", "%H:%M"];
+/// The import proposes these for a time that it cannot read.
+const PATTERNS: [&str; 9] = [
+    "%a, %d %b %Y %H:%M:%S %z",
+    "%a, %d %b %Y %H:%M:%S %Z",
+    "%a %b %d %H:%M:%S %z %Y",
+    "%A, %B %d, %Y",
+    "%Y%m%d%H%M%S",
+    "%d%b%Y",
+    "%Y-%m",
+    "%B %Y",
+    "%Y-%m-%d-%H.%M.%S%.f",
+];
+
+/// The order of a date that does not begin with a year of four digits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DateOrder {
     DayFirst,
     MonthFirst,
+    YearFirst,
+}
+
+impl DateOrder {
+    pub(super) const ALL: [Self; 3] = [Self::DayFirst, Self::MonthFirst, Self::YearFirst];
 }
 
 /// The seconds by which a clock is ahead of UTC.
@@ -21,11 +42,12 @@ pub enum DateOrder {
 pub struct UtcOffset(pub(super) i32);
 
 impl UtcOffset {
-    /// Reads `Z`, `UTC`, `+01`, `-0530` or `+05:30`. PostgreSQL adds seconds for old times.
+    /// Reads `Z`, `UTC`, `+01`, `-0530` or `GMT+05:30`. PostgreSQL adds seconds for old times.
     pub fn parse(text: &str) -> Option<Self> {
         if ["Z", "UTC", "GMT"].iter().any(|name| text.eq_ignore_ascii_case(name)) {
             return Some(Self(0));
         }
+        let text = text.trim_start_matches("UTC").trim_start_matches("GMT");
         let (sign, rest) = match text.strip_prefix('-') {
             Some(rest) => (-1, rest),
             None => (1, text.strip_prefix('+')?),
@@ -48,93 +70,129 @@ pub(super) struct WrittenTime {
 }
 
 impl WrittenTime {
-    pub(super) fn parse(text: &str, order: Option<DateOrder>) -> Result<Self, Problem> {
+    pub(super) fn parse(text: &str, notation: &mut Notation) -> Result<Self, Problem> {
+        if let Some(time) = notation.patterns.iter().find_map(|own| Self::by_pattern(text, own)) {
+            return Ok(time);
+        }
+        // A date that contradicts the pattern, such as `3/13/2024`, casts doubt on all others.
+        let is_usual = notation.patterns.is_empty() || text.get(..4).is_some_and(is_digits);
+        let time = if is_usual { Self::parse_usual(text, notation) } else { Err(NO_DATE) };
+        time.map_err(|problem| if problem.is_misfit() { propose(text, problem) } else { problem })
+    }
+
+    fn parse_usual(text: &str, notation: &mut Notation) -> Result<Self, Problem> {
         let Some(colon) = text.find(':') else {
-            return Ok(Self { local: parse_date(text, order)?.into(), offset: None });
+            return Ok(Self { local: parse_date(text, notation)?.into(), offset: None });
         };
         let date = text[..colon].trim_end_matches(|char: char| char.is_ascii_digit());
-        let (time, offset) = parse_time(&text[date.len()..])?;
-        let date = parse_date(date.trim_end_matches(['T', 't', ' ', ',']), order)?;
+        let clock = text[date.len()..].replacen(',', ".", 1);
+        let date = parse_date(date.trim_end_matches(['T', 't', ' ', ',']), notation)?;
+        let parse = |pattern: &&str| NaiveTime::parse_and_remainder(&clock, pattern).ok();
+        let (time, zone) = CLOCKS.iter().find_map(parse).ok_or(NO_TIME)?;
+        // chrono takes leap seconds, and skips the digits beyond the ninth.
+        let fraction = clock[..clock.len() - zone.len()].split_once('.').unwrap_or_default().1;
+        let fraction = fraction.trim_end_matches(|char: char| !matches!(char, '1'..='9'));
+        if time.nanosecond() >= 1_000_000_000 || fraction.len() > 9 {
+            return Err(NO_TIME);
+        }
+        let zone = zone.trim();
+        let offset = UtcOffset::parse(zone);
+        if offset.is_none() && !zone.is_empty() {
+            let is_name = zone.len() > 2 && zone.chars().all(|char| char.is_ascii_uppercase());
+            return Err(if is_name { Problem::Zone(zone.to_owned()) } else { NO_TIME });
+        }
         Ok(Self { local: date.and_time(time), offset })
     }
 
+    /// A pattern without a day or a time stands for the start of its month or day.
+    fn by_pattern(text: &str, pattern: &str) -> Option<Self> {
+        let mut parsed = Parsed::new();
+        chrono::format::parse(&mut parsed, text, StrftimeItems::new(pattern)).ok()?;
+        if parsed.to_naive_date().is_err() {
+            parsed.set_month(parsed.month().unwrap_or(1).into()).ok()?;
+            parsed.set_day(parsed.day().unwrap_or(1).into()).ok()?;
+        }
+        // `%Y` would take `24` for a year of antiquity.
+        let date = parsed.to_naive_date().ok().filter(|date| date.year() >= 100)?;
+        let time = if parsed.hour_mod_12().is_some() {
+            parsed.to_naive_time().ok()?
+        } else {
+            NaiveTime::MIN
+        };
+        Some(Self { local: date.and_time(time), offset: parsed.offset().map(UtcOffset) })
+    }
+
     /// Spreadsheets add a midnight to their dates.
-    pub(super) fn date(&self) -> Result<NaiveDate, Problem> {
-        let is_date = self.local.time() == NaiveTime::MIN && self.offset.is_none();
-        if is_date { Ok(self.local.date()) } else { Err(NO_DATE) }
+    pub(super) fn date(&self, drops_time: bool) -> Result<NaiveDate, Problem> {
+        let is_date = self.local.time() == NaiveTime::MIN;
+        if is_date || drops_time { Ok(self.local.date()) } else { Err(Problem::TooPrecise) }
     }
 }
 
-fn parse_date(text: &str, order: Option<DateOrder>) -> Result<NaiveDate, Problem> {
+/// Replaces `problem` if a known pattern reads `text`.
+pub(super) fn propose(text: &str, problem: Problem) -> Problem {
+    let fits = |pattern: &&str| WrittenTime::by_pattern(text, pattern).is_some();
+    PATTERNS.into_iter().find(fits).map_or(problem, Problem::Pattern)
+}
+
+/// Notes the orders in which the date is not valid. The other dates of its column cannot have these either.
+fn parse_date(text: &str, notation: &mut Notation) -> Result<NaiveDate, Problem> {
     let parts: Vec<_> = if text.len() == 8 && is_digits(text) {
         vec![&text[..4], &text[4..6], &text[6..]]
     } else {
         text.split(['-', '/', '.', ',', ' ']).filter(|part| !part.is_empty()).collect()
     };
     let [first, second, third] = parts[..] else { return Err(NO_DATE) };
+    let first_year = notation.first_year;
+    let date = |year: &str, month: &str, day: &str| {
+        let year = match (year.len(), year.parse::<i32>().ok()?, first_year.unwrap_or(1970)) {
+            (4, year, _) => year,
+            (2, year, first) => first + (year - first).rem_euclid(100),
+            _ => return None,
+        };
+        let name = if month == "Sept" { "Sep" } else { month };
+        let month =
+            month.parse().or_else(|_| name.parse().map(|name: Month| name.number_from_month()));
+        NaiveDate::from_ymd_opt(year, month.ok()?, day.parse().ok()?)
+    };
     if !text.starts_with(first) {
         return Err(NO_DATE);
     }
-    let date = |year: &str, month: &str, day: &str| {
-        let month =
-            month.parse().or_else(|_| month.parse().map(|name: Month| name.number_from_month()));
-        NaiveDate::from_ymd_opt(year.parse().ok()?, month.ok()?, day.parse().ok()?)
-    };
-    let is_year = |part: &str| part.len() == 4 && is_digits(part);
-    if is_year(first) {
+    if first.len() == 4 && is_digits(first) {
         return date(first, second, third).ok_or(NO_DATE);
     }
-    if !is_year(third) {
-        return Err(if third.len() == 2 && is_digits(third) {
-            Problem::ShortYear
-        } else {
-            NO_DATE
-        });
-    }
-    let day_first = date(third, second, first);
-    let month_first = date(third, first, second);
-    let date = match order {
-        _ if !is_digits(first) => month_first,
-        _ if !is_digits(second) => day_first,
-        Some(DateOrder::DayFirst) => day_first,
-        Some(DateOrder::MonthFirst) => month_first,
+    let has_name = !is_digits(first) || !is_digits(second);
+    let order = match notation.date_order {
+        _ if !is_digits(first) => Some(DateOrder::MonthFirst),
+        Some(order) if !has_name || (order == DateOrder::YearFirst && third.len() < 4) => {
+            Some(order)
+        }
         // The countries that write points put the day first.
-        None if text.contains('.') => day_first,
-        None if day_first.is_some() && month_first.is_some() && day_first != month_first => {
-            return Err(Problem::AmbiguousDate);
-        }
-        None => day_first.or(month_first),
+        _ if has_name || text.contains('.') => Some(DateOrder::DayFirst),
+        _ => None,
     };
-    date.ok_or(NO_DATE)
-}
-
-/// Reads a time of day, such as `09:30:00.25+01` or `9:30 PM`.
-fn parse_time(text: &str) -> Result<(NaiveTime, Option<UtcOffset>), Problem> {
-    let rest = text.trim_start_matches(|char: char| char.is_ascii_digit() || ":.,".contains(char));
-    let clock = &text[..text.len() - rest.len()];
-    let (clock, fraction) = clock.split_once(['.', ',']).unwrap_or((clock, ""));
-    let fraction = fraction.trim_end_matches('0');
-    if fraction.len() > 9 {
-        return Err(Problem::TooPrecise);
-    }
-    let number = |digits: &str| digits.parse::<u32>().map_err(|_| NO_TIME);
-    let (mut hour, minute, second) = match clock.split(':').collect::<Vec<_>>()[..] {
-        [hour, minute] if fraction.is_empty() => (number(hour)?, number(minute)?, 0),
-        [hour, minute, second] => (number(hour)?, number(minute)?, number(second)?),
-        _ => return Err(NO_TIME),
+    let read = |own: DateOrder| match own {
+        _ if order.is_some_and(|order| order != own) => None,
+        DateOrder::DayFirst => date(third, second, first),
+        DateOrder::MonthFirst => date(third, first, second),
+        DateOrder::YearFirst => date(first, second, third),
     };
-    let mut rest = rest.trim_start();
-    for (half, first_hour) in [("AM", 0), ("PM", 12)] {
-        if rest.get(..2).is_some_and(|word| word.eq_ignore_ascii_case(half))
-            && (1..=12).contains(&hour)
-        {
-            hour = first_hour + hour % 12;
-            rest = rest[2..].trim_start();
-            break;
-        }
+    let readings = DateOrder::ALL.map(|order| (order, read(order)));
+    let any = readings.iter().find_map(|(_, date)| *date).ok_or(NO_DATE)?;
+    let is_evidence = !has_name && notation.date_order.is_none();
+    let excluded = &mut notation.excluded_orders;
+    excluded.extend(
+        readings.iter().filter(|(_, date)| date.is_none() && is_evidence).map(|(order, _)| order),
+    );
+    if third.len() < 4 && first_year.is_none() {
+        return Err(Problem::ShortYear);
     }
-    let nanos = number(&format!("{fraction:0<9}"))?;
-    let time = NaiveTime::from_hms_nano_opt(hour, minute, second, nanos).ok_or(NO_TIME)?;
-    let offset = if rest.is_empty() { None } else { Some(UtcOffset::parse(rest).ok_or(NO_TIME)?) };
-    Ok((time, offset))
+    if readings.iter().all(|(_, date)| date.is_none_or(|date| date == any)) {
+        return Ok(any);
+    }
+    let mut left = readings
+        .iter()
+        .filter(|(order, _)| !excluded.contains(order))
+        .filter_map(|(_, date)| *date);
+    left.next().filter(|date| left.all(|other| other == *date)).ok_or(Problem::AmbiguousDate)
 }

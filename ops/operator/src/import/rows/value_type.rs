@@ -19,9 +19,8 @@ pub(super) enum ValueType {
     },
     Float {
         is_single: bool,
-        column: NumberColumn,
     },
-    Decimal(NumberColumn),
+    Decimal,
     Uuid,
     Date,
     /// The timestamp of the libraries, in microseconds since 1970.
@@ -41,12 +40,10 @@ pub(super) enum ValueType {
     Json,
 }
 
-/// Tells apart the numbers with a fraction in one argument, however they are nested.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(super) struct NumberColumn(usize);
-
 #[derive(Debug)]
 pub(super) struct FieldType {
+    /// Tells apart the fields of one argument, however they are nested. The argument itself has 0.
+    pub(super) id: usize,
     pub(super) field: Field,
     pub(super) ty: ValueType,
 }
@@ -58,9 +55,12 @@ impl FieldType {
 }
 
 impl ValueType {
-    /// `ty` was parsed from the JSON Schema `keywords`, which also has the format of a string.
-    pub(super) fn of(schema: &Schema, ty: &Type, keywords: &Value) -> Self {
-        Resolver { schema, enclosing: Vec::new(), number_count: 0 }.resolve(ty, keywords)
+    /// `ty` was parsed from the JSON Schema `keywords`, which also has the format of a string. Also returns the path of
+    /// each field, by its [id](FieldType::id).
+    pub(super) fn of(schema: &Schema, ty: &Type, keywords: &Value) -> (Self, Vec<String>) {
+        let paths = vec![String::new()];
+        let mut resolver = Resolver { schema, enclosing: Vec::new(), paths, parent: 0 };
+        (resolver.resolve(ty, keywords), resolver.paths)
     }
 
     pub(super) fn has_null(&self) -> bool {
@@ -88,14 +88,8 @@ impl ValueType {
         )
     }
 
-    /// Returns true if a value can contain a number with a fraction.
-    pub(super) fn has_fractions(&self) -> bool {
-        self.has_variant(&|ty| match ty {
-            Self::Float { .. } | Self::Decimal(_) => true,
-            Self::List(item) | Self::Map(item) => item.has_fractions(),
-            Self::Object(fields) => fields.iter().any(|typed| typed.ty.has_fractions()),
-            _ => false,
-        })
+    pub(super) fn is_single_value(&self) -> bool {
+        !self.has_variant(&|ty| matches!(ty, Self::List(_) | Self::Map(_) | Self::Object(_)))
     }
 
     fn has_variant(&self, is_wanted: &dyn Fn(&Self) -> bool) -> bool {
@@ -120,16 +114,16 @@ struct Resolver<'a> {
     schema: &'a Schema,
     /// The named types around the current one, to end a recursive type.
     enclosing: Vec<&'a str>,
-    number_count: usize,
+    paths: Vec<String>,
+    /// The id of the field whose type is being resolved.
+    parent: usize,
 }
 
 impl<'a> Resolver<'a> {
     fn resolve(&mut self, ty: &'a Type, keywords: &Value) -> ValueType {
         match ty {
             _ if self.schema.is_timestamp(ty) => ValueType::Timestamp,
-            Type::Text | Type::Number if is_decimal(keywords) => {
-                ValueType::Decimal(self.next_column())
-            }
+            Type::Text | Type::Number if is_decimal(keywords) => ValueType::Decimal,
             Type::Text if keywords["contentEncoding"] == "base64" => ValueType::Bytes,
             Type::Text => match keywords["format"].as_str() {
                 Some("uuid") => ValueType::Uuid,
@@ -141,19 +135,13 @@ impl<'a> Resolver<'a> {
             Type::Constant(text) => ValueType::Choice(vec![text.clone()]),
             Type::Boolean => ValueType::Boolean,
             Type::Integer { min, max } => ValueType::Integer { min: *min, max: *max },
-            Type::Number => ValueType::Float {
-                is_single: keywords["format"] == "float",
-                column: self.next_column(),
-            },
+            Type::Number => ValueType::Float { is_single: keywords["format"] == "float" },
             Type::List(item) => ValueType::List(Box::new(self.resolve(item, &keywords["items"]))),
             Type::Map(_, value) => {
                 ValueType::Map(Box::new(self.resolve(value, &keywords["additionalProperties"])))
             }
             Type::Object(fields) => {
-                let resolve = |field: &'a Field| FieldType {
-                    field: field.clone(),
-                    ty: self.resolve(&field.ty, &keywords["properties"][&field.name]),
-                };
+                let resolve = |field: &'a Field| self.resolve_field(field, keywords);
                 ValueType::Object(fields.iter().map(resolve).collect())
             }
             Type::Named(name) => self.resolve_name(name),
@@ -173,9 +161,14 @@ impl<'a> Resolver<'a> {
         }
     }
 
-    fn next_column(&mut self) -> NumberColumn {
-        self.number_count += 1;
-        NumberColumn(self.number_count)
+    fn resolve_field(&mut self, field: &'a Field, keywords: &Value) -> FieldType {
+        let id = self.paths.len();
+        let parent = std::mem::replace(&mut self.parent, id);
+        let point = if parent == 0 { "" } else { "." };
+        self.paths.push(format!("{}{point}{}", self.paths[parent], field.name));
+        let ty = self.resolve(&field.ty, &keywords["properties"][&field.name]);
+        self.parent = parent;
+        FieldType { id, field: field.clone(), ty }
     }
 
     fn resolve_name(&mut self, name: &'a str) -> ValueType {
@@ -206,7 +199,7 @@ fn union(variants: Vec<ValueType>) -> ValueType {
             // A string keeps every character of a cell, such as the zeros of `007`.
             ValueType::Text => types.insert(0, variant),
             // A decimal is described as a string or a number.
-            ValueType::Decimal(_) if matches!(types.last(), Some(ValueType::Decimal(_))) => {}
+            ValueType::Decimal if matches!(types.last(), Some(ValueType::Decimal)) => {}
             _ => types.push(variant),
         }
     }
@@ -216,13 +209,14 @@ fn union(variants: Vec<ValueType>) -> ValueType {
     if types.len() == 1 { types.remove(0) } else { ValueType::Union(types) }
 }
 
-/// Finds a field by its name or an alias. Failing that, `Created at` and `created_at` also find `createdAt`, unless two
+/// Returns the letters and digits of a name, in lower case.
+pub(super) fn letters(name: &str) -> impl Iterator<Item = char> {
+    name.chars().filter(|char| char.is_alphanumeric()).flat_map(char::to_lowercase)
+}
+
+/// Finds a field by its name or an alias. Failing that, `Amount (EUR)` and `amount_eur` also find `amountEur`, unless two
 /// fields are so alike.
 pub(super) fn find_field(fields: &[FieldType], name: &str) -> Option<usize> {
-    fn letters(name: &str) -> impl Iterator<Item = char> {
-        let is_gap = |char: char| char.is_whitespace() || matches!(char, '_' | '-');
-        name.chars().filter(move |char| !is_gap(*char)).flat_map(char::to_lowercase)
-    }
     if let Some(exact) = fields.iter().position(|typed| typed.field.has_name(name)) {
         return Some(exact);
     }

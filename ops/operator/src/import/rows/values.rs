@@ -2,6 +2,7 @@
 //!
 //! JSON stays text throughout, because `serde_json::Value` would round long numbers.
 
+use std::borrow::Cow;
 use std::fmt;
 use std::ops::Range;
 
@@ -12,14 +13,17 @@ use serde::de::{Deserializer as _, MapAccess, Visitor};
 use serde_json::value::RawValue;
 use uuid::Uuid;
 
-use super::RowOptions;
 use super::bytes::{self, ByteNotation};
-use super::field_path::{FieldPath, FlatValue, nest};
-use super::numbers::{DecimalMark, Number, ShownMarks, is_digits};
+use super::columns::{Column, Titles};
+use super::field_path::{FlatValue, nest};
+use super::notation::Notation;
+use super::nulls::is_null_word;
+use super::numbers::{self, DecimalMark, Number, is_digits};
 use super::postgres_array::{self, Element};
-use super::problem::Problem;
-use super::times::WrittenTime;
-use super::value_type::{FieldType, NumberColumn, ValueType};
+use super::problem::{Finding, Problem, shorten};
+use super::times::{self, WrittenTime};
+use super::value_type::{FieldType, ValueType, letters};
+use super::{Evidence, RowOptions};
 use crate::SuspectTime;
 
 /// A smaller number in a cell for a time is something else, such as a spreadsheet's count of days.
@@ -28,274 +32,266 @@ const TIME_DIGITS_MIN: usize = 9;
 /// such as 20240313093002 with or without its milliseconds.
 const IMPLAUSIBLE_MICROS: [Range<u64>; 2] =
     [1..100_000_000_000_000, 19_000_000_000_000_000..21_000_000_000_000_000];
-/// Length of a value in an error message.
-const SHOWN_CHARS_MAX: usize = 60;
-
-/// A value that is refused.
-#[derive(Debug)]
-pub(super) struct WrongValue {
-    /// The fields and positions that lead to the value, the innermost first.
-    pub(super) path: Vec<String>,
-    /// The beginning of the value.
-    pub(super) shown: String,
-    pub(super) problem: Problem,
-}
-
-impl WrongValue {
-    pub(super) fn in_text(text: &str, problem: Problem) -> Self {
-        Self { path: Vec::new(), shown: format!("{:?}", shorten(text)), problem }
-    }
-
-    fn in_json(json: &str, problem: Problem) -> Self {
-        Self { path: Vec::new(), shown: shorten(json).replace(char::is_control, " "), problem }
-    }
-
-    fn within(mut self, part: impl ToString) -> Self {
-        self.path.push(part.to_string());
-        self
-    }
-}
-
-fn shorten(text: &str) -> String {
-    match text.char_indices().nth(SHOWN_CHARS_MAX) {
-        Some((end, _)) => format!("{}...", &text[..end]),
-        None => text.to_owned(),
-    }
-}
+const NO_MICROS: Problem = Problem::Expected("a plausible time in microseconds since 1970");
 
 /// The JSON of a value.
-type Converted = Result<String, WrongValue>;
+type Converted = Result<String, Problem>;
 
-/// Reads the values of one file.
+/// The place from which a text comes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Source {
+    Cell,
+    /// A number of JSON or an element of PostgreSQL's array, whose decimal mark is always the point.
+    Literal,
+}
+
+/// Reads the values of one file, and goes on after a problem.
 pub(super) struct ValueReader<'a> {
     options: &'a RowOptions,
-    pub(super) marks: ShownMarks,
+    pub(super) evidence: Evidence,
+    pub(super) findings: Vec<Finding>,
+    /// The current place, as a [`Finding`] names it.
+    pub(super) number: usize,
+    pub(super) column: Option<usize>,
+    field: usize,
 }
 
 impl<'a> ValueReader<'a> {
-    pub(super) fn new(options: &'a RowOptions, marks: ShownMarks) -> Self {
-        Self { options, marks }
+    pub(super) fn new(options: &'a RowOptions, evidence: Evidence) -> Self {
+        Self { options, evidence, findings: Vec::new(), number: 0, column: None, field: 0 }
     }
 
-    pub(super) fn cell(&mut self, ty: &ValueType, text: &str) -> Converted {
-        self.text(ty, text, self.options.decimal_mark)
+    pub(super) fn note(&mut self, shown: String, problem: Problem) {
+        let Self { number, column, field, .. } = *self;
+        self.findings.push(Finding { number, column, field, shown, problem });
+    }
+
+    /// Returns the JSON that `read` makes of the value of a field. After a problem, the JSON has no meaning.
+    pub(super) fn field(
+        &mut self,
+        typed: &FieldType,
+        shown: impl FnOnce() -> String,
+        read: impl FnOnce(&mut Self) -> Converted,
+    ) -> String {
+        let outer = std::mem::replace(&mut self.field, typed.id);
+        let json = read(self).map_err(|problem| self.note(shown(), problem));
+        self.field = outer;
+        json.unwrap_or_default()
+    }
+
+    /// Converts a cell of the current field. If that `takes_null`, a word that it cannot read may stand for null.
+    pub(super) fn cell(&mut self, ty: &ValueType, text: &str, takes_null: bool) -> Converted {
+        self.text(ty, text, Source::Cell)
+            .map_err(|problem| suspect_null(problem, ty, text, takes_null))
     }
 
     /// Converts a row in JSON. Its keys are treated like the columns of a table.
-    pub(super) fn row(&mut self, ty: &ValueType, json: &RawValue) -> Converted {
-        let ValueType::Object(fields) = ty else { return self.json(ty, json) };
-        let options = self.options;
-        self.object(fields, json, |key| options.field_for(key), FieldPath::find)
+    pub(super) fn row(&mut self, ty: &ValueType, json: &RawValue) -> String {
+        let row = self.json(ty, json).map_err(|problem| self.note(shorten(json.get()), problem));
+        row.unwrap_or_default()
+    }
+
+    fn notation(&mut self) -> &mut Notation {
+        &mut self.evidence.notations[self.field]
     }
 
     /// Converts a cell, or a part of one.
-    fn text(&mut self, ty: &ValueType, text: &str, mark: Option<DecimalMark>) -> Converted {
-        let wrong = |problem| WrongValue::in_text(text, problem);
+    fn text(&mut self, ty: &ValueType, text: &str, source: Source) -> Converted {
         let trimmed = text.trim();
         match ty {
-            ValueType::Nullable(ty) => self.text(ty, text, mark),
+            ValueType::Nullable(ty) => self.text(ty, text, source),
             ValueType::Union(variants) => {
-                let mut refusal = wrong(Problem::Expected("a value of this field"));
+                let count = self.findings.len();
+                let mut refusal = Problem::Expected("a value of this field");
                 for variant in variants {
-                    match self.text(variant, text, mark) {
-                        Ok(json) => return Ok(json),
+                    match self.text(variant, text, source) {
+                        Ok(json) if self.findings.len() == count => return Ok(json),
+                        Ok(_) => self.findings.truncate(count),
+                        Err(problem) if problem.is_misfit() => refusal = problem,
                         // The text has this type, and must not slip into another one.
-                        Err(error) if error.problem.advice().is_some() => return Err(error),
-                        Err(error) => refusal = error,
+                        Err(problem) => return Err(problem),
                     }
                 }
                 Err(refusal)
             }
             ValueType::List(item) if trimmed.starts_with('{') => self.postgres_array(item, trimmed),
             ValueType::List(item) if let Some(notation) = self.list_notation(item, trimmed) => {
-                byte_list(trimmed, notation).map_err(wrong)
+                byte_list(trimmed, notation)
             }
             ValueType::List(_) | ValueType::Map(_) | ValueType::Object(_) | ValueType::Json => {
-                let json =
-                    serde_json::from_str(text).map_err(|_| wrong(Problem::Expected("JSON")))?;
-                self.json(ty, json)
+                self.json(ty, serde_json::from_str(text).map_err(|_| Problem::Expected("JSON"))?)
             }
             ValueType::Text => Ok(to_json(text)),
-            _ => self.scalar(ty, trimmed, mark).map_err(wrong),
+            _ => self.scalar(ty, trimmed, source),
         }
     }
 
     /// Converts a row in JSON, or a part of one.
     fn json(&mut self, ty: &ValueType, json: &RawValue) -> Converted {
         let text = json.get();
-        let wrong = |problem| WrongValue::in_json(text, problem);
         if text == "null" {
-            return if ty.has_null() { Ok(text.to_owned()) } else { Err(wrong(Problem::Null)) };
+            return if ty.has_null() { Ok(text.to_owned()) } else { Err(Problem::Null) };
         }
         match ty {
             ValueType::Nullable(ty) => self.json(ty, json),
             ValueType::Json | ValueType::Union(_) => {
-                check_fractions(text).map(|()| text.to_owned())
+                check_fractions(text, self.notation().rounds).map(|()| text.to_owned())
             }
-            ValueType::Object(fields) => self.object(fields, json, Some, FieldPath::find_own),
+            ValueType::Object(fields) => self.object(fields, json),
             ValueType::List(ty) => {
                 let Ok(items) = serde_json::from_str::<Vec<&RawValue>>(text) else {
-                    let no_array = || wrong(Problem::Expected("an array"));
-                    let string = serde_json::from_str::<String>(text).map_err(|_| no_array())?;
-                    let notation = self.list_notation(ty, &string).ok_or_else(no_array)?;
-                    return byte_list(&string, notation).map_err(wrong);
+                    let string = string_of(json);
+                    let notation =
+                        string.as_ref().and_then(|string| self.list_notation(ty, string));
+                    let (string, notation) =
+                        string.zip(notation).ok_or(Problem::Expected("an array"))?;
+                    return byte_list(&string, notation);
                 };
-                let items = items.into_iter().enumerate();
-                list(
-                    items.map(|(index, item)| {
-                        self.json(ty, item).map_err(|error| error.within(index))
-                    }),
-                )
+                list(items.into_iter().map(|item| self.json(ty, item)))
             }
             ValueType::Map(ty) => {
                 let mut object = JsonObject::default();
                 for (key, value) in entries(json)? {
-                    object.push(&key, &self.json(ty, value).map_err(|error| error.within(&key))?);
+                    object.push(&key, &self.json(ty, value)?);
                 }
                 Ok(object.finish())
             }
+            ValueType::Text if text.starts_with(['[', '{']) => Err(Problem::Expected("a string")),
             ValueType::Text if text.starts_with('"') => Ok(text.to_owned()),
-            ValueType::Text if text.starts_with(['[', '{']) => {
-                Err(wrong(Problem::Expected("a string")))
-            }
             // A number keeps its digits.
             ValueType::Text => Ok(to_json(text)),
-            ValueType::Timestamp if is_digits(text) => micros(text).map_err(wrong),
-            _ => match serde_json::from_str::<String>(text) {
-                Ok(string) => self.scalar(ty, &string, self.options.decimal_mark).map_err(wrong),
-                Err(_) if matches!(ty, ValueType::Bytes) => {
-                    Err(wrong(Problem::Expected("a string")))
-                }
-                Err(_) => self.scalar(ty, text, Some(DecimalMark::Point)).map_err(wrong),
+            ValueType::Timestamp if is_digits(text) => self.counted_time(text),
+            _ => match string_of(json) {
+                Some(string) => self.scalar(ty, string.trim(), Source::Cell),
+                None if matches!(ty, ValueType::Bytes) => Err(Problem::Expected("a string")),
+                None => self.scalar(ty, text, Source::Literal),
             },
         }
     }
 
-    /// `rename` returns the field for a key of the object, or `None` to leave the key out.
-    fn object(
-        &mut self,
-        fields: &[FieldType],
-        json: &RawValue,
-        rename: impl Fn(String) -> Option<String>,
-        find: fn(&[FieldType], &str) -> Option<FieldPath>,
-    ) -> Converted {
-        let wrong = |problem| WrongValue::in_json(json.get(), problem);
-        let mut given: Vec<(FieldPath, &RawValue)> = Vec::new();
-        for (key, value) in entries(json)? {
-            let Some(name) = rename(key.clone()) else { continue };
-            let Some(path) = find(fields, &name) else {
-                return Err(wrong(Problem::UnknownField(key)));
-            };
-            if given.iter().any(|(other, _)| other.overlaps(&path)) {
-                return Err(wrong(Problem::RepeatedField(path.name(fields))));
+    fn object(&mut self, fields: &[FieldType], json: &RawValue) -> Converted {
+        let (keys, values): (Vec<_>, Vec<_>) = entries(json)?.into_iter().unzip();
+        let parent = &self.evidence.notations[self.field].path;
+        let titles = Titles { titles: &keys, fields, options: self.options, parent };
+        let columns = titles.columns();
+        for (index, problem) in titles.problems(&columns) {
+            let key = index.map(|index| &keys[index]);
+            if let Some(key) =
+                key.filter(|key| keys.iter().filter(|other| other == key).count() > 1)
+            {
+                return Err(Problem::RepeatedKey(key.clone()));
             }
-            given.push((path, value));
+            self.note(key.map(|key| format!("the key {key:?}")).unwrap_or_default(), problem);
         }
-        let values = given.iter().enumerate();
-        let values: Vec<_> = values
-            .map(|(column, (path, value))| FlatValue::new(path, column, value.get() == "null"))
-            .collect();
-        let object = nest(fields, &values, &mut |flat, ty| {
-            let (path, value) = &given[flat.column];
-            self.json(ty, value).map_err(|error| error.within(path.name(fields)))
-        })?;
-        let paths: Vec<_> = given.iter().map(|(path, _)| path).collect();
-        match FieldPath::find_missing(fields, &paths) {
-            Some(missing) => Err(wrong(Problem::MissingField(missing.name(fields)))),
-            None => Ok(object),
+        let mut flat_values = Vec::new();
+        for (index, column) in columns.iter().enumerate() {
+            if let Column::Field(path) = column {
+                let typed = path.field(fields);
+                let notation = &self.evidence.notations[typed.id];
+                let is_word = |string: String| notation.is_null(&string, &typed.ty) == Some(true);
+                let is_null = values[index].get() == "null"
+                    || (!notation.nulls.is_empty()
+                        && string_of(values[index]).is_some_and(is_word));
+                flat_values.push(FlatValue::new(path, index, is_null));
+            } else if *column == Column::Unnamed {
+                self.note(shorten(values[index].get()), Problem::UnnamedColumn);
+            }
         }
+        Ok(nest(fields, &flat_values, &mut |flat, typed| {
+            let value = values[flat.column];
+            self.field(
+                typed,
+                || shorten(value.get()),
+                |this| {
+                    if flat.is_null { Err(Problem::Null) } else { this.entry(typed, value) }
+                },
+            )
+        }))
+    }
+
+    /// Converts the value of a key. A string is rewritten and doubted like a cell.
+    fn entry(&mut self, typed: &FieldType, value: &RawValue) -> Converted {
+        let Some(string) = string_of(value) else { return self.json(&typed.ty, value) };
+        let converted = match self.notation().rewrite(&string) {
+            Cow::Borrowed(_) => self.json(&typed.ty, value),
+            Cow::Owned(rewritten) => self.text(&typed.ty, &rewritten, Source::Cell),
+        };
+        converted.map_err(|problem| suspect_null(problem, &typed.ty, &string, typed.takes_null()))
     }
 
     fn postgres_array(&mut self, ty: &ValueType, text: &str) -> Converted {
-        let wrong = |problem| WrongValue::in_text(text, problem);
-        let elements =
-            postgres_array::elements(text).ok_or_else(|| wrong(Problem::Expected("an array")))?;
+        let elements = postgres_array::elements(text).ok_or(Problem::Expected("an array"))?;
         let mut inner = ty;
         while let ValueType::Nullable(ty) = inner {
             inner = ty;
         }
-        list(elements.into_iter().enumerate().map(|(index, element)| {
-            let converted = match (element, inner) {
-                (Element::Null, _) => self.json(ty, RawValue::NULL),
-                (Element::Text(text), _) => self.text(ty, &text, Some(DecimalMark::Point)),
-                (Element::Array(text), ValueType::List(item)) => self.postgres_array(item, text),
-                (Element::Array(text), _) => {
-                    Err(WrongValue::in_text(text, Problem::Expected("a single value")))
-                }
-            };
-            converted.map_err(|error| error.within(index))
+        list(elements.into_iter().map(|element| match (element, inner) {
+            (Element::Null, _) => self.json(ty, RawValue::NULL),
+            (Element::Text(text), _) => self.text(ty, &text, Source::Literal),
+            (Element::Array(text), ValueType::List(item)) => self.postgres_array(item, text),
+            (Element::Array(_), _) => Err(Problem::Expected("an array of single values")),
         }))
     }
 
-    fn scalar(
-        &mut self,
-        ty: &ValueType,
-        text: &str,
-        mark: Option<DecimalMark>,
-    ) -> Result<String, Problem> {
-        let time = || WrittenTime::parse(text, self.options.date_order);
+    fn scalar(&mut self, ty: &ValueType, text: &str, source: Source) -> Converted {
+        let RowOptions { allows_exponents, bytes, .. } = *self.options;
+        let rounds = self.notation().rounds;
+        let mut number = |is_integer| match source {
+            Source::Cell => numbers::read(text, is_integer, self.notation()),
+            Source::Literal => Number::parse(text, DecimalMark::Point),
+        };
+        // The user vouches for the digits of an integer or a decimal.
+        let exact =
+            |number| if allows_exponents { Number::written_out(number) } else { Ok(number) };
         match ty {
             ValueType::Choice(choices) if choices.iter().any(|choice| choice == text) => {
                 Ok(to_json(text))
             }
-            ValueType::Choice(choices) => Err(Problem::NoChoice(choices.clone())),
+            ValueType::Choice(choices) => {
+                Err(match choices.iter().find(|choice| choice.eq_ignore_ascii_case(text)) {
+                    Some(alike) => Problem::OtherWord(text.to_owned(), alike.clone()),
+                    None => Problem::NoChoice(choices.clone()),
+                })
+            }
             ValueType::Boolean => match &*text.to_ascii_lowercase() {
                 "true" | "t" | "yes" | "y" | "1" => Ok("true".to_owned()),
                 "false" | "f" | "no" | "n" | "0" => Ok("false".to_owned()),
-                _ => Err(Problem::Expected("true or false")),
+                _ if source == Source::Literal => Err(Problem::Expected("true or false")),
+                _ => Err(Problem::OtherWord(shorten(text), "true|false".to_owned())),
             },
             ValueType::Integer { min, max } => {
-                let mark = mark.map_or_else(|| DecimalMark::of_integer(text), Ok)?;
-                let number = Number::parse(text, mark)?;
-                if !self.options.allows_exponents && number.looks_like_rounded_integer() {
-                    return Err(Problem::RoundedInteger);
+                let number = number(true)?;
+                if !allows_exponents && number.looks_like_rounded_integer() {
+                    return Err(Problem::Exponent);
                 }
-                self.exact(number)?.integer(*min, *max)
+                exact(number)?.integer(*min, *max)
             }
-            ValueType::Float { is_single, column } => {
-                self.fraction(*column, text, mark)?.float(*is_single)
-            }
-            ValueType::Decimal(column) => {
-                let number = self.fraction(*column, text, mark)?;
-                Ok(to_json(&self.exact(number)?.decimal()?))
-            }
+            ValueType::Float { is_single } => number(false)?.float(*is_single, rounds),
+            ValueType::Decimal => Ok(to_json(&exact(number(false)?)?.decimal(rounds)?)),
             ValueType::Uuid => match Uuid::try_parse(text) {
                 Ok(uuid) => Ok(to_json(&uuid.to_string())),
                 Err(_) => Err(Problem::Expected("a UUID")),
             },
-            ValueType::Date => Ok(to_json(&time()?.date()?.to_string())),
-            ValueType::Timestamp if text.len() >= TIME_DIGITS_MIN && is_digits(text) => {
-                micros(text)
+            ValueType::Date => Ok(to_json(&self.time(text)?.date(rounds)?.to_string())),
+            ValueType::Timestamp
+                if text.len() >= TIME_DIGITS_MIN
+                    && is_digits(text)
+                    && self.notation().patterns.is_empty() =>
+            {
+                self.counted_time(text)
             }
-            ValueType::Timestamp => timestamp(self.moment(&time()?)?, self.options),
-            ValueType::DateTime => Ok(rfc3339(self.moment(&time()?)?)),
-            ValueType::LocalDateTime => match time()? {
+            ValueType::Timestamp => {
+                let moment = self.moment(text)?;
+                timestamp(moment, rounds || self.options.cuts_nanoseconds)
+            }
+            ValueType::DateTime => Ok(rfc3339(self.moment(text)?)),
+            ValueType::LocalDateTime => match self.time(text)? {
                 WrittenTime { local, offset: None } => Ok(to_json(&local)),
                 WrittenTime { .. } => Err(Problem::Expected("a time without an offset")),
             },
-            ValueType::Bytes => {
-                Ok(to_json(&BASE64.encode(bytes::parse(text, self.options.bytes)?)))
-            }
+            ValueType::Bytes => Ok(to_json(&BASE64.encode(bytes::parse(text, bytes)?))),
             _ => Err(Problem::Expected("JSON")),
         }
-    }
-
-    /// Reads a number that may have a fraction.
-    fn fraction<'t>(
-        &mut self,
-        column: NumberColumn,
-        text: &'t str,
-        mark: Option<DecimalMark>,
-    ) -> Result<Number<'t>, Problem> {
-        match mark {
-            Some(mark) => Number::parse(text, mark),
-            None => self.marks.parse(column, text),
-        }
-    }
-
-    /// Removes the exponent of an integer or a decimal, if the user vouches for its digits.
-    fn exact<'t>(&self, number: Number<'t>) -> Result<Number<'t>, Problem> {
-        if self.options.allows_exponents { number.written_out() } else { Ok(number) }
     }
 
     /// Returns the notation in which `text` has the bytes of a `Vec<u8>`, or `None` if it is meant as an array.
@@ -306,42 +302,79 @@ impl<'a> ValueReader<'a> {
         self.options.bytes.or_else(|| bytes::after_hex_prefix(text).map(|_| ByteNotation::Hex))
     }
 
-    fn moment(&self, time: &WrittenTime) -> Result<DateTime<Utc>, Problem> {
+    fn time(&mut self, text: &str) -> Result<WrittenTime, Problem> {
+        WrittenTime::parse(text, self.notation())
+    }
+
+    fn moment(&mut self, text: &str) -> Result<DateTime<Utc>, Problem> {
+        let time = self.time(text)?;
         let offset = time.offset.or(self.options.utc_offset).ok_or(Problem::NoOffset)?;
         Ok(time.local.and_utc() - TimeDelta::seconds(offset.0.into()))
     }
+
+    /// Reads a time that is a bare number.
+    fn counted_time(&mut self, digits: &str) -> Converted {
+        let number: u64 = digits.parse().map_err(|_| NO_MICROS)?;
+        if let Some(unit) = self.notation().micros_per_unit {
+            let micros = i64::try_from(number).ok().and_then(|number| number.checked_mul(unit));
+            return timestamp(
+                micros.and_then(DateTime::from_timestamp_micros).ok_or(NO_MICROS)?,
+                false,
+            );
+        }
+        match (SuspectTime::new(String::new(), number), digits.len()) {
+            (Some(_), 9 | 10) if !self.options.allows_1970 => Err(Problem::TimeUnit("seconds")),
+            (Some(_), 12 | 13) if !self.options.allows_1970 => {
+                Err(Problem::TimeUnit("milliseconds"))
+            }
+            (None, _) if IMPLAUSIBLE_MICROS.iter().any(|range| range.contains(&number)) => {
+                Err(times::propose(digits, NO_MICROS))
+            }
+            // `check_times` refuses the other suspect numbers.
+            _ => Ok(number.to_string()),
+        }
+    }
 }
 
-/// Reads a time that is a bare number.
-fn micros(digits: &str) -> Result<String, Problem> {
-    let number = digits.parse().map_err(|_| Problem::ImplausibleTime)?;
-    // A later check names the likely unit of a suspect number, and has an option to accept it.
-    let is_suspect = SuspectTime::new(String::new(), number).is_some();
-    if !is_suspect && IMPLAUSIBLE_MICROS.iter().any(|range| range.contains(&number)) {
-        return Err(Problem::ImplausibleTime);
-    }
-    Ok(number.to_string())
+/// Takes a text that its field cannot read for null, if it is a word such as `Not available`, `-` or `0000-00-00`.
+fn suspect_null(problem: Problem, ty: &ValueType, text: &str, takes_null: bool) -> Problem {
+    let word = text.trim();
+    let is_usual =
+        is_null_word(word) || word.eq_ignore_ascii_case("n/a") || letters(word).next().is_none();
+    let is_word = match problem {
+        Problem::Expected(_) if ty.is_single_value() => {
+            shorten(word) == word && !word.contains(|char| matches!(char, '1'..='9'))
+        }
+        Problem::Expected(_)
+        | Problem::NotFinite
+        | Problem::NoChoice(_)
+        | Problem::OtherWord(..) => is_usual,
+        _ => false,
+    };
+    if takes_null && is_word { Problem::UnnamedNull(word.to_owned()) } else { problem }
+}
+
+fn string_of(json: &RawValue) -> Option<String> {
+    if json.get().starts_with('"') { serde_json::from_str(json.get()).ok() } else { None }
 }
 
 /// Refuses JSON with a fraction that a module would round, because it reads each fraction as a float.
-fn check_fractions(json: &str) -> Result<(), WrongValue> {
+fn check_fractions(json: &str, rounds: bool) -> Result<(), Problem> {
     let without_escapes = json.replace(r"\\", "").replace(r#"\""#, "");
     let outside_strings = without_escapes.split('"').step_by(2);
     let tokens = outside_strings.flat_map(|text| text.split(|char| "[]{},: \t\r\n".contains(char)));
     for fraction in tokens.filter(|token| token.contains('.')) {
-        let float =
-            Number::parse(fraction, DecimalMark::Point).and_then(|number| number.float(false));
-        float.map_err(|problem| WrongValue::in_json(fraction, problem))?;
+        Number::parse(fraction, DecimalMark::Point)?.float(false, rounds)?;
     }
     Ok(())
 }
 
 /// Writes microseconds, which every module reads, unless the import would take them for a wrong unit.
-fn timestamp(exact: DateTime<Utc>, options: &RowOptions) -> Result<String, Problem> {
+fn timestamp(exact: DateTime<Utc>, cuts_nanoseconds: bool) -> Converted {
     let time = exact.trunc_subsecs(6);
     let micros = u64::try_from(time.timestamp_micros()).map_err(|_| Problem::Before1970)?;
-    if time != exact && !options.cuts_nanoseconds {
-        return Err(Problem::Nanoseconds);
+    if time != exact && !cuts_nanoseconds {
+        return Err(Problem::TooPrecise);
     }
     let is_suspect = SuspectTime::new(String::new(), micros).is_some();
     Ok(if is_suspect { rfc3339(time) } else { micros.to_string() })
@@ -379,7 +412,7 @@ impl JsonObject {
 }
 
 /// Returns the entries of an object in their order. A map would hide a repeated key.
-fn entries(json: &RawValue) -> Result<Vec<(String, &RawValue)>, WrongValue> {
+fn entries(json: &RawValue) -> Result<Vec<(String, &RawValue)>, Problem> {
     struct Entries;
 
     impl<'de> Visitor<'de> for Entries {
@@ -395,5 +428,5 @@ fn entries(json: &RawValue) -> Result<Vec<(String, &RawValue)>, WrongValue> {
     }
 
     let entries = serde_json::Deserializer::from_str(json.get()).deserialize_map(Entries);
-    entries.map_err(|_| WrongValue::in_json(json.get(), Problem::Expected("an object")))
+    entries.map_err(|_| Problem::Expected("an object"))
 }

@@ -33,8 +33,11 @@ fn word_for_null_is_refused_until_an_option_names_its_meaning() {
                 format!("id,v\na,{word}\nb,\nc,\"{word}\"\n").replace(',', &delimiter.to_string());
             for ty in [text(), nullable(&of("number")), nullable(&date()), nullable(&bytes())] {
                 let error = values(&ty, &file, &RowOptions::default()).unwrap_err();
-                assert!(error.starts_with("line 2 of FILE, column 2 (\"v\")"), "{error}");
-                assert!(error.contains(&format!("`--null '{word}'`")), "{error}");
+                assert!(error.contains("line 2 of FILE, column 2 (\"v\")"), "{error}");
+                assert!(
+                    error.contains("--null") || error.contains(&format!(":{word}'")),
+                    "{error}"
+                );
             }
             let named = with_nulls(&[word]);
             assert_eq!(values(&text(), &file, &named), Ok(json!([null, "", word])));
@@ -61,12 +64,12 @@ fn ordinary_word_is_a_text_unless_null_is_plausible() {
 
     // R would have put the text in quotes.
     let from_r = "\"id\",\"v\"\n\"a\",NA\n";
-    assert!(values(&choices, from_r, &plain).unwrap_err().contains("`--null 'NA'`"));
+    assert!(values(&choices, from_r, &plain).unwrap_err().contains("v=null:NA"));
 
     // A field that needs a value is not offered `--null NULL`, which would only lead to the next error.
     for (file, word) in [(from_r, "NA"), ("id,v\na,NULL\n", "NULL")] {
         let error = values(&of("string"), file, &plain).unwrap_err();
-        assert!(error.contains("`--null ''`") && error.matches("--null").count() == 1, "{error}");
+        assert!(error.contains(&format!("=text:{word}")) && !error.contains("--null"), "{error}");
         assert!(
             values(&of("string"), file, &with_nulls(&[word])).unwrap_err().contains("needs one")
         );
@@ -74,11 +77,17 @@ fn ordinary_word_is_a_text_unless_null_is_plausible() {
 }
 
 #[test]
-fn placeholder_for_a_number_can_be_named_as_null() {
-    let number = nullable(&of("number"));
-    let file = "id,v\na,N/A\nb,1.5\n";
-    assert!(values(&number, file, &RowOptions::default()).unwrap_err().contains("`--null 'N/A'`"));
-    assert_eq!(values(&number, file, &with_nulls(&["N/A"])), Ok(json!([null, 1.5])));
+fn string_is_null_only_if_it_is_exactly_the_word() {
+    let file = "id,v\na,NULL \nb,NULL\n";
+    assert_eq!(values(&text(), file, &with_nulls(&["NULL"])), Ok(json!(["NULL ", null])));
+}
+
+#[test]
+fn empty_string_between_tabs_is_null_only_with_an_option() {
+    let file = "id\tv\na\t\n";
+    assert!(values(&text(), file, &RowOptions::default()).unwrap_err().ends_with("--null ''\n"));
+    assert_eq!(values(&text(), file, &with_nulls(&[""])), Ok(json!([null])));
+    assert_eq!(values(&text(), file, &with_nulls(&[r"\N"])), Ok(json!([""])));
 }
 
 /// A program's way to write a text.
@@ -193,7 +202,7 @@ fn error_about_an_escape_names_the_option() {
             let file = format!("id,v\na,{cell}\n").replace(',', &delimiter.to_string());
             let error = values(&text(), &file, &RowOptions::default()).unwrap_err();
             assert!(error.starts_with("line 2 of FILE") && error.contains("column 2"), "{error}");
-            assert!(error.contains("`--backslashes escape`"), "{error}");
+            assert!(error.replace('\'', "").contains("--backslashes escape"), "{error}");
         }
     }
 }
@@ -215,10 +224,7 @@ fn backslash_needs_no_option_if_the_file_shows_that_it_is_plain() {
 fn text_format_keeps_null_the_empty_string_and_their_words_apart() {
     let file = "id\tv\na\t\\N\nb\t\nc\t\\\\N\nd\t\\0\\b\\f\\r\\t\\v\\'\ne\tx\\\ny\r.\nf\tNULL\n";
     let error = values(&text(), file, &with_escapes(None)).unwrap_err();
-    assert!(
-        error.starts_with("line 8") && error.contains(r"`--null '\N'` if it is a value"),
-        "{error}"
-    );
+    assert!(error.starts_with("line 8") && error.contains("--null NULL"), "{error}");
     let options = RowOptions { nulls: vec![r"\N".to_owned()], ..with_escapes(None) };
     let expected = json!([null, "", r"\N", "\0\u{8}\u{c}\r\t\u{b}'", "x\ny\r.", "NULL"]);
     assert_eq!(values(&text(), file, &options), Ok(expected));
@@ -227,7 +233,7 @@ fn text_format_keeps_null_the_empty_string_and_their_words_apart() {
     assert_eq!(values(&nullable(&bytes()), photos, &options), Ok(json!(["AP8=", "", null])));
     for cell in [r"C:\Users", r"C:\New"] {
         let error = values(&text(), &format!("id\tv\na\t{cell}\n"), &options).unwrap_err();
-        assert!(error.starts_with("line 2 of FILE, column 2: a backslash"), "{error}");
+        assert!(error.contains("has an unknown escape"), "{error}");
     }
 }
 
@@ -266,7 +272,7 @@ fn quotes_are_refused_until_a_cell_proves_that_they_enclose() {
         ("id;v\na;\"To be\"\nb;12\"\n", json!(["\"To be\"", "12\""])),
     ] {
         let error = values(&text(), file, &with_nulls(&[r"\N"])).unwrap_err();
-        assert!(error.starts_with("line 2") && error.contains("`--quotes text`"), "{error}");
+        assert!(error.starts_with("line 2") && error.contains("--quotes"), "{error}");
         let options = RowOptions { quotes: Some(Quotes::Text), ..with_nulls(&[r"\N"]) };
         assert_eq!(values(&text(), file, &options), Ok(expected));
     }
@@ -287,12 +293,12 @@ fn carriage_return_of_mysql_stays_in_its_text() {
     for file in ["v\tid\nx\r\\\ny\ta\n", "id\tv\na\tx\r\\ny\n"] {
         let error = values(&text(), file, &plain).unwrap_err();
         assert!(error.starts_with("line 2 of FILE, column"), "{error}");
-        assert!(error.contains("`--backslashes escape`"), "{error}");
+        assert!(error.replace('\'', "").contains("--backslashes escape"), "{error}");
         assert_eq!(values(&text(), file, &mysql), Ok(json!(["x\r\ny"])));
     }
 
     let at_end = "id\tv\na\tx\r\nb\ty\n";
-    assert!(values(&text(), at_end, &plain).unwrap_err().contains("`--quotes text`"));
+    assert!(values(&text(), at_end, &plain).unwrap_err().contains("enclose|text"));
     assert_eq!(values(&text(), at_end, &mysql), Ok(json!(["x\r", "y"])));
     assert_eq!(values(&text(), at_end, &with_quotes(Quotes::Text)), Ok(json!(["x\r", "y"])));
     assert_eq!(values(&text(), at_end, &with_quotes(Quotes::Enclose)), Ok(json!(["x", "y"])));
@@ -311,7 +317,7 @@ fn integer_that_pandas_wrote_as_a_float_is_refused_if_it_may_be_rounded() {
         &[
             ("9007199254740991.0", "9007199254740991"),
             ("9007199254740993.00", "9007199254740993"),
-            ("-9007199254740992.0", "!`--allow-exponents`"),
+            ("-9007199254740992.0", "!--allow-exponents"),
         ],
     );
     let exact = RowOptions { allows_exponents: true, ..RowOptions::default() };
@@ -325,8 +331,7 @@ fn integer_is_offered_only_the_decimal_mark_that_works() {
     {
         let file = format!("id;v\na;{cell}\n");
         let error = values(&of("integer"), &file, &RowOptions::default()).unwrap_err();
-        assert!(error.contains(&format!("`--decimal-mark {name}`")), "{error}");
-        assert_eq!(error.matches("--decimal-mark").count(), 1, "{error}");
+        assert!(error.ends_with(&format!("--format 'v={name}'\n")), "{error}");
         let options = RowOptions { decimal_mark: Some(mark), ..RowOptions::default() };
         assert_eq!(values(&of("integer"), &file, &options), Ok(json!([1250])));
     }
@@ -341,8 +346,8 @@ fn raw_bytes_are_not_blamed_on_the_encoding() {
 #[test]
 fn empty_string_of_bcp_is_not_stored_as_a_nul() {
     let file = "id\tv\r\na\t\0\r\nb\t\r\n";
-    assert!(values(&text(), file, &RowOptions::default()).unwrap_err().contains("`--quotes text`"));
-    let options = RowOptions { quotes: Some(Quotes::Text), ..RowOptions::default() };
+    assert!(values(&text(), file, &RowOptions::default()).unwrap_err().contains("enclose|text"));
+    let options = RowOptions { backslashes: Some(Backslashes::Text), ..with_quotes(Quotes::Text) };
     assert_eq!(values(&text(), file, &options), Ok(json!(["", null])));
 }
 

@@ -49,17 +49,17 @@ fn object_is_null_if_all_its_cells_are() {
 fn hint_offers_only_a_column_option_that_can_work() {
     let fields = json!({ "id": of("integer"), "visit": visit() });
     for (file, cause, hint) in [
-        ("1,2,Eva", "fields of `add`: id, visit.day, visit.name", "`--column NAME=FIELD`"),
-        ("id,day,visit.name", "column \"day\"", "with one of these fields: visit.day"),
-        ("id,visit,age", "column \"age\"", "add `--column 'age='` to leave the column out"),
+        ("1,2,Eva", "fields of `add`: id, visit.day, visit.name", "`--header 'id;name'`"),
+        ("id,day,visit.name", r#"("day")"#, "--column 'day=visit.day'"),
+        ("id,visit,age", r#"("age")"#, "--column 'age='"),
+        ("id,visit,visit.day", "has no field", "--column 'visit.day='"),
+        ("id,visit.name", "the field `visit.day`", "add a `--format`"),
         (
-            "id,visit,visit.day",
-            "two columns",
-            "add `--column 'visit.day='` to leave the column out",
+            r#"{"id":1,"visit":{"day":1,"name":"","age":1}}"#,
+            r#"key "age""#,
+            "--column 'visit.age='",
         ),
-        ("id,visit.name", "the field `visit.day`", "add such a column to the file"),
-        (r#"{"id":1,"visit.day":1}"#, "no field `visit.name`", "`--column KEY=visit.name`"),
-        (r#"{"id":1,"visit":{"age":1}}"#, "the field \"age\"", "or the type of its field"),
+        ("a,b,visit", "the field `id`", "--column 'a=' --column 'b=' --column 'TITLE=id'"),
     ] {
         let error = read(&fields, file).unwrap_err();
         assert!(error.contains(cause) && error.trim_end().ends_with(hint), "{error}");
@@ -67,7 +67,7 @@ fn hint_offers_only_a_column_option_that_can_work() {
 
     // R and pandas number the rows in a column without a name.
     let numbered = ",id,fullName\n0,7,Eva\n";
-    assert!(read(&people(), numbered).unwrap_err().contains("`--column =`"));
+    assert!(read(&people(), numbered).unwrap_err().contains("--column '='"));
     let options = RowOptions { columns: vec![choice("", None)], ..RowOptions::default() };
     assert_eq!(
         read_with(&people(), numbered, &options).unwrap(),

@@ -98,11 +98,11 @@ fn bytes_that_fit_two_notations_need_an_option() {
         assert_eq!(read(cell, None).unwrap(), r#""AP8=""#);
     }
     for (cell, hex, base64) in [("0x00ff00", "AP8A", "0x00ff00"), ("00FF", "AP8=", "00FF")] {
-        assert!(read(cell, None).unwrap_err().contains("`--bytes hex` or `--bytes base64`"));
+        assert!(read(cell, None).unwrap_err().contains("--bytes 'hex|base64'"));
         assert_eq!(read(cell, Some(ByteNotation::Hex)), Ok(format!("{hex:?}")));
         assert_eq!(read(cell, Some(ByteNotation::Base64)), Ok(format!("{base64:?}")));
     }
-    assert!(read("00ff00", None).unwrap_err().ends_with("add `--bytes hex`\n"));
+    assert!(read("00ff00", None).unwrap_err().ends_with("--bytes hex\n"));
     assert!(read("AP8=", Some(ByteNotation::Hex)).unwrap_err().contains("not hexadecimal"));
     assert_eq!(read("", None).unwrap(), r#""""#);
     check(&bytes(), &[("AAEC\nAw==", r#""AAECAw==""#)]);
