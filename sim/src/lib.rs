@@ -63,6 +63,7 @@ mod builder;
 mod calls;
 mod divergence;
 mod failure;
+mod input_reader;
 mod library;
 mod machine;
 mod native;

@@ -16,6 +16,7 @@ use super::text::{Bytes, Text};
 #[non_exhaustive]
 pub struct Call {
     /// Log index of the entry.
+    #[serde(with = "index")]
     pub entry: u64,
     /// Position of the operation in its entry, from 0.
     pub operation: u32,
@@ -67,6 +68,20 @@ pub(super) fn show_time(time_us: u64) -> String {
         return time_us.to_string();
     }
     humantime::format_rfc3339_micros(UNIX_EPOCH + Duration::from_micros(time_us)).to_string()
+}
+
+/// A log index is a string in all JSON of the CLI.
+mod index {
+    use serde::de::Error as _;
+    use serde::{Deserialize as _, Deserializer, Serializer};
+
+    pub(super) fn serialize<S: Serializer>(index: &u64, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(index)
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
+        String::deserialize(deserializer)?.parse().map_err(D::Error::custom)
+    }
 }
 
 mod time {

@@ -6,10 +6,11 @@ use quorate_core::keys::TimerEvent;
 use quorate_core::module::{Export, PayloadKind};
 use quorate_core::module_input::tag;
 use quorate_guest::SessionId;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::call::{Call, Input, show_time};
 use super::text::{Bytes, StoredKey, Text};
+use crate::input_reader::InputReader;
 
 /// Returns true for the kinds of calls that can be saved.
 pub(super) fn can_be_saved(tag: u8) -> bool {
@@ -32,36 +33,6 @@ pub(super) fn session_in(input: &[u8]) -> [u8; 16] {
     input.get(36..).and_then(<[u8]>::first_chunk).copied().unwrap_or_default()
 }
 
-/// Reads the fields of an input in order.
-struct Fields<'a>(&'a [u8]);
-
-impl<'a> Fields<'a> {
-    fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
-        self.0.split_off(..N)?.try_into().ok()
-    }
-
-    fn u32(&mut self) -> Option<u32> {
-        self.array().map(u32::from_le_bytes)
-    }
-
-    fn u64(&mut self) -> Option<u64> {
-        self.array().map(u64::from_le_bytes)
-    }
-
-    fn bytes(&mut self) -> Option<&'a [u8]> {
-        let length = self.u32()? as usize;
-        self.0.split_off(..length)
-    }
-
-    fn string(&mut self) -> Option<String> {
-        String::from_utf8(self.bytes()?.to_vec()).ok()
-    }
-
-    fn capabilities(&mut self) -> Option<Map<String, Value>> {
-        (0..self.u32()?).map(|_| Some((self.string()?, self.string()?.into()))).collect()
-    }
-}
-
 /// The reverse of [`Input::encode`]. Leaves out the clients and the units, which are not in the input. `show` converts
 /// a payload to JSON.
 pub(super) fn decode(
@@ -69,16 +40,16 @@ pub(super) fn decode(
     input: &[u8],
     show: impl FnOnce(PayloadKind, &[u8]) -> Text,
 ) -> Option<(Call, Input)> {
-    let mut fields = Fields(input);
+    let mut fields = InputReader(input);
     let time_us = fields.u64()?;
     let entry = fields.u64()?;
-    let operation = fields.u32()?;
+    let operation = u32::from_le_bytes(fields.array()?);
     let seed = fields.array()?;
     let session = SessionId::from_bytes(fields.array()?);
     let [has_session, tag] = fields.array::<2>()?;
     let flags = fields.u64()?;
     let session = if has_session == 1 { Some(session) } else { None };
-    let user = if export == Export::UserCommand { Some(Text(fields.string()?)) } else { None };
+    let user = if export == Export::UserCommand { Some(Text(fields.text()?)) } else { None };
     let body = fields.0;
     let (function, arguments) = describe(tag, fields, show)?;
     let body = if arguments.as_bytes() == body { None } else { Some(Bytes(body.to_vec())) };
@@ -90,7 +61,7 @@ pub(super) fn decode(
 /// Returns the function and its arguments.
 fn describe(
     tag: u8,
-    mut body: Fields<'_>,
+    mut body: InputReader<'_>,
     show: impl FnOnce(PayloadKind, &[u8]) -> Text,
 ) -> Option<(FunctionName, Text)> {
     let command = |name: &str| FunctionName::new(FunctionKind::Command, name);

@@ -1,7 +1,7 @@
 //! Saves a call of a log entry, for `quorate replay save`.
 //!
 //! `core` applies the entry once to list its calls. To save a call, it applies the entry again, and stops just before
-//! that call. The [`CallContext`] at this point has all that the module could see, including the writes of earlier
+//! the call. The [`CallContext`] at this point has all that the module could see, including the writes of earlier
 //! operations. The call then runs on a view of this context, which notes each read.
 
 use std::collections::BTreeMap;
@@ -180,7 +180,7 @@ impl LoggedEntry {
             view.run(logged, |scene| newest.broken_invariants(scene, writes, options.invariants))
         };
         let broken_invariants = invariants_after(&ran.writes)?;
-        // An invariant stops at the first wrong row. Before the call it holds, and so reads all that it needs after a fix.
+        // An invariant stops at the first wrong row. Before the call it holds, so it reads as far as after a fix.
         invariants_after(&BTreeMap::new())?;
         if let Some(other) = &other {
             invariants_after(&view.run(logged, |scene| other.call(scene))?.writes)?;
@@ -259,7 +259,7 @@ struct Watch {
     context: Option<CallContext>,
 }
 
-/// One run of a call that can be saved.
+/// A run of a call that can be saved.
 #[derive(Debug)]
 struct Attempt {
     module: ModuleHash,

@@ -7,6 +7,8 @@ use quorate_layout::key::collection_in;
 use quorate_layout::names::SCHEDULE_PREFIX;
 use serde_json::Value;
 
+use crate::input_reader::InputReader;
+
 /// The start of the name of a worker's report. The name of the jobs follows.
 const REPORT_PREFIX: &str = "quorate.jobs.";
 
@@ -86,7 +88,7 @@ impl<'a> StepInput<'a> {
         if !matches!(export, Export::Apply | Export::UserCommand) {
             return None;
         }
-        let mut header = Reader(input);
+        let mut header = InputReader(input);
         let time = Timestamp::from_micros(header.u64()?);
         // The log index, the position in the entry, and the random seed.
         header.take(8 + 4 + 16)?;
@@ -94,7 +96,7 @@ impl<'a> StepInput<'a> {
         let session = if header.array()? == [1] { Some(session) } else { None };
 
         let (kind, body) = module_input::split(input)?;
-        let mut body = Reader(body);
+        let mut body = InputReader(body);
         let mut user = None;
         if export == Export::UserCommand {
             user = Some(User::from_json(&body.text()?).ok()?);
@@ -131,7 +133,7 @@ fn command(payload: &[u8]) -> Call {
     Call::Command { name, arguments, payload: payload.to_vec() }
 }
 
-fn timer(body: &mut Reader<'_>) -> Option<Call> {
+fn timer(body: &mut InputReader<'_>) -> Option<Call> {
     let due = Timestamp::from_micros(body.u64()?);
     let key = body.bytes()?;
     // The key of a schedule ends with a space and the planned minute.
@@ -149,39 +151,5 @@ fn session_end([reason]: [u8; 1]) -> SessionEnd {
         3 => SessionEnd::ClosedByModule,
         4 => SessionEnd::TooSlow,
         _ => SessionEnd::Other,
-    }
-}
-
-/// Takes fields from the front of an input.
-struct Reader<'a>(&'a [u8]);
-
-impl<'a> Reader<'a> {
-    fn take(&mut self, length: usize) -> Option<&'a [u8]> {
-        self.0.split_off(..length)
-    }
-
-    fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
-        self.take(N)?.try_into().ok()
-    }
-
-    fn u64(&mut self) -> Option<u64> {
-        self.array().map(u64::from_le_bytes)
-    }
-
-    fn length(&mut self) -> Option<usize> {
-        usize::try_from(u32::from_le_bytes(self.array()?)).ok()
-    }
-
-    fn bytes(&mut self) -> Option<&'a [u8]> {
-        let length = self.length()?;
-        self.take(length)
-    }
-
-    fn text(&mut self) -> Option<String> {
-        String::from_utf8(self.bytes()?.to_vec()).ok()
-    }
-
-    fn capabilities(&mut self) -> Option<Capabilities> {
-        (0..self.length()?).map(|_| Some((self.text()?, self.text()?))).collect()
     }
 }
