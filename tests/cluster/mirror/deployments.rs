@@ -183,7 +183,8 @@ async fn migration_in_steps_and_its_rollback_each_appear_at_once() {
     let mirror = Mirror::of(&cluster, &postgres);
     mirror.wait_for_log("loaded").await;
 
-    for (change, sum) in [(&["deploy", &in_cents][..], "100000"), (&["rollback"], "1000")] {
+    let deploy = ["deploy", &in_cents, "--max-pause", "5m"];
+    for (change, sum) in [(&deploy[..], "100000"), (&["rollback"], "1000")] {
         let mut command = cluster.quorate_command(&["--yes", "--timeout", "5m", "module"]);
         command.args(change);
         let running = thread::spawn(move || succeed(&mut command));
