@@ -60,6 +60,7 @@ async fn data_survives_killed_and_stopped_nodes() {
     let applied = client.add(100).await.unwrap();
     assert_eq!(applied.response, 111);
     assert!(cluster.hash().await.unwrap().index >= applied.commit_index.get());
+    assert_fails(cluster.check_invariants().await, "invariants-unchecked", "invariant");
 }
 
 #[tokio::test]

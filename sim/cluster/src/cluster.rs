@@ -1,6 +1,7 @@
 //! [`Cluster`], the real cluster that a module's tests use.
 
 use std::fs;
+use std::process::Command;
 
 use quorate_client::ClientBuilder;
 use serde::Deserialize;
@@ -391,11 +392,15 @@ impl Cluster {
     /// # Errors
     /// The error of the command.
     pub async fn run(&self, arguments: &[&str]) -> Result<String> {
+        self.program.run(self.command(arguments)).await
+    }
+
+    fn command(&self, arguments: &[&str]) -> Command {
         let endpoints = format!("--endpoints={}", self.endpoints().join(","));
         let timeout = format!("--timeout={}s", DEADLINE.as_secs());
         let mut command = self.program.command(&self.processes.scope, [endpoints, timeout]);
         command.args(arguments);
-        self.program.run(command).await
+        command
     }
 }
 
@@ -415,6 +420,33 @@ impl Cluster {
         // Restarted nodes may all lack a committed entry, until a leader serves.
         self.wait_for_leader().await?;
         self.processes.equal_hash().await
+    }
+
+    /// Runs the module's invariants on a copy of the current data, as `quorate data check` does.
+    ///
+    /// # Errors
+    /// `invariant-broken` if one of them fails, and `invariants-unchecked` if the module has none.
+    pub async fn check_invariants(&mut self) -> Result<()> {
+        #[derive(Deserialize)]
+        struct Report {
+            broken: Vec<Broken>,
+        }
+        #[derive(Deserialize)]
+        struct Broken {
+            name: String,
+            message: String,
+        }
+
+        self.wait_for_leader().await?;
+        let output = self.program.output(self.command(&["data", "check"])).await?;
+        let Err(mut error) = Program::result_of(&output) else { return Ok(()) };
+        // The error has only the names of the invariants.
+        if let Ok(report) = serde_json::from_slice::<Report>(&output.stdout) {
+            for Broken { name, message } in report.broken {
+                error = error.details(&format!("  {name}: {message}"));
+            }
+        }
+        Err(error)
     }
 
     /// Returns a sentence for each failed call of a timer or another hook, oldest first. No client learns of such a

@@ -62,7 +62,11 @@ impl Program {
 
     /// Runs a result of [`Self::command`], and returns its standard output.
     pub(crate) async fn run(&self, command: Command) -> Result<String> {
-        let output = self.output(command).await?;
+        Self::result_of(&self.output(command).await?)
+    }
+
+    /// Returns the standard output of a command that has ended, or its error.
+    pub(crate) fn result_of(output: &Output) -> Result<String> {
         if output.status.success() {
             return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
         }
@@ -77,7 +81,7 @@ impl Program {
         })
     }
 
-    async fn output(&self, command: Command) -> Result<Output> {
+    pub(crate) async fn output(&self, command: Command) -> Result<Output> {
         let output = tokio::process::Command::from(command).kill_on_drop(true).output().await;
         output.map_err(|error| {
             let path = self.0.display();

@@ -56,6 +56,8 @@ enum Order {
     BreakClients,
     /// Check that all nodes have the same data
     Hash,
+    /// Check that the data meets the invariants of the module
+    CheckInvariants,
     /// List the failed calls of timers and other hooks
     FailedHooks,
     /// Show the end of each node's log
@@ -154,6 +156,10 @@ async fn execute(order: Order, cluster: &mut Cluster) -> quorate_cluster::Result
                 json: json!({ "event": "hash", "index": index.to_string(), "hash": hash }),
                 text,
             }
+        }
+        Order::CheckInvariants => {
+            cluster.check_invariants().await?;
+            plain_event("invariants-hold")
         }
         Order::FailedHooks => {
             let hooks = cluster.failed_hooks().await?;

@@ -169,6 +169,11 @@ export class TestCluster<C extends Commands, Q extends Queries> extends ClusterC
     return (await this.order("hash")).hash;
   }
 
+  /** Runs the module's invariants on a copy of the current data. Fails if one of them fails, or if there are none. */
+  async checkInvariants(): Promise<void> {
+    await this.order("check-invariants");
+  }
+
   /** Returns a sentence for each failed call of a timer or another hook. */
   async failedHooks(): Promise<string[]> {
     return (await this.order("failed-hooks")).hooks;

@@ -43,6 +43,10 @@ test("errors and the ends of sessions reach the test", async (t) => {
   await bob.close();
   assert.equal(await cluster.query.read(), "1: bob closed-by-client");
 
+  await cluster.checkInvariants();
+  await cluster.call.write("rude");
+  await assert.rejects(cluster.checkInvariants(), { code: "invariant-broken", message: /the note is rude/ });
+
   assert.deepEqual(await cluster.failedHooks(), []);
   await cluster.expire((await cluster.session({ role: "fragile" })).id);
   assert.match((await cluster.failedHooks())[0] ?? "", /the end of a session failed/);

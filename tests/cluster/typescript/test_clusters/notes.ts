@@ -27,6 +27,11 @@ export default defineModule({
   queries: {
     read: query({ returns: t.string(), handler: (cx) => `${VERSION}: ${note.get(cx)}` }),
   },
+  invariants: {
+    noteIsPolite(cx) {
+      if (note.get(cx) === "rude") throw new Error("the note is rude");
+    },
+  },
   sessionExpired(cx, _session, reason, { role }) {
     if (role === "fragile") throw new TypeError("on purpose");
     note.set(cx, `${role} ${reason}`);
