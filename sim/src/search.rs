@@ -283,13 +283,11 @@ impl Search {
             Budget::new(self.steps.unwrap_or(default_steps), self.time, &mut *self.progress.0);
         let tally = Tally::new(&knowledge, &layout, &self.start, self.upgrade.is_some())?;
         let mut explorer = Explorer::new(&quick, knowledge, tally, budget, self.seed);
-        let finding = explorer.explore(&exact)?;
-        if finding.is_none() && !explorer.tally.has_success() {
+        let bug = explorer.explore(&exact)?;
+        if bug.is_none() && !explorer.tally.has_success() {
             return Err(SearchError::NothingSucceeded(explorer.tally.never_succeeded()));
         }
-        let mut report = explorer.report(self.seed, self.start.rule_names());
-        report.bug = finding.map(|finding| shrink::to_bug(&quick, &exact, finding));
-        Ok(report)
+        Ok(SearchReport { bug, ..explorer.report(self.seed, self.start.rule_names()) })
     }
 
     /// Reads the schemas and the collections of both modules, and compares the settings with them.

@@ -71,13 +71,14 @@ impl<'a> Chooser<'a> {
             }
             // Prefer a command that is untried after such an event, or works better than usual, as `pay` does after `order`.
             let choice = after_focus(function);
-            let usual = scores.general_rate(choice) + 0.04;
+            let usual = scores.usual(choice) + 0.04;
             let curiosity = 4.0 / (1.0 + scores.tries(choice)).powi(2);
-            let fit = 0.15 + (scores.hope(choice) / usual.sqrt()).min(3.0) + curiosity;
+            let fit = 0.15 + (scores.hope(choice) / usual).min(3.0) + curiosity;
+            let rarity = (1.0 + scores.total(choice) / 50.0).sqrt().sqrt().recip();
             // Without any order, `pay` is hopeless.
-            let chance = (0.05 + 8.0 * scores.hope(in_state(function))).min(1.0);
+            let chance = (0.08 + 10.0 * scores.hope(in_state(function))).min(1.0);
             let liking = self.taste.pick(function.hash, [0.0, 1.0, 2.0, 2.0, 3.0, 6.0]);
-            fit * chance * if self.follows_last_step { 2.0 } else { liking }
+            fit * rarity * chance * if self.follows_last_step { 2.0 } else { liking }
         }));
         // The shares of the other steps do not depend on the number of functions.
         let scale = weights.iter().sum::<f32>().max(1.0) / 30.0;
@@ -89,7 +90,7 @@ impl<'a> Chooser<'a> {
                 Other::Session if sessions.len() >= SESSIONS_MAX => 0.0,
                 Other::Acknowledge | Other::End if sessions.is_empty() => 0.0,
                 // Many modules ignore sessions.
-                _ => (0.2 + 3.0 * scores.rate(Choice::new(0, other as u64))).min(1.5),
+                _ => (0.2 + 3.0 * scores.usual(Choice::new(0, other as u64))).min(1.5),
             };
             weights.push(scale * urgency * self.taste.pick(other as u64, choices));
         }
@@ -164,8 +165,8 @@ impl<'a> Chooser<'a> {
             |position: usize| Choice::new(function.hash, mix(hash("sender"), position as u64));
         let weights =
             Vec::from_iter(candidates.iter().enumerate().map(|(at, (weight, sender))| {
-                let rate = self.knowledge.scores.rate(choice(at)) + 0.02;
-                if sender.as_ref().is_some_and(may_call) { weight * rate } else { 0.0 }
+                let lift = self.knowledge.scores.lift(choice(at)) + 0.05;
+                if sender.as_ref().is_some_and(may_call) { weight * lift } else { 0.0 }
             }));
         let Some(position) = self.random.weighted(&weights) else { return Sender::Client };
         self.choices.push(choice(position));
@@ -188,8 +189,9 @@ impl<'a> Chooser<'a> {
         };
         all.push(Value::Null);
         let choice = |at: usize| Choice::new(function.hash, mix(hash(CLAIMS), at as u64));
-        let mut weights =
-            Vec::from_iter((0..all.len()).map(|at| self.knowledge.scores.rate(choice(at)) + 0.01));
+        let mut weights = Vec::from_iter(
+            (0..all.len()).map(|at| self.knowledge.scores.lift(choice(at)).powi(2) + 0.03),
+        );
         weights[all.len() - 1] *= all.len() as f32;
         let position = self.random.weighted(&weights).expect("each weight is positive");
         self.choices.push(choice(position));

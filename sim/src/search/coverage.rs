@@ -100,7 +100,7 @@ impl Coverage {
         self.features.extend(bytes.as_chunks().0.iter().copied().map(u32::from_le_bytes));
     }
 
-    /// Describes the author's code of which no counter has counted.
+    /// Returns the lines with checks of which no counter has counted.
     pub(super) fn unreached(&self, has_counted: &dyn Fn(u32) -> bool) -> Vec<String> {
         let mut places: BTreeMap<&Place, bool> = BTreeMap::new();
         for landmark in &self.instrumented.landmarks {
@@ -108,11 +108,7 @@ impl Coverage {
                 landmark.counters.iter().any(|counter| has_counted(*counter));
         }
         let unreached = places.into_iter().filter(|(_, is_reached)| !is_reached);
-        let texts = unreached.map(|(place, _)| match place {
-            Place::Function(path) => path.clone(),
-            Place::Line { file, line } => format!("{file}:{line}"),
-        });
-        texts.collect()
+        unreached.map(|(Place { file, line }, _)| format!("{file}:{line}")).collect()
     }
 }
 

@@ -8,10 +8,10 @@ use quorate_core::module::MALFORMED_PAYLOAD;
 use super::chooser::{Chooser, TIMERS_MAX};
 use super::corpus::{Corpus, Novelty};
 use super::hash::mix;
-use super::knowledge::{Choice, Knowledge};
+use super::knowledge::{Choice, Knowledge, situation};
 use super::layout::timer_kind;
 use super::probe::SeenCall;
-use super::report::{SearchProgress, SearchReport};
+use super::report::{Bug, SearchProgress, SearchReport};
 use super::run::{FIRST_STEP_ID, Finding, Observation, Outcome, Run, Setup};
 use super::shrink;
 use super::signals::Feature;
@@ -133,7 +133,7 @@ impl<'a, 'b> Explorer<'a, 'b> {
     }
 
     /// Begins runs until the budget is spent, or one shows a bug that the `exact` setup confirms.
-    pub(super) fn explore(&mut self, exact: &Setup<'_>) -> Result<Option<Finding>, Problem> {
+    pub(super) fn explore(&mut self, exact: &Setup<'_>) -> Result<Option<Bug>, Problem> {
         let mut work = [0.0; Tactic::SHARES.len()];
         let mut unconfirmed = 0;
         loop {
@@ -149,8 +149,8 @@ impl<'a, 'b> Explorer<'a, 'b> {
                 Err(Stop::Spent) => return Ok(None),
                 Err(Stop::Failed(problem)) => return Err(problem),
                 Err(Stop::Found(finding)) => {
-                    if let Some(confirmed) = shrink::confirm(exact, &finding) {
-                        return Ok(Some(confirmed));
+                    if let Some(bug) = shrink::to_bug(self.setup, exact, &finding) {
+                        return Ok(Some(bug));
                     }
                     unconfirmed += 1;
                     if unconfirmed == UNCONFIRMED_MAX {
@@ -256,13 +256,14 @@ impl<'a, 'b> Explorer<'a, 'b> {
         self.steps += 1;
         let action = step.action.clone();
         let choices = std::mem::take(&mut self.choices);
+        let filled = run.signals().filled_collections();
         let start_us = run.machine().time().as_micros();
         let goes_on = |fired| fired < fired_max && self.budget.has_time();
         let observation =
             run.take(step, &goes_on).map_err(|cause| Stop::Found(run.finding(cause)))?;
         self.work += f64::from(run.step_cost());
         self.tally.count(&action, &observation);
-        self.learn(&action, &choices, &observation);
+        self.learn(&action, &choices, filled, &observation);
         if matches!(action, Action::Advance { .. }) {
             self.note_repeats(&observation, run.machine().time().as_micros() - start_us);
         }
@@ -282,19 +283,31 @@ impl<'a, 'b> Explorer<'a, 'b> {
         Ok(observation)
     }
 
-    fn learn(&mut self, action: &Action, choices: &[Choice], observation: &Observation) {
+    /// `filled` names the collections that had rows before the step.
+    fn learn(
+        &mut self,
+        action: &Action,
+        choices: &[Choice],
+        filled: u64,
+        observation: &Observation,
+    ) {
+        let function = if let Action::Call(call) = action { call.function.hash() } else { 0 };
         // A query says little about its arguments, because most succeed with any.
-        if !matches!(action, Action::Call(call) if call.function.kind == PayloadKind::Query) {
-            self.knowledge
-                .scores
-                .count(choices, observation.calls.iter().any(SeenCall::has_effect));
+        let is_query =
+            matches!(action, Action::Call(call) if call.function.kind == PayloadKind::Query);
+        if !is_query && !choices.is_empty() {
+            let refusal = match &observation.outcome {
+                Outcome::Refused(failure) => Some(failure.code().map_or(1, u64::from)),
+                _ if observation.calls.iter().any(SeenCall::has_effect) => None,
+                _ => Some(0),
+            };
+            self.knowledge.scores.count(choices, situation(function, filled), refusal);
         }
-        if let Action::Call(call) = action
-            && let Outcome::Refused(Failure::Error(error)) = &observation.outcome
+        if let Outcome::Refused(Failure::Error(error)) = &observation.outcome
             && error.code() != MALFORMED_PAYLOAD
-            && self.read_errors.insert(mix(call.function.hash(), error.code().into()))
+            && self.read_errors.insert(mix(function, error.code().into()))
         {
-            self.knowledge.learn_from_error(call.function.hash(), &error.message());
+            self.knowledge.learn_from_error(function, &error.message());
         }
     }
 

@@ -87,11 +87,11 @@ const HELPER_COUNT: u32 = 5;
 #[derive(Debug)]
 pub(super) struct Instrumented {
     pub(super) code: Vec<u8>,
-    /// The author's code that has counters of its own.
+    /// The checks in the author's files. Functions cannot be listed, because an inlined copy leaves no trace.
     pub(super) landmarks: Vec<Landmark>,
 }
 
-/// A function, or a line with a check that can panic.
+/// A check that can panic. The compiler may have made several copies of it.
 #[derive(Debug)]
 pub(super) struct Landmark {
     pub(super) place: Place,
@@ -100,9 +100,9 @@ pub(super) struct Landmark {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Place {
-    Function(String),
-    Line { file: String, line: u32 },
+pub(super) struct Place {
+    pub(super) file: String,
+    pub(super) line: u32,
 }
 
 /// Returns `None` if the module has no room for counters, or cannot be parsed.
@@ -237,9 +237,6 @@ impl Writer<'_> {
         let mut position = Position::default();
         if counts_blocks {
             position.counter = self.count(&mut out);
-            let place = self.parts.own_function(name).map(Place::Function);
-            self.landmarks
-                .extend(place.map(|place| Landmark { place, counters: vec![position.counter] }));
         }
         let mut follows_constant = false;
         for (number, (operator, start)) in operators.iter().enumerate() {

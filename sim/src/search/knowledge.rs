@@ -14,6 +14,8 @@ pub(super) const CAPABILITY: &str = "capability";
 pub(super) const CLAIMS: &str = "claims";
 
 const SCORE_SLOTS: usize = 1 << 18;
+/// The credit for a refusal with an error that the function has never returned before.
+const RARE_ERROR_CREDIT: f32 = 0.3;
 const LEARNED_MAX: usize = 32;
 
 #[derive(Debug)]
@@ -96,7 +98,10 @@ impl Knowledge {
 #[derive(Debug, Clone, Copy, Default)]
 struct Score {
     tries: f32,
-    successes: f32,
+    /// 1 for each call with an effect, and less for a refusal.
+    credit: f32,
+    /// The credit that average calls would have got in the same situations.
+    expected: f32,
 }
 
 /// A choice in a call, such as "take the argument `order` of `pay` from the keys of `orders`".
@@ -119,33 +124,67 @@ impl Choice {
 pub(super) struct Scores(Vec<Score>);
 
 impl Scores {
-    /// Estimates the chance that a call with a choice of this group has an effect.
-    pub(super) fn general_rate(&self, choice: Choice) -> f32 {
-        let general = self.0[choice.general as usize % SCORE_SLOTS];
-        (general.successes + 1.0) / (general.tries + 2.0)
+    fn of(&self, name: u64) -> Score {
+        self.0[name as usize % SCORE_SLOTS]
     }
 
-    /// Estimates the chance that a call with this choice has an effect.
-    pub(super) fn rate(&self, choice: Choice) -> f32 {
-        let special = self.0[choice.special as usize % SCORE_SLOTS];
-        (special.successes + 3.0 * self.general_rate(choice)) / (special.tries + 3.0)
+    /// Returns the factor by which calls with this choice do better than others. It stays 1 while all calls fail alike.
+    pub(super) fn lift(&self, choice: Choice) -> f32 {
+        let general = self.of(choice.general);
+        let special = self.of(choice.special);
+        let general_lift = (general.credit + 1.5) / (general.expected + 1.5);
+        (special.credit + 1.5 * general_lift) / (special.expected + 1.5)
     }
 
-    /// Like [`Scores::rate`], but assumes the best of a choice that was seldom tried, whatever its group has shown.
+    /// Returns the average credit of a choice, and assumes the best of one that was seldom tried.
     pub(super) fn hope(&self, choice: Choice) -> f32 {
-        let special = self.0[choice.special as usize % SCORE_SLOTS];
-        (special.successes + 1.0) / (special.tries + 1.0)
+        let special = self.of(choice.special);
+        (special.credit + 1.0) / (special.tries + 1.0)
     }
 
     pub(super) fn tries(&self, choice: Choice) -> f32 {
-        self.0[choice.special as usize % SCORE_SLOTS].tries
+        self.of(choice.special).tries
     }
 
-    pub(super) fn count(&mut self, choices: &[Choice], has_effect: bool) {
-        for name in choices.iter().flat_map(|choice| [choice.special, choice.general]) {
+    /// Returns the average credit of the group of a choice.
+    pub(super) fn usual(&self, choice: Choice) -> f32 {
+        let general = self.of(choice.general);
+        (general.credit + 1.0) / (general.tries + 2.0)
+    }
+
+    /// Returns the total credit of the group of a choice.
+    pub(super) fn total(&self, choice: Choice) -> f32 {
+        self.of(choice.general).credit
+    }
+
+    /// Returns true if a function seldom succeeds in such a state, and most of its calls there do not get this error.
+    pub(super) fn is_near_miss(&self, function: u64, filled: u64, code: Option<u32>) -> bool {
+        let situation = situation(function, filled);
+        let all = self.of(situation);
+        let with_error = self.of(mix(situation, code.map_or(1, u64::from)));
+        all.credit < 0.35 * all.tries && with_error.tries < 0.45 * all.tries
+    }
+
+    /// Judges the choices of a step. `situation` names its function and the kind of state. `refusal` is `None` if the step
+    /// has had an effect, and otherwise names the reason. A rare reason shows that the call has passed the usual checks.
+    pub(super) fn count(&mut self, choices: &[Choice], situation: u64, refusal: Option<u64>) {
+        let all = self.of(situation);
+        let expected = all.credit / (all.tries + 1.0);
+        let reason = refusal.map(|reason| mix(situation, reason));
+        let credit = reason.map_or(1.0, |reason| {
+            RARE_ERROR_CREDIT * (1.0 - (self.of(reason).tries + 1.0) / (all.tries + 1.0)).max(0.0)
+        });
+        let names = choices.iter().flat_map(|choice| [choice.special, choice.general]);
+        for name in names.chain([situation]).chain(reason) {
             let score = &mut self.0[name as usize % SCORE_SLOTS];
             score.tries += 1.0;
-            score.successes += f32::from(u8::from(has_effect));
+            score.credit += credit;
+            score.expected += expected;
         }
     }
+}
+
+/// Names the calls of a function in the states in which the collections `filled` have rows.
+pub(super) fn situation(function: u64, filled: u64) -> u64 {
+    mix(!function, !filled)
 }

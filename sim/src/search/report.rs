@@ -26,11 +26,10 @@ pub struct SearchReport {
     pub never_ran: Vec<String>,
     /// The named errors that no call has returned. Native code does not list its errors.
     pub errors_never_returned: Vec<String>,
-    /// In a compiled module in Rust, the author's functions that were never called, and the lines whose checks never ran in full.
+    /// In a compiled module in Rust, the author's lines whose checks never ran in full, such as `src/lib.rs:27`.
     ///
     /// A check is an assertion, an `unwrap`, an index or arithmetic that can overflow. Other lines leave no trace in the
-    /// module, and neither do inlined functions. So code that is missing here need not have run, and an inlined copy of
-    /// a listed function may have.
+    /// module, so a line that is missing here need not have run.
     pub unreached_code: Vec<String>,
     /// True if the coverage of the module's code has guided the whole search.
     pub has_coverage: bool,
@@ -153,10 +152,7 @@ impl SearchReport {
             ("not tried", &self.not_tried),
             ("never ran", &self.never_ran),
             ("errors that no call returned", &self.errors_never_returned),
-            (
-                "code that never ran in full, except perhaps where it is inlined",
-                &self.unreached_code,
-            ),
+            ("lines whose checks never ran in full", &self.unreached_code),
         ] {
             if !names.is_empty() {
                 text += &format!("\n{title}: {}", names.join(", "));

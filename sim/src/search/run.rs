@@ -1,5 +1,5 @@
-//! Takes steps on a copy of the simulation, and recognises bugs. With an exact [`Setup`], a step fails here exactly if
-//! it fails in a script.
+//! Takes steps on a copy of the simulation, and recognises bugs. With an exact [`Setup`], steps that fail here
+//! also fail in a script.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -10,6 +10,7 @@ use quorate_core::context::Effect;
 use quorate_core::module::MALFORMED_PAYLOAD;
 use quorate_core::module_input::tag;
 use quorate_guest::{SessionId, User};
+use quorate_layout::calls::JOB_FUNCTION;
 use serde_json::{Value, json};
 
 use super::hash::{hash, mix};
@@ -52,7 +53,7 @@ pub(super) struct Setup<'a> {
 }
 
 impl<'a> Setup<'a> {
-    /// Returns a setup whose runs do all that a script does.
+    /// Returns a setup whose runs call the module as a script does.
     pub(super) fn exact(
         machine: &SimMachine,
         layout: &'a Layout,
@@ -60,8 +61,10 @@ impl<'a> Setup<'a> {
     ) -> Result<Self, Problem> {
         let probe = Probe::new(machine.library(), None);
         let sessions = machine.sessions()?.into_iter().take(START_SESSIONS_MAX);
+        let mut start = machine.copy_with_library(probe.library());
+        start.check_invariants_only_after_changes();
         let setup = Self {
-            start: machine.copy_with_library(probe.library()),
+            start,
             probe,
             upgrade,
             layout,
@@ -72,10 +75,9 @@ impl<'a> Setup<'a> {
         setup.with_start_values()
     }
 
-    /// Returns a setup whose runs use `probe`, and leave out the work that seldom changes a result.
+    /// Returns a setup whose runs use `probe`, and convert no payloads that are JSON already.
     pub(super) fn quick(&self, probe: Arc<Probe>) -> Result<Self, Problem> {
-        let mut start = self.start.copy_with_library(probe.library());
-        start.check_invariants_only_after_changes();
+        let start = self.start.copy_with_library(probe.library());
         Ok(Self {
             skips_conversions: start.has_json_payloads()? && self.upgrade.is_none(),
             start,
@@ -559,6 +561,10 @@ fn request_event(step: Option<StepId>, session: StepId, request: &Value) -> Even
     let variant = request.as_object().and_then(|fields| fields.keys().next());
     let group = mix(hash("request"), variant.map_or(0, hash));
     let mut event = Event::new(step, Sender::Session(session), group);
+    // A report calls the id of a job `job`.
+    if let Some(jobs) = variant.filter(|name| name.starts_with(JOB_FUNCTION)) {
+        event.add(group, "job", &request[jobs]["id"]);
+    }
     event.add(group, "request", request);
     event
 }

@@ -12,7 +12,9 @@ use super::step::{self, Action, Call, Origin, Sender, Step, StepId, parts};
 use super::values::integer_in;
 
 /// Shrinking ends after this many steps and timers of all candidates together.
-const STEPS_MAX: u64 = 40_000;
+const STEPS_MAX: u64 = 20_000;
+/// A script with more steps and timers keeps its seed, because trying others would take too long.
+const SEEDLESS_STEPS_MAX: u64 = 2000;
 /// The pairs of more steps than this are too many to try.
 const PAIRED_STEPS_MAX: usize = 30;
 /// A script sets no seed if its steps show the bug with each of these.
@@ -32,18 +34,16 @@ fn replay(setup: &Setup<'_>, steps: Vec<Step>, seed: Option<u64>) -> (Option<Fin
     (None, cost)
 }
 
-/// Returns the bug that the steps of a finding show with another setup.
-pub(super) fn confirm(exact: &Setup<'_>, finding: &Finding) -> Option<Finding> {
-    replay(exact, finding.plain_steps(), finding.seed).0
-}
-
-/// Shrinks a confirmed finding with the `quick` setup, and confirms the result.
-pub(super) fn to_bug(quick: &Setup<'_>, exact: &Setup<'_>, finding: Finding) -> Bug {
+/// Shrinks a finding with the `quick` setup. Returns `None` unless the `exact` setup confirms it.
+pub(super) fn to_bug(quick: &Setup<'_>, exact: &Setup<'_>, finding: &Finding) -> Option<Bug> {
     let mut shrinker = Shrinker { setup: quick, best: finding.clone(), steps_left: STEPS_MAX };
     shrinker.shrink();
-    shrinker.best = confirm(exact, &shrinker.best).unwrap_or(finding);
-    shrinker.setup = exact;
-    let seed = shrinker.best.seed.filter(|_| shrinker.needs_seed());
+    let (confirmed, cost) = [&shrinker.best, finding].into_iter().find_map(|finding| {
+        let (confirmed, cost) = replay(exact, finding.plain_steps(), finding.seed);
+        Some((confirmed?, cost))
+    })?;
+    let shrinker = Shrinker { setup: exact, best: confirmed, steps_left: 0 };
+    let seed = shrinker.best.seed.filter(|_| cost > SEEDLESS_STEPS_MAX || shrinker.needs_seed());
     let upgrade = exact.upgrade.map_or(Value::Null, |upgrade| {
         let mut fields = json!({ "file": upgrade.file });
         if !upgrade.argument.is_empty() {
@@ -57,7 +57,7 @@ pub(super) fn to_bug(quick: &Setup<'_>, exact: &Setup<'_>, finding: Finding) -> 
     if let CauseKind::Rule(name) = &cause.kind {
         script = format!("{}\n{script}", json!({ "rule": { "name": name } }));
     }
-    Bug { cause: cause.text, script }
+    Some(Bug { cause: cause.text, script })
 }
 
 struct Shrinker<'a> {

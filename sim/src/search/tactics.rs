@@ -6,9 +6,9 @@ use serde_json::{Value, json};
 
 use super::explorer::{Explorer, Stop};
 use super::hash::mix;
-use super::run::Run;
+use super::run::{Outcome, Run};
 use super::signals::{Feature, Signal, bucket};
-use super::step::{Action, Call, Leaf, Origin, Sender, Step, StepId, is_within, parts};
+use super::step::{Action, Call, Leaf, Link, Origin, Sender, Step, StepId, is_within, parts};
 use super::values::{integer_in, neighbour_of};
 
 /// Usual advances get this many steps to reach each kind of timer.
@@ -17,6 +17,7 @@ const STEPS_BEFORE_PURSUIT: u64 = 500;
 const VARIED_CHANGES_MAX: usize = 40;
 /// A streak ends after this many refused rounds in a row.
 const REFUSALS_MAX: u32 = 8;
+const REPAIRS_MAX: usize = 4;
 const BOUNDARIES_MAX: usize = 4;
 
 #[derive(Debug, Clone, Copy)]
@@ -98,6 +99,10 @@ impl<'a> Explorer<'a, '_> {
             if matches!(tactic, Tactic::Begin) { self.new_run() } else { self.kept_run() };
         let length = match tactic {
             Tactic::Begin => self.random.one_of([20, 40, 80]),
+            Tactic::Continue if self.random.happens(30) => {
+                self.add_twins(&mut run)?;
+                16
+            }
             Tactic::Continue => self.random.one_of([4, 8, 12, 24]),
             Tactic::Fan => return self.fan(&run, 12),
             Tactic::Vary if run.changes() <= VARIED_CHANGES_MAX => {
@@ -119,10 +124,49 @@ impl<'a> Explorer<'a, '_> {
                 self.take_new(run, Action::Upgrade)?;
             }
             let action = self.choose(run, |chooser| chooser.any_action())?;
-            self.take_new(run, action)?;
+            let outcome = self.take_new(run, action.clone())?.outcome;
+            if let (Action::Call(call), Outcome::Refused(failure)) = (action, outcome) {
+                self.repair(run, call, failure.code())?;
+            }
         }
         if self.steps() >= STEPS_BEFORE_PURSUIT {
             self.pursue_timer(run)?;
+        }
+        Ok(())
+    }
+
+    /// Changes a refused call a little and sends it again, if its function seldom succeeds and the error is not its most
+    /// common one. Such a call has mostly just one wrong argument.
+    fn repair(&mut self, run: &mut Run<'a>, mut call: Call, code: Option<u32>) -> Result<(), Stop> {
+        let filled = run.signals().filled_collections();
+        if !self.knowledge.scores.is_near_miss(call.function.hash(), filled, code) {
+            return Ok(());
+        }
+        for _ in 0..REPAIRS_MAX {
+            let is_large = |leaf: &&Leaf| {
+                let value = call.payload.pointer(&leaf.pointer).and_then(integer_in);
+                value.is_some_and(|value| value != 1)
+                    && leaf.range.as_ref().is_some_and(|range| range.contains(&1))
+            };
+            let amounts = Vec::from_iter(call.leaves.iter().filter(is_large).cloned());
+            let mut changed = call.clone();
+            match self.random.pick(&amounts) {
+                Some(leaf) if self.random.happens(50) => changed.set(&leaf.pointer, 1.into()),
+                _ => self.change_a_part(run, &mut changed),
+            }
+            match self.take_new(run, Action::Call(changed.clone()))?.outcome {
+                Outcome::Refused(failure)
+                    if self.knowledge.scores.is_near_miss(
+                        call.function.hash(),
+                        filled,
+                        failure.code(),
+                    ) =>
+                {
+                    call = changed
+                }
+                Outcome::Refused(_) => {}
+                _ => break,
+            }
         }
         Ok(())
     }
@@ -212,13 +256,23 @@ impl<'a> Explorer<'a, '_> {
         }
     }
 
+    /// Repeats a few earlier calls for other users or rows. A short run often lacks the second account for a transfer.
+    fn add_twins(&mut self, run: &mut Run<'a>) -> Result<(), Stop> {
+        let steps = changes_of(run);
+        let mut calls = Vec::from_iter(
+            steps.iter().enumerate().filter_map(|(at, step)| Some((at, call_in(step)?))),
+        );
+        for _ in 0..calls.len().min(3) {
+            let (last, call) = self.random.take(&mut calls);
+            let variation = self.twin(&steps[..=last], call, 3);
+            self.round(run, &variation, 1)?;
+        }
+        Ok(())
+    }
+
     /// Repeats a call, to cross a limit such as the seats of one user or the size of a batch.
     fn streak(&mut self, mut run: Run<'a>) -> Result<(), Stop> {
-        let changes = run
-            .steps()
-            .iter()
-            .filter(|taken| !taken.is_idle && taken.step.action != Action::Upgrade);
-        let mut steps = Vec::from_iter(changes.map(|taken| taken.step.clone()));
+        let mut steps = changes_of(&run);
         // Each function gets its turn.
         let effort =
             |at: &usize| call_in(&steps[*at]).map(|call| self.efforts.get(&call.function.hash()));
@@ -261,31 +315,38 @@ impl<'a> Explorer<'a, '_> {
 
     /// `call` is the last of `steps`.
     fn variation(&mut self, steps: &[Step], call: &Call) -> Variation {
-        let mut variation = Variation::default();
-        let mut length = 1;
+        let last = |count: usize| Variation {
+            block: steps[steps.len().saturating_sub(count)..].to_vec(),
+            ..Variation::default()
+        };
         match self.random.below(12) {
-            0 => {}
-            1 => variation.waits = true,
-            2 => length = self.random.one_of([2, 2, 3]),
-            3 => variation.draws_anew = true,
+            0 => last(1),
+            1 => last(self.random.one_of([2, 2, 3])),
+            2 => Variation { waits: true, ..last(1) },
+            3 => Variation { draws_anew: true, ..last(1) },
             _ => {
-                // Each round has another user, session or row, with the steps that have prepared the original one.
-                let subject = self.subject(call);
-                let is_about =
-                    |step: &&Step| subject.as_ref().is_some_and(|subject| subject.is_in(step));
-                let preparation = steps[..steps.len() - 1].iter().filter(is_about);
-                variation
-                    .block
-                    .extend(preparation.take(self.random.one_of([0, 1, 1, 2, 3])).cloned());
-                if let Some(Subject::Value { value, .. }) = subject
-                    && (value.is_string() || variation.block.is_empty())
-                {
-                    variation.counted = Some(value);
-                }
+                let preparations = self.random.one_of([0, 1, 1, 2, 3]);
+                self.twin(steps, call, preparations)
             }
         }
-        variation.block.extend_from_slice(&steps[steps.len().saturating_sub(length)..]);
-        variation
+    }
+
+    /// Gives each round another user, session or row, with some of the steps that have prepared the original one.
+    fn twin(&mut self, steps: &[Step], call: &Call, preparations: usize) -> Variation {
+        let (last, earlier) = steps.split_last().expect("the call is a step");
+        let subject = self.subject(call);
+        let is_about = |step: &&Step| subject.as_ref().is_some_and(|subject| subject.is_in(step));
+        let block = Vec::from_iter(
+            earlier.iter().filter(is_about).take(preparations).chain([last]).cloned(),
+        );
+        let counted = match subject {
+            // A prepared number is an id, which follows its link.
+            Some(Subject::Value { value, .. }) if value.is_string() || block.len() == 1 => {
+                Some(value)
+            }
+            _ => None,
+        };
+        Variation { block, counted, ..Variation::default() }
     }
 
     fn subject(&mut self, call: &Call) -> Option<Subject> {
@@ -334,7 +395,12 @@ impl<'a> Explorer<'a, '_> {
                 if std::mem::take(&mut draws_anew) {
                     self.draw_unused(run, call);
                 }
+                let is_of_round = |link: &&Link| matches!(link.origin, Origin::Step { step, .. } if new_ids.values().any(|id| *id == step));
+                let followed = Vec::from_iter(call.links.iter().filter(is_of_round).cloned());
                 variation.counted.iter().for_each(|counted| count_up(call, counted, number));
+                // The module may have generated the value, so a link within the round goes before the counted value.
+                call.links.retain(|link| !followed.contains(link));
+                call.links.extend(followed);
             }
             has_effect = self.take(run, step)?.has_changed_state;
         }
@@ -428,6 +494,13 @@ impl<'a> Explorer<'a, '_> {
         }
         Ok(())
     }
+}
+
+/// Returns the steps that have changed something, and that a run can take again.
+fn changes_of(run: &Run<'_>) -> Vec<Step> {
+    let changes =
+        run.steps().iter().filter(|taken| !taken.is_idle && taken.step.action != Action::Upgrade);
+    changes.map(|taken| taken.step.clone()).collect()
 }
 
 fn call_in(step: &Step) -> Option<&Call> {

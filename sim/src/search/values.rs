@@ -281,9 +281,9 @@ impl<'a, 'b> Drawer<'a, 'b> {
         let field = stem(field);
         let choice = |source: u64| Choice::new(self.function.hash, mix(field, source));
         let weight = |source: u64, prior: f32| {
-            let rate = knowledge.scores.rate(choice(source));
+            let lift = knowledge.scores.lift(choice(source)).min(4.0);
             prior
-                * (rate * rate.sqrt() + 0.005)
+                * (lift * lift.sqrt() + 0.03)
                 * taste.pick(mix(field, source), [0.3, 1.0, 1.0, 3.0])
         };
         let is_possible = |shelf: &&Shelf| {
@@ -305,8 +305,12 @@ impl<'a, 'b> Drawer<'a, 'b> {
             }
             weights.push(weight(source.id, prior));
         }
-        weights
-            .extend(inventions.iter().map(|(invention, prior)| weight(*invention as u64, *prior)));
+        // A field that is named after a collection mostly wants one of its keys.
+        let has_keys = shelves.iter().any(|shelf| shelf.source.is_id && shelf.source.stem == field);
+        let share = if has_keys { 0.35 } else { 1.0 };
+        weights.extend(
+            inventions.iter().map(|(invention, prior)| weight(*invention as u64, share * *prior)),
+        );
         let position = self.chooser.random.weighted(&weights).expect("a value can be invented");
         match shelves.get(position) {
             Some(shelf) => {

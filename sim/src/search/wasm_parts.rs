@@ -29,8 +29,6 @@ pub(super) struct WasmParts<'a> {
     /// The symbols of functions, by index.
     pub(super) names: BTreeMap<u32, &'a str>,
     pub(super) is_quickjs: bool,
-    /// The name of the module, with underscores. The name of its crate usually ends with it.
-    module_name: String,
     /// The initial content of the memory, by address.
     data: BTreeMap<u32, &'a [u8]>,
 }
@@ -70,7 +68,6 @@ impl<'a> WasmParts<'a> {
             Payload::CustomSection(section) if section.name() == "quorate_manifest" => {
                 let manifest: Value = serde_json::from_slice(section.data()).ok()?;
                 self.is_quickjs = manifest.get("quickjs").is_some();
-                self.module_name = manifest["name"].as_str()?.replace('-', "_");
             }
             Payload::CustomSection(section) if section.name() == "name" => {
                 for names in NameSectionReader::new(BinaryReader::new(section.data(), 0)) {
@@ -90,18 +87,6 @@ impl<'a> WasmParts<'a> {
         exports.any(|export| export.kind == ExternalKind::Func && export.index == function)
     }
 
-    /// Returns the path of a function that the author has written and named, such as `bank::Bank::transfer`.
-    pub(super) fn own_function(&self, symbol: &str) -> Option<String> {
-        let path = format!("{:#}", rustc_demangle::try_demangle(symbol).ok()?);
-        let path = path.replace(['<', '>'], "");
-        let (crate_name, _) = path.split_once("::")?;
-        let is_plain = !path.contains([' ', '{']) && !path.contains("::_");
-        let is_own = crate_name
-            .strip_suffix(&self.module_name)
-            .is_some_and(|start| start.is_empty() || start.ends_with('_'));
-        if is_plain && is_own { Some(path) } else { None }
-    }
-
     /// Returns the line, if `address` is that of a `core::panic::Location` in the author's files. It consists of the
     /// address and the length of a path, a line and a column.
     pub(super) fn own_line(&self, address: u32) -> Option<Place> {
@@ -111,7 +96,7 @@ impl<'a> WasmParts<'a> {
         let file = str::from_utf8(path).ok()?;
         let is_own =
             file.ends_with(".rs") && !FOREIGN_PATHS.iter().any(|start| file.starts_with(start));
-        if is_own { Some(Place::Line { file: file.to_owned(), line }) } else { None }
+        if is_own { Some(Place { file: file.to_owned(), line }) } else { None }
     }
 
     fn bytes_at(&self, address: u32, length: usize) -> Option<&'a [u8]> {
