@@ -216,8 +216,8 @@ impl<M: Module> Sim<M> {
         self.model(name, (), move |(), step| check(step));
     }
 
-    /// Like [`Sim::rule`], for a rule with a state of its own, such as a reference model. `model` must match the data
-    /// that the simulation has now.
+    /// Like [`Sim::rule`], for a rule with a state of its own, such as a reference model. `model` must match the
+    /// current data of the simulation.
     ///
     /// A search goes back to earlier steps, and clones the model for that. So keep all that `check` remembers in
     /// `model`, and nothing behind a shared pointer.
