@@ -78,8 +78,8 @@ impl Input {
         Ok(())
     }
 
-    /// Returns a new reader, which begins after the byte order mark. Without an encoding, all bytes stay as they are, so
-    /// that an error can name the cell that is not UTF-8.
+    /// Returns a new reader, which begins after the byte order mark. Without an encoding, all bytes stay as they are.
+    /// An error can then name the cell that is not UTF-8.
     pub(super) fn text(&self) -> Box<dyn BufRead + Send + '_> {
         let mut decoder = DecodeReaderBytesBuilder::new();
         decoder.encoding(self.encoding.filter(|encoding| *encoding != encoding_rs::UTF_8));

@@ -45,7 +45,7 @@ pub(super) struct ImportState {
     /// The log index of the last reinstallation (an activation that deleted all data) before the import, or 0.
     pub(super) reinstalled: u64,
     /// The log index and time of the last activation of a module before the import. It serves to recognise a cluster
-    /// that was restored from a backup of this one: that cluster has a new id, but the same activation (`past.rs`).
+    /// restored from a backup of this one: that cluster has a new id, but the same activation (`past.rs`).
     activation: String,
     /// The number of commands that are applied, or that the user has skipped with `--from-line`.
     pub(super) done: usize,

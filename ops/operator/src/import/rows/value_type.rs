@@ -10,7 +10,7 @@ const DECIMAL_PATTERN: &str = r"^-?\d+(\.\d+)?";
 #[derive(Debug)]
 pub(super) enum ValueType {
     Text,
-    /// One of these strings.
+    /// Any of these strings.
     Choice(Vec<String>),
     Boolean,
     Integer {
