@@ -46,6 +46,8 @@ pub(super) struct OwnColumn {
     pub(super) field: String,
     /// All names of the field, from the oldest to the newest. Empty in format 1.
     pub(super) known_names: Vec<String>,
+    /// Tells the column `value` of a whole row from that of a field with this name. Formats 1 and 2 do not say.
+    pub(super) is_whole_row: Option<bool>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -157,6 +159,7 @@ fn listed_table(row: &Row) -> Result<OwnTable> {
                 ty: String::new(),
                 role: Role::Main,
                 known_names: Vec::new(),
+                is_whole_row: None,
             };
             let names: Vec<String> = row.try_get("columns")?;
             let columns = names.into_iter().map(column).collect();

@@ -101,6 +101,10 @@ impl Column {
         all
     }
 
+    pub(super) fn is_whole_row(&self) -> bool {
+        matches!(self.source, Source::WholeJson | Source::WholeBytes)
+    }
+
     pub(super) fn current_name(&self) -> Option<&String> {
         self.names.first().filter(|_| self.is_first_name_current)
     }

@@ -104,7 +104,9 @@ pub(super) fn main_column(field: &Column, previous: Option<&OwnColumn>) -> OwnCo
     let certain = field.current_name().or(from_rows);
     let name = certain.or(newest).unwrap_or(&field.names[0]).clone();
     let ty = field.ty.name().to_owned();
-    let mut column = OwnColumn { field: name.clone(), name, ty, role: Role::Main, known_names };
+    let is_whole_row = Some(field.is_whole_row());
+    let mut column =
+        OwnColumn { field: name.clone(), name, ty, role: Role::Main, known_names, is_whole_row };
     if let Some(name) = certain {
         column.learn_name(name);
     }
@@ -114,7 +116,11 @@ pub(super) fn main_column(field: &Column, previous: Option<&OwnColumn>) -> OwnCo
 /// Finds the field of a column by its last name, or else by an earlier one, as after the rollback of a rename.
 fn field_of(own: &OwnColumn, wanted: &[Column]) -> Option<usize> {
     let mut names = std::iter::once(&own.field).chain(own.known_names.iter().rev());
-    names.find_map(|name| wanted.iter().position(|field| field.names.contains(name)))
+    let position =
+        names.find_map(|name| wanted.iter().position(|field| field.names.contains(name)))?;
+    // A grant on one field must not come to show the whole row.
+    let is_whole_row = wanted[position].is_whole_row();
+    if own.is_whole_row.is_none_or(|was| was == is_whole_row) { Some(position) } else { None }
 }
 
 struct Planner<'a> {

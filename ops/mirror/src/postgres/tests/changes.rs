@@ -3,6 +3,7 @@
 use serde_json::json;
 
 use super::{Analyst, Collection, Server, Writer, cards};
+use crate::tables::ValueForm;
 
 const COLUMNS: &str = "select string_agg(attname || ' ' || atttypid::regtype, ', ' order by attname) \
                        from pg_attribute where attrelid = 'cards'::regclass and attnum > 0 \
@@ -82,6 +83,27 @@ async fn column_keeps_its_grants_comments_and_plain_indexes_with_a_new_type() {
         assert_eq!(analyst.sql(COLUMNS).await, column);
         assert_eq!(analyst.sql(KEPT).await, kept);
     }
+}
+
+#[tokio::test]
+#[ignore = "tools"]
+async fn grant_on_a_field_named_value_does_not_show_the_whole_row() {
+    const MAY_READ: &str = "select has_column_privilege('public', 'cards', 'value', 'select')";
+    let server = Server::start().await;
+    let analyst = Analyst::of(&server).await;
+    let mut writer = Writer::opened(&server).await;
+    let with_field = cards(&["value"], "u8", json!({"value": 1}));
+    writer.load(&with_field).await.unwrap();
+    analyst.sql("grant select (value) on cards to public").await;
+
+    let mut whole = cards(&["value"], "u8", json!({"value": 1, "pin": 1234}));
+    whole[0].table.value = ValueForm::Bytes;
+    writer.load(&whole).await.unwrap();
+    assert_eq!(analyst.sql(MAY_READ).await, "f");
+
+    writer.load(&with_field).await.unwrap();
+    assert_eq!(analyst.sql(MAY_READ).await, "t");
+    assert_eq!(analyst.sql("select value from cards").await, "1");
 }
 
 #[tokio::test]
