@@ -37,6 +37,8 @@ pub(super) const CI: &[&str] = &[
     "interop::generated::splits::",
     "partitions::split::import_of_lines",
     "partitions::access::one_key",
+    // A failed call of a large cluster as a test.
+    "saved_calls::trap_among",
     // Readers that are slower than their answers.
     "large_answers::",
     // The reused machine code of QuickJS.
