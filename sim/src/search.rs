@@ -122,7 +122,7 @@ pub struct Search {
     mistake: Option<SearchError>,
 }
 
-struct ProgressCallback(Box<dyn FnMut(&SearchProgress) + Send>);
+struct ProgressCallback(Box<dyn FnMut(&SearchProgress) + Send + Sync>);
 
 impl fmt::Debug for ProgressCallback {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -186,7 +186,7 @@ impl Search {
     }
 
     /// Calls `report` about once a second. By default, the search prints a line to standard error every ten seconds.
-    pub fn progress(mut self, report: impl FnMut(&SearchProgress) + Send + 'static) -> Self {
+    pub fn progress(mut self, report: impl FnMut(&SearchProgress) + Send + Sync + 'static) -> Self {
         self.progress = ProgressCallback(Box::new(report));
         self
     }
