@@ -1,8 +1,8 @@
 //! Adds counters to a compiled module, so that a search can tell which code a step has run.
 //!
-//! Each block of code increments a counter. In a module in TypeScript, the code is that of QuickJS, so each bytecode
-//! that it interprets increments one instead. A comparison of numbers also notes its result, and the difference of its
-//! operands.
+//! Each block of code increments a counter. In a module in TypeScript, the code is that of QuickJS, so each
+//! interpreted bytecode increments one instead. A comparison of numbers also notes its result, and the difference of
+//! its operands.
 //!
 //! The engine runs the result like any other module. The counters lie in a part of the memory that the module cannot
 //! allocate, because `memory.size` and `memory.grow` are replaced. `quorate_apply` returns them for an input that is too

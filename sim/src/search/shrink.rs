@@ -6,9 +6,10 @@
 
 use serde_json::{Value, json};
 
+use super::memory::KnownValue;
 use super::report::Bug;
 use super::run::{CauseKind, Finding, Run, Setup};
-use super::step::{self, Action, Call, Origin, Sender, Step, StepId, parts};
+use super::step::{self, Action, Call, Link, Sender, Step, StepId, parts};
 use super::values::integer_in;
 
 /// Shrinking ends after this many steps and timers of all candidates together.
@@ -77,7 +78,7 @@ impl Shrinker<'_> {
         self.remove_ranges();
         loop {
             let before = self.steps();
-            for candidates in [merges, removals, simplifications] {
+            for candidates in [merges, removals, takeovers, simplifications] {
                 while self.try_any(candidates) {}
             }
             if self.steps() == before || self.steps_left == 0 {
@@ -86,21 +87,33 @@ impl Shrinker<'_> {
         }
     }
 
-    /// Links each string to the step that has first had it. The steps that only pass on a random id can then be removed.
+    /// Links each string and id to the step that has first had it. The steps that only pass on a random id can then be
+    /// removed, and so can the rows before one whose id was guessed.
     fn linked_to_first_origins(&self) -> Vec<Step> {
-        let first_origin = |value: &Value| {
-            let mut events = self.best.steps.iter().flat_map(|taken| &taken.events);
-            events.find_map(|event| {
-                event.origin_of(event.values.iter().position(|known| known.value == *value)?)
-            })
-        };
         let mut steps = self.steps();
-        for step in &mut steps {
+        for (position, step) in steps.iter_mut().enumerate() {
             let Action::Call(call) = &mut step.action else { continue };
+            let first_origin = |is_wanted: &dyn Fn(&KnownValue) -> bool| {
+                let mut events = self.best.steps[..position].iter().flat_map(|taken| &taken.events);
+                events.find_map(|event| event.origin_of(event.values.iter().position(is_wanted)?))
+            };
             for link in &mut call.links {
-                let text = call.payload.pointer(&link.target).filter(|value| value.is_string());
-                if let Some(origin @ Origin::Step { .. }) = text.and_then(first_origin) {
+                if let Some(text @ Value::String(_)) = call.payload.pointer(&link.target)
+                    && let Some(origin) = first_origin(&|known| known.value == *text)
+                {
                     link.origin = origin;
+                }
+            }
+            for leaf in call.leaves.iter().filter(|leaf| leaf.range.is_some()) {
+                let number = call.payload.pointer(&leaf.pointer);
+                let is_id = |known: &KnownValue| {
+                    known.source.is_id
+                        && known.source.stem == leaf.field
+                        && Some(&known.value) == number
+                };
+                if let Some(origin) = first_origin(&is_id) {
+                    call.links.retain(|link| link.target != leaf.pointer);
+                    call.links.push(Link { target: leaf.pointer.clone(), origin });
                 }
             }
         }
@@ -185,6 +198,32 @@ fn removals(steps: &[Step]) -> Vec<Vec<Step>> {
         .filter(|_| last <= PAIRED_STEPS_MAX)
         .flat_map(|second| (0..second).map(move |first| (first, second)));
     singles.chain(pairs.map(|(first, second)| without(first, second))).collect()
+}
+
+/// Returns the candidates that lack a call, and whose last call has one of its arguments. A report on the second job
+/// thus replaces the report that has ended the first one.
+fn takeovers(steps: &[Step]) -> Vec<Vec<Step>> {
+    let mut candidates = Vec::new();
+    let Some((Step { id, action: Action::Call(last) }, earlier)) = steps.split_last() else {
+        return candidates;
+    };
+    for (position, step) in earlier.iter().enumerate().filter(|_| steps.len() <= PAIRED_STEPS_MAX) {
+        let Action::Call(removed) = &step.action else { continue };
+        for leaf in last.leaves.iter() {
+            let same_field = removed.leaves.iter().find(|other| other.field == leaf.field);
+            let Some(value) = same_field.and_then(|other| removed.payload.pointer(&other.pointer))
+            else {
+                continue;
+            };
+            let mut call = last.clone();
+            call.set(&leaf.pointer, value.clone());
+            let mut candidate = earlier.to_vec();
+            candidate.remove(position);
+            candidate.push(Step { id: *id, action: Action::Call(call) });
+            candidates.push(candidate);
+        }
+    }
+    candidates
 }
 
 /// Returns the candidates in which two advances, calls, sessions or strings have become one.

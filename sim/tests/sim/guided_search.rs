@@ -102,7 +102,7 @@ fn search_uses_the_keys_and_sessions_that_exist_at_its_start() {
     let mut sim = Sim::native::<Library>();
     let reader = sim.session(&[]);
     sim.machine().command(reader, br#"{"import":{"book":"isbn-7f3a"}}"#).unwrap().unwrap();
-    let failure = replayed_failure(only(&sim, &["renew"]).steps(200), sim.machine());
+    let failure = replayed_failure(only(&sim, &["renew"]), sim.machine());
     assert!(failure.contains("renewals are broken"), "{failure}");
 }
 
