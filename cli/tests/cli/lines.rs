@@ -172,7 +172,8 @@ fn command_line_of_a_refusal_imports_the_file() {
     let errors = String::from_utf8(command.arg("set").output().unwrap().stderr).unwrap();
 
     let mut shell = Command::new("sh");
-    shell.args(["-c", errors.lines().last().unwrap()]);
+    // The user accepts that the note and the second header are left out.
+    shell.args(["-c", &errors.lines().last().unwrap().replace(" # ", " ")]);
     quorate_tests::succeed(shell.env("XDG_STATE_HOME", import.directory.path()));
     assert_eq!(import.dev.json(&["query", "get", "key=Jürgen"])["response"]["value"], "5");
 }

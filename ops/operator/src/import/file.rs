@@ -42,6 +42,7 @@ impl CommandFile {
     /// Checks all commands. `-` stands for standard input. A pipe is copied to a temporary file first. Blocks.
     pub fn open(path: &Path) -> Result<Self> {
         let input = Input::open(path, None)?;
+        input.check_encoding()?;
         // An array that fits into a line may be a command. Only the schema tells (`Self::may_be_array`).
         let is_line = |value: JsonValue| !value.json.get().contains(['\n', '\r']);
         let is_array = input.opening_bracket()? == Some(b'[')
@@ -56,10 +57,8 @@ impl CommandFile {
     /// Like [`Self::open`], for a file whose rows each go to one command. The error names all problems of the rows.
     pub fn open_rows(path: &Path, schema: &Schema, options: RowOptions) -> Result<Self> {
         let input = Input::open(path, options.encoding)?;
-        let rows = match Rows::new(&input, schema, options.clone()) {
-            Ok(rows) => rows,
-            Err(_) => return Err(report(input, schema, options)),
-        };
+        let rows = input.check_encoding().and_then(|()| Rows::new(&input, schema, options.clone()));
+        let Ok(rows) = rows else { return Err(report(input, schema, options)) };
         let header_line = rows.line_after_title();
         let mut file = Self::unscanned(input, Format::Rows(Box::new(rows)));
         if file.scan().is_err() {

@@ -67,12 +67,16 @@ impl Input {
         if self.start()?.iter().take(2).any(|byte| *byte == 0) {
             return Err(CliError::input(format!("{name} is not UTF-8")).hint(ENCODING_HINT));
         }
-        // The decoder turns each damaged character into U+FFFD, which an import would store in silence.
+        Ok(())
+    }
+
+    /// The decoder turns each damaged character into U+FFFD, which an import would store in silence.
+    pub(super) fn check_encoding(&self) -> Result<()> {
         let is_damaged = |line: &[u8]| String::from_utf8_lossy(line).contains('\u{fffd}');
         if let Some(encoding) = self.encoding.filter(|encoding| *encoding != encoding_rs::UTF_8)
             && self.find_line(is_damaged)?.is_some()
         {
-            let text = format!("{name} has a damaged character in {}", encoding.name());
+            let text = format!("{} has a damaged character in {}", self.name, encoding.name());
             return Err(CliError::input(text).hint(ENCODING_HINT));
         }
         Ok(())

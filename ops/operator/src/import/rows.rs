@@ -143,6 +143,8 @@ struct Row {
     json: String,
     /// True if at most half of the cells have a value, as in a line with totals.
     is_sparse: bool,
+    /// True if an unclosed quote may have swallowed later rows.
+    hides_rows: bool,
 }
 
 /// Returns the next row, and leaves its problems in the reader.
@@ -179,6 +181,7 @@ impl Rows {
         let mut rows = Self { options, argument, layout, evidence };
         // The survey. The next pass reports the problems.
         let mut values = rows.values();
+        values.is_survey = true;
         let mut next_row = rows.reader(input);
         while let Ok(Some(_)) = next_row(&mut values) {
             values.findings.clear();
@@ -191,9 +194,7 @@ impl Rows {
     /// Returns the state for a new pass, with the problems of the header.
     fn values(&self) -> ValueReader<'_> {
         let mut values = ValueReader::new(&self.options, self.evidence.clone());
-        values
-            .findings
-            .extend(self.header().into_iter().flat_map(|header| header.findings.clone()));
+        values.findings = self.header().map(|header| header.findings.clone()).unwrap_or_default();
         values
     }
 
@@ -213,7 +214,8 @@ impl Rows {
                 return Ok(None);
             };
             values.number = number;
-            Ok(Some(Row { number, json: values.row(argument, &json), is_sparse: false }))
+            let json = values.row(argument, &json);
+            Ok(Some(Row { number, json, is_sparse: false, hides_rows: false }))
         })
     }
 

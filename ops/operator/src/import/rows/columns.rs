@@ -35,11 +35,12 @@ impl Titles<'_> {
         if self.parent.is_empty() { name.to_owned() } else { format!("{}.{name}", self.parent) }
     }
 
-    /// `#3` names the third column, whose title may not be unique.
+    /// `#3` names the third column, whose title may not be unique. A later choice replaces an earlier one.
     fn choice(&self, index: usize) -> Option<&ColumnChoice> {
-        let by_number = || self.options.choice_for(&self.full_name(&format!("#{}", index + 1)));
-        let by_title = || self.options.choice_for(&self.full_name(&self.titles[index]));
-        if self.options.columns.is_empty() { None } else { by_number().or_else(by_title) }
+        self.options.columns.iter().rfind(|choice| {
+            choice.column == self.full_name(&self.titles[index])
+                || choice.column == self.full_name(&format!("#{}", index + 1))
+        })
     }
 
     pub(super) fn columns(&self) -> Vec<Column> {
@@ -80,14 +81,17 @@ impl Titles<'_> {
             let name = |path: &FieldPath| path.name(self.fields);
             return missing.iter().map(|path| (None, Problem::MissingField(name(path)))).collect();
         }
-        let mut unused = FieldPath::leaves(self.fields);
-        unused.retain(|leaf| !used.iter().any(|path| path.overlaps(leaf)));
         let is_only_pair = unknown.len() == 1 && missing.len() == 1;
         // Each unused field looks for the title that is most like its name.
         let mut similar = vec![None; columns.len()];
-        for path in unused {
+        for path in FieldPath::unused(self.fields, &used) {
             let name = path.name(self.fields);
-            let score = |index: &&usize| similarity(&self.titles[**index], &name);
+            let score = |index: &&usize| {
+                // `Zip/Postal Code` offers two names.
+                let title = &*self.titles[**index];
+                let names = title.split(['/', '(']).chain([title]);
+                names.map(|own| similarity(own, &name)).max().unwrap_or(0)
+            };
             let best = unknown.iter().filter(|index| similar[**index].is_none()).max_by_key(score);
             if let Some(index) =
                 best.filter(|index| score(index) >= 40 || (is_only_pair && missing[0] == path))

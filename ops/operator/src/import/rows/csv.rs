@@ -12,6 +12,8 @@ use crate::import::input::{LINE_BYTES_MAX, line_ends};
 
 /// The only escape that stands for no character. A cell keeps it as it is.
 pub(super) const ESCAPED_NULL: &str = r"\N";
+/// After a closing quote, these bytes are no part of the cell.
+const PADDING: [u8; 2] = *b" \t";
 
 /// The meaning of a backslash in a cell.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -88,6 +90,8 @@ pub(super) struct CsvReader<R> {
     /// The current cell as the file has it.
     raw: Vec<u8>,
     output: Vec<u8>,
+    /// The bytes that the current record may still take.
+    room: usize,
 }
 
 impl<R: BufRead> CsvReader<R> {
@@ -96,15 +100,8 @@ impl<R: BufRead> CsvReader<R> {
         let has_quotes = dialect.quotes != Some(Quotes::Text);
         let parser =
             Box::new(ReaderBuilder::new().delimiter(dialect.delimiter).quoting(has_quotes).build());
-        Self {
-            input,
-            dialect,
-            parser,
-            is_padded: false,
-            line,
-            raw: Vec::new(),
-            output: vec![0; 4096],
-        }
+        let output = vec![0; 4096];
+        Self { input, dialect, parser, is_padded: false, line, raw: Vec::new(), output, room: 0 }
     }
 
     pub(super) fn skip_bytes(&mut self, count: usize) -> io::Result<u64> {
@@ -123,31 +120,26 @@ impl<R: BufRead> CsvReader<R> {
                 record.cells.push(Cell::default());
             }
             Some(_) => {
-                let mut room = LINE_BYTES_MAX;
-                while !self.read_cell(&mut record, &mut room)? {}
+                self.room = LINE_BYTES_MAX;
+                while !self.read_cell(&mut record)? {}
             }
         }
         Ok(Some(record))
     }
 
-    /// Adds a cell to `record`, which may take `room` further bytes. Returns true if the cell is its last.
-    fn read_cell(&mut self, record: &mut Record, room: &mut usize) -> io::Result<bool> {
+    /// Adds a cell to `record`. Returns true if the cell is its last.
+    fn read_cell(&mut self, record: &mut Record) -> io::Result<bool> {
         while self.is_padded && self.skip(b' ')? {}
         let is_quoted =
             self.dialect.quotes != Some(Quotes::Text) && self.input.fill_buf()?.starts_with(b"\"");
         if self.dialect.has_escapes {
-            self.read_escaped_cell(is_quoted, record, room)
+            self.read_escaped_cell(is_quoted, record)
         } else {
-            self.read_plain_cell(is_quoted, record, room)
+            self.read_plain_cell(is_quoted, record)
         }
     }
 
-    fn read_plain_cell(
-        &mut self,
-        is_quoted: bool,
-        record: &mut Record,
-        room: &mut usize,
-    ) -> io::Result<bool> {
+    fn read_plain_cell(&mut self, is_quoted: bool, record: &mut Record) -> io::Result<bool> {
         let mut bytes = Vec::new();
         self.raw.clear();
         let (is_last, is_end_of_file) = loop {
@@ -157,7 +149,7 @@ impl<R: BufRead> CsvReader<R> {
             self.raw.extend_from_slice(&input[..read]);
             bytes.extend_from_slice(&self.output[..written]);
             self.input.consume(read);
-            *room = room.checked_sub(read).ok_or_else(|| too_long(record))?;
+            self.room = self.room.checked_sub(read).ok_or_else(|| too_long(record))?;
             match result {
                 ReadFieldResult::InputEmpty | ReadFieldResult::OutputFull => {}
                 ReadFieldResult::Field { record_end } => break (record_end, is_end_of_file),
@@ -166,15 +158,17 @@ impl<R: BufRead> CsvReader<R> {
         };
         let separator = if is_end_of_file { None } else { self.raw.pop() };
         if is_quoted {
+            let padding = self.raw.iter().rev().take_while(|byte| PADDING.contains(byte)).count();
+            let raw = &self.raw[..self.raw.len() - padding];
+            bytes.truncate(bytes.len() - padding);
             // In the file, each quote of the text is doubled, and two more enclose it.
             let quotes = bytes.iter().filter(|byte| **byte == b'"').count();
-            if self.raw.len() != bytes.len() + quotes + 2 || !self.raw.ends_with(b"\"") {
-                let has_escape = self.raw.windows(2).any(|pair| pair == br#"\""#);
-                record.note_damage(if has_escape {
-                    Problem::EscapedQuote
-                } else {
-                    Problem::UnclosedQuote
-                });
+            if raw.len() != bytes.len() + quotes + 2 || !raw.ends_with(b"\"") {
+                let has_escape = raw.windows(2).any(|pair| pair == br#"\""#);
+                let problem =
+                    if has_escape { Problem::EscapedQuote } else { Problem::UnclosedQuote };
+                record.note_damage(problem);
+                bytes = raw.to_vec();
             }
             self.line += line_ends(&bytes).count();
         }
@@ -186,19 +180,14 @@ impl<R: BufRead> CsvReader<R> {
     }
 
     /// MySQL does not escape a CR, so here a line ends only with LF or CRLF.
-    fn read_escaped_cell(
-        &mut self,
-        is_quoted: bool,
-        record: &mut Record,
-        room: &mut usize,
-    ) -> io::Result<bool> {
+    fn read_escaped_cell(&mut self, is_quoted: bool, record: &mut Record) -> io::Result<bool> {
         let delimiter = self.dialect.delimiter;
         let mut cell = Cell { is_quoted, ..Cell::default() };
         let mut is_in_quotes = is_quoted && self.skip(b'"')?;
         let mut has_null = false;
         let mut has_unknown_escape = false;
         let is_last = loop {
-            *room = room.checked_sub(1).ok_or_else(|| too_long(record))?;
+            self.room = self.room.checked_sub(1).ok_or_else(|| too_long(record))?;
             match self.take()? {
                 Some(b'"') if is_in_quotes && !self.skip(b'"')? => is_in_quotes = false,
                 None => break true,
@@ -211,6 +200,7 @@ impl<R: BufRead> CsvReader<R> {
                     break true;
                 }
                 Some(byte) if !is_in_quotes && byte == delimiter => break false,
+                Some(byte) if is_quoted && !is_in_quotes && PADDING.contains(&byte) => {}
                 Some(_) if is_quoted && !is_in_quotes => record.note_damage(Problem::UnclosedQuote),
                 Some(b'\\') if self.skip(b'N')? => {
                     has_null = true;
@@ -278,8 +268,6 @@ fn unescape(byte: u8, delimiter: u8) -> Option<u8> {
 }
 
 fn too_long(record: &Record) -> io::Error {
-    io::Error::other(format!(
-        "line {} is too long for a command, or has an unclosed quote",
-        record.line
-    ))
+    let line = record.line;
+    io::Error::other(format!("line {line} is too long for a command, or has an unclosed quote"))
 }

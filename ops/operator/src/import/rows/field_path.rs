@@ -36,6 +36,12 @@ impl FieldPath {
         leaves
     }
 
+    /// Returns the leaves to which no path of `given` leads.
+    pub(super) fn unused(fields: &[FieldType], given: &[&Self]) -> Vec<Self> {
+        let is_unused = |leaf: &Self| !given.iter().any(|path| path.overlaps(leaf));
+        Self::leaves(fields).into_iter().filter(is_unused).collect()
+    }
+
     /// Returns the field of each step.
     fn steps<'a>(&self, mut fields: &'a [FieldType]) -> impl Iterator<Item = &'a FieldType> {
         self.0.iter().map(move |index| {

@@ -103,17 +103,13 @@ impl Notation {
     /// Returns the formats for an ambiguous date or number that no cell contradicts.
     pub(super) fn choices(&self, problem: &Problem) -> Vec<&'static str> {
         if *problem == Problem::AmbiguousDate {
-            let orders = DateOrder::ALL.iter().zip(["dmy", "mdy", "ymd"]);
-            return orders
-                .filter(|(order, _)| !self.excluded_orders.contains(order))
-                .map(|(_, name)| name)
-                .collect();
+            let is_open = |(order, _): &(&_, _)| !self.excluded_orders.contains(order);
+            let orders = DateOrder::ALL.iter().zip(["dmy", "mdy", "ymd"]).filter(is_open);
+            return orders.map(|(_, name)| name).collect();
         }
         let others = [(DecimalMark::Comma, "point"), (DecimalMark::Point, "comma")].into_iter();
-        others
-            .filter(|(other, _)| !self.shown_marks.contains(other))
-            .map(|(_, name)| name)
-            .collect()
+        let marks = others.filter(|(other, _)| !self.shown_marks.contains(other));
+        marks.map(|(_, name)| name).collect()
     }
 
     /// Applies the replacements. If one is for the whole text, it is the only one: `active` must not change `inactive`.

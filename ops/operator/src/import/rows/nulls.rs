@@ -33,6 +33,11 @@ pub(super) fn is_null_word(text: &str) -> bool {
     MARKERS.contains(&text) || ORDINARY_WORDS.contains(&text)
 }
 
+/// Returns true for a word such as `n/a` or `-`, which says no more than null does.
+pub(super) fn is_usual_null(word: &str) -> bool {
+    is_null_word(word) || word.eq_ignore_ascii_case("n/a") || !word.contains(char::is_alphanumeric)
+}
+
 /// A database writes its word in all columns. A spreadsheet's `#N/A` stands beside empty cells that are null too.
 pub(super) fn is_null_of_database(word: &str) -> bool {
     MARKERS.contains(&word.trim()) && !word.starts_with('#')

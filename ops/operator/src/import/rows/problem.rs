@@ -1,5 +1,7 @@
 //! The reasons why a row is refused.
 
+use super::nulls::is_usual_null;
+
 /// A problem, and the place where a file has it.
 #[derive(Debug, Clone)]
 pub(super) struct Finding {
@@ -130,6 +132,14 @@ pub(super) enum Problem {
 impl Problem {
     pub(super) fn is_about_columns(&self) -> bool {
         matches!(self, Self::UnknownColumn { .. } | Self::MissingField(_))
+    }
+
+    /// Returns true if the option for this problem leaves out a line, a column, digits or a word.
+    pub(super) fn costs_data(&self) -> bool {
+        use Problem::*;
+        matches!(self, NoRow(_) | TooPrecise | Length(..) | UnnamedColumn)
+            || matches!(self, UnknownColumn { similar: None, .. })
+            || matches!(self, UnnamedNull(word) if !is_usual_null(word))
     }
 
     /// Returns true if the value is of a different kind than its field. With any other problem, it has the right type.

@@ -5,22 +5,24 @@
 //!
 //! If a value has two meanings and the file favours none, the command line has a *choice* such as `dmy|mdy`, or a
 //! placeholder in capitals. The import refuses both, so that nobody runs a guess. The later rounds try one meaning.
+//! The options that leave out data follow a `#`, so that a shell ignores them until the user removes it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
 
 use quorate_schema::Schema;
 
-use super::notation::Notation;
 use super::nulls::is_null_of_database;
 use super::problem::{Finding, Problem, shorten};
 use super::{
-    Backslashes, ByteNotation, ColumnChoice, EmptyRows, Quotes, RowOptions, Rows, UtcOffset,
-    argument_of,
+    Backslashes, ByteNotation, ColumnChoice, EmptyRows, Evidence, Quotes, RowOptions, Rows,
+    UtcOffset, argument_of,
 };
 use crate::CliError;
 use crate::import::input::Input;
 
+/// Stands for the title of a column that only the user can find.
+pub(super) const TITLE: &str = "TITLE";
 const ROUNDS_MAX: usize = 16;
 /// A field with more different words for null, or the like, has the wrong type.
 const VARIANTS_MAX: usize = 5;
@@ -37,21 +39,25 @@ struct Group {
     count: usize,
 }
 
-/// The groups of each field, by its id.
 #[derive(Default)]
-struct Groups(BTreeMap<usize, Vec<Group>>);
+struct Groups {
+    /// The groups of each field, by its id.
+    fields: BTreeMap<usize, Vec<Group>>,
+    row_count: usize,
+    has_hidden_rows: bool,
+}
 
 impl Groups {
     /// Returns the groups whose problems differ from that of `finding` at most in their words.
     fn variants<'a>(&'a self, finding: &'a Finding) -> impl Iterator<Item = &'a Group> {
-        let groups = self.0.get(&finding.field).into_iter().flatten();
+        let groups = self.fields.get(&finding.field).into_iter().flatten();
         groups.filter(|group| discriminant(&group.first.problem) == discriminant(&finding.problem))
     }
 
     fn add(&mut self, finding: Finding) {
         let max = if finding.problem.is_about_columns() { COLUMNS_MAX } else { VARIANTS_MAX };
         let last = self.variants(&finding).nth(max).map(|group| group.first.problem.clone());
-        let groups = self.0.entry(finding.field).or_default();
+        let groups = self.fields.entry(finding.field).or_default();
         let is_same =
             |problem: &Problem| *problem == finding.problem || Some(problem) == last.as_ref();
         match groups.iter_mut().find(|group| is_same(&group.first.problem)) {
@@ -65,7 +71,7 @@ impl Groups {
     }
 
     fn iter(&self) -> impl Iterator<Item = &Group> {
-        self.0.values().flatten()
+        self.fields.values().flatten()
     }
 
     /// Reads all rows. An error ends the reading, but keeps the groups so far.
@@ -75,7 +81,6 @@ impl Groups {
         values.findings.drain(..).for_each(|finding| self.add(finding));
         // The latest rows that have few cells, and problems that no earlier row has. At the end, they are a footer.
         let mut tail: Vec<Vec<Finding>> = Vec::new();
-        let mut has_row = false;
         while let Some(row) = next_row(&mut values)? {
             let is_new_misfit = |finding: &Finding| {
                 finding.problem.is_misfit()
@@ -83,10 +88,11 @@ impl Groups {
             };
             let is_odd = row.is_sparse && values.findings.iter().any(is_new_misfit);
             tail.push(std::mem::take(&mut values.findings));
-            if !is_odd || !has_row || tail.len() > LINES_MAX {
+            if !is_odd || self.row_count == 0 || tail.len() > LINES_MAX {
                 tail.drain(..).flatten().for_each(|finding| self.add(finding));
             }
-            has_row = true;
+            self.row_count += 1;
+            self.has_hidden_rows |= row.hides_rows;
         }
         for first in tail.into_iter().filter_map(|findings| findings.into_iter().next()) {
             self.add(Finding { field: 0, problem: Problem::NoRow("a footer"), ..first });
@@ -101,17 +107,25 @@ pub(in crate::import) fn report(
     schema: &Schema,
     options: RowOptions,
 ) -> CliError {
-    let mut report = Report { options, lines: Vec::new(), additions: Vec::new() };
+    let own_choices = options.columns.len();
+    let mut report = Report { options, ..Report::default() };
+    report.lines.extend(input.check_encoding().err().map(|error| error.message()));
     report.settle_encoding(&mut input, schema);
     let mut rounds = 1..ROUNDS_MAX;
     loop {
         let rows = match Rows::new(&input, schema, report.options.clone()) {
             Ok(rows) => rows,
             Err(error) if report.lines.is_empty() => return error,
-            Err(error) => return error.and(report.finish(&Groups::default())),
+            Err(error) => return CliError::input(report.lines.join("\n")).and(error),
         };
         let mut groups = Groups::default();
         let end = groups.gather(&rows, &input);
+        // A column that would be left out may belong to an optional field.
+        if let Some((header, fields)) = rows.header().zip(rows.argument.fields())
+            && rows.options.columns[own_choices..].iter().any(|choice| choice.field.is_none())
+        {
+            header.unfilled(fields).for_each(|finding| groups.add(finding));
+        }
         if rounds.next().is_some() && report.settle_earliest(&groups, &rows, &input) {
             continue;
         }
@@ -126,13 +140,16 @@ pub(in crate::import) fn report(
     }
 }
 
+#[derive(Default)]
 struct Report {
-    /// The user's options, and the additions so far.
+    /// The user's options, and the additions so far. The command line lacks the `losses`.
     options: RowOptions,
     /// A sentence for each problem.
     lines: Vec<String>,
     /// The options that settle problems, as words of a shell.
     additions: Vec<String>,
+    /// The additions that leave out data.
+    losses: Vec<String>,
 }
 
 impl Report {
@@ -151,11 +168,14 @@ impl Report {
             input.encoding = Some(encoding_rs::WINDOWS_1252);
             self.options.encoding = input.encoding;
             let text = format!(
-                "{} is not UTF-8. If {:?} looks wrong, name a different encoding, such as windows-1250",
+                "{} is not UTF-8. If {:?} looks wrong, name a different encoding, such as windows-1250 or shift_jis",
                 input.name,
                 shorten(&sample)
             );
-            self.add(&text, "--encoding windows-1252".to_owned());
+            // Western languages have few such letters in a row.
+            let is_western = line.split(u8::is_ascii).all(|letters| letters.len() < 4);
+            let name = if is_western { "windows-1252" } else { "NAME" };
+            self.add(&text, format!("--encoding {name}"), false);
         }
     }
 
@@ -166,42 +186,55 @@ impl Report {
         stages.into_iter().any(|current| {
             for group in groups.iter().filter(|group| stage(&group.first.problem) == current) {
                 let variants = groups.variants(&group.first).count();
-                if let Some(words) =
-                    settle(group, variants, &rows.evidence.notations, &mut self.options)
-                {
-                    self.add(&describe(group, rows, input), words);
+                if let Some(words) = settle(group, variants, &rows.evidence, &mut self.options) {
+                    // The choice of a title must follow the option that leaves its column out.
+                    let is_last = matches!(group.first.problem, Problem::MissingField(_));
+                    let is_loss =
+                        group.first.problem.costs_data() || (is_last && !self.losses.is_empty());
+                    self.add(&describe(group, rows, input), words, is_loss);
                 }
             }
             self.additions.len() > count
         })
     }
 
-    fn add(&mut self, text: &str, words: String) {
-        if !self.additions.contains(&words) {
-            self.lines.push(format!("{text}: `{words}`"));
-            self.additions.push(words);
+    fn add(&mut self, text: &str, words: String, is_loss: bool) {
+        if self.additions.contains(&words) {
+            return;
         }
+        self.lines.push(format!("{text}: `{words}`"));
+        if is_loss {
+            self.losses.push(words.clone());
+        } else {
+            self.options.command_line += &format!(" {words}");
+        }
+        self.additions.push(words);
     }
 
     /// `unsettled` are the problems that no option has ended.
-    fn finish(self, unsettled: &Groups) -> CliError {
+    fn finish(mut self, unsettled: &Groups) -> CliError {
         let mut hint = "nothing was sent".to_owned();
         if !self.additions.is_empty() {
             let additions = self.additions.join(" ");
             hint += "; check these options";
-            if ["|", "OFFSET", "TITLE="].iter().any(|choice| additions.contains(choice)) {
-                hint += ", choose at each `|`, and fill in OFFSET or TITLE";
+            if ["|", "OFFSET", TITLE, "NAME"].iter().any(|choice| additions.contains(choice)) {
+                hint += ", choose at each `|`, and fill in OFFSET, TITLE or NAME";
             }
-            hint += &format!(":\n{} {additions}", self.options.command_line);
+            if !self.losses.is_empty() {
+                hint += ". Those after the lone `#` leave out data, so remove it only if you accept that";
+                self.options.command_line += &format!(" # {}", self.losses.join(" "));
+            }
+            hint += &format!(":\n{}", self.options.command_line);
         }
         if self.lines.len() > self.additions.len() {
             hint += "\nwhere no option is named, correct the file or the type of the field, or add a `--format`";
         }
         let numbers: BTreeSet<_> = unsettled.iter().flat_map(|group| &group.numbers).collect();
-        let is_row =
-            |problem: &Problem| !problem.is_about_columns() && *problem != Problem::UnclosedQuote;
-        let has_only_rows = unsettled.iter().all(|group| is_row(&group.first.problem));
-        if has_only_rows && (1..LINES_MAX).contains(&numbers.len()) {
+        let has_only_rows = unsettled.iter().all(|group| !group.first.problem.is_about_columns());
+        // If most rows have a problem, its cause is not in these rows.
+        let are_few =
+            (1..LINES_MAX).contains(&numbers.len()) && 2 * numbers.len() <= unsettled.row_count;
+        if has_only_rows && are_few && !unsettled.has_hidden_rows {
             hint += &format!("\nto leave those rows out, add `{}`", skipping(numbers));
         }
         CliError::input(self.lines.join("\n")).hint(hint)
@@ -225,7 +258,7 @@ fn stage(problem: &Problem) -> u8 {
         StrayQuote | EscapedQuote => 0,
         AmbiguousBackslash | LoneCr => 1,
         AmbiguousQuotes | AmbiguousCr | LoneNul => 2,
-        UnknownColumn { .. } | UnnamedColumn | NoRow(_) => 3,
+        UnknownColumn { .. } | UnnamedColumn | Length(..) | NoRow(_) => 3,
         Unit(_) | Parentheses | UnnamedNull(_) | ShortRow => 4,
         _ => 5,
     }
@@ -235,7 +268,7 @@ fn stage(problem: &Problem) -> u8 {
 fn settle(
     group: &Group,
     variants: usize,
-    notations: &[Notation],
+    Evidence { notations, has_row_like_header, .. }: &Evidence,
     options: &mut RowOptions,
 ) -> Option<String> {
     use Problem::*;
@@ -248,6 +281,15 @@ fn settle(
     };
     let mut format = |format: &str| try_format(format, format);
     Some(match problem {
+        // Beside rows that fit the header, a longer row more likely has shifted cells.
+        Length(count, width) if count > width && !has_row_like_header => {
+            let keys =
+                (width + 1..=*count.min(&(width + COLUMNS_MAX))).map(|number| format!("#{number}"));
+            let keys: Vec<_> = keys.filter(|key| options.choice_for(key).is_none()).collect();
+            keys.iter()
+                .map(|key| choose_column(options, key, None))
+                .reduce(|all, next| all + " " + &next)?
+        }
         _ if variants > VARIANTS_MAX && !problem.is_about_columns() => return None,
         Unit(unit) if variants == 1 => format(&format!("drop:{unit}")),
         Parentheses => [format("replace:(:-"), format("drop:)")].join(" "),
@@ -297,7 +339,7 @@ fn settle(
         UnnamedColumn => choose_column(options, "", None),
         UnknownColumn { key, similar } => choose_column(options, key, similar.as_deref()),
         MissingField(field) if options.columns.iter().any(|choice| choice.field.is_none()) => {
-            option("--column", &format!("TITLE={field}"))
+            title_option(field)
         }
         NoRow(_) => {
             options.skipped_lines.extend(&group.numbers);
@@ -331,17 +373,19 @@ fn choose_column(options: &mut RowOptions, key: &str, field: Option<&str>) -> St
     push(&mut options.columns, choice, "--column", &format!("{key}={}", field.unwrap_or_default()))
 }
 
+pub(super) fn title_option(field: &str) -> String {
+    option("--column", &format!("{TITLE}={field}"))
+}
+
 fn skipping<'a>(numbers: impl IntoIterator<Item = &'a usize>) -> String {
     let numbers: Vec<_> = numbers.into_iter().map(ToString::to_string).collect();
     format!("--skip-lines {}", numbers.join(","))
 }
 
-/// Quotes the value for a shell.
+/// Quotes the value for a shell. A tab is spelled out, because a terminal would turn it into spaces.
 fn option(name: &str, value: &str) -> String {
-    let is_plain = !value.is_empty() && value.chars().all(|char| char.is_ascii_alphanumeric());
-    if is_plain {
-        format!("{name} {value}")
-    } else {
-        format!("{name} '{}'", value.replace('\'', r"'\''"))
+    if !value.is_empty() && value.chars().all(|char| char.is_ascii_alphanumeric()) {
+        return format!("{name} {value}");
     }
+    format!("{name} '{}'", value.replace('\'', r"'\''").replace('\t', r"'$'\t''"))
 }

@@ -417,10 +417,13 @@ fn wrong_file_is_refused_with_its_line() {
         (b"id,fullName,\n1,a,b\n", "line 2 of FILE, column 3"),
         (
             b"id,fullName\n1,\"a\n2,b\n",
-            r#"line 2 of FILE, column 2 ("fullName"): "a\n2,b\n" does not"#,
+            r#"line 2 of FILE, column 2 ("fullName"): "\"a\n2,b\n" does not"#,
         ),
-        (b"id,fullName\n1,\"a\"\"", r#"line 2 of FILE, column 2 ("fullName"): "a\"" does not"#),
-        (b"id,fullName\n1,\"a\" b\n", r#"line 2 of FILE, column 2 ("fullName"): "a b" does not"#),
+        (b"id,fullName\n1,\"a\"\"", r#"line 2 of FILE, column 2 ("fullName"): "\"a\"\"" does not"#),
+        (
+            b"id,fullName\n1,\"a\" b\n",
+            r#"line 2 of FILE, column 2 ("fullName"): "\"a\" b" does not"#,
+        ),
         (b"id,fullName\n1,caf\xe9\n", r#"FILE is not UTF-8. If "1,café" looks wrong"#),
         (b"i\0d\0", "FILE is not UTF-8"),
         (

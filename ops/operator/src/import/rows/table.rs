@@ -6,6 +6,7 @@ use super::columns::{Column, Titles};
 use super::csv::{Backslashes, Cell, CsvReader, Dialect, Quotes, Record};
 use super::field_path::FieldPath;
 use super::problem::{Finding, Problem};
+use super::report::{TITLE, title_option};
 use super::table_rows::{TableRows, shown};
 use super::value_type::FieldType;
 use super::values::ValueReader;
@@ -17,6 +18,8 @@ use crate::{CliError, Result};
 const DELIMITERS: [u8; 4] = *b",;\t|";
 /// The header must be among these first lines.
 const HEADER_LINE_MAX: usize = 100;
+/// The most columns that options can add behind those of the header.
+const EXTRA_COLUMNS_MAX: usize = 500;
 
 #[derive(Debug)]
 pub(super) struct Header {
@@ -24,11 +27,29 @@ pub(super) struct Header {
     pub(super) offset: usize,
     pub(super) dialect: Dialect,
     pub(super) record: Record,
+    /// A column for each title, and then those that `--column` names by a higher number.
     pub(super) columns: Vec<Column>,
     /// The problems of the header, and of the lines above it.
     pub(super) findings: Vec<Finding>,
     /// True if the lines above the header have any text.
     pub(super) has_title: bool,
+}
+
+impl Header {
+    /// Returns true if the record has a cell for each title, and a column for each cell.
+    pub(super) fn fits(&self, record: &Record) -> bool {
+        (self.record.cells.len()..=self.columns.len()).contains(&record.cells.len())
+    }
+
+    /// Returns a problem for each optional field that no column fills.
+    pub(super) fn unfilled(&self, fields: &[FieldType]) -> impl Iterator<Item = Finding> {
+        let used: Vec<_> = self.columns.iter().filter_map(Column::path).collect();
+        let unused = FieldPath::unused(fields, &used).into_iter();
+        unused.filter(|path| path.is_optional(fields)).map(|path| {
+            let problem = Problem::MissingField(path.name(fields));
+            Finding::of_line(self.record.line, None, String::new(), problem)
+        })
+    }
 }
 
 /// The file, and the command that gets its rows.
@@ -60,6 +81,14 @@ impl Table<'_> {
             }
         }
         let mut header = best.ok_or_else(|| self.no_header())?;
+        let has_placeholder = self.options.choice_for(TITLE).is_some();
+        if has_placeholder && !header.record.cells.iter().any(|cell| title_of(cell) == TITLE) {
+            let text = format!("{} has no column {TITLE}", self.name);
+            return Err(refusal(
+                text,
+                "write the title of a column instead, or remove that option",
+            ));
+        }
         let above = self.check_title(&start[..header.offset], &header, evidence);
         header.findings.extend(above);
         Ok(header)
@@ -89,16 +118,20 @@ impl Table<'_> {
         if record.cells.iter().any(|title| title.is_quoted) {
             dialect.quotes = Some(Quotes::Enclose);
         }
-        let titles: Vec<_> = record.cells.iter().map(title_of).collect();
+        let mut titles: Vec<_> = record.cells.iter().map(title_of).collect();
         let is_known = |title: &&String| {
             options.choice_for(title).is_some() || FieldPath::find(fields, title).is_some()
         };
         let known = titles.iter().filter(|title| !title.is_empty()).filter(is_known).count();
+        let numbers = options.columns.iter().filter_map(|choice| choice.column.strip_prefix('#'));
+        let width = numbers.filter_map(|number| number.parse().ok()).max().unwrap_or(0);
+        titles.resize(width.clamp(titles.len(), titles.len() + EXTRA_COLUMNS_MAX), String::new());
         let titles = Titles { titles: &titles, fields, options, parent: "" };
         let columns = titles.columns();
         let finding = |(column, problem)| Finding::of_line(line, column, String::new(), problem);
         let findings = titles.problems(&columns).into_iter().map(finding).collect();
-        let has_title = !start[..offset].trim_ascii().is_empty();
+        let has_title =
+            start[..offset].iter().any(|byte| *byte != delimiter && !b"\" \t\r\n".contains(byte));
         Some((known, Header { offset, dialect, record, columns, findings, has_title }))
     }
 
@@ -107,11 +140,16 @@ impl Table<'_> {
         let command = &options.command;
         let names: Vec<_> =
             FieldPath::leaves(self.fields).iter().map(|leaf| leaf.name(self.fields)).collect();
-        let names = names.join(", ");
-        let text = format!("{name} has no header with the fields of `{command}`: {names}");
-        let advice = "give each column to one of these fields with `--column TITLE=FIELD`. If there are no titles, \
-                      name them with the delimiter of the file, as in `--header 'id;name'`";
-        refusal(text, advice)
+        let text =
+            format!("{name} has no header with the fields of `{command}`: {}", names.join(", "));
+        let choices: Vec<_> = names.iter().map(|name| title_option(name)).collect();
+        let advice = format!(
+            "if there are no titles, name them with the delimiter of the file, as in `--header 'id;name'`. \
+             Otherwise fill in each {TITLE}:\n{} {}",
+            options.command_line,
+            choices.join(" ")
+        );
+        refusal(text, &advice)
     }
 
     /// Refuses a title that looks like a row, as after a table was sorted together with its header.
@@ -124,7 +162,7 @@ impl Table<'_> {
                 _ if self.options.skipped_lines.contains(&record.line) => continue,
                 // The header may be the text of a cell.
                 Some(_) => Problem::UnclosedQuote,
-                None if record.cells.len() != header.columns.len() || filled == 0 => continue,
+                None if !header.fits(&record) || filled == 0 => continue,
                 None if self.is_row(&record, header, evidence) => Problem::AboveHeader,
                 None if filled > 1.max(filled_cells(&header.record) / 2) => {
                     Problem::NoRow("a title")

@@ -25,6 +25,8 @@ pub(super) struct TableRows<'a> {
     nulls: Nulls<'a>,
     /// The header as `records` has read it.
     titles: Vec<Cell>,
+    /// The number of titles that are not blank.
+    title_count: usize,
 }
 
 /// A problem that keeps the cells of a record from being read, with the column that shows it.
@@ -47,6 +49,7 @@ impl<'a> TableRows<'a> {
             records,
             nulls: Nulls::new(&table.options.nulls, header.dialect, &header.record.cells),
             titles: table.options.header.iter().flat_map(|_| header.record.cells.clone()).collect(),
+            title_count: filled_cells(&header.record),
         }
     }
 
@@ -62,15 +65,14 @@ impl<'a> TableRows<'a> {
         while let Some(mut record) = self.records.next_record().map_err(unreadable)? {
             let filled = filled_cells(&record);
             let skips_empty = options.empty_rows == Some(EmptyRows::Skip);
-            // An unclosed quote may have swallowed later rows.
             let hides_rows = record.damage.is_some() && self.records.line > record.line + 1;
             if (options.skipped_lines.contains(&record.line) && !hides_rows)
                 || (filled == 0 && (skips_empty || !self.takes_empty(&record, values)))
             {
                 continue;
             }
-            let width = self.header.columns.len();
-            let is_sparse = width > 2 && 2 * filled <= filled_cells(&self.header.record);
+            let width = self.header.record.cells.len();
+            let is_sparse = width > 2 && 2 * filled <= self.title_count;
             values.evidence.has_row_like_header |= record.cells.len() == width;
             values.number = record.line;
             values.column = None;
@@ -85,7 +87,7 @@ impl<'a> TableRows<'a> {
                     String::new()
                 }
             };
-            return Ok(Some(Row { number: record.line, json, is_sparse }));
+            return Ok(Some(Row { number: record.line, json, is_sparse, hides_rows }));
         }
         Ok(None)
     }
@@ -93,7 +95,7 @@ impl<'a> TableRows<'a> {
     /// Returns false if a record without values can only be a gap. psql writes a row of NULLs like a gap of a spreadsheet.
     fn takes_empty(&self, record: &Record, values: &ValueReader<'_>) -> bool {
         let fields = self.table.fields;
-        record.cells.len() == self.header.columns.len()
+        self.header.fits(record)
             && self.header.columns.iter().zip(&record.cells).all(|(column, cell)| {
                 let Column::Field(path) = column else { return true };
                 let FieldType { id, ty, .. } = path.field(fields);
@@ -155,7 +157,8 @@ impl<'a> TableRows<'a> {
         let Table { fields, options, .. } = self.table;
         let columns = &self.header.columns;
         let count = record.cells.len();
-        if count == columns.len() {
+        if self.header.fits(record) {
+            record.cells.resize(columns.len(), Cell::default());
             return Ok(());
         }
         if options.backslashes.is_none()
@@ -165,7 +168,7 @@ impl<'a> TableRows<'a> {
         }
         let missing = columns.get(count..).unwrap_or_default();
         let differs_by_delimiters = record.cells.iter().skip(columns.len()).all(Cell::is_blank)
-            && (count..columns.len()).all(|column| self.header.record.cells[column].is_blank())
+            && self.header.record.cells.iter().skip(count).all(Cell::is_blank)
             && !values.evidence.has_row_like_header;
         let is_fillable = missing
             .iter()
@@ -189,7 +192,7 @@ impl<'a> TableRows<'a> {
                 && cell.bytes.trim_ascii().iter().all(|byte| *byte == b'-')
         };
         let is_underline = record.line == self.header.record.line + 1
-            && record.cells.iter().all(is_dashes)
+            && record.cells.iter().take(self.titles.len()).all(is_dashes)
             && record.cells.iter().any(|cell| cell.bytes.len() > 1);
         if is_underline || self.repeats_header(record) {
             return Err((None, Problem::NoRow("a header or its underline")));
@@ -200,7 +203,7 @@ impl<'a> TableRows<'a> {
     /// The header of an appended file may begin with a byte order mark.
     fn repeats_header(&self, record: &Record) -> bool {
         let Some((first_title, later_titles)) = self.titles.split_first() else { return false };
-        if record.cells[1..] != *later_titles {
+        if !record.cells[1..].starts_with(later_titles) {
             return false;
         }
         let first = &record.cells[0];
@@ -224,6 +227,11 @@ impl<'a> TableRows<'a> {
             match &header.columns[column] {
                 Column::Field(path) => {
                     let FieldType { id, ty, .. } = path.field(fields);
+                    // A string, or a date such as 2024-03-01, shows nothing about the other cells.
+                    let is_iso_date = matches!(cell.bytes[..], [_, _, _, _, b'-', _, _, b'-', ..]);
+                    if values.is_survey && (is_iso_date || ty.is_text()) {
+                        continue;
+                    }
                     let notation = &values.evidence.notations[*id];
                     if let Ok(Cow::Owned(text)) =
                         str::from_utf8(&cell.bytes).map(|text| notation.rewrite(text))

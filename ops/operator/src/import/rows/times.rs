@@ -11,6 +11,7 @@ use super::problem::Problem;
 const NO_DATE: Problem = Problem::Expected("a date such as 2024-03-01");
 const NO_TIME: Problem = Problem::Expected("a time such as 2024-03-01T09:30:00Z");
 
+/// The first two need AM or PM.
 const CLOCKS: [&str; 4] = ["%I:%M:%S%.f %p", "%I:%M %p", "%H:%M:%S%.f", "%H:%M"];
 /// The import proposes these for a time that it cannot read.
 const PATTERNS: [&str; 9] = [
@@ -88,7 +89,8 @@ impl WrittenTime {
         let clock = text[date.len()..].replacen(',', ".", 1);
         let date = parse_date(date.trim_end_matches(['T', 't', ' ', ',']), notation)?;
         let parse = |pattern: &&str| NaiveTime::parse_and_remainder(&clock, pattern).ok();
-        let (time, zone) = CLOCKS.iter().find_map(parse).ok_or(NO_TIME)?;
+        let clocks = if clock.contains(['M', 'm']) { &CLOCKS[..] } else { &CLOCKS[2..] };
+        let (time, zone) = clocks.iter().find_map(parse).ok_or(NO_TIME)?;
         // chrono takes leap seconds, and skips the digits beyond the ninth.
         let fraction = clock[..clock.len() - zone.len()].split_once('.').unwrap_or_default().1;
         let fraction = fraction.trim_end_matches(|char: char| !matches!(char, '1'..='9'));

@@ -17,12 +17,12 @@ use super::bytes::{self, ByteNotation};
 use super::columns::{Column, Titles};
 use super::field_path::{FlatValue, nest};
 use super::notation::Notation;
-use super::nulls::is_null_word;
+use super::nulls::is_usual_null;
 use super::numbers::{self, DecimalMark, Number, is_digits};
 use super::postgres_array::{self, Element};
 use super::problem::{Finding, Problem, shorten};
 use super::times::{self, WrittenTime};
-use super::value_type::{FieldType, ValueType, letters};
+use super::value_type::{FieldType, ValueType};
 use super::{Evidence, RowOptions};
 use crate::SuspectTime;
 
@@ -49,6 +49,8 @@ enum Source {
 pub(super) struct ValueReader<'a> {
     options: &'a RowOptions,
     pub(super) evidence: Evidence,
+    /// True if only the evidence is wanted, and neither the JSON nor the findings.
+    pub(super) is_survey: bool,
     pub(super) findings: Vec<Finding>,
     /// The current place, as a [`Finding`] names it.
     pub(super) number: usize,
@@ -58,7 +60,8 @@ pub(super) struct ValueReader<'a> {
 
 impl<'a> ValueReader<'a> {
     pub(super) fn new(options: &'a RowOptions, evidence: Evidence) -> Self {
-        Self { options, evidence, findings: Vec::new(), number: 0, column: None, field: 0 }
+        let findings = Vec::new();
+        Self { options, evidence, is_survey: false, findings, number: 0, column: None, field: 0 }
     }
 
     pub(super) fn note(&mut self, shown: String, problem: Problem) {
@@ -140,12 +143,12 @@ impl<'a> ValueReader<'a> {
             ValueType::Object(fields) => self.object(fields, json),
             ValueType::List(ty) => {
                 let Ok(items) = serde_json::from_str::<Vec<&RawValue>>(text) else {
-                    let string = string_of(json);
-                    let notation =
-                        string.as_ref().and_then(|string| self.list_notation(ty, string));
-                    let (string, notation) =
-                        string.zip(notation).ok_or(Problem::Expected("an array"))?;
-                    return byte_list(&string, notation);
+                    let no_array = || Problem::Expected("an array");
+                    let string = string_of(json).ok_or_else(no_array)?;
+                    return byte_list(
+                        &string,
+                        self.list_notation(ty, &string).ok_or_else(no_array)?,
+                    );
                 };
                 list(items.into_iter().map(|item| self.json(ty, item)))
             }
@@ -199,13 +202,10 @@ impl<'a> ValueReader<'a> {
         }
         Ok(nest(fields, &flat_values, &mut |flat, typed| {
             let value = values[flat.column];
-            self.field(
-                typed,
-                || shorten(value.get()),
-                |this| {
-                    if flat.is_null { Err(Problem::Null) } else { this.entry(typed, value) }
-                },
-            )
+            let read = |this: &mut Self| {
+                if flat.is_null { Err(Problem::Null) } else { this.entry(typed, value) }
+            };
+            self.field(typed, || shorten(value.get()), read)
         }))
     }
 
@@ -234,7 +234,7 @@ impl<'a> ValueReader<'a> {
     }
 
     fn scalar(&mut self, ty: &ValueType, text: &str, source: Source) -> Converted {
-        let RowOptions { allows_exponents, bytes, .. } = *self.options;
+        let RowOptions { allows_exponents, bytes, cuts_nanoseconds, .. } = *self.options;
         let rounds = self.notation().rounds;
         let mut number = |is_integer| match source {
             Source::Cell => numbers::read(text, is_integer, self.notation()),
@@ -280,10 +280,7 @@ impl<'a> ValueReader<'a> {
             {
                 self.counted_time(text)
             }
-            ValueType::Timestamp => {
-                let moment = self.moment(text)?;
-                timestamp(moment, rounds || self.options.cuts_nanoseconds)
-            }
+            ValueType::Timestamp => timestamp(self.moment(text)?, rounds || cuts_nanoseconds),
             ValueType::DateTime => Ok(rfc3339(self.moment(text)?)),
             ValueType::LocalDateTime => match self.time(text)? {
                 WrittenTime { local, offset: None } => Ok(to_json(&local)),
@@ -317,10 +314,8 @@ impl<'a> ValueReader<'a> {
         let number: u64 = digits.parse().map_err(|_| NO_MICROS)?;
         if let Some(unit) = self.notation().micros_per_unit {
             let micros = i64::try_from(number).ok().and_then(|number| number.checked_mul(unit));
-            return timestamp(
-                micros.and_then(DateTime::from_timestamp_micros).ok_or(NO_MICROS)?,
-                false,
-            );
+            let time = micros.and_then(DateTime::from_timestamp_micros).ok_or(NO_MICROS)?;
+            return timestamp(time, false);
         }
         match (SuspectTime::new(String::new(), number), digits.len()) {
             (Some(_), 9 | 10) if !self.options.allows_1970 => Err(Problem::TimeUnit("seconds")),
@@ -339,8 +334,6 @@ impl<'a> ValueReader<'a> {
 /// Takes a text that its field cannot read for null, if it is a word such as `Not available`, `-` or `0000-00-00`.
 fn suspect_null(problem: Problem, ty: &ValueType, text: &str, takes_null: bool) -> Problem {
     let word = text.trim();
-    let is_usual =
-        is_null_word(word) || word.eq_ignore_ascii_case("n/a") || letters(word).next().is_none();
     let is_word = match problem {
         Problem::Expected(_) if ty.is_single_value() => {
             shorten(word) == word && !word.contains(|char| matches!(char, '1'..='9'))
@@ -348,7 +341,7 @@ fn suspect_null(problem: Problem, ty: &ValueType, text: &str, takes_null: bool) 
         Problem::Expected(_)
         | Problem::NotFinite
         | Problem::NoChoice(_)
-        | Problem::OtherWord(..) => is_usual,
+        | Problem::OtherWord(..) => is_usual_null(word),
         _ => false,
     };
     if takes_null && is_word { Problem::UnnamedNull(word.to_owned()) } else { problem }

@@ -10,7 +10,8 @@ fn settled(ty: &Value, cells: &[&str]) -> String {
     let file = format!("id;v\n{file}");
     let error = read(&fields, &file).err().unwrap_or_default();
     let words = error.lines().last().unwrap_or_default().split("--format").skip(1);
-    let formats: Vec<_> = words.map(|word| word.trim().trim_matches('\'').to_owned()).collect();
+    let formats: Vec<_> =
+        words.map(|word| word.trim_matches([' ', '#', '\'']).to_owned()).collect();
     let options = RowOptions { formats: formats.clone(), ..RowOptions::default() };
     let rows = read_with(&fields, &file, &options).expect(&error);
     let values = rows.iter().map(|row| row.split_once("\"v\":").unwrap().1.trim_end_matches('}'));
@@ -24,7 +25,7 @@ fn one_refusal_has_all_formats_of_a_column() {
         (
             &amount,
             &["-$30.93", "Not available", "($1,250)", "$0.020713949999999999"][..],
-            "v=drop:$ v=null:Not available v=replace:(:- v=drop:) v=point v=round -> -30.93 null -1250 2.071395e-2",
+            "v=drop:$ v=replace:(:- v=drop:) v=point v=null:Not available v=round -> -30.93 null -1250 2.071395e-2",
         ),
         (&amount, &["Rs.500", "Rs.1.5"], "v=drop:Rs. -> 500 1.5"),
         (&date(), &["08-02-2024", "26-01-2024"], r#" -> "2024-02-08" "2024-01-26""#),
@@ -32,7 +33,7 @@ fn one_refusal_has_all_formats_of_a_column() {
         (
             &nullable(&date()),
             &["2024-03", "0000-00-00"],
-            r#"v=null:0000-00-00 v=%Y-%m -> "2024-03-01" null"#,
+            r#"v=%Y-%m v=null:0000-00-00 -> "2024-03-01" null"#,
         ),
         (&time(), &["1577934245"], "v=seconds -> 1577934245000000"),
         (&json!({ "enum": ["debit"] }), &["Debit"], r#"v=replace:Debit:debit -> "debit""#),
@@ -48,7 +49,7 @@ fn no_option_is_guessed_for_a_column_with_two_meanings() {
         (date(), "24/01/26", "'v=dmy|ymd'"),
         (date(), "13/02/2024\n1;02/13/2024\n1;01/02/2024", "`--skip-lines 4`"),
         (nullable(&of("string")), "NA", "'v=null|text:NA'"),
-        (of("number"), "$5\n1;€5", "`--skip-lines 2,3`"),
+        (of("number"), "$5\n1;€5", "add a `--format`"),
         (of("number"), "1.5K\n1;900", "`--skip-lines 2`"),
         (time(), "2024-03-01 09:30 PST", "'v=replace:PST:OFFSET'"),
     ] {
@@ -64,8 +65,8 @@ fn refusal_names_the_problems_of_all_columns_and_lines() {
     });
     let file = b"Day;Amount (EUR);W\xe4hrung;Change %;Change\n1.3.24;5 \x80;x;9;1;\n2.3.24;oops;x;9;2;\nTotal;5\n";
     let error = read(&fields, file).unwrap_err();
-    let options = "--encoding windows-1252 --column '#3=waehrung' --column 'Change %=' --skip-lines 4 \
-                   --format 'amountEur=drop:€' --format 'day=years-from:1970'\n";
+    let options = "--encoding windows-1252 --column '#3=waehrung' --format 'amountEur=drop:€' \
+                   --format 'day=years-from:1970' # --column 'Change %=' --skip-lines 4\n";
     assert!(error.contains(options) && error.contains(r#""oops" is not a number"#), "{error}");
 
     let options = RowOptions {
@@ -86,4 +87,71 @@ fn option_replaces_a_missing_header() {
         read_with(&people(), "7;a,b", &options).unwrap(),
         [r#"1 {"id":7,"fullName":"a,b"}"#]
     );
+}
+
+#[test]
+fn options_that_leave_out_data_follow_a_comment_sign() {
+    let fields = json!({ "id": of("integer"), "day?": date(), "zip?": of("string") });
+    for (file, line) in [
+        ("id,day,Zip/Postal Code\n1,,a", "--column 'Zip/Postal Code=zip'"),
+        ("id,day,PLZ\n1,,a", "# --column 'PLZ=' --column 'TITLE=zip'"),
+        ("id,day,zip,\n1,,a,b", "# --column '='"),
+        ("id,day,zip\n1,,a,b\n2,,a,b,c", "# --column '#4=' --column '#5='"),
+        ("id,day,zip\n1,,a\nTotal,,", "# --skip-lines 3"),
+        ("id,day,zip\n1,2024-03-01 09:30,a", "# --format 'day=round'"),
+        ("id,day,zip\n1,soon,a\n2,-,a", "--format 'day=null:-' # --format 'day=null:soon'"),
+        ("id,day,zip\n1,no\tday,a", r"# --format 'day=null:no'$'\t''day'"),
+        ("名,日\n1,", "--column 'TITLE=id' --column 'TITLE=day' --column 'TITLE=zip'"),
+    ] {
+        let error = read(&fields, file).unwrap_err();
+        assert_eq!(error.lines().last().unwrap().trim(), line, "{error}");
+    }
+
+    let read_as = |title| {
+        let columns = vec![choice("#2", None), choice(title, Some("zip"))];
+        read_with(&fields, "id,PLZ\n1,a", &RowOptions { columns, ..RowOptions::default() })
+    };
+    assert!(read_as("TITLE").unwrap_err().starts_with("FILE has no column TITLE"));
+    assert_eq!(read_as("PLZ").unwrap(), [r#"2 {"id":1,"zip":"a"}"#]);
+}
+
+#[test]
+fn cells_behind_the_header_need_their_numbers() {
+    let fields = json!({ "id": of("integer"), "note?": of("string") });
+    let columns = vec![choice("#2", Some("note")), choice("#3", None)];
+    let options = RowOptions { columns, ..RowOptions::default() };
+    let rows = read_with(&fields, "id\n1\n2,a,b\n", &options).unwrap();
+    assert_eq!(rows, [r#"2 {"id":1}"#, r#"3 {"id":2,"note":"a"}"#]);
+    assert!(read_with(&fields, "id\n1,a,b,c\n", &options).unwrap_err().contains("has 4 columns"));
+    assert!(!read(&people(), "id,fullName\n1,a\n2,a,b\n").unwrap_err().contains("--column"));
+}
+
+#[test]
+fn skipping_is_offered_only_for_a_few_whole_rows() {
+    for (rows, is_offered) in
+        [("1,a\n2,\"b \"c\"\"\n", true), ("1,a\n2,\"b\n3,c\n", false), ("x,a\ny,b\n", false)]
+    {
+        let error = read(&people(), format!("id,fullName\n{rows}")).unwrap_err();
+        assert_eq!(error.contains("--skip-lines"), is_offered, "{error}");
+    }
+}
+
+#[test]
+fn white_space_after_a_closing_quote_is_padding() {
+    for backslashes in [Backslashes::Text, Backslashes::Escape].map(Some) {
+        let options =
+            RowOptions { backslashes, quotes: Some(Quotes::Enclose), ..RowOptions::default() };
+        let rows = read_with(&people(), "id,fullName\n\"1\"\t\t,\"a \" \n", &options);
+        assert_eq!(rows.unwrap(), [r#"2 {"id":1,"fullName":"a "}"#]);
+    }
+}
+
+#[test]
+fn wrong_encoding_hides_no_other_problem() {
+    let file = b"id,fullName\n$1,\x8d\x91\x96\xaf\x82\n";
+    let error = read(&people(), file).unwrap_err();
+    assert!(error.ends_with("--encoding NAME --format 'id=drop:$'\n"), "{error}");
+    let options = RowOptions { encoding: Encoding::for_label(b"euc-jp"), ..RowOptions::default() };
+    let error = read_with(&people(), file, &options).unwrap_err();
+    assert!(error.contains("damaged character") && error.contains("drop:$"), "{error}");
 }
