@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use clap::builder::ArgPredicate;
 use quorate_operator::Progress as _;
 use quorate_sim::{Search, SearchError, SearchReport, SimMachine, script};
 use serde::{Deserialize, Serialize};
@@ -41,8 +42,9 @@ pub(crate) struct ModuleSearchArgs {
     /// The same seed gives the same steps
     #[arg(long, value_name = "NUMBER", default_value_t = 0)]
     seed: u64,
-    /// Number of steps to try; by default 10000, and with --time any number
+    /// Number of steps to try; with --time, there is no default
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(default_value = "10000", default_value_if("time", ArgPredicate::IsPresent, None))]
     steps: Option<u64>,
     /// Search for this long, such as 60s
     #[arg(long, value_name = "DURATION", value_parser = parse_timeout)]
