@@ -9,6 +9,7 @@
 //! | `chooser.rs` | chooses the next step, and `values.rs` the arguments of a call |
 //! | `interface.rs`, `layout.rs` | read the module's functions, and its collections |
 //! | `memory.rs`, `knowledge.rs` | keep the values of a run, and the choices that have worked in all runs |
+//! | `needs.rs` | learns the rows and senders that each command needs |
 //! | `run.rs` | takes a step, and recognises a bug. `probe.rs` shows it the module's calls |
 //! | `instrument.rs`, `coverage.rs` | add counters to a compiled module, and read them |
 //! | `signals.rs` | describes a step by what it writes, with or without counters |
@@ -43,6 +44,7 @@ mod interface;
 mod knowledge;
 mod layout;
 mod memory;
+mod needs;
 mod probe;
 mod report;
 mod run;

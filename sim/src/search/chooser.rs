@@ -15,6 +15,7 @@ use super::hash::{hash, mix, stem};
 use super::interface::Function;
 use super::knowledge::{CAPABILITY, CLAIMS, Choice, Knowledge};
 use super::memory::{Event, ValueKind};
+use super::needs::CallFacts;
 use super::run::Run;
 use super::step::{Action, Call, Sender, StepId};
 use super::values::{Drawer, NAMES, Taste};
@@ -23,6 +24,8 @@ use crate::machine::{End, PayloadKind};
 use crate::random::Random;
 
 const SESSIONS_MAX: usize = 5;
+/// A command is drawn at most this often, until it has what it needs.
+const DRAWS_MAX: usize = 4;
 /// An advance aims at one of this many next timers.
 pub(super) const TIMERS_MAX: usize = 100;
 /// An advance does not aim at a later time, such as an extreme argument.
@@ -61,27 +64,32 @@ impl<'a> Chooser<'a> {
         let functions = &self.knowledge.interface(self.run.has_upgraded()).functions;
         let focus = self.focus();
         let context = focus.as_ref().map_or(0, |event| event.context);
-        let filled = self.run.signals().filled_collections();
+        let state = CallFacts::of_state(self.run);
         let after_focus = |function: &Function| Choice::new(context, function.hash);
-        let in_state = |function: &Function| Choice::new(filled, !function.hash);
         let scores = &self.knowledge.scores;
         let mut weights = Vec::from_iter(functions.iter().map(|function| {
             if function.id.kind == PayloadKind::Query {
-                return self.taste.pick(function.hash, [0.0, 0.3, 0.6, 1.2]);
+                return 0.0;
             }
             // Prefer a command that is untried after such an event, or works better than usual, as `pay` does after `order`.
             let choice = after_focus(function);
             let usual = scores.usual(choice) + 0.04;
-            let curiosity = 4.0 / (1.0 + scores.tries(choice)).powi(2);
-            let fit = 0.15 + (scores.hope(choice) / usual).min(3.0) + curiosity;
-            let rarity = (1.0 + scores.total(choice) / 50.0).sqrt().sqrt().recip();
+            let curiosity = 1.0 / (1.0 + scores.tries(choice)).powi(2);
+            let fit = 0.4 + (scores.hope(choice) / usual).min(2.0) + curiosity;
+            let rarity = (1.0 + scores.total(choice) / 30.0).sqrt().recip();
             // Without any order, `pay` is hopeless.
-            let chance = (0.08 + 10.0 * scores.hope(in_state(function))).min(1.0);
+            let chance =
+                (0.003 + 3.0 * self.knowledge.needs(function.hash).chance(&state)).min(1.0);
             let liking = self.taste.pick(function.hash, [0.0, 1.0, 2.0, 2.0, 3.0, 6.0]);
             fit * rarity * chance * if self.follows_last_step { 2.0 } else { liking }
         }));
-        // The shares of the other steps do not depend on the number of functions.
-        let scale = weights.iter().sum::<f32>().max(1.0) / 30.0;
+        // The shares of the other steps do not depend on the number of commands.
+        let scale = weights.iter().sum::<f32>().max(0.3) / 30.0;
+        for (weight, function) in weights.iter_mut().zip(functions) {
+            if function.id.kind == PayloadKind::Query {
+                *weight = scale * self.taste.pick(function.hash, [0.0, 0.5, 1.0, 2.0]);
+            }
+        }
         let sessions = self.run.sessions();
         for (other, choices) in OTHERS {
             let urgency = match other {
@@ -94,11 +102,15 @@ impl<'a> Chooser<'a> {
             };
             weights.push(scale * urgency * self.taste.pick(other as u64, choices));
         }
-        let position = self.random.weighted(&weights).expect("an advance is always possible");
-        if let Some(function) = functions.get(position) {
-            self.choices.extend([after_focus(function), in_state(function)]);
-            return Ok(Action::Call(self.call(function, focus)));
-        }
+        let position = loop {
+            let position = self.random.weighted(&weights).expect("an advance is always possible");
+            let Some(function) = functions.get(position) else { break position };
+            if let Some(call) = self.promising_call(function, focus.clone()) {
+                self.choices.push(after_focus(function));
+                return Ok(Action::Call(call));
+            }
+            weights[position] = 0.0;
+        };
         let (other, _) = OTHERS[position - functions.len()];
         self.choices.push(Choice::new(0, other as u64));
         Ok(match other {
@@ -117,7 +129,52 @@ impl<'a> Chooser<'a> {
         let functions = &self.knowledge.interface(self.run.has_upgraded()).functions;
         let function = functions.iter().find(|function| function.id == call.function)?;
         let focus = self.focus();
-        Some(self.call(function, focus))
+        self.promising_call(function, focus.clone()).or_else(|| Some(self.call(function, focus)))
+    }
+
+    /// Draws a few calls, and mostly rejects those that are bound to fail. Drawing one costs much less than sending it.
+    fn promising_call(
+        &mut self,
+        function: &'a Function,
+        mut focus: Option<Rc<Event>>,
+    ) -> Option<Call> {
+        for draw in 0..DRAWS_MAX {
+            let mut call = self.call(function, focus.clone());
+            if self.is_promising(function, &call) {
+                return Some(call);
+            }
+            if matches!(call.sender, Sender::Session(_)) && self.run.sessions().len() > 1 {
+                call.sender = Sender::Session(self.session(None));
+                if self.is_promising(function, &call) {
+                    return Some(call);
+                }
+            }
+            self.choices.clear();
+            if draw > 0 {
+                focus = self.live_row();
+            }
+        }
+        None
+    }
+
+    fn is_promising(&mut self, function: &Function, call: &Call) -> bool {
+        let needs = self.knowledge.needs(function.hash);
+        if needs.needs_session && !matches!(call.sender, Sender::Session(_)) {
+            return self.random.happens(2);
+        }
+        if function.id.kind == PayloadKind::Query {
+            return true;
+        }
+        // A command without a success may only want an unusual argument, which no fact shows.
+        let percent_min = if needs.has_succeeded { 1 } else { 10 };
+        let chance = needs.chance(&CallFacts::of_call(self.run, call));
+        self.random.happens(percent_min + (200.0 * chance) as u32)
+    }
+
+    fn live_row(&mut self) -> Option<Rc<Event>> {
+        let rows = self.run.memory().rows();
+        let recent = self.random.one_of([4, 8, usize::MAX]);
+        self.random.pick(&rows[rows.len().saturating_sub(recent)..]).map(|(_, row)| Rc::clone(row))
     }
 
     /// Returns the event that the step continues, mostly a recent one.
@@ -200,10 +257,15 @@ impl<'a> Chooser<'a> {
 
     /// Returns the live session whose id is among the values of an event, such as the holder of a lock.
     fn session_in(&self, event: &Event) -> Option<StepId> {
-        let texts = event.values.iter().filter_map(|known| known.value.as_str());
-        texts.filter(|text| text.len() == 36).find_map(|text| {
-            let mut sessions = self.run.sessions().iter();
-            sessions.find(|(_, id)| id.to_string() == text).map(|(name, _)| *name)
+        let mut ids = event
+            .values
+            .iter()
+            .filter(|known| known.value.as_str().is_some_and(|text| text.len() == 36));
+        ids.find_map(|id| {
+            let is_it = |name: &StepId| {
+                self.run.memory().session(*name).is_some_and(|own| own.hash == id.hash)
+            };
+            self.run.sessions().keys().copied().find(is_it)
         })
     }
 

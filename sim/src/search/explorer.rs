@@ -10,15 +10,16 @@ use super::corpus::{Corpus, Novelty};
 use super::hash::mix;
 use super::knowledge::{Choice, Knowledge, situation};
 use super::layout::timer_kind;
+use super::needs::CallFacts;
 use super::probe::SeenCall;
 use super::report::{Bug, SearchProgress, SearchReport};
 use super::run::{FIRST_STEP_ID, Finding, Observation, Outcome, Run, Setup};
 use super::shrink;
 use super::signals::Feature;
-use super::step::{Action, Step, StepId};
+use super::step::{Action, Call, Step, StepId};
 use super::tactics::Tactic;
 use super::tally::Tally;
-use super::values::Taste;
+use super::values::{Taste, integer_in};
 use crate::failure::{Failure, Problem};
 use crate::machine::PayloadKind;
 use crate::random::Random;
@@ -30,6 +31,10 @@ const FIRED_USUAL_MAX: u64 = 150;
 const FIRED_SHORT_MAX: u64 = 3;
 /// The one attempt to reach a kind of timer that has never fired: a month beside a schedule for each minute.
 const FIRED_ONCE_MAX: u64 = 50_000;
+/// A greater number is an extreme value or a time.
+const USUAL_NUMBER_MAX: i128 = 10_000_000;
+/// An error is rare until a command has returned it this often.
+const RARE_REFUSALS_MAX: u64 = 40;
 /// After this many bugs that only the module with counters has, the search goes on without counters.
 const UNCONFIRMED_MAX: u32 = 3;
 
@@ -86,6 +91,8 @@ pub(super) struct Explorer<'a, 'b> {
     repeats_per_millisecond: f64,
     /// The effort that the tactics have spent on each of their aims.
     pub(super) efforts: BTreeMap<u64, u64>,
+    /// For each command and outcome, a recent call and the run before it.
+    pub(super) specimens: BTreeMap<u64, (Run<'a>, Call)>,
     /// True while the steps should continue the last one of their run.
     pub(super) follows_last_step: bool,
     /// The estimated time of all steps so far, in that of a simple one. A clock would make the steps differ.
@@ -123,6 +130,7 @@ impl<'a, 'b> Explorer<'a, 'b> {
             repeats: 0,
             repeats_per_millisecond: 0.0,
             efforts: BTreeMap::new(),
+            specimens: BTreeMap::new(),
             follows_last_step: false,
             work: 0.0,
             pursued_timers: BTreeSet::new(),
@@ -218,7 +226,7 @@ impl<'a, 'b> Explorer<'a, 'b> {
         let fired_max = match expected as u64 {
             0..=8 => FIRED_USUAL_MAX,
             expected @ ..=FIRED_LONG_MAX
-                if self.repeats < self.steps
+                if 4 * self.repeats < self.steps
                     && self.random.happens(5 + (5000 / expected) as u32) =>
             {
                 FIRED_LONG_MAX
@@ -257,14 +265,39 @@ impl<'a, 'b> Explorer<'a, 'b> {
         let action = step.action.clone();
         let choices = std::mem::take(&mut self.choices);
         let filled = run.signals().filled_collections();
+        // A repeated step would make the facts of its run look needed.
+        let facts = match &action {
+            Action::Call(call)
+                if call.function.kind == PayloadKind::Command
+                    && (!choices.is_empty()
+                        || !self.knowledge.needs(call.function.hash()).has_succeeded) =>
+            {
+                vec![CallFacts::of_call(run, call), CallFacts::of_state(run)]
+            }
+            _ => Vec::new(),
+        };
+        let before = (!facts.is_empty() && self.random.happens(5)).then(|| run.clone());
         let start_us = run.machine().time().as_micros();
         let goes_on = |fired| fired < fired_max && self.budget.has_time();
         let observation =
             run.take(step, &goes_on).map_err(|cause| Stop::Found(run.finding(cause)))?;
-        self.work += f64::from(run.step_cost());
+        self.work += f64::from(run.step_cost()) * (1.0 + observation.calls.len() as f64) / 2.0;
         self.tally.count(&action, &observation);
         self.learn(&action, &choices, filled, &observation);
-        if matches!(action, Action::Advance { .. }) {
+        if let Action::Call(call) = &action {
+            self.learn_from_call(call, &facts, &observation);
+            let code = match &observation.outcome {
+                Outcome::Refused(failure) => failure.code().unwrap_or(MALFORMED_PAYLOAD),
+                _ => 0,
+            };
+            let outcome = mix(!call.function.hash(), code.into());
+            // A refusal leaves the run as it was, so a rare one need not wait for the chance of a copy.
+            let is_rare =
+                code != 0 && !facts.is_empty() && self.spend(!outcome, 1) < RARE_REFUSALS_MAX;
+            if let Some(before) = before.or_else(|| is_rare.then(|| run.clone())) {
+                self.specimens.insert(outcome, (before, call.clone()));
+            }
+        } else if matches!(action, Action::Advance { .. }) {
             self.note_repeats(&observation, run.machine().time().as_micros() - start_us);
         }
         let mut counted = Vec::new();
@@ -308,6 +341,23 @@ impl<'a, 'b> Explorer<'a, 'b> {
             && self.read_errors.insert(mix(function, error.code().into()))
         {
             self.knowledge.learn_from_error(function, &error.message());
+        }
+    }
+
+    fn learn_from_call(&mut self, call: &Call, facts: &[CallFacts], observation: &Observation) {
+        let needs = self.knowledge.needs.entry(call.function.hash()).or_default();
+        let has_effect = observation.has_changed_state;
+        if !facts.is_empty() {
+            needs.count(facts, has_effect);
+        }
+        needs.needs_session |= matches!(&observation.outcome, Outcome::Refused(failure) if failure.code() == Some(quorate_guest::Error::NO_SESSION));
+        for leaf in call.leaves.iter().filter(|leaf| has_effect && leaf.range.is_some()) {
+            if let Some(number @ ..=USUAL_NUMBER_MAX) =
+                call.payload.pointer(&leaf.pointer).and_then(integer_in)
+            {
+                let greatest = needs.greatest.entry(leaf.field).or_default();
+                *greatest = number.max(*greatest);
+            }
         }
     }
 

@@ -7,6 +7,7 @@ use serde_json::Value;
 
 use super::hash::mix;
 use super::interface::Interface;
+use super::needs::Needs;
 
 /// The name of the author's values for the capabilities of sessions. A stored job has a field of the same name.
 pub(super) const CAPABILITY: &str = "capability";
@@ -26,6 +27,8 @@ pub(super) struct Knowledge {
     /// Capabilities for sessions, each as `NAME=VALUE`.
     pub(super) capabilities: BTreeSet<String>,
     pub(super) scores: Scores,
+    /// By the hash of the command.
+    pub(super) needs: BTreeMap<u64, Needs>,
     /// Numbers at which a comparison turns, by the stem of their field. Also the words and numbers in the errors of a
     /// function, by its hash.
     learned: BTreeMap<u64, Vec<Value>>,
@@ -45,7 +48,15 @@ impl Knowledge {
             capabilities.extend(examples.filter(|example| example.contains('=')).cloned());
         }
         let scores = Scores(vec![Score::default(); SCORE_SLOTS]);
-        Self { first, upgraded, hints, capabilities, scores, learned: BTreeMap::new() }
+        Self {
+            first,
+            upgraded,
+            hints,
+            capabilities,
+            scores,
+            needs: BTreeMap::new(),
+            learned: BTreeMap::new(),
+        }
     }
 
     pub(super) fn interfaces(&self) -> impl Iterator<Item = &Interface> {
@@ -66,6 +77,10 @@ impl Knowledge {
             functions.retain(|function| function.id.name != name);
         }
         is_known
+    }
+
+    pub(super) fn needs(&self, function: u64) -> &Needs {
+        self.needs.get(&function).unwrap_or(Needs::NONE)
     }
 
     pub(super) fn learned(&self, name: u64) -> &[Value] {

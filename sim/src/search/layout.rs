@@ -1,5 +1,6 @@
 //! The collections and timers of a module, from its description (specified in host/upgrade/src/description.rs).
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_guest::SessionId;
@@ -8,6 +9,7 @@ use quorate_layout::names::{RESERVED_PREFIX, SCHEDULE_PREFIX};
 use serde_json::Value;
 
 use super::hash::{hash, stem};
+use super::needs::Facts;
 use super::step::parts;
 
 /// A longer value is not parsed.
@@ -20,6 +22,7 @@ pub(super) struct Layout {
     pub(super) timers: BTreeSet<String>,
     /// The hashes of the names of all stored fields and variants. Any other string in a row is data.
     words: BTreeSet<u64>,
+    facts: RefCell<BTreeMap<u64, Facts>>,
 }
 
 #[derive(Debug)]
@@ -69,6 +72,13 @@ impl Layout {
 
     pub(super) fn is_word(&self, text_hash: u64) -> bool {
         self.words.contains(&text_hash)
+    }
+
+    /// Gives each fact about rows and sessions its own bit, as long as the bits last.
+    pub(super) fn fact(&self, name: u64) -> Facts {
+        let mut facts = self.facts.borrow_mut();
+        let next = 1 << (facts.len() % Facts::BITS as usize);
+        *facts.entry(name).or_insert(next)
     }
 
     /// Returns the prefix of the rows of each collection.

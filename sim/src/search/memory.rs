@@ -8,13 +8,15 @@ use std::rc::Rc;
 use serde_json::Value;
 
 use super::hash::{hash, mix, stem};
-use super::layout::Row;
+use super::needs::Facts;
+use super::signals::WrittenRow;
 use super::step::{Origin, Sender, StepId};
 
 /// An event keeps at most this many values of a long answer.
 const EVENT_VALUES_MAX: usize = 100;
 const VALUES_PER_SOURCE_MAX: usize = 48;
 const EVENTS_MAX: usize = 64;
+const ROWS_MAX: usize = 64;
 /// No amount is this large, but each time in milliseconds or microseconds is.
 const TIME_MIN: u64 = 1_000_000_000_000;
 
@@ -27,7 +29,12 @@ pub(super) struct Event {
     pub(super) sender: Sender,
     /// The hash of the function, or of the collection and the shape of the row.
     pub(super) context: u64,
+    /// Those of a row begin with its key.
     pub(super) values: Vec<KnownValue>,
+    /// The number of earlier events of the step with the same sources, such as other rows of the collection.
+    pub(super) ordinal: usize,
+    /// Describes a row or a session.
+    pub(super) facts: Facts,
 }
 
 /// A string or a number.
@@ -35,6 +42,7 @@ pub(super) struct Event {
 pub(super) struct KnownValue {
     pub(super) source: Source,
     pub(super) value: Value,
+    pub(super) hash: u64,
 }
 
 /// The origin that several values share, such as the field `owner` of the rows of `orders`.
@@ -57,11 +65,13 @@ pub(super) enum ValueKind {
 
 impl Event {
     pub(super) fn new(step: Option<StepId>, sender: Sender, context: u64) -> Self {
-        Self { step, sender, context, values: Vec::new() }
+        Self { step, sender, context, values: Vec::new(), ordinal: 0, facts: 0 }
     }
 
-    pub(super) fn of_row(step: Option<StepId>, sender: Sender, row: &Row, shape: u64) -> Self {
-        let mut event = Self::new(step, sender, mix(row.collection, shape));
+    pub(super) fn of_row(step: Option<StepId>, sender: Sender, written: &WrittenRow) -> Self {
+        let WrittenRow { row, shape, facts, .. } = written;
+        let mut event =
+            Self { facts: *facts, ..Self::new(step, sender, mix(row.collection, *shape)) };
         for (position, part) in (0..).zip(&row.key) {
             event.add_part(mix(row.collection, position), row.collection_stem, true, part);
         }
@@ -92,14 +102,25 @@ impl Event {
             Value::Number(_) => ValueKind::Number,
         };
         let source = Source { id: mix(mix(group, field), kind as u64), stem: field, kind, is_id };
-        self.values.push(KnownValue { source, value: value.clone() });
+        self.values.push(KnownValue { source, value: value.clone(), hash: hash_of(value) });
     }
 
     /// Returns the way to find the value at `position` again, when the steps are repeated.
     pub(super) fn origin_of(&self, position: usize) -> Option<Origin> {
         let source = self.values[position].source.id;
         let nth = self.values[..position].iter().filter(|known| known.source.id == source).count();
-        Some(Origin::Step { step: self.step?, source, nth })
+        Some(Origin::Step { step: self.step?, event: self.ordinal, source, nth })
+    }
+}
+
+/// Hashes a string or a number.
+pub(super) fn hash_of(value: &Value) -> u64 {
+    match value {
+        Value::String(text) => hash(text),
+        Value::Number(number) => {
+            mix(0, number.as_u64().unwrap_or_else(|| hash(number.to_string())))
+        }
+        _ => 0,
     }
 }
 
@@ -134,18 +155,45 @@ pub(super) struct Memory {
     pub(super) events: Vec<Rc<Event>>,
     /// Sorted by the id of the source.
     pub(super) shelves: Vec<Shelf>,
+    /// The newest rows and sessions that still exist, each with the hash of its key. The newest is the last.
+    rows: Vec<(u64, Rc<Event>)>,
 }
 
 impl Memory {
+    pub(super) fn rows(&self) -> &[(u64, Rc<Event>)] {
+        &self.rows
+    }
+
+    /// Returns the id of a live session.
+    pub(super) fn session(&self, name: StepId) -> Option<&KnownValue> {
+        self.rows.iter().find(|(key, _)| *key == name as u64)?.1.values.first()
+    }
+
+    pub(super) fn facts(&self) -> Facts {
+        self.rows.iter().fold(0, |facts, (_, row)| facts | row.facts)
+    }
+
+    /// Replaces the row or session with this key. `None` removes it.
+    pub(super) fn set_row(&mut self, key: u64, row: Option<&Rc<Event>>) {
+        self.rows.retain(|(other, _)| *other != key);
+        self.rows.extend(row.map(|row| (key, Rc::clone(row))));
+        if self.rows.len() > ROWS_MAX {
+            let session = hash("session");
+            let oldest = self.rows.iter().position(|(_, row)| row.context != session);
+            self.rows.remove(oldest.unwrap_or(0));
+        }
+    }
+
     pub(super) fn add(&mut self, event: &Rc<Event>) {
-        for (position, KnownValue { source, value }) in event.values.iter().enumerate() {
+        for (position, KnownValue { source, hash, .. }) in event.values.iter().enumerate() {
             let found = self.shelves.binary_search_by_key(&source.id, |shelf| shelf.source.id);
             let at = found.unwrap_or_else(|at| {
                 self.shelves.insert(at, Shelf { source: *source, values: Rc::default() });
                 at
             });
             let values = Rc::make_mut(&mut self.shelves[at].values);
-            match values.iter().rposition(|known| known.value() == value) {
+            match values.iter().rposition(|known| known.event.values[known.position].hash == *hash)
+            {
                 Some(old) => drop(values.remove(old)),
                 None if values.len() == VALUES_PER_SOURCE_MAX => drop(values.remove(0)),
                 None => {}

@@ -11,13 +11,14 @@ use quorate_core::module::MALFORMED_PAYLOAD;
 use quorate_core::module_input::tag;
 use quorate_guest::{SessionId, User};
 use quorate_layout::calls::JOB_FUNCTION;
+use quorate_layout::names::WORKER_CAPABILITY;
 use serde_json::{Value, json};
 
 use super::hash::{hash, mix};
 use super::layout::{Layout, timer_kind};
 use super::memory::{Event, Memory, sent_group};
 use super::probe::{Probe, SeenCall};
-use super::signals::{Feature, Signal, Signals};
+use super::signals::{Feature, Signal, Signals, WrittenRow};
 use super::step::{Action, Call, Origin, Sender, Step, StepId, TakenStep};
 use crate::failure::{Failure, Problem, StartError, slug_of};
 use crate::machine::{FailedHook, PayloadKind, SimMachine, SimResult};
@@ -26,7 +27,7 @@ use crate::machine::{FailedHook, PayloadKind, SimMachine, SimResult};
 const START_SESSIONS_MAX: usize = 8;
 const START_ROWS_MAX: usize = 16;
 /// A step remembers the values of this many of its last rows, and as many requests.
-const STEP_EVENTS_MAX: usize = 6;
+const STEP_EVENTS_MAX: usize = 8;
 /// The ids below this one name the sessions that exist at the start.
 pub(super) const FIRST_STEP_ID: StepId = START_SESSIONS_MAX;
 
@@ -96,12 +97,18 @@ impl<'a> Setup<'a> {
             let entries = Vec::from_iter(entries.take_while(|(key, _)| key.starts_with(&prefix)));
             // The last rows are often the newest ones, so the sample ends with them.
             let sample = entries.iter().rev().step_by(entries.len() / START_ROWS_MAX + 1).rev();
-            for row in sample.filter_map(|(key, value)| self.layout.row(key, Some(value))) {
-                self.memory.add(&Rc::new(Event::of_row(None, Sender::Client, &row, 0)));
+            for (key, value) in sample {
+                let Some(row) = self.layout.row(key, Some(value)) else { continue };
+                let row = WrittenRow::new(self.layout, key, row, true, &mut Vec::new());
+                let event = Rc::new(Event::of_row(None, Sender::Client, &row));
+                self.memory.add(&event);
+                self.memory.set_row(row.key, Some(&event));
             }
         }
         for (name, session) in &self.sessions {
-            self.memory.add(&Rc::new(session_event(None, *name, *session)));
+            let event = Rc::new(session_event(self.layout, None, *name, *session));
+            self.memory.add(&event);
+            self.memory.set_row(*name as u64, Some(&event));
             for request in self.start.requests(*session)?.into_iter().take(START_ROWS_MAX) {
                 let json = self.start.payload_to_json(PayloadKind::Request, &request.payload)?;
                 let json = serde_json::from_str(&json.unwrap_or_default()).unwrap_or_default();
@@ -274,7 +281,7 @@ impl<'a> Run<'a> {
 
     /// Estimates the time of a step, relative to one at the start. Invariants usually read all rows.
     pub(super) fn step_cost(&self) -> f32 {
-        1.0 + self.signals.row_count() as f32 / 25.0
+        1.0 + (self.signals.row_count() + self.sessions.len() as u64) as f32 / 25.0
     }
 
     pub(super) fn finding(&self, cause: Cause) -> Finding {
@@ -332,9 +339,10 @@ impl<'a> Run<'a> {
     /// Returns `None` if the origin was removed.
     fn value_from(&self, origin: &Origin) -> Option<Value> {
         match origin {
-            Origin::Step { step, source, nth } => {
+            Origin::Step { step, event, source, nth } => {
                 let taken = self.steps.iter().rev().find(|taken| taken.step.id == *step)?;
-                let values = taken.events.iter().flat_map(|event| &event.values);
+                let events = taken.events.iter().filter(|other| other.ordinal == *event);
+                let values = events.flat_map(|event| &event.values);
                 let known = values.filter(|known| known.source.id == *source).nth(*nth)?;
                 Some(known.value.clone())
             }
@@ -360,9 +368,13 @@ impl<'a> Run<'a> {
                 };
                 let name = taken.step.id;
                 self.sessions.insert(name, id);
-                let mut event = session_event(Some(name), name, id);
+                let mut event = session_event(self.setup.layout, Some(name), name, id);
                 event.add(hash("capabilities"), "", &json!(capabilities));
-                taken.events.push(Rc::new(event));
+                for (name, value) in &capabilities {
+                    let jobs = if name == WORKER_CAPABILITY { hash(value) } else { 0 };
+                    event.facts |= self.setup.layout.fact(mix(hash(name), jobs));
+                }
+                self.memory.set_row(name as u64, Some(taken.add(event)));
             }
             // `take` finds the failure of a hook.
             Action::Acknowledge { session } => {
@@ -375,6 +387,7 @@ impl<'a> Run<'a> {
             }
             Action::End { session, end } => {
                 let Some(id) = self.sessions.remove(&session) else { return Ok(Outcome::Skipped) };
+                self.memory.set_row(session as u64, None);
                 let _ = self.machine.end_session(id, end)?;
             }
             Action::Advance { milliseconds } => self.advance(milliseconds, taken, goes_on)?,
@@ -458,7 +471,7 @@ impl<'a> Run<'a> {
             event.add(sent_group(), "user", &id.as_str().into());
         }
         event.add(call.function.hash(), name, &self.json_of(kind, &result)?);
-        taken.events.push(Rc::new(event));
+        taken.add(event);
         Ok(Outcome::Succeeded)
     }
 
@@ -518,6 +531,9 @@ impl<'a> Run<'a> {
                 tag::COMMAND => function,
                 tag => mix(tag.into(), hash(timer_kind(&call.timer))),
             };
+            if call.tag != tag::COMMAND {
+                features.push(Feature::new(Signal::Outcome, operation, 0));
+            }
             for effect in call.effects.iter().filter(|_| !call.repeats_itself()) {
                 if let Effect::SetTimer { due_us, .. } = effect {
                     self.newest_timer_us = Some(*due_us);
@@ -525,13 +541,25 @@ impl<'a> Run<'a> {
             }
             rows.extend(self.signals.observe(self.setup.layout, operation, call, &mut features));
         }
-        for written in &rows[rows.len().saturating_sub(STEP_EVENTS_MAX)..] {
-            let event = Event::of_row(step, sender.clone(), &written.row, written.shape);
-            taken.events.push(Rc::new(event));
+        let mut older =
+            rows.iter().filter(|row| row.shape != 0).count().saturating_sub(STEP_EVENTS_MAX);
+        for row in &rows {
+            if row.shape == 0 {
+                self.memory.set_row(row.key, None);
+            } else if older > 0 {
+                older -= 1;
+            } else {
+                self.memory
+                    .set_row(row.key, Some(taken.add(Event::of_row(step, sender.clone(), row))));
+            }
         }
         if calls.iter().any(|call| call.tag == tag::SESSION_EXPIRED) {
             let machine = &self.machine;
-            self.sessions.retain(|_, session| machine.has_session(*session).unwrap_or(false));
+            let has_ended =
+                |_: &StepId, id: &mut SessionId| !machine.has_session(*id).unwrap_or(false);
+            for (name, _) in self.sessions.extract_if(.., has_ended) {
+                self.memory.set_row(name as u64, None);
+            }
         }
         let effects = calls.iter().flat_map(|call| &call.effects);
         let requests = effects.filter_map(|effect| match effect {
@@ -542,7 +570,7 @@ impl<'a> Run<'a> {
             let mut sessions = self.sessions.iter();
             if let Some((&name, _)) = sessions.find(|(_, id)| receivers.contains(&id.to_bytes())) {
                 let json = self.json_of(PayloadKind::Request, payload)?;
-                taken.events.push(Rc::new(request_event(step, name, &json)));
+                taken.add(request_event(step, name, &json));
             }
         }
         taken.events.iter().for_each(|event| self.memory.add(event));
@@ -550,9 +578,10 @@ impl<'a> Run<'a> {
     }
 }
 
-fn session_event(step: Option<StepId>, name: StepId, session: SessionId) -> Event {
+fn session_event(layout: &Layout, step: Option<StepId>, name: StepId, session: SessionId) -> Event {
     let group = hash("session");
     let mut event = Event::new(step, Sender::Session(name), group);
+    event.facts = layout.fact(group);
     event.add(group, "session", &session.to_string().into());
     event
 }

@@ -4,12 +4,14 @@
 //! the bug. Libraries for property tests shrink the random choices behind an input instead. That does not suit these
 //! steps, whose choices depend on the responses to earlier ones.
 
+use std::rc::Rc;
+
 use serde_json::{Value, json};
 
 use super::memory::KnownValue;
 use super::report::Bug;
 use super::run::{CauseKind, Finding, Run, Setup};
-use super::step::{self, Action, Call, Link, Sender, Step, StepId, parts};
+use super::step::{self, Action, Call, Link, Sender, Step, StepId, TakenStep, parts};
 use super::values::integer_in;
 
 /// Shrinking ends after this many steps and timers of all candidates together.
@@ -61,6 +63,39 @@ pub(super) fn to_bug(quick: &Setup<'_>, exact: &Setup<'_>, finding: &Finding) ->
     Some(Bug { cause: cause.text, script })
 }
 
+/// Links each string and id to the step that has first had it. The steps that only pass on a random id can then be
+/// removed, and so can the rows before one whose id was guessed.
+pub(super) fn linked_to_first_origins(taken: &[Rc<TakenStep>]) -> Vec<Step> {
+    let mut steps = Vec::from_iter(taken.iter().map(|taken| taken.step.clone()));
+    for (position, step) in steps.iter_mut().enumerate() {
+        let Action::Call(call) = &mut step.action else { continue };
+        let first_origin = |is_wanted: &dyn Fn(&KnownValue) -> bool| {
+            let mut events = taken[..position].iter().flat_map(|taken| &taken.events);
+            events.find_map(|event| event.origin_of(event.values.iter().position(is_wanted)?))
+        };
+        for link in &mut call.links {
+            if let Some(text @ Value::String(_)) = call.payload.pointer(&link.target)
+                && let Some(origin) = first_origin(&|known| known.value == *text)
+            {
+                link.origin = origin;
+            }
+        }
+        for leaf in call.leaves.iter().filter(|leaf| leaf.range.is_some()) {
+            let number = call.payload.pointer(&leaf.pointer);
+            let is_id = |known: &KnownValue| {
+                known.source.is_id
+                    && known.source.stem == leaf.field
+                    && Some(&known.value) == number
+            };
+            if let Some(origin) = first_origin(&is_id) {
+                call.links.retain(|link| link.target != leaf.pointer);
+                call.links.push(Link { target: leaf.pointer.clone(), origin });
+            }
+        }
+    }
+    steps
+}
+
 struct Shrinker<'a> {
     setup: &'a Setup<'a>,
     best: Finding,
@@ -69,7 +104,7 @@ struct Shrinker<'a> {
 
 impl Shrinker<'_> {
     fn shrink(&mut self) {
-        let mut steps = self.linked_to_first_origins();
+        let mut steps = linked_to_first_origins(&self.best.steps);
         let last = self.best.steps.len() - 1;
         let mut is_needed =
             self.best.steps.iter().enumerate().map(|(at, taken)| at == last || !taken.is_idle);
@@ -78,6 +113,8 @@ impl Shrinker<'_> {
         self.remove_ranges();
         loop {
             let before = self.steps();
+            // A removed origin may have left its random value to another step.
+            self.try_candidate(linked_to_first_origins(&self.best.steps));
             for candidates in [merges, removals, takeovers, simplifications] {
                 while self.try_any(candidates) {}
             }
@@ -85,39 +122,6 @@ impl Shrinker<'_> {
                 break;
             }
         }
-    }
-
-    /// Links each string and id to the step that has first had it. The steps that only pass on a random id can then be
-    /// removed, and so can the rows before one whose id was guessed.
-    fn linked_to_first_origins(&self) -> Vec<Step> {
-        let mut steps = self.steps();
-        for (position, step) in steps.iter_mut().enumerate() {
-            let Action::Call(call) = &mut step.action else { continue };
-            let first_origin = |is_wanted: &dyn Fn(&KnownValue) -> bool| {
-                let mut events = self.best.steps[..position].iter().flat_map(|taken| &taken.events);
-                events.find_map(|event| event.origin_of(event.values.iter().position(is_wanted)?))
-            };
-            for link in &mut call.links {
-                if let Some(text @ Value::String(_)) = call.payload.pointer(&link.target)
-                    && let Some(origin) = first_origin(&|known| known.value == *text)
-                {
-                    link.origin = origin;
-                }
-            }
-            for leaf in call.leaves.iter().filter(|leaf| leaf.range.is_some()) {
-                let number = call.payload.pointer(&leaf.pointer);
-                let is_id = |known: &KnownValue| {
-                    known.source.is_id
-                        && known.source.stem == leaf.field
-                        && Some(&known.value) == number
-                };
-                if let Some(origin) = first_origin(&is_id) {
-                    call.links.retain(|link| link.target != leaf.pointer);
-                    call.links.push(Link { target: leaf.pointer.clone(), origin });
-                }
-            }
-        }
-        steps
     }
 
     /// Removes halves, then quarters, and so on down to single steps.

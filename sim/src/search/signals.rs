@@ -10,12 +10,13 @@ use serde_json::Value;
 
 use super::hash::{hash, mix};
 use super::layout::{Layout, Row, timer_kind};
+use super::needs::Facts;
 use super::probe::SeenCall;
 
 /// The kinds of features. Each has its worth, which decides how often the search continues from there.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Signal {
-    /// A function has succeeded, or has failed with a certain code.
+    /// A function or hook has succeeded, or has failed with a certain code.
     Outcome = 16,
     /// A log line, without its digits.
     Label = 10,
@@ -27,9 +28,11 @@ pub(super) enum Signal {
     Breadth = 5,
     /// The number of rows in a collection.
     Rows = 4,
+    /// A call has had an effect beside one, two or more rows of a collection.
+    Company = 3,
     /// The last three calls that have written a row.
     History = 2,
-    /// A small number or the length of a list, in a certain field.
+    /// A small number, the digits of a larger one, or the length of a list, in a certain field.
     Size = 1,
 }
 
@@ -71,8 +74,27 @@ pub(super) struct Signals {
 
 /// A row that a call has written.
 pub(super) struct WrittenRow {
+    /// The hash of the key.
+    pub(super) key: u64,
     pub(super) row: Row,
+    /// 0 for a deletion.
     pub(super) shape: u64,
+    pub(super) facts: Facts,
+}
+
+impl WrittenRow {
+    /// Also adds the features of the row's values.
+    pub(super) fn new(
+        layout: &Layout,
+        key: &[u8],
+        row: Row,
+        exists: bool,
+        features: &mut Vec<Feature>,
+    ) -> Self {
+        let mut shaper = Shaper { layout, features, facts: layout.fact(row.collection) };
+        let shape = if exists { shaper.shape(row.collection, &row.value) | 1 } else { 0 };
+        Self { key: hash(key), row, shape, facts: shaper.facts }
+    }
 }
 
 impl Signals {
@@ -88,26 +110,30 @@ impl Signals {
         let mut touched = Vec::new();
         for (key, value) in &call.writes {
             let Some(row) = layout.row(key, value.as_deref()) else { continue };
-            let mut shaper = Shaper { layout, features };
-            let shape = value.as_ref().map_or(0, |_| shaper.shape(row.collection, &row.value) | 1);
-            let past = self.rows.entry(hash(key)).or_default();
+            let row = WrittenRow::new(layout, key, row, value.is_some(), features);
+            let (shape, collection) = (row.shape, row.row.collection);
+            let past = self.rows.entry(row.key).or_default();
             let [older, newer] = past.operations;
-            let place = mix(row.collection, operation);
+            let place = mix(collection, operation);
             features.push(Feature::new(Signal::Transition, place, mix(past.shape, shape)));
             features.push(Feature::new(Signal::History, place, mix(older, newer)));
-            touched
-                .push(mix(row.collection, u64::from(past.shape == 0) + 2 * u64::from(shape == 0)));
-            let count = self.counts.entry(row.collection).or_default();
+            touched.push(mix(collection, u64::from(past.shape == 0) + 2 * u64::from(shape == 0)));
+            let count = self.counts.entry(collection).or_default();
             *count = *count + u64::from(shape != 0) - u64::from(past.shape != 0);
-            features.push(Feature::new(Signal::Rows, row.collection, bucket(*count)));
+            features.push(Feature::new(Signal::Rows, collection, bucket(*count)));
             *past = RowPast { shape, operations: [newer, operation] };
-            if shape != 0 {
-                written.push(WrittenRow { row, shape });
-            }
+            written.push(row);
         }
         if !touched.is_empty() {
             self.operations |= 1 << (operation % 64);
             features.push(Feature::new(Signal::Breadth, self.breadth().into(), 0));
+            for (collection, count) in &self.counts {
+                features.push(Feature::new(
+                    Signal::Company,
+                    mix(operation, *collection),
+                    *count.min(&3),
+                ));
+            }
         }
         touched.extend(call.effects.iter().map(|effect| match effect {
             Effect::Request { sessions, .. } => sessions.len().min(2) as u64,
@@ -147,6 +173,8 @@ pub(super) fn bucket(count: u64) -> u64 {
 struct Shaper<'a> {
     layout: &'a Layout,
     features: &'a mut Vec<Feature>,
+    /// A fact for the shape of each field.
+    facts: Facts,
 }
 
 impl Shaper<'_> {
@@ -157,7 +185,8 @@ impl Shaper<'_> {
             Value::Bool(flag) => 1 + u64::from(*flag),
             Value::Number(number) => {
                 let Some(number) = number.as_u64() else { return 3 };
-                self.features.push(Feature::new(Signal::Size, field, number.min(12)));
+                let size = if number <= 12 { number } else { 12 + u64::from(number.ilog10()) };
+                self.features.push(Feature::new(Signal::Size, field, size));
                 4 + number.min(1)
             }
             Value::String(text) => {
@@ -175,7 +204,9 @@ impl Shaper<'_> {
                 for (name, inner) in fields {
                     let name = hash(name);
                     if self.layout.is_word(name) {
-                        shape = mix(mix(shape, name), self.shape(mix(field, name), inner));
+                        let inner = self.shape(mix(field, name), inner);
+                        self.facts |= self.layout.fact(mix(mix(field, name), inner));
+                        shape = mix(mix(shape, name), inner);
                     } else {
                         entries += 1;
                     }

@@ -65,7 +65,7 @@ pub(super) fn is_within(inner: &str, outer: &str) -> bool {
     inner.strip_prefix(outer).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-/// A string or integer in a payload that the search may change freely.
+/// A string, UUID or integer in a payload that the search may change freely.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Leaf {
     pub(super) pointer: String,
@@ -97,8 +97,9 @@ pub(super) struct Link {
 
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Origin {
-    /// A step has sent, received or written the value. It is the `nth` one with this source in [`TakenStep::events`].
-    Step { step: StepId, source: u64, nth: usize },
+    /// A step has sent, received or written the value. It is the `nth` one with this source, in the event with this
+    /// [ordinal](Event::ordinal).
+    Step { step: StepId, event: usize, source: u64, nth: usize },
     /// The value is a timestamp, this many seconds after the time of the call.
     Clock { seconds: i64 },
 }
@@ -124,6 +125,14 @@ impl TakenStep {
             is_idle: false,
             late_fields: Value::Null,
         }
+    }
+
+    pub(super) fn add(&mut self, mut event: Event) -> &Rc<Event> {
+        let first_source = |event: &Event| event.values.first().map(|known| known.source.id);
+        let is_alike = |other: &&Rc<Event>| first_source(other) == first_source(&event);
+        event.ordinal = self.events.iter().filter(is_alike).count();
+        self.events.push(Rc::new(event));
+        &self.events[self.events.len() - 1]
     }
 }
 

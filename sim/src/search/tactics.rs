@@ -1,12 +1,15 @@
 //! The ways in which a run can go. Random steps alone seldom hit a limit exactly, or fill a queue.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 use serde_json::{Value, json};
 
 use super::explorer::{Explorer, Stop};
 use super::hash::mix;
+use super::needs::CallFacts;
 use super::run::{Outcome, Run};
+use super::shrink::linked_to_first_origins;
 use super::signals::{Feature, Signal, bucket};
 use super::step::{Action, Call, Leaf, Link, Origin, Sender, Step, StepId, is_within, parts};
 use super::values::{integer_in, neighbour_of};
@@ -19,6 +22,7 @@ const VARIED_CHANGES_MAX: usize = 40;
 const REFUSALS_MAX: u32 = 8;
 const REPAIRS_MAX: usize = 4;
 const BOUNDARIES_MAX: usize = 4;
+const DEADLINE_MAX_MS: i128 = 400 * 86_400_000;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Tactic {
@@ -34,17 +38,20 @@ pub(super) enum Tactic {
     Streak,
     /// Gives a number the values at which comparisons turn.
     Boundaries,
+    /// Sends a call at the times at which comparisons turn.
+    Deadlines,
 }
 
 impl Tactic {
     /// Each tactic with its share of the work.
-    pub(super) const SHARES: [(Self, f64); 6] = [
-        (Self::Begin, 5.0),
+    pub(super) const SHARES: [(Self, f64); 7] = [
+        (Self::Begin, 4.0),
         (Self::Continue, 32.0),
         (Self::Fan, 22.0),
-        (Self::Vary, 12.0),
-        (Self::Streak, 19.0),
-        (Self::Boundaries, 10.0),
+        (Self::Vary, 16.0),
+        (Self::Streak, 14.0),
+        (Self::Boundaries, 6.0),
+        (Self::Deadlines, 6.0),
     ];
 }
 
@@ -95,8 +102,8 @@ impl Subject {
 
 impl<'a> Explorer<'a, '_> {
     pub(super) fn lead(&mut self, tactic: Tactic) -> Result<(), Stop> {
-        let mut run =
-            if matches!(tactic, Tactic::Begin) { self.new_run() } else { self.kept_run() };
+        let is_kept = !matches!(tactic, Tactic::Begin | Tactic::Deadlines);
+        let mut run = if is_kept { self.kept_run() } else { self.new_run() };
         let length = match tactic {
             Tactic::Begin => self.random.one_of([20, 40, 80]),
             Tactic::Continue if self.random.happens(30) => {
@@ -105,13 +112,20 @@ impl<'a> Explorer<'a, '_> {
             }
             Tactic::Continue => self.random.one_of([4, 8, 12, 24]),
             Tactic::Fan => return self.fan(&run, 12),
-            Tactic::Vary if run.changes() <= VARIED_CHANGES_MAX => {
-                run = self.vary(&run)?;
-                4
+            Tactic::Vary => {
+                let mut steps = changes_of(&run);
+                if steps.len() > VARIED_CHANGES_MAX || self.random.happens(60) {
+                    steps = causes_of(&run);
+                }
+                if steps.len() > VARIED_CHANGES_MAX {
+                    return Ok(());
+                }
+                run = self.vary(steps, run.seed())?;
+                6
             }
-            Tactic::Vary => return Ok(()),
             Tactic::Streak => return self.streak(run),
             Tactic::Boundaries => return self.boundaries(&run),
+            Tactic::Deadlines => return self.deadlines(),
         };
         self.wander(&mut run, length)
     }
@@ -139,7 +153,11 @@ impl<'a> Explorer<'a, '_> {
     /// common one. Such a call has mostly just one wrong argument.
     fn repair(&mut self, run: &mut Run<'a>, mut call: Call, code: Option<u32>) -> Result<(), Stop> {
         let filled = run.signals().filled_collections();
-        if !self.knowledge.scores.is_near_miss(call.function.hash(), filled, code) {
+        let function = call.function.hash();
+        if !self.knowledge.scores.is_near_miss(function, filled, code)
+            || self.knowledge.needs(function).chance(&CallFacts::of_call(run, &call)) < 0.1
+                && self.random.happens(85)
+        {
             return Ok(());
         }
         for _ in 0..REPAIRS_MAX {
@@ -156,11 +174,7 @@ impl<'a> Explorer<'a, '_> {
             }
             match self.take_new(run, Action::Call(changed.clone()))?.outcome {
                 Outcome::Refused(failure)
-                    if self.knowledge.scores.is_near_miss(
-                        call.function.hash(),
-                        filled,
-                        failure.code(),
-                    ) =>
+                    if self.knowledge.scores.is_near_miss(function, filled, failure.code()) =>
                 {
                     call = changed
                 }
@@ -178,15 +192,17 @@ impl<'a> Explorer<'a, '_> {
         let mut tried = BTreeSet::new();
         for _ in 0..2 * steps {
             let action = self.choose(&fork, |chooser| chooser.any_action())?;
-            let function = match &action {
-                Action::Call(call) => Some(call.function.hash()),
-                _ => None,
+            let kind = match &action {
+                Action::Call(call) => call.function.hash(),
+                Action::End { session, .. } => mix(0, *session as u64),
+                Action::Advance { milliseconds } => mix(1, milliseconds.max(&1).ilog10().into()),
+                _ => 0,
             };
-            if function.is_some_and(|function| tried.contains(&function)) {
+            if tried.contains(&kind) {
                 continue;
             }
             if self.take_new(&mut fork, action)?.has_changed_state {
-                tried.extend(function);
+                tried.insert(kind);
                 let action = match self.random.below(6) {
                     0 => Some(Action::Advance {
                         milliseconds: self.choose(&fork, |chooser| chooser.wait())?,
@@ -203,20 +219,27 @@ impl<'a> Explorer<'a, '_> {
     }
 
     /// Adds to the effort for an aim, and returns the effort before.
-    fn spend(&mut self, aim: u64, effort: u64) -> u64 {
+    pub(super) fn spend(&mut self, aim: u64, effort: u64) -> u64 {
         let spent = self.efforts.entry(aim).or_default();
         *spent += effort;
         *spent - effort
     }
 
     /// Takes the steps of a run again. Links make later steps follow a changed value.
-    fn vary(&mut self, original: &Run<'a>) -> Result<Run<'a>, Stop> {
-        let steps = Vec::from_iter(original.steps().iter().filter(|taken| !taken.is_idle));
-        let mut run = Run::new(self.setup, original.seed());
-        let percent = (self.random.one_of([150, 300]) / steps.len().max(3)) as u32;
-        for taken in steps {
-            let mut step = taken.step.clone();
-            if self.random.happens(percent) && step.action != Action::Upgrade {
+    fn vary(&mut self, steps: Vec<Step>, seed: Option<u64>) -> Result<Run<'a>, Stop> {
+        let mut run = Run::new(self.setup, seed);
+        let percent = (self.random.one_of([0, 150, 300]) / steps.len().max(3)) as u32;
+        let enlarges = self.random.happens(40);
+        for mut step in steps {
+            if enlarges {
+                if let Some(call) = call_in(&step).and_then(|call| self.enlarged(call))
+                    && self
+                        .take(&mut run, Step { id: step.id, action: Action::Call(call) })?
+                        .has_changed_state
+                {
+                    continue;
+                }
+            } else if self.random.happens(percent) {
                 match (self.random.below(8), &mut step.action) {
                     (0, _) => continue,
                     (1, action) => drop(self.take_new(&mut run, action.clone())?),
@@ -232,6 +255,28 @@ impl<'a> Explorer<'a, '_> {
             self.take(&mut run, step)?;
         }
         Ok(run)
+    }
+
+    /// Raises the amounts that the run's taste selects. Small ones succeed more often, so most kept runs have them, and
+    /// stay far from any cap or fee.
+    fn enlarged(&mut self, call: &Call) -> Option<Call> {
+        let function = call.function.hash();
+        let needs = self.knowledge.needs(function);
+        let mut enlarged = call.clone();
+        for leaf in call.leaves.iter().filter(|leaf| needs.of_key(leaf.field) == 0) {
+            let share = self.taste.pick(mix(function, leaf.field), [0.0, 0.5, 1.0, 1.0]);
+            let greatest = needs.greatest.get(&leaf.field);
+            let old = call.payload.pointer(&leaf.pointer).and_then(integer_in);
+            if let Some((&greatest, old)) =
+                greatest.zip(old).filter(|(new, old)| share > 0.0 && *new > old)
+            {
+                let less = self
+                    .random
+                    .below(((greatest - old.max(0)) as f32 * (1.0 - share)) as usize + 1);
+                enlarged.set(&leaf.pointer, json!(greatest - less as i128));
+            }
+        }
+        (enlarged.payload != call.payload).then_some(enlarged)
     }
 
     /// Draws the sender or one argument anew.
@@ -389,7 +434,10 @@ impl<'a> Explorer<'a, '_> {
         let mut has_effect = true;
         for original in &variation.block {
             let mut step = self.step(original.action.clone());
-            rename_steps(&mut step.action, &new_ids);
+            // The step uses the sessions and values of its own round.
+            for id in earlier_steps(&mut step.action) {
+                *id = new_ids.get(id).copied().unwrap_or(*id);
+            }
             new_ids.insert(original.id, step.id);
             if let Action::Call(call) = &mut step.action {
                 if std::mem::take(&mut draws_anew) {
@@ -420,9 +468,7 @@ impl<'a> Explorer<'a, '_> {
         }
     }
 
-    /// Sends a call with three successive values of one integer. If the operands of a comparison move evenly with
-    /// it, their difference tells the value at which they meet (Choi et al., 2019). Then tries this value and its
-    /// neighbours.
+    /// Finds the values of an argument at which comparisons turn.
     fn boundaries(&mut self, run: &Run<'a>) -> Result<(), Stop> {
         let has_integer = |call: &Call| call.leaves.iter().any(|leaf| leaf.range.is_some());
         self.follows_last_step = self.random.happens(50);
@@ -431,20 +477,17 @@ impl<'a> Explorer<'a, '_> {
             _ => None,
         });
         self.forget_choices();
-        let Some(mut call) = drawn.filter(|_| self.setup.probe.coverage().is_some()) else {
-            return Ok(());
-        };
+        let Some(call) = drawn else { return Ok(()) };
         let mut integers =
             Vec::from_iter(call.leaves.iter().filter(|leaf| leaf.range.is_some()).cloned());
         let Leaf { pointer, field, range } = self.random.take(&mut integers);
         let range = range.expect("the leaf is an integer");
-        // An id has no boundaries, and those of an amount are soon known.
-        let aim = mix(call.function.hash(), field);
-        let failures = self.spend(aim, 0);
-        if self.random.below(4 + failures as usize) >= 4 {
+        let needs = self.knowledge.needs(call.function.hash());
+        let is_unlikely =
+            needs.of_key(field) != 0 || needs.chance(&CallFacts::of_call(run, &call)) < 0.1;
+        if is_unlikely && self.random.happens(80) {
             return Ok(());
         }
-        self.spend(aim, 1);
         let is_time = call
             .links
             .iter()
@@ -456,11 +499,61 @@ impl<'a> Explorer<'a, '_> {
         } else {
             drawn.min(range.end() - 2).max(*range.start())
         };
+        let actions = |value| {
+            let mut call = call.clone();
+            call.set(&pointer, json!(value));
+            vec![Action::Call(call)]
+        };
+        for boundary in self.turn(run, mix(call.function.hash(), field), start, &range, &actions)? {
+            if !is_time && boundary.abs() > 4 {
+                self.knowledge.learn(field, json!(boundary));
+            }
+        }
+        Ok(())
+    }
+
+    /// Finds the waits after which a call takes another path. Many deadlines have no timer, and are in no row.
+    fn deadlines(&mut self) -> Result<(), Stop> {
+        let failures = |aim| self.efforts.get(aim).copied().unwrap_or(0) as f32;
+        let weights =
+            Vec::from_iter(self.specimens.keys().map(|aim| (1.0 + failures(aim)).powi(-3)));
+        let specimen = self.random.weighted(&weights).and_then(|at| self.specimens.iter().nth(at));
+        let Some((&aim, (run, call))) = specimen else { return Ok(()) };
+        let (run, call) = (run.clone(), call.clone());
+        let actions =
+            |wait| vec![Action::Advance { milliseconds: wait as u64 }, Action::Call(call.clone())];
+        self.turn(&run, aim, 1, &(1..=DEADLINE_MAX_MS), &actions).map(drop)
+    }
+
+    /// Takes the `actions` for three successive values. If the operands of a comparison move evenly with them, their
+    /// difference tells the value at which they meet (Choi et al., 2019). Tries some such values and their neighbours, and
+    /// returns them.
+    fn turn(
+        &mut self,
+        run: &Run<'a>,
+        aim: u64,
+        start: i128,
+        range: &RangeInclusive<i128>,
+        actions: &dyn Fn(i128) -> Vec<Action>,
+    ) -> Result<Vec<i128>, Stop> {
+        // An id has no boundaries, and those of an amount are soon known.
+        let failures = self.spend(aim, 0);
+        if self.setup.probe.coverage().is_none() || self.random.below(4 + failures as usize) >= 4 {
+            return Ok(Vec::new());
+        }
+        self.spend(aim, 1);
+        // Returns the run if the last action has had an effect.
+        let take_all = |explorer: &mut Self, value| {
+            let (mut fork, mut has_effect) = (run.clone(), false);
+            for action in actions(value) {
+                has_effect = explorer.take_new(&mut fork, action)?.has_changed_state;
+            }
+            Ok::<_, Stop>(has_effect.then_some(fork))
+        };
         let mut samples = Vec::new();
         for value in (start..start + 3).filter(|value| range.contains(value)) {
-            call.set(&pointer, json!(value));
             self.differences = Some(Vec::new());
-            self.take_new(&mut run.clone(), Action::Call(call.clone()))?;
+            take_all(self, value)?;
             samples.extend(self.differences.take());
         }
         let mut points = turning_points(&samples);
@@ -476,23 +569,20 @@ impl<'a> Explorer<'a, '_> {
         if !boundaries.is_empty() {
             self.efforts.insert(aim, failures / 2);
         }
+        let mut tried = Vec::new();
         for _ in 0..boundaries.len().min(BOUNDARIES_MAX) {
             let boundary = self.random.take(&mut boundaries);
             let followed = self.random.one_of([-1, 0, 0, 1]);
             for offset in (-1..=1).filter(|offset| range.contains(&(boundary + offset))) {
-                call.set(&pointer, json!(boundary + offset));
-                let mut fork = run.clone();
-                if self.take_new(&mut fork, Action::Call(call.clone()))?.has_changed_state
+                if let Some(mut fork) = take_all(self, boundary + offset)?
                     && offset == followed
                 {
                     self.wander(&mut fork, 3)?;
                 }
             }
-            if !is_time && boundary.abs() > 4 {
-                self.knowledge.learn(field, json!(boundary));
-            }
+            tried.push(boundary);
         }
-        Ok(())
+        Ok(tried)
     }
 }
 
@@ -503,6 +593,34 @@ fn changes_of(run: &Run<'_>) -> Vec<Step> {
     changes.map(|taken| taken.step.clone()).collect()
 }
 
+/// Returns the last change, and the changes that have given it its sessions, values and rows. Alone, they mostly reach the
+/// same point with a smaller state.
+fn causes_of(run: &Run<'_>) -> Vec<Step> {
+    let mut needed = BTreeSet::new();
+    let mut rows = BTreeSet::new();
+    let mut causes = Vec::new();
+    for (step, taken) in linked_to_first_origins(run.steps()).into_iter().zip(run.steps()).rev() {
+        let keys = taken
+            .events
+            .iter()
+            .filter(|event| event.facts != 0)
+            .filter_map(|row| row.values.first());
+        let keys = Vec::from_iter(keys.map(|key| mix(key.source.id, key.hash)));
+        let is_cause = causes.is_empty()
+            || needed.contains(&step.id)
+            || keys.iter().any(|key| rows.contains(key));
+        if taken.is_idle || !is_cause || step.action == Action::Upgrade {
+            continue;
+        }
+        rows.extend(keys);
+        let mut action = step.action.clone();
+        needed.extend(earlier_steps(&mut action).into_iter().map(|id| *id));
+        causes.push(step);
+    }
+    causes.reverse();
+    causes
+}
+
 fn call_in(step: &Step) -> Option<&Call> {
     match &step.action {
         Action::Call(call) => Some(call),
@@ -510,23 +628,24 @@ fn call_in(step: &Step) -> Option<&Call> {
     }
 }
 
-/// Lets a step use the sessions and values of its own round.
-fn rename_steps(action: &mut Action, new_ids: &BTreeMap<StepId, StepId>) {
-    let rename = |id: &mut StepId| *id = new_ids.get(id).copied().unwrap_or(*id);
+/// Returns the ids of the steps whose sessions and values an action uses.
+fn earlier_steps(action: &mut Action) -> Vec<&mut StepId> {
+    let mut ids = Vec::new();
     match action {
-        Action::Acknowledge { session } | Action::End { session, .. } => rename(session),
+        Action::Acknowledge { session } | Action::End { session, .. } => ids.push(session),
         Action::Call(call) => {
             if let Sender::Session(session) = &mut call.sender {
-                rename(session);
+                ids.push(session);
             }
             for link in &mut call.links {
                 if let Origin::Step { step, .. } = &mut link.origin {
-                    rename(step);
+                    ids.push(step);
                 }
             }
         }
         _ => {}
     }
+    ids
 }
 
 fn count_up(call: &mut Call, counted: &Value, number: u64) {

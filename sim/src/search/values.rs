@@ -14,7 +14,7 @@ use super::chooser::Chooser;
 use super::hash::{mix, stem};
 use super::interface::{Function, Interface};
 use super::knowledge::Choice;
-use super::memory::{Event, Recalled, Shelf, ValueKind};
+use super::memory::{Event, KnownValue, Recalled, Shelf, ValueKind};
 use super::step::{Leaf, Link, Origin, pointer_to};
 use crate::random::Random;
 
@@ -25,6 +25,8 @@ const DEPTH_MAX: usize = 32;
 const ITEMS_MAX: u64 = 3;
 /// A payload with this many values gets no further long list.
 const LEAVES_MAX: usize = 40;
+/// The simulator numbers its sessions, so their ids begin like this.
+const SESSION_START: &str = "00000000-0000-0000-";
 const DAY_SECONDS: i64 = 86_400;
 
 /// The preferences of one run.
@@ -60,6 +62,8 @@ enum Invention {
     Tiny,
     Round,
     Large,
+    /// A number up to the greatest that the function has accepted.
+    Ample,
     /// A number in a description of the function.
     Documented,
     /// A number at which a comparison has turned.
@@ -279,6 +283,9 @@ impl<'a, 'b> Drawer<'a, 'b> {
     ) -> Drawn {
         let Chooser { knowledge, run, taste, .. } = *self.chooser;
         let field = stem(field);
+        if let Some(key) = self.live_key(field, kind, fits) {
+            return Drawn::Known(key);
+        }
         let choice = |source: u64| Choice::new(self.function.hash, mix(field, source));
         let weight = |source: u64, prior: f32| {
             let lift = knowledge.scores.lift(choice(source)).min(4.0);
@@ -323,6 +330,42 @@ impl<'a, 'b> Drawer<'a, 'b> {
                 Drawn::New(invention)
             }
         }
+    }
+
+    /// Often returns the key of a row that has the facts which the field needs, or whose collection has the field's name.
+    fn live_key(
+        &mut self,
+        field: u64,
+        kind: ValueKind,
+        fits: &dyn Fn(&Value) -> bool,
+    ) -> Option<Recalled> {
+        let needs = self.chooser.knowledge.needs(self.function.hash);
+        let needed = needs.of_key(field);
+        if needs.has_succeeded && needed == 0 || self.chooser.random.happens(35) {
+            return None;
+        }
+        // A row in another state tests the checks of the command.
+        let lacks_max = self.chooser.random.one_of([0, 0, needed.count_ones() / 2]);
+        let suits = |row: &&Rc<Event>| {
+            row.values.first().is_some_and(|KnownValue { source, value, .. }| {
+                let is_wanted = if needed == 0 {
+                    source.stem == field
+                } else {
+                    (needed & !row.facts).count_ones() <= lacks_max
+                };
+                is_wanted && source.kind == kind && fits(value) && !self.used.contains(value)
+            })
+        };
+        let rows = Vec::from_iter(
+            self.chooser.run.memory().rows().iter().map(|(_, row)| row).filter(suits),
+        );
+        let recent = self.chooser.random.one_of([1, 2, usize::MAX]);
+        let row = self.chooser.random.pick(&rows[rows.len().saturating_sub(recent)..])?;
+        self.chooser.choices.push(Choice::new(self.function.hash, field));
+        if !std::mem::replace(&mut self.has_used_focus, true) {
+            self.focus = Some(Rc::clone(row));
+        }
+        Some(Recalled { event: Rc::clone(row), position: 0 })
     }
 
     /// Prefers the value in the focus, and then a recent one.
@@ -405,10 +448,13 @@ impl<'a, 'b> Drawer<'a, 'b> {
         let boundaries = knowledge.learned(stem(slot.field));
         let in_errors = knowledge.learned(self.function.hash).iter();
         let in_errors = Vec::from_iter(in_errors.filter_map(integer_in));
+        let greatest = knowledge.needs(self.function.hash).greatest.get(&stem(slot.field));
+        let greatest = greatest.copied().unwrap_or(0);
         let inventions = [
             (Invention::Tiny, 5.0),
             (Invention::Round, 4.0),
             (Invention::Large, 2.0),
+            (Invention::Ample, weight_if(greatest > 10, 3.0)),
             (Invention::Documented, weight_if(!self.function.numbers.is_empty(), 2.0)),
             (Invention::Boundary, weight_if(!boundaries.is_empty(), 3.0)),
             (Invention::FromError, weight_if(!in_errors.is_empty(), 1.0)),
@@ -443,6 +489,9 @@ impl<'a, 'b> Drawer<'a, 'b> {
             Drawn::New(Invention::Round) => {
                 return random.one_of([5, 7, 10, 10, 20, 30, 50, 60, 100]);
             }
+            Drawn::New(Invention::Ample) => {
+                return greatest - random.below(greatest as usize / 2 + 1) as i128;
+            }
             Drawn::New(Invention::Documented) => random.pick(&self.function.numbers).copied(),
             Drawn::New(Invention::Boundary) => random.pick(boundaries).and_then(integer_in),
             Drawn::New(Invention::FromError) => random.pick(&in_errors).copied(),
@@ -476,7 +525,12 @@ impl<'a, 'b> Drawer<'a, 'b> {
     }
 
     fn string(&mut self, schema: &Value, slot: &Slot<'_>) -> Value {
+        let leaf = Leaf { pointer: slot.pointer.clone(), field: stem(slot.field), range: None };
         if let Some(formatted) = self.formatted(schema) {
+            // Unlike a date or a decimal, a UUID mostly names a row.
+            if schema["format"] == "uuid" {
+                self.leaves.push(leaf);
+            }
             // The same length tells a UUID or date from most other strings.
             let fits =
                 |value: &Value| value.as_str().is_some_and(|text| text.len() == formatted.len());
@@ -490,11 +544,7 @@ impl<'a, 'b> Drawer<'a, 'b> {
                 Drawn::New(_) => formatted.into(),
             };
         }
-        self.leaves.push(Leaf {
-            pointer: slot.pointer.clone(),
-            field: stem(slot.field),
-            range: None,
-        });
+        self.leaves.push(leaf);
         if self.is_extreme() {
             let long = "x".repeat(300);
             return self.chooser.random.one_of(["", " ann", "ANN", "Zoë 東京", &long]).into();
@@ -526,7 +576,12 @@ impl<'a, 'b> Drawer<'a, 'b> {
             (Invention::FromError, weight_if(!in_errors.is_empty(), 0.3)),
             (Invention::Guess, 0.3),
         ];
-        let invention = match self.lottery(slot.field, ValueKind::String, &|_| true, &inventions) {
+        // As a name, the id of a session would make rows look related to that session.
+        let may_be_session = stem(slot.field) == stem("session") || self.chooser.random.happens(3);
+        let fits = |value: &Value| {
+            may_be_session || value.as_str().is_some_and(|text| !text.starts_with(SESSION_START))
+        };
+        let invention = match self.lottery(slot.field, ValueKind::String, &fits, &inventions) {
             Drawn::Known(known) => return self.linked(&known, slot),
             Drawn::New(invention) => invention,
         };

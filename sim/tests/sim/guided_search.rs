@@ -124,6 +124,73 @@ fn time_or_steps_end_the_search_whichever_comes_first() {
     }
 }
 
+#[derive(PartialEq, Row, JsonSchema)]
+enum Stage {
+    Written,
+    Read,
+    Approved,
+    Paid,
+}
+
+#[derive(Row, JsonSchema)]
+struct Invoice {
+    clerk: SessionId,
+    stage: Stage,
+}
+
+const INVOICES: Map<Uuid, Invoice> = Map::new("invoices");
+
+/// Each command but the first needs an invoice in one stage, and its clerk.
+struct Office;
+
+#[module(name = "office", collections(INVOICES))]
+impl Office {
+    #[command]
+    fn write(cx: &mut Context<Self>) -> Result<()> {
+        let (id, clerk) = (cx.random().uuid(), cx.require_session()?);
+        INVOICES.insert(cx, &id, &Invoice { clerk, stage: Stage::Written })
+    }
+
+    #[command]
+    fn read(cx: &mut Context<Self>, paper: Uuid) -> Result<()> {
+        pass_on(cx, paper, Stage::Written, Stage::Read)
+    }
+
+    #[command]
+    fn approve(cx: &mut Context<Self>, paper: Uuid) -> Result<()> {
+        pass_on(cx, paper, Stage::Read, Stage::Approved)
+    }
+
+    #[command]
+    fn pay(cx: &mut Context<Self>, paper: Uuid) -> Result<()> {
+        pass_on(cx, paper, Stage::Approved, Stage::Paid)
+    }
+
+    #[invariant]
+    fn few_are_paid(cx: &ReadContext) -> Result<()> {
+        let is_paid = |row: &Result<_>| matches!(row, Ok((_, Invoice { stage: Stage::Paid, .. })));
+        assert!(INVOICES.iter(cx).filter(is_paid).count() < 4, "too many are paid");
+        Ok(())
+    }
+}
+
+fn pass_on(cx: &mut Context<Office>, id: Uuid, from: Stage, to: Stage) -> Result<()> {
+    let clerk = cx.require_session()?;
+    match INVOICES.get(cx, &id)? {
+        Some(invoice) if invoice.clerk == clerk && invoice.stage == from => {
+            INVOICES.insert(cx, &id, &Invoice { clerk, stage: to })
+        }
+        _ => Err(Error::new(1, "not yours, or not now")),
+    }
+}
+
+#[test]
+fn commands_get_the_rows_and_senders_that_they_need() {
+    let mut sim = Sim::native::<Office>();
+    let failure = replayed_failure(Search::new(&sim).steps(2000), sim.machine());
+    assert!(failure.contains("too many are paid"), "{failure}");
+}
+
 fn prebuilt(module: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../modules/prebuilt/{module}.wasm"))
 }
@@ -179,6 +246,15 @@ fn operands_of_a_comparison_lead_to_the_one_number_that_traps() {
     let body = "(if (i64.eq (i64.mul (local.get $number) (i64.const 3)) (i64.const 3703701)) (then unreachable))";
     let report = Search::new(&module_of_a_number(body)).steps(1000).try_run().unwrap();
     assert_eq!(report.bug.unwrap().script.trim(), r#"{"command":{"payload":{"json":1234567}}}"#);
+}
+
+#[test]
+fn operands_of_a_comparison_lead_to_a_deadline_without_a_timer() {
+    // The command traps for five milliseconds, 1,234,567 seconds after the start.
+    let since = "(i64.sub (i64.load (local.get $input)) (i64.const 1736924167000000))";
+    let body = format!("(if (i64.lt_u {since} (i64.const 5000)) (then unreachable))");
+    let report = Search::new(&module_of_a_number(&body)).steps(1000).try_run().unwrap();
+    assert!(report.bug.is_some_and(|bug| bug.script.contains("1234567")));
 }
 
 #[test]

@@ -44,8 +44,11 @@ fn stale_entry_of_a_changed_row_is_found_although_nothing_has_written_it() {
     let other = read("tests/releases/0.1.4/modules/counter-c.wasm");
     let manifest = engine.load(hash_of(&other), &other, &ModuleLimits::default()).unwrap().unwrap();
     let active = ActiveModule { hash: hash_of(&other), index: 1, manifest };
-    let changes =
-        DataChanges { earlier: Arc::new(earlier.clone()), keys: Arc::new([row.clone()].into()) };
+    let changes = DataChanges {
+        earlier: Arc::new(earlier.clone()),
+        keys: Arc::new([row.clone()].into()),
+        filled: Vec::new(),
+    };
     let error_in = |mut state: InMemoryState, scope| {
         state.0.insert(keys::ACTIVE_MODULE.to_vec(), active.to_bytes().into());
         let state: Arc<dyn StateView> = Arc::new(state);

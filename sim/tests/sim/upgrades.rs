@@ -4,7 +4,7 @@
 //! defined here, and append to the note when they migrate. The probe sends the request "welcome" to each new session.
 //! Its error code `REFUSED` is 7.
 //!
-//! The *state version* is the number that a module gives the format of its data. The last test uses a shop instead,
+//! The *state version* is the number that a module gives the format of its data. A later test uses a shop instead,
 //! which changes that format without raising the number.
 
 use quorate_guest::prelude::*;
@@ -263,6 +263,54 @@ fn changed_type_without_a_new_state_version_is_found() {
     let session = sim.session(&[]);
     sim.call(session, "tea".to_owned()).unwrap();
     let _ = sim.upgrade_to::<ForgottenVersion>(b"");
+}
+
+#[derive(Serialize, Deserialize)]
+struct Card {
+    remark: Option<u32>,
+    note: Option<u32>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct BlankCard {}
+
+const CARDS: Map<u32, Card> = Map::new("cards");
+const BLANK_CARDS: Map<u32, BlankCard> = Map::new("cards");
+
+struct Board;
+
+#[module(name = "board", collections(CARDS))]
+impl Board {
+    #[command]
+    fn add_thousand(cx: &mut Context<Self>, first: u32) -> Result<()> {
+        for id in first..first + 1000 {
+            let from = |start| Some(id).filter(|id| *id >= start);
+            CARDS.insert(cx, &id, &Card { remark: from(5500), note: from(7500) })?;
+        }
+        Ok(())
+    }
+}
+
+struct BlankBoard;
+
+#[module(name = "board", collections(BLANK_CARDS))]
+impl BlankBoard {}
+
+/// After the first 4,000 rows, the check compares several batches of 1,000 rows independently.
+#[test]
+fn each_loss_in_a_large_collection_names_its_first_row() {
+    let mut sim = Sim::native::<Board>();
+    for first in (0..8000).step_by(1000) {
+        sim.add_thousand(first).unwrap();
+    }
+    let Err(failed) = sim.upgrade_to::<BlankBoard>(b"") else { panic!("the upgrade was accepted") };
+    let refusal = failed.why.to_string();
+    for (path, key) in [("cards.remark:", "at the key 5500"), ("cards.note:", "at the key 7500")] {
+        assert!(
+            refusal.lines().any(|line| line.contains(path) && line.ends_with(key)),
+            "{refusal}"
+        );
+    }
 }
 
 /// Defines a version of a module that sends each order back to its caller, as a request.
