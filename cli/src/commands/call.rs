@@ -251,6 +251,9 @@ async fn import_lines(
             return Err(CliError::input(text));
         }
     };
+    if let Some(warning) = file.warning() {
+        eprintln!("warning: {warning}");
+    }
     let import_options = ImportOptions {
         label: args.label.clone(),
         from_line: args.from_line,

@@ -361,7 +361,7 @@ fn refusal_in_a_batch_stops_all_later_rows() {
 
     // The module `kv` refuses a long key.
     let shown = run(&"k".repeat(300));
-    assert!(shown.contains("skipping the title above line 2"), "{shown}");
+    assert!(shown.contains("warning: skipping the title above line 2"), "{shown}");
     assert!(shown.contains("error[application-error]: stopped at line 52"), "{shown}");
     assert_eq!(value("049"), "1780480268876910593");
     assert_eq!(value("051"), Value::Null);

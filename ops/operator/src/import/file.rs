@@ -59,15 +59,18 @@ impl CommandFile {
         let input = Input::open(path, options.encoding)?;
         let rows = input.check_encoding().and_then(|()| Rows::new(&input, schema, options.clone()));
         let Ok(rows) = rows else { return Err(report(input, schema, options)) };
-        let header_line = rows.line_after_title();
         let mut file = Self::unscanned(input, Format::Rows(Box::new(rows)));
         if file.scan().is_err() {
             return Err(report(file.input, schema, options));
         }
-        if let Some(line) = header_line {
-            tracing::warn!("skipping the title above line {line} of {}", file.name());
-        }
         Ok(file)
+    }
+
+    /// Tells the user about the lines that the import leaves out by itself.
+    pub fn warning(&self) -> Option<String> {
+        let Format::Rows(rows) = &self.format else { return None };
+        let line = rows.line_after_title()?;
+        Some(format!("skipping the title above line {line} of {}", self.name()))
     }
 
     /// Returns true if the first line is an array, which is a command only if the module's commands have no names.

@@ -103,6 +103,7 @@ impl Titles<'_> {
             let title = &self.titles[index];
             // A value that begins with a hyphen would be taken for an option, and a different encoding changes letters.
             let needs_number = self.titles.iter().filter(|other| *other == title).count() > 1
+                || title.is_empty()
                 || title.starts_with('-')
                 || (self.options.encoding.is_some() && !title.is_ascii())
                 || title.contains(char::is_control);

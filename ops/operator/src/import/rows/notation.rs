@@ -38,6 +38,8 @@ pub(super) struct Notation {
     /// The orders in which some date is not valid.
     pub(super) excluded_orders: BTreeSet<DateOrder>,
     pub(super) has_number_without_unit: bool,
+    /// True if some value has the type of the field, at least with a format.
+    pub(super) has_value: bool,
 }
 
 #[derive(Debug, Clone)]

@@ -32,6 +32,10 @@ impl Finding {
 pub(super) enum Problem {
     #[error("is not {0}")]
     Expected(&'static str),
+    #[error(
+        "is not {0}, nor is any value of its column, so the title probably names another column"
+    )]
+    OnlyWords(&'static str),
     #[error("is not one of {0:?}")]
     NoChoice(Vec<String>),
     /// Holds the word of the file, and the word for it. `true|false` leaves the choice to the user.
@@ -108,8 +112,9 @@ pub(super) enum Problem {
     EscapedQuote,
     #[error("is not UTF-8")]
     NotUtf8,
-    #[error("is not in a column with a name")]
-    UnnamedColumn,
+    /// Holds the name of the column in `--column`.
+    #[error("is in a column without a title")]
+    UnnamedColumn(String),
     /// `key` names the column in `--column`, and `similar` is a field that may be meant.
     #[error("has no field. Leave it out, or name one after the `=`")]
     UnknownColumn { key: String, similar: Option<String> },
@@ -131,14 +136,13 @@ pub(super) enum Problem {
 
 impl Problem {
     pub(super) fn is_about_columns(&self) -> bool {
-        matches!(self, Self::UnknownColumn { .. } | Self::MissingField(_))
+        matches!(self, Self::UnknownColumn { .. } | Self::UnnamedColumn(_) | Self::MissingField(_))
     }
 
     /// Returns true if the option for this problem leaves out a line, a column, digits or a word.
     pub(super) fn costs_data(&self) -> bool {
         use Problem::*;
-        matches!(self, NoRow(_) | TooPrecise | Length(..) | UnnamedColumn)
-            || matches!(self, UnknownColumn { similar: None, .. })
+        matches!(self, NoRow(_) | TooPrecise | UnknownColumn { similar: None, .. })
             || matches!(self, UnnamedNull(word) if !is_usual_null(word))
     }
 
@@ -147,7 +151,7 @@ impl Problem {
         use Problem::*;
         matches!(self, Expected(_) | NoChoice(_) | OtherWord(..) | OutOfRange { .. } | Before1970)
             || matches!(self, Unit(_) | OddUnit | Parentheses | Pattern(_) | UnnamedNull(_) | Null)
-            || matches!(self, UnnamedColumn | Length(..) | ShortRow)
+            || matches!(self, OnlyWords(_) | UnnamedColumn(_) | Length(..) | ShortRow)
     }
 }
 

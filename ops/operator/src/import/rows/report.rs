@@ -12,6 +12,7 @@ use std::mem::discriminant;
 
 use quorate_schema::Schema;
 
+use super::field_path::FieldPath;
 use super::nulls::is_null_of_database;
 use super::problem::{Finding, Problem, shorten};
 use super::{
@@ -23,6 +24,10 @@ use crate::import::input::Input;
 
 /// Stands for the title of a column that only the user can find.
 pub(super) const TITLE: &str = "TITLE";
+/// Stands for the field of a column that has no title, or a misleading one.
+const FIELD: &str = "FIELD";
+pub(super) const UNCHECKED: &str = "the cells of a field without a column are not checked yet, and may need a format, as in \
+    `--format 'price=drop:$'`: null:WORD, drop:UNIT, point or comma, dmy or mdy, years-from:YEAR";
 const ROUNDS_MAX: usize = 16;
 /// A field with more different words for null, or the like, has the wrong type.
 const VARIANTS_MAX: usize = 5;
@@ -72,6 +77,19 @@ impl Groups {
 
     fn iter(&self) -> impl Iterator<Item = &Group> {
         self.fields.values().flatten()
+    }
+
+    /// Returns the rows to skip, if they are few. If most rows of a field have a problem, its cause is not in these rows.
+    fn damaged_rows(&self) -> Option<BTreeSet<usize>> {
+        let are_few = |numbers: &BTreeSet<usize>| {
+            (1..LINES_MAX).contains(&numbers.len()) && 2 * numbers.len() <= self.row_count
+        };
+        let by_field = self.fields.values().map(|groups| {
+            let of_rows = groups.iter().filter(|group| !group.first.problem.is_about_columns());
+            of_rows.flat_map(|group| group.numbers.clone()).collect()
+        });
+        let numbers = by_field.filter(are_few).flatten().collect();
+        if are_few(&numbers) && !self.has_hidden_rows { Some(numbers) } else { None }
     }
 
     /// Reads all rows. An error ends the reading, but keeps the groups so far.
@@ -186,9 +204,14 @@ impl Report {
         stages.into_iter().any(|current| {
             for group in groups.iter().filter(|group| stage(&group.first.problem) == current) {
                 let variants = groups.variants(&group.first).count();
-                if let Some(words) = settle(group, variants, &rows.evidence, &mut self.options) {
+                let words = match &group.first.problem {
+                    Problem::MissingField(name) => self.settle_field(name, rows),
+                    _ => settle(group, variants, &rows.evidence, &mut self.options),
+                };
+                if let Some(words) = words {
                     // The choice of a title must follow the option that leaves its column out.
-                    let is_last = matches!(group.first.problem, Problem::MissingField(_));
+                    let is_last = matches!(group.first.problem, Problem::MissingField(_))
+                        && !self.has_open_column();
                     let is_loss =
                         group.first.problem.costs_data() || (is_last && !self.losses.is_empty());
                     self.add(&describe(group, rows, input), words, is_loss);
@@ -196,6 +219,27 @@ impl Report {
             }
             self.additions.len() > count
         })
+    }
+
+    /// A column that is left out may belong to the field. Its cells are not read, so the type must say what they need.
+    fn settle_field(&mut self, name: &str, rows: &Rows) -> Option<String> {
+        self.options.columns.iter().find(|choice| choice.field.is_none())?;
+        let title = title_option(name);
+        let is_offered = self.has_open_column() || self.has(&title);
+        let mut words = if is_offered { Vec::new() } else { vec![title] };
+        let fields = rows.argument.fields()?;
+        if FieldPath::find(fields, name).is_some_and(|path| path.field(fields).ty.needs_offset()) {
+            words.extend(offset_option(&mut self.options));
+        }
+        if words.is_empty() { None } else { Some(words.join(" ")) }
+    }
+
+    fn has_open_column(&self) -> bool {
+        self.has(&format!("={FIELD}'"))
+    }
+
+    fn has(&self, text: &str) -> bool {
+        self.additions.iter().any(|words| words.contains(text))
     }
 
     fn add(&mut self, text: &str, words: String, is_loss: bool) {
@@ -215,10 +259,12 @@ impl Report {
     fn finish(mut self, unsettled: &Groups) -> CliError {
         let mut hint = "nothing was sent".to_owned();
         if !self.additions.is_empty() {
-            let additions = self.additions.join(" ");
             hint += "; check these options";
-            if ["|", "OFFSET", TITLE, "NAME"].iter().any(|choice| additions.contains(choice)) {
-                hint += ", choose at each `|`, and fill in OFFSET, TITLE or NAME";
+            if ["|", "OFFSET", TITLE, FIELD, "NAME"].iter().any(|choice| self.has(choice)) {
+                hint += ", choose at each `|`, and fill in the words in capitals";
+            }
+            if self.has_open_column() {
+                hint += ". Without a FIELD, `#N=` leaves its column out";
             }
             if !self.losses.is_empty() {
                 hint += ". Those after the lone `#` leave out data, so remove it only if you accept that";
@@ -226,16 +272,15 @@ impl Report {
             }
             hint += &format!(":\n{}", self.options.command_line);
         }
+        let lacks_column = |group: &Group| matches!(group.first.problem, Problem::MissingField(_));
+        if (self.has(TITLE) || self.has_open_column()) && unsettled.iter().any(lacks_column) {
+            hint += &format!("\n{UNCHECKED}");
+        }
         if self.lines.len() > self.additions.len() {
             hint += "\nwhere no option is named, correct the file or the type of the field, or add a `--format`";
         }
-        let numbers: BTreeSet<_> = unsettled.iter().flat_map(|group| &group.numbers).collect();
-        let has_only_rows = unsettled.iter().all(|group| !group.first.problem.is_about_columns());
-        // If most rows have a problem, its cause is not in these rows.
-        let are_few =
-            (1..LINES_MAX).contains(&numbers.len()) && 2 * numbers.len() <= unsettled.row_count;
-        if has_only_rows && are_few && !unsettled.has_hidden_rows {
-            hint += &format!("\nto leave those rows out, add `{}`", skipping(numbers));
+        if let Some(numbers) = unsettled.damaged_rows() {
+            hint += &format!("\nto leave those rows out, add `{}`", skipping(&numbers));
         }
         CliError::input(self.lines.join("\n")).hint(hint)
     }
@@ -258,8 +303,9 @@ fn stage(problem: &Problem) -> u8 {
         StrayQuote | EscapedQuote => 0,
         AmbiguousBackslash | LoneCr => 1,
         AmbiguousQuotes | AmbiguousCr | LoneNul => 2,
-        UnknownColumn { .. } | UnnamedColumn | Length(..) | NoRow(_) => 3,
-        Unit(_) | Parentheses | UnnamedNull(_) | ShortRow => 4,
+        UnknownColumn { .. } | UnnamedColumn(_) | Length(..) | NoRow(_) => 3,
+        Unit(_) | Parentheses | UnnamedNull(_) | OnlyWords(_) | ShortRow => 4,
+        MissingField(_) => 6,
         _ => 5,
     }
 }
@@ -287,7 +333,7 @@ fn settle(
                 (width + 1..=*count.min(&(width + COLUMNS_MAX))).map(|number| format!("#{number}"));
             let keys: Vec<_> = keys.filter(|key| options.choice_for(key).is_none()).collect();
             keys.iter()
-                .map(|key| choose_column(options, key, None))
+                .map(|key| open_column(options, key))
                 .reduce(|all, next| all + " " + &next)?
         }
         _ if variants > VARIANTS_MAX && !problem.is_about_columns() => return None,
@@ -317,7 +363,7 @@ fn settle(
         }
         UnnamedNull(word) => push(&mut options.nulls, word.clone(), "--null", word),
         AmbiguousEmpty => push(&mut options.nulls, String::new(), "--null", ""),
-        NoOffset => set(&mut options.utc_offset, UtcOffset(0), "--utc-offset", "OFFSET")?,
+        NoOffset => offset_option(options)?,
         AmbiguousBytes => set(&mut options.bytes, ByteNotation::Hex, "--bytes", "hex|base64")?,
         BareHex => set(&mut options.bytes, ByteNotation::Hex, "--bytes", "hex")?,
         EmptyRow => set(&mut options.empty_rows, EmptyRows::Skip, "--empty-rows", "skip|import")?,
@@ -336,11 +382,9 @@ fn settle(
         }
         Exponent => switch_on(&mut options.allows_exponents, "--allow-exponents"),
         ShortRow => switch_on(&mut options.fills_short_rows, "--fill-short-rows"),
-        UnnamedColumn => choose_column(options, "", None),
+        UnnamedColumn(key) => open_column(options, key),
+        OnlyWords(_) => open_column(options, &format!("#{}", (*column)? + 1)),
         UnknownColumn { key, similar } => choose_column(options, key, similar.as_deref()),
-        MissingField(field) if options.columns.iter().any(|choice| choice.field.is_none()) => {
-            title_option(field)
-        }
         NoRow(_) => {
             options.skipped_lines.extend(&group.numbers);
             skipping(&group.numbers)
@@ -371,6 +415,16 @@ fn switch_on(setting: &mut bool, name: &str) -> String {
 fn choose_column(options: &mut RowOptions, key: &str, field: Option<&str>) -> String {
     let choice = ColumnChoice { column: key.to_owned(), field: field.map(str::to_owned) };
     push(&mut options.columns, choice, "--column", &format!("{key}={}", field.unwrap_or_default()))
+}
+
+/// Asks for the field of a column. The later rounds leave the column out.
+fn open_column(options: &mut RowOptions, key: &str) -> String {
+    choose_column(options, key, None);
+    option("--column", &format!("{key}={FIELD}"))
+}
+
+pub(super) fn offset_option(options: &mut RowOptions) -> Option<String> {
+    set(&mut options.utc_offset, UtcOffset(0), "--utc-offset", "OFFSET")
 }
 
 pub(super) fn title_option(field: &str) -> String {

@@ -6,7 +6,7 @@ use super::columns::{Column, Titles};
 use super::csv::{Backslashes, Cell, CsvReader, Dialect, Quotes, Record};
 use super::field_path::FieldPath;
 use super::problem::{Finding, Problem};
-use super::report::{TITLE, title_option};
+use super::report::{TITLE, UNCHECKED, offset_option, title_option};
 use super::table_rows::{TableRows, shown};
 use super::value_type::FieldType;
 use super::values::ValueReader;
@@ -138,14 +138,17 @@ impl Table<'_> {
     fn no_header(self) -> CliError {
         let Self { name, options, .. } = self;
         let command = &options.command;
-        let names: Vec<_> =
-            FieldPath::leaves(self.fields).iter().map(|leaf| leaf.name(self.fields)).collect();
+        let leaves = FieldPath::leaves(self.fields);
+        let names: Vec<_> = leaves.iter().map(|leaf| leaf.name(self.fields)).collect();
         let text =
             format!("{name} has no header with the fields of `{command}`: {}", names.join(", "));
-        let choices: Vec<_> = names.iter().map(|name| title_option(name)).collect();
+        let mut choices: Vec<_> = names.iter().map(|name| title_option(name)).collect();
+        if leaves.iter().any(|leaf| leaf.field(self.fields).ty.needs_offset()) {
+            choices.extend(offset_option(&mut options.clone()));
+        }
         let advice = format!(
             "if there are no titles, name them with the delimiter of the file, as in `--header 'id;name'`. \
-             Otherwise fill in each {TITLE}:\n{} {}",
+             Otherwise fill in the words in capitals:\n{} {}\n{UNCHECKED}",
             options.command_line,
             choices.join(" ")
         );

@@ -230,6 +230,7 @@ impl<'a> TableRows<'a> {
                     // A string, or a date such as 2024-03-01, shows nothing about the other cells.
                     let is_iso_date = matches!(cell.bytes[..], [_, _, _, _, b'-', _, _, b'-', ..]);
                     if values.is_survey && (is_iso_date || ty.is_text()) {
+                        values.evidence.notations[*id].has_value = true;
                         continue;
                     }
                     let notation = &values.evidence.notations[*id];
@@ -246,7 +247,7 @@ impl<'a> TableRows<'a> {
                     flat_values.push(FlatValue::new(path, column, is_null));
                 }
                 Column::Unnamed if !cell.is_blank() => {
-                    values.note(shown(cell), Problem::UnnamedColumn)
+                    values.note(shown(cell), Problem::UnnamedColumn(format!("#{}", column + 1)))
                 }
                 _ => {}
             }

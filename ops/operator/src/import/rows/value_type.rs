@@ -76,6 +76,10 @@ impl ValueType {
         self.has_variant(&|ty| matches!(ty, Self::Bytes)) && !self.is_text()
     }
 
+    pub(super) fn needs_offset(&self) -> bool {
+        self.has_variant(&|ty| matches!(ty, Self::Timestamp | Self::DateTime))
+    }
+
     /// Returns true if the empty string is a value.
     pub(super) fn has_empty_text(&self) -> bool {
         self.has_variant(&|ty| matches!(ty, Self::Text | Self::Bytes)) || self.has_choice("")

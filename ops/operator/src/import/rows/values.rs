@@ -84,8 +84,37 @@ impl<'a> ValueReader<'a> {
 
     /// Converts a cell of the current field. If that `takes_null`, a word that it cannot read may stand for null.
     pub(super) fn cell(&mut self, ty: &ValueType, text: &str, takes_null: bool) -> Converted {
-        self.text(ty, text, Source::Cell)
-            .map_err(|problem| suspect_null(problem, ty, text, takes_null))
+        let converted = self.text(ty, text, Source::Cell);
+        self.suspect_word(converted, ty, text.trim(), takes_null)
+    }
+
+    /// Takes a word that its field cannot read for null, such as `Not available` or `0000-00-00`, if other cells have
+    /// values. A usual sign such as `NULL` or `-` needs no such proof, because a whole column can be null.
+    fn suspect_word(
+        &mut self,
+        converted: Converted,
+        ty: &ValueType,
+        word: &str,
+        takes_null: bool,
+    ) -> Converted {
+        use Problem::*;
+        let is_word = match converted {
+            Err(Expected(_)) if ty.is_single_value() => {
+                shorten(word) == word && !word.contains(|char| matches!(char, '1'..='9'))
+            }
+            Err(Expected(_) | NotFinite | NoChoice(_) | OtherWord(..)) => is_usual_null(word),
+            _ => false,
+        };
+        self.notation().has_value |= !is_word && !matches!(converted, Err(Expected(_)));
+        match converted {
+            Err(Expected(kind))
+                if is_word && !self.notation().has_value && !is_usual_null(word) =>
+            {
+                Err(OnlyWords(kind))
+            }
+            _ if is_word && takes_null => Err(UnnamedNull(word.to_owned())),
+            _ => converted,
+        }
     }
 
     /// Converts a row in JSON. Its keys are treated like the columns of a table.
@@ -197,7 +226,7 @@ impl<'a> ValueReader<'a> {
                         && string_of(values[index]).is_some_and(is_word));
                 flat_values.push(FlatValue::new(path, index, is_null));
             } else if *column == Column::Unnamed {
-                self.note(shorten(values[index].get()), Problem::UnnamedColumn);
+                self.note(shorten(values[index].get()), Problem::UnnamedColumn(String::new()));
             }
         }
         Ok(nest(fields, &flat_values, &mut |flat, typed| {
@@ -211,12 +240,15 @@ impl<'a> ValueReader<'a> {
 
     /// Converts the value of a key. A string is rewritten and doubted like a cell.
     fn entry(&mut self, typed: &FieldType, value: &RawValue) -> Converted {
-        let Some(string) = string_of(value) else { return self.json(&typed.ty, value) };
+        let Some(string) = string_of(value) else {
+            self.notation().has_value = true;
+            return self.json(&typed.ty, value);
+        };
         let converted = match self.notation().rewrite(&string) {
             Cow::Borrowed(_) => self.json(&typed.ty, value),
             Cow::Owned(rewritten) => self.text(&typed.ty, &rewritten, Source::Cell),
         };
-        converted.map_err(|problem| suspect_null(problem, &typed.ty, &string, typed.takes_null()))
+        self.suspect_word(converted, &typed.ty, string.trim(), typed.takes_null())
     }
 
     fn postgres_array(&mut self, ty: &ValueType, text: &str) -> Converted {
@@ -329,22 +361,6 @@ impl<'a> ValueReader<'a> {
             _ => Ok(number.to_string()),
         }
     }
-}
-
-/// Takes a text that its field cannot read for null, if it is a word such as `Not available`, `-` or `0000-00-00`.
-fn suspect_null(problem: Problem, ty: &ValueType, text: &str, takes_null: bool) -> Problem {
-    let word = text.trim();
-    let is_word = match problem {
-        Problem::Expected(_) if ty.is_single_value() => {
-            shorten(word) == word && !word.contains(|char| matches!(char, '1'..='9'))
-        }
-        Problem::Expected(_)
-        | Problem::NotFinite
-        | Problem::NoChoice(_)
-        | Problem::OtherWord(..) => is_usual_null(word),
-        _ => false,
-    };
-    if takes_null && is_word { Problem::UnnamedNull(word.to_owned()) } else { problem }
 }
 
 fn string_of(json: &RawValue) -> Option<String> {

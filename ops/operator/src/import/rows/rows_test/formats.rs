@@ -18,6 +18,11 @@ fn settled(ty: &Value, cells: &[&str]) -> String {
     format!("{} -> {}", formats.join(" "), values.collect::<Vec<_>>().join(" "))
 }
 
+/// Returns the command line of a refusal.
+fn proposal(error: &str) -> &str {
+    error.lines().map(str::trim).find(|line| line.starts_with(['-', '#'])).unwrap_or_default()
+}
+
 #[test]
 fn one_refusal_has_all_formats_of_a_column() {
     let amount = nullable(&of("number"));
@@ -95,16 +100,19 @@ fn options_that_leave_out_data_follow_a_comment_sign() {
     for (file, line) in [
         ("id,day,Zip/Postal Code\n1,,a", "--column 'Zip/Postal Code=zip'"),
         ("id,day,PLZ\n1,,a", "# --column 'PLZ=' --column 'TITLE=zip'"),
-        ("id,day,zip,\n1,,a,b", "# --column '='"),
-        ("id,day,zip\n1,,a,b\n2,,a,b,c", "# --column '#4=' --column '#5='"),
+        ("id,day,zip,\n1,,a,b", "--column '#4=FIELD'"),
+        ("id,day,zip\n1,,a,b\n2,,a,b,c", "--column '#4=FIELD' --column '#5=FIELD'"),
         ("id,day,zip\n1,,a\nTotal,,", "# --skip-lines 3"),
         ("id,day,zip\n1,2024-03-01 09:30,a", "# --format 'day=round'"),
-        ("id,day,zip\n1,soon,a\n2,-,a", "--format 'day=null:-' # --format 'day=null:soon'"),
-        ("id,day,zip\n1,no\tday,a", r"# --format 'day=null:no'$'\t''day'"),
+        (
+            "id,day,zip\n1,soon,a\n2,-,a\n3,2024-03-01,a",
+            "--format 'day=null:-' # --format 'day=null:soon'",
+        ),
+        ("id,day,zip\n1,no\tday,a\n2,1.3.2024,a", r"# --format 'day=null:no'$'\t''day'"),
         ("名,日\n1,", "--column 'TITLE=id' --column 'TITLE=day' --column 'TITLE=zip'"),
     ] {
         let error = read(&fields, file).unwrap_err();
-        assert_eq!(error.lines().last().unwrap().trim(), line, "{error}");
+        assert_eq!(proposal(&error), line, "{error}");
     }
 
     let read_as = |title| {
@@ -113,6 +121,45 @@ fn options_that_leave_out_data_follow_a_comment_sign() {
     };
     assert!(read_as("TITLE").unwrap_err().starts_with("FILE has no column TITLE"));
     assert_eq!(read_as("PLZ").unwrap(), [r#"2 {"id":1,"zip":"a"}"#]);
+}
+
+#[test]
+fn time_without_a_column_is_offered_an_offset() {
+    let fields = json!({ "id": of("integer"), "at?": time() });
+    for (file, line) in [
+        (
+            &b"\xb1\xe0\xba\xc5,\xca\xb1\n1,"[..],
+            "--encoding NAME --column 'TITLE=id' --column 'TITLE=at' --utc-offset OFFSET",
+        ),
+        (b"id,Zeit\n1,", "# --column 'Zeit=' --column 'TITLE=at' --utc-offset OFFSET"),
+        (b"id,\n1,2024-03-01 09:30", "--column '#2=FIELD' --utc-offset OFFSET"),
+    ] {
+        let error = read(&fields, file).unwrap_err();
+        assert_eq!(proposal(&error), line, "{error}");
+        assert!(error.contains("not checked yet"), "{error}");
+        let options = RowOptions { utc_offset: UtcOffset::parse("Z"), ..RowOptions::default() };
+        assert!(!read_with(&fields, file, &options).unwrap_err().contains("OFFSET"));
+    }
+}
+
+#[test]
+fn title_above_only_words_is_doubted_and_hides_no_damaged_row() {
+    let fields = json!({ "id": of("integer"), "amount?": of("number"), "currency": of("string") });
+    let file = "id,Amount,\n1,EUR,2.5\n,,\"7\"\n2,USD,3\n";
+    let error = read(&fields, file).unwrap_err();
+    assert_eq!(proposal(&error), "--column '#3=FIELD' --column '#2=FIELD'", "{error}");
+    for part in ["probably names another column", "the field `currency`", "`--skip-lines 3`"] {
+        assert!(error.contains(part), "{error}");
+    }
+    let columns = vec![choice("#3", Some("amount")), choice("#2", Some("currency"))];
+    let options = RowOptions { columns, skipped_lines: vec![3], ..RowOptions::default() };
+    let rows = read_with(&fields, file, &options).unwrap();
+    assert_eq!(rows[0], r#"2 {"id":1,"currency":"EUR","amount":2.5}"#);
+
+    // A word of JSON needs a value beside it too.
+    let fields = json!({ "v?": of("number") });
+    assert!(!read(&fields, r#"[{"v":"EUR"},{"v":"a1b2"}]"#).unwrap_err().contains("null:"));
+    assert!(read(&fields, r#"[{"v":"none"},{"v":1}]"#).unwrap_err().contains("v=null:none"));
 }
 
 #[test]

@@ -62,13 +62,13 @@ fn hint_offers_only_a_column_option_that_can_work() {
         ("a,b,visit", "the field `id`", "--column 'a=' --column 'b=' --column 'TITLE=id'"),
     ] {
         let error = read(&fields, file).unwrap_err();
-        assert!(error.contains(cause) && error.trim_end().ends_with(hint), "{error}");
+        assert!(error.contains(cause) && error.contains(&format!("{hint}\n")), "{error}");
     }
 
     // R and pandas number the rows in a column without a name.
     let numbered = ",id,fullName\n0,7,Eva\n";
-    assert!(read(&people(), numbered).unwrap_err().contains("--column '='"));
-    let options = RowOptions { columns: vec![choice("", None)], ..RowOptions::default() };
+    assert!(read(&people(), numbered).unwrap_err().contains("--column '#1=FIELD'"));
+    let options = RowOptions { columns: vec![choice("#1", None)], ..RowOptions::default() };
     assert_eq!(
         read_with(&people(), numbered, &options).unwrap(),
         [r#"2 {"id":7,"fullName":"Eva"}"#]
