@@ -25,7 +25,7 @@ use crate::import::input::Input;
 /// Stands for the title of a column that only the user can find.
 pub(super) const TITLE: &str = "TITLE";
 /// Stands for the field of a column that has no title, or a misleading one.
-const FIELD: &str = "FIELD";
+pub(super) const FIELD: &str = "FIELD";
 pub(super) const UNCHECKED: &str = "the cells of a field without a column are not checked yet, and may need a format, as in \
     `--format 'price=drop:$'`: null:WORD, drop:UNIT, point or comma, dmy or mdy, years-from:YEAR";
 const ROUNDS_MAX: usize = 16;
@@ -69,6 +69,7 @@ impl Groups {
             Some(group) => {
                 group.count += 1;
                 group.numbers.push(finding.number);
+                group.numbers.dedup();
                 group.numbers.truncate(LINES_MAX);
             }
             None => groups.push(Group { numbers: vec![finding.number], first: finding, count: 1 }),
@@ -260,8 +261,11 @@ impl Report {
         let mut hint = "nothing was sent".to_owned();
         if !self.additions.is_empty() {
             hint += "; check these options";
-            if ["|", "OFFSET", TITLE, FIELD, "NAME"].iter().any(|choice| self.has(choice)) {
-                hint += ", choose at each `|`, and fill in the words in capitals";
+            if self.has("|") {
+                hint += ", and choose at each `|`";
+            }
+            if ["OFFSET", TITLE, FIELD, "NAME"].iter().any(|word| self.has(word)) {
+                hint += ". Fill in the words in capitals";
             }
             if self.has_open_column() {
                 hint += ". Without a FIELD, `#N=` leaves its column out";
@@ -290,7 +294,7 @@ fn describe(group: &Group, rows: &Rows, input: &Input) -> String {
     let text = rows.describe(&group.first, input);
     let next: Vec<_> = group.numbers[1..].iter().take(5).map(ToString::to_string).collect();
     match group.count - 1 {
-        0 => text,
+        _ if next.is_empty() => text,
         more if more == next.len() => format!("{text} (also at {})", next.join(", ")),
         more => format!("{text} ({more} more, at {}, ...)", next.join(", ")),
     }
@@ -437,7 +441,7 @@ fn skipping<'a>(numbers: impl IntoIterator<Item = &'a usize>) -> String {
 }
 
 /// Quotes the value for a shell. A tab is spelled out, because a terminal would turn it into spaces.
-fn option(name: &str, value: &str) -> String {
+pub(super) fn option(name: &str, value: &str) -> String {
     if !value.is_empty() && value.chars().all(|char| char.is_ascii_alphanumeric()) {
         return format!("{name} {value}");
     }

@@ -5,8 +5,8 @@ use std::io;
 use super::columns::{Column, Titles};
 use super::csv::{Backslashes, Cell, CsvReader, Dialect, Quotes, Record};
 use super::field_path::FieldPath;
-use super::problem::{Finding, Problem};
-use super::report::{TITLE, UNCHECKED, offset_option, title_option};
+use super::problem::{Finding, Problem, shorten};
+use super::report::{FIELD, TITLE, UNCHECKED, offset_option, option, title_option};
 use super::table_rows::{TableRows, shown};
 use super::value_type::FieldType;
 use super::values::ValueReader;
@@ -80,7 +80,7 @@ impl Table<'_> {
                 }
             }
         }
-        let mut header = best.ok_or_else(|| self.no_header())?;
+        let mut header = best.ok_or_else(|| self.no_header(start))?;
         let has_placeholder = self.options.choice_for(TITLE).is_some();
         if has_placeholder && !header.record.cells.iter().any(|cell| title_of(cell) == TITLE) {
             let text = format!("{} has no column {TITLE}", self.name);
@@ -135,24 +135,52 @@ impl Table<'_> {
         Some((known, Header { offset, dialect, record, columns, findings, has_title }))
     }
 
-    fn no_header(self) -> CliError {
-        let Self { name, options, .. } = self;
-        let command = &options.command;
-        let leaves = FieldPath::leaves(self.fields);
-        let names: Vec<_> = leaves.iter().map(|leaf| leaf.name(self.fields)).collect();
-        let text =
-            format!("{name} has no header with the fields of `{command}`: {}", names.join(", "));
-        let mut choices: Vec<_> = names.iter().map(|name| title_option(name)).collect();
-        if leaves.iter().any(|leaf| leaf.field(self.fields).ty.needs_offset()) {
+    /// Asks for a header if the first line has a number, and otherwise for the titles of the fields.
+    fn no_header(self, start: &[u8]) -> CliError {
+        let Self { name, fields, options } = self;
+        let leaves = FieldPath::leaves(fields);
+        let names = Vec::from_iter(leaves.iter().map(|leaf| leaf.name(fields)));
+        let readings = DELIMITERS.into_iter().rev().filter_map(|delimiter| {
+            let dialect = Dialect { delimiter, has_escapes: false, quotes: options.quotes };
+            let record = CsvReader::new(start, dialect, 1).next_record().ok()??;
+            Some((delimiter, Vec::from_iter(record.cells.iter().map(title_of))))
+        });
+        let (delimiter, cells) = readings.max_by_key(|(_, cells)| cells.len()).unwrap_or_default();
+        let mut choices = Vec::from_iter(names.iter().map(|name| title_option(name)));
+        if cells.iter().any(|cell| cell.parse::<f64>().is_ok()) {
+            let header = vec![FIELD; cells.len()].join(&char::from(delimiter).to_string());
+            choices = vec![option("--header", &header)];
+        }
+        if leaves.iter().any(|leaf| leaf.field(fields).ty.needs_offset()) {
             choices.extend(offset_option(&mut options.clone()));
         }
+        let mut text = format!(
+            "{name} has no header with the fields of `{}`: {}\nits first line has: {}",
+            options.command,
+            names.join(", "),
+            Vec::from_iter(cells.iter().map(|cell| format!("{:?}", shorten(cell)))).join(", ")
+        );
+        if self.may_have_text_format(delimiter)
+            && cells.contains(&String::new())
+            && leaves
+                .iter()
+                .any(|leaf| leaf.takes_null(fields) && leaf.field(fields).ty.has_empty_text())
+        {
+            text += &format!("\nan empty cell {}", Problem::AmbiguousEmpty);
+            choices.push(option("--null", ""));
+        }
         let advice = format!(
-            "if there are no titles, name them with the delimiter of the file, as in `--header 'id;name'`. \
-             Otherwise fill in the words in capitals:\n{} {}\n{UNCHECKED}",
+            "`--header` names the columns of a file without titles, and `--column` finds a title's field. \
+             Fill in the words in capitals:\n{} {}\n{UNCHECKED}",
             options.command_line,
             choices.join(" ")
         );
         refusal(text, &advice)
+    }
+
+    /// Returns true if no option rules out the text format of a database, in which an empty cell is the empty string.
+    pub(super) fn may_have_text_format(self, delimiter: u8) -> bool {
+        delimiter == b'\t' && self.options.nulls.is_empty() && self.options.backslashes.is_none()
     }
 
     /// Refuses a title that looks like a row, as after a table was sorted together with its header.

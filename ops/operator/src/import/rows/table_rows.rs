@@ -214,12 +214,9 @@ impl<'a> TableRows<'a> {
 
     /// Returns the JSON of a row that has a cell for each column.
     pub(super) fn convert(&self, cells: &mut [Cell], values: &mut ValueReader<'_>) -> String {
-        let Table { fields, options, .. } = self.table;
+        let fields = self.table.fields;
         let header = self.header;
-        // The file may have the text format of a database, in which an empty cell is the empty string.
-        let is_doubtful = header.dialect.delimiter == b'\t'
-            && options.nulls.is_empty()
-            && options.backslashes.is_none()
+        let is_doubtful = self.table.may_have_text_format(header.dialect.delimiter)
             && !values.evidence.escaping.proves_quotes(header.dialect);
         let mut flat_values = Vec::with_capacity(cells.len());
         for (column, cell) in cells.iter_mut().enumerate() {

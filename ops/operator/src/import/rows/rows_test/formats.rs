@@ -92,6 +92,12 @@ fn option_replaces_a_missing_header() {
         read_with(&people(), "7;a,b", &options).unwrap(),
         [r#"1 {"id":7,"fullName":"a,b"}"#]
     );
+
+    let fields = json!({ "id": of("integer"), "color": nullable(&of("string")) });
+    let error = read(&fields, "7\t\n8\tred").unwrap_err();
+    assert_eq!(proposal(&error), r"--header 'FIELD'$'\t''FIELD' --null ''", "{error}");
+    let options = RowOptions { header: Some("FIELD\tFIELD".to_owned()), ..RowOptions::default() };
+    assert!(read_with(&fields, "7\t\n8\tred", &options).is_err());
 }
 
 #[test]

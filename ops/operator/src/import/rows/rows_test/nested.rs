@@ -49,7 +49,8 @@ fn object_is_null_if_all_its_cells_are() {
 fn hint_offers_only_a_column_option_that_can_work() {
     let fields = json!({ "id": of("integer"), "visit": visit() });
     for (file, cause, hint) in [
-        ("1,2,Eva", "fields of `add`: id, visit.day, visit.name", "--column 'TITLE=visit.name'"),
+        ("1,2,Eva", "fields of `add`: id, visit.day, visit.name", "--header 'FIELD,FIELD,FIELD'"),
+        ("a;b;c", r#"first line has: "a", "b", "c""#, "--column 'TITLE=visit.name'"),
         ("id,day,visit.name", r#"("day")"#, "--column 'day=visit.day'"),
         ("id,visit,age", r#"("age")"#, "--column 'age='"),
         ("id,visit,visit.day", "has no field", "--column 'visit.day='"),
