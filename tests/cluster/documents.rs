@@ -113,7 +113,7 @@ fn only_the_table_of_releases_names_their_commits() {
 fn only_the_pages_about_releases_name_older_ones() {
     // 0.1.0 is missing here, because it is also the version of a module in examples.
     let older_releases = ["0.1.1", "0.1.2", "0.1.3", "0.1.4", "0.1.5", "0.1.6"];
-    let exempt = ["CHANGELOG.md", "older-releases.md", "releasing.md"];
+    let exempt = ["CHANGELOG.md", "older-releases.md", "releasing.md", "upgrade-to-0.2.md"];
     for (document, text) in manual() {
         if is_one_of(&document, &exempt) || is_one_of(&document, &GENERATED_PAGES) {
             continue;
@@ -140,9 +140,11 @@ fn named_source_files_exist() {
 
 #[test]
 fn tests_that_the_guarantees_name_exist() {
-    let page = fs::read_to_string(root().join("docs/guarantees.md")).unwrap();
-    let lists = page.split("\n\n").filter(|paragraph| paragraph.starts_with("Tests: "));
-    assert_named_tests_exist(lists);
+    for path in ["docs/guarantees.md", "docs/reference/known-limits.md"] {
+        let page = fs::read_to_string(root().join(path)).unwrap();
+        let lists = page.split("\n\n").filter(|paragraph| paragraph.starts_with("Tests: "));
+        assert_named_tests_exist(lists);
+    }
 }
 
 #[test]
