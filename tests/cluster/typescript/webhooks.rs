@@ -9,7 +9,7 @@ use super::project::{Project, succeeded};
 
 /// Returns the blocks of code in the manual's section.
 fn code_of_the_manual() -> Vec<String> {
-    let page = fs::read_to_string(guest_js().join("../../docs/build/jobs.md")).unwrap();
+    let page = fs::read_to_string(guest_js().join("../../docs/build/webhooks.md")).unwrap();
     let (_, section) = page.split_once("## Receive a webhook").unwrap();
     let blocks = section.split("```ts\n").skip(1);
     blocks.map(|block| block.split_once("```").unwrap().0.to_owned()).collect()

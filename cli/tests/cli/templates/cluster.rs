@@ -1,8 +1,8 @@
-//! Follows docs/build/cluster-tests.md in the project of the tutorial, and makes an author's mistakes there.
+//! Follows docs/build/cluster-tests.md in the project of the lock service, and makes an author's mistakes there.
 
 use std::fs;
 
-use super::documents::{TUTORIAL, code_blocks};
+use super::documents::{SESSIONS_GUIDE, code_blocks};
 use super::{CrateDir, cargo, succeeded, target_dir};
 
 const PAGE: &str = include_str!("../../../../docs/build/cluster-tests.md");
@@ -22,11 +22,11 @@ fn test_of_the_manual_passes_and_shows_a_module_that_does_not_compile() {
         write(file, &(fs::read_to_string(dir.folder.join(file)).unwrap() + text));
     };
     // Without a difference between the two versions, the page's rollback would find no earlier module.
-    let line = "let lease = Lease { holder };";
+    let line = "let lease = Lease { holder, fence: FENCES.next(cx)? };";
     let logging = format!(
         r#"{line} if cfg!(feature = "v2") {{ cx.log(quorate_guest::Level::Info, format_args!("v2")); }}"#
     );
-    write("src/lib.rs", &block(TUTORIAL, "src/lib.rs").replace(line, &logging));
+    write("src/lib.rs", &block(SESSIONS_GUIDE, "src/lib.rs").replace(line, &logging));
     write("tests/cluster.rs", &block(PAGE, "tests/cluster.rs"));
     let manifest = fs::read_to_string(dir.folder.join("Cargo.toml")).unwrap();
     write("Cargo.toml", &manifest.replace("[features]\n", "[features]\nv2 = []\n"));

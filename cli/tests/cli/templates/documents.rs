@@ -12,9 +12,9 @@ use quorate_tests::free_ports;
 
 use super::{CrateDir, succeeded, target_dir};
 
-pub(super) const TUTORIAL: &str = include_str!("../../../../docs/start/rust.md");
 const QUICKSTART: &str = include_str!("../../../../docs/start/quickstart.md");
-const SESSIONS_GUIDE: &str = include_str!("../../../../docs/build/sessions.md");
+pub(super) const SESSIONS_GUIDE: &str = include_str!("../../../../docs/build/sessions.md");
+const TESTING_GUIDE: &str = include_str!("../../../../docs/build/testing.md");
 
 /// The start of each script. It kills the background jobs at the end. Its function `quorate` gives the cluster free
 /// ports, and commands more time. It starts `quorate dev` with `exec`, so that killing the job kills the cluster.
@@ -122,28 +122,26 @@ fn wait_for_job(steps: &str, command: &str, awaited: &str) -> String {
 
 #[test]
 #[ignore = "soak"]
-fn tutorial_hands_a_lock_over_and_keeps_it_during_an_upgrade() {
+fn guide_to_sessions_hands_a_lock_over_with_a_higher_fencing_number() {
     let dir = CrateDir::lock();
 
-    // In the tutorial, Ann holds a lock, and Bob gets it when her program is killed. The script waits wherever the page
+    // On the page, Ann holds a lock, and Bob gets it when her program is killed. The script waits wherever the page
     // tells the reader to wait for a line.
-    let steps = script(TUTORIAL);
+    let steps = script(SESSIONS_GUIDE);
     let steps = wait_for_job(&steps, "quorate dev --module target/locks.wasm", "ready");
     let steps = wait_for_job(&steps, "locks-client -- ann", "ann holds");
     let steps = wait_for_job(&steps, "locks-client -- bob", "bob waits");
     let steps = steps.replacen("kill -9 $ann\n", "kill -9 $ann\nprinted 1 'bob holds'\n", 1);
-    let stdout = succeeded("docs/start/rust.md", &bash(&dir.parent, &steps));
+    let steps = steps + "quorate query holder lock=printer\n";
+    let stdout = succeeded("docs/build/sessions.md", &bash(&dir.parent, &steps));
+    assert!(stdout.contains("expired_session_frees_its_lock ... ok"), "{stdout}");
 
-    // The CLI prints three leases of a lock. The last two come from version 2 of the module, which adds a fencing
-    // number.
+    // Bob's first attempt has taken the number 2.
     let leases: Vec<&str> =
         stdout.lines().filter(|line| line.starts_with(r#"{"holder":"#)).collect();
-    let expected =
-        [r#"{"holder":"ann"}"#, r#"{"holder":"bob","fence":0}"#, r#"{"holder":"carol","fence":1}"#];
+    let expected = [r#"{"holder":"ann","fence":1}"#, r#"{"holder":"bob","fence":3}"#];
     assert_eq!(leases, expected, "{stdout}");
-    for lease in expected {
-        assert!(TUTORIAL.contains(lease), "the tutorial does not show {lease}");
-    }
+    assert!(SESSIONS_GUIDE.contains(expected[0]), "the page shows a different lease");
 }
 
 #[test]
@@ -151,19 +149,14 @@ fn tutorial_hands_a_lock_over_and_keeps_it_during_an_upgrade() {
 fn quickstart_deploys_tests_upgrades_and_rolls_back() {
     let dir = CrateDir::lock();
     let steps = wait_for_job(&script(QUICKSTART), "quorate dev", "ready");
+    // The guide to testing adds a test to the same project.
+    let steps = steps + &script(TESTING_GUIDE);
     let stdout = succeeded("docs/start/quickstart.md", &bash(&dir.parent, &steps));
+    assert!(stdout.contains("last_item_is_sold_once ... ok"), "{stdout}");
 
     // Version 1 prints the first number, version 2 the next two, and version 1 the last one, after the rollback.
     let numbers: Vec<u64> = stdout.lines().filter_map(|line| line.parse().ok()).collect();
     assert_eq!(numbers, [9, 13, 14, 13], "{stdout}");
-}
-
-#[test]
-#[ignore = "soak"]
-fn chat_of_the_guide_to_sessions_compiles_and_passes_its_test() {
-    let dir = CrateDir::lock();
-    let stdout = succeeded("docs/build/sessions.md", &bash(&dir.parent, &script(SESSIONS_GUIDE)));
-    assert!(stdout.contains("members_hear_of_an_expired_session ... ok"), "{stdout}");
 }
 
 #[test]

@@ -5,7 +5,7 @@
 /// The tests of `cargo xtask soak --ci`. A *model* test compares random operations with a simple implementation.
 pub(super) const CI: &[&str] = &[
     SIMULATION,
-    // The tutorial in Rust, and the checks of a built module.
+    // The pages that build a project in Rust, and the checks of a built module.
     "templates::documents::",
     "templates::mistakes::",
     // A test of a module on a real cluster.
