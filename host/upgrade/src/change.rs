@@ -12,7 +12,7 @@ use crate::objection::ObjectionKind;
 pub(crate) type DataPath = String;
 
 /// An [`Objection`](crate::Objection) about the data, before it is put into words.
-#[derive(Debug)]
+#[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Finding {
     pub(crate) path: DataPath,
     pub(crate) cause: Cause,
@@ -20,7 +20,7 @@ pub(crate) struct Finding {
     pub(crate) row: Option<String>,
 }
 
-#[derive(Debug, PartialEq)]
+#[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Cause {
     /// The new module lacks a collection that has data.
     RemovedCollection,

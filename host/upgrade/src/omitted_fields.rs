@@ -32,6 +32,7 @@ const UNKNOWN_OLD: &str = "the default";
 const UNKNOWN_NEW: &str = "another value";
 
 /// Searches the rows of one collection. `old` is the active module, and `new` is the one that would replace it.
+#[derive(Clone, PartialEq)]
 pub(crate) struct OmittedFields<'a> {
     old: Side<'a>,
     new: Side<'a>,

@@ -26,7 +26,7 @@ pub(crate) struct ConvertedRow<'r> {
 }
 
 /// The experiments with one collection. Each field is tried with the first row in which it changes.
-#[derive(Default)]
+#[derive(Clone, Default, PartialEq)]
 pub(crate) struct RoundedValues {
     tried: BTreeSet<DataPath>,
     pub(crate) found: BTreeSet<DataPath>,

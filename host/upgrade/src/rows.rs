@@ -17,6 +17,10 @@
 //! A *migration* changes the stored rows at once, at the activation. The rows here come from a copy of the data on
 //! which it has already run. So a migrated row is first compared with its value before the migration. `round_trip.rs`
 //! does that for a migration back.
+//!
+//! The order of the rows matters, because a finding names its first row, and each field gets only one experiment. But
+//! most batches add nothing to the [`Knowledge`]. So each thread compares its batch *ahead*, on a copy. Its result
+//! counts unless an earlier batch has changed the knowledge meanwhile. Otherwise the batch is compared again, in order.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -77,7 +81,7 @@ struct RowGroups<'r> {
     downgraded: Vec<Row<'r>>,
 }
 
-/// A batch of rows, as both modules rewrite them. This is the costly part of a comparison, so it runs in parallel.
+/// A batch of rows, as both modules rewrite them.
 struct RewrittenBatch {
     /// The values before the migration. A row that the migration has added has its current value.
     originals: Vec<StoredValue>,
@@ -110,9 +114,14 @@ impl RewrittenBatch {
         let by_new = pair.new.rewrite(new, rows.iter().map(|(_, value)| &**value))?;
         Ok(Self { originals, by_old: by_old.unwrap_or_default(), by_new })
     }
+
+    fn has_migrated_row(&self, rows: &[Entry]) -> bool {
+        self.originals.iter().zip(rows).any(|(original, (_, stored))| original != stored)
+    }
 }
 
 /// Compares the rows of one collection.
+#[derive(Clone)]
 pub(crate) struct RowComparison<'a> {
     pair: &'a Pair<'a>,
     /// `None` unless the old module has a collection of the same kind, with the same codec.
@@ -122,13 +131,16 @@ pub(crate) struct RowComparison<'a> {
     /// True if a stored `null` may stand for `undefined`, and the new type tells the two apart. The TypeScript library
     /// of release 0.1.2 stored both as `null`.
     may_have_undefined: bool,
+    known: Knowledge<'a>,
+}
+
+/// The findings and experiments of the rows so far.
+#[derive(Clone, PartialEq)]
+struct Knowledge<'a> {
     /// Finds changed defaults of the fields that rows leave out. `None` without `old`.
     omitted: Option<OmittedFields<'a>>,
     /// Finds the fields that an upgrade of rows ignores.
     unused: UnusedFields<'a>,
-    /// The values that a migration has moved to other collections. Expensive, and so collected only when a migration
-    /// first seems to have forgotten a field.
-    moved: Option<MovedValues>,
     /// The first finding for each path.
     found: BTreeMap<DataPath, Finding>,
     /// See [`VanishedFields::replaced`].
@@ -157,37 +169,31 @@ impl<'a> RowComparison<'a> {
             && values.has_optional_fields();
         let new_side = Side { module: pair.new, collection: new };
         let old_side = old.map(|collection| Side { module: pair.old, collection });
-        Self {
-            pair,
-            old,
-            new,
-            values,
-            may_have_undefined,
+        let known = Knowledge {
             omitted: old_side.map(|old_side| OmittedFields::new(old_side, new_side)),
             unused: UnusedFields::new(new_side, upgrade_input_type),
-            moved: None,
             found: BTreeMap::new(),
             replaced: BTreeSet::new(),
             rounded: RoundedValues::default(),
-        }
+        };
+        Self { pair, old, new, values, may_have_undefined, known }
     }
 
     /// Goes through the rows in batches, until the caller stops it or there are enough findings.
     pub(crate) fn run(mut self, rows: &dyn StateView) -> Result<RowFindings, Fault> {
         let has_covered_all_rows = self.search_batches(rows)?;
         let is_finished = has_covered_all_rows && !self.has_enough_findings();
-        let mut found: Vec<Finding> = self.found.into_values().collect();
-        found.extend(self.replaced.iter().map(|path| Cause::Replaced.at(path)));
-        found.extend(self.rounded.found.iter().map(|path| Cause::Rounded.at(path)));
-        let unknown_defaults = self.omitted.iter().flat_map(|omitted| &omitted.unknown);
+        let mut found: Vec<Finding> = self.known.found.into_values().collect();
+        found.extend(self.known.replaced.iter().map(|path| Cause::Replaced.at(path)));
+        found.extend(self.known.rounded.found.iter().map(|path| Cause::Rounded.at(path)));
+        let unknown_defaults = self.known.omitted.iter().flat_map(|omitted| &omitted.unknown);
         found.extend(unknown_defaults.map(|path| Cause::UnknownDefault.at(path)));
         Ok(RowFindings { found, is_finished })
     }
 
     /// Adds the findings of one batch after another. Returns false if it stops while rows are left to check.
     fn search_batches(&mut self, state: &dyn StateView) -> Result<bool, Fault> {
-        let Self { pair, old, new, .. } = *self;
-        let supervisor = pair.deployment.supervisor;
+        let supervisor = self.pair.deployment.supervisor;
         let prefix = self.described_side().collection.rows_prefix();
         // An undescribed module cannot rewrite rows. A probe finds out by experiment which fields it reads.
         let mut probe = None;
@@ -195,19 +201,16 @@ impl<'a> RowComparison<'a> {
             probe = Some(FieldProbe::new(self.pair.new, &self.new.name, self.old));
         }
         let mut remaining = Batches::new(state, entries::range_of(&prefix));
+        let mut moved = None;
+        // The first rows usually cause experiments, so comparing them ahead would be wasted.
+        let mut is_settled = false;
         let mut goes_on = true;
         while let Some(batches) = remaining.take(supervisor.batches_at_once())? {
             if !goes_on || self.has_enough_findings() {
                 return Ok(false);
             }
             match &mut probe {
-                None => {
-                    let rewritten = supervisor
-                        .map(&batches, |rows| RewrittenBatch::new(pair, old, new, rows))?;
-                    for (rows, rewritten) in batches.iter().zip(&rewritten) {
-                        self.compare_batch(rows, rewritten)?;
-                    }
-                }
+                None => is_settled = self.compare_batches(&batches, is_settled, &mut moved)?,
                 // The remaining rows cannot show anything new.
                 Some(probe) if probe.is_finished() => break,
                 Some(probe) => self.probe_batch(probe, &batches.concat())?,
@@ -215,6 +218,33 @@ impl<'a> RowComparison<'a> {
             goes_on = supervisor.goes_on(batches.iter().map(|rows| rows.len() as u64).sum());
         }
         Ok(true)
+    }
+
+    /// Has the same result as comparing one batch after another. Returns true if the knowledge stays the same.
+    fn compare_batches(
+        &mut self,
+        batches: &[Vec<Entry>],
+        compares_ahead: bool,
+        moved: &mut Option<MovedValues>,
+    ) -> Result<bool, Fault> {
+        let before = self.clone();
+        let results = self.pair.deployment.supervisor.map(batches, |rows| {
+            let batch = RewrittenBatch::new(before.pair, before.old, before.new, rows)?;
+            // Migrated rows claim the moved values, each only once.
+            if !compares_ahead || batch.has_migrated_row(rows) {
+                return Ok((batch, None));
+            }
+            let mut ahead = before.clone();
+            ahead.compare_batch(rows, &batch, &mut None)?;
+            Ok((batch, Some(ahead.known)))
+        })?;
+        for (rows, (batch, known_ahead)) in batches.iter().zip(results) {
+            match known_ahead {
+                Some(known) if self.known == before.known => self.known = known,
+                _ => self.compare_batch(rows, &batch, moved)?,
+            }
+        }
+        Ok(self.known == before.known)
     }
 
     fn probe_batch(&mut self, probe: &mut FieldProbe<'_>, rows: &[Entry]) -> Result<(), Fault> {
@@ -226,7 +256,15 @@ impl<'a> RowComparison<'a> {
     }
 
     /// Sorts the rows into groups, and checks each group.
-    fn compare_batch(&mut self, rows: &[Entry], batch: &RewrittenBatch) -> Result<(), Fault> {
+    ///
+    /// `moved` has the values that a migration has moved to other collections. They are expensive, and so collected
+    /// only when a migration first seems to have forgotten a field.
+    fn compare_batch(
+        &mut self,
+        rows: &[Entry],
+        batch: &RewrittenBatch,
+        moved: &mut Option<MovedValues>,
+    ) -> Result<(), Fault> {
         let Some(rewritten_by_new) = &batch.by_new else {
             // The new module has failed at the whole batch. The finding names its first row.
             let (first_key, _) = &rows[0];
@@ -241,7 +279,7 @@ impl<'a> RowComparison<'a> {
             let original_by_old = batch.by_old.get(index).unwrap_or(original);
             let is_migrated = original != stored;
             if is_migrated && !self.pair.is_way_back() {
-                self.check_migration(key, original_by_old, stored)?;
+                self.check_migration(key, original_by_old, stored, moved)?;
             }
             self.check_undefined(key, stored)?;
 
@@ -295,7 +333,13 @@ impl<'a> RowComparison<'a> {
     }
 
     /// Finds the values that a migration has carried neither into the row nor into another collection.
-    fn check_migration(&mut self, key: &[u8], before: &[u8], after: &[u8]) -> Result<(), Fault> {
+    fn check_migration(
+        &mut self,
+        key: &[u8],
+        before: &[u8],
+        after: &[u8],
+        moved: &mut Option<MovedValues>,
+    ) -> Result<(), Fault> {
         // If the migration has lowered the row's version, the upgrade would convert the row a second time.
         let newest_version = self.new.version();
         let old_version = version_of(before);
@@ -303,28 +347,34 @@ impl<'a> RowComparison<'a> {
             self.add(Cause::LateUpgrade(newest_version).at(&self.new.name), key)?;
         }
         let (Some(before), Some(after)) = (parse(before), parse(after)) else { return Ok(()) };
-        let mut vanished = self.vanished_in_migration(&before, &after);
-        if !vanished.is_empty() && self.moved.is_none() {
+        let mut vanished = self.vanished_in_migration(&before, &after, moved.as_ref());
+        if !vanished.is_empty() && moved.is_none() {
             // The values may have moved to other collections. Collect those, and look again.
-            self.moved = Some(MovedValues::collect(self.pair, self.new)?);
-            vanished = self.vanished_in_migration(&before, &after);
+            *moved = Some(MovedValues::collect(self.pair, self.new)?);
+            vanished = self.vanished_in_migration(&before, &after, moved.as_ref());
         }
         // In a renamed collection, the row had another key.
         if self.old.is_some_and(|old| old.name == self.new.name) {
             let row =
                 ConvertedRow { collection: &self.new.name, old_version, old: &before, new: &after };
-            self.rounded
+            self.known
+                .rounded
                 .try_row(&self.values, &row, |stored| migrate_row(self.pair, key, stored))?;
         }
         self.add_vanished(vanished, key)
     }
 
-    fn vanished_in_migration(&self, before: &Value, after: &Value) -> VanishedFields {
+    fn vanished_in_migration(
+        &self,
+        before: &Value,
+        after: &Value,
+        moved: Option<&MovedValues>,
+    ) -> VanishedFields {
         // A value may vanish if the module declares that it drops the field, or if another collection has gained it.
         // `claim` looks for the value among those that the other collections have gained.
         let is_excused = |path: &str, value: &Value| {
             self.pair.is_dropped(&Cause::Forgotten.at(path))
-                || self.moved.as_ref().is_some_and(|moved| moved.claim(value))
+                || moved.is_some_and(|moved| moved.claim(value))
         };
         self.values.vanished(before, after, &self.new.name, &is_excused)
     }
@@ -341,7 +391,7 @@ impl<'a> RowComparison<'a> {
     }
 
     fn check_omitted_fields(&mut self, row: Row<'_>) -> Result<(), Fault> {
-        let Some(omitted) = &mut self.omitted else { return Ok(()) };
+        let Some(omitted) = &mut self.known.omitted else { return Ok(()) };
         let found = omitted.compare(&self.values, row.by_old)?;
         self.add_all(found, row.key)
     }
@@ -372,10 +422,11 @@ impl<'a> RowComparison<'a> {
                 new_bytes: row.by_new,
             };
             // Change each field of the old row. If the upgrade's result stays the same, the upgrade ignores that field.
-            let ignored_paths = self.unused.find(&self.values, &upgraded_row)?;
+            let ignored_paths = self.known.unused.find(&self.values, &upgraded_row)?;
             // For the fields that this experiment has not decided, guess by comparing the values of the two rows.
             let is_excused = |path: &str, _: &Value| {
-                self.pair.is_dropped(&Cause::Forgotten.at(path)) || self.unused.is_decided(path)
+                self.pair.is_dropped(&Cause::Forgotten.at(path))
+                    || self.known.unused.is_decided(path)
             };
             let mut vanished = self.values.vanished(&old, &new, &self.new.name, &is_excused);
             vanished.forgotten.extend(ignored_paths.iter().map(|path| Cause::Forgotten.at(path)));
@@ -385,7 +436,9 @@ impl<'a> RowComparison<'a> {
             let converted =
                 ConvertedRow { collection: &self.new.name, old_version, old: &old, new: &new };
             let upgrade = Side { module: self.pair.new, collection: self.new };
-            self.rounded.try_row(&self.values, &converted, |stored| upgrade.rewrite_one(stored))?;
+            self.known
+                .rounded
+                .try_row(&self.values, &converted, |stored| upgrade.rewrite_one(stored))?;
         }
         Ok(())
     }
@@ -498,14 +551,14 @@ impl<'a> RowComparison<'a> {
     }
 
     fn has_enough_findings(&self) -> bool {
-        self.found.len() >= FINDINGS_MAX
+        self.known.found.len() >= FINDINGS_MAX
     }
 
     fn add_vanished(&mut self, vanished: VanishedFields, key: &[u8]) -> Result<(), Fault> {
         for path in vanished.replaced {
-            let has_room =
-                self.replaced.len() < REPLACED_PATHS_MAX || self.replaced.contains(&path);
-            self.replaced.insert(if has_room { path } else { self.new.name.clone() });
+            let has_room = self.known.replaced.len() < REPLACED_PATHS_MAX
+                || self.known.replaced.contains(&path);
+            self.known.replaced.insert(if has_room { path } else { self.new.name.clone() });
         }
         self.add_all(vanished.forgotten, key)
     }
@@ -516,14 +569,14 @@ impl<'a> RowComparison<'a> {
 
     /// Keeps the first finding for each path, with the decoded key of its row.
     fn add(&mut self, finding: Finding, key: &[u8]) -> Result<(), Fault> {
-        let is_known = self.found.contains_key(&finding.path);
+        let is_known = self.known.found.contains_key(&finding.path);
         if is_known || self.has_enough_findings() || self.pair.is_dropped(&finding) {
             return Ok(());
         }
         let Side { module, collection } = self.described_side();
         let shown = module.show_key(collection, collection.row_key(key))?;
         let row = shown.map(|shown| shown.text);
-        self.found.insert(finding.path.clone(), Finding { row, ..finding });
+        self.known.found.insert(finding.path.clone(), Finding { row, ..finding });
         Ok(())
     }
 }

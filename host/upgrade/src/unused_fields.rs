@@ -50,6 +50,7 @@ pub(crate) struct Part<'r> {
     pub(crate) pointer: String,
 }
 
+#[derive(Clone, PartialEq)]
 pub(crate) struct UnusedFields<'a> {
     /// The new module and its collection.
     new: Side<'a>,

@@ -20,7 +20,7 @@ use crate::change::{Cause, DataPath, Finding};
 use crate::json::{is_empty, is_zero, shown};
 
 /// Compares the values of one collection. Knows what the old and the new type have at each path.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct ValueComparison<'a> {
     /// Paths at which either type has a map. In JSON, a map looks like a struct, but its keys are data.
     maps: BTreeSet<DataPath>,
@@ -56,6 +56,7 @@ impl VanishedFields {
 }
 
 /// A variant of an enum in the new type that has aliases.
+#[derive(Clone)]
 struct RenamedVariant<'a> {
     enum_path: DataPath,
     declared: &'a Field,
@@ -167,7 +168,7 @@ impl<'a> ValueComparison<'a> {
     ) -> Vec<Finding> {
         let mut added: Vec<_> = new.iter().filter(|(name, _)| !old.contains_key(*name)).collect();
         let mut found = Vec::new();
-        for (name, old_value) in old {
+        for (name, old_value) in changed_fields(old, new) {
             let field_path = self.member_path(path, name);
             let round_trip = &round_trip[name];
             if let Some(new_value) = new.get(name) {
@@ -279,7 +280,7 @@ impl<'a> ValueComparison<'a> {
         let mut receivers = BTreeSet::new();
         let mut removed = Vec::new();
         let mut vanished = VanishedFields::default();
-        for (name, old_value) in old.iter().filter(|(_, value)| !is_empty(value)) {
+        for (name, old_value) in changed_fields(old, new).filter(|(_, value)| !is_empty(value)) {
             let field_path = self.member_path(path, name);
             let new_value = new.get(name).unwrap_or(&Value::Null);
             // Look inside a field that still has a value. A missing key of a map is no loss, because these keys
@@ -331,6 +332,14 @@ impl<'a> ValueComparison<'a> {
 
 /// The name and the value of a field in a JSON object.
 type JsonField<'v> = (&'v String, &'v Value);
+
+/// Returns the fields of `old` that `new` lacks or has changed.
+fn changed_fields<'v>(
+    old: &'v Map<String, Value>,
+    new: &Map<String, Value>,
+) -> impl Iterator<Item = JsonField<'v>> {
+    old.iter().filter(|(name, value)| new.get(*name) != Some(*value))
+}
 
 /// Returns the fields of `new` that have a value which they did not have in `old`.
 fn gained_fields<'v>(old: &Map<String, Value>, new: &'v Map<String, Value>) -> Vec<JsonField<'v>> {

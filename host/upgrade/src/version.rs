@@ -111,6 +111,12 @@ pub(crate) struct Side<'a> {
     pub(crate) collection: &'a Collection,
 }
 
+impl PartialEq for Side<'_> {
+    fn eq(&self, other: &Self) -> bool {
+        std::ptr::eq(self.module, other.module) && std::ptr::eq(self.collection, other.collection)
+    }
+}
+
 impl Side<'_> {
     /// Like [`Version::rewrite`], for one value. Returns `None` if the module fails, or cannot read the value.
     pub(crate) fn rewrite_one(self, value: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
