@@ -9,6 +9,7 @@
 //! from node a to node b.
 #![allow(clippy::disallowed_methods, reason = "the clock of these tests is paused")]
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_protocol::v2::{ClientMessage, ServerMessage};
@@ -188,6 +189,46 @@ async fn follower_that_restarts_or_is_cut_off_does_not_depose_the_leader() {
     cluster.network.isolate(3);
     cluster.network.break_connections(|_, _| true);
     assert_leader_stays(&cluster, term_before).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn cluster_that_restarts_elects_a_leader_at_once() {
+    // The nodes that return, in the order of their starts.
+    let cases: [&[u64]; 4] = [&[1, 2, 3], &[3, 2, 1], &[1, 3], &[2, 1]];
+    for nodes in cases {
+        let mut cluster = start(3).await;
+        let term_before = term(&cluster);
+        let mut disks = BTreeMap::new();
+        for node in [3, 2, 1] {
+            disks.insert(node, cluster.kill_node(node).await);
+        }
+        for node in nodes {
+            sleep(AT_ONCE).await;
+            cluster.start_node(*node, disks.remove(node).unwrap()).await;
+        }
+        let began = Instant::now();
+        cluster.leader().await;
+        assert!(began.elapsed() < 3 * AT_ONCE, "{nodes:?}: {:?}", began.elapsed());
+        sleep(SETTLE_TIME).await;
+        assert_eq!(term(&cluster), term_before + 1, "{nodes:?}");
+        cluster.switch_off().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn leader_that_restarts_does_not_depose_its_successor() {
+    for voters in [3, 5] {
+        let mut cluster = start(voters).await;
+        let disk = cluster.kill_node(1).await;
+        let successor = cluster.new_leader(1).await;
+        let term_before = term(&cluster);
+        // Node 1 does not hear of its successor, and so keeps asking for its followers.
+        cluster.network.refuse(successor, 1);
+        cluster.start_node(1, disk).await;
+        sleep(SETTLE_TIME).await;
+        assert_eq!((cluster.leader().await, term(&cluster)), (successor, term_before));
+        cluster.switch_off().await;
+    }
 }
 
 /// A replaced leader may still run, and answer keep-alives until its lease ends. The new leader never sees those, but

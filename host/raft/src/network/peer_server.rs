@@ -187,6 +187,11 @@ impl PeerService {
         }
     }
 
+    /// Returns the task with which a leader that has restarted spares its followers the election timeout.
+    pub fn hand_over_after_restart(&self) -> BoxFuture<'static, ()> {
+        Box::pin(self.succession.clone().hand_over_after_restart())
+    }
+
     /// Refuses a call unless it is for this node, and comes from the same cluster. Also refuses a sender that was
     /// removed, or whose incarnation differs from that in the membership. An unknown sender is accepted, because this
     /// node may have an old membership.

@@ -11,6 +11,10 @@
 //!
 //! A lost leader may still run, if a firewall hides it from a majority. It then answers the keep-alives of its clients
 //! until its lease ends. So each new leader adds a lease to the timeouts of the sessions that it takes over.
+//!
+//! If all nodes restart, no stream ends, and each follower begins with a whole lease. Only the leader knows that this
+//! lease protects nothing. So a leader that has restarted sends the transfer itself. The transfer names its old term,
+//! and so cannot depose a later leader.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,6 +32,9 @@ use super::{Lane, LinkError};
 use crate::handle::Stopped;
 use crate::rpc::{self, Kind, LeaderLoss, NodeName};
 use crate::types::{NodeId, TypeConfig, Vote};
+
+/// A leader that has restarted asks for its followers this many times in the interval of a heartbeat.
+const CALLS_PER_HEARTBEAT: u32 = 8;
 
 #[derive(Clone)]
 pub(super) struct Succession {
@@ -108,17 +115,11 @@ impl Succession {
             return Ok(());
         }
         let voters = self.deps.consensus.membership().voters;
-        // Give up if a voter stays silent. It may already be a candidate that is writing its vote to disk.
-        let Some(mut losses) = self.ask_other_voters(voters.all(), own, leader).await else {
+        let Some(mut losses) = self.ask_followers(voters.all(), loss.vote).await else {
             return Ok(());
         };
         losses.insert(own, loss);
-        // A higher vote shows that an election has already begun, which a transfer would disturb.
-        if losses.values().any(|other| other.vote > loss.vote) {
-            return Ok(());
-        }
-        // Count only the voters that have lost the same leader, in the same term.
-        losses.retain(|_, other| other.is_gone && other.vote == loss.vote);
+        losses.retain(|_, other| other.is_gone);
         if !voters.is_quorum(|node| losses.contains_key(node)) {
             return Ok(());
         }
@@ -126,6 +127,38 @@ impl Succession {
         tracing::info!(leader, successor, "a majority has lost the leader");
         self.send_transfer(loss.vote, own, successor).await;
         Ok(())
+    }
+
+    /// Transfers leadership to a follower, if this node was the leader when it stopped. The followers may start later,
+    /// so it tries for as long as they would wait anyway.
+    pub(super) async fn hand_over_after_restart(self) {
+        let PeerServiceDeps { local_node, log, driver, timing, .. } = &*self.deps;
+        let own = local_node.name().node;
+        let Some(stored) = log.vote().filter(|vote| vote.is_committed && vote.node == own) else {
+            return;
+        };
+        let vote = Vote::new_committed(stored.term, own);
+        let give_up_at = driver.now() + timing.election_max;
+        while log.vote() == Some(stored) && driver.now() < give_up_at {
+            if let Some(successor) = self.electable_follower(vote).await {
+                tracing::info!(successor, "this node has restarted, and hands over its leadership");
+                return self.send_transfer(vote, own, successor).await;
+            }
+            driver.sleep(timing.heartbeat / CALLS_PER_HEARTBEAT).await;
+        }
+    }
+
+    /// Returns the best successor among the voters that still follow this node, if a majority would vote for it.
+    /// openraft accepts no transfer from a restarted leader to itself.
+    async fn electable_follower(&self, vote: Vote) -> Option<NodeId> {
+        let own = self.deps.local_node.name().node;
+        let voters = self.deps.consensus.membership().voters;
+        let followers = self.ask_followers(voters.newest(), vote).await?;
+        let successor = best_successor(&followers)?;
+        let would_vote =
+            self.own_state().await.ok()?.last_log_id <= followers[&successor].last_log_id;
+        let agrees = |node: &NodeId| followers.contains_key(node) || (*node == own && would_vote);
+        if voters.is_quorum(agrees) { Some(successor) } else { None }
     }
 
     /// Tells `successor` to replace the leader of `vote`. Several followers may send this transfer. The first one
@@ -142,21 +175,26 @@ impl Succession {
         }
     }
 
-    /// Asks the `voters`, except for `own` and `leader`, whether they have lost the leader. Leaves out a voter whose
-    /// call fails. Returns `None` if a voter stays silent.
-    async fn ask_other_voters(
+    /// Asks the other `voters` whether they have lost the leader of `vote`. Returns the answers of those that follow
+    /// this leader, in the same term. Returns `None` if an election may have begun, which a transfer would disturb.
+    async fn ask_followers(
         &self,
         voters: BTreeSet<NodeId>,
-        own: NodeId,
-        leader: NodeId,
+        vote: Vote,
     ) -> Option<BTreeMap<NodeId, LeaderLoss>> {
+        let own = self.deps.local_node.name().node;
+        let leader = vote.leader_id.voted_for;
         let others = voters.into_iter().filter(|node| ![own, leader].contains(node));
         let asking = join_all(others.map(|node| async move {
             let answer = self.call(node, Kind::LeaderLoss, &[]).await?.ok()?;
             Some((node, LeaderLoss::decode(&answer).ok()?))
         }));
+        // A silent voter may already be a candidate that is writing its vote to disk.
         let answers = timeout(self.deps.timing.lease() / 2, asking).await.ok()?;
-        Some(answers.into_iter().flatten().collect())
+        if answers.iter().flatten().any(|(_, other)| other.vote > vote) {
+            return None;
+        }
+        Some(answers.into_iter().flatten().filter(|(_, other)| other.vote == vote).collect())
     }
 
     /// Starts an election as soon as the lease of `leader` is over, in case `elect_at_once` has given up. Nothing

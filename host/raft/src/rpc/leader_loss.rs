@@ -1,6 +1,7 @@
 //! The answer to [`Kind::LeaderLoss`](super::Kind::LeaderLoss). The call has no body.
 //!
 //! A follower that has lost its leader asks the other voters whether they have lost it too (`network/succession.rs`).
+//! A leader that has restarted asks too, to find a successor.
 
 use bytes::Bytes;
 use quorate_core::codec::{RecordReader, RecordWriter};
