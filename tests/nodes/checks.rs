@@ -150,10 +150,10 @@ async fn next_leader_checks_the_data_again() {
     assert_eq!(error.code(), "module-data-unreadable");
 }
 
-#[tokio::test(start_paused = true)]
-async fn rollback_at_a_new_leader_reads_only_the_rows_written_since() {
+/// Writes 20 rows, deploys a module, and writes one of them again. Returns the number of values that a new leader reads
+/// for a rollback.
+async fn values_read_for_rollback(mut cluster: Cluster) -> u64 {
     const EMPTY_CUSTOM_SECTION: &[u8] = b"\0\x02\x01x";
-    let mut cluster = Cluster::start().await;
     let (mut client, _) = cluster.create_session().await;
     for number in 1..=20 {
         client.call(number, kv::set(&number.to_string(), "old")).await;
@@ -163,14 +163,28 @@ async fn rollback_at_a_new_leader_reads_only_the_rows_written_since() {
     assert!(manager.check(&request(next)).await.unwrap().data.unwrap().values >= 20);
     manager.check_and_activate(&request(next)).await.unwrap();
     client.call(21, kv::set("1", "new")).await;
+    // The nodes collect the changed keys in the background.
+    sleep(Duration::from_secs(1)).await;
 
     drop(manager);
     let old_leader = cluster.leader().await;
     cluster.stop_node(old_leader).await;
     let manager = cluster.hosts[&cluster.new_leader(old_leader).await].group.modules();
     let rollback = ActivationRequest { quorum: Quorum::Majority, ..request(hash_of(KV)) };
-    let values = manager.check(&rollback).await.unwrap().data.unwrap().values;
+    manager.check(&rollback).await.unwrap().data.unwrap().values
+}
+
+#[tokio::test(start_paused = true)]
+async fn rollback_at_a_new_leader_reads_only_the_rows_written_since() {
+    let values = values_read_for_rollback(Cluster::start().await).await;
     assert!((1..=3).contains(&values), "{values}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn rollback_reads_all_rows_if_the_written_ones_exceed_the_memory() {
+    let cluster = Cluster::start_with(|_, setup| setup.settings.tuning.rollback_bytes = 100).await;
+    let values = values_read_for_rollback(cluster).await;
+    assert!(values >= 20, "{values}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -185,6 +185,7 @@ impl RaftGroup {
             driver.task(Arc::clone(&monitor.functions).follow_active_module(node.state.clone())),
             driver.task(migration_steps::propose_steps(node.clone(), gateway_handle.clone())),
             driver.task(split_steps::propose_steps(node.clone(), gateway_handle.clone())),
+            driver.task(peer_service.hand_over_after_restart()),
             driver.task(election_log::report_failed(node.clone(), peers.votes)),
             driver.task(health::report(node.clone())),
             driver.task(job_metrics::measure(node.clone())),
@@ -520,7 +521,11 @@ fn module_manager(
         loader: loader.clone(),
         module_log,
         metrics: Arc::clone(&node.metrics),
-        history: Arc::new(History::new(node.state.clone(), Arc::clone(&node.apply_status))),
+        history: Arc::new(History::new(
+            node.state.clone(),
+            Arc::clone(&node.apply_status),
+            node.settings.tuning.rollback_bytes,
+        )),
         local_node: node.local_node.clone(),
         transport: Arc::clone(&node.transport),
     })

@@ -143,6 +143,8 @@ pub struct Tuning {
     pub consistency_check_bytes: usize,
     /// A seat goes to a new data directory only after its node has been silent for this long.
     pub seat_silence: Duration,
+    /// Memory for the earlier values of changed rows, which make a rollback quick.
+    pub rollback_bytes: usize,
     pub log: log::Config,
     pub state: state::Options,
 }
@@ -155,6 +157,7 @@ impl Default for Tuning {
             consistency_check_interval: Duration::ZERO,
             consistency_check_bytes: 64 << 20,
             seat_silence: SEAT_SILENCE,
+            rollback_bytes: 64 << 20,
             log: log::Config::default(),
             state: state::Options::default(),
         }

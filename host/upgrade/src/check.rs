@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use quorate_core::module::{Manifest, ModuleHash, Modules};
 use quorate_core::query;
-use quorate_core::state::{Fault, StateView};
+use quorate_core::state::{Fault, KeyRange, StateView};
 
 use crate::broken_invariants;
 use crate::comparison::Comparison;
@@ -22,7 +22,7 @@ use crate::supervisor::Supervisor;
 use crate::trial::WrittenCollections;
 use crate::unrun;
 use crate::version::Version;
-use crate::views::ChangedView;
+use crate::views::{ChangedView, SplicedView};
 
 /// Checks a new module against the data, after an [`Activation`](crate::Activation) on a copy, which is the *trial*.
 #[derive(Clone, Copy)]
@@ -70,6 +70,20 @@ pub enum Scope<'a> {
 pub struct DataChanges {
     pub earlier: Arc<dyn StateView>,
     pub keys: Arc<BTreeSet<Vec<u8>>>,
+    /// Ranges that were empty in `earlier`, in order. Each key in them has changed, even if `keys` lacks it.
+    pub filled: Vec<KeyRange>,
+}
+
+impl DataChanges {
+    /// Returns a view of `whole` in which a scan shows only the changed keys.
+    pub(crate) fn view_of(&self, whole: &Arc<dyn StateView>) -> Arc<dyn StateView> {
+        let outside = ChangedView { whole: Arc::clone(whole), keys: Arc::clone(&self.keys) };
+        Arc::new(SplicedView {
+            ranges: self.filled.clone(),
+            inside: Arc::clone(whole),
+            outside: Arc::new(outside),
+        })
+    }
 }
 
 /// The result of a check.
@@ -194,7 +208,7 @@ impl Check<'_> {
         let Some(old) = self.replaced_module()? else { return Ok(filled) };
         let mut rows = Arc::clone(self.before);
         if let Scope::BeforeMigration(changes) = self.scope {
-            rows = Arc::new(ChangedView { whole: rows, keys: Arc::clone(&changes.keys) });
+            rows = changes.view_of(&rows);
         }
         for collection in &old.description.collections {
             let has_fields =

@@ -10,7 +10,7 @@ use quorate_core::state::{Fault, Order, StateView, Value, Visit};
 use crate::check::DataChanges;
 use crate::entries::{self, Batches};
 use crate::version::{Fuel, Version, smaller_batches};
-use crate::views::{BatchView, ChangedView};
+use crate::views::BatchView;
 
 /// Adds the earlier index entries of the changed rows to `changes`. Such an entry may be stale for the new module,
 /// although the active one has left it alone. The module reveals the entries by looking them up.
@@ -19,13 +19,13 @@ pub(crate) fn with_earlier_entries(
     changes: &DataChanges,
 ) -> Result<DataChanges, Fault> {
     let earlier = Arc::clone(&changes.earlier);
-    let changed_rows = ChangedView { whole: Arc::clone(&earlier), keys: Arc::clone(&changes.keys) };
+    let changed_rows = changes.view_of(&earlier);
     let lookups = Arc::new(Lookups {
         state: Arc::clone(&earlier),
         keys: Mutex::new((*changes.keys).clone()),
     });
     for table in new.description.collections.iter().filter(|collection| collection.kind == "map") {
-        let mut batches = Batches::new(&changed_rows, entries::data_range(&table.name));
+        let mut batches = Batches::new(&*changed_rows, entries::data_range(&table.name));
         while let Some(rows) = batches.take_one()? {
             for part in smaller_batches(&rows) {
                 let batch = InMemoryState(part.iter().cloned().collect());
@@ -40,7 +40,7 @@ pub(crate) fn with_earlier_entries(
         }
     }
     let keys = std::mem::take(&mut *lookups.keys());
-    Ok(DataChanges { earlier, keys: Arc::new(keys) })
+    Ok(DataChanges { earlier, keys: Arc::new(keys), filled: changes.filled.clone() })
 }
 
 /// Collects the keys that are looked up in a state.

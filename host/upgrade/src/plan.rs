@@ -14,7 +14,6 @@ use crate::description::{Collection, Namespace};
 use crate::entries::{self, Entry};
 use crate::indexes::{Rebuild, is_previous_module};
 use crate::version::{Fuel, Version};
-use crate::views::ChangedView;
 
 pub(crate) struct Plan<'a> {
     check: &'a Check<'a>,
@@ -302,13 +301,10 @@ impl<'a> Plan<'a> {
 
 impl Selection<'_> {
     fn view_of(self, state: &Arc<dyn StateView>) -> Option<Arc<dyn StateView>> {
-        let whole = Arc::clone(state);
         match self {
             Self::Nothing => None,
-            Self::Changed(since) => {
-                Some(Arc::new(ChangedView { whole, keys: Arc::clone(&since.keys) }))
-            }
-            Self::All => Some(whole),
+            Self::Changed(since) => Some(since.view_of(state)),
+            Self::All => Some(Arc::clone(state)),
         }
     }
 }

@@ -21,7 +21,6 @@ use crate::supervisor::Supervisor;
 use crate::trial::{TrialState, WrittenCollections};
 use crate::values::ValueComparison;
 use crate::version::Version;
-use crate::views::ChangedView;
 
 /// Further paths in a collection count as the collection. In untyped JSON, each row may have names of its own.
 const PATHS_MAX: usize = 100;
@@ -54,9 +53,7 @@ impl Check<'_> {
         let earlier = Release { module: &earlier, manifest: self.new_manifest };
         let objections = match self.scope {
             Scope::BeforeMigration(changes) => {
-                let keys = Arc::clone(&changes.keys);
-                let rows = Arc::new(ChangedView { whole: Arc::clone(self.before), keys });
-                self.of_newest_rows(later, earlier, rows)?
+                self.of_newest_rows(later, earlier, changes.view_of(self.before))?
             }
             _ => self.of_all_rows(later, earlier, copy, make_room)?,
         };

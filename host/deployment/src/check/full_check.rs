@@ -515,7 +515,8 @@ impl<'a> FullCheck<'a> {
             return Ok(Round::NeedsFullPass);
         }
         pass.verdict.extend(verdict);
-        Ok(Round::Passed { changed_keys: changes.keys.len() })
+        // `keys` lacks the keys of collections that were empty before.
+        Ok(Round::Passed { changed_keys: changes.keys.len().max(findings.values as usize) })
     }
 }
 

@@ -2,7 +2,8 @@
 //!
 //! A check reads one state for minutes, and a rollback compares with the state at the last deployment. A view of the
 //! database would do for both, but no freed page is reused while it exists. So a [`PastData`] keeps the earlier values
-//! of the changed keys in memory, and reads all others from a recent view.
+//! of the changed keys in memory, and reads all others from a recent view. A collection that was empty, such as a new
+//! index, needs no earlier values: its whole range is hidden.
 //!
 //! Each node remembers the data before a deployment, because any of them may lead when the rollback comes.
 
@@ -12,23 +13,26 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
+use quorate_core::memory::InMemoryState;
 use quorate_core::module::ModuleHash;
 use quorate_core::overlay::{Overlay, get_through, scan_through};
-use quorate_core::query;
-use quorate_core::state::{Fault, Order, StateView, Value, Visit, key_after};
+use quorate_core::state::{Fault, KeyRange, Order, StateView, Value, Visit, key_after};
+use quorate_core::{keys, query};
+use quorate_layout::key::collection_in;
 use quorate_raft::machine::ApplyStatus;
 use quorate_raft::machine::changed_keys::Changes;
 use quorate_runtime::drive::Driver;
 use quorate_storage::state::StateStore;
-use quorate_upgrade::{DataChanges, background};
+use quorate_upgrade::{DataChanges, SplicedView, background};
 use tokio::sync::Notify;
 
-/// Memory for earlier values. Beyond it, a [`PastData`] holds on to its view, and collects only keys.
-const VALUE_BYTES_MAX: usize = 128 << 20;
-/// Memory for values and keys. Beyond it, the changes are unknown.
-const BYTES_MAX: usize = 384 << 20;
-/// Memory that a key takes besides its bytes.
-const KEY_OVERHEAD_BYTES: usize = 96;
+/// Beyond its memory for earlier values, a [`PastData`] holds on to its view, and collects only keys. Beyond this
+/// multiple of that memory, the changes are unknown.
+const KEYS_MEMORY_FACTOR: usize = 3;
+/// Memory that a key takes besides its bytes: its place in a node of a tree, which is half full if keys come in order.
+const KEY_OVERHEAD_BYTES: usize = 160;
+/// Limit for the hidden ranges. In a module that does not use collections, every key may look like a different name.
+const FILLED_COLLECTIONS_MAX: usize = 100;
 /// The apply thread has room for the keys of a few seconds.
 const COLLECT_INTERVAL: Duration = Duration::from_millis(100);
 /// Limits for the entries that a scan reads under the lock.
@@ -39,6 +43,8 @@ const CHUNK_BYTES_MAX: usize = 256 << 10;
 pub struct History {
     state: StateStore,
     apply_status: Arc<ApplyStatus>,
+    /// Memory for the earlier values of each check, and for those of all `accepted` data together.
+    value_bytes_max: usize,
     followed: Mutex<Vec<Weak<PastData>>>,
     wake: Notify,
     expects_deployment: AtomicBool,
@@ -55,10 +61,11 @@ pub(crate) struct AcceptedData {
 }
 
 impl History {
-    pub fn new(state: StateStore, apply_status: Arc<ApplyStatus>) -> Self {
+    pub fn new(state: StateStore, apply_status: Arc<ApplyStatus>, value_bytes_max: usize) -> Self {
         Self {
             state,
             apply_status,
+            value_bytes_max,
             followed: Mutex::default(),
             wake: Notify::new(),
             expects_deployment: AtomicBool::new(false),
@@ -102,8 +109,7 @@ impl History {
         }
         let mut followed = self.followed.lock();
         self.collect(&mut followed);
-        // A rollback then reads all rows, which is better than a file that keeps growing.
-        self.accepted.lock().retain(|accepted| accepted.data.0.read().has_all_values());
+        forget_oldest(&mut self.accepted.lock(), self.value_bytes_max);
         if followed.is_empty() {
             self.apply_status.changed_data().pause();
         }
@@ -126,7 +132,7 @@ impl History {
     /// Remembers the newest state. Each earlier [`PastData`] then knows all changes up to it. Blocks.
     pub(crate) fn remember(&self) -> Arc<PastData> {
         let mut followed = self.followed.lock();
-        let past = Arc::new(PastData::new(self.collect(&mut followed)));
+        let past = Arc::new(PastData::new(self.collect(&mut followed), self.value_bytes_max));
         followed.push(Arc::downgrade(&past));
         self.wake.notify_one();
         past
@@ -166,29 +172,42 @@ impl History {
     }
 }
 
+/// Forgets data until the rest fits into the memory. A rollback then reads all rows.
+fn forget_oldest(accepted: &mut Vec<AcceptedData>, bytes_max: usize) {
+    // A past that lacks values holds on to its view, so the file would keep growing.
+    accepted.retain(|accepted| accepted.data.0.read().has_all_values());
+    while accepted.iter().map(|accepted| accepted.data.0.read().bytes).sum::<usize>() > bytes_max {
+        accepted.remove(0);
+    }
+}
+
 /// The state at one moment.
 #[derive(Debug)]
 pub(crate) struct PastData(RwLock<Past>);
 
 #[derive(Debug)]
 struct Past {
-    view: Arc<dyn StateView>,
+    /// A recent state, without the collections that were empty in the past and have been written since.
+    view: SplicedView,
     is_view_released: bool,
     /// Has the earlier value for each key of the module in which `view` differs from the past.
     earlier_values: Overlay,
     /// The keys that have changed after `earlier_values` became full. `None` if the changes are unknown.
     further_keys: Option<BTreeSet<Vec<u8>>>,
     bytes: usize,
+    value_bytes_max: usize,
 }
 
 impl PastData {
-    fn new(view: Arc<dyn StateView>) -> Self {
+    fn new(view: Arc<dyn StateView>, value_bytes_max: usize) -> Self {
+        let inside = Arc::new(InMemoryState::default());
         Self(RwLock::new(Past {
-            view,
+            view: SplicedView { ranges: Vec::new(), inside, outside: view },
             is_view_released: false,
             earlier_values: Overlay::new(),
             further_keys: Some(BTreeSet::new()),
             bytes: 0,
+            value_bytes_max,
         }))
     }
 
@@ -203,7 +222,11 @@ impl PastData {
         let past = self.0.read();
         let with_value = past.earlier_values.iter().map(|(key, _)| key.to_vec());
         let keys = with_value.chain(past.further_keys.clone()?).collect();
-        Some(DataChanges { earlier: self.clone(), keys: Arc::new(keys) })
+        Some(DataChanges {
+            earlier: self.clone(),
+            keys: Arc::new(keys),
+            filled: past.view.ranges.clone(),
+        })
     }
 }
 
@@ -215,22 +238,58 @@ impl Past {
     fn advance(&mut self, newest: &Arc<dyn StateView>, changes: &Changes) {
         // A failed read is not lost: the view stays, so the next read of that key fails too.
         let is_added = matches!(changes, Changes::Keys(keys) if self.add(keys).is_ok());
-        if !is_added || self.bytes > BYTES_MAX {
+        if !is_added || self.bytes > KEYS_MEMORY_FACTOR * self.value_bytes_max {
             self.further_keys = None;
         }
         if self.is_view_released && self.has_all_values() {
-            self.view = Arc::clone(newest);
+            self.view.outside = Arc::clone(newest);
         }
     }
 
+    /// `changed` is sorted.
     fn add(&mut self, changed: &[Vec<u8>]) -> Result<(), Fault> {
+        for group in changed.chunk_by(|one, next| collection_of(one) == collection_of(next)) {
+            let name = collection_of(&group[0]).and_then(|name| str::from_utf8(name).ok());
+            if let Some(name) = name {
+                self.hide_if_empty(keys::module_collection(name))?;
+            }
+            // A group lies wholly inside the range of a collection, or outside all of them.
+            if !self.view.is_inside(&group[0]) {
+                self.add_values(group)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn hide_if_empty(&mut self, (start, end): KeyRange) -> Result<(), Fault> {
+        // Without an earlier value in the range, `view` shows the range as it was.
+        let has_earlier_value = self.earlier_values.range(&start, Some(&end)).next().is_some();
+        if has_earlier_value
+            || self.view.is_inside(&start)
+            || self.view.ranges.len() == FILLED_COLLECTIONS_MAX
+        {
+            return Ok(());
+        }
+        let mut is_empty = true;
+        self.view.scan(&start, Some(&end), Order::Ascending, &mut |_, _| {
+            is_empty = false;
+            Visit::Stop
+        })?;
+        if is_empty {
+            self.view.ranges.push((start, end));
+            self.view.ranges.sort();
+        }
+        Ok(())
+    }
+
+    fn add_values(&mut self, changed: &[Vec<u8>]) -> Result<(), Fault> {
         let Some(further_keys) = &mut self.further_keys else { return Ok(()) };
         for key in changed {
             if self.earlier_values.get(key).is_some() || further_keys.contains(key) {
                 continue;
             }
             self.bytes += KEY_OVERHEAD_BYTES + key.len();
-            if self.bytes > VALUE_BYTES_MAX {
+            if self.bytes > self.value_bytes_max {
                 further_keys.insert(key.clone());
             } else {
                 let value = self.view.get(key)?;
@@ -242,10 +301,17 @@ impl Past {
     }
 }
 
+/// Returns the name of the collection that has this key of the state.
+fn collection_of(state_key: &[u8]) -> Option<&[u8]> {
+    let key = keys::module_key_of(state_key)?;
+    // A zero byte ends the name.
+    Some(collection_in(key)).filter(|name| name.len() < key.len())
+}
+
 impl StateView for PastData {
     fn get(&self, key: &[u8]) -> Result<Option<Value>, Fault> {
         let past = self.0.read();
-        get_through(&[&past.earlier_values], &*past.view, key)
+        get_through(&[&past.earlier_values], &past.view, key)
     }
 
     /// Reads in growing chunks, and calls `visit` without the lock. So a long scan does not keep changes from being
@@ -266,7 +332,7 @@ impl StateView for PastData {
             let past = self.0.read();
             scan_through(
                 &[&past.earlier_values],
-                &*past.view,
+                &past.view,
                 &start,
                 end.as_deref(),
                 order,
@@ -296,9 +362,12 @@ impl StateView for PastData {
 
 #[cfg(test)]
 mod tests {
-    use quorate_core::memory::InMemoryState;
+    use quorate_core::stored_modules::hash_of;
 
     use super::*;
+
+    const VALUE_BYTES_MAX: usize = 1 << 20;
+    const BYTES_MAX: usize = KEYS_MEMORY_FACTOR * VALUE_BYTES_MAX;
 
     fn entries(view: &dyn StateView, order: Order) -> Vec<(Vec<u8>, Value)> {
         let mut entries = Vec::new();
@@ -316,7 +385,7 @@ mod tests {
         let original =
             InMemoryState((0..=255).step_by(2).map(|key| (vec![key], [key].into())).collect());
         let first_view = Arc::new(original.clone());
-        let past = Arc::new(PastData::new(first_view.clone()));
+        let past = Arc::new(PastData::new(first_view.clone(), VALUE_BYTES_MAX));
         past.release_view();
         let mut newest = original.clone();
         let mut written = BTreeSet::new();
@@ -337,5 +406,52 @@ mod tests {
             assert_eq!(past.changes().map(|changes| changes.keys), expected);
             assert_eq!(Arc::strong_count(&first_view), 1, "the view is released");
         }
+    }
+
+    #[test]
+    fn collection_that_was_empty_needs_no_earlier_values() {
+        let row = keys::module_entry(b"rows\0a");
+        let original = InMemoryState([(row.clone(), [1].into())].into());
+        let past = Arc::new(PastData::new(Arc::new(original.clone()), VALUE_BYTES_MAX));
+        past.release_view();
+        let mut newest = original.clone();
+        let mut write = |key: &[u8], value: Option<Value>| {
+            let key = keys::module_entry(key);
+            newest.write([(key.clone(), value)]);
+            let view: Arc<dyn StateView> = Arc::new(newest.clone());
+            past.0.write().advance(&view, &Changes::Keys(vec![key.clone()]));
+            assert_eq!(past.get(&key), original.get(&key));
+            past.0.read().bytes
+        };
+        let keys_of_new_collections: [&[u8]; 3] = [b"totals\0", b"index\0a", b"index\0b"];
+        for key in keys_of_new_collections {
+            assert_eq!(write(key, Some([2].into())), 0);
+        }
+        // The table is empty in between, but was not in the past. The last key belongs to no collection.
+        write(b"rows\0a", None);
+        write(b"rows\0b", Some([2].into()));
+        write(b"index", Some([2].into()));
+
+        for order in [Order::Ascending, Order::Descending] {
+            assert_eq!(entries(&*past, order), [(row.clone(), [1].into())]);
+        }
+        let changes = past.changes().unwrap();
+        assert_eq!(changes.filled, ["index", "totals"].map(keys::module_collection));
+        assert_eq!(changes.keys.len(), 3);
+    }
+
+    #[test]
+    fn data_of_two_modules_shares_the_memory() {
+        let accepted_with = |bytes| {
+            let data = Arc::new(PastData::new(Arc::new(InMemoryState::default()), 100));
+            data.0.write().bytes = bytes;
+            AcceptedData { hash: hash_of(b""), data, had_background_work: false }
+        };
+        let mut accepted = Vec::from([70, 40].map(accepted_with));
+        forget_oldest(&mut accepted, 110);
+        assert_eq!(accepted.len(), 2);
+        forget_oldest(&mut accepted, 100);
+        let kept: Vec<_> = accepted.iter().map(|accepted| accepted.data.0.read().bytes).collect();
+        assert_eq!(kept, [40]);
     }
 }

@@ -17,6 +17,8 @@ const CACHE_MEMORY_MAX: u64 = 8 << 30;
 const MEMTABLE_MEMORY_MAX: u64 = 4 << 30;
 /// The budget for answers goes on growing up to this memory.
 const ANSWERS_MEMORY_MAX: u64 = 4 << 30;
+/// The memory for a quick rollback goes on growing up to this memory.
+const ROLLBACK_MEMORY_MAX: u64 = 4 << 30;
 /// The queues that clients fill go on growing up to this memory.
 const QUEUES_MEMORY_MAX: u64 = 2 << 30;
 /// With less memory, the sizes do not become smaller.
@@ -31,6 +33,7 @@ pub(crate) fn scale(tuning: Tuning, configured: Option<Size>) -> Tuning {
     let scaled = |bytes: usize| scaled_up_to(MEMORY_MAX, bytes);
     let Tuning { log, state, .. } = tuning;
     Tuning {
+        rollback_bytes: scaled_up_to(ROLLBACK_MEMORY_MAX, tuning.rollback_bytes),
         log: log::Config {
             tail_bytes: scaled(log.tail_bytes),
             unsynced_bytes_max: scaled(log.unsynced_bytes_max),
@@ -150,6 +153,12 @@ mod tests {
         assert_eq!(mib(Size::mib(1)), [64, 16]);
         assert_eq!(mib(Size::mib(512)), [128, 32]);
         assert_eq!(mib(Size::gib(64)), [1024, 128]);
+    }
+
+    #[test]
+    fn rollback_gets_a_sixteenth_of_the_memory() {
+        let mib = |memory| scale(Tuning::default(), Some(memory)).rollback_bytes >> 20;
+        assert_eq!([Size::mib(256), Size::gib(1), Size::gib(64)].map(mib), [16, 64, 256]);
     }
 
     #[test]
