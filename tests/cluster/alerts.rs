@@ -30,7 +30,7 @@ fn every_rule_is_documented_and_has_a_test() {
     for alert in rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")) {
         assert!(tested.contains(alert), "{alert} has no test");
         assert!(
-            include_str!("../../docs/run/monitoring.md").contains(alert),
+            include_str!("../../docs/reference/alerts.md").contains(alert),
             "{alert} is not documented"
         );
     }

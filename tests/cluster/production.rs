@@ -241,7 +241,7 @@ fn commands_of_the_pages_keep_a_secure_cluster_in_service() {
 
 #[test]
 #[ignore = "soak"]
-fn bank_in_typescript_serves_a_user_through_nginx_after_a_backup_and_a_row_upgrade() {
+fn bank_in_typescript_serves_a_user_through_nginx_after_a_backup() {
     let Some(site) = Site::create(6) else { return };
     let variables = backup::variables() + "QUORATE_ARCHIVE=/var/lib/quorate-backup\n";
     fs::write(site.folder.path().join("backup.env"), variables).unwrap();
@@ -253,14 +253,17 @@ fn bank_in_typescript_serves_a_user_through_nginx_after_a_backup_and_a_row_upgra
     create.args(["-ec", new]).current_dir(&site.folder);
     site.run(create);
 
-    // Run all sections of the page in one script, between the preparations and the checks of `bank.sh`.
-    let titles = include_str!("../../docs/run/production.md").lines();
-    let titles = titles.filter_map(|line| line.strip_prefix("## "));
-    let steps: String = titles
-        .take_while(|title| *title != "Before you rely on it")
-        .map(|title| commands("run/production.md", title, &mut String::new()) + "\n")
-        .collect();
+    // Run the sections of both pages in one script, between the preparations and the checks of `bank.sh`.
+    let sections = [
+        ("run/production.md", "Start the cluster"),
+        ("run/production.md", "Back up"),
+        ("run/production.md", "Deploy the module"),
+        ("run/web-proxy.md", "Let users sign in"),
+        ("run/web-proxy.md", "Publish the page"),
+    ];
+    let steps = sections.map(|(page, title)| commands(page, title, &mut String::new()) + "\n");
     let steps = steps
+        .concat()
         // There is no real login provider, so the nodes read its keys from a file.
         .replace("[users]\n", "[users]\nkeys = \"/jwks.json\"\n")
         // A debug build compiles slowly.

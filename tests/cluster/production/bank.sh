@@ -1,6 +1,6 @@
 # shellcheck shell=bash
-# Runs before the commands of docs/run/production.md (see production.rs). It provides what a reader of that page would
-# already have: a certificate for the web server, and a login provider. `check_bank` runs after the last section.
+# Runs before the commands of docs/run/production.md and web-proxy.md (see production.rs). It provides what a reader
+# would already have: a certificate for the web server, and a login provider. `check_bank` runs after the last section.
 
 # A self-signed certificate for bank.example. curl trusts it, and sends all requests to the web server at 10.0.0.6.
 openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=bank.example -addext subjectAltName=DNS:bank.example \
@@ -21,8 +21,7 @@ check_bank() {
     # The options of curl for a request that the bank's page sends for ann.
     local page=(--header "Authorization: Bearer $token" --header 'Origin: https://bank.example' --data)
 
-    # The row upgrade works, the backup works, and the web server serves the page.
-    quorate data list holds | grep '"fee":1'
+    # The backup works, and the web server serves the page.
     timeout 90 bash -c 'until quorate cluster status | grep "can be restored from"; do sleep 1; done'
     curl https://bank.example/ | grep '<script'
 

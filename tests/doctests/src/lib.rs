@@ -55,4 +55,5 @@ fn config(data: &Path) -> Config {
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/call/rust-client.md")]
 #[doc = include_str!("../../../docs/call/retries.md")]
+#[doc = include_str!("../../../docs/call/partitions.md")]
 struct ClientPrograms;

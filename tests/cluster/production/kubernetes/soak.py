@@ -286,6 +286,8 @@ class Operator:
         print(f"\n## {title}", flush=True)
         for language, text in manual_blocks()[title]:
             if language == "sh":
+                # A debug build compiles slowly.
+                text = text.replace("module deploy ", "module deploy --wait 4m --timeout 8m ")
                 self.type(text.replace("seat=1\n", f"seat={self.seat}\n"), fails)
             elif edits:
                 self.edit(text)
@@ -415,8 +417,11 @@ def seats(pods: int) -> set[int]:
     return set(range(1, pods + 1))
 
 
-def install(host: Host, pods: int, values: str | None = None) -> Operator:
-    """Installs the release and forms its cluster, as the manual says. `values` replaces those of the manual."""
+def install(host: Host, pods: int, values: str | None = None, module: str = "kv") -> Operator:
+    """Installs the release, forms its cluster and deploys a prebuilt module, as the manual says.
+
+    `values` replaces those of the manual.
+    """
     operator = Operator(host)
     operator.edit(f"replicas: {pods}\n{values or ''}")
     # If the caller has passed values, ignore the section's YAML blocks.
@@ -430,6 +435,7 @@ def install(host: Host, pods: int, values: str | None = None) -> Operator:
 
     # Also stop waiting if the host has failed. The next step then shows its traceback.
     wait_until("the first pod listens", lambda: host.error or first_pod_listens())
+    Path("orders.wasm").write_bytes((SOURCES / f"modules/prebuilt/{module}.wasm").read_bytes())
     operator.follow("Form the cluster")
     operator.follow("Functions for the shell")
     wait_for_members(host, seats(pods))
@@ -504,7 +510,9 @@ def heals(host: Host, pods: int) -> None:
 
 def changes(host: Host, pods: int) -> None:
     """Follows the sections of the manual for planned changes, during which the cluster keeps serving."""
-    operator = install(host, pods)
+    # The first deployment replaces the built-in module. The writer needs `kv`, which is allowed while there is no data.
+    operator = install(host, pods, module="counter")
+    operator.type(f"q module deploy {SOURCES}/modules/prebuilt/kv.wasm --timeout 5m")
     writer = Writer(host)
 
     def certificate() -> bytes | None:
