@@ -1,7 +1,7 @@
 //! Names that a release has offered, and that this build need not have.
 //!
-//! The frozen files never change, so the tests skip these names when they read them. The changelog has the upgrade step
-//! for each name that is gone.
+//! The frozen files never change, so the tests skip these names when they read them. The changelog lists each name that
+//! is gone, and the page of the upgrade has its step.
 
 use self::Name::{ConfigKey, Field, Metric, TypeScript, Usage};
 
