@@ -4,13 +4,12 @@ use std::io::{self, Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
-use std::{fs, thread};
+use std::thread;
 
-use quorate_client::Client;
 use quorate_tests::{Cluster, Settings};
 
 use super::{assert_fails, run, stdout};
+use crate::lossy_proxy::advertise;
 
 const ADD: &str = r#"{"add":5}"#;
 
@@ -52,20 +51,9 @@ async fn unknown_outcome_names_the_key_with_which_the_repeat_has_no_effect() {
     let mut cluster = Cluster::start_with(settings).await.unwrap();
     let node = cluster.wait_for_leader().await.unwrap();
 
-    // The CLI connects to the address that the leader advertises.
     let is_lossy = Arc::new(AtomicBool::new(true));
     let proxy = start_proxy(&cluster.endpoint(node), Arc::clone(&is_lossy));
-    let file = cluster.folder().join(format!("node-{node}.toml"));
-    let advertised = format!("[listen]\nadvertise-client = \"{proxy}\"");
-    fs::write(&file, fs::read_to_string(&file).unwrap().replace("[listen]", &advertised)).unwrap();
-    cluster.kill_node(node).unwrap();
-    cluster.restart_node(node).unwrap();
-    cluster.wait_until_ready(node).await.unwrap();
-    let deadline = Instant::now() + Duration::from_secs(60);
-    while Client::builder([&proxy]).topology().await.unwrap().members[0].client != proxy {
-        assert!(Instant::now() < deadline, "the node does not advertise the proxy");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    advertise(&mut cluster, node, &proxy).await;
 
     let mut call =
         cluster.quorate_command(&["call", ADD, "--timeout", "4s", "--endpoints", &proxy]);

@@ -3,17 +3,17 @@
 //! `repeats.ts` and `repeats.py` add to a counter through proxies that lose every second result. Each command
 //! returns the new total, so every number must be printed exactly once.
 
-use std::io::{self, Read as _, Write as _};
-use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Barrier};
 use std::thread;
 
-use quorate_tests::{Cluster, Settings};
+use quorate_tests::{Cluster, Settings, succeed};
 
 use super::Programs;
-use super::project::program;
+use super::project::{Project, program};
 use crate::http::call;
+use crate::retries::{LossyCounter, block};
 
 /// Number of commands that both programs together send in a *round*. Each byte on a program's standard input starts
 /// one round, in which that program sends 45 commands.
@@ -21,16 +21,7 @@ const COMMANDS_PER_ROUND: usize = 45 * Programs::COUNT;
 
 /// Starts a proxy, and returns its URL. It cuts a connection in place of a part of a response that `passes` refuses.
 fn proxy(node: SocketAddr, passes: impl Fn(&[u8]) -> bool + Clone + Send + 'static) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let url = format!("http://{}", listener.local_addr().unwrap());
-    thread::spawn(move || {
-        for client in listener.incoming().flatten() {
-            let Ok(server) = TcpStream::connect(node) else { continue };
-            let passes = passes.clone();
-            thread::spawn(move || forward(&client, &server, passes));
-        }
-    });
-    url
+    format!("http://{}", crate::lossy_proxy::start(node, passes))
 }
 
 /// Starts a proxy that cuts the connection in place of every second result. Returns its URL.
@@ -40,24 +31,6 @@ fn lossy_proxy(node: SocketAddr, results: Arc<AtomicUsize>) -> String {
     proxy(node, move |bytes| {
         !has_result(bytes) || !results.fetch_add(1, Ordering::Relaxed).is_multiple_of(2)
     })
-}
-
-/// Forwards one connection. A failure only means that one side has closed it.
-fn forward(mut client: &TcpStream, mut server: &TcpStream, passes: impl Fn(&[u8]) -> bool) {
-    thread::scope(|scope| {
-        scope.spawn(move || {
-            let _ = io::copy(&mut client, &mut server);
-            let _ = server.shutdown(Shutdown::Both);
-        });
-        let mut buffer = [0; 16_384];
-        while let Ok(length @ 1..) = server.read(&mut buffer) {
-            let bytes = &buffer[..length];
-            if !passes(bytes) || client.write_all(bytes).is_err() {
-                break;
-            }
-        }
-        let _ = client.shutdown(Shutdown::Both);
-    });
 }
 
 /// Returns true if a part of a response proves that a command was applied, alone or in a request with others.
@@ -129,5 +102,34 @@ async fn large_response_counts_although_the_error_of_its_repeat_comes_first() {
         Programs::start(&cluster, &[url], &program("overtaken.ts"), &program("overtaken.py"));
     for _ in 0..Programs::COUNT {
         assert_eq!(programs.line().1, BYTES.to_string());
+    }
+}
+
+/// Runs the blocks of docs/call/retries.md, each time in a new process.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "tools"]
+async fn blocks_of_the_page_about_retries_add_once() {
+    const TYPESCRIPT: &str = r#"
+count(new Counter(process.argv.slice(2)), 7).then((total) => console.log(String(total ?? "unknown")));
+"#;
+    const PYTHON: &str = r#"
+import sys
+print(count(Counter(sys.argv[1], timeout=3), 7) or "unknown")
+"#;
+    // The page calls its generated files `counter`.
+    let typescript = block("ts").replace("./counter", "./client") + TYPESCRIPT;
+    let python = block("python").replace("from counter ", "from client ") + PYTHON;
+
+    let counters = [LossyCounter::over_http().await, LossyCounter::over_http().await];
+    let project = Project::with_programs(&counters[0].cluster, &typescript, &python);
+    for (counter, file) in counters.iter().zip(["main.js", "main.py"]) {
+        let run_block = async || {
+            let printed = succeed(project.command(file).arg(format!("http://{}", counter.proxy)));
+            match printed.trim() {
+                "unknown" => None,
+                total => Some(total.parse().unwrap()),
+            }
+        };
+        counter.check_repeat(run_block).await;
     }
 }
