@@ -31,6 +31,9 @@ use crate::options::GlobalArgs;
 use crate::terminal::input;
 use crate::terminal::progress::ProgressBar;
 
+/// The progress is reported after this many records, because each report reads the clock.
+const PROGRESS_RECORDS: u64 = 256;
+
 /// An open snapshot. Shows its progress until it is dropped.
 pub(crate) struct SnapshotFile {
     pub(crate) header: SnapshotHeader,
@@ -155,7 +158,9 @@ impl SnapshotFile {
 
     fn advance_records(&mut self) -> Result<()> {
         self.records.advance().map_err(|error| unreadable(&self.name, error))?;
-        self.progress.set_position(self.records.read);
+        if self.records.read.is_multiple_of(PROGRESS_RECORDS) {
+            self.progress.set_position(self.records.read);
+        }
         Ok(())
     }
 
@@ -207,7 +212,9 @@ impl ModuleData for SnapshotFile {
                 return Ok(());
             }
             // The smallest key after this one.
-            next = [&[MODULE_DATA], key, &[0]].concat();
+            next.truncate(1);
+            next.extend_from_slice(key);
+            next.push(0);
         }
     }
 }

@@ -48,6 +48,15 @@ impl DeclaredKeys {
 
     /// Returns the typed text of a stored key. Returns `None` unless that text leads back to the key.
     pub fn show(&self, stored: &[u8]) -> Option<String> {
+        self.show_if(stored, |_| true)
+    }
+
+    /// Like [`Self::show`], but saves the costly way back for a text that is not wanted.
+    pub(crate) fn show_if(
+        &self,
+        stored: &[u8],
+        is_wanted: impl FnOnce(&str) -> bool,
+    ) -> Option<String> {
         let collection = collection_of(stored);
         let types = self.types.get(collection)?;
         let encoded = encoded_key(collection, stored)?;
@@ -58,7 +67,8 @@ impl DeclaredKeys {
             }
         }
         let text = texts.join(",");
-        if self.meaning(collection, &text)?.bytes == encoded { Some(text) } else { None }
+        let is_shown = is_wanted(&text) && self.meaning(collection, &text)?.bytes == encoded;
+        if is_shown { Some(text) } else { None }
     }
 
     /// Returns the encoded key if `text` is a typed one. This meaning goes before all guessed ones.

@@ -9,7 +9,8 @@
 use quorate_core::correction::{ANY_TYPES, KeyMeaning};
 use quorate_layout::key::STRING_END;
 
-use crate::key_types::{PartType, escaped, parse_hex};
+use crate::key_types::PartType::{self, Signed, Unsigned};
+use crate::key_types::{escaped, parse_hex};
 
 /// The name of the type of strings, as the SDKs call it.
 const STRING: &str = "string";
@@ -21,6 +22,7 @@ const INTEGERS: [&str; 8] = ["u64", "u32", "u16", "u8", "i64", "i32", "i16", "i8
 struct IntegerGuess {
     /// As in [`INTEGERS`].
     name: &'static str,
+    part: PartType,
     /// The type is a guess only if the number needs at most this many bits. 53 are enough for a time in microseconds.
     bits_max: u32,
     /// A penalty for this guess: the less likely it is, the higher. See [`Field::doubt`].
@@ -28,24 +30,35 @@ struct IntegerGuess {
 }
 
 const INTEGER_GUESSES: [IntegerGuess; 6] = [
-    IntegerGuess { name: "u8", bits_max: 4, doubt: 3 },
-    IntegerGuess { name: "u64", bits_max: 53, doubt: 2 },
-    IntegerGuess { name: "i64", bits_max: 53, doubt: 2 },
-    IntegerGuess { name: "u32", bits_max: 24, doubt: 3 },
-    IntegerGuess { name: "i32", bits_max: 24, doubt: 4 },
-    IntegerGuess { name: "u16", bits_max: 8, doubt: 4 },
+    IntegerGuess { name: "u8", part: Unsigned { bytes: 1 }, bits_max: 4, doubt: 3 },
+    IntegerGuess { name: "u64", part: Unsigned { bytes: 8 }, bits_max: 53, doubt: 2 },
+    IntegerGuess { name: "i64", part: Signed { bytes: 8 }, bits_max: 53, doubt: 2 },
+    IntegerGuess { name: "u32", part: Unsigned { bytes: 4 }, bits_max: 24, doubt: 3 },
+    IntegerGuess { name: "i32", part: Signed { bytes: 4 }, bits_max: 24, doubt: 4 },
+    IntegerGuess { name: "u16", part: Unsigned { bytes: 2 }, bits_max: 8, doubt: 4 },
 ];
 
 /// No field has a doubt below 2, so a key of several fields has at least this doubt.
 const SPLIT_DOUBT_MIN: usize = 4;
 
-/// A possible meaning of the next bytes of a key.
+/// A possible meaning of the next bytes of a key. Most guesses lose, so a field gets its text only once it is chosen.
+#[derive(Clone, Copy)]
 struct Field {
-    text: String,
+    part: PartType,
+    /// The text after an integer.
+    suffix: &'static str,
     /// The number of bytes that the field covers.
     bytes: usize,
     /// A penalty for an unlikely guess. [`show`] chooses the fields with the smallest sum.
     doubt: usize,
+}
+
+impl Field {
+    /// `rest` must be the bytes for which the field was guessed.
+    fn text(self, mut rest: &[u8]) -> String {
+        let text = self.part.decode(&mut rest).expect("a guess fits its bytes");
+        if self.part == PartType::String { show_string(&text) } else { text + self.suffix }
+    }
 }
 
 /// A field of a key that a person has written.
@@ -58,27 +71,27 @@ struct ParsedField {
 pub(crate) fn show(key: &[u8]) -> String {
     // A key that is exactly one string needs no guessing, unless the string begins with a control character. That byte
     // may be a small integer instead.
-    if let Some(Field { text: string, bytes, .. }) = guess_string(key)
-        && bytes == key.len()
+    if let Some(string) = leading_string(key)
+        && string.len() + STRING_END.len() == key.len()
         && !string.starts_with(char::is_control)
     {
-        return show_string(&string);
+        return show_string(string);
     }
-    let whole = guesses(key).into_iter().filter(|field| field.bytes == key.len());
+    let whole = guesses(key).filter(|field| field.bytes == key.len());
     if let Some(field) = whole.min_by_key(|field| field.doubt)
         && field.doubt < SPLIT_DOUBT_MIN
     {
-        return field.text;
+        return field.text(key);
     }
-    let mut best = best_first_fields(key);
+    let best = best_first_fields(key);
     // Follow the best split from the start.
     let mut at = 0;
-    let mut fields = Vec::new();
-    while let Some(field) = best[at].take() {
+    let mut texts = Vec::new();
+    while let Some(field) = best[at] {
+        texts.push(field.text(&key[at..]));
         at += field.bytes;
-        fields.push(field.text);
     }
-    fields.join(",")
+    texts.join(",")
 }
 
 /// Finds the splits into fields with the least doubt, by dynamic programming from the end of the key.
@@ -86,46 +99,35 @@ pub(crate) fn show(key: &[u8]) -> String {
 /// The element `at` of the result is the first field of the best split of `key[at..]`. Its `doubt` is the sum for that
 /// whole split. The last element is `None`, because no bytes are left there.
 fn best_first_fields(key: &[u8]) -> Vec<Option<Field>> {
-    let mut best: Vec<Option<Field>> = (0..=key.len()).map(|_| None).collect();
+    let mut best: Vec<Option<Field>> = vec![None; key.len() + 1];
     for at in (0..key.len()).rev() {
-        let mut candidates = guesses(&key[at..]);
-        for field in &mut candidates {
-            if let Some(next) = &best[at + field.bytes] {
-                field.doubt += next.doubt;
-            }
-        }
-        best[at] = candidates.into_iter().min_by_key(|field| field.doubt);
+        let candidates = guesses(&key[at..]).map(|field| {
+            let later_doubt = best[at + field.bytes].map_or(0, |next| next.doubt);
+            Field { doubt: field.doubt + later_doubt, ..field }
+        });
+        best[at] = candidates.min_by_key(|field| field.doubt);
     }
     best
 }
 
-/// Decodes the start of `rest` as a field of this type.
-fn guess(part: PartType, rest: &[u8], doubt: usize) -> Option<Field> {
-    let mut after = rest;
-    let text = part.decode(&mut after)?;
-    Some(Field { text, bytes: rest.len() - after.len(), doubt })
-}
-
 /// Returns the fields with which `rest` may begin. Of equally good guesses, the first one counts.
-fn guesses(rest: &[u8]) -> Vec<Field> {
-    let mut fields = Vec::new();
-    for IntegerGuess { name, bits_max, doubt } in INTEGER_GUESSES {
-        if let Some(field) = PartType::named(name).and_then(|part| guess(part, rest, doubt))
-            && field.text.parse::<i128>().is_ok_and(|number| number.abs() < 1 << bits_max)
-        {
-            fields.push(Field { text: field.text + suffix(name), ..field });
-        }
-    }
-    if let Some(field) = guess_string(rest) {
-        fields.push(Field { text: show_string(&field.text), ..field });
-    }
-    if rest.first_chunk().is_some_and(looks_like_uuid) {
-        fields.extend(guess(PartType::Uuid, rest, 7));
-    }
+fn guesses(rest: &[u8]) -> impl Iterator<Item = Field> {
+    let integers = INTEGER_GUESSES.iter().filter_map(|guess| guess_integer(guess, rest));
+    let uuid = rest.first_chunk().filter(|id| looks_like_uuid(id));
+    let uuid = uuid.map(|id| Field { part: PartType::Uuid, suffix: "", bytes: id.len(), doubt: 7 });
     let bytes = rest.len();
     // Hexadecimal always fits, and is the last resort.
-    fields.extend(guess(PartType::Array { bytes }, rest, 8 + bytes / 2));
-    fields
+    let hex = Field { part: PartType::Array { bytes }, suffix: "", bytes, doubt: 8 + bytes / 2 };
+    integers.chain(guess_string(rest)).chain(uuid).chain([hex])
+}
+
+fn guess_integer(guess: &IntegerGuess, rest: &[u8]) -> Option<Field> {
+    let IntegerGuess { name, part, bits_max, doubt } = *guess;
+    let mut after = rest;
+    if part.take_magnitude(&mut after)? >= 1 << bits_max {
+        return None;
+    }
+    Some(Field { part, suffix: suffix(name), bytes: rest.len() - after.len(), doubt })
 }
 
 /// Checks the bits for the version and the variant. They tell a UUID from 16 other bytes, such as a part of a hash.
@@ -140,13 +142,19 @@ fn suffix(name: &str) -> &str {
     if name == "u64" { "" } else { name }
 }
 
-/// Decodes a string without zero bytes. Its text has no quotes yet.
 fn guess_string(rest: &[u8]) -> Option<Field> {
-    let end = rest.iter().position(|byte| *byte == 0)? + STRING_END.len();
+    let string = leading_string(rest)?;
     // A usual string is as likely as a `u64`. An odd one is less likely than any integer.
-    let field = guess(PartType::String, rest.get(..end)?, 2)?;
-    let is_odd = field.text.is_empty() || field.text.contains(char::is_control);
-    Some(if is_odd { Field { doubt: 6, ..field } } else { field })
+    let is_odd = string.is_empty() || string.contains(char::is_control);
+    let doubt = if is_odd { 6 } else { 2 };
+    let bytes = string.len() + STRING_END.len();
+    Some(Field { part: PartType::String, suffix: "", bytes, doubt })
+}
+
+/// Returns the string with which `rest` begins, if that has no zero bytes.
+fn leading_string(rest: &[u8]) -> Option<&str> {
+    let (string, after) = rest.split_at(rest.iter().position(|byte| *byte == 0)?);
+    if after.starts_with(&STRING_END) { str::from_utf8(string).ok() } else { None }
 }
 
 /// Adds the quotes and escapes of JSON, unless the string is unmistakable without them.

@@ -5,6 +5,7 @@
 //! The text of several parts has commas between them. A part with a comma is then written as a string of JSON.
 
 use std::ops::Range;
+use std::slice;
 
 use chrono::{DateTime, Datelike as _, NaiveDate, SecondsFormat, Utc};
 use quorate_layout::key::{STRING_END, decode_bytes, encode_bytes, flip_sign};
@@ -16,7 +17,7 @@ use crate::pages::Span;
 const SORTED_SECONDS: Range<i64> = -62_167_219_200..253_402_300_800;
 
 /// The types of the parts of a key.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyTypes(Vec<PartType>);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -205,6 +206,15 @@ impl PartType {
         })
     }
 
+    /// Takes an integer of this type from the front of `encoded`, and returns its absolute value.
+    pub(crate) fn take_magnitude(self, encoded: &mut &[u8]) -> Option<u128> {
+        match self {
+            Self::Unsigned { bytes } => take_unsigned(encoded, bytes),
+            Self::Signed { bytes } => take_signed(encoded, bytes).map(i128::unsigned_abs),
+            _ => None,
+        }
+    }
+
     pub(crate) fn encode(self, text: &str) -> Option<Vec<u8>> {
         match self {
             Self::Unsigned { bytes } => encode_unsigned(text.parse().ok()?, bytes),
@@ -303,10 +313,10 @@ fn take_unsigned(encoded: &mut &[u8], bytes: usize) -> Option<u128> {
 }
 
 fn take_signed(encoded: &mut &[u8], bytes: usize) -> Option<i128> {
-    let mut number = take(encoded, bytes)?.to_vec();
-    flip_sign(&mut number);
-    let sign = i128::from(number[0].cast_signed());
-    Some(number[1..].iter().fold(sign, |high, byte| high << 8 | i128::from(*byte)))
+    let (&(mut first), others) = take(encoded, bytes)?.split_first()?;
+    flip_sign(slice::from_mut(&mut first));
+    let sign = i128::from(first.cast_signed());
+    Some(others.iter().fold(sign, |high, byte| high << 8 | i128::from(*byte)))
 }
 
 /// Returns `None` if the number does not fit.

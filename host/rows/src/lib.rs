@@ -149,7 +149,7 @@ pub fn show_row(keys: &DeclaredKeys, stored: &[u8], value: &[u8], reading: RowRe
     let upgraded = reading.upgraded(value);
     let entry = show_entry(stored, upgraded.unwrap_or(value));
     Entry {
-        typed_key: keys.show(stored).filter(|typed| *typed != entry.key),
+        typed_key: keys.show_if(stored, |typed| typed != entry.key),
         read: reading.rewritten.as_deref().map(|row| text(split_version(row).json)),
         stored: upgraded.map(|_| text(value)),
         unreadable: reading.failure,

@@ -17,6 +17,10 @@ pub use self::writer::{FinishError, SnapshotWriter, WrittenSnapshot};
 use crate::waiting::Wait;
 use crate::{AdminClient, RequestError};
 
+/// Limits for the pause between two polls, while the node writes the snapshot.
+const POLL_PAUSE_MIN: Duration = Duration::from_millis(5);
+const POLL_PAUSE_MAX: Duration = Duration::from_millis(100);
+
 /// A snapshot that one node has begun to write. The whole download has no time limit, but each request has one.
 #[derive(Debug)]
 pub struct NodeSnapshot {
@@ -44,14 +48,16 @@ impl NodeSnapshot {
     }
 
     /// Polls the node until the snapshot is written. Returns the number of chunks.
-    pub async fn wait_until_written(&self, pause: Duration) -> Result<u64, RequestError> {
+    pub async fn wait_until_written(&self) -> Result<u64, RequestError> {
         let _wait = Wait::for_work("the node to write the snapshot");
+        let began_at = Instant::now();
         loop {
             let current = self.client().snapshot(&self.info).await?;
             if let Some(chunks) = current.chunks {
                 return Ok(chunks);
             }
-            sleep(pause).await;
+            // The pause grows with the wait, so that it adds little to a small snapshot.
+            sleep((began_at.elapsed() / 16).clamp(POLL_PAUSE_MIN, POLL_PAUSE_MAX)).await;
         }
     }
 

@@ -8,11 +8,9 @@ use quorate_admin_api::{Entry, ValueFormat};
 use quorate_core::state::Visit;
 use quorate_layout::tables::{VersionedRow, split_version};
 use quorate_operator::Progress as _;
-use quorate_operator::escape::one_line;
-use quorate_rows::{
-    DeclaredKeys, ModuleData as _, collection_of, collection_prefix, show_row, show_value,
-};
-use serde_json::json;
+use quorate_operator::escape::is_one_line;
+use quorate_rows::{DeclaredKeys, ModuleData as _, collection_of, collection_prefix, show_row};
+use serde::de::IgnoredAny;
 
 use super::source::{ReadRow, RowForm, SourceArgs, note_index, with_module};
 use super::{no_collection, parse_collection};
@@ -77,7 +75,7 @@ fn print_lines(
         Some(name) => collection_prefix(name).map_err(CliError::input)?,
         None => Vec::new(),
     };
-    let mut buffer = String::new();
+    let mut buffer = LineBuffer::default();
     let mut count = 0;
     // The closure cannot return an error, so it stores the error here and stops the scan.
     let mut printed = Ok(());
@@ -85,64 +83,105 @@ fn print_lines(
         // The prefix is not enough to select the keys: it is empty for `-`, the name for keys without a collection.
         if collection.is_none_or(|name| name == collection_of(stored_key)) {
             printed = read(stored_key, value)
-                .map(|reading| buffer += &line(&show_row(keys, stored_key, value, reading)));
+                .map(|reading| buffer.add(&show_row(keys, stored_key, value, reading)));
             count += 1;
         }
-        if buffer.len() >= BUFFER_BYTES {
-            printed = print(&buffer);
-            buffer.clear();
+        if buffer.0.len() >= BUFFER_BYTES {
+            printed = buffer.print();
         }
         // The scan only begins at the prefix, and would go on into the following collections.
         let is_past_prefix = !stored_key.starts_with(&prefix);
         if printed.is_err() || is_past_prefix { Visit::Stop } else { Visit::More }
     })?;
     printed?;
-    if !buffer.is_empty() {
-        print(&buffer)?;
+    if !buffer.0.is_empty() {
+        buffer.print()?;
     }
     Ok(count)
 }
 
-/// Formats an entry as a line of JSON. A value that is JSON goes into the field `json`, byte for byte. If that is not
-/// possible, for example because it has a line break, it goes into the field `text` as a string.
-fn line(
-    Entry { collection, key, typed_key, format, value, read, unreadable, .. }: &Entry,
-) -> String {
-    // A row of a table can have a version before its JSON, as in `v2 {"a":1}`. For other values, `after_version` is the
-    // whole value.
-    let VersionedRow { version, json: after_version } = split_version(value.as_bytes());
-    let mut fields = match (format, embeddable_json(after_version)) {
-        (ValueFormat::Json, Some(_)) => format!(r#""json":{value}"#),
-        // The whole value is not JSON, but the part after its version is.
-        (ValueFormat::Text, Some(row)) => format!(r#""version":{version},"json":{row}"#),
-        (ValueFormat::Hex, _) => format!(r#""hex":"{value}""#),
-        _ => format!(r#""text":{}"#, json!(value)),
-    };
-    if let Some(read) = read.as_ref().filter(|read| read.as_bytes() != after_version) {
-        fields = format!(r#"{fields},"read":{}"#, json!(read));
+/// Lines of JSON that wait to be printed.
+#[derive(Default)]
+struct LineBuffer(Vec<u8>);
+
+impl LineBuffer {
+    /// Adds the line of an entry. A value that is JSON goes into the field `json`, byte for byte. If that is not
+    /// possible, for example because it has a line break, it goes into the field `text` as a string.
+    fn add(&mut self, entry: &Entry) {
+        let Entry { collection, key, typed_key, format, value, read, unreadable, .. } = entry;
+        self.add_string(r#"{"collection":"#, collection);
+        self.add_string(r#","key":"#, key);
+        if let Some(typed_key) = typed_key {
+            self.add_string(r#","typed-key":"#, typed_key);
+        }
+        // A row of a table can have a version before its JSON, as in `v2 {"a":1}`. For other values, `after_version` is
+        // the whole value.
+        let VersionedRow { version, json } = split_version(value.as_bytes());
+        let after_version = &value[value.len() - json.len()..];
+        let is_json = |text| serde_json::from_str::<IgnoredAny>(text).is_ok();
+        match format {
+            ValueFormat::Json if fits_into_line(value) => self.add_json(r#","json":"#, value),
+            // The whole value is not JSON, but the part after its version is.
+            ValueFormat::Text if is_json(after_version) && fits_into_line(after_version) => {
+                self.add_json(r#","version":"#, &version.to_string());
+                self.add_json(r#","json":"#, after_version);
+            }
+            ValueFormat::Hex => self.add_string(r#","hex":"#, value),
+            _ => self.add_string(r#","text":"#, value),
+        }
+        if let Some(read) = read.as_ref().filter(|read| *read != after_version) {
+            self.add_string(r#","read":"#, read);
+        }
+        if let Some(cause) = unreadable {
+            self.add_string(r#","unreadable":"#, cause);
+        }
+        self.0.extend_from_slice(b"}\n");
     }
-    if let Some(typed_key) = typed_key {
-        fields = format!(r#""typed-key":{},{fields}"#, json!(typed_key));
+
+    fn add_json(&mut self, label: &str, json: &str) {
+        self.0.extend_from_slice(label.as_bytes());
+        self.0.extend_from_slice(json.as_bytes());
     }
-    if let Some(cause) = unreadable {
-        fields = format!(r#"{fields},"unreadable":{}"#, json!(cause));
+
+    fn add_string(&mut self, label: &str, string: &str) {
+        self.0.extend_from_slice(label.as_bytes());
+        serde_json::to_writer(&mut self.0, string).expect("a vector takes any string");
     }
-    format!("{{\"collection\":{},\"key\":{},{fields}}}\n", json!(collection), json!(key))
+
+    /// Prints the lines, and removes them.
+    fn print(&mut self) -> Result<()> {
+        let printed = print(str::from_utf8(&self.0).expect("the lines consist of strings"));
+        self.0.clear();
+        printed
+    }
 }
 
-/// Returns `bytes` as a string if they are JSON without surrounding white space, and need no escaping within a line.
-fn embeddable_json(bytes: &[u8]) -> Option<String> {
-    let (format, text) = show_value(bytes);
-    if format != ValueFormat::Json {
-        return None;
-    }
-    let prints_unchanged = one_line(text.trim()) == text;
-    if prints_unchanged { Some(text) } else { None }
+/// Returns true if JSON has no surrounding white space, and needs no escaping within a line.
+fn fits_into_line(json: &str) -> bool {
+    json.trim().len() == json.len() && is_one_line(json)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn line(entry: &Entry) -> String {
+        let mut buffer = LineBuffer::default();
+        buffer.add(entry);
+        String::from_utf8(buffer.0).unwrap()
+    }
+
+    #[test]
+    fn optional_fields_have_a_fixed_order() {
+        let entry = Entry {
+            typed_key: Some("\"t\"".to_owned()),
+            read: Some("2".to_owned()),
+            unreadable: Some("why".to_owned()),
+            ..quorate_rows::show_entry(b"a\0k\0\x01", b"v3 1")
+        };
+        let fields = r#""typed-key":"\"t\"","version":3,"json":1,"read":"2","unreadable":"why""#;
+        assert_eq!(line(&entry), format!("{{\"collection\":\"a\",\"key\":\"k\",{fields}}}\n"));
+    }
 
     #[test]
     fn line_has_the_exact_bytes_of_the_value() {
@@ -150,6 +189,7 @@ mod tests {
             (&br#"{"b": 18446744073709551616}"#[..], r#""json":{"b": 18446744073709551616}"#),
             (b"[1,\n2]", r#""text":"[1,\n2]""#),
             (br#"v2 {"a":1}"#, r#""version":2,"json":{"a":1}"#),
+            (b"v2 [1,\n2]", r#""text":"v2 [1,\n2]""#),
             (b"v2 text", r#""text":"v2 text""#),
             (b" 1", r#""text":" 1""#),
             (b"", r#""text":"""#),

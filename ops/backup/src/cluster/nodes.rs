@@ -24,8 +24,6 @@ use crate::{ClusterId, Contact, Error, Owner, Result, Source, SourceSnapshot, ti
 const SURVEY_INTERVAL: Duration = Duration::from_secs(30);
 /// No entries are copied during a survey, so a silent node must not delay it for long.
 const SURVEY_TIME: Duration = Duration::from_secs(3);
-/// Pause between two polls, while a node writes a snapshot.
-const POLL_PAUSE: Duration = Duration::from_millis(50);
 
 #[derive(Debug)]
 pub struct Nodes {
@@ -242,7 +240,7 @@ impl SourceSnapshot for SnapshotToCopy {
     }
 
     async fn chunks(&self) -> Result<u64> {
-        self.0.wait_until_written(POLL_PAUSE).await.map_err(|error| self.failed(&error))
+        self.0.wait_until_written().await.map_err(|error| self.failed(&error))
     }
 
     async fn chunk(&self, number: u64) -> Result<Bytes> {

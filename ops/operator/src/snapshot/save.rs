@@ -15,8 +15,6 @@ use crate::{AdminClient, CliError, Cluster, ErrorKind, Progress, RequestError, R
 
 /// Time limit for one request to the node that writes the snapshot.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// Pause between two polls, while the node writes the snapshot.
-const POLL_PAUSE: Duration = Duration::from_millis(100);
 /// Pause before the nodes are asked again while none leads.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// The nodes are asked again only if this much time is left, for the pause and the requests that follow it.
@@ -109,7 +107,7 @@ impl<W: SnapshotWriter> Download<'_, W> {
         // The number of chunks is known only once the node has written the whole snapshot.
         let chunks = match snapshot.info.chunks {
             Some(chunks) => chunks,
-            None => snapshot.wait_until_written(POLL_PAUSE).await.map_err(try_next)?,
+            None => snapshot.wait_until_written().await.map_err(try_next)?,
         };
         self.progress.begin(chunks, "downloading the snapshot");
         for number in 0..chunks {
