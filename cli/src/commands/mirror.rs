@@ -95,7 +95,7 @@ async fn supervise(args: &MirrorArgs, options: &GlobalArgs) -> Result {
     };
     let clusters = clusters(directory, options)?;
     let target = target(args, &clusters[0].cluster, &driver).map_err(cli_error)?;
-    let engine = caching_engine(&directory.join("replica-code"))?;
+    let engine = Arc::new(caching_engine(&directory.join("replica-code"))?);
     let status = watch::Sender::<Status>::default();
     // The server runs until this value is dropped.
     let _server = match args.metrics {
@@ -170,7 +170,7 @@ fn caching_engine(directory: &Path) -> Result<Engine> {
 /// Returns only with an error.
 async fn follow(
     clusters: Vec<FollowedCluster>,
-    engine: Engine,
+    engine: Arc<Engine>,
     mut chosen: Vec<String>,
     mut target: Box<dyn Target + Send>,
     status: watch::Sender<Status>,

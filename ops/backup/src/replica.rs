@@ -46,7 +46,7 @@ pub struct ReplicaSite<'a> {
     pub source: &'a dyn Source,
     /// The replica may delete all files of this disk.
     pub disk: &'a Arc<dyn Disk>,
-    pub engine: &'a Engine,
+    pub engine: &'a Arc<Engine>,
     pub driver: &'a Driver,
     /// Names what the caller makes of the data. The bookmarks of a different purpose do not fit.
     pub purpose: &'a str,
@@ -139,7 +139,7 @@ impl<'a> Replica<'a> {
         if !(1..=bookmark.index).contains(&self.index()) {
             return Ok(Some("the data directory cannot go back to the earlier copy"));
         }
-        query::load_active_module(&*self.scratch.state.view(), self.site.engine)?;
+        query::load_active_module(&*self.scratch.state.view(), &**self.site.engine)?;
         // The tip may begin before the end of the file. The entries in between are fetched, but not applied again.
         self.tip = Ok(Tip::after(self.index().min(bookmark.tip_first.saturating_sub(1)), 0));
         while self.tip.is_ok_and(|tip| tip.last < bookmark.index) {
@@ -170,7 +170,7 @@ impl<'a> Replica<'a> {
         let installed = self.install(&*snapshot).await;
         snapshot.end().await;
         installed?;
-        query::load_active_module(&*self.scratch.state.view(), self.site.engine)?;
+        query::load_active_module(&*self.scratch.state.view(), &**self.site.engine)?;
         // With the snapshot's own entry in the tip, even the first bookmark proves a history.
         self.tip = Ok(Tip::after(self.index().saturating_sub(1), 0));
         self.freshness = Freshness::new(0, self.site.driver.now());

@@ -22,6 +22,7 @@
 //! - No node waits for the mirror.
 
 mod lines;
+mod load;
 mod mirror;
 mod postgres;
 mod standby;

@@ -11,6 +11,7 @@ use quorate_layout::place::{ExpectedPlace, PLACE_KEY, Place};
 use quorate_runtime::drive::{Driver, Instant};
 use tokio::sync::watch;
 
+use crate::load::LoadPages;
 use crate::standby::Standby;
 use crate::tables::TableReader;
 use crate::target::{Access, Position, Target};
@@ -275,12 +276,12 @@ impl<'a> Mirror<'a> {
         if round.has_more || round.has_failed_partition {
             return Ok(());
         }
-        let mut readers = self.readers()?;
+        let readers = self.readers()?;
         if let Some(reason) = disagreement(&present_editions, &readers) {
             self.warn(format!("the copy waits, because {reason}"));
             return Ok(());
         }
-        self.load(&mut readers, target).await?;
+        self.load(&readers, target).await?;
         self.copy = CopyState::Current { editions: present_editions, readers };
         Ok(())
     }
@@ -301,25 +302,16 @@ impl<'a> Mirror<'a> {
         self.keep_replicas(count).await.map(|()| has_changed)
     }
 
-    async fn load(
-        &mut self,
-        readers: &mut [TableReader<'a>],
-        target: &mut dyn Target,
-    ) -> Result<()> {
+    async fn load(&mut self, readers: &[TableReader<'a>], target: &mut dyn Target) -> Result<()> {
         let began_at = self.driver().now();
         let mut rows = 0;
         target.begin_load(&readers[0].tables, readers.len() as u32).await?;
         for ((partition, reader), replica) in (1..).zip(readers).zip(&self.replicas) {
-            let state = replica.state()?;
-            for table in 0..reader.tables.len() {
-                let mut next = Some(Vec::new());
-                while let Some(start) = next {
-                    let page = reader.page(&*state, table, start)?;
-                    next = page.range.as_ref().and_then(|range| range.end.clone());
-                    rows += page.rows.len();
-                    target.write(partition, page).await?;
-                }
-            }
+            let engine = self.sites[0].engine;
+            let mut pages = LoadPages::start(reader, replica.state()?, engine, self.driver())?;
+            let written = write_pages(&mut pages, partition, target).await;
+            pages.close().await;
+            rows += written?;
         }
         self.commit(target).await?;
         self.status.send_modify(|status| status.loads += 1);
@@ -383,6 +375,20 @@ impl<'a> Mirror<'a> {
             self.last_warning = Some((now, text));
         }
     }
+}
+
+/// Returns the number of rows.
+async fn write_pages(
+    pages: &mut LoadPages<'_>,
+    partition: u32,
+    target: &mut dyn Target,
+) -> Result<usize> {
+    let mut rows = 0;
+    while let Some(page) = pages.next().await? {
+        rows += page.rows.len();
+        target.write(partition, page).await?;
+    }
+    Ok(rows)
 }
 
 /// Returns the reason why the partitions cannot share tables yet. During a split, a row may be in two of them or in none.

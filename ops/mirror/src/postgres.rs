@@ -229,7 +229,7 @@ impl Session {
             let statement = format!("{delete} AND _key = ANY($1)");
             self.connection.execute(&statement, &[(&page.deleted, Type::BYTEA_ARRAY)]).await?;
         }
-        if let Some(range) = &page.range {
+        if let Some(range) = page.range.as_ref().filter(|_| !self.schema.is_new(page.table)) {
             let kept: Vec<&[u8]> = page.rows.iter().map(|row| &row.key[..]).collect();
             let statement = format!(
                 "{delete} AND _key >= $1 AND ($2 IS NULL OR _key < $2) AND _key NOT IN (SELECT unnest($3))"
@@ -253,19 +253,25 @@ impl Session {
         let row_of = |alias: &str| format!("ROW({})", list(&|_, name| format!("{alias}.{name}")));
         let names = list(&|_, name| name);
         let arrays = list(&|at, _| format!("unnest(${})::{}", at + 1, batch.columns[at].own.ty));
-        let table = self.schema.path_of(table);
-        // `ON CONFLICT` locks each row that it meets, which is a write, so equal rows must not get there. `*=` compares
-        // bytes, so that 0 and -0 differ. Without its alias, a table with the name `excluded` would be ambiguous.
-        let statement = format!(
-            "INSERT INTO {table} AS target (_partition, {names}) \
-             SELECT {partition}, * FROM (SELECT {arrays}) AS given ({names}) \
-             WHERE (SELECT {}::record *= {}::record FROM {table} AS stored \
-                    WHERE stored._key = given._key AND stored._partition = {partition}) IS NOT TRUE \
-             ON CONFLICT (_key, _partition) DO UPDATE SET ({names}) = {}",
-            row_of("stored"),
-            row_of("given"),
-            row_of("excluded"),
+        let path = self.schema.path_of(table);
+        // Without its alias, a table with the name `excluded` would be ambiguous.
+        let mut statement = format!(
+            "INSERT INTO {path} AS target (_partition, {names}) \
+             SELECT {partition}, * FROM (SELECT {arrays}) AS given ({names})"
         );
+        // A load writes each key once, so a new table has no row to compare with.
+        if !self.schema.is_new(table) {
+            // `ON CONFLICT` locks each row that it meets, which is a write, so equal rows must not get there. `*=`
+            // compares bytes, so that 0 and -0 differ.
+            statement += &format!(
+                " WHERE (SELECT {}::record *= {}::record FROM {path} AS stored \
+                         WHERE stored._key = given._key AND stored._partition = {partition}) IS NOT TRUE \
+                 ON CONFLICT (_key, _partition) DO UPDATE SET ({names}) = {}",
+                row_of("stored"),
+                row_of("given"),
+                row_of("excluded"),
+            );
+        }
         let parameters: Vec<Parameter<'_>> =
             batch.columns.iter().map(|column| (&column.cells as _, Type::TEXT_ARRAY)).collect();
         self.connection.execute(&statement, &parameters).await?;

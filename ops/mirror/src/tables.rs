@@ -16,7 +16,7 @@ use crate::Result;
 /// The table for the keys of all collections that the module does not declare.
 const UNDECLARED: &str = "_undeclared";
 /// A page of a load ends after it has passed this many keys, or has this many bytes.
-const PAGE_KEYS_MAX: usize = 4096;
+pub(crate) const PAGE_KEYS_MAX: usize = 4096;
 const PAGE_BYTES_MAX: usize = 1 << 20;
 
 /// Describes the rows of one collection.
@@ -35,7 +35,7 @@ pub struct Table {
 
 #[derive(Debug, Clone, PartialEq)]
 enum KeyForm {
-    Typed,
+    Typed(KeyTypes),
     /// The types are unknown, so the key is one string, as `quorate data` shows it.
     Guessed,
     /// The name of a collection, and a guessed key.
@@ -77,10 +77,46 @@ pub struct KeyRange {
     pub end: Option<Vec<u8>>,
 }
 
+/// Rows of one table that the module has not read yet.
+#[derive(Debug)]
+pub(crate) struct StoredRows {
+    /// The position of the collection in the module's description. `None` if the module has no values to read.
+    position: Option<usize>,
+    /// The keys, as in [`Row::key`], and the values.
+    rows: Vec<(Vec<u8>, Value)>,
+}
+
+/// A page of a load, before the module has read it.
+#[derive(Debug)]
+pub(crate) struct StoredPage {
+    pub(crate) rows: StoredRows,
+    pub(crate) range: KeyRange,
+}
+
+impl StoredRows {
+    /// `module` must be that of the [`TableReader`] which has found the rows. Blocks.
+    pub(crate) fn read(self, module: &mut RowReader<'_>) -> Result<Vec<Row>, Fault> {
+        let mut rows = Vec::with_capacity(self.rows.len());
+        for (key, stored) in self.rows {
+            let read = match self.position {
+                Some(position) => module.value(position, &stored)?,
+                None => Ok(stored.to_vec()),
+            };
+            rows.push(match read {
+                Ok(value) => Row { key, value, unreadable: None },
+                Err(cause) => Row { key, value: stored.to_vec(), unreadable: Some(cause) },
+            });
+        }
+        Ok(rows)
+    }
+}
+
 impl Table {
     pub(crate) fn of(declared: &Declared) -> Self {
         let (key_types, key_form) = match &declared.key {
-            Some(names) if KeyTypes::new(names).is_some() => (names.clone(), KeyForm::Typed),
+            Some(names) if let Some(types) = KeyTypes::new(names) => {
+                (names.clone(), KeyForm::Typed(types))
+            }
             _ => (vec!["string".to_owned()], KeyForm::Guessed),
         };
         let value = match (declared.kind.as_str(), declared.codec.as_str()) {
@@ -113,7 +149,7 @@ impl Table {
     /// Returns the text of each part of a row's key, or `None` if the key does not have the declared types.
     pub fn key_parts(&self, key: &[u8]) -> Option<Vec<String>> {
         match &self.key_form {
-            KeyForm::Typed => KeyTypes::new(&self.key_types)?.decode_whole(key),
+            KeyForm::Typed(types) => types.decode_whole(key),
             KeyForm::Guessed => Some(vec![show_key(&stored_key(&self.name, key)).1]),
             KeyForm::Undeclared => Some(<[String; 2]>::from(show_key(key)).into()),
         }
@@ -179,14 +215,14 @@ impl<'a> TableReader<'a> {
         Ok(Self { tables, missing, declared, module })
     }
 
-    /// Reads the page of a load that begins at the key `start`. `table` is a position in `self.tables`.
+    /// Finds the page of a load that begins at the key `start`. `table` is one of `self.tables`.
     pub(crate) fn page(
-        &mut self,
+        &self,
         state: &dyn StateView,
-        table: usize,
+        table: &Table,
         start: Vec<u8>,
-    ) -> Result<Page<'_>, Fault> {
-        let prefix = &self.tables[table].prefix;
+    ) -> Result<StoredPage, Fault> {
+        let prefix = &table.prefix;
         let first = keys::module_entry(&[&prefix[..], &start].concat());
         let mut found = Vec::new();
         let mut end = None;
@@ -200,36 +236,36 @@ impl<'a> TableReader<'a> {
                 return Visit::Stop;
             }
             passed_keys += 1;
-            if self.is_row_of(&self.tables[table], module_key) {
+            if self.is_row_of(table, module_key) {
                 bytes += key.len() + value.len();
                 found.push((key.to_vec(), value.clone()));
             }
             Visit::More
         })?;
-        let rows = found.into_iter().map(|(key, value)| self.row(table, key, &value));
-        let rows = rows.collect::<Result<_, _>>()?;
-        let range = Some(KeyRange { start, end });
-        Ok(Page { table: &self.tables[table], rows, deleted: Vec::new(), range })
+        Ok(StoredPage { rows: self.stored_rows(table, found), range: KeyRange { start, end } })
     }
 
-    /// Picks the changes of one table from changed keys of the module, and their new values.
+    /// Picks the changes of one table from changed keys of the module, and their new values. `table` is a position
+    /// in `self.tables`.
     pub(crate) fn changes(
         &mut self,
         table: usize,
         values: &[(Vec<u8>, Option<Value>)],
     ) -> Result<Page<'_>, Fault> {
-        let mut rows = Vec::new();
+        let table = &self.tables[table];
+        let mut found = Vec::new();
         let mut deleted = Vec::new();
         for (module_key, value) in values {
-            if self.is_row_of(&self.tables[table], module_key) {
-                let key = module_key[self.tables[table].prefix.len()..].to_vec();
+            if self.is_row_of(table, module_key) {
+                let key = module_key[table.prefix.len()..].to_vec();
                 match value {
-                    Some(value) => rows.push(self.row(table, key, value)?),
+                    Some(value) => found.push((key, value.clone())),
                     None => deleted.push(key),
                 }
             }
         }
-        Ok(Page { table: &self.tables[table], rows, deleted, range: None })
+        let rows = self.stored_rows(table, found).read(&mut self.module)?;
+        Ok(Page { table, rows, deleted, range: None })
     }
 
     fn is_row_of(&self, table: &Table, module_key: &[u8]) -> bool {
@@ -240,17 +276,8 @@ impl<'a> TableReader<'a> {
         !self.declared.contains_key(name) && !name.starts_with(RESERVED_PREFIX)
     }
 
-    fn row(&mut self, table: usize, key: Vec<u8>, stored: &[u8]) -> Result<Row, Fault> {
-        let table = &self.tables[table];
-        let read = match self.declared.get(&table.name) {
-            Some(&position) if table.value != ValueForm::Missing => {
-                self.module.value(position, stored)?
-            }
-            _ => Ok(stored.to_vec()),
-        };
-        Ok(match read {
-            Ok(value) => Row { key, value, unreadable: None },
-            Err(cause) => Row { key, value: stored.to_vec(), unreadable: Some(cause) },
-        })
+    fn stored_rows(&self, table: &Table, rows: Vec<(Vec<u8>, Value)>) -> StoredRows {
+        let position = self.declared.get(&table.name).copied();
+        StoredRows { position: position.filter(|_| table.value != ValueForm::Missing), rows }
     }
 }

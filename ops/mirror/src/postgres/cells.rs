@@ -151,16 +151,19 @@ impl SqlType {
         if self == Self::Jsonb {
             return of_jsonb(json);
         }
-        match (self, serde_json::from_str::<String>(json)) {
-            (Self::Bytea, Ok(text)) => {
+        // The parser would format an error for each value that is not a string.
+        let string =
+            if json.starts_with('"') { serde_json::from_str::<String>(json).ok() } else { None };
+        match (self, string) {
+            (Self::Bytea, Some(text)) => {
                 STANDARD.decode(text).map_or(Cell::UNFIT, |bytes| of_bytes(&bytes))
             }
-            (Self::Bytea, Err(_)) => {
+            (Self::Bytea, None) => {
                 serde_json::from_str::<Vec<u8>>(json).map_or(Cell::UNFIT, |bytes| of_bytes(&bytes))
             }
-            (_, Ok(text)) => self.cell_of_text(&text),
-            (Self::Text, Err(_)) => Cell::UNFIT,
-            (_, Err(_)) => self.cell_of_text(json),
+            (_, Some(text)) => self.cell_of_text(&text),
+            (Self::Text, None) => Cell::UNFIT,
+            (_, None) => self.cell_of_text(json),
         }
     }
 

@@ -38,6 +38,8 @@ pub(super) struct Schema {
     is_changed: bool,
     /// The names of the tables whose columns the transaction may rename, because it has locked or created them.
     alterable: BTreeSet<String>,
+    /// The names of the tables that the transaction has created.
+    created: BTreeSet<String>,
 }
 
 impl Schema {
@@ -53,7 +55,14 @@ impl Schema {
         Catalog::prepare(connection, name).await?;
         let catalog = Catalog::read(connection, name).await?;
         let name = name.to_owned();
-        Ok(Self { name, driver, catalog, is_changed: false, alterable: BTreeSet::new() })
+        Ok(Self {
+            name,
+            driver,
+            catalog,
+            is_changed: false,
+            alterable: BTreeSet::new(),
+            created: BTreeSet::new(),
+        })
     }
 
     pub(super) fn needs_load(&self) -> bool {
@@ -62,6 +71,11 @@ impl Schema {
 
     pub(super) fn path_of(&self, table: &Table) -> String {
         path(&self.name, &name_of(table))
+    }
+
+    /// Returns true if the table has no rows from before the transaction, because that has created it.
+    pub(super) fn is_new(&self, table: &Table) -> bool {
+        self.created.contains(&name_of(table))
     }
 
     pub(super) fn own_table(&self, table: &Table) -> Result<&OwnTable> {
@@ -74,6 +88,7 @@ impl Schema {
 
     /// Begins the transaction of a round.
     pub(super) async fn begin(&mut self, connection: &Connection) -> Result<()> {
+        self.created.clear();
         connection.begin().await?;
         let misnamed = |table: &&OwnTable| table.columns.iter().any(|own| own.is_misnamed());
         let tables = self.catalog.tables.iter().filter(misnamed);
@@ -91,6 +106,7 @@ impl Schema {
         tables: &[Table],
         outgrown: &[Outgrown],
     ) -> Result<()> {
+        self.created.clear();
         // The first plans only say what to lock. Until the locks are taken, users can add further objects.
         let plans = self.plan(connection, tables, outgrown).await?;
         if plans
@@ -124,6 +140,7 @@ impl Schema {
                     .await
                     .map_err(|error| error.in_table(&table.name))?;
                 self.alterable.insert(created.name.clone());
+                self.created.insert(created.name.clone());
                 self.catalog.tables.push(created);
             }
         }
