@@ -332,7 +332,11 @@ pub(super) struct Relatives {
 
 /// Extends the hash of a sequence of commands by one more. The hash of no command is the empty string.
 pub(super) fn chain_hash(hash: &str, command: &str) -> String {
-    hex::encode(digest(&format!("{hash} {command}")))
+    // This runs four times for each command. `format!` and `hex::encode` would grow their strings piece by piece.
+    let mut digits = [0; 32];
+    hex::encode_to_slice(digest(&[hash, " ", command].concat()), &mut digits)
+        .expect("each byte has two digits");
+    str::from_utf8(&digits).expect("the digits are ASCII").to_owned()
 }
 
 fn write_state(file: &File, state: &ImportState) -> io::Result<()> {
@@ -356,6 +360,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let open = || Journal::open(directory.path().join("journal"), false);
         let hash_of_a = chain_hash("", "a");
+        assert_eq!(chain_hash("ab", "c"), hex::encode(digest("ab c")));
 
         let mut first = open().unwrap();
         first.advance("a");

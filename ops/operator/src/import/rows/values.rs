@@ -406,17 +406,30 @@ fn list(items: impl Iterator<Item = Converted>) -> Converted {
 }
 
 /// Builds the JSON of an object.
-#[derive(Default)]
-pub(super) struct JsonObject(String);
+pub(super) struct JsonObject(Vec<u8>);
+
+impl Default for JsonObject {
+    /// Has room for a usual row, which would otherwise be moved several times while it grows.
+    fn default() -> Self {
+        let mut json = Vec::with_capacity(256);
+        json.push(b'{');
+        Self(json)
+    }
+}
 
 impl JsonObject {
     pub(super) fn push(&mut self, key: &str, json: &str) {
-        let separator = if self.0.is_empty() { "" } else { "," };
-        self.0.extend([separator, &to_json(key), ":", json]);
+        if self.0.len() > 1 {
+            self.0.push(b',');
+        }
+        serde_json::to_writer(&mut self.0, key).expect("a vector takes any string");
+        self.0.push(b':');
+        self.0.extend_from_slice(json.as_bytes());
     }
 
-    pub(super) fn finish(self) -> String {
-        format!("{{{}}}", self.0)
+    pub(super) fn finish(mut self) -> String {
+        self.0.push(b'}');
+        String::from_utf8(self.0).expect("the object consists of strings")
     }
 }
 
