@@ -98,7 +98,7 @@ pub(crate) enum Command {
     /// Show the data that the module has stored, or correct a row
     #[command(subcommand)]
     Data(data::DataCommand),
-    /// Save the data of a cluster to a file, for copies and tests
+    /// Save the data of a cluster to a file, or restore it
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotCommand),
     /// Back up a cluster continuously, and go back to any moment
