@@ -57,13 +57,10 @@ fn purpose(command: &Command) -> String {
     command.get_about().expect("each command has a doc comment").to_string()
 }
 
-/// These commands and flags still work, but are hidden, because newer ones have replaced them.
+/// The flag exists only so that its refusal can name the step to take.
 #[test]
 fn help_teaches_no_older_way() {
-    let page = page();
-    for older in ["--join", "access import"] {
-        assert!(!page.contains(older), "{older}");
-    }
+    assert!(!page().contains("--join"));
 }
 
 /// An installed program has no directory docs/.

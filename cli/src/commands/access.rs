@@ -28,7 +28,7 @@ pub(crate) enum AccessCommand {
     #[command(after_help = revoke::HELP)]
     Revoke(revoke::RevokeArgs),
     /// Copy a file `clients` into the list of the cluster
-    #[command(hide = true, after_help = import::HELP)]
+    #[command(after_help = import::HELP)]
     Import(import::ImportArgs),
 }
 
