@@ -99,7 +99,7 @@ pub struct SnapshotEncoder<S> {
     payload: Vec<u8>,
     /// Number of chunks written so far.
     chunks: u64,
-    /// Hash of everything so far.
+    /// Hash of the payloads before the current one. BLAKE3 is several times faster on large pieces than on records.
     all: blake3::Hasher,
 }
 
@@ -135,7 +135,7 @@ impl<S: SnapshotSink> SnapshotEncoder<S> {
 
     /// Writes the end. Returns the sink and the number of chunks.
     pub fn finish(mut self) -> io::Result<(S, u64)> {
-        let end = self.all.finalize();
+        let end = self.all.clone().update(&self.payload).finalize();
         self.push(end.as_bytes())?;
         if !self.payload.is_empty() {
             self.flush()?;
@@ -144,7 +144,6 @@ impl<S: SnapshotSink> SnapshotEncoder<S> {
     }
 
     fn push(&mut self, mut bytes: &[u8]) -> io::Result<()> {
-        self.all.update(bytes);
         while !bytes.is_empty() {
             let room = self.payload_bytes - self.payload.len();
             let (now, later) = bytes.split_at(room.min(bytes.len()));
@@ -161,6 +160,7 @@ impl<S: SnapshotSink> SnapshotEncoder<S> {
         let hash = chunk_hash(self.chunks, &self.payload);
         self.sink.append(hash.as_bytes())?;
         self.sink.append(&self.payload)?;
+        self.all.update(&self.payload);
         self.payload.clear();
         self.chunks += 1;
         Ok(())
@@ -231,7 +231,7 @@ pub struct SnapshotDecoder<S> {
     payload: Vec<u8>,
     /// Number of bytes of `payload` that were read.
     read: usize,
-    /// Hash of everything so far.
+    /// Hash of the payloads before the current one. BLAKE3 is several times faster on large pieces than on records.
     all: blake3::Hasher,
     records_left: u64,
     last_key: Option<Vec<u8>>,
@@ -310,7 +310,7 @@ impl<S: SnapshotSource> SnapshotDecoder<S> {
     }
 
     fn check_end(&mut self) -> Result<(), SnapshotDecodeError> {
-        let expected = self.all.finalize();
+        let expected = self.all.clone().update(&self.payload[..self.read]).finalize();
         let found: [u8; HASH_BYTES] = self.array()?;
         if expected != found {
             return Err(malformed("the hash at the end is wrong"));
@@ -352,7 +352,6 @@ impl<S: SnapshotSource> SnapshotDecoder<S> {
             filled += now;
             self.read += now;
         }
-        self.all.update(out);
         Ok(())
     }
 
@@ -362,6 +361,7 @@ impl<S: SnapshotSource> SnapshotDecoder<S> {
         let chunk = chunk.ok_or_else(|| malformed(format!("chunk {number} is missing")))?;
         let payload = checked_payload(number, &chunk)
             .ok_or_else(|| malformed(format!("the hash of chunk {number} is wrong")))?;
+        self.all.update(&self.payload);
         self.payload = payload.to_vec();
         self.read = 0;
         self.next_chunk += 1;
