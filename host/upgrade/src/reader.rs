@@ -1,6 +1,6 @@
 //! Asks the active module how it reads single rows, so that operators can see and correct them.
 //!
-//! Each row has calls of its own, outside the log. So a trap or an endless loop affects only that row.
+//! The calls run outside the log, and a row that fails is read alone. So a trap or an endless loop affects only that row.
 
 use std::sync::Arc;
 
@@ -17,7 +17,10 @@ use quorate_layout::tables::split_version;
 
 use crate::declared::{self, Declared};
 use crate::json::version_of;
-use crate::version::{RESPONSE_BYTES_MAX, REWRITE_VALUES};
+use crate::version::{RESPONSE_BYTES_MAX, REWRITE_VALUES, Rewritten};
+
+/// [`RowReader::values`] passes this many rows in one call, which has the fuel of one command.
+const BATCH_ROWS: usize = 256;
 
 /// Reads the rows of tables, maps and items. The default has no module, and says nothing about any row.
 #[derive(Debug, Default)]
@@ -101,22 +104,33 @@ impl<'a> RowReader<'a> {
         Ok(reading)
     }
 
-    /// Returns a value as the module would store it now, but without its version, or else the cause why the module
-    /// cannot read it. `position` is that of its collection in [`Self::declared`], which may be of any kind.
-    pub fn value(
+    /// Returns each value as the module would store it now, but without its version, or else the cause why the module
+    /// cannot read it. `position` is that of their collection in [`Self::declared`], which may be of any kind.
+    pub fn values(
         &mut self,
         position: usize,
-        stored: &[u8],
-    ) -> Result<Result<Vec<u8>, String>, Fault> {
-        let Some(module) = &mut self.module else { return Ok(Ok(stored.to_vec())) };
-        let mut reading = RowReading::default();
-        Ok(match module.rewrite(position, stored, &mut reading)? {
-            Some(row) if self.declared[position].version > 1 => {
-                Ok(split_version(&row).json.to_vec())
+        stored: &[&[u8]],
+    ) -> Result<Vec<Result<Vec<u8>, String>>, Fault> {
+        let Some(module) = &mut self.module else {
+            return Ok(stored.iter().map(|value| Ok(value.to_vec())).collect());
+        };
+        let has_versions = self.declared[position].version > 1;
+        let bare = |row: &[u8]| if has_versions { split_version(row).json } else { row }.to_vec();
+        let mut values = Vec::with_capacity(stored.len());
+        for batch in stored.chunks(BATCH_ROWS) {
+            let call = module.call_rewrite(position, batch)?;
+            let response = RowReading::default().response_of(call).unwrap_or_default();
+            let rewritten = Rewritten::parse(&response, batch.len()).unwrap_or_default();
+            for (index, value) in batch.iter().enumerate() {
+                let mut reading = RowReading::default();
+                let row = match rewritten.get(index) {
+                    Some(row) => Some(bare(row)),
+                    None => module.rewrite(position, value, &mut reading)?.as_deref().map(bare),
+                };
+                values.push(row.ok_or_else(|| reading.failure.unwrap_or_default()));
             }
-            Some(row) => Ok(row),
-            None => Err(reading.failure.unwrap_or_default()),
-        })
+        }
+        Ok(values)
     }
 
     /// Adds to a correction what the module cannot find out within one command: the stored form of the row that the
@@ -225,8 +239,7 @@ impl RunningModule<'_> {
         value: &[u8],
         reading: &mut RowReading,
     ) -> Result<Option<Vec<u8>>, Fault> {
-        let body = [&(position as u32).to_le_bytes()[..], &with_length(value)].concat();
-        let call = self.call(Export::Apply, REWRITE_VALUES, &body)?;
+        let call = self.call_rewrite(position, &[value])?;
         let Some(response) = reading.response_of(call) else { return Ok(None) };
         // The length that marks an unreadable row exceeds any response.
         let rewritten = fields_of(&response).next();
@@ -234,6 +247,14 @@ impl RunningModule<'_> {
             reading.failure = Some("the row has a wrong type, or its upgrade fails".to_owned());
         }
         Ok(rewritten.map(<[u8]>::to_vec))
+    }
+
+    fn call_rewrite(&mut self, position: usize, values: &[&[u8]]) -> Result<CallResult, Fault> {
+        let mut body = (position as u32).to_le_bytes().to_vec();
+        for value in values {
+            body.extend(with_length(value));
+        }
+        self.call(Export::Apply, REWRITE_VALUES, &body)
     }
 
     /// Calls the module over empty data, with the fuel of a command.

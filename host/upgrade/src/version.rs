@@ -80,7 +80,7 @@ pub(crate) struct Rewritten(Vec<Option<Vec<u8>>>);
 
 impl Rewritten {
     /// Parses a response with `count` values. Returns `None` if it is too short.
-    fn parse(response: &[u8], count: usize) -> Option<Self> {
+    pub(crate) fn parse(response: &[u8], count: usize) -> Option<Self> {
         let mut values = Vec::with_capacity(count);
         let mut rest = response;
         for _ in 0..count {

@@ -96,12 +96,13 @@ pub(crate) struct StoredPage {
 impl StoredRows {
     /// `module` must be that of the [`TableReader`] which has found the rows. Blocks.
     pub(crate) fn read(self, module: &mut RowReader<'_>) -> Result<Vec<Row>, Fault> {
-        let mut rows = Vec::with_capacity(self.rows.len());
-        for (key, stored) in self.rows {
-            let read = match self.position {
-                Some(position) => module.value(position, &stored)?,
-                None => Ok(stored.to_vec()),
-            };
+        let stored: Vec<&[u8]> = self.rows.iter().map(|(_, value)| &value[..]).collect();
+        let values = match self.position {
+            Some(position) => module.values(position, &stored)?,
+            None => stored.iter().map(|value| Ok(value.to_vec())).collect(),
+        };
+        let mut rows = Vec::with_capacity(values.len());
+        for ((key, stored), read) in self.rows.into_iter().zip(values) {
             rows.push(match read {
                 Ok(value) => Row { key, value, unreadable: None },
                 Err(cause) => Row { key, value: stored.to_vec(), unreadable: Some(cause) },
