@@ -40,7 +40,7 @@ fn project(version: &str) -> Project {
     project
 }
 
-/// Gives a project the current library, and takes the upgrade steps of the changelog.
+/// Gives a project the current library, and takes the steps on the page of the upgrade.
 fn update(project: &Project) {
     succeeded(&mut project.quorate(&["module", "update-sdk"]));
     let source = fs::read_to_string(project.path(MODULE)).unwrap();

@@ -1,4 +1,4 @@
-//! Recorded answers that were wrong, and recorded steps that need an upgrade step of the changelog. The frozen files never
+//! Recorded answers that were wrong, and recorded steps that need a step of the upgrade. The frozen files never
 //! change, so a replay corrects them when it reads them.
 
 /// A wrong part of a recorded step or its answer.
