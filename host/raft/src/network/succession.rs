@@ -148,13 +148,13 @@ impl Succession {
         }
     }
 
-    /// Returns the best successor among the voters that still follow this node, if a majority would vote for it.
+    /// Returns the best successor among the voters that still follow this node, if it is fit and a majority would vote for it.
     /// openraft accepts no transfer from a restarted leader to itself.
     async fn electable_follower(&self, vote: Vote) -> Option<NodeId> {
         let own = self.deps.local_node.name().node;
         let voters = self.deps.consensus.membership().voters;
         let followers = self.ask_followers(voters.newest(), vote).await?;
-        let successor = best_successor(&followers)?;
+        let successor = best_successor(&followers).filter(|node| followers[node].is_fit)?;
         let would_vote =
             self.own_state().await.ok()?.last_log_id <= followers[&successor].last_log_id;
         let agrees = |node: &NodeId| followers.contains_key(node) || (*node == own && would_vote);
