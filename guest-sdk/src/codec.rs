@@ -321,19 +321,22 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for Postcard {
         let not_postcard = |error: &dyn fmt::Display| {
             Error::reserved(Error::NOT_ENCODABLE, format!("not encodable as postcard: {error}"))
         };
-        let bytes = postcard::to_allocvec(value).map_err(|error| not_postcard(&error))?;
+        let bytes = postcard::to_vec(value).map_err(|error| not_postcard(&error))?;
         // `count_options` is called only for its check: it fails for a value that postcard could not read back.
         count_options(value, Format::Postcard).map_err(|unfit| not_postcard(&unfit))?;
         Ok(bytes)
     }
 
     fn decode(bytes: &[u8]) -> Result<T, Malformed> {
+        use postcard::DeserializerError::*;
         match postcard::take_from_bytes(bytes) {
             Ok((value, [])) => Ok(value),
             Ok((_, rest)) => Err(Malformed::new(format!("{} bytes too many", rest.len()))),
-            Err(postcard::Error::WontImplement) => Err(Malformed::new(
-                "postcard cannot read `untagged`, `tag`, a JSON value or a decimal; use the codec Json",
-            )),
+            Err(UnsupportedDeserAny | UnsupportedDeserIdent | UnsupportedDeserIgnoredAny) => {
+                Err(Malformed::new(
+                    "postcard cannot read `untagged`, `tag`, a JSON value or a decimal; use the codec Json",
+                ))
+            }
             Err(error) => Err(Malformed::new(error.to_string())),
         }
     }

@@ -248,7 +248,7 @@ mod tests {
     }
 
     fn postcard(command: &Command) -> Vec<u8> {
-        postcard::to_allocvec(command).unwrap()
+        postcard::to_vec(command).unwrap()
     }
 
     #[test]

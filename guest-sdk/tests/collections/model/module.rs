@@ -323,7 +323,7 @@ impl<C: Codec<Row> + Codec<Any> + CodecName> Case<C> {
     fn expected_bytes(&self) -> BTreeMap<Vec<u8>, Vec<u8>> {
         fn encode(value: &impl Serialize, is_json: bool) -> Vec<u8> {
             let json = || serde_json::to_vec(value).expect("it is kept");
-            if is_json { json() } else { postcard::to_allocvec(value).expect("it is kept") }
+            if is_json { json() } else { postcard::to_vec(value).expect("it is kept") }
         }
         let mut store = BTreeMap::new();
         if let Some(last) = &self.last {

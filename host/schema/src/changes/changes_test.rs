@@ -165,7 +165,7 @@ impl<T: Payload> Converter for Code<T> {
         let value: T = serde_json::from_slice(json).map_err(|error| error.to_string())?;
         Ok(match self.codec {
             "json" => serde_json::to_vec(&value).unwrap(),
-            _ => postcard::to_allocvec(&value).unwrap(),
+            _ => postcard::to_vec(&value).unwrap(),
         })
     }
 

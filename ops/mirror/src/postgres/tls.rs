@@ -182,6 +182,6 @@ fn public_key(
     certificate: &CertificateDer<'_>,
 ) -> Result<SubjectPublicKeyInfoDer<'static>, CertificateError> {
     let key = Certificate::from_der(certificate)
-        .and_then(|parsed| parsed.tbs_certificate.subject_public_key_info.to_der());
+        .and_then(|parsed| parsed.tbs_certificate().subject_public_key_info().to_der());
     key.map(Into::into).map_err(|_| CertificateError::BadEncoding)
 }
