@@ -147,7 +147,7 @@ impl KeyedCommand {
     pub(crate) fn copy_answered(&self, outcome: &Outcome) {
         if !outcome.is_final() && *outcome != Outcome::Unknown {
             let one_less = |copies: u32| copies.checked_sub(1);
-            let _ = self.open_copies.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_less);
+            let _ = self.open_copies.try_update(Ordering::Relaxed, Ordering::Relaxed, one_less);
         }
     }
 

@@ -77,7 +77,7 @@ impl Server {
 }
 
 async fn accept_connections(listener: TcpListener, tls: Tls, connections: Connections) {
-    for number in 0.. {
+    for number in 0..usize::MAX {
         let (stream, _) = listener.accept().await.unwrap();
         connections.lock().unwrap().push(Vec::new());
         tokio::spawn(serve_connection(number, stream, tls.clone(), Arc::clone(&connections)));

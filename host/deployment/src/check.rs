@@ -72,7 +72,7 @@ impl ModuleManager {
     /// [`Error::NotActivated`] if the activation would fail after several steps.
     pub async fn check(&self, request: &ActivationRequest) -> Result<CheckReport, Error> {
         let terms = &request.terms;
-        let pause_of = |data: &DataVerdict| Some(data.pause).filter(|_| !terms.skips_data_check);
+        let pause_of = |data: &DataVerdict| (!terms.skips_data_check).then_some(data.pause);
         let Some(replacement) = self.prepare_replacement(request).await? else {
             let pause = pause_of(&DataVerdict::default());
             return Ok(CheckReport {

@@ -62,7 +62,7 @@ pub(crate) struct IdleInstances {
 impl IdleInstances {
     /// Counts one conversion against the backoff. Returns false if the backoff is already over.
     fn count_down_backoff(&self) -> bool {
-        self.backoff.fetch_update(Relaxed, Relaxed, |rest| rest.checked_sub(1)).is_ok()
+        self.backoff.try_update(Relaxed, Relaxed, |rest| rest.checked_sub(1)).is_ok()
     }
 
     /// Takes the instance with this key that was used last.

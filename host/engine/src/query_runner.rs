@@ -22,7 +22,7 @@ impl<'a> QueryPermit<'a> {
     /// `running` is the number of permits that exist.
     pub(crate) fn acquire(running: &'a AtomicU32, queries_max: u32) -> Result<Self, QueryError> {
         let add_one = |count| (count < queries_max).then_some(count + 1);
-        match running.fetch_update(Ordering::AcqRel, Ordering::Acquire, add_one) {
+        match running.try_update(Ordering::AcqRel, Ordering::Acquire, add_one) {
             Ok(_) => Ok(Self(running)),
             Err(_) => Err(QueryError::Busy { queries_max }),
         }

@@ -90,10 +90,10 @@ impl LeaderState {
             return Some(false);
         }
         match self.functions.of_operation(operation) {
-            Some(function) if function.name.kind == FunctionKind::Command => {
-                Some(self.functions.is_paused(&function.name, &self.pauses))
-                    .filter(|_| self.functions.has_names)
-            }
+            Some(function) if function.name.kind == FunctionKind::Command => self
+                .functions
+                .has_names
+                .then(|| self.functions.is_paused(&function.name, &self.pauses)),
             _ => Some(false),
         }
     }

@@ -35,7 +35,7 @@ impl ModuleFaults {
     /// Decrements the counter and returns true. Returns false if the counter is 0.
     fn take_one(faults: &AtomicU32) -> bool {
         let decrement = |left: u32| left.checked_sub(1);
-        faults.fetch_update(Ordering::Relaxed, Ordering::Relaxed, decrement).is_ok()
+        faults.try_update(Ordering::Relaxed, Ordering::Relaxed, decrement).is_ok()
     }
 
     /// Blocks all calls, or lets them continue.

@@ -80,9 +80,9 @@ pub fn converse(changes: &Changes) -> Result<Vec<Vec<u8>>, ProtocolError> {
 pub fn connection(input: &[u8]) {
     let (count, rest) = input.split_first().map_or((0, input), |(count, rest)| (*count, rest));
     let (flips, appended) = rest.split_at((usize::from(count) * 3).min(rest.len()));
-    let flip = |flip: &[u8]| (usize::from(u16::from_be_bytes([flip[0], flip[1]])), flip[2]);
+    let flip = |flip: &[u8; 3]| (usize::from(u16::from_be_bytes([flip[0], flip[1]])), flip[2]);
     let changes = Changes {
-        flips: flips.chunks_exact(3).map(flip).collect(),
+        flips: flips.as_chunks().0.iter().map(flip).collect(),
         end: None,
         appended: appended.to_vec(),
     };

@@ -22,8 +22,7 @@ pub(crate) struct DevArgs {
     pub(super) partitions: Vec<PartitionCount>,
     /// Number of nodes; with directories or --partitions, it is for each cluster, and 1 by default
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=9))]
-    #[arg(default_value_if("directories", ArgPredicate::IsPresent, "1"))]
-    #[arg(default_value_if("partitions", ArgPredicate::IsPresent, "1"))]
+    #[arg(default_value_ifs = ["directories", "partitions"].map(|name| (name, ArgPredicate::IsPresent, "1")))]
     pub(super) nodes: u16,
     /// Client port of the first node; the other ports follow it, and its HTTP port is 50 higher; 0 chooses free ports
     #[arg(long, value_name = "PORT", default_value_t = 7400)]

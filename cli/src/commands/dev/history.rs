@@ -65,7 +65,7 @@ impl History {
         let driver = &driver()?;
         let Self { store, status } = self;
         running.wait_for_any().await;
-        Ok(Copier { source, store, policy: POLICY, driver, status }.run().await)
+        Copier { source, store, policy: POLICY, driver, status }.run().await
     }
 
     /// Call this before the first command is sent. Commands before the first snapshot would be missing from the

@@ -63,8 +63,7 @@ impl Test {
     /// Applies the next entry as if each call had used `fuel`. Returns the size of each payload.
     fn apply(&mut self, fuel: u64) -> Vec<usize> {
         let Some(Batch { operations, load, .. }) = self.propose() else { return Vec::new() };
-        let failure =
-            Some(CallFailure::Trapped(Trap::OutOfFuel)).filter(|_| fuel == FUEL_PER_COMMAND);
+        let failure = (fuel == FUEL_PER_COMMAND).then_some(CallFailure::Trapped(Trap::OutOfFuel));
         let run = |call: &ExpectedCall| OperationRun {
             position: call.position,
             took: SECOND,

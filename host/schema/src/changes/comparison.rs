@@ -192,10 +192,7 @@ impl<'a> Comparison<'a> {
         // The mismatch with each variant, in the same order.
         let mut mismatches = Vec::new();
         for variant in &variants {
-            match self.compare(sent, &variant.ty, depth) {
-                Some(mismatch) => mismatches.push(mismatch),
-                None => return None,
-            }
+            mismatches.push(self.compare(sent, &variant.ty, depth)?);
         }
 
         // In an enum, only the variant with the same name matters.

@@ -127,10 +127,11 @@ impl Frame {
         let lengths = value.get(HEADER_BYTES..entries_start);
         let lengths = lengths.ok_or_else(|| damaged("is shorter than its list of lengths"))?;
         let mut end = entries_start;
+        let (lengths, _) = lengths.as_chunks();
         let ends: Vec<usize> = lengths
-            .chunks_exact(4)
+            .iter()
             .map(|length| {
-                end += u32::from_be_bytes(length.try_into().expect("it is 4 bytes")) as usize;
+                end += u32::from_be_bytes(*length) as usize;
                 end
             })
             .collect();
