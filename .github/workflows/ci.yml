@@ -20,12 +20,15 @@ jobs:
     timeout-minutes: 120
     # `.ci/run` installs its tools from Debian, as root. `--init` reaps the processes of killed nodes.
     container:
-      image: rust:1.95-trixie
+      image: rust:1.100-trixie
       options: --init
     steps:
       - uses: actions/checkout@v7
         with:
           persist-credentials: false
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 26
       # The checkout does not belong to the container's user, so git would refuse it.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: .ci/run

@@ -30,7 +30,7 @@ jobs:
           - { target: aarch64-apple-darwin, runner: ubuntu-24.04 }
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 120
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     env:
       TARGET: ${{ matrix.target }}
     steps:

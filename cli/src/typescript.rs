@@ -17,7 +17,7 @@ use crate::module_file::{read_module, schema};
 
 /// The program of Node.js, not a node of a cluster.
 pub(crate) const NODE: &str = "node";
-pub(crate) const NODE_VERSION_MIN: u32 = 20;
+pub(crate) const NODE_VERSION_MIN: u32 = 26;
 
 macro_rules! runtime_files {
     ($($name:literal),*) => {

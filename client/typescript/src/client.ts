@@ -102,7 +102,7 @@ interface QuorateClientOptions {
   token?: string | ((wasRefused: boolean) => string | null | Promise<string | null>);
   /** With `false`, commands may take effect in a different order from that of their calls. */
   ordered?: boolean;
-  /** Content of the cluster's `ca.crt`, for nodes with their own TLS. Needs Node.js 20.16. */
+  /** Content of the cluster's `ca.crt`, for nodes with their own TLS. Needs Node.js. */
   ca?: string;
   /** Name in the certificate, if it lacks the host of the URL. Every node has the name `node`. */
   serverName?: string;

@@ -83,7 +83,7 @@ class FetchShortcut {
     return head;
   }
 
-  /** Tells if the global `fetch` is that of Node.js 20.16 or later, and not a mock or a wrapper. */
+  /** Tells if the global `fetch` is that of Node.js, and not a mock or a wrapper. */
   private hasNodeJsFetch(): boolean {
     if (fetch === this.nodeJsFetch) return true;
     // A program may replace `fetch` before it imports the client. So only the source code identifies it.

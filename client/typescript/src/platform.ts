@@ -19,7 +19,7 @@ const platform = globalThis as unknown as {
 /** True in a browser. */
 const isPage = "isSecureContext" in platform && platform.process?.versions?.node === undefined;
 
-/** Returns a module of Node.js, or `undefined` in a browser and before Node.js 20.16. */
+/** Returns a module of Node.js, or `undefined` on other platforms. */
 function builtinModule<T>(name: string): T | undefined {
   return platform.process?.getBuiltinModule?.(name) as T | undefined;
 }

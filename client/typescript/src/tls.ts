@@ -105,7 +105,7 @@ function sendWithTls(
 ): NodeJsRequest {
   const https = builtinModule<NodeJsHttps>("node:https");
   if (https === undefined) {
-    const message = "`ca` and `serverName` need Node.js 20.16; or set NODE_EXTRA_CA_CERTS";
+    const message = "`ca` and `serverName` need Node.js; or set NODE_EXTRA_CA_CERTS";
     // Nothing was sent, and no other node would help, so this ends the whole call.
     throw harmlessFailure("tls", message, "call");
   }

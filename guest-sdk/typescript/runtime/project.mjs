@@ -5,7 +5,7 @@ import { existsSync, readFileSync, realpathSync } from "node:fs";
 import { createRequire } from "node:module";
 import { dirname, relative, resolve } from "node:path";
 
-export const NODE_VERSION_MIN = 20;
+export const NODE_VERSION_MIN = 26;
 export const SEE_ABOVE = "see its messages above";
 const DEFAULT_MAIN = "src/module.ts";
 /** The CLI unpacks the project's library here (cli/src/sdk/typescript.rs). */

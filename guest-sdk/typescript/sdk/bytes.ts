@@ -1,6 +1,6 @@
 // Conversions of `Bytes`, the library's form of binary data: a string with one character, 0 to 255, for each byte.
 
-import { type Bytes, host, isInModule } from "./runtime.ts";
+import { type Bytes, host } from "./runtime.ts";
 import { Kind, type Shape } from "./types/shape.ts";
 
 /** Selects the runtime's conversion for a UUID as a key, which is just its 16 bytes (types/shape.ts). */
@@ -71,24 +71,23 @@ export function fromArray(array: Uint8Array): Bytes {
   return bytes;
 }
 
-/** QuickJS has these functions, but Node.js 20 and its types lack them. */
+/** QuickJS and Node.js have these functions, but the types of ES2024 lack them. */
 const Native = Uint8Array as unknown as {
   fromBase64(text: string): Uint8Array;
   prototype: { toBase64(this: Uint8Array): string };
 };
 
 export function toBase64(array: Uint8Array): string {
-  return isInModule ? Native.prototype.toBase64.call(array) : btoa(fromArray(array));
+  return Native.prototype.toBase64.call(array);
 }
 
 /** Returns `undefined` unless `text` is base64 as `toBase64` writes it. The library for Rust is equally strict. */
 export function fromBase64(text: string): Uint8Array | undefined {
   try {
-    const array = isInModule ? Native.fromBase64(text) : toArray(atob(text));
+    const array = Native.fromBase64(text);
     return toBase64(array) === text ? array : undefined;
   } catch (error) {
-    // Invalid base64 is a SyntaxError in a module. In Node.js, `atob` throws a different kind of error.
-    if (isInModule && !(error instanceof SyntaxError)) throw error;
+    if (!(error instanceof SyntaxError)) throw error;
     return undefined;
   }
 }

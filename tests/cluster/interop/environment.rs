@@ -29,7 +29,7 @@ impl Environment {
 
     /// Installs mypy, which checks types.
     pub(crate) fn mypy() -> Self {
-        Self::python_with("python-mypy-1", "import mypy", "mypy>=1.18,<2")
+        Self::python_with("python-mypy-2", "import mypy", "mypy>=2.5,<3")
     }
 
     /// Installs a program that checks OpenAPI documents.
@@ -71,16 +71,16 @@ impl Environment {
     /// Installs the dependencies of the web page in the template `ledger`, an OpenID Connect provider, and Playwright.
     pub(crate) fn web() -> Self {
         succeed(Command::new("chromium").arg("--version"));
-        let packages = "oidc-client-ts@3 typescript@5 vite@8 oidc-provider@9 playwright-core@1";
-        Self::node_with("node-web-1", "require('oidc-provider'); require('vite')", packages)
+        let packages = "oidc-client-ts@3 typescript@7 vite@8 oidc-provider@9 playwright-core@1";
+        Self::node_with("node-web-2", "require('oidc-provider'); require('vite')", packages)
     }
 
     /// Installs the dependencies of the template `shop`, an OpenID Connect provider, and Playwright.
     pub(crate) fn react() -> Self {
         succeed(Command::new("chromium").arg("--version"));
-        let packages = "esbuild@0.28 typescript@7 @types/node@20 react@19 react-dom@19 @types/react@19 \
+        let packages = "esbuild@0.28 typescript@7 @types/node@26 react@19 react-dom@19 @types/react@19 \
                         @types/react-dom@19 oidc-client-ts@3 vite@8 oidc-provider@9 playwright-core@1";
-        Self::node_with("node-react-1", "require('oidc-provider'); require('react-dom')", packages)
+        Self::node_with("node-react-2", "require('oidc-provider'); require('react-dom')", packages)
     }
 
     /// Installs the compiler of AssemblyScript.

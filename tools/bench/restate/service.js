@@ -2,13 +2,8 @@
 // Usage: node service.js URL, where URL is the address to listen on.
 
 import { createServer } from "node:http2";
-import { argv, versions } from "node:process";
+import { argv } from "node:process";
 import * as restate from "@restatedev/restate-sdk";
-
-// With an older Node.js, each call would fail, and Restate would repeat it for a long time.
-if (Number.parseInt(versions.node, 10) < 22) {
-	throw new Error(`the SDK needs Node.js 22 or later, not ${versions.node}`);
-}
 
 /**
  * @param {restate.ObjectContext} context

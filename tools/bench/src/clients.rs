@@ -74,8 +74,7 @@ pub(crate) fn driver(language: Language, name: &str) -> Result<Driver> {
     let directory = Path::new(DIRECTORY);
     let program = match language {
         Language::TypeScript => {
-            // Node.js 20 cannot run TypeScript, so bundle it first.
-            let options = "--bundle --packages=external --platform=node --target=node20 \
+            let options = "--bundle --packages=external --platform=node --target=node26 \
                            --format=esm --log-level=warning --outfile=bundle.mjs";
             let mut esbuild = Command::new(directory.join(ESBUILD));
             run(esbuild.arg(format!("{name}.ts")).args(options.split(' ')))?;

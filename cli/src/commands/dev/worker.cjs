@@ -1,4 +1,5 @@
-// Bundles a worker in TypeScript with the project's esbuild, and runs the bundle. Node.js 20 cannot run TypeScript.
+// Bundles a worker in TypeScript with the project's esbuild, and runs the bundle.
+// Node.js alone knows neither the paths of tsconfig.json, nor enums, nor imports without an extension.
 //
 // worker.rs passes this script to `node -e`, in the directory of the project. The first argument is the worker's file.
 

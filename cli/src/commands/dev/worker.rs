@@ -28,7 +28,7 @@ use crate::typescript::NODE;
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// In the directory of a worker, files with these extensions are watched.
 const EXTENSIONS: &[&str] = &["ts", "mts", "js", "mjs", "py", "rs", "sh"];
-/// Node.js 20 cannot run TypeScript, so this script converts it with the project's esbuild.
+/// Runs a worker in TypeScript with the project's esbuild.
 const BUNDLE_AND_RUN: &str = include_str!("worker.cjs");
 
 #[derive(Clone, PartialEq, Eq)]

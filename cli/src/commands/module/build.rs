@@ -19,7 +19,7 @@ The module is written to target/NAME.wasm. If a node would reject it, the exit c
 A module in Rust needs cargo. If rustc cannot compile for wasm32-unknown-unknown, rustup adds that
 target. If rustup fails, Debian's compiler is downloaded to the cache directory.
 
-A module in TypeScript needs Node.js 20 or later, and the packages of `npm install`.
+A module in TypeScript needs Node.js 26 or later, and the packages of `npm install`.
 
 Examples:
   quorate module build

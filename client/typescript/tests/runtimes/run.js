@@ -31,8 +31,7 @@ const certificate = `req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -node
 execFileSync("openssl", certificate.split(/\s+/), { stdio: "pipe" });
 
 const commands = {
-  "the Node.js of this machine": [process.execPath],
-  "Node.js 26": [join(process.env.NODE_PATH, `node-${process.platform}-${process.arch}/bin/node`)],
+  "Node.js": [process.execPath],
   Bun: [installed("@oven", "bin/bun")],
   Deno: [installed("@deno", "deno"), "run", "--allow-net=127.0.0.1", "--allow-read", "--allow-env"],
 };

@@ -38,9 +38,8 @@ fn typescript_client_compiles_with_every_strictness_option() {
 #[tokio::test]
 #[ignore = "soak"]
 async fn typescript_client_works_in_node_bun_deno_and_workerd() {
-    let architecture = if cfg!(target_arch = "aarch64") { "arm64" } else { "x64" };
-    let packages = format!("node-linux-{architecture}@26 bun@1 deno@2 workerd@1 esbuild@0.28");
-    let runtimes = Environment::node_with("node-runtimes-1", "require('workerd')", &packages);
+    let packages = "bun@1 deno@2 workerd@1 esbuild@0.28";
+    let runtimes = Environment::node_with("node-runtimes-1", "require('workerd')", packages);
     let project = Project::new();
     project.generate("client", &prebuilt("kv"), &[]);
     project.copy(&["runtimes/checks.mjs", "runtimes/program.mjs", "runtimes/worker.mjs"]);

@@ -43,7 +43,7 @@ impl Routes for Restate {
 }
 
 impl System for Restate {
-    const INSTALL: &str = "install Node.js 22 or later, and run `npm ci` in tools/bench/restate";
+    const INSTALL: &str = "install Node.js, and run `npm ci` in tools/bench/restate";
     const JIT_TIME: Duration = Duration::from_secs(4);
 
     fn command(n: usize, servers: &[Addresses], directory: &Path) -> Result<Command> {
