@@ -116,7 +116,7 @@ export class Heap {
   /** @param {Buffer} bytes @returns {Instruction[]} */
   #decode(bytes) {
     const instructions = [];
-    for (let offset = 0; offset < bytes.length; ) {
+    for (let offset = 0; offset < bytes.length;) {
       const [name, size, pops, pushes, format] = this.#opcodes[bytes[offset]];
       const hasAtom = format.startsWith("atom");
       const atom = hasAtom ? this.#atom(bytes.readUInt32LE(offset + 1)) : "";

@@ -10,7 +10,7 @@ use quorate_toolchain::{cache_dir, process};
 
 use crate::{python, sources, workspace};
 
-const RUFF_VERSION: &str = "0.14.14";
+const RUFF_VERSION: &str = "0.17.9";
 
 /// These files are not linted.
 const EXCEPTIONS: [&str; 9] = [
@@ -54,6 +54,8 @@ impl Linters {
         shellcheck.arg("--external-sources").current_dir(&root);
         let mut ruff = Command::new(python::with_package("ruff", RUFF_VERSION)?);
         ruff.args(["-m", "ruff", "check", "--no-cache", "--quiet"]).current_dir(&root);
+        // Ruff's default rules change with its releases.
+        ruff.args(["--select", "E4,E7,E9,F"]);
         let biome_program = install_biome()?;
         Ok(Self { root, shellcheck, ruff, biome_program, biome_runs: BTreeMap::new() })
     }

@@ -270,7 +270,7 @@ class Intersection<K, V> {
     const term: Term = [];
     for (const start of starts) {
       const end = past(start);
-      for (let entry = this.firstEntry(start, end); entry !== undefined; ) {
+      for (let entry = this.firstEntry(start, end); entry !== undefined;) {
         if (term.length === COMPLETIONS_MAX) return undefined;
         const row = (index.rowKeyOf(entry) ?? index.throwStaleEntry()).slice(rowKeys.prefix.length);
         const word = entry.slice(0, entry.length - row.length);

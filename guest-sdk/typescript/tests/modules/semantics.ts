@@ -65,7 +65,7 @@ const cases = {
     for (;;);
   },
   endlessAllocation(): never {
-    for (const all = []; ; ) all.push(new ArrayBuffer(1 << 20));
+    for (const all = []; ;) all.push(new ArrayBuffer(1 << 20));
   },
   recursion: () => recurse(200),
   endlessRecursion: () => recurse(-1),

@@ -55,7 +55,7 @@ function kindOf(name: string): string | undefined {
 function namesUnder(prefix: Bytes): string[] {
   const names = [];
   const firstFrom = (start: Bytes) => host.scan(start, past(prefix), KEYS_ONLY, 1)[0];
-  for (let key = firstFrom(prefix); key !== undefined; ) {
+  for (let key = firstFrom(prefix); key !== undefined;) {
     const name = key.slice(prefix.length).split("\0", 1)[0] as string;
     names.push(name);
     key = firstFrom(`${prefix}${name}\x01`);
