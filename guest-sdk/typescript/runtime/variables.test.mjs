@@ -140,6 +140,7 @@ const LEAVE_NOTHING = [
   "function Money() { this.cents = 1; } =>> new Money()",
   "const Late = defineError('late', { code: 1, message: 'late' }) =>> try { throw new Late(); } catch {}",
   "const encoder = new TextEncoder() =>> encoder.encode(new URL('https://example.org').href); structuredClone({})",
+  " =>> const url = new URL('/a b?c=é#d', 'http://[::1]:8'); url.searchParams.sort(); [...url.searchParams]; url.port = 9",
   " =>> console.log(Math.max(1, Math.random()), new Date().toISOString())",
 ];
 
