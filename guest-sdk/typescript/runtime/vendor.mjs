@@ -35,10 +35,10 @@ const ENTRIES = {
 const REPLACED_IMPORTS = {
   // An empty file can replace these encodings, because the class URL uses only UTF-8.
   "@exodus/bytes/encoding.js": "",
-  // The package tr46 converts a domain to ASCII, with large tables. For a plain ASCII domain, the URL standard allows
-  // lower-casing instead. So this wrapper loads the real package only for an international domain.
+  // The package tr46 converts a domain to ASCII, with large tables. For a domain in ASCII, the URL standard asks only
+  // for lower case. So this wrapper loads the real package only for an international domain.
   tr46: `export const toASCII = (domain, options) =>
-    /[^\\0-\\x7f]|xn--/i.test(domain) ? require("tr46/index.js").toASCII(domain, options) : domain.toLowerCase();`,
+    /[^\\0-\\x7f]/.test(domain) ? require("tr46/index.js").toASCII(domain, options) : domain.toLowerCase();`,
 };
 
 const directory = fileURLToPath(new URL(".", import.meta.url));
