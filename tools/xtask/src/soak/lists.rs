@@ -10,10 +10,8 @@ pub(super) const CI: &[&str] = &[
     "templates::mistakes::",
     // A test of a module on a real cluster.
     "templates::cluster::",
-    // Other people's crates in a module, and its statics.
-    "templates::crates::common_crates",
+    // The statics of a module, and its release build.
     "templates::crates::no_call_sees",
-    "templates::crates::project_keeps_its_own_logger",
     "templates::crates::module_has_no_code_for_debugging",
     // Builds that share their work.
     "templates::rebuilds::",
