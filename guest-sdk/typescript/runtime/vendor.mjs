@@ -15,8 +15,8 @@ import { packageOf } from "./project.mjs";
 const ENTRIES = {
   text: `import { TextDecoder, TextEncoder } from "@exodus/bytes/encoding-lite.js";
     Object.assign(globalThis, { TextDecoder, TextEncoder });`,
-  // whatwg-url stays at 16, with its tr46. Version 17 fills tables at their first use, which changes the module's
-  // variables, so that such a call costs a new instance.
+  // whatwg-url stays at 16, with its tr46. In version 17, the first uses of `URL` change the module's variables,
+  // so that each such call would cost a new instance.
   // In Node.js, `new URL(invalid)` throws an error with a `code`. The proxy around the constructor adds that code.
   url: `import { URL, URLSearchParams } from "whatwg-url";
     const construct = (...parts) => {

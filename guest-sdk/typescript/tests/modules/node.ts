@@ -103,8 +103,8 @@ export const same: Record<string, () => unknown> = {
     texts(150, [..."a\x80\xa0\xc3\xa9\xe2\xed\xf0\x9f\xff", "\xef\xbb\xbf", "\xf0\x9f\x98\x80"]).map(
       (text) => {
         const bytes = bytesOf(text);
-        // Against the standard, Node.js drops a second byte order mark if the first one is split.
-        const stream = new TextDecoder("utf8", { ignoreBOM: true });
+        // Against the standard, Node.js can drop a later byte order mark if the first character is split.
+        const stream = new TextDecoder("utf8", { ignoreBOM: text.includes("\xef\xbb\xbf", 1) });
         return [
           new TextDecoder().decode(bytes),
           attempt(() => new TextDecoder("utf8", { fatal: true, ignoreBOM: true }).decode(bytes)),
