@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use quorate_core::module::{Manifest, ModuleHash, Modules};
 use quorate_core::query;
+use quorate_core::spliced_view::SplicedView;
 use quorate_core::state::{Fault, KeyRange, StateView};
 
 use crate::broken_invariants;
@@ -22,7 +23,7 @@ use crate::supervisor::Supervisor;
 use crate::trial::WrittenCollections;
 use crate::unrun;
 use crate::version::Version;
-use crate::views::{ChangedView, SplicedView};
+use crate::views::ChangedView;
 
 /// Checks a new module against the data, after an [`Activation`](crate::Activation) on a copy, which is the *trial*.
 #[derive(Clone, Copy)]

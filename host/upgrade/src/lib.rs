@@ -107,5 +107,5 @@ pub use objection::{Objection, ObjectionKind};
 pub use supervisor::{Stage, Supervisor};
 pub use trial::{Activation, TRIAL_INDEX, TrialState, WrittenCollections};
 pub use unrun::unrun_migrations;
-pub use views::{SplicedView, WrittenView};
+pub use views::WrittenView;
 pub use way_back::obstacles_to_rollback;

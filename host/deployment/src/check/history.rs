@@ -16,6 +16,7 @@ use parking_lot::{Mutex, RwLock};
 use quorate_core::memory::InMemoryState;
 use quorate_core::module::ModuleHash;
 use quorate_core::overlay::{Overlay, get_through, scan_through};
+use quorate_core::spliced_view::SplicedView;
 use quorate_core::state::{Fault, KeyRange, Order, StateView, Value, Visit, key_after};
 use quorate_core::{keys, query};
 use quorate_layout::key::collection_in;
@@ -23,7 +24,7 @@ use quorate_raft::machine::ApplyStatus;
 use quorate_raft::machine::changed_keys::Changes;
 use quorate_runtime::drive::Driver;
 use quorate_storage::state::StateStore;
-use quorate_upgrade::{DataChanges, SplicedView, background};
+use quorate_upgrade::{DataChanges, background};
 use tokio::sync::Notify;
 
 /// Beyond its memory for earlier values, a [`PastData`] holds on to its view, and collects only keys. Beyond this
