@@ -16,7 +16,7 @@ use std::path::Path;
 use quorate_core::codec::Record as _;
 use quorate_core::context::MODULE_DATA;
 use quorate_core::memory::InMemoryState;
-use quorate_core::records::UndoValue;
+use quorate_core::records::{FilledCollections, UndoValue};
 use quorate_core::snapshot::{
     CHUNK_BYTES_MAX, SeekableSource, SnapshotDecodeError, SnapshotDecoder, SnapshotHeader,
 };
@@ -49,6 +49,8 @@ pub(crate) struct SnapshotFile {
     /// A second cursor, if the snapshot was saved during a migration. The values from before the migration are in
     /// separate records, later in the file.
     undo_values: Option<Cursor>,
+    /// The collections that were empty before that migration.
+    filled: FilledCollections,
 }
 
 impl SnapshotFile {
@@ -81,16 +83,19 @@ impl SnapshotFile {
         let migration =
             query::migration(&metadata).map_err(|fault| refusal(&name, &fault.message))?;
         let mut undo_values = None;
+        let mut filled = FilledCollections::default();
         // Once a migration is complete or undone, and only cleans up, queries no longer read its undo values.
         if migration.is_some_and(|migration| migration.hides_changes()) {
             let (cursor, _) = Cursor::open(file).map_err(failed)?;
             undo_values = Some(cursor);
+            filled = FilledCollections::read(&metadata)
+                .map_err(|fault| refusal(&name, &fault.message))?;
         }
 
         let progress = ProgressBar::new(options);
         progress.begin(header.keys, "reading the snapshot");
         let file = file.try_clone().map_err(|error| failed(error.into()))?;
-        Ok(Self { header, bytes, metadata, progress, name, file, records, undo_values })
+        Ok(Self { header, bytes, metadata, progress, name, file, records, undo_values, filled })
     }
 
     /// Returns the chunks of the whole file, which a state store can install.
@@ -199,7 +204,10 @@ impl ModuleData for SnapshotFile {
         loop {
             self.seek(&next)?;
             let Some((key, stored)) = self.peek(&undo_prefix) else { return Ok(()) };
+            next.truncate(1);
+            next.extend_from_slice(key);
             let next_step = match stored {
+                StoredValue::Current(_) if self.filled.contains(&next) => Visit::More,
                 StoredValue::Current(value) => visit(key, value),
                 StoredValue::Undo(record) => match UndoValue::from_bytes(record) {
                     Ok(UndoValue(Some(old_value))) => visit(key, &old_value),
@@ -212,8 +220,6 @@ impl ModuleData for SnapshotFile {
                 return Ok(());
             }
             // The smallest key after this one.
-            next.truncate(1);
-            next.extend_from_slice(key);
             next.push(0);
         }
     }

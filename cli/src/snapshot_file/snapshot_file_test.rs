@@ -84,13 +84,16 @@ fn snapshot_of_a_migration_shows_the_data_from_before() {
     // The migration has added `added`, changed `changed`, and deleted `deleted` and `z`. An undo record has the value
     // of its key from before the migration.
     let mut records = Records::from([(keys::MIGRATION.to_vec(), migration.to_bytes())]);
-    for key in ["added", "changed", "same"] {
+    for key in ["added", "changed", "index\0a", "same"] {
         records.insert([&[MODULE_DATA], key.as_bytes()].concat(), b"new".to_vec());
     }
     for (key, existed) in [("added", false), ("changed", true), ("deleted", true), ("z", true)] {
         let undo = UndoValue(existed.then(|| b"old"[..].into()));
         records.insert(keys::undo(&[&[MODULE_DATA], key.as_bytes()].concat()), undo.to_bytes());
     }
+    // It has also filled the collection `index`.
+    let filled = vec![keys::module_entry(b"index\0")];
+    records.insert(keys::FILLED_COLLECTIONS.to_vec(), filled.to_bytes());
     let found = read(&snapshot(&records)).unwrap();
     assert_eq!(found, ["changed=old", "deleted=old", "same=new", "z=old"]);
 }

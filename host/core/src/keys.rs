@@ -17,6 +17,7 @@
 //! 08                                 last parcel of the current split
 //! 09                                 id of the last cancelled split
 //! 0a                                 current migration
+//! 0a 01                              collections that were empty before the current migration has written them
 //! 0b                                 argument of the current migration
 //! 0c                                 end of the range of the last consistency check
 //! 0d                                 membership plan
@@ -72,7 +73,7 @@
 //!
 //! A function that returns a [`KeyRange`] gives the range of all keys of a kind.
 
-use quorate_layout::key::collection_prefix;
+use quorate_layout::key::{collection_in, collection_prefix};
 use quorate_layout::names::{BACKGROUND_TIMER, REPAIR_TIMER};
 use quorate_protocol::v2::KeyLifetime;
 use quorate_protocol::{CreationKey, RequestId, SessionId};
@@ -95,6 +96,8 @@ pub const SPLIT_DESCRIPTION: &[u8] = &[0x07];
 pub const PARCEL: &[u8] = &[0x08];
 pub const CANCELLED_SPLIT: &[u8] = &[0x09];
 pub const MIGRATION: &[u8] = &[0x0a];
+/// Absent if there are no such collections.
+pub const FILLED_COLLECTIONS: &[u8] = &[0x0a, 0x01];
 /// Absent if the argument is empty.
 pub const MIGRATION_ARGUMENT: &[u8] = &[0x0b];
 /// Absent if the last consistency check reached the end of all keys.
@@ -427,9 +430,19 @@ pub fn module_entry(module_key: &[u8]) -> Vec<u8> {
 
 /// Returns the range of the state keys of a collection that the module's library stores.
 pub fn module_collection(name: &str) -> KeyRange {
-    let start = module_entry(&collection_prefix(name));
-    let end = concat(MODULE_DATA, &[name.as_bytes(), &[1]]);
-    (start, end)
+    range_of_collection(&module_entry(&collection_prefix(name)))
+}
+
+/// Returns the range of all keys with a prefix that ends with the zero byte after the name of a collection.
+pub(crate) fn range_of_collection(prefix: &[u8]) -> KeyRange {
+    let name = prefix.strip_suffix(&[0]).unwrap_or(prefix);
+    (prefix.to_vec(), [name, &[1]].concat())
+}
+
+/// Returns the part of a state key that names its collection, up to and with the zero byte. `None` if it has none.
+pub fn collection_prefix_of(data_key: &[u8]) -> Option<&[u8]> {
+    let name = collection_in(module_key_of(data_key)?);
+    data_key.get(..name.len() + 2)
 }
 
 /// Returns the inverse of [`module_entry`], and `None` for any other key.

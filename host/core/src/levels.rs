@@ -37,6 +37,7 @@
 //! | | each idempotency key of a caller lasts an hour; see [`LONG_OWN_KEYS`] |
 //! | | no command sees what another has left in the module's variables; see [`RESET_VARIABLES`] |
 //! | | an operation can ask whether it should yield; see [`YIELDING`] |
+//! | | a migration keeps no undo values for a collection that was empty; see [`FILLED_COLLECTIONS`] |
 
 /// Level of release 0.1.0. It differs from the next level in these rules:
 ///
@@ -153,6 +154,9 @@ pub const RESET_VARIABLES: u32 = 11;
 
 /// Level from which all members admit a module that asks whether an operation should [yield](crate::step).
 pub const YIELDING: u32 = 11;
+
+/// Level from which a migration records [the empty collections that it fills](crate::records::FilledCollections).
+pub const FILLED_COLLECTIONS: u32 = 11;
 
 /// Newest level that this release supports.
 pub const NEWEST: u32 = 11;

@@ -4,8 +4,10 @@ use std::sync::Arc;
 
 use crate::context::MODULE_DATA;
 use crate::keys;
+use crate::memory::InMemoryState;
 use crate::overlay::{Overlay, scan_through};
-use crate::records::{UndoValue, decode, read};
+use crate::records::{FilledCollections, UndoValue, decode, read};
+use crate::spliced_view::SplicedView;
 use crate::state::{Fault, Order, StateView, Value, Visit, key_after};
 
 /// Number of undo values that a scan reads at a time.
@@ -14,12 +16,12 @@ const UNDO_VALUES_MAX: usize = 64;
 /// Hides the changes of the current migration. Scans only hide them if they stay within the
 /// module's data, as all scans of queries do.
 #[derive(Debug)]
-pub(crate) struct PreMigrationView(pub(crate) Arc<dyn StateView>);
+pub(crate) struct PreMigrationView(SplicedView);
 
 impl StateView for PreMigrationView {
     fn get(&self, key: &[u8]) -> Result<Option<Value>, Fault> {
         if key.first() == Some(&MODULE_DATA)
-            && let Some(UndoValue(value)) = read(&*self.0, &keys::undo(key))?
+            && let Some(UndoValue(value)) = read(&self.0, &keys::undo(key))?
         {
             return Ok(value);
         }
@@ -52,7 +54,7 @@ impl StateView for PreMigrationView {
                 (Some(key), Order::Descending) => (key, &end),
             };
             let mut last_answer = Visit::More;
-            scan_through(&[&undo_values], &*self.0, from, Some(to), order, &mut |key, value| {
+            scan_through(&[&undo_values], &self.0, from, Some(to), order, &mut |key, value| {
                 last_answer = visit(key, value);
                 last_answer
             })?;
@@ -66,6 +68,11 @@ impl StateView for PreMigrationView {
 }
 
 impl PreMigrationView {
+    pub(crate) fn new(state: Arc<dyn StateView>) -> Result<Self, Fault> {
+        let ranges = FilledCollections::read(&*state)?.ranges();
+        Ok(Self(SplicedView { ranges, inside: Arc::new(InMemoryState::default()), outside: state }))
+    }
+
     /// Reads the first undo values of a range of data keys.
     fn undo_values(&self, start: &[u8], end: &[u8], order: Order) -> Result<Overlay, Fault> {
         let undo_end = match end {

@@ -103,7 +103,7 @@ pub fn consistency_check_end(state: &dyn StateView) -> Result<Vec<u8>, Fault> {
 /// module's data is the half that has stayed.
 pub fn visible_state(state: Arc<dyn StateView>) -> Result<Arc<dyn StateView>, Fault> {
     Ok(match migration(&*state)? {
-        Some(migration) if migration.hides_changes() => Arc::new(PreMigrationView(state)),
+        Some(migration) if migration.hides_changes() => Arc::new(PreMigrationView::new(state)?),
         _ => {
             let split = split::current(&*state)?;
             views::for_module(state, split.as_ref())

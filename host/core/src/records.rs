@@ -17,8 +17,8 @@ use crate::result::Response;
 use crate::state::{Fault, KeyRange, Order, StateView, Visit};
 
 pub use migration::{
-    DeferredEffects, DeferredEvent, Migration, MigrationDirection, MigrationPhase, SessionReplay,
-    UndoValue,
+    DeferredEffects, DeferredEvent, FilledCollections, Migration, MigrationDirection,
+    MigrationPhase, SessionReplay, UndoValue,
 };
 
 mod migration;

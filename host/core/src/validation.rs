@@ -207,6 +207,7 @@ impl Records {
         if !migration.as_ref().is_some_and(Migration::holds_events) {
             self.require_none(&[keys::DEFERRED_EVENT], RULE)?;
             self.require_none(keys::MIGRATION_ARGUMENT, RULE)?;
+            self.require_none(keys::FILLED_COLLECTIONS, RULE)?;
         }
         if migration.is_none_or(|migration| migration.phase != MigrationPhase::Forward) {
             self.require_none(keys::MIGRATION_EFFECTS, RULE)?;

@@ -310,6 +310,40 @@ fn undo_of_a_large_migration_takes_several_entries() {
     }
 }
 
+/// The migration fills `index`, which was empty. It also empties `old`, and fills that again.
+#[test]
+fn collection_that_was_empty_is_undone_without_undo_values() {
+    let entries = |from: u32, to: u32| -> Vec<Action> {
+        (from..to).map(|n| put(format!("index\0{n:06}").as_bytes(), b"")).collect()
+    };
+    for fails in [true, false] {
+        let mut machine = in_use();
+        machine.one(command(1, 2, &[put(b"old\0a", b"1"), put(b"index", b"1")]));
+        let before = comparable_state(&machine);
+        let data = machine.data();
+        let script = [
+            entries(0, 5000),
+            vec![Action::Delete(b"old\0a".to_vec()), Action::Delete(b"index\x00000007".to_vec())],
+            [entries(4000, 9000), vec![put(b"old\0b", b"2")]].concat(),
+            if fails { vec![Action::Fail(1)] } else { vec![] },
+        ];
+        begin(&mut machine, &second(&script));
+        while let Some(number) = machine.next_step() {
+            if phase(&machine) != Some(MigrationPhase::DeletingUndoValues) {
+                assert_eq!(machine.visible_data(), data, "before step {number}");
+            }
+            let undo_values = machine.state.0.keys().filter(|key| key[0] == 0x50);
+            assert!(undo_values.count() <= 2, "only `old` has undo values");
+            machine.one(step(number));
+        }
+        if fails {
+            assert_eq!(comparable_state(&machine), before);
+        } else {
+            assert_eq!(machine.data().len(), data.len() + 8999);
+        }
+    }
+}
+
 #[test]
 fn queries_see_the_data_before_the_migration() {
     let mut machine = in_use();

@@ -6,7 +6,7 @@
 //!
 //! 1. `Forward` runs the steps that rewrite the rows, and then those of the *preparation*, in which the new module
 //!    fills its indexes. (With equal state versions, only the preparation runs.) The first change of each key saves the
-//!    old value as its *undo value*. The very last of these steps activates the new module.
+//!    old value as its *undo value* (`undo.rs`). The very last of these steps activates the new module.
 //! 2. `Undoing` comes only after a failure or an abort, and writes the undo values back.
 //! 3. `DeliveringEvents` tells the module that is active by then what it has missed, such as the end of a session.
 //!    Until this phase is over, commands and new sessions are refused, timers do not fire, and such *events* are
@@ -26,10 +26,10 @@ use crate::module_input::{set_description_flag, tag};
 use crate::overlay::Overlay;
 use crate::records::{
     self, ActivationKind, ActiveModule, DeferredEffects, DeferredEvent, Migration,
-    MigrationDirection, MigrationPhase, NotActivated, Record as _, UndoValue,
+    MigrationDirection, MigrationPhase, NotActivated, Record as _,
 };
 use crate::result::{OperationResult, Refusal, Response};
-use crate::state::{Fault, KeyRange, Order, StateView, Visit, is_range_empty, key_after};
+use crate::state::{Fault, KeyRange, StateView, Visit, is_range_empty, key_after};
 
 /// Maximum number of steps of a migration. If it needs more, it fails as if it was out of fuel.
 pub const MIGRATION_STEPS_MAX: u32 = 1 << 20;
@@ -37,20 +37,11 @@ pub const MIGRATION_STEPS_MAX: u32 = 1 << 20;
 const CURSOR_BYTES_MAX: usize = 4096;
 /// Maximum number of keys that a step can write. The last step has no such limit.
 const STEP_KEYS_MAX: usize = 65_536;
-/// Maximum bytes of undo values that a step can add. The last step has no such limit.
-const STEP_UNDO_BYTES_MAX: usize = 32 << 20;
-/// Maximum number of undo values that one entry restores or deletes.
-const UNDO_VALUES_MAX: usize = 4096;
-/// Maximum bytes of undo values that one entry restores or deletes. The last value may exceed the limit.
-const UNDO_BYTES_MAX: usize = 4 << 20;
 /// Maximum number of deferred events that one entry delivers.
 const EVENTS_MAX: usize = 1024;
 
 /// The response with which a module says that its migration leaves the data as it is.
 const UNCHANGED: &[u8] = b"unchanged";
-
-/// Keys of undo values, and the values.
-type UndoValues = Vec<(Vec<u8>, UndoValue)>;
 
 /// The fields of an activation that each of its steps needs.
 #[derive(Clone, Copy)]
@@ -232,14 +223,8 @@ impl EntryExecutor<'_> {
 
     fn has_migration_written(&self, prefix: &[u8], writes: &Overlay) -> Result<bool, Fault> {
         let next_write = writes.range(prefix, None).next();
-        let mut is_written = next_write.is_some_and(|(key, _)| key.starts_with(prefix));
-        // Each key that an earlier step has written has an undo value.
-        let undo_prefix = keys::undo(prefix);
-        self.base.scan(&undo_prefix, None, Order::Ascending, &mut |key, _| {
-            is_written |= key.starts_with(&undo_prefix);
-            Visit::Stop
-        })?;
-        Ok(is_written)
+        let is_written_now = next_write.is_some_and(|(key, _)| key.starts_with(prefix));
+        Ok(is_written_now || self.has_earlier_step_written(prefix)?)
     }
 
     /// Returns the active module's description of its indexes, so that the new module need not fill them again. It is
@@ -310,7 +295,7 @@ impl EntryExecutor<'_> {
         if has_key_limit && changes.writes.len() > STEP_KEYS_MAX {
             return Err(trapped(Trap::WriteLimit));
         }
-        self.save_undo_values(&changes)?;
+        self.save_undo_values(&changes.writes)?;
         self.module.writes.merge(changes.writes);
         // The step that finished rewriting the rows may have *effects* besides writes, such as setting a timer. These
         // cannot be undone, and the preparation can still fail. So store them until `complete_migration` applies them.
@@ -321,27 +306,6 @@ impl EntryExecutor<'_> {
             Response::Success(cursor) => cursor,
             _ => Vec::new(),
         })
-    }
-
-    /// Saves the old value of each key that `changes` writes for the first time. Saves none if they are too large.
-    fn save_undo_values(&mut self, changes: &CallChanges) -> Result<(), EarlyExit> {
-        let mut undo_values = Vec::new();
-        let mut undo_bytes = 0;
-        for (key, _) in changes.writes.iter() {
-            let undo_key = keys::undo(key);
-            // An earlier step may have saved the value.
-            if self.base.get(&undo_key)?.is_some() {
-                continue;
-            }
-            let old = self.base.get(key)?;
-            undo_bytes += key.len() + old.as_ref().map_or(0, |value| value.len());
-            if undo_bytes > STEP_UNDO_BYTES_MAX {
-                return Err(trapped(Trap::WriteLimit));
-            }
-            undo_values.push((undo_key, UndoValue(old)));
-        }
-        undo_values.into_iter().for_each(|(key, value)| self.records.put(key, &value));
-        Ok(())
     }
 
     /// Activates the new module after the last step.
@@ -394,15 +358,7 @@ impl EntryExecutor<'_> {
 
     /// Restores the next batch of undo values. After the last one, delivers the deferred events to the old module.
     fn undo_changes(&mut self, migration: Migration) -> Result<OperationResult, Fault> {
-        let (undo_values, is_last) = self.next_undo_values()?;
-        for (key, UndoValue(value)) in undo_values {
-            let data_key = keys::data_key_of_undo(&key);
-            match value {
-                Some(value) => self.module.writes.put(data_key, value),
-                None => self.module.writes.delete(data_key),
-            }
-            self.records.delete(key);
-        }
+        let is_last = self.undo_batch()?;
         if !is_last {
             return Ok(self.continue_with(migration));
         }
@@ -441,6 +397,9 @@ impl EntryExecutor<'_> {
         if self.level >= levels::VALID_INDEXES {
             self.records.delete(keys::MIGRATION_DESCRIPTION.to_vec());
         }
+        if self.level >= levels::FILLED_COLLECTIONS {
+            self.records.delete(keys::FILLED_COLLECTIONS.to_vec());
+        }
         if is_range_empty(&self.records, keys::undos())? {
             return Ok(self.end_migration());
         }
@@ -467,29 +426,8 @@ impl EntryExecutor<'_> {
     }
 
     fn delete_undo_values(&mut self, migration: Migration) -> Result<OperationResult, Fault> {
-        let (undo_values, is_last) = self.next_undo_values()?;
-        for (key, _) in undo_values {
-            self.records.delete(key);
-        }
+        let is_last = self.delete_undo_batch()?;
         Ok(if is_last { self.end_migration() } else { self.continue_with(migration) })
-    }
-
-    /// Returns as many undo values as one entry may handle, and true if this is the last batch.
-    fn next_undo_values(&self) -> Result<(UndoValues, bool), Fault> {
-        let mut values = Vec::new();
-        let mut total_bytes = 0;
-        let mut is_last = true;
-        let key_of = |key: &[u8]| Some(key.to_vec());
-        records::scan(self.base, keys::undos(), key_of, |key: Vec<u8>, value, bytes| {
-            if values.len() == UNDO_VALUES_MAX || total_bytes >= UNDO_BYTES_MAX {
-                is_last = false;
-                return Visit::Stop;
-            }
-            total_bytes += key.len() + bytes;
-            values.push((key, value));
-            Visit::More
-        })?;
-        Ok((values, is_last))
     }
 
     /// Stores the migration with the number of its next step, which the leader then proposes.
@@ -548,7 +486,7 @@ impl EntryExecutor<'_> {
     }
 }
 
-fn trapped(trap: Trap) -> EarlyExit {
+pub(super) fn trapped(trap: Trap) -> EarlyExit {
     NotActivated::Failed(Response::Trapped(trap)).into()
 }
 

@@ -11,8 +11,9 @@ use quorate_protocol::SessionId;
 use super::{ActivationKind, ActiveModule, NotActivated, Record};
 use crate::codec::{DecodeError, RecordReader, RecordWriter, enum_records, struct_records};
 use crate::context::Effect;
+use crate::keys;
 use crate::module::Manifest;
-use crate::state::Value;
+use crate::state::{Fault, KeyRange, StateView, Value};
 
 /// The phases come in this order. Only an aborted migration has `Undoing`, and `DeletingUndoValues` is left out if no
 /// undo value remains.
@@ -113,6 +114,7 @@ pub struct SessionReplay {
 struct_records! {
     Migration { number, phase, direction, from, cursor, next }
     SessionReplay { kind, last, known }
+    FilledCollections { prefixes }
 }
 
 enum_records! {
@@ -141,6 +143,48 @@ impl Record for UndoValue {
             1 => Ok(Self(Some(input.rest().into()))),
             other => Err(DecodeError::unknown("kind of undo value", other)),
         }
+    }
+}
+
+/// The collections that were empty before the current migration wrote them, such as a new index. Their keys have no
+/// undo values, because deleting them all undoes the migration.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct FilledCollections {
+    /// Each is a [`collection_prefix_of`](crate::keys::collection_prefix_of). In order.
+    prefixes: Vec<Vec<u8>>,
+}
+
+impl FilledCollections {
+    /// In a module without collections, each key may look like a different name.
+    const MAX: usize = 100;
+
+    /// # Errors
+    /// If the state cannot be read, or if the record is damaged.
+    pub fn read(state: &dyn StateView) -> Result<Self, Fault> {
+        Ok(super::read(state, keys::FILLED_COLLECTIONS)?.unwrap_or_default())
+    }
+
+    /// Returns true if a key of the state belongs to one of the collections.
+    pub fn contains(&self, data_key: &[u8]) -> bool {
+        self.prefixes.iter().any(|prefix| data_key.starts_with(prefix))
+    }
+
+    /// Returns true if a key with this prefix can belong to one of the collections.
+    pub(crate) fn overlaps(&self, prefix: &[u8]) -> bool {
+        self.contains(prefix) || self.prefixes.iter().any(|filled| filled.starts_with(prefix))
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.prefixes.len() == Self::MAX
+    }
+
+    pub(crate) fn add(&mut self, prefix: &[u8]) {
+        self.prefixes.push(prefix.to_vec());
+        self.prefixes.sort();
+    }
+
+    pub(crate) fn ranges(&self) -> Vec<KeyRange> {
+        self.prefixes.iter().map(|prefix| keys::range_of_collection(prefix)).collect()
     }
 }
 

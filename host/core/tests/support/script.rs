@@ -130,8 +130,9 @@ fn action(tag: u8, input: &mut RecordReader<'_>) -> Action {
     }
 }
 
+/// A zero byte ends the name of a collection, so some keys share a collection, and some have none.
 fn small_key() -> impl Strategy<Value = Vec<u8>> {
-    (0u8..6).prop_map(|key| vec![b'k', key])
+    (0u8..6).prop_map(|key| vec![b'k', key / 2, key % 2])
 }
 
 /// Joins the scripts of the steps of a migration.

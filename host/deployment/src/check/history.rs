@@ -304,9 +304,7 @@ impl Past {
 
 /// Returns the name of the collection that has this key of the state.
 fn collection_of(state_key: &[u8]) -> Option<&[u8]> {
-    let key = keys::module_key_of(state_key)?;
-    // A zero byte ends the name.
-    Some(collection_in(key)).filter(|name| name.len() < key.len())
+    keys::module_key_of(keys::collection_prefix_of(state_key)?).map(collection_in)
 }
 
 impl StateView for PastData {
