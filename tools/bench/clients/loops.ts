@@ -16,7 +16,7 @@ const VALUE = "v".repeat(128);
 const keyOf = (number: number) => `key-${String(number).padStart(7, "0")}`;
 /** The calls since the last report: the microseconds of each success, the number of failures, and the first error. */
 const newTally = () => ({ latencies: [] as number[], failed: 0, failure: undefined as string | undefined });
-const inLoops = (count: number, loop: () => Promise<void>) => Promise.all(Array.from({ length: count }, loop));
+export const inLoops = (count: number, loop: () => Promise<void>) => Promise.all(Array.from({ length: count }, loop));
 
 /** Does the work that the arguments name: `fill` sets each key once. `writes` and `reads` run until stdin closes. */
 export async function run(connect: (address: string) => Store): Promise<void> {
