@@ -1,8 +1,8 @@
 //! Installs and prepares the load programs in `clients/`, which are written in TypeScript and Python.
 //!
 //! Each language has two: one calls Quorate through its generated client, and one calls etcd through a library.
-//! Both run the same loops, so the comparison is between the clients and servers alone. The parts `bank` and
-//! `wholesale` of `compare` have further programs in TypeScript.
+//! Both run the same loops, so the comparison is between the clients and servers alone. The parts `bank`,
+//! `wholesale` and `tasks` of `compare` have further programs.
 
 use std::io;
 use std::path::Path;
@@ -45,22 +45,25 @@ pub(crate) fn install(language: Language) -> Result<()> {
     }
 }
 
-/// Generates the client with the cluster's own CLI, and returns the load program that uses it. The cluster must
-/// run the module kv.
-pub(crate) fn generated(language: Language, cluster: &Cluster) -> Result<Driver> {
+/// Generates the client of the cluster's module with the cluster's own CLI, as `module.ts` or `module.py`.
+pub(crate) fn generate(language: Language, module: &str, cluster: &Cluster) -> Result<()> {
     let extension = match language {
         Language::TypeScript => "ts",
         Language::Python => "py",
     };
-    let file = format!("{DIRECTORY}/kv.{extension}");
-    run(&mut cluster.quorate_command(&["generate", extension, "--exact", "--out", &file]))?;
+    let file = format!("{DIRECTORY}/{module}.{extension}");
+    run(&mut cluster.quorate_command(&["generate", extension, "--exact", "--out", &file]))
+}
+
+/// Generates the client of the module kv, and returns the load program that uses it.
+pub(crate) fn generated(language: Language, cluster: &Cluster) -> Result<Driver> {
+    generate(language, "kv", cluster)?;
     driver(language, "quorate_load")
 }
 
 /// Like [`generated`] in TypeScript, for a cluster that runs the module `bank` or `wholesale`.
 pub(crate) fn generated_for(module: &str, cluster: &Cluster) -> Result<Driver> {
-    let file = format!("{DIRECTORY}/{module}.ts");
-    run(&mut cluster.quorate_command(&["generate", "ts", "--exact", "--out", &file]))?;
+    generate(Language::TypeScript, module, cluster)?;
     driver(Language::TypeScript, &format!("quorate_{module}"))
 }
 
@@ -71,8 +74,13 @@ pub(crate) fn etcd(language: Language) -> Result<Driver> {
 
 /// Returns the load program `name.ts` or `name.py`.
 pub(crate) fn driver(language: Language, name: &str) -> Result<Driver> {
+    program(language, name).map(Driver::Program)
+}
+
+/// Returns the program `name.ts` or `name.py`. A program in TypeScript is valid until the next call.
+pub(crate) fn program(language: Language, name: &str) -> Result<LoadProgram> {
     let directory = Path::new(DIRECTORY);
-    let program = match language {
+    Ok(match language {
         Language::TypeScript => {
             let options = "--bundle --packages=external --platform=node --target=node26 \
                            --format=esm --log-level=warning --outfile=bundle.mjs";
@@ -85,8 +93,7 @@ pub(crate) fn driver(language: Language, name: &str) -> Result<Driver> {
         Language::Python => {
             LoadProgram::new(directory.join(PYTHON), directory.join(format!("{name}.py")))
         }
-    };
-    Ok(Driver::Program(program))
+    })
 }
 
 /// Runs a command in `clients/`. Its output goes to standard error, so that it does not mix with the results.

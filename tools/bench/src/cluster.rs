@@ -4,9 +4,11 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use quorate_client::Client;
 use quorate_tests::{Cluster, Settings, build_optimised_binary};
+
+use crate::output_of;
 
 /// The unit in which the file system counts the blocks of a file.
 const BLOCK_BYTES: u64 = 512;
@@ -61,9 +63,14 @@ pub(crate) fn state_bytes(cluster: &Cluster) -> Result<u64> {
 /// Saves a snapshot to `file`. The node that provides it first writes all its data to `state.redb`.
 pub(crate) fn save_snapshot(cluster: &Cluster, file: &Path) -> Result<()> {
     let path = file.to_string_lossy();
-    let saved = cluster.quorate(&["snapshot", "save", &path, "--yes", "--timeout=1h"])?;
-    ensure!(saved.status.success(), "{}", String::from_utf8_lossy(&saved.stderr));
-    Ok(())
+    let mut save = cluster.quorate_command(&["snapshot", "save", &path, "--yes", "--timeout=1h"]);
+    output_of(&mut save).map(drop)
+}
+
+/// Deploys a module, however long that takes and makes commands wait.
+pub(crate) fn deploy(cluster: &Cluster, module: &Path) -> Result<()> {
+    let arguments = ["module", "deploy", "--wait=1h", "--max-pause=1h", "--yes"];
+    output_of(cluster.quorate_command(&arguments).arg(module)).map(drop)
 }
 
 /// Fails if the nodes have different data.

@@ -6,7 +6,7 @@
 //!
 //! Two parts move money between accounts. `transfers` compares Quorate with etcd and ZooKeeper, from Rust. `bank` also
 //! writes a history, and compares Quorate with PostgreSQL and etcd, mostly from Node.js. The part `wholesale` compares
-//! a whole application with PostgreSQL.
+//! a whole application with PostgreSQL, and `tasks` compares reading, timers, bulk work and operations.
 //!
 //! A [`Driver`] makes the load, either in this process or in a child process. A [`Row`] is the result of one system
 //! under one load. [`Measurements`] has methods that run the parts and collect their rows. They skip a part that was
@@ -40,6 +40,7 @@ mod ratios;
 mod restate;
 mod results;
 mod servers;
+mod tasks;
 mod wholesale;
 mod zookeeper;
 
@@ -50,6 +51,7 @@ use nats::Nats;
 use restate::Restate;
 use results::{Medians, Results, Row};
 use servers::{ServerGroup as _, Servers, System};
+use tasks::{Shape, Task};
 use zookeeper::ZooKeeper;
 
 #[derive(Debug, Clone, clap::Args)]
@@ -98,6 +100,15 @@ pub(crate) struct Arguments {
     /// Seconds of each measurement in the part `wholesale`, which should include flushes
     #[arg(long, value_parser = seconds, default_value = "20")]
     wholesale_seconds: Duration,
+    /// Tasks of the part `tasks`, by default all. Those that they depend on run too.
+    #[arg(long, value_enum, value_delimiter = ',')]
+    tasks: Vec<Task>,
+    /// Rows of the table in the part `tasks`. Each number is measured.
+    #[arg(long, value_delimiter = ',', value_parser = at_least(1), default_value = "200000")]
+    rows: Vec<usize>,
+    /// Shape of the table in the part `tasks`
+    #[arg(long, value_enum, default_value = "plain")]
+    shape: Shape,
     /// Sizes of the pool of connections to PostgreSQL. The fastest for each load counts.
     #[arg(long, value_delimiter = ',', value_parser = at_least(1), default_value = "2,4,8,16,32,64")]
     pools: Vec<usize>,
@@ -179,6 +190,12 @@ impl SystemName {
         Self::value_variants().iter().any(|system| system.baseline() == Some(self))
     }
 
+    /// Returns the `quorate` that builds the modules of this system. A baseline builds its own, because its nodes may
+    /// refuse those of a newer library.
+    fn builder<'a>(self, quorate: &'a Path, arguments: &'a Arguments) -> &'a Path {
+        arguments.baseline.as_deref().filter(|_| self.is_baseline()).unwrap_or(quorate)
+    }
+
     /// Returns the language of the load, if a program in `clients/` makes it.
     fn language(self) -> Option<Language> {
         match self {
@@ -230,6 +247,7 @@ enum Part {
     Transfers,
     Bank,
     Wholesale,
+    Tasks,
     Sessions,
     Failover,
 }
@@ -237,7 +255,7 @@ enum Part {
 impl Part {
     /// Returns true for a part that PostgreSQL has too. Such a part gets servers of its own.
     fn is_application(self) -> bool {
-        matches!(self, Self::Bank | Self::Wholesale)
+        matches!(self, Self::Bank | Self::Wholesale | Self::Tasks)
     }
 }
 
@@ -344,7 +362,12 @@ async fn measure(
         rows.extend(Box::pin(bank::measure(system, settings.clone(), arguments, earlier)).await?);
     }
     if arguments.parts.contains(&Part::Wholesale) {
-        rows.extend(Box::pin(wholesale::measure(system, settings, arguments, earlier)).await?);
+        rows.extend(
+            Box::pin(wholesale::measure(system, settings.clone(), arguments, earlier)).await?,
+        );
+    }
+    if arguments.parts.contains(&Part::Tasks) {
+        rows.extend(Box::pin(tasks::measure(system, settings, arguments)).await?);
     }
     Ok(rows)
 }

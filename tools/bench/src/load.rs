@@ -168,7 +168,7 @@ pub(crate) fn usages(cluster: &Cluster) -> Result<Vec<Usage>> {
 }
 
 /// Returns the CPU time of all nodes since their start.
-fn cpu(cluster: &Cluster) -> Result<Duration> {
+pub(crate) fn cpu(cluster: &Cluster) -> Result<Duration> {
     Ok(usages(cluster)?.iter().map(|usage| usage.cpu).sum())
 }
 

@@ -34,9 +34,16 @@ impl LoadProgram {
         Self { program: program.into(), first_argument: first_argument.into(), warm_up: WARM_UP }
     }
 
+    /// Returns the command line without a job.
+    pub(crate) fn command(&self) -> std::process::Command {
+        let mut command = std::process::Command::new(&self.program);
+        command.arg(&self.first_argument);
+        command
+    }
+
     pub(crate) fn start(&self, job: &Job) -> Result<LoadProcess> {
-        let mut command = Command::new(&self.program);
-        command.arg(&self.first_argument).arg(&job.address).arg(name(job.work));
+        let mut command = Command::from(self.command());
+        command.arg(&job.address).arg(name(job.work));
         command.arg(job.in_flight.to_string()).arg(job.size.to_string());
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let child = command.kill_on_drop(true).spawn();

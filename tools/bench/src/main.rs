@@ -32,9 +32,10 @@ mod upgrade;
 mod wire;
 
 use std::path::PathBuf;
+use std::process;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use clap::builder::RangedU64ValueParser;
 use clap::{Parser, Subcommand, ValueEnum};
 
@@ -101,6 +102,14 @@ fn seconds(text: &str) -> Result<Duration> {
 fn name(value: impl ValueEnum) -> String {
     let value = value.to_possible_value();
     value.map_or_else(String::new, |value| value.get_name().to_owned())
+}
+
+/// Runs a command, which must succeed. Returns its standard output.
+fn output_of(command: &mut process::Command) -> Result<String> {
+    let output = command.output().with_context(|| format!("run {command:?}"))?;
+    let errors = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "{command:?} has failed:\n{errors}");
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 #[tokio::main]

@@ -43,13 +43,11 @@ pub(super) struct BankLoad {
     pub(super) pools: Vec<usize>,
 }
 
-/// Builds the modules that the requested systems need. The *baseline* is another build of `quorate`, which is measured
-/// for comparison. It builds its own modules, because its nodes may refuse those of a newer library.
+/// Builds the modules that the requested systems need.
 pub(super) fn build_modules(quorate: &Path, arguments: &Arguments) -> Result<()> {
     fs::create_dir_all(TARGET)?;
     for system in systems_in_order(arguments) {
-        let baseline = arguments.baseline.as_deref().filter(|_| system.is_baseline());
-        let builder = baseline.unwrap_or(quorate);
+        let builder = system.builder(quorate, arguments);
         let file = built_module(system);
         match system {
             SystemName::Quorate | SystemName::Baseline if arguments.bank.is_none() => {

@@ -13,7 +13,9 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
-use super::{Arguments, Part, SystemName, bank, delays, ledger, postgres, restate, wholesale};
+use super::{
+    Arguments, Part, SystemName, bank, delays, ledger, postgres, restate, tasks, wholesale,
+};
 use crate::{clients, cluster};
 
 /// Options of `unshare` that run a command in a network that has only loopback.
@@ -64,6 +66,9 @@ pub(super) fn exec(binary: Option<&Path>, arguments: &Arguments) -> Result<Infal
     }
     if arguments.parts.contains(&Part::Wholesale) {
         wholesale::build_modules(&quorate, arguments)?;
+    }
+    if arguments.parts.contains(&Part::Tasks) {
+        tasks::build_modules(&quorate, arguments)?;
     }
     // The separate program in `peers/` makes the load for etcd, ZooKeeper and NATS.
     let needs_peers = arguments.systems.iter().any(|system| system.is_in_peers());

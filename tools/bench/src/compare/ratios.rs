@@ -10,7 +10,7 @@ use super::SystemName::{
     Quorate, Restate, TypeScript, ZooKeeper,
 };
 use super::results::{Filter, Medians, Table, round};
-use super::wholesale;
+use super::{tasks, wholesale};
 use crate::name;
 
 /// The other systems, each through its client in Rust.
@@ -62,7 +62,7 @@ impl Figure {
     }
 
     pub(super) fn title(self) -> String {
-        let table = name(self.table);
+        let table = self.table.to_string();
         match self.load {
             _ if self.is_time() => format!("time of a single {}", table.trim_end_matches('s')),
             ("in-flight", count) => format!("{table}/s, {count} in flight"),
@@ -107,7 +107,7 @@ pub(super) fn print(medians: &Medians) {
 }
 
 /// Returns the heading and the lines of each section of the summary.
-fn sections(medians: &Medians) -> [(&'static str, Vec<Line>); 9] {
+fn sections(medians: &Medians) -> [(&'static str, Vec<Line>); 10] {
     let against = |system, others: &[SystemName]| -> Vec<Line> {
         let figures = Figure::all(medians).into_iter();
         figures.filter_map(|figure| figure.against(medians, system, others)).collect()
@@ -129,6 +129,7 @@ fn sections(medians: &Medians) -> [(&'static str, Vec<Line>); 9] {
             "wholesale, which is not a TPC-C result, and where above 1 is better",
             wholesale::ratios(medians),
         ),
+        ("tasks, where above 1 is better", tasks::ratios(medians)),
         ("HTTP against Restate", against(Http, &[Restate])),
         ("against the baseline", [Quorate, TypeScript, Python, Http].map(baseline).concat()),
         ("costs of writes with 256 in flight", costs(medians)),

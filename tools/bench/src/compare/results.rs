@@ -6,7 +6,7 @@ use std::fmt;
 use clap::ValueEnum;
 use serde_json::{Value, json};
 
-use super::SystemName;
+use super::{SystemName, Task};
 use crate::name;
 
 // A table of the results. Each has the rows of one kind of measurement. Five names need an explanation:
@@ -24,10 +24,21 @@ pub(super) enum Table {
     ContendedTransfers,
     Wholesale,
     WholesaleDisk,
+    #[value(skip)]
+    Task(Task),
     Sessions,
     Failover,
     Idle,
     Delayed,
+}
+
+impl fmt::Display for Table {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            Self::Task(task) => out.pad(&name(task)),
+            table => out.pad(&name(table)),
+        }
+    }
 }
 
 /// Names and values of the columns that were measured. The first is the *main value*, such as a rate.
@@ -45,7 +56,7 @@ pub(super) struct Row {
 impl fmt::Display for Row {
     /// Shows the load and the first two values.
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{}", name(self.table))?;
+        write!(out, "{}", self.table)?;
         self.load.iter().try_for_each(|(name, size)| write!(out, ", {name} {size}"))?;
         let mut values = self.values.iter().take(2);
         values.try_for_each(|(name, value)| write!(out, ", {name} {}", round(*value)))
@@ -94,7 +105,7 @@ impl Results {
         for (table, system, columns) in self.rows() {
             let previous_table = last_table.replace(table);
             if previous_table != Some(table) {
-                print!("\n{:<20}", name(table));
+                print!("\n{table:<20}");
                 columns.iter().for_each(|(name, _)| print!("  {name:>7}"));
                 println!();
             }
@@ -113,7 +124,7 @@ impl Results {
                 // Whole numbers get no decimal point.
                 row[name] = if value.fract() == 0.0 { json!(value as u64) } else { json!(value) };
             }
-            tables.entry(name(table)).or_default().push(row);
+            tables.entry(table.to_string()).or_default().push(row);
         }
         Medians(json!(tables))
     }
@@ -127,7 +138,7 @@ pub(super) type Filter = (&'static str, u64);
 
 impl Medians {
     fn rows(&self, table: Table) -> impl Iterator<Item = &Value> {
-        self.0[name(table)].as_array().into_iter().flatten()
+        self.0[table.to_string()].as_array().into_iter().flatten()
     }
 
     /// Returns the values that a column of the load has, in ascending order.

@@ -31,7 +31,7 @@ const MODULE_NAME: &str = "wholesale";
 const TARGET: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/wholesale/target");
 const MIB: f64 = 1024.0 * 1024.0;
 
-/// Builds the modules that the requested systems need. A baseline builds its own, which then have its libraries.
+/// Builds the modules that the requested systems need.
 pub(super) fn build_modules(quorate: &Path, arguments: &Arguments) -> Result<()> {
     // The answers of an earlier run may be those of a different application.
     if Path::new(TARGET).exists() {
@@ -39,8 +39,7 @@ pub(super) fn build_modules(quorate: &Path, arguments: &Arguments) -> Result<()>
     }
     fs::create_dir_all(TARGET)?;
     for system in systems_in_order(arguments) {
-        let baseline = arguments.baseline.as_deref().filter(|_| system.is_baseline());
-        let builder = baseline.unwrap_or(quorate);
+        let builder = system.builder(quorate, arguments);
         let file = built_module(system);
         match system {
             Quorate => ModuleProject::rust(builder, MODULE_NAME)?.build(RUST, &file)?,
