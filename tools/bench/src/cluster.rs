@@ -1,5 +1,6 @@
 //! Starts and connects to the Quorate cluster that the benchmarks measure.
 
+use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -71,6 +72,17 @@ pub(crate) fn save_snapshot(cluster: &Cluster, file: &Path) -> Result<()> {
 pub(crate) fn deploy(cluster: &Cluster, module: &Path) -> Result<()> {
     let arguments = ["module", "deploy", "--wait=1h", "--max-pause=1h", "--yes"];
     output_of(cluster.quorate_command(&arguments).arg(module)).map(drop)
+}
+
+/// Deploys a copy of the active `module` that has another hash, but the same code.
+///
+/// A cluster in production has had a deployment, so its nodes keep the earlier values of changed keys for a rollback.
+pub(crate) fn deploy_again(cluster: &Cluster, module: &Path) -> Result<()> {
+    // A custom section of WebAssembly: its id, its size, the length of its name, and the name.
+    const SECTION: &[u8] = b"\x00\x06\x05again";
+    let copy = cluster.folder().join("again.wasm");
+    fs::write(&copy, [&fs::read(module)?, SECTION].concat())?;
+    deploy(cluster, &copy)
 }
 
 /// Fails if the nodes have different data.

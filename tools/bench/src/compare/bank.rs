@@ -23,7 +23,7 @@ use crate::clients::{self, Language};
 use crate::driver::Driver;
 use crate::loops::{CONNECTIONS, Caller, Job, Loops, Progress, Work};
 use crate::module_project::{BANK_IN_RUST, BANK_IN_TYPESCRIPT, ModuleProject};
-use crate::name;
+use crate::{cluster, name};
 
 /// The accounts that the modules and the load programs open.
 const ACCOUNTS: u64 = 10_000;
@@ -83,27 +83,23 @@ pub(super) async fn measure(
             // `--bank` names a module that replaces the built one.
             let built = built_module(system);
             let module = arguments.bank.as_ref().unwrap_or(&built).canonicalize()?;
-            let module = module.display().to_string();
-            let mut cluster = Cluster::start_with(Settings { module, ..settings }).await?;
+            let settings = Settings { module: module.display().to_string(), ..settings };
+            let mut cluster = Cluster::start_with(settings).await?;
             let leader = cluster.leader_address().await?;
             let measurements =
                 Measurements::new(cluster, Driver::Here(start_loops), leader, arguments);
-            let rows = measurements.bank(&loads).await?;
-            // Fails unless all nodes have the same data.
-            measurements.servers.equal_hash().await?;
-            Ok(rows)
+            measure_cluster(&measurements, &module, &loads).await
         }
         SystemName::TypeScript | SystemName::BaselineTypeScript => {
-            let module = built_module(system).display().to_string();
-            let settings = Settings { module, http: true, ..settings };
+            let module = built_module(system);
+            let settings =
+                Settings { module: module.display().to_string(), http: true, ..settings };
             let mut cluster = Cluster::start_with(settings).await?;
             let driver = clients::generated_for(MODULE_NAME, &cluster)?;
             let leader = cluster.wait_for_leader().await?;
             let address = cluster.http_address(leader).to_string();
             let measurements = Measurements::new(cluster, driver, address, arguments);
-            let rows = measurements.bank(&loads).await?;
-            measurements.servers.equal_hash().await?;
-            Ok(rows)
+            measure_cluster(&measurements, &module, &loads).await
         }
         SystemName::PostgresFunction | SystemName::PostgresTransaction => {
             // The program has the name of the system, such as `postgres_function.ts`.
@@ -111,14 +107,30 @@ pub(super) async fn measure(
             let mut servers = Postgres::start(arguments.delayed).await?;
             let primary = servers.leader_address().await?;
             let measurements = Measurements::new(servers, driver, primary, arguments);
+            measurements.fill(ACCOUNTS).await?;
             measurements.bank(&loads).await
         }
         SystemName::EtcdNode => {
             let measurements = start::<Etcd>(node_js_driver("etcd_bank")?, arguments).await?;
+            measurements.fill(ACCOUNTS).await?;
             measurements.bank(&loads).await
         }
         _ => Ok(Vec::new()),
     }
+}
+
+/// Opens the accounts, deploys `module` again, and measures the transfers.
+async fn measure_cluster(
+    measurements: &Measurements<'_, Cluster>,
+    module: &Path,
+    loads: &[BankLoad],
+) -> Result<Vec<Row>> {
+    measurements.fill(ACCOUNTS).await?;
+    cluster::deploy_again(&measurements.servers, module)?;
+    let rows = measurements.bank(loads).await?;
+    // Fails unless all nodes have the same data.
+    measurements.servers.equal_hash().await?;
+    Ok(rows)
 }
 
 fn loads(system: SystemName, arguments: &Arguments, earlier: &Medians) -> Vec<BankLoad> {

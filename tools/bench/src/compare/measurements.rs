@@ -144,9 +144,8 @@ impl<'a, G: ServerGroup> Measurements<'a, G> {
 
     /// Runs the part `bank`, which compares the same transfer between accounts in Quorate, PostgreSQL and etcd.
     ///
-    /// Creates the accounts first.
+    /// [`Self::fill`] must have created the accounts.
     pub(super) async fn bank(&self, loads: &[BankLoad]) -> Result<Vec<Row>> {
-        self.fill(self.arguments.keys).await?;
         let mut rows = Vec::new();
         for &BankLoad { table, accounts, in_flight, ref pools } in loads {
             let load = PooledLoad { work: Work::Transfers, size: accounts, in_flight };

@@ -22,7 +22,7 @@ use super::{Arguments, systems_in_order};
 use crate::clients::{self, Language};
 use crate::loops::Work;
 use crate::module_project::ModuleProject;
-use crate::name;
+use crate::{cluster, name};
 
 const TYPESCRIPT: &str = include_str!("../../wholesale/module.ts");
 const RUST: &str = include_str!("../../wholesale/module.rs");
@@ -87,6 +87,8 @@ pub(super) async fn measure(
                 let leader = cluster.wait_for_leader().await?;
                 let address = cluster.http_address(leader).to_string();
                 let measurements = Measurements::new(cluster, driver, address, arguments);
+                rows.push(run.fill(&measurements).await?);
+                cluster::deploy_again(&measurements.servers, &built_module(system))?;
                 rows.extend(run.measure(&measurements).await?);
                 // Fails unless all nodes have the same data.
                 measurements.servers.equal_hash().await?;
@@ -96,6 +98,7 @@ pub(super) async fn measure(
                 let mut servers = Postgres::start(arguments.delayed).await?;
                 let primary = servers.leader_address().await?;
                 let measurements = Measurements::new(servers, driver, primary, arguments);
+                rows.push(run.fill(&measurements).await?);
                 rows.extend(run.measure(&measurements).await?);
             }
             _ => {}
@@ -113,16 +116,20 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
-    async fn measure(&self, measurements: &Measurements<'_, impl ServerGroup>) -> Result<Vec<Row>> {
-        let size = self.warehouses as u64;
-        measurements.fill(size).await?;
-        // Later, the faster system would have more rows.
+    /// Fills the tables, and returns their disk space. Later, the faster system would have more rows.
+    async fn fill(&self, measurements: &Measurements<'_, impl ServerGroup>) -> Result<Row> {
+        measurements.fill(self.warehouses as u64).await?;
         let data_mib = measurements.servers.data_bytes()? as f64 / MIB;
-        let mut rows = vec![Row {
+        Ok(Row {
             table: Table::WholesaleDisk,
             load: vec![("warehouses", self.warehouses)],
             values: vec![("data-mib", data_mib)],
-        }];
+        })
+    }
+
+    async fn measure(&self, measurements: &Measurements<'_, impl ServerGroup>) -> Result<Vec<Row>> {
+        let size = self.warehouses as u64;
+        let mut rows = Vec::new();
         for &in_flight in &self.arguments.wholesale_calls {
             let load = PooledLoad { work: Work::Wholesale, size, in_flight };
             let pools = self.pools(&load);
