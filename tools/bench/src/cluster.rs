@@ -1,4 +1,4 @@
-//! Starts and connects to the Quorate cluster that the benchmarks measure.
+//! Starts and operates the Quorate cluster that the benchmarks measure.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use quorate_client::Client;
 use quorate_tests::{Cluster, Settings, build_optimised_binary};
 
 use crate::output_of;
@@ -37,11 +36,6 @@ pub(crate) fn settings(binary: Option<&Path>) -> Result<Settings> {
         election_timeout: [Duration::from_secs(1), Duration::from_secs(2)],
         ..Settings::default()
     })
-}
-
-/// Creates a session with the client library and its default timeouts.
-pub(crate) async fn connect(cluster: &Cluster) -> Result<Client> {
-    Ok(Client::builder(cluster.endpoints()).connect().await?)
 }
 
 /// Returns the client address of the leader.

@@ -8,13 +8,11 @@ mod closed_loop;
 mod cluster;
 mod compare;
 mod cost;
-mod deploy;
 mod disk;
 mod driver;
 mod encryption;
 mod growth;
 mod http;
-mod jobs;
 mod library;
 mod live;
 mod load;
@@ -26,9 +24,7 @@ mod partitions;
 mod requests;
 mod session;
 mod stages;
-mod timeline;
 mod transfers;
-mod upgrade;
 mod wire;
 
 use std::path::PathBuf;
@@ -67,18 +63,12 @@ enum Command {
     Encryption(encryption::Arguments),
     /// Measure the delay and the memory of live queries
     Live(live::Arguments),
-    /// Measure the delay of a job, and the jobs per second of one worker
-    Jobs(jobs::Arguments),
     /// Measure two partitions against one, and the messages between them
     Partitions(partitions::Arguments),
-    /// Measure commands, memory, restart, snapshot and catch-up while the data grows
+    /// Measure commands and memory while the data grows
     Growth(growth::Arguments),
     /// Measure the cost of a continuous backup, and the time and memory of `extract`
     Backup(backup::Arguments),
-    /// Measure the time to deploy a changed line of TypeScript
-    Deploy(deploy::Arguments),
-    /// Measure pauses, writes and memory while a large table gets a new field and a new index
-    Upgrade(upgrade::Arguments),
 }
 
 /// Parses an argument that must name a file.
@@ -125,11 +115,8 @@ async fn main() -> Result<()> {
         Command::Load(arguments) => load::run(cluster::start(binary).await?, &arguments).await,
         Command::Encryption(arguments) => encryption::run(binary, &arguments).await,
         Command::Live(arguments) => live::run(binary, &arguments).await,
-        Command::Jobs(arguments) => jobs::run(binary, &arguments).await,
         Command::Partitions(arguments) => partitions::run(binary, &arguments).await,
         Command::Growth(arguments) => growth::run(cluster::start(binary).await?, &arguments).await,
         Command::Backup(arguments) => backup::run(binary, &arguments).await,
-        Command::Deploy(arguments) => deploy::run(binary, &arguments).await,
-        Command::Upgrade(arguments) => upgrade::run(binary, &arguments).await,
     }
 }

@@ -1,4 +1,4 @@
-//! Builds the modules in `bank/` and `wholesale/`, which `compare` and `deploy` measure.
+//! Builds the modules in `bank/`, `wholesale/` and `tasks/`, which `compare` measures.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,9 +7,6 @@ use std::process::Command;
 use anyhow::Result;
 use quorate_tests::succeed;
 use tempfile::TempDir;
-
-pub(crate) const BANK_IN_TYPESCRIPT: &str = include_str!("../bank/module.ts");
-pub(crate) const BANK_IN_RUST: &str = include_str!("../bank/module.rs");
 
 /// A temporary project from `quorate new`. It has the library for modules of that `quorate`.
 pub(crate) struct ModuleProject {

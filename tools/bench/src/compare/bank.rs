@@ -22,9 +22,11 @@ use super::{Arguments, SystemName, start, systems_in_order};
 use crate::clients::{self, Language};
 use crate::driver::Driver;
 use crate::loops::{CONNECTIONS, Caller, Job, Loops, Progress, Work};
-use crate::module_project::{BANK_IN_RUST, BANK_IN_TYPESCRIPT, ModuleProject};
+use crate::module_project::ModuleProject;
 use crate::{cluster, name};
 
+const TYPESCRIPT: &str = include_str!("../../bank/module.ts");
+const RUST: &str = include_str!("../../bank/module.rs");
 /// The accounts that the modules and the load programs open.
 const ACCOUNTS: u64 = 10_000;
 const OPENING_BALANCE: u64 = 1_000_000;
@@ -51,11 +53,10 @@ pub(super) fn build_modules(quorate: &Path, arguments: &Arguments) -> Result<()>
         let file = built_module(system);
         match system {
             SystemName::Quorate | SystemName::Baseline if arguments.bank.is_none() => {
-                ModuleProject::rust(builder, MODULE_NAME)?.build(BANK_IN_RUST, &file)?;
+                ModuleProject::rust(builder, MODULE_NAME)?.build(RUST, &file)?;
             }
             SystemName::TypeScript | SystemName::BaselineTypeScript => {
-                ModuleProject::typescript(builder, MODULE_NAME)?
-                    .build(BANK_IN_TYPESCRIPT, &file)?;
+                ModuleProject::typescript(builder, MODULE_NAME)?.build(TYPESCRIPT, &file)?;
             }
             _ => {}
         }
