@@ -73,7 +73,11 @@ def _decode(types: _ModuleTypes, value: Any, shape: Any) -> Any:
     if isinstance(shape, str):
         return value
     if isinstance(value, dict):
-        return {key: _decode(types, item, _inner_shape(shape, key)) for key, item in value.items()}
+        # A string is the same in each shape.
+        return {
+            key: item if type(item) is str else _decode(types, item, _inner_shape(shape, key))
+            for key, item in value.items()
+        }
     if isinstance(value, list):
         items = [_decode(types, item, _inner_shape(shape, index)) for index, item in enumerate(value)]
         return tuple(items) if shape[0] == "tuple" else items

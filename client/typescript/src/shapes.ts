@@ -62,32 +62,43 @@ function hasField(object: Record<string, unknown>, name: string): boolean {
  */
 const RUN_OR_NUMBER = /(?:[^"\d-]|"[^"\\]*(?:\\.[^"\\]*)*"){1,200}|-?\d[\d.eE+-]*/g;
 const JSON_INTEGER = /^(0|-?[1-9]\d*)$/;
+/**
+ * Matches each *doubtful* number, which `JSON.parse` may round, or turn from a float into an integer: one
+ * with many digits, and one such as `1.0`, `1e3` or `-0`. It also matches a few harmless texts.
+ */
+const DOUBTFUL_NUMBER = /(?:^|[:,[])\s*(?:-0\b|-?(?:9\d{15}|[\d.]{17}|\d+\.0+\b|[\d.]+[eE]))/;
 
 /** Parses JSON. Every integer becomes a `bigint`. */
 function parse(text: string): unknown {
-  // To get past `JSON.parse` unrounded, each integer becomes a string that begins with a random mark.
-  let mark = "";
-  const marked = text.replace(RUN_OR_NUMBER, (token) => {
-    if (!JSON_INTEGER.test(token)) return token;
-    mark ||= randomDigits();
-    return `"${mark}${token}"`;
-  });
   try {
-    return mark === "" ? JSON.parse(text) : unmark(JSON.parse(marked), mark);
+    if (!DOUBTFUL_NUMBER.test(text)) return withExactNumbers(JSON.parse(text), undefined);
+    // To get past `JSON.parse` unchanged, each number becomes a string that begins with a random mark.
+    const mark = randomDigits();
+    const marked = text.replace(RUN_OR_NUMBER, (token) => {
+      return /^-?\d/.test(token) ? `"${mark}${token}"` : token;
+    });
+    return withExactNumbers(JSON.parse(marked), mark);
   } catch {
     throw new QuorateError("http", `the response is not JSON: ${text}`, "unknown");
   }
 }
 
-/** Turns each marked string into a `bigint`, in place. A reviver of `JSON.parse` is far slower. */
-function unmark(value: unknown, mark: string): unknown {
+/** Turns each integer into a `bigint`, and restores each marked number, in place. A reviver is far slower. */
+function withExactNumbers(value: unknown, mark: string | undefined): unknown {
+  if (typeof value === "number") return Number.isInteger(value) ? BigInt(value) : value;
   if (typeof value === "string") {
-    return value.startsWith(mark) ? BigInt(value.slice(mark.length)) : value;
+    if (mark === undefined || !value.startsWith(mark)) return value;
+    const number = value.slice(mark.length);
+    return JSON_INTEGER.test(number) ? BigInt(number) : JSON.parse(number);
   }
-  if (typeof value !== "object" || value === null) return value;
-  const parts = value as Record<string, unknown>;
-  for (const key of Object.keys(parts)) parts[key] = unmark(parts[key], mark);
-  return parts;
+  if (Array.isArray(value)) return value.map((item) => withExactNumbers(item, mark));
+  if (!isObject(value)) return value;
+  for (const name of Object.keys(value)) {
+    const field = value[name];
+    if (mark !== undefined || typeof field !== "string")
+      value[name] = withExactNumbers(field, mark);
+  }
+  return value;
 }
 
 /** Gives each integer of a parsed value the type that the module declares. */
@@ -104,13 +115,15 @@ function decode(
     return value.map((item, position) => decode(types, item, innerShape(shape, position), applied));
   }
   if (!isObject(value)) return value;
-  const fields = Object.entries(value);
-  for (const field of fields) {
+  // Several live queries may share the parsed value, so each gets a copy.
+  const fields = { ...value };
+  for (const name of Object.keys(fields)) {
+    const field = fields[name];
     // A string is the same in each shape.
-    if (typeof field[1] === "string") continue;
-    field[1] = decode(types, field[1], innerShape(shape, field[0]), applied);
+    if (typeof field !== "string")
+      fields[name] = decode(types, field, innerShape(shape, name), applied);
   }
-  return Object.fromEntries(fields);
+  return fields;
 }
 
 function decodeInteger(value: bigint, shape: JsonShape): number | bigint {
