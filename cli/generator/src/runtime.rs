@@ -29,6 +29,7 @@ const TYPESCRIPT: &[&str] = sources!("client/typescript/src":
     "session.ts",
     "deadline.ts",
     "transport.ts",
+    "response.ts",
     "retries.ts",
     "platform.ts",
     "batching.ts",

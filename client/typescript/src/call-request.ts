@@ -22,9 +22,10 @@ import {
 } from "./errors.ts";
 import type { ClusterLink } from "./link.ts";
 import type { ModuleTypes } from "./module-types.ts";
+import type { ResponseHead } from "./response.ts";
 import { growingPatience, PATIENCE } from "./retries.ts";
 import { SILENCE_MAX } from "./streams.ts";
-import type { CallExchange, ResponseHead } from "./transport.ts";
+import type { HttpExchange } from "./transport.ts";
 
 const BATCH_PATH = "/v1/calls";
 /** Characters that a slow network sends in a millisecond. */
@@ -69,7 +70,7 @@ class CallRequest {
   private readonly after: number | undefined;
   private readonly unanswered = new Set<QueuedCall>();
   /** The running HTTP request, which is kept so that it can be aborted. */
-  private exchange: CallExchange | undefined;
+  private exchange: HttpExchange | undefined;
   /** True if each line of the response is a result, as in the successful response to a batch. */
   private hasResultLines = false;
   /** The part of the response's body that was not delivered yet. */

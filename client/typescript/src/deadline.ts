@@ -82,8 +82,8 @@ class MovingDeadline implements QuorateDeadline {
     const headers = { "quorate-session": this.session };
     const timeLeft = await tryEachNode(link, { signal: this.signal }, async (url, { signal }) => {
       const elapsed = startStopwatch();
-      const response = await link.transport.post({ url: `${url}/v1/deadline`, headers, signal });
-      const { milliseconds } = JSON.parse(await response.text());
+      const { body } = await link.transport.post({ url, path: "/v1/deadline", headers, signal });
+      const { milliseconds } = JSON.parse(await body.readToEnd());
       const time = DEADLINE_SHARE * Math.min(Number(milliseconds) || 0, this.limit());
       return () => time - elapsed();
     });

@@ -1,4 +1,4 @@
-// Sends calls in Node.js straight to the *dispatcher*, the object to which its `fetch` passes each request.
+// Sends requests in Node.js straight to the *dispatcher*, the object to which its `fetch` passes each request.
 //
 // The dispatcher keeps the connections, and speaks HTTP. Around it, `fetch` builds the objects and streams of
 // the web standard, which takes over twice as much CPU time as the request itself. A program sets up its proxy
@@ -7,7 +7,8 @@
 // Only two jobs of `fetch` remain. This file decompresses responses, and leaves redirects to `fetch`.
 
 import { builtinModule } from "./platform.ts";
-import type { CallExchange, ResponseHead } from "./transport.ts";
+import type { ResponseHead } from "./response.ts";
+import type { HttpExchange } from "./transport.ts";
 
 /** undici, the library behind `fetch`, publishes the dispatcher under this key. The 1 is the version of its API. */
 const DISPATCHER_KEY = Symbol.for("undici.globalDispatcher.1");
@@ -45,7 +46,7 @@ interface OriginAndPrefix {
   readonly prefix: string;
 }
 
-/** Sends the calls of one link past `fetch`, as long as that makes no difference to the program. */
+/** Sends the requests of one link past `fetch`, as long as that makes no difference to the program. */
 class FetchShortcut {
   /** The `fetch` of Node.js, once it was recognised. */
   private nodeJsFetch: unknown;
@@ -63,7 +64,7 @@ class FetchShortcut {
   /** Sends a request once. Resolves at the end of the response, with `undefined` if that is a redirect. */
   async exchange(
     dispatcher: NodeJsDispatcher,
-    exchange: CallExchange,
+    exchange: HttpExchange,
     headers: Record<string, string>,
   ): Promise<ResponseHead | undefined> {
     const { origin, prefix } = this.addressOf(exchange.url);
@@ -105,7 +106,7 @@ class FetchShortcut {
 
 /** Passes the dispatcher's events to an exchange. */
 class DispatchedExchange implements NodeJsDispatchHandler {
-  private readonly exchange: CallExchange;
+  private readonly exchange: HttpExchange;
   private readonly resolve: (head: ResponseHead | undefined) => void;
   private readonly reject: (error: unknown) => void;
   private isAborted = false;
@@ -115,7 +116,7 @@ class DispatchedExchange implements NodeJsDispatchHandler {
   private body: NodeJsWritable | undefined;
 
   constructor(
-    exchange: CallExchange,
+    exchange: HttpExchange,
     resolve: (head: ResponseHead | undefined) => void,
     reject: (error: unknown) => void,
   ) {

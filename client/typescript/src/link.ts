@@ -9,11 +9,12 @@ import { ClientCall } from "./client-call.ts";
 import { CallContext } from "./contexts.ts";
 import { AttemptFailure, type SplitOffPartition } from "./errors.ts";
 import type { ModuleTypes } from "./module-types.ts";
+import type { ResponseHead } from "./response.ts";
 import { growingPatience, RequestPatience } from "./retries.ts";
 import { LinkSession } from "./session.ts";
 import { SILENCE_MAX } from "./streams.ts";
 import type { ClientTokens, PendingToken } from "./tokens.ts";
-import { HttpTransport, type ResponseHead } from "./transport.ts";
+import { HttpTransport } from "./transport.ts";
 
 /** Time for which a node that has refused a batch gets only single calls, in milliseconds. */
 const UNBATCHED_TIME = 60_000;

@@ -147,10 +147,10 @@ class LiveRequest {
     // A browser has only a few connections to each server.
     if (isPage) await reservePageConnection(link, url, abort.signal);
     const entries = this.queries.map(({ query }, position) => `"${position}":${query}`);
-    const request = { url: `${url}/v1/live`, body: `{${entries.join(",")}}`, signal: abort.signal };
+    const request = { url, path: "/v1/live", body: `{${entries.join(",")}}`, signal: abort.signal };
     const wasRefused = this.options.needsNewToken;
-    const response = await link.transport.openStream(request, { wasRefused });
-    return { url, response, abort };
+    const { body } = await link.transport.openStream(request, { wasRefused });
+    return { url, body, abort };
   }
 
   /**

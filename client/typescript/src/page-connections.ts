@@ -69,10 +69,10 @@ async function probeHttp2(link: ClusterLink, url: string): Promise<boolean> {
   const timer = setTimeout(() => abort.abort(), CLOSE_TIME_MAX);
   let sessionId = "";
   try {
-    const stream = await link.transport.post({ url: `${url}/v1/stream`, signal });
-    sessionId = stream.headers.get("quorate-session") ?? "";
+    const stream = await link.transport.post({ url, path: "/v1/stream", signal });
+    sessionId = stream.head.header("quorate-session") ?? "";
     const headers = { "quorate-session": sessionId };
-    await link.transport.post({ url: `${url}/v1/close`, headers, signal });
+    await link.transport.post({ url, path: "/v1/close", headers, signal });
     return true;
   } catch (error) {
     // If the stream has not opened, the probe shows nothing.

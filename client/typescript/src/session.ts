@@ -240,10 +240,10 @@ class LinkSession {
       const { signal } = abort;
       // A browser has only a few connections to each server.
       if (isPage) await reservePageConnection(link, url, signal);
-      const request = { url: `${url}/v1/stream?ack=client`, headers, signal, place: options.place };
-      const response = await link.transport.openStream(request);
-      this.id = response.headers.get("quorate-session") ?? "";
-      return { url, response, abort };
+      const request = { url, path: "/v1/stream?ack=client", headers, signal, place: options.place };
+      const { head, body } = await link.transport.openStream(request);
+      this.id = head.header("quorate-session") ?? "";
+      return { url, body, abort };
     };
     if (!isNew) return tryEachNode(link, options, attempt);
 
@@ -278,7 +278,8 @@ class LinkSession {
   private async acknowledge({ url, abort }: EventSocket, id: string): Promise<boolean> {
     const timer = setTimeout(() => abort.abort(), SILENCE_MAX);
     try {
-      await this.link.transport.acknowledge(url, id, abort.signal);
+      const body = JSON.stringify({ id });
+      await this.link.transport.post({ url, path: "/v1/ack", body, signal: abort.signal });
       return true;
     } catch {
       return false;
@@ -310,7 +311,7 @@ async function endSession(link: ClusterLink, id: string): Promise<void> {
   if (id === "") return;
   const headers = { "quorate-session": id };
   const attempt = (url: string, { signal }: AbortController) =>
-    link.transport.post({ url: `${url}/v1/close`, headers, signal, keepalive: true });
+    link.transport.post({ url, path: "/v1/close", headers, signal, keepalive: true });
   try {
     await tryEachNode(link, { timeout: CLOSE_TIME_MAX }, attempt);
   } catch (error) {

@@ -2,6 +2,8 @@
 //
 // An event consists of lines such as `id: 7` and `data: {…}`, and ends with an empty line.
 
+import type { ResponseBody } from "./response.ts";
+
 /**
  * A node that is silent for this time counts as dead, in milliseconds. On an idle stream, a node sends
  * a comment (a line that begins with a colon) every 5 s.
@@ -12,7 +14,7 @@ const SILENCE_MAX = 15_000;
 interface EventSocket {
   /** The node's URL, without a path. */
   url: string;
-  response: globalThis.Response;
+  body: ResponseBody;
   /** Closes the connection. */
   abort: AbortController;
   /** Time at which the last bytes arrived. */
@@ -28,19 +30,16 @@ interface ServerEvent {
 
 /** Returns the events of a stream. Ends without an error if the connection breaks or is silent. */
 async function* serverSentEvents(socket: EventSocket): AsyncGenerator<ServerEvent, void, void> {
-  const reader = socket.response.body?.getReader();
-  if (reader === undefined) return;
-  const decoder = new TextDecoder();
   let event: ServerEvent = { id: "", type: "", data: "" };
   let partialLine = "";
   for (;;) {
     const silenceTimer = setTimeout(() => socket.abort.abort(), SILENCE_MAX);
-    const chunk = await reader.read().catch(() => undefined);
+    const text = await socket.body.read().catch(() => "");
     clearTimeout(silenceTimer);
-    if (chunk === undefined || chunk.done) return;
+    if (text === "") return;
     socket.lastHeard = Date.now();
 
-    const lines = (partialLine + decoder.decode(chunk.value, { stream: true })).split("\n");
+    const lines = (partialLine + text).split("\n");
     partialLine = lines.pop() ?? "";
     for (const line of lines) {
       if (line.startsWith("id: ")) event.id = line.slice("id: ".length);

@@ -6,7 +6,8 @@
 import type { QuorateClientOptions } from "./client.ts";
 import { harmlessFailure } from "./errors.ts";
 import { builtinModule } from "./platform.ts";
-import type { CallExchange, ResponseHead } from "./transport.ts";
+import type { ResponseHead } from "./response.ts";
+import type { HttpExchange } from "./transport.ts";
 
 /** The parts of `node:https` that are used here. A client must compile without `@types/node`. */
 interface NodeJsHttps {
@@ -23,21 +24,12 @@ interface NodeJsResponse {
   statusCode: number;
   headers: Record<string, string>;
   setEncoding(encoding: "utf8"): void;
-  /** The data is a string after `setEncoding`, and otherwise bytes. */
-  on<Value = Uint8Array>(event: "data" | "end" | "error", listener: (value: Value) => void): void;
+  on(event: "data" | "end" | "error", listener: (value: string) => void): void;
 }
 
 interface NodeJsTlsOptions {
   ca: string | undefined;
   servername: string | undefined;
-}
-
-/** A POST request. */
-interface RequestWithTls {
-  url: string;
-  headers: Record<string, string>;
-  body: string;
-  signal?: AbortSignal;
 }
 
 /** Returns `undefined` unless the client has options for TLS that apply to this URL. */
@@ -52,32 +44,22 @@ function tlsOptionsFor(url: string, options: QuorateClientOptions): NodeJsTlsOpt
   return { ca, servername: serverName };
 }
 
-/** Sends a request, and returns the response as `fetch` would. */
-function fetchWithTls(
-  tls: NodeJsTlsOptions,
-  request: RequestWithTls,
-): Promise<globalThis.Response> {
-  return new Promise((resolve, reject) => {
-    const respond = (response: NodeJsResponse) => {
-      try {
-        resolve(toFetchResponse(response));
-      } catch (error) {
-        // `Response` refuses some statuses. Thrown from this callback, that error would be uncaught.
-        reject(error);
-      }
-    };
-    sendWithTls(tls, request, respond).on("error", reject);
-  });
-}
-
-/** Sends a request with calls, without the cost of a `Response`. Resolves at the end of the response. */
+/** Sends a request once. Resolves at the end of the response. */
 function exchangeWithTls(
   tls: NodeJsTlsOptions,
-  exchange: CallExchange,
+  exchange: HttpExchange,
   headers: Record<string, string>,
 ): Promise<ResponseHead> {
+  const https = builtinModule<NodeJsHttps>("node:https");
+  if (https === undefined) {
+    const message = "`ca` and `serverName` need Node.js; or set NODE_EXTRA_CA_CERTS";
+    // Nothing was sent, and no other node would help, so this ends the whole call.
+    throw harmlessFailure("tls", message, "call");
+  }
+  // Some firewalls refuse a request without a user agent, and `node:https` sends none.
+  const options = { ...tls, method: "POST", headers: { ...headers, "user-agent": "node" } };
   return new Promise((resolve, reject) => {
-    const respond = (response: NodeJsResponse) => {
+    const request = https.request(exchange.url + exchange.path, options, (response) => {
       const status = response.statusCode;
       const header = (name: string) => response.headers[name] ?? null;
       const head = { status, ok: status < 300, header };
@@ -86,47 +68,14 @@ function exchangeWithTls(
       response.on("data", exchange.onText);
       response.on("end", () => resolve(head));
       response.on("error", reject);
-    };
-    const url = exchange.url + exchange.path;
-    const request = sendWithTls(tls, { url, headers, body: exchange.body }, respond);
+    });
     request.on("error", reject);
-    const abort = () => {
+    request.end(exchange.body ?? "");
+    exchange.abort = () => {
       reject(new Error("the request was aborted"));
       request.destroy();
     };
-    exchange.abort = abort;
   });
 }
 
-function sendWithTls(
-  tls: NodeJsTlsOptions,
-  { url, headers, body, signal }: RequestWithTls,
-  respond: (response: NodeJsResponse) => void,
-): NodeJsRequest {
-  const https = builtinModule<NodeJsHttps>("node:https");
-  if (https === undefined) {
-    const message = "`ca` and `serverName` need Node.js; or set NODE_EXTRA_CA_CERTS";
-    // Nothing was sent, and no other node would help, so this ends the whole call.
-    throw harmlessFailure("tls", message, "call");
-  }
-  // Some firewalls refuse a request without a user agent, and `node:https` sends none.
-  const options = { ...tls, method: "POST", headers: { ...headers, "user-agent": "node" }, signal };
-  const request = https.request(url, options, respond);
-  request.end(body);
-  return request;
-}
-
-function toFetchResponse(response: NodeJsResponse): globalThis.Response {
-  const { statusCode: status, headers } = response;
-  const body = new ReadableStream<Uint8Array>({
-    start(controller) {
-      response.on("data", (chunk) => controller.enqueue(chunk));
-      response.on("end", () => controller.close());
-      response.on("error", (error) => controller.error(error));
-    },
-  });
-  // The constructor refuses a body together with the status 204.
-  return new globalThis.Response(status === 204 ? null : body, { status, headers });
-}
-
-export { exchangeWithTls, fetchWithTls, tlsOptionsFor };
+export { exchangeWithTls, tlsOptionsFor };

@@ -1,24 +1,32 @@
 // Sends single HTTP requests to nodes, with the headers that every request has.
 //
 // Requests go where `fetch` sends them, so the program's mocks, proxies and tracers apply. If `fetch` is that
-// of Node.js, calls skip its costly upper layer (`dispatcher.ts`). Only the options for TLS need
+// of Node.js, they skip its costly upper layer (`dispatcher.ts`). Only the options for TLS need
 // `node:https` (`tls.ts`).
 //
 // A transport belongs to a *link*, the client's connection to one cluster (`link.ts`). Each request names
 // its *place*: the partition that the node must belong to, such as `2 of 4`.
 
 import { FetchShortcut } from "./dispatcher.ts";
-import { harmlessFailure, readErrorResponse, timeoutFailure } from "./errors.ts";
+import {
+  type AttemptFailure,
+  harmlessFailure,
+  readErrorResponse,
+  timeoutFailure,
+} from "./errors.ts";
 import type { ClusterLink } from "./link.ts";
 import { aborted } from "./platform.ts";
-import { exchangeWithTls, fetchWithTls, tlsOptionsFor } from "./tls.ts";
+import { type NodeResponse, ResponseBody, type ResponseHead } from "./response.ts";
+import { exchangeWithTls, tlsOptionsFor } from "./tls.ts";
 
 /** Matches a character that HTTP does not allow in a header. */
 const NOT_IN_HEADERS = /[^\t -\xff]/;
 
 /** A POST request to a node. */
 interface NodeRequest {
+  /** The node's URL, without the path. */
   url: string;
+  path: string;
   /** A header with an empty value is left out. */
   headers?: Record<string, string>;
   body?: string;
@@ -27,23 +35,12 @@ interface NodeRequest {
   place?: string | undefined;
   /** Lets a browser finish the request after the user has left the page. */
   keepalive?: boolean;
+  /** True if the response does not end, so it must be read while it arrives. */
+  isStream?: boolean;
 }
 
-interface ResponseHead {
-  readonly status: number;
-  readonly ok: boolean;
-  /** `name` is in lower case. */
-  header(name: string): string | null;
-}
-
-/** A request with calls, and the receiver of its response. */
-interface CallExchange {
-  /** The node's URL, without the path. */
-  readonly url: string;
-  readonly path: string;
-  readonly headers: Record<string, string>;
-  readonly body: string;
-  readonly place: string;
+/** A request, and the receiver of its response. */
+interface HttpExchange extends Readonly<Omit<NodeRequest, "signal">> {
   readonly onHead: (head: ResponseHead) => void;
   /** Gets each part of the body, as soon as it arrives. */
   readonly onText: (text: string) => void;
@@ -63,7 +60,7 @@ class HttpTransport {
    * Sends a request with the current token, and throws unless its status is a success. If the node
    * refuses the token, the request is repeated once with a new one.
    */
-  async post(request: NodeRequest, { wasRefused = false } = {}): Promise<globalThis.Response> {
+  async post(request: NodeRequest, { wasRefused = false } = {}): Promise<NodeResponse> {
     const { signal } = request;
     const { tokens } = this.link;
     const { isRenewable } = tokens;
@@ -81,50 +78,28 @@ class HttpTransport {
     }
 
     const response = await this.send(request, token);
-    if (response.ok) return response;
-    const text = await response.text();
-    if (response.status === 401 && isRenewable && !wasRefused) {
+    const { head } = response;
+    if (head.ok) return response;
+    const text = await response.body.readToEnd();
+    if (head.status === 401 && isRenewable && !wasRefused) {
       return this.post(request, { wasRefused: true });
     }
-    throw readErrorResponse(
-      this.link.types,
-      response.status,
-      text,
-      response.headers.get("retry-after"),
-    );
+    throw readErrorResponse(this.link.types, head.status, text, head.header("retry-after"));
   }
 
   /** Like `post`, for a response that does not end. Throws if `fetch` cannot read such a response. */
-  async openStream(request: NodeRequest, { wasRefused = false } = {}) {
-    const cannotStream = () => {
-      const message =
-        "this `fetch` cannot stream a response; pass one that can as the option `fetch`";
-      return harmlessFailure("unsupported-platform", message, "call");
-    };
-    const response = await this.post(request, { wasRefused }).catch((error) => {
+  openStream(request: NodeRequest, { wasRefused = false } = {}): Promise<NodeResponse> {
+    return this.post({ ...request, isStream: true }, { wasRefused }).catch((error) => {
       // A polyfill on top of `XMLHttpRequest` waits for the end of the response, until the client aborts
       // the request. Its class `Response` has no `body`.
       const isBuffering =
         this.link.options.fetch === undefined && !("body" in globalThis.Response.prototype);
       throw request.signal.aborted && isBuffering ? cannotStream() : error;
     });
-    if (response.body?.getReader === undefined) throw cannotStream();
-    return response;
-  }
-
-  /** Acknowledges an event of a stream at the node `url`. Throws unless the node accepts that. */
-  async acknowledge(url: string, id: string, signal: AbortSignal): Promise<void> {
-    const response = await this.post({
-      url: `${url}/v1/ack`,
-      body: JSON.stringify({ id }),
-      signal,
-    });
-    // Read to the end, which frees the connection.
-    await response.text();
   }
 
   /** Sends a request once. Resolves at the end of the response, with any status. */
-  async exchange(exchange: CallExchange, token: string | undefined): Promise<ResponseHead> {
+  async exchange(exchange: HttpExchange, token: string | undefined): Promise<ResponseHead> {
     const { options } = this.link;
     const headers = this.headersOf(exchange, token);
     const tls = tlsOptionsFor(exchange.url, options);
@@ -132,21 +107,23 @@ class HttpTransport {
     const dispatcher = options.fetch ? undefined : this.shortcut.dispatcher();
     const head = dispatcher && (await this.shortcut.exchange(dispatcher, exchange, headers));
     // After a redirect, `fetch` sends the request again, and follows it.
-    return head ?? this.exchangeByFetch(exchange, token);
+    return head ?? this.exchangeByFetch(exchange, headers);
   }
 
-  private async exchangeByFetch(exchange: CallExchange, token: string | undefined) {
+  private async exchangeByFetch(exchange: HttpExchange, requestHeaders: Record<string, string>) {
     const abort = new AbortController();
     exchange.abort = () => abort.abort();
-    const request = { ...exchange, url: exchange.url + exchange.path, signal: abort.signal };
-    const response = await this.send(request, token);
+    const { url, path, body = "", keepalive = false } = exchange;
+    const init = { method: "POST", headers: requestHeaders, signal: abort.signal, body, keepalive };
+    const response = await (this.link.options.fetch ?? fetch)(url + path, init);
+    // A mock or a polyfill of `fetch` may have no such stream.
+    const reader = response.body?.getReader?.();
+    if (reader === undefined && exchange.isStream && response.ok) throw cannotStream();
     const { status, ok, headers } = response;
     const head: ResponseHead = { status, ok, header: (name) => headers.get(name) };
     exchange.onHead(head);
 
-    const reader = response.body?.getReader?.();
     if (reader === undefined) {
-      // A mock or a polyfill of `fetch` may have no such stream.
       exchange.onText(await response.text());
       return head;
     }
@@ -158,14 +135,27 @@ class HttpTransport {
     }
   }
 
-  /** Sends a request once, and returns the response with any status. */
-  private async send(request: NodeRequest, token: string | undefined) {
-    const { url, body = "", signal, keepalive = false } = request;
-    const headers = this.headersOf(request, token);
-    const { options } = this.link;
-    const tls = tlsOptionsFor(url, options);
-    if (tls !== undefined) return fetchWithTls(tls, { url, headers, body, signal });
-    return (options.fetch ?? fetch)(url, { method: "POST", headers, signal, body, keepalive });
+  /** Sends a request once. Resolves at the head of the response, with any status. */
+  private send(request: NodeRequest, token: string | undefined): Promise<NodeResponse> {
+    const { signal } = request;
+    return new Promise((resolve, reject) => {
+      if (signal.aborted) throw new Error("the request was aborted");
+      const body = new ResponseBody();
+      const exchange: HttpExchange = {
+        ...request,
+        onHead: (head) => resolve({ head, body }),
+        onText: (text) => body.add(text),
+      };
+      const abort = () => exchange.abort?.();
+      const fail = (error: unknown) => {
+        reject(error);
+        body.end({ error });
+      };
+      signal.addEventListener("abort", abort);
+      void this.exchange(exchange, token)
+        .then(() => body.end(), fail)
+        .then(() => signal.removeEventListener("abort", abort));
+    });
   }
 
   /** Returns all headers of a request, without the empty ones. Throws if a value is not allowed. */
@@ -178,6 +168,11 @@ class HttpTransport {
   }
 }
 
+function cannotStream(): AttemptFailure {
+  const message = "this `fetch` cannot stream a response; pass one that can as the option `fetch`";
+  return harmlessFailure("unsupported-platform", message, "call");
+}
+
 function addHeader(headers: Record<string, string>, name: string, value: string): void {
   if (value === "") return;
   if (NOT_IN_HEADERS.test(value.trim())) {
@@ -188,4 +183,4 @@ function addHeader(headers: Record<string, string>, name: string, value: string)
   headers[name] = value.trim();
 }
 
-export { type CallExchange, HttpTransport, type ResponseHead };
+export { type HttpExchange, HttpTransport };
