@@ -103,6 +103,7 @@ impl ClientTask {
     /// Runs until the last clone of the client is dropped.
     async fn run(mut self) {
         let mut calls = Vec::with_capacity(CALLS_AT_ONCE);
+        let mut acknowledgements = Vec::new();
         let mut timer = pin!(tokio::time::sleep_until(Instant::now()));
         loop {
             let now = Instant::now();
@@ -127,22 +128,27 @@ impl ClientTask {
                         self.handle_with_next_frames(event);
                     }
                 }
-                Some(event) = self.acknowledgements.recv() => {
-                    self.session.handle(Instant::now(), event);
+                // One frame acknowledges all of these, so the module gets one call.
+                1.. = self.acknowledgements.recv_many(&mut acknowledgements, CALLS_AT_ONCE) => {
+                    self.handle_all(&mut acknowledgements);
                 }
                 count = self.calls.recv_many(&mut calls, CALLS_AT_ONCE) => {
                     if count == 0 {
                         return;
                     }
-                    let now = Instant::now();
-                    for call in calls.drain(..) {
-                        self.session.handle(now, call);
-                    }
+                    self.handle_all(&mut calls);
                 }
                 () = &mut timer, if wake_at.is_some() => {
                     self.session.handle(Instant::now(), SessionEvent::TimerFired);
                 }
             }
+        }
+    }
+
+    fn handle_all(&mut self, events: &mut Vec<SessionEvent>) {
+        let now = Instant::now();
+        for event in events.drain(..) {
+            self.session.handle(now, event);
         }
     }
 
