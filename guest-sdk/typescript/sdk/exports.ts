@@ -29,7 +29,6 @@ import { checkData, errorOfCheck, listEntries } from "./store/migration/check.ts
 import { describeTypes, rewriteValues, showKey } from "./store/migration/stored.ts";
 import { runStep } from "./store/migration.ts";
 import * as sessions from "./store/session-hooks.ts";
-import { fireBackgroundTimer } from "./store/table/table-background.ts";
 import { fireTimer } from "./store/timers.ts";
 
 /** The reasons for the end of a session, by their number in the input. */
@@ -118,11 +117,11 @@ class Input {
  * Makes the handler for an export that the cluster calls by itself, not for a client. A node shows errors as text, so
  * the outcome of a refusal has only the code and the message, without the name and the fields that a client gets.
  */
-function hook(run: (tag: number, input: Input) => Bytes): QuorateHandler {
+function hook(run: (tag: number) => Bytes): QuorateHandler {
   return (tag) => {
     partitioning.isAlone = false;
     try {
-      return run(tag, new Input());
+      return run(tag);
     } catch (error) {
       return refused(error, false);
     }
@@ -146,7 +145,21 @@ function userCall(calls: Calls, UserContext: typeof ReadContext): QuorateHandler
   };
 }
 
-/** Handles the calls of `quorate_apply` other than commands. Returns the response. */
+/**
+ * Makes the handler for a timer that fires. The input has the due time in eight bytes, the length of the key in four,
+ * the key, and the payload. `Input` would cost more fuel than a usual timer.
+ */
+function firedTimer(cx: Context): QuorateHandler {
+  return hook(() => {
+    const input = host.input(0);
+    const due = Number(host.fromLittleEndian(input, 0, 8));
+    const keyEnd = 12 + (host.fromLittleEndian(input, 8, 4) as number);
+    fireTimer(cx, { due, key: input.slice(12, keyEnd), payload: input.slice(keyEnd) });
+    return "\0";
+  });
+}
+
+/** Handles the calls of `quorate_apply` other than commands and timers. Returns the response. */
 function runEvent(module: Module, versions: StateVersions, cx: Context, tag: number, input: Input): Bytes {
   const id = host.session() ?? "";
   const runCreatedHook = (capabilities: sessions.CapabilityList) =>
@@ -167,12 +180,6 @@ function runEvent(module: Module, versions: StateVersions, cx: Context, tag: num
     case Tag.acknowledged:
       synchronous(module.requestAcknowledged?.(cx, toUuid(id), input.integer(8)));
       return "";
-    case Tag.timer: {
-      const timer = { due: input.integer(8), key: input.bytes(), payload: input.rest() };
-      // The cleanup after an ended session can take several steps. `continueEnd` handles the timers for these steps.
-      if (!sessions.continueEnd(cx, timer) && !fireBackgroundTimer(timer)) fireTimer(cx, timer);
-      return "";
-    }
     case Tag.sessionExists:
       return sessions.adopt(cx, id, input.capabilities(), runCreatedHook);
     case Tag.sessionExistsUnchecked:
@@ -205,7 +212,8 @@ function runEvent(module: Module, versions: StateVersions, cx: Context, tag: num
 
 /** Makes the handler that runs one step of a migration. */
 function migration(cx: Context, direction: "up" | "down", versions: StateVersions) {
-  return hook((tag, input) => {
+  return hook((tag) => {
+    const input = new Input();
     const from = input.integer(4);
     const to = input.integer(4);
     const cursor = tag === Tag.migrationStep ? readCursor(input) : undefined;
@@ -237,7 +245,8 @@ export function exportsOf(
 ): QuorateRegistration["exports"] {
   const cx = Object.freeze(new Context());
   const readContext = Object.freeze(new ReadContext());
-  const otherEvent = hook((tag, input) => `\0${runEvent(module, versions, cx, tag, input)}`);
+  const otherEvent = hook((tag) => `\0${runEvent(module, versions, cx, tag, new Input())}`);
+  const timer = firedTimer(cx);
   const conversion = (direction: "from-json" | "to-json") => (kind: number) => {
     try {
       // The payload of a call is JSON already. So both directions only encode it again, in its canonical form.
@@ -249,20 +258,24 @@ export function exportsOf(
     }
   };
   const handlers: QuorateRegistration["exports"] = {
-    quorate_apply: (tag) => (tag === Tag.command ? commands.run(cx, 0) : otherEvent(tag)),
+    quorate_apply: (tag) => {
+      if (tag === Tag.command) return commands.run(cx, 0);
+      return tag === Tag.timer ? timer(tag) : otherEvent(tag);
+    },
     quorate_query: withInvariants(module.invariants, readContext, () => queries.run(readContext, 0)),
-    quorate_init: hook((_, input) => {
+    quorate_init: hook(() => {
       // The argument may begin with this cluster's partition number, which `installPlace` stores and removes. An
       // argument that nobody reads is not decoded, so it need not be UTF-8.
       const readsArgument = module.init || partitioning.isUsed;
-      const argument = readsArgument ? installPlace(input.argument()) : "";
+      const argument = readsArgument ? installPlace(new Input().argument()) : "";
       synchronous(module.init?.(cx, argument));
       startSchedules();
       return "\0";
     }),
     quorate_migrate: migration(cx, "up", versions),
     quorate_migrate_down: migration(cx, "down", versions),
-    quorate_check_data: hook((tag, input) => {
+    quorate_check_data: hook((tag) => {
+      const input = new Input();
       try {
         if (tag === Tag.listEntries) return `\0${listEntries(input.bytes(), input.rest())}`;
         return `\0${checkData(input.rest())}`;
@@ -273,9 +286,10 @@ export function exportsOf(
     quorate_payload_from_json: conversion("from-json"),
     quorate_payload_to_json: conversion("to-json"),
     // `prepare` gets the previous version's description of its indexes, and the cursor of the step.
-    _quorate_prepare: hook((tag, input) =>
-      tag === Tag.describeIndexes ? `\0${describeIndexes()}` : prepare(input.bytes(), input.rest()),
-    ),
+    _quorate_prepare: hook((tag) => {
+      const input = new Input();
+      return tag === Tag.describeIndexes ? `\0${describeIndexes()}` : prepare(input.bytes(), input.rest());
+    }),
   };
   // Without these exports, nodes refuse users before anything reaches the log.
   if (commands.isOpenToUsers || queries.isOpenToUsers) {

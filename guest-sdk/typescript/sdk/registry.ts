@@ -1,20 +1,21 @@
 // Everything that the top-level code of a module declares, in order. Functions such as `map` and `defineError` add
 // to the registry, and the library reads it to build the schema and to dispatch timers and hooks.
 
+import type { Context } from "./context.ts";
 import type { ErrorClass } from "./errors.ts";
 import type { OutboxInterface } from "./messages/outbox.ts";
 import type { Requests } from "./requests.ts";
 import type { Owned } from "./split/declarations.ts";
-import type { Collection } from "./store/collection.ts";
+import type { Collection, FiredTimer } from "./store/collection.ts";
 import type { Editable } from "./store/editable.ts";
 import type { Schedule } from "./store/jobs/schedules.ts";
 import type { JobsInterface } from "./store/jobs/typed-jobs.ts";
 import type { Stored } from "./store/migration/stored.ts";
-import type { Timers } from "./store/timers.ts";
 
 interface Registry {
   collections: Collection[];
-  timers: Timers<unknown>[];
+  /** Handles the author's timers, by each of their names. */
+  timers: Record<string, (cx: Context, timer: FiredTimer) => void>;
   schedules: Schedule[];
   /** The types of all stored data, for the check before a deployment. */
   stored: Stored[];
@@ -33,7 +34,7 @@ interface Registry {
 
 export const registry: Registry = {
   collections: [],
-  timers: [],
+  timers: Object.create(null),
   schedules: [],
   stored: [],
   editable: [],
@@ -47,9 +48,13 @@ export const registry: Registry = {
 /** A module is "loading" while its top-level code runs in the build. Then it is "running", except during a migration. */
 export const phase = { current: "loading" as "loading" | "running" | "migrating" };
 
-/** Lists a declaration of top-level code. A migration may declare an old version's collection, which is not listed. */
+/** Returns true for a declaration of top-level code. A migration may declare an old version's collection, which is not listed. */
+export function isListed(what: string): boolean {
+  if (phase.current === "running") throw new Error(`declare ${what} at the top level of a file`);
+  return phase.current === "loading";
+}
+
 export function declare<T, D extends T>(list: T[], declared: D, what: string): D {
-  if (phase.current === "loading") list.push(declared);
-  else if (phase.current === "running") throw new Error(`declare ${what} at the top level of a file`);
+  if (isListed(what)) list.push(declared);
   return declared;
 }

@@ -3,6 +3,7 @@
 //
 // Fuel repeats exactly. Each limit is in thousands, and about a tenth above the fuel that is needed.
 
+import assert from "node:assert/strict";
 import { test } from "node:test";
 import { simulate } from "quorate/test";
 import { assertFuel } from "./fuel.ts";
@@ -64,4 +65,12 @@ test("patches, pages and loops stay within their fuel", async () => {
     await sim.query[name]();
     assertWithin(sim.fuel, limit, name);
   }
+});
+
+test("a timer that fires stays within its fuel", async () => {
+  const sim = await simulate(costs, { module: "costs" });
+  await sim.call.expire();
+  await sim.advance(2000);
+  assert.ok(sim.fuel > 0, "the timer has fired");
+  assertWithin(sim.fuel, 28, "timer");
 });

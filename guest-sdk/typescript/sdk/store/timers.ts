@@ -9,7 +9,7 @@ import { type Context, type Ignored, synchronous } from "../context.ts";
 import { malformedState, refusalOf } from "../errors.ts";
 import { withKey } from "../ids.ts";
 import { partitioning } from "../place.ts";
-import { declare, registry } from "../registry.ts";
+import { isListed, registry } from "../registry.ts";
 import { type Bytes, host } from "../runtime.ts";
 import { declareOwnedKeys, type KeyOwnerOptions, type OwnedKeys } from "../split/declarations.ts";
 import { partitionKeyIn, trailOf } from "../split/owners.ts";
@@ -20,7 +20,9 @@ import type { KeyType } from "../types/type.ts";
 import { type FiredTimer, type Keys, keysOf } from "./collection.ts";
 import { fireSchedule } from "./jobs/schedules.ts";
 import { declareStored } from "./migration/stored.ts";
+import { continueEnd } from "./session-hooks.ts";
 import { cancelTimer, setTimer } from "./store.ts";
+import { fireBackgroundTimer } from "./table/table-background.ts";
 
 /** Converts milliseconds to microseconds. `what` names the value in an error. */
 function micros(millis: number, what: string): number | bigint {
@@ -55,6 +57,7 @@ export class Timers<K> {
     this.handler = handler;
     this.owned = declareOwnedKeys({ kind: "timers", rule: owner, keys: this.keys }, key);
     declareStored({ name, kind: "timers", key });
+    this.listen(this.keys);
   }
 
   /** Declares an earlier name. Timers that another version of the module has set under `oldName` count as these. */
@@ -63,6 +66,7 @@ export class Timers<K> {
     this.aliases.push(keys);
     declareOwnedKeys({ kind: "timers", rule: this.owned.rule, keys }, this.keyType);
     declareStored({ name: oldName, kind: "timers", key: this.keyType });
+    this.listen(keys);
     return this;
   }
 
@@ -94,21 +98,25 @@ export class Timers<K> {
     for (const keys of this.aliases) cancelTimer(keys.encode(key));
   }
 
-  /** Calls the handler, and sets a repeating timer again. Returns false for a timer of another kind. */
-  static fire(timers: Timers<unknown>, cx: Context, { due, key, payload }: FiredTimer): boolean {
-    const keys = [timers.keys, ...timers.aliases].find(({ prefix }) => key.startsWith(prefix));
-    if (!keys) return false;
+  /** Lets `fireTimer` find these timers under the name in `keys`. */
+  private listen(keys: Keys<K>): void {
+    if (!isListed(`the timers ${keys.name}`)) return;
+    registry.timers[keys.name] = (cx, timer) => this.fire(cx, keys, timer);
+  }
+
+  /** Calls the handler, and sets a repeating timer again. `keys` has the name under which the timer was set. */
+  private fire(cx: Context, keys: Keys<K>, { due, key, payload }: FiredTimer): void {
     const isRepeating = payload !== "";
     if (isRepeating) {
-      const nextDue = firstRepeatAfterNow(due, intervalIn(payload, timers.name));
+      const nextDue = firstRepeatAfterNow(due, intervalIn(payload, this.name));
       // A timer that was set under an alias continues under the current name.
-      const renamedKey = timers.keys.prefix + key.slice(keys.prefix.length);
+      const renamedKey = this.keys.prefix + key.slice(keys.prefix.length);
       setTimer(renamedKey, nextDue, payload);
     }
-    const decodedKey = keys.decode(key);
-    const partitionKey = partitionKeyOrHash(timers.owned, decodedKey);
-    synchronous(withKey(partitionKey, () => timers.handler(cx, decodedKey as never)));
-    return true;
+    const decodedKey = keys.decode(key) as never;
+    const partitionKey = partitioning.hasStrictKeys ? partitionKeyOrHash(this.owned, decodedKey) : undefined;
+    if (partitionKey === undefined) synchronous(this.handler(cx, decodedKey));
+    else synchronous(withKey(partitionKey, () => this.handler(cx, decodedKey)));
   }
 }
 
@@ -151,13 +159,20 @@ export function timers<K>(
   handler: (cx: Context, key: K) => Ignored,
   options?: KeyOwnerOptions<NoInfer<K>>,
 ): Timers<K> {
-  return declare(registry.timers, new Timers(name, key, handler, options), `the timers ${name}`);
+  return new Timers(name, key, handler, options);
 }
 
-/** Passes a timer to its owner: a collection, the author's timers, or a schedule. */
+/** Passes a timer to its owner: the author's timers, an ended session, a table, a collection of jobs, or a schedule. */
 export function fireTimer(cx: Context, timer: FiredTimer): void {
+  const { key } = timer;
+  const fire = registry.timers[key.substring(0, key.indexOf("\0"))];
+  if (fire) fire(cx, timer);
+  else fireLibraryTimer(cx, timer);
+}
+
+function fireLibraryTimer(cx: Context, timer: FiredTimer): void {
+  if (continueEnd(cx, timer) || fireBackgroundTimer(timer)) return;
   if (registry.collections.some((collection) => collection.timer?.(cx, timer))) return;
-  if (registry.timers.some((declared) => Timers.fire(declared, cx, timer))) return;
   if (fireSchedule(cx, timer)) return;
   // An earlier version of the module may have set it.
   const name = percentEncoded(timer.key.split("\0", 1)[0] ?? "");

@@ -1,6 +1,6 @@
 // The module of ../costs.test.ts. Each table has rows that consist mostly of one kind of field.
 
-import { type Context, command, defineModule, query, t, table } from "quorate";
+import { type Context, command, defineModule, query, t, table, timers } from "quorate";
 import type { Fields } from "../../sdk/types/object.ts";
 import type { AnyType } from "../../sdk/types/type.ts";
 
@@ -61,6 +61,8 @@ const caseOf = (variety: string) => cases.get(variety) as NonNullable<ReturnType
 const Post = t.object({ author: t.string(), title: t.string(), likes: t.uint(), at: t.timestamp() });
 const posts = table("posts", t.uint(), Post).index("byAuthor", t.string(), (post) => post.author);
 
+const expiries = timers("expiries", t.uint(), () => {});
+
 function eachRow(work: (key: number) => unknown): void {
   for (let key = 0; key < ROWS; key++) work(key);
 }
@@ -85,6 +87,7 @@ export default defineModule({
         eachRow((key) => stored.set(cx, key, stored.get(cx, key)));
       },
     }),
+    expire: command({ handler: (cx) => expiries.set(cx, 1, cx.time + 1000) }),
     patch: command({ handler: (cx) => eachRow((key) => posts.patch(cx, key, { likes: 7 })) }),
   },
   queries: {

@@ -13,6 +13,11 @@ export function isStepSpent(): boolean {
   return (host.flags() & FLAG_STEP) !== 0 && host.isStepSpent();
 }
 
+/** Returns `isStepSpent` for this call, in a form that is cheaper to ask for each of many rows. */
+export function stepTest(): () => boolean {
+  return host.flags() & FLAG_STEP ? host.isStepSpent : () => false;
+}
+
 /**
  * Calls `each` for the stored entries with this prefix, in order. Begins at `from` if that key has the prefix.
  * Returns the key at which to continue, if the budget ends first.

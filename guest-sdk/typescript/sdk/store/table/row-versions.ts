@@ -21,9 +21,12 @@ type Conversion = (row: never) => unknown;
 interface Upgrade {
   /** The version of the rows after this upgrade. */
   readonly version: number;
+  readonly mark: Bytes;
   /** The type of the rows before it. */
   readonly oldType: AnyType;
   readonly oldValues: Values<unknown>;
+  /** The codec of the rows after it, which the next upgrade reads. */
+  newValues: Values<unknown>;
   readonly forward: Conversion;
   /** The inverse of `forward`, for a rollback. */
   readonly back: Conversion | undefined;
@@ -40,9 +43,13 @@ export function withoutVersion(stored: Bytes): Bytes {
   return stored.charCodeAt(0) === LETTER_V ? stored.slice(stored.indexOf(" ") + 1) : stored;
 }
 
-export function withVersion(version: number, json: Bytes): Bytes {
-  if (version === 1) return json;
-  const stored = `v${version} ${json}`;
+/** Returns the bytes with which a row of this version begins. */
+function markOf(version: number): Bytes {
+  return version === 1 ? "" : `v${version} `;
+}
+
+function marked(mark: Bytes, json: Bytes): Bytes {
+  const stored = mark + json;
   if (stored.length > VALUE_BYTES_MAX) throw valueTooLarge("a value", stored, VALUE_BYTES_MAX);
   return stored;
 }
@@ -53,6 +60,8 @@ export class RowVersions<V> implements Values<V> {
   oldest = 1;
   /** The version in which rows are written. */
   newest = 1;
+  /** The bytes with which a row of that version begins. */
+  mark: Bytes = "";
   readonly upgrades: Upgrade[] = [];
   /** Decodes and encodes the JSON of the newest version, without a prefix such as `v2 `. */
   readonly json: Values<V>;
@@ -77,7 +86,10 @@ export class RowVersions<V> implements Values<V> {
 
   add(version: number, oldType: AnyType, forward: Conversion, back: Conversion | undefined): void {
     this.#advanceTo(version);
-    this.upgrades.push({ version, oldType, oldValues: valuesOf(this.#table, oldType), forward, back });
+    const oldValues = valuesOf(this.#table, oldType);
+    const previous = this.upgrades.at(-1);
+    if (previous) previous.newValues = oldValues;
+    this.upgrades.push({ version, mark: this.mark, oldType, oldValues, newValues: this.json, forward, back });
   }
 
   #advanceTo(version: number): void {
@@ -86,6 +98,7 @@ export class RowVersions<V> implements Values<V> {
       throw new TypeError(`the next version of ${this.#table} must be an integer above ${this.newest}`);
     }
     this.newest = version;
+    this.mark = markOf(version);
   }
 
   readonly load = (key: Bytes): V | undefined => {
@@ -95,7 +108,7 @@ export class RowVersions<V> implements Values<V> {
 
   readonly decode = (stored: Bytes): V => this.json.decode(this.upgraded(stored));
 
-  readonly encode = (value: unknown): Bytes => withVersion(this.newest, this.json.encode(value));
+  readonly encode = (value: unknown): Bytes => marked(this.mark, this.json.encode(value));
 
   /** Returns a function that does the work of `general` in the runtime's C code, for a row of the newest version. */
   shortcut<F extends (...parameters: never[]) => unknown>(
@@ -105,27 +118,22 @@ export class RowVersions<V> implements Values<V> {
   ): F {
     const type = this.#type;
     const { prefix = "", shape = OTHER } = keys ?? {};
-    return shortcut(
-      operation,
-      prefix,
-      shape,
-      type.shape,
-      general,
-      fieldRulesOf(type),
-      withVersion(this.newest, ""),
-    );
+    return shortcut(operation, prefix, shape, type.shape, general, fieldRulesOf(type), this.mark);
   }
 
-  /** Returns a stored row as JSON of the newest version. */
+  /** Returns a stored row as JSON of the newest version. It fits into the store together with `mark`. */
   upgraded(stored: Bytes): Bytes {
-    const version = this.#knownVersionOf(stored);
-    let json = withoutVersion(stored);
-    if (version === this.newest) return json;
-    for (const [at, upgrade] of this.upgrades.entries()) {
+    const { upgrades } = this;
+    const hasMark = stored.charCodeAt(0) === LETTER_V;
+    // Each call counts, because a deployment runs this five times for each row.
+    const version = hasMark || this.oldest > 1 ? this.#knownVersionOf(stored) : 1;
+    let json = hasMark ? withoutVersion(stored) : stored;
+    for (let at = 0; at < upgrades.length; at++) {
+      const upgrade = upgrades[at] as Upgrade;
       if (upgrade.version <= version) continue;
-      json = this.#convert(json, upgrade.oldValues, upgrade.forward, this.#valuesAfter(at), "the upgrade");
-      // Called only for its check that the row still fits into the store.
-      withVersion(upgrade.version, json);
+      json = this.#convert(json, upgrade.oldValues, upgrade.forward, upgrade.newValues, "the upgrade");
+      // `marked` throws. Testing the length here saves a call for all other rows.
+      if (upgrade.mark.length + json.length > VALUE_BYTES_MAX) marked(upgrade.mark, json);
     }
     return json;
   }
@@ -137,7 +145,7 @@ export class RowVersions<V> implements Values<V> {
     const values = this.upgrades.find((upgrade) => upgrade.version > version)?.oldValues;
     if (!values) return undefined;
     const row = values.decode(withoutVersion(stored));
-    return withVersion(version, values.encode(row));
+    return marked(markOf(version), values.encode(row));
   }
 
   /** Returns true if there are upgrades after the state version `target`, and each has a way back. */
@@ -151,25 +159,14 @@ export class RowVersions<V> implements Values<V> {
     const version = this.#knownVersionOf(stored);
     if (version <= target) return undefined;
     let json = withoutVersion(stored);
-    for (const [at, upgrade] of [...this.upgrades.entries()].reverse()) {
+    for (const upgrade of this.upgrades.toReversed()) {
       // The row has not had this upgrade yet.
       if (upgrade.version > version) continue;
       // All upgrades after `target` are undone, so the row now has the version that this upgrade produces.
-      if (upgrade.version <= target) return withVersion(upgrade.version, json);
-      json = this.#convert(
-        json,
-        this.#valuesAfter(at),
-        upgrade.back as Conversion,
-        upgrade.oldValues,
-        "`back`",
-      );
+      if (upgrade.version <= target) return marked(upgrade.mark, json);
+      json = this.#convert(json, upgrade.newValues, upgrade.back as Conversion, upgrade.oldValues, "`back`");
     }
-    return withVersion(this.oldest, json);
-  }
-
-  /** Returns the codec for the rows that the upgrade with this index produces, which the next upgrade reads. */
-  #valuesAfter(upgrade: number): Values<unknown> {
-    return this.upgrades[upgrade + 1]?.oldValues ?? this.json;
+    return marked(markOf(this.oldest), json);
   }
 
   /**

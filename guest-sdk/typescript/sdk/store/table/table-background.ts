@@ -15,14 +15,14 @@
 import { Refusal } from "../../errors.ts";
 import { registry } from "../../registry.ts";
 import { type Bytes, host } from "../../runtime.ts";
-import type { FiredTimer, Keys, PreviousIndexes } from "../collection.ts";
+import type { FiredTimer, Keys, PreviousIndexes, Values } from "../collection.ts";
 import { DESCENDING, KEYS_ONLY, walk } from "../cursor.ts";
-import { isStepSpent } from "../migration/budget.ts";
+import { isStepSpent, stepTest } from "../migration/budget.ts";
 import { atRow, keyText } from "../migration/stored.ts";
 import { after, past, put, setTimer } from "../store.ts";
 import { beginClearing, continueClearing, isClearing } from "./leftovers.ts";
 import { removedIndexes } from "./removed-indexes.ts";
-import { type RowVersions, versionOf, withVersion } from "./row-versions.ts";
+import type { RowVersions } from "./row-versions.ts";
 import { fillerOf, type StoredIndex } from "./table-index.ts";
 import {
   hasWork,
@@ -82,11 +82,18 @@ export class TableBackground<K, V> {
   /** A further limit on each step, which tests set with `Table.rowsPerStep`. */
   rowsPerStep: number | undefined;
   readonly #keys: Keys<K>;
+  readonly #values: Values<V>;
   readonly #versions: RowVersions<V>;
   readonly #indexes: StoredIndex<unknown, K, V>[];
 
-  constructor(keys: Keys<K>, versions: RowVersions<V>, indexes: StoredIndex<unknown, K, V>[]) {
+  constructor(
+    keys: Keys<K>,
+    values: Values<V>,
+    versions: RowVersions<V>,
+    indexes: StoredIndex<unknown, K, V>[],
+  ) {
     this.#keys = keys;
+    this.#values = values;
     this.#versions = versions;
     this.#indexes = indexes;
   }
@@ -175,15 +182,17 @@ export class TableBackground<K, V> {
     const versions = this.#versions;
     const fill = filling.length > 0 ? fillerOf(this.#indexes, filling) : undefined;
     const hasOldRows = isConverting(record);
-    const hasVersions = versions.newest > 1;
-    const next = walk(position.next, position.end, limited(this.rowsPerStep), (key, value) => {
+    const { mark } = versions;
+    const { decode } = this.#values;
+    const next = walk(position.next, position.end, limited(this.rowsPerStep), (key, stored) => {
       record.done++;
       let row: V;
       try {
-        const json = hasVersions ? versions.upgraded(value) : value;
-        if (hasOldRows && versionOf(value) !== record.newest) put(key, withVersion(record.newest, json));
+        const isOld = hasOldRows && !stored.startsWith(mark);
+        const value = isOld ? mark + versions.upgraded(stored) : stored;
+        if (isOld) put(key, value);
         if (!fill) return;
-        row = versions.json.decode(json);
+        row = decode(value);
       } catch (error) {
         throw atRow(this.#keys.name, key, error);
       }
@@ -222,7 +231,7 @@ function hasBegun(table: string, { oldest, newest, filling }: TableRecord): bool
 
 /** As `isStepSpent`, but the step also ends after this many rows, if a number is given. */
 function limited(rows: number | undefined): () => boolean {
-  if (rows === undefined) return isStepSpent;
+  if (rows === undefined) return stepTest();
   let left = rows;
   return () => left-- === 0 || isStepSpent();
 }

@@ -9,7 +9,7 @@ import { Refusal } from "../../errors.ts";
 import { type Bytes, host } from "../../runtime.ts";
 import type { Collection, Keys, PreviousIndexes, Values } from "../collection.ts";
 import { walk } from "../cursor.ts";
-import { isStepSpent, visit } from "../migration/budget.ts";
+import { stepTest, visit } from "../migration/budget.ts";
 import { atRow } from "../migration/stored.ts";
 import { convert, forgetVersions, noteBuilt, type Pass } from "../migration.ts";
 import { KEY_BYTES_MAX, put } from "../store.ts";
@@ -42,7 +42,7 @@ export class TableRebuild<K, V> implements Collection {
     this.keys = keys;
     this.values = values;
     this.versions = versions;
-    this.background = new TableBackground(keys, versions, indexes);
+    this.background = new TableBackground(keys, values, versions, indexes);
   }
 
   checkEntry(key: Bytes, value: Bytes): void {
@@ -153,7 +153,7 @@ export class TableRebuild<K, V> implements Collection {
     if (!chosen.every((index) => continueClearing(index.name))) return choice;
 
     const fill = fillerOf(indexes, chosen);
-    const next = walk(position.slice(choice.length) || keys.prefix, keys.end, isStepSpent, (key, value) => {
+    const next = walk(position.slice(choice.length) || keys.prefix, keys.end, stepTest(), (key, value) => {
       const row = this.tryDecode(key, value);
       if (row !== undefined) fill(key, row);
     });
