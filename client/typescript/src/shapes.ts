@@ -63,24 +63,31 @@ function hasField(object: Record<string, unknown>, name: string): boolean {
 const RUN_OR_NUMBER = /(?:[^"\d-]|"[^"\\]*(?:\\.[^"\\]*)*"){1,200}|-?\d[\d.eE+-]*/g;
 const JSON_INTEGER = /^(0|-?[1-9]\d*)$/;
 /**
- * Matches each *doubtful* number, which `JSON.parse` may round, or turn from a float into an integer: one
- * with many digits, and one such as `1.0`, `1e3` or `-0`. It also matches a few harmless texts.
+ * Matches each *doubtful* number, which `JSON.parse` may round, or turn from a float into an integer: a very
+ * large one, and one such as `1.0`, `0.99999999999999999`, `1e3` or `-0`. It also matches a few harmless texts.
  */
-const DOUBTFUL_NUMBER = /(?:^|[:,[])\s*(?:-0\b|-?(?:9\d{15}|[\d.]{17}|\d+\.0+\b|[\d.]+[eE]))/;
+const DOUBTFUL_NUMBER =
+  /(?:^|[:,[])\s*(?:-0\b|-?(?:9\d{15}|\d{17}|\d{10}\d*\.|\d+\.(?:0+\b|0{6}|9{6})|[\d.]+[eE]))/;
 
 /** Parses JSON. Every integer becomes a `bigint`. */
 function parse(text: string): unknown {
   try {
     if (!DOUBTFUL_NUMBER.test(text)) return withExactNumbers(JSON.parse(text), undefined);
-    // To get past `JSON.parse` unchanged, each number becomes a string that begins with a random mark.
+    // To get past `JSON.parse` unchanged, each whole number becomes a string that begins with a random mark.
     const mark = randomDigits();
     const marked = text.replace(RUN_OR_NUMBER, (token) => {
-      return /^-?\d/.test(token) ? `"${mark}${token}"` : token;
+      return isWholeNumber(token) ? `"${mark}${token}"` : token;
     });
     return withExactNumbers(JSON.parse(marked), mark);
   } catch {
     throw new QuorateError("http", `the response is not JSON: ${text}`, "unknown");
   }
+}
+
+/** Returns true for an integer, and for a float that `JSON.parse` would turn into one. */
+function isWholeNumber(token: string): boolean {
+  if (!/^-?\d/.test(token)) return false;
+  return JSON_INTEGER.test(token) || Number.isInteger(Number(token));
 }
 
 /** Turns each integer into a `bigint`, and restores each marked number, in place. A reviver is far slower. */
