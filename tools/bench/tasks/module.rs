@@ -1,5 +1,5 @@
-//! The module of `quorate-bench compare --parts tasks`. module.ts is the same in TypeScript, and explains the comments
-//! that mark the lines of its variants.
+//! The module of `quorate-bench compare --parts tasks`. module.ts is the same in TypeScript.
+//! Its header explains the comments that mark the lines of each variant.
 
 //+cents use quorate_guest::Upgrade;
 use quorate_guest::prelude::*;

@@ -17,7 +17,7 @@ use crate::disk;
 pub(crate) enum Shape {
     /// Ascending integers as keys, and rows of four short strings and a number
     Plain,
-    /// One of the strings has 4 KiB
+    /// Rows with a string of 4 KiB
     Large,
     /// An object with an address and three purchases replaces one of the strings
     Nested,

@@ -23,7 +23,7 @@ const TARGET: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tasks/target");
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Version {
     First,
-    /// One line of a query differs.
+    /// A query has a changed line.
     Changed,
     /// A row upgrade turns euros into cents.
     Cents,
