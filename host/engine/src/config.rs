@@ -39,7 +39,7 @@ pub(crate) const IMAGE_BYTES_MAX: u64 = 64 << 20;
 /// Metadata of an instance, in bytes. Enough for a module that reaches all limits of admission.
 const INSTANCE_BYTES_MAX: usize = 2 << 20;
 /// Memory that stays allocated for the next instance, in bytes.
-const KEEP_RESIDENT_BYTES: usize = 4 << 20;
+pub(crate) const KEEP_RESIDENT_BYTES: usize = 4 << 20;
 const BACKTRACE_FRAMES_MAX: usize = 64;
 
 /// Returns the settings of wasmtime. Fuel limits the operations of the log, and also serves the

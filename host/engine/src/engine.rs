@@ -21,10 +21,11 @@ use crate::cache::{self, CodeCache, CodeKey, EngineKey};
 use crate::compiled_module::CompiledModule;
 use crate::compiler::{CompilerProcess, compile_with, deserialize};
 use crate::config::{self, INSTANCES_MAX};
-use crate::conversion::IdleInstances;
+use crate::conversion::Backoff;
 use crate::deadline::Epoch;
 use crate::diagnostics::{DiagnosticSink, TracingDiagnostics};
 use crate::guest::Guest;
+use crate::idle_instances::IdleInstances;
 use crate::instance::WasmInstance;
 use crate::loaded_modules::{AdmissionLimits, LoadedModule, LoadedModules};
 use crate::profile::Profile;
@@ -75,8 +76,8 @@ pub struct Engine {
     queries_max: u32,
     queries_running: AtomicU32,
     modules: Mutex<LoadedModules>,
-    /// Instances that are kept for conversions between JSON and payloads.
     pub(crate) idle_instances: IdleInstances,
+    pub(crate) brief_backoff: Backoff,
     /// Held while compiling. Only one module at a time, to limit memory.
     compiling: Mutex<()>,
     /// Replaces `compiling` in [`Modules::load_ahead`], which loads a module before it is needed. With a lock of its
@@ -139,6 +140,7 @@ impl Engine {
             queries_running: AtomicU32::new(0),
             modules: Mutex::new(LoadedModules::new(config.modules_max)),
             idle_instances: IdleInstances::default(),
+            brief_backoff: Backoff::default(),
             compiling: Mutex::new(()),
             compiling_ahead: Mutex::new(()),
             cache: None,
@@ -228,7 +230,8 @@ impl Engine {
         let permit = QueryPermit::acquire(&self.queries_running, self.queries_max)?;
         let diagnostics = Arc::clone(&self.diagnostics);
         let guest = Guest::new(hash, limits.memory_bytes_max, diagnostics);
-        Ok(QueryRunner::new(permit, self.loaded(hash)?, guest, &self.epoch))
+        let idle = (&self.idle_instances, (hash, limits.memory_bytes_max));
+        Ok(QueryRunner::new(permit, self.loaded(hash)?, guest, &self.epoch, idle))
     }
 
     /// Converts JSON to a payload with the export `quorate_payload_from_json`. Blocks.

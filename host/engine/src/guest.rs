@@ -70,15 +70,20 @@ impl Guest {
         *lines += 1;
         *lines <= u64::from(LOG_LINES_MAX)
     }
+
+    /// Reports the lines that were too many, and begins to count again.
+    pub(crate) fn restart_log_limit(&mut self) {
+        let logged = std::mem::take(&mut self.log_lines);
+        let lines = logged.iter().map(|lines| lines.saturating_sub(u64::from(LOG_LINES_MAX))).sum();
+        if lines > 0 {
+            self.diagnostics.report(self.module.into(), Diagnostic::LogLinesDropped { lines });
+        }
+    }
 }
 
 impl Drop for Guest {
     fn drop(&mut self) {
-        let dropped = self.log_lines.map(|lines| lines.saturating_sub(u64::from(LOG_LINES_MAX)));
-        let lines = dropped.iter().sum();
-        if lines > 0 {
-            self.diagnostics.report(self.module.into(), Diagnostic::LogLinesDropped { lines });
-        }
+        self.restart_log_limit();
     }
 }
 

@@ -129,6 +129,21 @@ impl WasmInstance {
         result
     }
 
+    /// Returns the bytes by which the calls have grown the memory.
+    pub(crate) fn memory_growth(&self) -> usize {
+        self.memory.data_size(&self.store) - self.memory_bytes_initial
+    }
+
+    /// Returns true if the last call has failed to grow the memory.
+    pub(crate) fn has_lacked_memory(&self) -> bool {
+        self.store.data().full_memory.is_some()
+    }
+
+    /// Lets later calls log as many lines as in a new instance.
+    pub(crate) fn restart_log_limit(&mut self) {
+        self.store.data_mut().restart_log_limit();
+    }
+
     /// Calls an export, and reports its failure to the diagnostics. The first call also initialises the module.
     fn call_on_this_thread(
         &mut self,
@@ -186,7 +201,7 @@ impl WasmInstance {
         {
             self.report(context, hook_failure);
         }
-        let growth = self.memory.data_size(&self.store) - self.memory_bytes_initial;
+        let growth = self.memory_growth();
         let discard_instance =
             self.has_failed || self.store.data().is_discarded || growth >= DISCARD_GROWTH_BYTES;
         if !discard_instance

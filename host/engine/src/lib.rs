@@ -27,6 +27,7 @@ mod deadline;
 mod diagnostics;
 mod engine;
 mod guest;
+mod idle_instances;
 mod imports;
 mod instance;
 mod loaded_modules;

@@ -12,6 +12,7 @@ use crate::compiled_module::CompiledModule;
 use crate::deadline::Epoch;
 use crate::engine::QueryError;
 use crate::guest::Guest;
+use crate::idle_instances::{IdleInstances, InstanceKey};
 use crate::instance::WasmInstance;
 
 /// Permit for one [`QueryRunner`]. Their number is limited by
@@ -37,8 +38,8 @@ impl Drop for QueryPermit<'_> {
 
 /// Runs queries of one module, one after the other. Created by [`Engine::query_runner`](crate::Engine::query_runner).
 ///
-/// Queries share an instance, which is faster, until one changes the module's variables. If a query traps in an
-/// instance that other queries have used, it runs again in a new one. So its result does not depend on the other queries.
+/// Queries share an instance, which is faster, until one changes the module's variables. If the module lists these,
+/// later runners get the instance too. A query that may owe its trap to earlier ones runs again in a new instance.
 pub struct QueryRunner<'a> {
     _permit: QueryPermit<'a>,
     module: Arc<CompiledModule>,
@@ -46,7 +47,19 @@ pub struct QueryRunner<'a> {
     guest: Guest,
     epoch: &'a Epoch,
     /// Instance for the next query, if the last one left it usable.
-    pub(crate) instance: Option<WasmInstance>,
+    instance: Option<Box<WasmInstance>>,
+    idle_instances: &'a IdleInstances,
+    key: InstanceKey,
+    /// True if the first instance comes from `idle_instances`, and the last one goes there.
+    pub(crate) shares_instance: bool,
+}
+
+impl Drop for QueryRunner<'_> {
+    fn drop(&mut self) {
+        if let Some(instance) = self.instance.take().filter(|_| self.shares_instance) {
+            self.idle_instances.put(self.key, instance);
+        }
+    }
 }
 
 impl fmt::Debug for QueryRunner<'_> {
@@ -61,8 +74,19 @@ impl<'a> QueryRunner<'a> {
         module: Arc<CompiledModule>,
         guest: Guest,
         epoch: &'a Epoch,
+        (idle_instances, key): (&'a IdleInstances, InstanceKey),
     ) -> Self {
-        Self { _permit: permit, module, guest, epoch, instance: None }
+        let shares_instance = module.variables.are_listed();
+        Self {
+            _permit: permit,
+            module,
+            guest,
+            epoch,
+            instance: None,
+            idle_instances,
+            key,
+            shares_instance,
+        }
     }
 
     /// Returns true if the module's live queries report whether they read the time.
@@ -113,22 +137,31 @@ impl<'a> QueryRunner<'a> {
         context: &mut CallContext,
         ticks: u64,
     ) -> Result<CallResult, Fault> {
+        if self.instance.is_none() && self.shares_instance {
+            self.instance = self.idle_instances.take(self.key);
+        }
         // This runs at most twice, because a trap discards the instance, and the result of a new instance is final.
         loop {
             let used = self.instance.take();
             let was_used = used.is_some();
             let mut instance = match used {
                 Some(instance) => instance,
-                None => WasmInstance::new(Arc::clone(&self.module), self.guest.for_new_instance())?,
+                None => Box::new(WasmInstance::new(
+                    Arc::clone(&self.module),
+                    self.guest.for_new_instance(),
+                )?),
             };
             let deadline = self.epoch.deadline_in(ticks);
             let result = instance.call_until(export, input, deadline, context)?;
+            // If the variables are listed, an earlier call can only have taken memory away.
+            let may_be_disturbed =
+                was_used && (!self.module.variables.are_listed() || instance.has_lacked_memory());
             if !result.discard_instance {
                 self.instance = Some(instance);
             }
-            // Retry after a trap in a used instance, except after a timeout, which would only happen again.
+            // A timeout would only happen again.
             let needs_retry =
-                was_used && matches!(result.outcome, Err(trap) if trap != Trap::Deadline);
+                may_be_disturbed && matches!(result.outcome, Err(trap) if trap != Trap::Deadline);
             if !needs_retry {
                 return Ok(result);
             }

@@ -40,6 +40,11 @@ impl Variables {
         Self { ranges: decode(&list), initial: OnceLock::new() }
     }
 
+    /// Returns false for a module whose build says nothing about its variables. Its calls may leave anything in memory.
+    pub(crate) fn are_listed(&self) -> bool {
+        self.ranges.as_ref().is_none_or(|ranges| !ranges.is_empty())
+    }
+
     /// Takes the initial values from the memory of an instance that has not run yet.
     pub(crate) fn note_initial(&self, memory: &[u8]) {
         self.initial.get_or_init(|| {

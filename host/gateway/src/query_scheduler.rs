@@ -4,8 +4,7 @@
 //! A query starts only when its connection has [room](crate::answer_budget) for the answer.
 //!
 //! The queries of a batch share one instance of the module and one view of the data, which is much faster. In return,
-//! a query can see what an earlier one left in the memory of the module, and the first slow query after many quick
-//! ones delays the rest of its batch.
+//! the first slow query after many quick ones delays the rest of its batch.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,7 +39,7 @@ const BATCH_QUERIES_MAX: usize = 64;
 const BATCH_TIME: Duration = Duration::from_millis(50);
 /// The same holds after this many bytes of answers, because the connections may have no room for more.
 const BATCH_BYTES_MAX: usize = 512 << 10;
-/// Each batch costs a thread and a WebAssembly instance. That pays off only for at least this much work, so quick
+/// Each batch costs a change of thread. That pays off only for at least this much work, so quick
 /// queries are not divided into smaller batches.
 const BATCH_WORK_MIN: Duration = Duration::from_micros(500);
 /// A batch holds its answers back and sends them together: at its end, or whenever they reach this many bytes.

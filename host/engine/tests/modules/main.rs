@@ -13,6 +13,7 @@ mod calls;
 mod common;
 mod constants;
 mod determinism;
+mod idle_instances;
 mod instantiation;
 mod profile;
 mod queries;
