@@ -42,12 +42,13 @@ fn convert(
     applied_index: u64,
     target: &QueryTarget,
 ) -> Result<Vec<u8>, ConversionError> {
-    let active = query::active_module(view)?.ok_or(ConversionError::NoModule)?;
+    let activated_at =
+        || query::active_module(view).map(|active| active.map_or(0, |active| active.index));
     let module = match conversion.index {
         Some(index) if index > applied_index => return Err(ConversionError::Behind(index)),
         // The entry is older than the activation of the active module.
-        Some(index) if index < active.index => module_at(view, index)?,
-        _ => active.hash,
+        Some(index) if index < activated_at()? => module_at(view, index)?,
+        _ => target.module,
     };
     if !engine.is_loaded(module) {
         query::load_module(view, engine, module)?;
