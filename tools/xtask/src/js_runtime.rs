@@ -70,6 +70,17 @@ const CHECKED_TESTS: [&str; 3] = [
 /// The one change to the code of QuickJS: its interpreter calls `src/spread.c` for `{ ...object }`.
 const PATCH: (&str, &str) = ("if (JS_CopyDataProperties(ctx, sp[", "if (spread(ctx, sp[");
 
+/// The parts of `quickjs.c` that calls rarely run, each from one text up to another. They are optimised for size, because
+/// each node compiles all code of a module.
+const COLD: [(&str, &str); 3] = [
+    // Asynchronous functions, and the tokens of JavaScript.
+    ("/* AsyncFunction */", "static int json_parse_error("),
+    // The parser, the compiler, and the format of the bytecode.
+    ("static int peek_token(", "/* runtime functions & objects */"),
+    // `using`, and promises.
+    ("/* Explicit resource management */", "/* URI handling */"),
+];
+
 /// The functions of QuickJS that our C files define. Each original stays, with the prefix `quickjs_`, and gets the
 /// cases that our function does not handle.
 const REPLACED: [&str; 11] = [
@@ -144,7 +155,8 @@ fn build(name: &str, further_options: &[&str]) -> Result<PathBuf> {
     Ok(built)
 }
 
-/// Writes a copy of `quickjs.c` with the [`PATCH`], in which the [`REPLACED`] functions are renamed. Returns its directory.
+/// Writes a copy of `quickjs.c` with the [`PATCH`], in which the [`REPLACED`] functions are renamed and the [`COLD`]
+/// parts are marked. Returns its directory.
 fn patch_quickjs(sources: &Path, scratch: &Path) -> Result<PathBuf> {
     let (old, new) = PATCH;
     let code = fs::read_to_string(sources.join("quickjs/quickjs.c"))?;
@@ -153,10 +165,21 @@ fn patch_quickjs(sources: &Path, scratch: &Path) -> Result<PathBuf> {
     let code = code.replace("#define ENABLE_DUMPS\n", "\n");
     let code =
         REPLACED.iter().try_fold(code.replace(old, new), |code, name| set_aside(&code, name))?;
+    let code = COLD.into_iter().try_fold(code, |code, part| optimise_for_size(&code, part))?;
     let directory = scratch.join("patched");
     fs::create_dir_all(&directory)?;
     fs::write(directory.join("quickjs.c"), code)?;
     Ok(directory)
+}
+
+fn optimise_for_size(code: &str, (first, next): (&str, &str)) -> Result<String> {
+    let lacks = |text| format!("quickjs.c lacks `{text}`");
+    let (before, rest) = code.split_once(first).with_context(|| lacks(first))?;
+    let (part, after) = rest.split_once(next).with_context(|| lacks(next))?;
+    Ok(format!(
+        "{before}#pragma clang attribute push(__attribute__((minsize)), apply_to = function)\n\
+         {first}{part}#pragma clang attribute pop\n{next}{after}"
+    ))
 }
 
 /// Renames the definition of a C function, and declares the function in its place. So its callers do not change.
@@ -219,7 +242,9 @@ fn sources_digest() -> Result<String> {
     files.push(directory().join(RUNTIME));
     let mut hasher = Sha256::new();
     let options = OPTIONS.join(" ");
-    hasher.update(format!("{CRATE_CHECKSUM} {ZIG_VERSION} {PATCH:?} {REPLACED:?} {options}"));
+    hasher.update(format!(
+        "{CRATE_CHECKSUM} {ZIG_VERSION} {PATCH:?} {COLD:?} {REPLACED:?} {options}"
+    ));
     for file in files {
         hasher.update(Sha256::digest(fs::read(file)?));
     }
