@@ -344,6 +344,27 @@ fn collection_that_was_empty_is_undone_without_undo_values() {
     }
 }
 
+/// A migration lists at most 100 collections that were empty.
+#[test]
+fn further_empty_collections_get_undo_values() {
+    let fill = |key: &str| -> Vec<Action> {
+        (0..130).map(|n| put(format!("map-{n:03}\0{key}").as_bytes(), b"1")).collect()
+    };
+    let mut machine = in_use();
+    let before = comparable_state(&machine);
+    let data = machine.data();
+    begin(&mut machine, &second(&[fill("a"), fill("b"), vec![Action::Fail(1)]]));
+    let mut most_undo_values = 0;
+    while let Some(number) = machine.next_step() {
+        assert_eq!(machine.visible_data(), data, "before step {number}");
+        let undo_values = machine.state.0.keys().filter(|key| key[0] == 0x50);
+        most_undo_values = most_undo_values.max(undo_values.count());
+        machine.one(step(number));
+    }
+    assert_eq!(most_undo_values, 2 * 30);
+    assert_eq!(comparable_state(&machine), before);
+}
+
 #[test]
 fn queries_see_the_data_before_the_migration() {
     let mut machine = in_use();
