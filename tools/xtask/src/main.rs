@@ -24,6 +24,9 @@ use std::process::{Command, ExitCode};
 
 use anyhow::Result;
 use clap::{Parser, Subcommand};
+// This crate only selects features, so cargo would call it unused.
+#[cfg(test)]
+use quorate_features as _;
 use quorate_toolchain::process;
 
 /// Commands for developers of Quorate.
