@@ -2,6 +2,7 @@
 //! `tests/releases/`, which never changes.
 
 mod data;
+mod imports;
 mod interfaces;
 mod projects;
 mod rolling;

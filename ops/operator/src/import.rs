@@ -124,7 +124,7 @@ pub async fn import(
     let split_watch = SplitWatch::begin(clusters[0], schema.as_ref()).await?;
     // After an earlier split, a partition may answer that a row has moved. `forwarder` then sends the command on.
     let mut forwarder = Forwarder::new(&pasts);
-    let mut targets = open_targets(pasts, file, options)?;
+    let mut targets = open_targets(pasts, options)?;
     resume_targets(&mut targets, file, &router)?;
     let reason = NothingApplied::foresee(file, &targets, from_line);
     // An empty table leaves no journal, whose id would be the same for all tables that begin empty.
@@ -237,11 +237,7 @@ async fn find_schema(partitions: &Partitions, deadline: Instant) -> Result<Optio
     }
 }
 
-fn open_targets<'a>(
-    pasts: Vec<Past<'a>>,
-    file: &CommandFile,
-    options: &ImportOptions,
-) -> Result<Vec<Target<'a>>> {
+fn open_targets<'a>(pasts: Vec<Past<'a>>, options: &ImportOptions) -> Result<Vec<Target<'a>>> {
     let is_any_restored = pasts.iter().any(|past| past.relatives.is_restored);
     let mut targets = Vec::new();
     for past in pasts {
@@ -249,14 +245,14 @@ fn open_targets<'a>(
         // After a restore, `from_line` concerns only the restored partitions. The others have lost nothing.
         let keeps_its_journal = is_any_restored && !past.relatives.is_restored;
         let own_from_line = if keeps_its_journal { None } else { options.from_line };
-        let target = Target::open(past, file, options, own_from_line);
+        let target = Target::open(past, options, own_from_line);
         targets.push(target.map_err(|error| cluster.name_partition(error))?);
     }
     Ok(targets)
 }
 
-/// Shows each target its commands, so that it finds out where it continues. Fails if a command has no target, or if the
-/// file differs from what a journal has recorded as sent.
+/// Shows every command to every target, so that each finds out where it continues. Fails if the file differs from what
+/// a journal has recorded as sent.
 fn resume_targets(
     targets: &mut [Target<'_>],
     file: &CommandFile,
@@ -264,13 +260,9 @@ fn resume_targets(
 ) -> Result<()> {
     for command in router.commands() {
         let command = command?;
-        // A single target takes any command, so the rest of the file needs no check.
-        if let [only] = targets
-            && !only.needs_commands(command.line.number)
-        {
-            break;
+        for (target_index, target) in targets.iter_mut().enumerate() {
+            target.read_command(&command.line, target_index == command.target_index);
         }
-        targets[command.target_index].read_command(&command.line);
     }
     for target in targets {
         if let Err(why) = target.accept_input(file) {

@@ -75,6 +75,7 @@ pub(super) struct ImportState {
 }
 
 impl ImportState {
+    /// Begins an import. The caller completes `id` with [`chain_hash`] and every command of the input.
     pub(super) fn new(id: String, label: Option<ImportLabel>, past: &Past<'_>) -> Self {
         let activation = past.last_activation.clone();
         Self { id, label, reinstalled: past.reinstall_index, activation, ..Self::default() }
@@ -331,7 +332,7 @@ pub(super) struct Relatives {
 
 /// Extends the hash of a sequence of commands by one more. The hash of no command is the empty string.
 pub(super) fn chain_hash(hash: &str, command: &str) -> String {
-    // This runs three times for each command. `format!` and `hex::encode` would grow their strings piece by piece.
+    // This runs four times for each command. `format!` and `hex::encode` would grow their strings piece by piece.
     let mut digits = [0; 32];
     hex::encode_to_slice(digest(&[hash, " ", command].concat()), &mut digits)
         .expect("each byte has two digits");

@@ -6,8 +6,8 @@
 //!
 //! The next run reads the file twice. The first pass sends nothing, and checks that these 120 commands are unchanged.
 //! The second pass skips 99 commands, and repeats the others with the same idempotency keys and the same
-//! [chain](quorate_protocol::v2::ChainLink). Both are derived from the *id* of the import, a hash of all commands that
-//! the input had in the first run.
+//! [chain](quorate_protocol::v2::ChainLink). Both are derived from the *id* of the import, a hash of all commands, which
+//! the first run has computed in its own first pass.
 
 use std::collections::VecDeque;
 use std::time::{Duration, SystemTime};
@@ -48,7 +48,8 @@ pub(super) struct Target<'a> {
 
 /// Says whether the import is new or continues an earlier run, and so what the first pass has to do.
 pub(super) enum Resumption {
-    /// The import begins. The first pass marks the commands before `from_line` as done.
+    /// The import begins. The first pass hashes all commands into the id of the import, from which the idempotency keys
+    /// are derived. It also marks the commands before `from_line` as done.
     New { from_line: Option<usize> },
     /// An earlier run has sent, say, 100 commands. To check that these are unchanged, the first pass hashes the first
     /// 100 commands for this target. The result must equal the hash in the journal.
@@ -60,7 +61,6 @@ impl<'a> Target<'a> {
     /// begins again, whatever the journal says.
     pub(super) fn open(
         past: Past<'a>,
-        file: &CommandFile,
         options: &ImportOptions,
         from_line: Option<usize>,
     ) -> Result<Self> {
@@ -76,8 +76,8 @@ impl<'a> Target<'a> {
         // A reinstallation of the module deletes all data. If one has happened since the import began, start again.
         let is_data_deleted = past.reinstall_index > journal.state.reinstalled;
         let resumption = if journal.state.id.is_empty() || is_data_deleted {
-            let id = import_id(file, past.reinstall_index, label, from_line);
-            journal.state = ImportState::new(id, label.cloned(), &past);
+            let seed = id_seed(past.reinstall_index, label, from_line);
+            journal.state = ImportState::new(seed, label.cloned(), &past);
             Resumption::New { from_line }
         } else {
             Resumption::Continued { left_to_hash: journal.state.sent_count(), hash: String::new() }
@@ -97,25 +97,22 @@ impl<'a> Target<'a> {
         })
     }
 
-    /// Returns true while the first pass must go on for this target, with the command on line `next_line` or later.
-    pub(super) fn needs_commands(&self, next_line: usize) -> bool {
-        match &self.resumption {
-            Resumption::New { from_line } => from_line.is_some_and(|first| next_line < first),
-            Resumption::Continued { left_to_hash, .. } => *left_to_hash > 0,
-        }
-    }
-
-    /// In the first pass, takes each command for this target.
-    pub(super) fn read_command(&mut self, line: &CommandLine) {
-        if !self.needs_commands(line.number) {
-            return;
-        }
+    /// In the first pass, takes each command. One for another partition counts for the id too, because two different
+    /// inputs can have the same commands for this partition.
+    pub(super) fn read_command(&mut self, line: &CommandLine, is_own: bool) {
+        let command = line.json.get();
         match &mut self.resumption {
-            Resumption::New { .. } => self.journal.advance(line.json.get()),
-            Resumption::Continued { left_to_hash, hash } => {
-                *left_to_hash -= 1;
-                *hash = chain_hash(hash, line.json.get());
+            Resumption::New { from_line } => {
+                self.journal.state.id = chain_hash(&self.journal.state.id, command);
+                if is_own && from_line.is_some_and(|first| line.number < first) {
+                    self.journal.advance(command);
+                }
             }
+            Resumption::Continued { left_to_hash, hash } if is_own && *left_to_hash > 0 => {
+                *left_to_hash -= 1;
+                *hash = chain_hash(hash, command);
+            }
+            Resumption::Continued { .. } => {}
         }
     }
 
@@ -208,20 +205,15 @@ impl<'a> Target<'a> {
     }
 }
 
+/// Returns the string from which the id of an import is hashed, together with all commands.
+///
 /// Equal inputs with the same label get equal ids on any machine, so the cluster recognises a repeat even without a
 /// journal. With `from_line`, the user wants commands to be sent again, so the current time makes the id unique.
-///
-/// The commands for other partitions count too, because two different inputs can have the same commands for this one.
-fn import_id(
-    file: &CommandFile,
-    reinstall_index: u64,
-    label: Option<&ImportLabel>,
-    from_line: Option<usize>,
-) -> String {
-    let occasion = match (label, from_line) {
-        (None, None) => String::new(),
-        (Some(label), None) => format!("label {label}"),
-        (_, Some(_)) => format!("at {:?}", SystemTime::now()),
-    };
-    chain_hash(&file.hash, &format!("{reinstall_index} {occasion}"))
+fn id_seed(reinstall_index: u64, label: Option<&ImportLabel>, from_line: Option<usize>) -> String {
+    match (label, from_line) {
+        // Earlier releases hash these exact words. With other ids, the cluster would apply their imports again.
+        (None, None) => format!("{reinstall_index} None"),
+        (Some(label), None) => format!("{reinstall_index} label {label}"),
+        (_, Some(_)) => format!("{reinstall_index} Some({:?})", SystemTime::now()),
+    }
 }
