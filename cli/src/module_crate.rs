@@ -20,7 +20,7 @@ use std::process::{Command, Stdio};
 use cargo_metadata::{CrateType, Metadata, MetadataCommand, Package};
 use clap::Args;
 use quorate_core::stored_modules::hash_of;
-use quorate_toolchain::GuestToolchain;
+use quorate_toolchain::{ensure_target, module_cargo};
 
 pub(crate) use self::build::{BuiltCrate, CrateBuild};
 pub(crate) use self::cargo_run::StopSwitch;
@@ -110,7 +110,6 @@ pub(crate) struct ModuleCrate {
     /// Cargo features to turn on.
     pub(crate) features: Vec<String>,
     metadata: Metadata,
-    toolchain: GuestToolchain,
     is_offline: bool,
     /// Cargo's arguments for the profile `release`.
     release_defaults: Vec<String>,
@@ -118,21 +117,19 @@ pub(crate) struct ModuleCrate {
 }
 
 impl ModuleCrate {
-    /// Reads the manifest, and finds a compiler or installs one. Blocks.
+    /// Reads the manifest, and lets rustup add the target for modules if necessary. Blocks.
     pub(crate) fn open(args: &CrateArgs) -> Result<Self> {
         let metadata = metadata(args)?;
         let package = find_package(&metadata, args)?.clone();
-        let toolchain =
-            GuestToolchain::find_or_install(&args.dir, args.offline).map_err(|error| {
-                CliError::refused(Slug::ToolchainMissing, error.to_string()).hint(error.hint())
-            })?;
+        ensure_target(&args.dir, args.offline).map_err(|error| {
+            CliError::refused(Slug::ToolchainMissing, error.to_string()).hint(error.hint())
+        })?;
         let release_defaults = profile::release_defaults(&metadata, &package);
         let sources = OwnSources::read(&package);
         Ok(Self {
             package,
             features: Vec::new(),
             metadata,
-            toolchain,
             is_offline: args.offline,
             release_defaults,
             sources,
@@ -210,7 +207,7 @@ impl ModuleCrate {
         // same in whichever directory it is built. All modules of the workspace use one name, and so share a build.
         let remapped_paths = [(root, "workspace")];
         let cfgs = options.cfgs();
-        let mut cargo = self.toolchain.cargo("rustc", root, &target, &remapped_paths, &cfgs);
+        let mut cargo = module_cargo("rustc", root, &target, &remapped_paths, &cfgs);
         if profile.is_incremental() {
             cargo.env("CARGO_INCREMENTAL", "1");
         }

@@ -199,8 +199,7 @@ fn build_explains_a_directory_without_a_module() {
 
 /// An environment whose rustc cannot build modules, with the crate `mine` to build.
 ///
-/// The CLI then tries to get a compiler: first with `rustup`, and then from Debian's packages, with `apt-get` and
-/// `dpkg-deb`. The tests replace these programs with scripts, so nothing is downloaded.
+/// The CLI then asks `rustup`. The tests replace it with a script, so nothing is downloaded.
 struct WithoutCompiler {
     folder: tempfile::TempDir,
 }
@@ -230,16 +229,6 @@ impl WithoutCompiler {
         fs::set_permissions(&file, executable).unwrap();
     }
 
-    /// Adds an empty `rust-lld` to the sysroot, where a real rustc has its linker.
-    fn add_linker(&self) {
-        let version = Command::new("rustc").arg("-vV").output().unwrap().stdout;
-        let version = String::from_utf8(version).unwrap();
-        let host = version.lines().find_map(|line| line.strip_prefix("host: "));
-        let tools = self.path("sysroot/lib/rustlib").join(host.unwrap());
-        fs::create_dir_all(tools.join("bin")).unwrap();
-        fs::write(tools.join("bin/rust-lld"), "").unwrap();
-    }
-
     /// Runs `quorate module build`. Returns the exit code and standard error.
     fn build(&self, arguments: &[&str]) -> (i32, String) {
         let path = std::env::var("PATH").unwrap();
@@ -267,7 +256,7 @@ fn offline_build_without_a_compiler_gives_advice() {
     assert_eq!(code, 1);
     assert!(
         stderr.starts_with(
-            "error[toolchain-missing]: there is no compiler for wasm32-unknown-unknown\n"
+            "error[toolchain-missing]: there is no compiler for wasm32-unknown-unknown"
         ),
         "{stderr}"
     );
@@ -275,55 +264,26 @@ fn offline_build_without_a_compiler_gives_advice() {
         stderr.contains("  hint: with a network, `rustup target add wasm32-unknown-unknown`"),
         "{stderr}"
     );
-    assert!(!environment.path("cache").exists(), "a compiler was installed");
+    assert!(!stderr.contains("asking rustup"), "{stderr}");
 }
 
 #[test]
-fn compiler_is_installed_once_by_rustup_or_from_debian() {
+fn rustup_is_asked_until_it_has_added_the_target() {
     let environment = WithoutCompiler::new();
-    // Debian's compiler borrows its linker from the user's rustc.
-    environment.add_linker();
-    // The scripts record their calls in the file `asked`.
-    environment.install_script("rustup", "echo rustup >> \"$SYSROOT/asked\"; exit 1");
-    environment.install_script("apt-get", "echo \"apt-get $1\" >> \"$SYSROOT/asked\"; exit 1");
-    let recorded_calls = || fs::read_to_string(environment.path("sysroot/asked")).unwrap();
-    let installed = environment.path("cache/quorate/guest-toolchain");
-
-    // Both downloads fail. No incomplete compiler stays.
+    let asking = "the rustc in use has no wasm32-unknown-unknown; asking rustup to add it\n";
+    environment.install_script("rustup", "exit 1");
     let (code, stderr) = environment.build(&[]);
     assert_eq!(code, 1);
-    let first = "the rustc in use has no wasm32-unknown-unknown; asking rustup to add it\n";
-    assert!(stderr.starts_with(first), "{stderr}");
-    let second = format!("setting up Debian's rustc-web in {}: ", installed.display());
-    assert!(stderr.contains(&second), "{stderr}");
+    assert!(stderr.starts_with(asking), "{stderr}");
     assert!(stderr.contains("error[toolchain-missing]: "), "{stderr}");
-    // After the failed download, the CLI tries to update the lists of packages, which fails too.
-    assert_eq!(recorded_calls(), "rustup\napt-get download\napt-get update\n");
-    assert!(!installed.exists());
 
-    // Now `apt-get` delivers packages, and `dpkg-deb` unpacks a rustc into the directory `$3`. That rustc is a script
-    // that prints "set up" and fails, which proves that the build has used it.
-    environment.install_script(
-        "apt-get",
-        "echo \"apt-get $1\" >> \"$SYSROOT/asked\"; touch one.deb two.deb",
-    );
-    environment.install_script(
-        "dpkg-deb",
-        "mkdir -p \"$3/usr/bin\"; printf '#!/bin/sh\\necho set up >&2; exit 1\\n' > \"$3/usr/bin/rustc\"; \
-         chmod +x \"$3/usr/bin/rustc\"",
-    );
-    let (code, stderr) = environment.build(&[]);
-    assert_eq!(code, 1);
-    assert!(stderr.contains("error[build-failed]: "), "{stderr}");
-    assert!(stderr.contains("set up"), "another rustc was used: {stderr}");
-    assert!(installed.join("usr/bin/rustc").is_file());
-    assert!(!environment.path("cache/quorate/guest-toolchain.incoming").exists());
-
-    // The installed compiler is used again. This needs no network.
-    let before = recorded_calls();
-    let (_, stderr) = environment.build(&["--offline"]);
-    assert!(stderr.contains("error[build-failed]: "), "{stderr}");
-    assert_eq!(recorded_calls(), before);
+    // The target is only an empty directory, so the build fails at a later step.
+    environment.install_script("rustup", "mkdir -p \"$SYSROOT/lib/rustlib/$3/lib\"");
+    for is_first in [true, false] {
+        let (_, stderr) = environment.build(&[]);
+        assert_eq!(stderr.starts_with(asking), is_first, "{stderr}");
+        assert!(stderr.contains("error[build-failed]: "), "{stderr}");
+    }
 }
 
 #[test]

@@ -1,7 +1,6 @@
 //! Errors of this crate.
 
 use std::io;
-use std::path::PathBuf;
 use std::process::ExitStatus;
 use std::time::Duration;
 
@@ -45,39 +44,15 @@ pub enum Error {
         /// First 200 characters of the output.
         output: String,
     },
-    /// A file or directory could not be used.
-    #[error("cannot {action} {}: {source}", .path.display())]
-    File {
-        /// Failed action, such as `create`.
-        action: &'static str,
-        /// File or directory.
-        path: PathBuf,
-        /// Error from the operating system.
-        source: io::Error,
-    },
     /// There is no cache directory for downloads.
     #[error("there is no cache directory: neither XDG_CACHE_HOME nor HOME is set")]
     NoCacheFolder,
-    /// A download would be necessary, but the caller does not allow it.
-    #[error("{missing} is not installed, and nothing may be downloaded")]
-    Offline {
-        /// Missing program or target.
-        missing: &'static str,
-    },
-    /// A file is missing from Debian's packages.
-    #[error("Debian's packages do not contain {0}")]
-    NotInPackages(&'static str),
-    /// There is no linker for modules. The path is that of `rust-lld`.
-    #[error("there is no linker for modules: neither {} nor wasm-ld", .0.display())]
-    NoLinker(PathBuf),
-    /// There is no compiler, and neither rustup nor Debian could provide one.
-    #[error("there is no compiler for {TARGET}\n  rustup: {rustup}\n  Debian's packages: {debian}")]
-    Missing {
-        /// Error from rustup.
-        rustup: Box<Error>,
-        /// Error from Debian's packages.
-        debian: Box<Error>,
-    },
+    /// rustc lacks the target, and the caller allows no download.
+    #[error("there is no compiler for {TARGET}, and nothing may be downloaded")]
+    Offline,
+    /// rustc lacks the target, and rustup has failed with this error.
+    #[error("there is no compiler for {TARGET}: {0}")]
+    NotAdded(Box<Error>),
 }
 
 fn on_a_new_line(text: &str) -> String {
@@ -86,35 +61,22 @@ fn on_a_new_line(text: &str) -> String {
 }
 
 impl Error {
-    /// Returns a function for `map_err` that converts an I/O error into [`Error::File`].
-    pub(crate) fn file(
-        action: &'static str,
-        path: impl Into<PathBuf>,
-    ) -> impl FnOnce(io::Error) -> Self {
-        let path = path.into();
-        move |source| Self::File { action, path, source }
-    }
-
     /// Returns advice for the user.
     pub fn hint(&self) -> String {
         match self {
-            // A missing `apt-get` only means that this is not Debian. It gets the general advice at the end.
-            Self::NotStarted { command, .. } if !command.starts_with("apt-get") => {
+            Self::NotStarted { .. } => {
                 "install Rust (https://rustup.rs), or put cargo and rustc on the PATH".to_owned()
             }
-            Self::NoLinker(_) => "install lld: on Debian, apt-get install lld".to_owned(),
             Self::NoCacheFolder => "set HOME or XDG_CACHE_HOME".to_owned(),
-            Self::File { .. } => "check its permissions and the free disk space".to_owned(),
-            Self::Offline { .. } => format!(
+            Self::Offline => format!(
                 "with a network, `rustup target add {TARGET}`, or this command without --offline"
             ),
-            Self::Missing { rustup, .. } if matches!(**rustup, Self::Offline { .. }) => {
-                rustup.hint()
+            Self::NotAdded(error) if matches!(**error, Self::NotStarted { .. }) => {
+                format!(
+                    "install Rust with rustup (https://rustup.rs), or your system's package for {TARGET}"
+                )
             }
-            _ => format!(
-                "with a network, `rustup target add {TARGET}`; \
-                 on Debian, `apt-get update` and try again"
-            ),
+            _ => format!("with a network, `rustup target add {TARGET}`"),
         }
     }
 }

@@ -49,7 +49,7 @@ pub(crate) fn check(command: &Command, status: ExitStatus, stderr: &str) -> Resu
     Err(Error::Failed { command: describe(command), status, stderr: stderr.to_owned() })
 }
 
-pub(crate) fn unexpected_output(command: &Command, output: &str) -> Error {
+fn unexpected_output(command: &Command, output: &str) -> Error {
     let output = output.chars().take(OUTPUT_CHARS_MAX).collect();
     Error::UnexpectedOutput { command: describe(command), output }
 }

@@ -3,47 +3,47 @@
 //! Each program runs in `directory`, the project, because a `rust-toolchain.toml` there may select a toolchain.
 
 use std::env;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use crate::{Error, GuestToolchain, TARGET, process};
+use crate::{Error, TARGET, process};
 
 /// Time for `rustup target add`, which downloads 30 MB. Without a network, rustup would try for
 /// minutes.
 const RUSTUP_TIMEOUT: Duration = Duration::from_secs(120);
 
-pub(crate) fn install(directory: &Path, is_offline: bool) -> Result<GuestToolchain, Error> {
+/// Lets rustup add the target, unless rustc has it. Downloads nothing if `is_offline`.
+///
+/// # Errors
+/// There is no rustc, or it still lacks the target.
+pub fn ensure_target(directory: &Path, is_offline: bool) -> Result<(), Error> {
+    if has_target(directory)? {
+        return Ok(());
+    }
     if is_offline {
-        return Err(Error::Offline { missing: "the target of the rustc in use" });
+        return Err(Error::Offline);
     }
     eprintln!("the rustc in use has no {TARGET}; asking rustup to add it");
-    add_target(directory)?;
-    Ok(GuestToolchain::Rustup)
+    add_target(directory).map_err(|error| Error::NotAdded(Box::new(error)))
 }
 
-pub(crate) fn version(directory: &Path) -> Result<String, Error> {
+/// Returns the output of `rustc --version`.
+///
+/// # Errors
+/// There is no rustc.
+pub fn compiler_version(directory: &Path) -> Result<String, Error> {
     process::read(rustc(directory).arg("--version"))
 }
 
-pub(crate) fn has_target(directory: &Path) -> Result<bool, Error> {
-    Ok(targets_directory(directory)?.join(TARGET).join("lib").is_dir())
-}
-
-/// Returns the path of `rust-lld`. Not every distribution of Rust has this file.
-pub(crate) fn linker(directory: &Path) -> Result<PathBuf, Error> {
-    let mut command = rustc(directory);
-    let output = process::read(command.arg("-vV"))?;
-    let host = output.lines().find_map(|line| line.strip_prefix("host: "));
-    let host = host.ok_or_else(|| process::unexpected_output(&command, &output))?;
-    Ok(targets_directory(directory)?.join(host).join("bin/rust-lld"))
-}
-
-/// Returns the directory that has a subdirectory for each installed target.
-fn targets_directory(directory: &Path) -> Result<PathBuf, Error> {
+/// Returns true if rustc can compile modules.
+///
+/// # Errors
+/// There is no rustc.
+pub fn has_target(directory: &Path) -> Result<bool, Error> {
     let sysroot = process::read(rustc(directory).args(["--print", "sysroot"]))?;
-    Ok(Path::new(sysroot.trim_end()).join("lib/rustlib"))
+    Ok(Path::new(sysroot.trim_end()).join("lib/rustlib").join(TARGET).join("lib").is_dir())
 }
 
 fn rustc(directory: &Path) -> Command {

@@ -16,26 +16,10 @@ mkdir -p "$cache"
 exec 9> "$cache/aarch64.lock"
 flock 9
 
-# Unpacks Debian's Rust with its standard library for AArch64, and selects it. apt keeps its lists in a directory of
-# its own, so the machine's packages stay as they are.
-use_rust_of_debian() {
-    local root=$cache/rust-aarch64-1.96 package
-    [ -d "$root" ] || (
-        cd "$directory"
-        mkdir -p lists/partial
-        apt=(apt-get -o "Dir::State::Lists=$PWD/lists" -o "Dir::Cache=$PWD" -o APT::Architectures::=arm64)
-        "${apt[@]}" update
-        "${apt[@]}" download rustc-web libstd-rust-web-1.96 libstd-rust-web-dev libstd-rust-web-dev:arm64 libllvm22
-        for package in ./*.deb; do dpkg-deb -x "$package" "$root.new"; done
-        mv "$root.new" "$root"
-    ) >&2
-    export RUSTC=$root/usr/bin/rustc LD_LIBRARY_PATH=$root/usr/lib/x86_64-linux-gnu
-}
-
-# Compiles the program, and prints its path. If Rust lacks the library for AArch64, gets it from rustup or from Debian.
+# Compiles the program, and prints its path. If Rust lacks the library for AArch64, gets it from rustup.
 build() {
     if [ ! -d "$("${RUSTC:-rustc}" --print target-libdir --target $target)" ]; then
-        timeout 120 rustup target add $target >&2 || use_rust_of_debian
+        timeout 120 rustup target add $target >&2
     fi
     "$here/../../../packaging/compile" $target
 }

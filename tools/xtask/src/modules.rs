@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use quorate_toolchain::{GuestToolchain, TARGET, process};
+use quorate_toolchain::{TARGET, compiler_version, ensure_target, module_cargo, process};
 use sha2::{Digest, Sha256};
 
 use crate::{comments, module_c, workspace};
@@ -32,10 +32,10 @@ pub(crate) struct ModulesArgs {
     check: bool,
 }
 
-/// Finds or installs a compiler for modules.
-pub(crate) fn set_up_compiler() -> Result<GuestToolchain> {
+/// Lets rustup add the target for modules, unless rustc has it.
+pub(crate) fn set_up_compiler() -> Result<()> {
     let is_offline = false;
-    GuestToolchain::find_or_install(&workspace::root(), is_offline)
+    ensure_target(&workspace::root(), is_offline)
         .map_err(|error| anyhow!("{error}\n  hint: {}", error.hint()))
 }
 
@@ -93,12 +93,11 @@ fn add_files(folder: &Path, files: &mut Vec<PathBuf>) -> Result<()> {
 }
 
 pub(crate) fn run(arguments: &ModulesArgs) -> Result<()> {
-    let toolchain = set_up_compiler()?;
-    let compiler = toolchain.compiler_version(&workspace::root())?;
+    set_up_compiler()?;
+    let compiler = compiler_version(&workspace::root())?;
     build_tools()?;
     eprintln!("building for {TARGET} with {}", compiler.trim_end());
-    let built: Vec<PathBuf> =
-        MODULES.iter().map(|module| build(&toolchain, module)).collect::<Result<_>>()?;
+    let built: Vec<PathBuf> = MODULES.iter().map(|module| build(module)).collect::<Result<_>>()?;
     for (module, built) in MODULES.iter().zip(&built) {
         if arguments.check { compare(module, module, built)? } else { replace(module, built)? }
     }
@@ -111,13 +110,13 @@ pub(crate) fn run(arguments: &ModulesArgs) -> Result<()> {
 }
 
 /// Builds a module with its schema, and returns its file.
-fn build(toolchain: &GuestToolchain, module: &str) -> Result<PathBuf> {
+fn build(module: &str) -> Result<PathBuf> {
     let built = workspace::target_dir().join("guest").join(format!("{module}.wasm"));
-    fs::copy(compile(toolchain, module, &[])?, &built)
+    fs::copy(compile(module, &[])?, &built)
         .with_context(|| format!("write {}", built.display()))?;
     // A module can describe its types only if it is built with the feature `schema`. So build it a second time with
     // that feature. The CLI reads the schema from this build, and puts it into the first one.
-    let described = compile(toolchain, module, &["--features", "quorate-guest/schema"])?;
+    let described = compile(module, &["--features", "quorate-guest/schema"])?;
     let mut schema = Command::new(workspace::quorate());
     schema.args(["module", "schema"]).arg(&built).arg("--from").arg(described);
     process::read(&mut schema)?;
@@ -125,17 +124,16 @@ fn build(toolchain: &GuestToolchain, module: &str) -> Result<PathBuf> {
 }
 
 /// Compiles a module and returns its file. The next compilation of the module replaces it.
-fn compile(toolchain: &GuestToolchain, module: &str, features: &[&str]) -> Result<PathBuf> {
+fn compile(module: &str, features: &[&str]) -> Result<PathBuf> {
     let root = workspace::root();
-    // The modules may use a different compiler from the workspace, so they need their own directory.
+    // The modules have other flags than the workspace, so they get their own directory.
     let target_dir = workspace::target_dir().join("guest");
     let package = format!("quorate-module-{module}");
     // Each crate is both a cdylib and, for tests, an rlib. If cargo builds both, it skips link-time optimisation. So
     // ask only for the cdylib.
     process::run(
-        toolchain
-            // The last argument replaces the root with `workspace` in the source paths that a module contains.
-            .cargo("rustc", &root, &target_dir, &[(&root, "workspace")], &[])
+        // The paths of the sources that a module contains begin with `workspace`.
+        module_cargo("rustc", &root, &target_dir, &[(&root, "workspace")], &[])
             .args(["--locked", "--profile", "guest", "--lib"])
             .args(["--crate-type", "cdylib", "--package", &package])
             .args(features),

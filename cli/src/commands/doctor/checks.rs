@@ -7,7 +7,7 @@ use std::process::Command;
 
 use quorate_engine::Engine;
 use quorate_node::config::Config;
-use quorate_toolchain::{GuestToolchain, TARGET, cache_dir, process};
+use quorate_toolchain::{TARGET, cache_dir, has_target, process};
 use rustix::process::{Resource, getrlimit};
 
 use super::{Check, CheckState};
@@ -110,13 +110,9 @@ fn check_cargo() -> Check {
 
 fn check_wasm_target() -> Check {
     let name = "wasm target";
-    match GuestToolchain::find(Path::new(".")) {
-        Ok(Some(GuestToolchain::Rustup)) => Check::ok(name, format!("rustc has {TARGET}")),
-        Ok(Some(GuestToolchain::Debian { root, linker })) => Check::ok(
-            name,
-            format!("Debian's compiler in {}, linker {}", root.display(), linker.display()),
-        ),
-        Ok(None) => Check::warn(
+    match has_target(Path::new(".")) {
+        Ok(true) => Check::ok(name, format!("rustc has {TARGET}")),
+        Ok(false) => Check::warn(
             name,
             format!("rustc does not have {TARGET}"),
             format!("run `rustup target add {TARGET}`, or just `quorate module build`"),

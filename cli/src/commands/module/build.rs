@@ -17,7 +17,7 @@ pub(crate) const HELP: &str = "\
 The module is written to target/NAME.wasm. If a node would reject it, the exit code is 6.
 
 A module in Rust needs cargo. If rustc cannot compile for wasm32-unknown-unknown, rustup adds that
-target. If rustup fails, Debian's compiler is downloaded to the cache directory.
+target.
 
 A module in TypeScript needs Node.js 26 or later, and the packages of `npm install`.
 
