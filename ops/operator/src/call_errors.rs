@@ -154,14 +154,14 @@ pub(crate) async fn application_error(
         Err(_) => named.and_then(|named| named.message).unwrap_or_else(|| text_or_hex(payload)),
     };
     let text = format!("the module returned error {code}: {message}{details}");
-    CliError::refused(Slug::ApplicationError, text).hint("the command changed nothing")
+    CliError::refused(Slug::ApplicationError, text).hint("the call changed nothing")
 }
 
 /// `entry` is the log index of a command. A query has none.
 pub(crate) fn trap_error(code: u8, entry: Option<u64>) -> CliError {
     let trap = Trap::from_code(code).map_or("unknown", Trap::slug);
     let text = format!("the module trapped: {trap} ({code})");
-    let mut hint = "the command changed nothing".to_owned();
+    let mut hint = "the call changed nothing".to_owned();
     if let Some(entry) = entry {
         hint += &format!("\nas a test: quorate replay save {entry}");
     }
