@@ -107,7 +107,13 @@ class HttpTransport {
     const dispatcher = options.fetch ? undefined : this.shortcut.dispatcher();
     const head = dispatcher && (await this.shortcut.exchange(dispatcher, exchange, headers));
     // After a redirect, `fetch` sends the request again, and follows it.
-    return head ?? this.exchangeByFetch(exchange, headers);
+    if (head) return head;
+    try {
+      return await this.exchangeByFetch(exchange, headers);
+    } finally {
+      // A stream that cannot be read would otherwise keep its connection.
+      if (exchange.isStream) exchange.abort?.();
+    }
   }
 
   private async exchangeByFetch(exchange: HttpExchange, requestHeaders: Record<string, string>) {

@@ -92,8 +92,6 @@ pub(super) struct CsvReader<R> {
     output: Vec<u8>,
     /// The bytes that the current record may still take.
     room: usize,
-    /// The number of cells in the last record.
-    last_width: usize,
 }
 
 impl<R: BufRead> CsvReader<R> {
@@ -103,17 +101,7 @@ impl<R: BufRead> CsvReader<R> {
         let parser =
             Box::new(ReaderBuilder::new().delimiter(dialect.delimiter).quoting(has_quotes).build());
         let output = vec![0; 4096];
-        Self {
-            input,
-            dialect,
-            parser,
-            is_padded: false,
-            line,
-            raw: Vec::new(),
-            output,
-            room: 0,
-            last_width: 0,
-        }
+        Self { input, dialect, parser, is_padded: false, line, raw: Vec::new(), output, room: 0 }
     }
 
     pub(super) fn skip_bytes(&mut self, count: usize) -> io::Result<u64> {
@@ -121,8 +109,8 @@ impl<R: BufRead> CsvReader<R> {
     }
 
     pub(super) fn next_record(&mut self) -> io::Result<Option<Record>> {
-        let cells = Vec::with_capacity(self.last_width);
-        let mut record = Record { line: self.line, cells, line_end: None, damage: None };
+        let mut record =
+            Record { line: self.line, cells: Vec::new(), line_end: None, damage: None };
         match self.input.fill_buf()?.first().copied() {
             None => return Ok(None),
             // The parser would skip this line, which is a NULL in a table with one column.
@@ -136,7 +124,6 @@ impl<R: BufRead> CsvReader<R> {
                 while !self.read_cell(&mut record)? {}
             }
         }
-        self.last_width = record.cells.len();
         Ok(Some(record))
     }
 
