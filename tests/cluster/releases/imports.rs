@@ -20,5 +20,5 @@ async fn import_of_the_last_release_is_not_applied_again() {
     };
     import(&release::last_binary(), "first");
     import(&quorate_binary(), "second");
-    assert_eq!(succeed(&mut cluster.quorate_command(&["query", "value"])).trim(), "21");
+    assert_eq!(succeed(&mut cluster.quorate_command(&["query", "null"])).trim(), "21");
 }
