@@ -4,7 +4,7 @@
 //! There are two ways to convert. A *brief* attempt has so little fuel (counted instructions) that an async task may
 //! make it. If that fails, the caller uses [`Engine::convert`], which blocks.
 
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
 
 use quorate_core::context::CallContext;
 use quorate_core::module::{
@@ -46,17 +46,6 @@ impl Conversion {
     }
 }
 
-/// The number of conversions that must still skip the brief attempt; see [`BRIEF_BACKOFF`].
-#[derive(Debug, Default)]
-pub(crate) struct Backoff(AtomicU32);
-
-impl Backoff {
-    /// Counts one conversion. Returns false if the backoff is already over.
-    fn count_down(&self) -> bool {
-        self.0.try_update(Relaxed, Relaxed, |rest| rest.checked_sub(1)).is_ok()
-    }
-}
-
 impl Engine {
     /// Converts with a loaded module, as [`Engine::payload_from_json`] does, but shares the instance with other
     /// conversions. `ticks` is the time limit. Each call of [`Engine::advance_epoch`] is one tick.
@@ -66,6 +55,7 @@ impl Engine {
     pub fn convert(&self, conversion: &Conversion, ticks: u64) -> Result<CallResult, QueryError> {
         let Conversion { module, limits, export, input } = conversion;
         let mut runner = self.query_runner(*module, limits)?;
+        // A conversion reads no data, so it needs no list of variables to share an instance.
         runner.shares_instance = true;
         Ok(runner.call_export(*export, input, &mut CallContext::default(), ticks)?)
     }
@@ -74,7 +64,8 @@ impl Engine {
     /// not possible, or if the module traps. The caller must then use [`Engine::convert`].
     pub fn convert_briefly(&self, conversion: &Conversion) -> Option<ModuleReturn> {
         let Conversion { export, input, .. } = conversion;
-        let is_backing_off = self.brief_backoff.count_down();
+        let is_backing_off =
+            self.brief_backoff.try_update(Relaxed, Relaxed, |rest| rest.checked_sub(1)).is_ok();
         if is_backing_off || input.len() > BRIEF_BYTES_MAX {
             return None;
         }
@@ -84,7 +75,7 @@ impl Engine {
             self.idle_instances.put(conversion.instance_key(), instance);
         }
         if result.outcome == Err(Trap::OutOfFuel) {
-            self.brief_backoff.0.store(BRIEF_BACKOFF, Relaxed);
+            self.brief_backoff.store(BRIEF_BACKOFF, Relaxed);
         }
         result.outcome.ok()
     }

@@ -21,7 +21,6 @@ use crate::cache::{self, CodeCache, CodeKey, EngineKey};
 use crate::compiled_module::CompiledModule;
 use crate::compiler::{CompilerProcess, compile_with, deserialize};
 use crate::config::{self, INSTANCES_MAX};
-use crate::conversion::Backoff;
 use crate::deadline::Epoch;
 use crate::diagnostics::{DiagnosticSink, TracingDiagnostics};
 use crate::guest::Guest;
@@ -77,7 +76,8 @@ pub struct Engine {
     queries_running: AtomicU32,
     modules: Mutex<LoadedModules>,
     pub(crate) idle_instances: IdleInstances,
-    pub(crate) brief_backoff: Backoff,
+    /// The number of conversions that must still skip [`Engine::convert_briefly`].
+    pub(crate) brief_backoff: AtomicU32,
     /// Held while compiling. Only one module at a time, to limit memory.
     compiling: Mutex<()>,
     /// Replaces `compiling` in [`Modules::load_ahead`], which loads a module before it is needed. With a lock of its
@@ -140,7 +140,7 @@ impl Engine {
             queries_running: AtomicU32::new(0),
             modules: Mutex::new(LoadedModules::new(config.modules_max)),
             idle_instances: IdleInstances::default(),
-            brief_backoff: Backoff::default(),
+            brief_backoff: AtomicU32::new(0),
             compiling: Mutex::new(()),
             compiling_ahead: Mutex::new(()),
             cache: None,
@@ -230,8 +230,15 @@ impl Engine {
         let permit = QueryPermit::acquire(&self.queries_running, self.queries_max)?;
         let diagnostics = Arc::clone(&self.diagnostics);
         let guest = Guest::new(hash, limits.memory_bytes_max, diagnostics);
-        let idle = (&self.idle_instances, (hash, limits.memory_bytes_max));
-        Ok(QueryRunner::new(permit, self.loaded(hash)?, guest, &self.epoch, idle))
+        let key = (hash, limits.memory_bytes_max);
+        Ok(QueryRunner::new(
+            permit,
+            self.loaded(hash)?,
+            guest,
+            &self.epoch,
+            &self.idle_instances,
+            key,
+        ))
     }
 
     /// Converts JSON to a payload with the export `quorate_payload_from_json`. Blocks.

@@ -24,7 +24,7 @@ impl IdleInstances {
 
     /// Keeps an instance for later. If there are too many, drops the one that has been idle longest.
     pub(crate) fn put(&self, key: InstanceKey, mut instance: Box<WasmInstance>) {
-        // A dropped instance gives all memory beyond this back.
+        // wasmtime keeps this much for a dropped instance anyway. An idle one must not hold on to more.
         if instance.memory_growth() > KEEP_RESIDENT_BYTES {
             return;
         }

@@ -39,7 +39,7 @@ impl Drop for QueryPermit<'_> {
 /// Runs queries of one module, one after the other. Created by [`Engine::query_runner`](crate::Engine::query_runner).
 ///
 /// Queries share an instance, which is faster, until one changes the module's variables. If the module lists these,
-/// later runners get the instance too. A query that may owe its trap to earlier ones runs again in a new instance.
+/// later runners get the instance too. If earlier queries may have caused a trap, the query runs again in a new instance.
 pub struct QueryRunner<'a> {
     _permit: QueryPermit<'a>,
     module: Arc<CompiledModule>,
@@ -74,7 +74,8 @@ impl<'a> QueryRunner<'a> {
         module: Arc<CompiledModule>,
         guest: Guest,
         epoch: &'a Epoch,
-        (idle_instances, key): (&'a IdleInstances, InstanceKey),
+        idle_instances: &'a IdleInstances,
+        key: InstanceKey,
     ) -> Self {
         let shares_instance = module.variables.are_listed();
         Self {

@@ -24,7 +24,7 @@ use std::process::{Command, ExitCode};
 
 use anyhow::Result;
 use clap::{Parser, Subcommand};
-// This crate only selects features, so cargo would call it unused.
+// `quorate_features` has no code, so cargo would warn that it is unused.
 #[cfg(test)]
 use quorate_features as _;
 use quorate_toolchain::process;
