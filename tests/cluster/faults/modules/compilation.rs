@@ -55,6 +55,8 @@ async fn commands_continue_while_a_module_is_compiled() {
     let path = module.path.display().to_string();
     let arguments = ["module", "deploy", &path, "--wait", "15m", "--timeout", "15m", "-o", "json"];
     let mut deploy = cluster.quorate_command(&arguments);
+    // The hostile module cannot check its data.
+    deploy.arg("--accept=unchecked-data");
     let began = Instant::now();
     let output = tokio::task::spawn_blocking(move || deploy.output().unwrap()).await.unwrap();
     let took = began.elapsed();

@@ -257,7 +257,7 @@ impl Design {
         let set_timer = code_for(Change::AddTimers, "due.set(cx, id, cx.time + 86_400_000);");
         format!(
             r#"import * as q from "quorate";
-            const {{ t }} = q;
+            import {{ t }} from "quorate";
             const Card = t.object({{ {types} }});
             const cards = q.table("cards", t.uint(), Card){unique}{index}{of_table};
             {seen} {timers}
