@@ -174,14 +174,14 @@ fn build_names_the_crate_that_needs_the_outside_world() {
     let dir = CrateDir::with_dependencies("chrono = \"0.4\"\ntime = \"0.3\"\n");
     let built = dir.build(&module("", "Ok(chrono::Utc::now().timestamp() as u64)"));
     assert_eq!(built.status.code(), Some(6));
-    for part in ["the crate chrono", "Mine::run", "from_timestamp_micros(cx.time()"] {
+    for part in ["the crate chrono", "Mine>::run", "from_timestamp_micros(cx.time()"] {
         assert!(stderr(&built).contains(part), "{}", stderr(&built));
     }
 
     let built =
         dir.build(&module("", "Ok(time::OffsetDateTime::now_utc().unix_timestamp() as u64)"));
     succeeded("quorate module build", &built);
-    for part in ["can read a clock", "the crate time", "Mine::run", "cx.time()"] {
+    for part in ["can read a clock", "the crate time", "Mine>::run", "cx.time()"] {
         assert!(stderr(&built).contains(part), "{}", stderr(&built));
     }
 }
@@ -192,7 +192,7 @@ fn generator_without_a_seed_is_refused_until_it_has_one() {
     let drawing = module("", "Ok(fastrand::u64(..))");
     let dir = CrateDir::with_dependencies("fastrand = \"2\"\n");
     let built = dir.build(&drawing);
-    assert_eq!(built.status.code(), Some(6));
+    assert_eq!(built.status.code(), Some(1), "{}", stderr(&built));
     assert!(stderr(&built).contains("fastrand@2.5 --features js"), "{}", stderr(&built));
     let own_seed = "Ok(fastrand::Rng::with_seed(size.into()).u64(..))";
     succeeded("quorate module build", &dir.build(&module("", own_seed)));

@@ -18,7 +18,7 @@ const MODULE: &str = include_str!("../../../../guest-sdk/tests/collections/model
 /// The dependencies of the model test. They leave out serde_json's feature for exact floats, so that the test fails
 /// unless `quorate-guest` turns that feature on.
 const DEPENDENCIES: &str = r#"[dependencies]
-postcard = { version = "1", default-features = false, features = ["alloc"] }
+postcard = { version = "2", default-features = false, features = ["alloc"] }
 quorate-guest = { version = "*", registry = "quorate", features = ["bytes", "chrono", "decimal"] }
 serde = { version = "1", features = ["derive"] }
 serde_json = "1"
