@@ -45,6 +45,8 @@ mod knowledge;
 mod layout;
 mod memory;
 mod needs;
+#[cfg(feature = "wasm")]
+mod plumbing;
 mod probe;
 mod report;
 mod run;

@@ -251,7 +251,7 @@ pub fn printable(bytes: &[u8]) -> String {
 }
 
 /// Returns the name of a module's function as its author wrote it, such as `bank::transfer`.
-pub(crate) fn function_name(index: u32, symbol: Option<&str>) -> String {
+pub fn function_name(index: u32, symbol: Option<&str>) -> String {
     let Some(symbol) = symbol else { return format!("function {index}") };
     // A short symbol can demangle to a huge name. The write stops when the buffer is full. With the one extra byte,
     // `printable` sees that the name is too long, and marks it as cut.

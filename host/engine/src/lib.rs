@@ -53,7 +53,7 @@ pub use constants::{ConstantsError, prepare_constants};
 pub use conversion::Conversion;
 pub use diagnostics::{
     Diagnostic, DiagnosticOrigin, DiagnosticSink, FuelUsage, LOG_LINES_MAX, LogLevel,
-    TracingDiagnostics, printable,
+    TracingDiagnostics, function_name, printable,
 };
 pub use engine::{Config, Engine, QueryError};
 pub use profile::{Profile, ProfileFrame};

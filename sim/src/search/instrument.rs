@@ -16,6 +16,7 @@ use wasm_encoder::{
 };
 use wasmparser::{FunctionBody, Operator, Payload};
 
+use super::plumbing::is_plumbing;
 use super::wasm_parts::WasmParts;
 
 /// Asks for the *features* that are new to this instance, and resets all counters and differences. A feature is a
@@ -44,22 +45,6 @@ const BYTECODES_MIN: u32 = 240;
 
 /// The lowest count of each bucket but the first.
 const BUCKETS: [i32; 7] = [2, 3, 4, 8, 16, 33, 128];
-/// Parts of the names of functions that only allocate, format or parse. Their paths would drown those of the author.
-const PLUMBING: [&str; 13] = [
-    "_ZN10serde",
-    "serde_core..",
-    "serde_json..",
-    "4core3fmt",
-    "core..fmt..",
-    "4core3str",
-    "4core3num",
-    "drop_in_place",
-    "_ZN5alloc7raw_vec",
-    "malloc",
-    "__rust",
-    "compiler_builtins",
-    "quorate_guest5codec",
-];
 
 // The opcodes of comparisons.
 const I32_EQ: u8 = 0x46;
@@ -224,9 +209,8 @@ impl Writer<'_> {
     /// Copies a function, and adds counters.
     fn body(&mut self, index: u32, body: &FunctionBody<'_>) -> wasmparser::Result<Vec<u8>> {
         let code = self.parts.code;
-        let name = self.parts.names.get(&index).copied().unwrap_or_default();
-        let counts_blocks =
-            !self.parts.is_quickjs && !PLUMBING.iter().any(|part| name.contains(part));
+        let symbol = self.parts.names.get(&index).copied();
+        let counts_blocks = !self.parts.is_quickjs && !is_plumbing(index, symbol);
         let operators = body.get_operators_reader()?;
         let mut out = code[body.range().start..operators.original_position()].to_vec();
         let operators: Vec<_> = operators.into_iter_with_offsets().collect::<Result<_, _>>()?;
