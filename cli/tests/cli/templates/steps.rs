@@ -30,6 +30,7 @@ const PRICES: Map<String, u64> = Map::new("prices");
 
 impl Module for Prices {{
     const STATE_VERSION: u32 = {version};
+    const COLLECTIONS: Collections<Self> = &[&PRICES];
     {migration}
     type Codec = Json;
     type Command = u64;

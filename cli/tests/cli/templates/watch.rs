@@ -120,7 +120,9 @@ fn saved_file_is_built_and_deployed_over_the_data() {
     // Ask for a generated client, and start with a compile error. The cluster is ready once the error is removed.
     append(path("Cargo.toml"), "\n[package.metadata.quorate]\nclients = [\"web/seats.ts\"]\n");
     append(path("src/lib.rs"), "\nconst _: u8 = \"mistake\";\n");
-    let dev = WatchLoop::start(&dir.folder, &[]);
+    // The renames of a query below break its clients.
+    let consent = ["--accept=client query booked", "--accept=client query early"];
+    let dev = WatchLoop::start(&dir.folder, &consent);
     let output = dev.read_until(NOT_DEPLOYED);
     assert!(output.contains("mismatched types") && output.contains("src/lib.rs:"), "{output}");
     dev.edit("const _: u8 = \"mistake\";", "");
@@ -242,11 +244,14 @@ fn loop_reports_broken_clients_and_data_that_does_not_fit() {
     }
     assert!(!output.contains("breaks"), "{output}");
     dev.edit("enum Command {", "enum Command { Clear(u32),");
-    let output = dev.read_until(DEPLOYED);
-    assert!(
-        output.contains("breaks existing clients: command Add has a different encoding"),
-        "{output}"
+    let output = dev.read_until(NOT_DEPLOYED);
+    assert!(output.contains("client command Add: has a different encoding"), "{output}");
+    // A new last variant does not.
+    dev.edit(
+        r#"Clear(u32), #[serde(alias = "Fill")] Add(u32)"#,
+        r#"#[serde(alias = "Fill")] Add(u32), Clear(u32)"#,
     );
+    dev.read_until(DEPLOYED);
 
     // Store 60,000 rows in each collection. The command's old name `Fill` still works, as an alias of `Add`.
     for part in 0..30 {
