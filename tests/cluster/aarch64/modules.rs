@@ -157,7 +157,8 @@ async fn counters_of_all_languages_are_deployed_and_upgraded_with_equal_hashes()
 /// Returns when all nodes have compiled and activated the module.
 fn deploy(cluster: &Cluster, module: &str) {
     let mut deploy = cluster.quorate_command(&["--yes", "--timeout", "10m", "module", "deploy"]);
-    succeed(deploy.args([module, "--wait", "10m"]));
+    // The counter in C cannot check its data.
+    succeed(deploy.args([module, "--wait", "10m", "--accept=unchecked-data"]));
 }
 
 async fn call(client: &Client, command: &str) -> String {
