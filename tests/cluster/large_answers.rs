@@ -30,19 +30,44 @@ async fn start(nodes: u16) -> Cluster {
     cluster
 }
 
-/// Sends a batch of calls for the large value, and reads nothing.
-async fn send_batch(cluster: &Cluster, node: NodeId, path: &str) -> TcpStream {
-    let body = json!(vec![json!({ "path": path, "body": { "key": "large" } }); CALLS]).to_string();
+/// A request to `/v1/calls`, in which each call asks for the large value.
+struct Batch {
+    params: String,
+    calls: Vec<Value>,
+}
+
+impl Batch {
+    fn of(path: &str) -> Self {
+        let call = json!({ "path": path, "body": { "key": "large" } });
+        Self { params: String::new(), calls: vec![call; CALLS] }
+    }
+
+    /// Returns commands that must run in their order, as those of a generated client do.
+    fn in_order(sequence: u8) -> Self {
+        let mut calls = Self::of("/v1/call/get").calls;
+        for (position, call) in calls.iter_mut().enumerate() {
+            call["after"] = json!(position);
+            call["number"] = json!(position + 1);
+        }
+        Self { params: format!("?sequence={sequence:032x}&pending=1"), calls }
+    }
+}
+
+/// Sends a batch, and reads nothing.
+async fn send_batch(cluster: &Cluster, node: NodeId, batch: Batch) -> TcpStream {
+    let Batch { params, calls } = batch;
+    let body = json!(calls).to_string();
     // HTTP/1.0 has no chunks, so the lines of the response arrive as they are.
     let request =
-        format!("POST /v1/calls HTTP/1.0\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+        format!("POST /v1/calls{params} HTTP/1.0\r\ncontent-length: {}\r\n\r\n{body}", body.len());
     let mut stream = TcpStream::connect(cluster.http_address(node)).await.unwrap();
     stream.write_all(request.as_bytes()).await.unwrap();
     stream
 }
 
-/// Waits until a reader has filled most of its room, and checks that the node still serves others.
-async fn assert_only_the_reader_waits(cluster: &Cluster, node: NodeId) {
+/// Waits until a reader has filled most of its room, and checks that the node still serves others. Returns the unsent
+/// bytes.
+async fn assert_only_the_reader_waits(cluster: &Cluster, node: NodeId) -> usize {
     let full = wait_for("answers wait for the reader", async || {
         let unsent = cluster.metrics(node).await.unwrap().get(UNSENT);
         (unsent > 3 << 20).then_some(())
@@ -52,16 +77,13 @@ async fn assert_only_the_reader_waits(cluster: &Cluster, node: NodeId) {
         let (status, value) = cluster.post(node, path, "", r#"{"key":"large"}"#).await.unwrap();
         assert!(status == 200 && value.len() > VALUE_BYTES, "{path}: {status}");
     }
-    let unsent = cluster.metrics(node).await.unwrap().get(UNSENT) as usize;
-    assert!(unsent < CALLS * VALUE_BYTES / 2, "{unsent} bytes wait");
+    cluster.metrics(node).await.unwrap().get(UNSENT) as usize
 }
 
-/// A follower gets a batch whose client reads late. Returns the calls that the module has run.
-async fn read_batch_late(path: &str) -> Vec<String> {
-    let mut cluster = start(3).await;
-    let follower = cluster.follower().await.unwrap();
-    let mut stream = send_batch(&cluster, follower, path).await;
-    assert_only_the_reader_waits(&cluster, follower).await;
+/// Returns the bytes that have waited for the reader.
+async fn read_batch_late(cluster: &Cluster, node: NodeId, batch: Batch) -> usize {
+    let mut stream = send_batch(cluster, node, batch).await;
+    let unsent = assert_only_the_reader_waits(cluster, node).await;
     let mut response = String::new();
     stream.read_to_string(&mut response).await.unwrap();
     let lines = response.lines().filter(|line| line.starts_with('{'));
@@ -71,23 +93,46 @@ async fn read_batch_late(path: &str) -> Vec<String> {
         let body = &result["body"];
         assert_eq!(body["value"].as_str().map(str::len), Some(VALUE_BYTES), "{}", body["detail"]);
     }
-    calls(&cluster).await
+    unsent
+}
+
+/// Followers get three batches whose clients read late. `kind` says whether they have commands or queries.
+async fn assert_each_call_runs_once(kind: &str, batch: impl Fn(u8) -> Batch) {
+    let mut cluster = start(3).await;
+    let leader = cluster.wait_for_leader().await.unwrap();
+    let followers: Vec<_> = cluster.ids().into_iter().filter(|node| *node != leader).collect();
+
+    // These answers are larger than expected: first for all nodes, and then only for the follower. How many of them wait
+    // depends on how quickly the calls reach the leader. `tests/nodes/forwarded_calls.rs` tests its limit.
+    read_batch_late(&cluster, followers[0], batch(1)).await;
+    read_batch_late(&cluster, followers[1], batch(2)).await;
+
+    let unsent = read_batch_late(&cluster, followers[1], batch(3)).await;
+    assert!(unsent < 5 << 20, "{unsent} bytes wait");
+
+    // Beside each batch, another client has made one call.
+    let calls = calls(&cluster).await;
+    assert!(calls.contains(&format!("{kind} get success {}", 3 * (CALLS + 1))), "{calls:?}");
 }
 
 #[tokio::test]
 #[ignore = "soak"]
 async fn late_reader_gets_each_answer_through_a_follower_and_each_query_runs_once() {
     for path in ["/v1/query/get", "/v1/query/get?stale"] {
-        let calls = read_batch_late(path).await;
-        assert!(calls.contains(&format!("query get success {}", CALLS + 1)), "{path}: {calls:?}");
+        assert_each_call_runs_once("query", |_| Batch::of(path)).await;
     }
 }
 
 #[tokio::test]
 #[ignore = "soak"]
 async fn late_reader_gets_each_response_of_its_commands_through_a_follower() {
-    let calls = read_batch_late("/v1/call/get").await;
-    assert!(calls.contains(&format!("command get success {}", CALLS + 1)), "{calls:?}");
+    assert_each_call_runs_once("command", |_| Batch::of("/v1/call/get")).await;
+}
+
+#[tokio::test]
+#[ignore = "soak"]
+async fn late_reader_gets_each_response_of_its_ordered_commands_through_a_follower() {
+    assert_each_call_runs_once("command", Batch::in_order).await;
 }
 
 #[tokio::test]
@@ -102,7 +147,8 @@ async fn zeromq_client_that_reads_late_keeps_its_connection() {
         let query = ClientMessage::Query { correlation, consistency, payload: kv::get("large") };
         connection.outgoing.send(query.encode().unwrap()).await.unwrap();
     }
-    assert_only_the_reader_waits(&cluster, node).await;
+    let unsent = assert_only_the_reader_waits(&cluster, node).await;
+    assert!(unsent < CALLS * VALUE_BYTES / 2, "{unsent} bytes wait");
     while !unanswered.is_empty() {
         let frame = connection.incoming.recv().await.expect("the connection stays open");
         if let ServerMessage::QueryResponse { correlation, outcome, .. } =

@@ -16,6 +16,7 @@ mod elections;
 mod failures;
 mod forks;
 mod forming;
+mod forwarded_calls;
 mod genesis;
 mod health;
 mod keyed_commands;

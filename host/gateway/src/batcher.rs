@@ -25,9 +25,11 @@ use quorate_layout::place::ExpectedPlace;
 use quorate_protocol::{Nonce, SessionId, SessionSecret};
 use quorate_raft::machine::{CallFailure, OperationRun};
 use quorate_runtime::drive::Instant;
+use tokio::sync::OwnedSemaphorePermit;
 
 use super::client_socket::ConnectionId;
 use super::connections::CommandId;
+use super::forwarded_calls::HeldRoom;
 use super::handle::{CloseReply, ProposalReply};
 use super::monitor::{CallOrigin, FunctionId, RequestName};
 use super::source::Source;
@@ -58,6 +60,7 @@ pub(super) struct QueuedOperation {
     /// The function by which the operation's fuel is predicted. `None` if it needs no prediction.
     pub(super) function: Option<FunctionId>,
     pub(super) origin: CallOrigin,
+    pub(super) room: HeldRoom,
 }
 
 impl QueuedOperation {
@@ -65,7 +68,7 @@ impl QueuedOperation {
     pub(super) fn internal(operation: Operation, requester: Requester, now: Instant) -> Self {
         let request = RequestName::of_timer(&operation);
         let origin = CallOrigin { asker: None, request, arrived_at: now };
-        Self { operation, requester, function: None, origin }
+        Self { operation, requester, function: None, origin, room: None }
     }
 
     /// Returns true for a call of the HTTP API.
@@ -172,6 +175,8 @@ pub(super) struct Batch {
 pub(super) struct EntryLoad {
     operations: usize,
     calls: Vec<ExpectedCall>,
+    /// The room that the forwarded calls hold until the entry has completed.
+    room: Vec<OwnedSemaphorePermit>,
     /// The entry may change the module, or pause or resume a function. Nothing is proposed behind such an entry, because
     /// the leader could not tell which commands are paused, or what they cost.
     pub(super) changes_functions: bool,
@@ -250,7 +255,7 @@ impl Batcher {
     /// Removes and returns the selected operations. The internal queue is left alone.
     pub(super) fn remove_operations(
         &mut self,
-        is_selected: impl FnMut(&QueuedOperation) -> bool,
+        is_selected: impl FnMut(&mut QueuedOperation) -> bool,
     ) -> Vec<QueuedOperation> {
         self.turns.remove_items(is_selected)
     }
@@ -406,6 +411,7 @@ impl Batch {
             );
         }
         self.load.operations += 1;
+        self.load.room.extend(queued.room);
         self.load.changes_functions |= changes_functions(&queued.operation);
         self.operations.push(queued.operation);
         self.requesters.push(queued.requester);

@@ -18,6 +18,7 @@ use super::batcher::Requester;
 use super::client_socket::{Caller, ConnectionId};
 use super::clients::{OVERLOADED, TOO_LARGE};
 use super::connections::CommandId;
+use super::forwarded_calls::HANDED_BACK;
 use super::keyed_commands::{KeyedCommand, KeyedSender};
 use super::module_queries::Asker;
 use super::query_scheduler::PendingQuery;
@@ -269,7 +270,7 @@ impl Gateway {
         };
         let function =
             self.deps.monitor.functions.newest().map(|known| known.of_query(&payload).id);
-        let query = PendingQuery {
+        let mut query = PendingQuery {
             connection: id,
             session,
             asker,
@@ -278,8 +279,11 @@ impl Gateway {
             correlation,
             payload,
             arrived_at,
+            room: None,
         };
-        if consistency == Consistency::Stale {
+        if !self.clients.may_keep_query(&mut query) {
+            self.clients.refuse_query(query, HANDED_BACK);
+        } else if consistency == Consistency::Stale {
             self.accept_query(query);
         } else {
             // The query first waits for a ReadIndex.

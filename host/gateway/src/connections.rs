@@ -13,6 +13,7 @@ use quorate_runtime::drive::Instant;
 
 use super::acting_for::ActingFor;
 use super::client_socket::{Caller, ConnectionId};
+use super::forwarded_calls::LinkRoom;
 
 /// A connection without a session is closed after this much silence.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(60);
@@ -179,6 +180,8 @@ pub(super) struct Connection {
     pub(super) opening: Option<Nonce>,
     /// True while the client's request to close its session is pending.
     pub(super) is_closing: bool,
+    /// Limits the calls with large answers that a node forwards over this connection.
+    pub(super) link_room: LinkRoom,
     commands: PendingUsage,
     queries: PendingUsage,
     /// The first command that was refused. Version 2 keeps commands in order, so later ones are
@@ -206,6 +209,7 @@ impl Connection {
             binding: None,
             opening: None,
             is_closing: false,
+            link_room: LinkRoom::default(),
             commands: PendingUsage::default(),
             queries: PendingUsage::default(),
             refused_from: None,

@@ -1,21 +1,31 @@
 //! Hands calls back to the node that has forwarded them, if their answers turn out to be large.
 //!
 //! A node forwards a call of its HTTP API only when the reader has [room](crate::answer_budget) for the expected answer.
-//! But it may have sent thousands before it sees the first large answer. The leader sees that answer first, and refuses
-//! the surplus calls before they run. The node then repeats each one as soon as its reader has room.
+//! But it may have sent thousands before it sees the first large answer. So **the leader keeps a forwarded call only while
+//! its link has room for the expected answer.** The call holds that room until it is answered, whether it waits or runs.
+//!
+//! The leader asks when a call arrives, and again after each large answer, which changes what it expects. A call without
+//! room goes back before it runs. The node then repeats it as soon as its reader has room.
+//!
+//! If calls arrive no faster than the leader answers them, all run until their node has seen an answer. Its budget takes
+//! these answers as larger than expected.
 
-use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use quorate_core::apply::EntryResult;
 use quorate_core::result::OperationResult;
 use quorate_protocol::v2::Outcome;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::Gateway;
-use super::answer_budget::{AnswerSizes, SMALL_BYTES};
-use super::batcher::{EntryLoad, Requester};
+use super::answer_budget::SMALL_BYTES;
+use super::batcher::{EntryLoad, QueuedOperation, Requester};
 use super::client_socket::ConnectionId;
+use super::clients::Clients;
 use super::leader::Leader;
 use super::monitor::FunctionId;
+use super::query_scheduler::PendingQuery;
+use super::source::Source;
 
 /// A node forwards calls with at most this many bytes of expected answers at a time. A leader of release 0.1.6 drops a
 /// link with more than 8 MiB of unsent answers.
@@ -24,37 +34,68 @@ pub const FORWARDED_BYTES_MAX: usize = 6 << 20;
 /// estimate is a little lower.
 const KEPT_BYTES_MAX: usize = FORWARDED_BYTES_MAX + (2 << 20);
 /// The node itself knows when its reader has room, so the leader asks for no backoff.
-const HANDED_BACK: Outcome = Outcome::Overloaded { retry_after_ms: 0 };
+pub const HANDED_BACK: Outcome = Outcome::Overloaded { retry_after_ms: 0 };
 
-/// Adds up the expected answers of the waiting calls of each link.
-struct WaitingAnswers<'a> {
-    sizes: &'a AnswerSizes,
-    bytes: BTreeMap<ConnectionId, usize>,
+/// The room of one link for expected answers, with one permit for each byte.
+#[derive(Debug)]
+pub(super) struct LinkRoom(Arc<Semaphore>);
+
+impl Default for LinkRoom {
+    fn default() -> Self {
+        Self(Arc::new(Semaphore::new(KEPT_BYTES_MAX)))
+    }
 }
 
-impl<'a> WaitingAnswers<'a> {
-    fn new(sizes: &'a AnswerSizes) -> Self {
-        Self { sizes, bytes: BTreeMap::new() }
+/// The part of a [`LinkRoom`] that one call holds, until this is dropped. `None` for a call that needs no room.
+pub(super) type HeldRoom = Option<OwnedSemaphorePermit>;
+
+impl Clients {
+    /// Replaces `held` by the room for the answer that is expected now. Returns false if the link has too little.
+    fn find_room(
+        &self,
+        link: ConnectionId,
+        function: Option<FunctionId>,
+        held: &mut HeldRoom,
+    ) -> bool {
+        *held = None;
+        let sizes = self.deps.answer_budget.sizes();
+        let expected = function.map_or(0, |function| sizes.expected(function));
+        if expected <= SMALL_BYTES {
+            return true;
+        }
+        // If the link has closed, nobody waits for the answer.
+        let Some(connection) = self.connections.get(link) else { return false };
+        let room = Arc::clone(&connection.link_room.0);
+        *held = room.try_acquire_many_owned(expected.min(KEPT_BYTES_MAX) as u32).ok();
+        held.is_some()
     }
 
-    /// Adds a call, and returns true if it must go back.
-    fn is_surplus(&mut self, link: ConnectionId, function: Option<FunctionId>) -> bool {
-        let expected = function.map_or(0, |function| self.sizes.expected(function));
-        if expected <= SMALL_BYTES {
-            return false;
+    pub(super) fn may_keep_query(&self, query: &mut PendingQuery) -> bool {
+        !query.is_forwarded() || self.find_room(query.connection, query.function, &mut query.room)
+    }
+
+    fn may_keep_operation(&self, queued: &mut QueuedOperation) -> bool {
+        match queued.requester {
+            Requester::Command { connection, .. } if queued.is_forwarded() => {
+                self.find_room(connection, queued.function, &mut queued.room)
+            }
+            _ => true,
         }
-        let bytes = self.bytes.entry(link).or_default();
-        *bytes += expected;
-        *bytes > KEPT_BYTES_MAX
+    }
+
+    fn hand_back_command(&mut self, queued: &QueuedOperation) {
+        if let Requester::Command { connection, command, bytes, .. } = queued.requester {
+            self.connections.command_done(connection, bytes);
+            self.refuse_command(connection, command, HANDED_BACK);
+        }
     }
 }
 
 impl Gateway {
     pub(super) fn hand_back_surplus_queries(&mut self) {
-        let mut waiting = WaitingAnswers::new(self.deps.answer_budget.sizes());
-        let surplus = self.queries.remove(|query| {
-            query.is_forwarded() && waiting.is_surplus(query.connection, query.function)
-        });
+        let is_surplus = |query: &mut PendingQuery| !self.clients.may_keep_query(query);
+        let mut surplus = self.queries.remove(is_surplus);
+        surplus.extend(self.reads.remove_queries(is_surplus));
         for query in surplus {
             self.clients.refuse_query(query, HANDED_BACK);
         }
@@ -62,6 +103,14 @@ impl Gateway {
 }
 
 impl Leader<'_> {
+    pub(super) fn queue_or_hand_back(&mut self, source: Source, mut queued: QueuedOperation) {
+        if self.clients.may_keep_operation(&mut queued) {
+            self.batcher.push(source, queued);
+        } else {
+            self.clients.hand_back_command(&queued);
+        }
+    }
+
     /// Learns the sizes of an entry's responses. After a large one, hands the surplus commands back.
     pub(super) fn learn_response_sizes(&mut self, load: &EntryLoad, applied: &EntryResult) {
         let sizes = self.deps.answer_budget.sizes();
@@ -79,40 +128,10 @@ impl Leader<'_> {
     }
 
     fn hand_back_surplus_commands(&mut self) {
-        let mut waiting = WaitingAnswers::new(self.deps.answer_budget.sizes());
-        let surplus = self.batcher.remove_operations(|queued| match queued.requester {
-            Requester::Command { connection, .. } if queued.is_forwarded() => {
-                waiting.is_surplus(connection, queued.function)
-            }
-            _ => false,
-        });
+        let surplus =
+            self.batcher.remove_operations(|queued| !self.clients.may_keep_operation(queued));
         for queued in surplus {
-            if let Requester::Command { connection, command, bytes, .. } = queued.requester {
-                self.clients.connections.command_done(connection, bytes);
-                self.clients.refuse_command(connection, command, HANDED_BACK);
-            }
+            self.clients.hand_back_command(&queued);
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use quorate_core::function::{FunctionKind, FunctionName};
-
-    use super::*;
-
-    #[test]
-    fn only_large_calls_beyond_the_limit_of_their_link_go_back() {
-        let function = |name| FunctionId::of(&FunctionName::new(FunctionKind::Query, name));
-        let sizes = AnswerSizes::default();
-        sizes.learn(function("large"), 1 << 20);
-        let mut waiting = WaitingAnswers::new(&sizes);
-        let mut kept = |link, name| {
-            let link = ConnectionId::Socket(link);
-            (0..100).filter(|_| !waiting.is_surplus(link, Some(function(name)))).count()
-        };
-        assert_eq!(kept(1, "large"), KEPT_BYTES_MAX >> 20);
-        assert_eq!(kept(1, "small"), 100);
-        assert_eq!(kept(2, "large"), KEPT_BYTES_MAX >> 20);
     }
 }

@@ -61,7 +61,8 @@ impl Leader<'_> {
         let function = self.state.functions.of_operation(&operation).map(|function| function.id);
         let source = Source::of_operation(id, &asker, function, &operation);
         let origin = CallOrigin { asker: Some(asker), request, arrived_at: self.deps.driver.now() };
-        self.batcher.push(source, QueuedOperation { operation, requester, function, origin });
+        let queued = QueuedOperation { operation, requester, function, origin, room: None };
+        self.queue_or_hand_back(source, queued);
     }
 
     /// Queues an operation that no client has sent, but that runs the module, and so must take turns.

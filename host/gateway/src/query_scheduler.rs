@@ -22,6 +22,7 @@ use quorate_runtime::metrics::{RequestKind, Slug, observe};
 use super::GatewayDeps;
 use super::answer_budget::{AnswerBudget, SMALL_BYTES, answer_bytes};
 use super::client_socket::ConnectionId;
+use super::forwarded_calls::HeldRoom;
 use super::module_queries::{Asker, QueryRequest};
 use super::monitor::{FunctionId, RequestName};
 use super::source::Source;
@@ -58,6 +59,7 @@ pub(super) struct PendingQuery {
     pub(super) correlation: Correlation,
     pub(super) payload: Vec<u8>,
     pub(super) arrived_at: Instant,
+    pub(super) room: HeldRoom,
 }
 
 impl PendingQuery {
@@ -129,7 +131,7 @@ impl QueryScheduler {
     /// Removes and returns the selected queries of those that wait for a thread.
     pub(super) fn remove(
         &mut self,
-        is_selected: impl FnMut(&PendingQuery) -> bool,
+        is_selected: impl FnMut(&mut PendingQuery) -> bool,
     ) -> Vec<PendingQuery> {
         self.ready.remove_items(is_selected)
     }
@@ -299,6 +301,7 @@ mod tests {
             correlation: Correlation::V2(1),
             payload: name.into(),
             arrived_at: quorate_runtime::drive::Driver::simulation(0, 0).now(),
+            room: None,
         }
     }
 

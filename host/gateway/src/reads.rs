@@ -4,6 +4,8 @@
 //! A *round* is one ReadIndex. It serves all requests that arrived before it began. Most requests are queries. A few
 //! others, such as the expiry of sessions, also need a confirmed leader: see [`PendingRead`].
 
+use std::collections::BTreeMap;
+
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
@@ -49,10 +51,12 @@ pub(super) enum PendingRead {
 pub(super) struct Reads {
     /// Requests that arrived after the last round began.
     waiting: Vec<PendingRead>,
-    rounds: FuturesUnordered<BoxFuture<'static, ReadRound>>,
+    /// The running rounds, by their numbers.
+    rounds: BTreeMap<u64, ReadRound>,
+    /// Each ends with the number of its round, and with true if a quorum has confirmed the leader.
+    read_indexes: FuturesUnordered<BoxFuture<'static, (u64, bool)>>,
 }
 
-/// A ReadIndex round that has ended.
 pub(super) struct ReadRound {
     pub(super) term: u64,
     /// A quorum has confirmed that this node leads, and everything committed before the round is
@@ -74,6 +78,27 @@ impl Reads {
         });
     }
 
+    /// Removes and returns the selected queries, also from running rounds. `is_selected` sees the oldest first.
+    pub(super) fn remove_queries(
+        &mut self,
+        mut is_selected: impl FnMut(&mut PendingQuery) -> bool,
+    ) -> Vec<PendingQuery> {
+        let mut removed = Vec::new();
+        let in_rounds = self.rounds.values_mut().map(|round| &mut round.reads);
+        for reads in in_rounds.chain([&mut self.waiting]) {
+            let selected = reads.extract_if(.., |read| match read {
+                PendingRead::Query(query) => is_selected(query),
+                _ => false,
+            });
+            for read in selected {
+                if let PendingRead::Query(query) = read {
+                    removed.push(query);
+                }
+            }
+        }
+        removed
+    }
+
     /// Takes the requests that wait for a round. The running rounds keep theirs.
     pub(super) fn clear(&mut self) -> Vec<PendingRead> {
         std::mem::take(&mut self.waiting)
@@ -85,16 +110,17 @@ impl Reads {
             return;
         }
         let reads = self.clear();
+        let number = self.rounds.last_key_value().map_or(0, |(last, _)| last + 1);
+        self.rounds.insert(number, ReadRound { term, is_confirmed: false, reads });
         let consensus = consensus.clone();
-        self.rounds.push(Box::pin(async move {
-            let is_confirmed = consensus.read_index().await.is_ok();
-            ReadRound { term, is_confirmed, reads }
-        }));
+        self.read_indexes
+            .push(Box::pin(async move { (number, consensus.read_index().await.is_ok()) }));
     }
 
     /// Waits for the end of a round. Returns `None` if none runs. Cancel-safe.
     pub(super) async fn next(&mut self) -> Option<ReadRound> {
-        self.rounds.next().await
+        let (number, is_confirmed) = self.read_indexes.next().await?;
+        self.rounds.remove(&number).map(|round| ReadRound { is_confirmed, ..round })
     }
 }
 

@@ -115,14 +115,18 @@ impl<S: Ord + Copy, T> Turns<S, T> {
     }
 
     /// Removes and returns the selected items. `is_selected` sees those of each source in their order.
-    pub(crate) fn remove_items(&mut self, mut is_selected: impl FnMut(&T) -> bool) -> Vec<T> {
+    pub(crate) fn remove_items(&mut self, mut is_selected: impl FnMut(&mut T) -> bool) -> Vec<T> {
         let mut removed = Vec::new();
         for queue in self.queues.values_mut() {
-            let Some(first) = queue.items.iter().position(&mut is_selected) else { continue };
+            let Some(first) = queue.items.iter_mut().position(&mut is_selected) else { continue };
             let mut rest = queue.items.split_off(first);
             removed.extend(rest.pop_front());
-            for item in rest {
-                if is_selected(&item) { removed.push(item) } else { queue.items.push_back(item) }
+            for mut item in rest {
+                if is_selected(&mut item) {
+                    removed.push(item)
+                } else {
+                    queue.items.push_back(item)
+                }
             }
         }
         self.queues.retain(|_, queue| !queue.items.is_empty());
@@ -241,7 +245,7 @@ mod tests {
     fn removal_of_items_keeps_the_order_of_the_others() {
         let mut turns = Turns::default();
         [(1, 1), (1, 2), (1, 3), (1, 4), (2, 6)].into_iter().for_each(|(s, i)| turns.push(s, i));
-        assert_eq!(turns.remove_items(|item| item % 2 == 0), [2, 4, 6]);
+        assert_eq!(turns.remove_items(|item| *item % 2 == 0), [2, 4, 6]);
         assert_eq!(turns.take(|_, _| Some(CHEAP)), [(1, 1), (1, 3)]);
         assert_eq!(turns.len(), 0);
     }

@@ -19,6 +19,7 @@ use quorate_client::sessionless::{
 };
 use quorate_core::module::{ModuleHash, PayloadKind};
 use quorate_gateway::acting_for::ActingFor;
+use quorate_gateway::forwarded_calls::HANDED_BACK;
 use quorate_protocol::v2::Outcome;
 
 use crate::api::Api;
@@ -246,6 +247,9 @@ impl<'a> Attempts<'a> {
                 });
             }
         };
+        if answer.outcome == HANDED_BACK {
+            room.expect_large_answers();
+        }
         self.fail_if_transient(&answer)?;
         room.received(&answer.outcome);
         // From here on, a timeout means that this node has not applied the entry of the answer.

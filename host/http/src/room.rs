@@ -27,6 +27,8 @@ use crate::visitors::Visitors;
 /// A call is refused if it has no room this long after its request began. That leaves a call which has found room some
 /// of [`Api::answer_time`] for its answer.
 const WAIT_MAX: Duration = Duration::from_secs(25);
+/// The largest answer that a module may give. Real answers soon correct this estimate.
+const UNSEEN_ANSWER_BYTES: usize = 1 << 20;
 pub(crate) const NO_ROOM: &str = "earlier answers still wait for their readers; read faster, \
                                   or ask for fewer large answers at once";
 
@@ -167,6 +169,14 @@ impl CallRoom<'_> {
     pub(crate) fn release(&mut self) {
         self.held = None;
         self.in_progress = None;
+    }
+
+    /// Notes that the leader has handed the call back, because it expects a large answer. That may happen before this node
+    /// has seen one, and the repeat must still wait for room.
+    pub(crate) fn expect_large_answers(&self) {
+        if self.expected_bytes() <= SMALL_BYTES {
+            self.request.reader.sizes().learn(self.function, UNSEEN_ANSWER_BYTES);
+        }
     }
 
     /// Replaces the expected size by the real one.
