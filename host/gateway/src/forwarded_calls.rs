@@ -4,8 +4,8 @@
 //! But it may have sent thousands before it sees the first large answer. So **the leader keeps a forwarded call only while
 //! its link has room for the expected answer.** The call holds that room until it is answered, whether it waits or runs.
 //!
-//! The leader asks when a call arrives, and again after each large answer, which changes what it expects. A call without
-//! room goes back before it runs. The node then repeats it as soon as its reader has room.
+//! The leader looks for room when a call arrives, and again after each large answer, which changes what it expects. A
+//! call without room goes back before it runs. The node then repeats it as soon as its reader has room.
 //!
 //! If calls arrive no faster than the leader answers them, all run until their node has seen an answer. Its budget takes
 //! these answers as larger than expected.
@@ -34,6 +34,7 @@ pub const FORWARDED_BYTES_MAX: usize = 6 << 20;
 /// estimate is a little lower.
 const KEPT_BYTES_MAX: usize = FORWARDED_BYTES_MAX + (2 << 20);
 /// The node itself knows when its reader has room, so the leader asks for no backoff.
+/// No other refusal may have this value, because it makes the node expect large answers.
 pub const HANDED_BACK: Outcome = Outcome::Overloaded { retry_after_ms: 0 };
 
 /// The room of one link for expected answers, with one permit for each byte.
