@@ -153,8 +153,7 @@ export interface Objection {
 
 /** The result of the check before an activation. */
 export interface ModuleCheck {
-  /** Absent if the leader is too old to give a verdict. */
-  objections?: Objection[];
+  objections: Objection[];
   /** Changes of the schema at the field path `place`. With the impact "breaks" or "may-break", clients are at risk. */
   changes: { impact: string; place: string; text: string }[];
   data: DataCheck | null;

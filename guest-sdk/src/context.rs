@@ -435,8 +435,6 @@ impl<'a, M: Module> Context<'a, M> {
     /// The share is 32 million fuel, 256 KiB of writes, 8 MiB of scans, or 1000 effects of 256 KiB in total, but at
     /// most half of each limit. A native test has no fuel, so each answer there counts as a million.
     ///
-    /// A cluster with a node of release 0.1.6 refuses a module that calls this.
-    ///
     /// ```
     /// # use quorate_guest::prelude::*;
     /// const PRICES: Map<u64, u64> = Map::new("prices");

@@ -94,7 +94,7 @@ fn links_lead_to_existing_files_and_headings() {
 #[test]
 fn only_the_table_of_releases_names_their_commits() {
     let table = fs::read_to_string(root().join("docs/run/older-releases.md")).unwrap();
-    let rows = table.lines().filter(|line| line.starts_with("| 0.1."));
+    let rows = table.lines().filter(|line| line.starts_with("| 0."));
     // A row begins like "| 0.1.0 | `HASH` |". Take the first seven digits of the hash. The newest release has none.
     let cells = rows.filter_map(|row| row.split(" | `").nth(1)?.get(..7));
     let commits: Vec<_> = cells.filter(|cell| u32::from_str_radix(cell, 16).is_ok()).collect();
@@ -111,9 +111,9 @@ fn only_the_table_of_releases_names_their_commits() {
 
 #[test]
 fn only_the_pages_about_releases_name_older_ones() {
-    // 0.1.0 is missing here, because it is also the version of a module in examples.
+    // 0.1.0 and 0.2.0 are missing here, because they are also versions of modules in examples.
     let older_releases = ["0.1.1", "0.1.2", "0.1.3", "0.1.4", "0.1.5", "0.1.6"];
-    let exempt = ["CHANGELOG.md", "older-releases.md", "releasing.md", "upgrade-to-0.2.md"];
+    let exempt = ["CHANGELOG.md", "older-releases.md", "releasing.md", "upgrade-to-0.3.md"];
     for (document, text) in manual() {
         if is_one_of(&document, &exempt) || is_one_of(&document, &GENERATED_PAGES) {
             continue;

@@ -106,7 +106,7 @@ async fn objection_that_later_writes_cause_needs_consent_too() {
     let code =
         Tally { value_bytes: Some(COMPATIBLE_BYTES), migrates_from: vec![1], ..Tally::new(2, 2) };
     let mut activation = request(manager.upload(code.wasm()).await.unwrap().hash);
-    assert_eq!(manager.check(&activation).await.unwrap().objections, Some(Vec::new()));
+    assert_eq!(manager.check(&activation).await.unwrap().objections, []);
     client.call(1, b"a".to_vec()).await;
 
     // The second request begins a check of its own, as it would at a new leader.
@@ -130,7 +130,7 @@ async fn module_without_a_check_needs_consent_once_there_is_data() {
     let (cluster, mut client, _) = start(COMPATIBLE_BYTES).await;
     let manager = at_leader(&cluster).await;
     let activation = request(manager.upload(Tally::new(2, 1).wasm()).await.unwrap().hash);
-    assert_eq!(manager.check(&activation).await.unwrap().objections, Some(Vec::new()));
+    assert_eq!(manager.check(&activation).await.unwrap().objections, []);
     client.call(1, b"a".to_vec()).await;
     let error = manager.check_and_activate(&activation).await.unwrap_err();
     assert!(error.hint().unwrap().ends_with("--accept unchecked-data"), "{error}");

@@ -15,8 +15,8 @@ use tokio::time::sleep;
 use crate::live::NoNetwork;
 use crate::memory::{Cluster, Host, NODES, done, set, wait_until};
 
-/// The core level of release 0.1.5.
-const OLD_LEVEL: u32 = 9;
+/// The core level of release 0.1.6.
+const OLD_LEVEL: u32 = 10;
 /// Much longer than a new leader waits for the members.
 const LONG: Duration = Duration::from_secs(10);
 
@@ -77,7 +77,7 @@ async fn nodes_name_a_member_that_is_too_old_and_serve_once_it_is_upgraded() {
         let health = group.health();
         assert_eq!(health.leader, None);
         let problem = health.problem.unwrap();
-        assert!(problem.contains("beside a release before 0.1.6: node 3. Upgrade"), "{problem}");
+        assert!(problem.contains("beside a release before 0.2.0: node 3. Upgrade"), "{problem}");
         let response = call_over_http(&cluster.hosts[&node]).await;
         assert!(response.contains(" 503 ") && response.contains(&problem), "{response}");
     }
@@ -96,23 +96,6 @@ async fn member_of_the_last_release_is_not_too_old() {
     assert_serves(&cluster).await;
     sleep(LONG).await;
     assert_eq!(level(&cluster), levels::COMMON);
-}
-
-#[tokio::test(start_paused = true)]
-async fn module_that_yields_is_refused_until_all_members_are_upgraded() {
-    let cluster = cluster_at(levels::COMMON).await;
-    upgrade(&cluster, 1);
-    upgrade(&cluster, 2);
-    let group = &cluster.hosts[&1].group;
-    let module = |items: &str| wat::parse_str(format!("(module {items})")).unwrap();
-    let yielding = module(r#"(import "quorate" "should_yield" (func (result i64)))"#);
-    group.require_level_for(module("")).await.unwrap();
-    let refused = group.require_level_for(yielding.clone()).await.unwrap_err();
-    assert_eq!(refused.code(), "node-too-old");
-
-    upgrade(&cluster, 3);
-    wait_until("the level is the newest", || level(&cluster) == levels::NEWEST).await;
-    group.require_level_for(yielding).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]

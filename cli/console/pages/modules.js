@@ -113,8 +113,6 @@ class Deployment {
     const check = await this.#postWhenCompiled(module.hash, "check", options, (text) =>
       this.#showStatus(text),
     );
-    if (!check.objections)
-      throw new Error("the leader is too old to give a verdict; upgrade the nodes first");
     // The leader sends advice in `hint` only if the module cannot decode a stored value.
     if (check.data?.hint) {
       throw new Error(`${moduleName(module)} cannot read the data: ${check.data.error} (${check.data.hint})`);

@@ -57,12 +57,6 @@ fn purpose(command: &Command) -> String {
     command.get_about().expect("each command has a doc comment").to_string()
 }
 
-/// The flag exists only so that its refusal can name the step to take.
-#[test]
-fn help_teaches_no_older_way() {
-    assert!(!page().contains("--join"));
-}
-
 /// An installed program has no directory docs/.
 #[test]
 fn help_points_to_no_file_of_the_manual() {

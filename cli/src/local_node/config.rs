@@ -16,15 +16,12 @@ pub(crate) struct ConfigSourceArgs {
     /// Allow addresses that other hosts can reach, without encryption
     #[arg(long)]
     insecure: bool,
-    /// Sets the withdrawn key cluster.join, whose refusal names the step to take
-    #[arg(long, value_name = "TOKEN", hide = true)]
-    join: Option<String>,
 }
 
 impl ConfigSourceArgs {
     /// Names a file as `--config` would.
     pub(crate) fn of_file(file: PathBuf, insecure: bool) -> Self {
-        Self { config: Some(file), insecure, join: None }
+        Self { config: Some(file), insecure }
     }
 }
 
@@ -33,9 +30,6 @@ pub(crate) fn read_config(source: &ConfigSourceArgs) -> Result<Loaded> {
     let mut overrides = environment(std::env::vars_os()).map_err(invalid_config)?;
     if source.insecure {
         overrides.push(flag_override("--insecure", "listen.insecure", "true".to_owned()));
-    }
-    if let Some(token) = &source.join {
-        overrides.push(flag_override("--join", "cluster.join", token.clone()));
     }
     load(&Layers { file: source.config.clone(), overrides }).map_err(invalid_config)
 }

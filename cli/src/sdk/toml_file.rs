@@ -37,6 +37,7 @@ impl TomlFile {
         edits.write(&self.path, &self.text)
     }
 
+    #[cfg(test)]
     pub(super) fn text(&self) -> &str {
         &self.text
     }
@@ -111,11 +112,6 @@ impl TomlFile {
         self.text += &lines.replace('\n', newline);
     }
 
-    /// Removes these lines, if the file has exactly them.
-    pub(super) fn remove_lines(&mut self, lines: &str) {
-        self.text = self.text.replace(&lines.replace('\n', self.newline()), "");
-    }
-
     /// The ranges must not overlap.
     pub(super) fn apply(&mut self, mut splices: Vec<Splice>) {
         splices.sort_by_key(|splice| splice.range.start);
@@ -125,18 +121,18 @@ impl TomlFile {
     }
 
     /// Returns the line with the byte `at`, including its line break.
-    pub(super) fn line_of(&self, at: usize) -> Range<usize> {
+    fn line_of(&self, at: usize) -> Range<usize> {
         let start = self.text[..at].rfind('\n').map_or(0, |newline| newline + 1);
         let end = self.text[at..].find('\n').map_or(self.text.len(), |newline| at + newline + 1);
         start..end
     }
 
     /// Returns the text from the start of a line up to its byte `at`.
-    pub(super) fn before_on_line(&self, at: usize) -> &str {
+    fn before_on_line(&self, at: usize) -> &str {
         &self.text[self.line_of(at).start..at]
     }
 
-    pub(super) fn newline(&self) -> &'static str {
+    fn newline(&self) -> &'static str {
         if self.text.contains("\r\n") { "\r\n" } else { "\n" }
     }
 

@@ -14,32 +14,6 @@ use tempfile::TempDir;
 use walkdir::WalkDir;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// The manifest of a project of 0.1.6, without its comments on features and its lints.
-const OLD_MANIFEST: &str = r#"[package]
-name = "mine"
-edition = "2024"
-
-# sdk/ contains the crates of Quorate until they are published.
-[workspace]
-members = ["client"]
-exclude = ["sdk"]
-
-[dependencies]
-quorate-guest = { path = "sdk/guest-sdk", features = ["strict"] } # my comment
-
-[dev-dependencies]
-quorate-sim = { default-features = false, path = "sdk/sim" }
-
-# With these two tables, `Uuid::new_v4()` draws from the replicated random numbers.
-[target.'cfg(quorate_provides = "getrandom")'.dependencies]
-uuid = { version = "1", default-features = false, features = ["rng-getrandom"] }
-
-[patch.crates-io]
-uuid-rng-internal = { path = "sdk/uuid-rng" }
-
-[profile.release]
-opt-level = 3
-"#;
 
 /// A temporary directory, with paths relative to it.
 struct Directory(TempDir);
@@ -55,18 +29,6 @@ impl Directory {
         let profile = "[profile.release] # for my programs\npanic = \"unwind\"\n";
         directory.write("Cargo.toml", &format!("[workspace]\nmembers = {members}\n\n{profile}"));
         directory.write_crate("crates/types", "");
-        directory
-    }
-
-    /// Returns a directory with the project `mine`, as 0.1.6 has created it. Its `sdk/` has only some of the files.
-    fn with_old_crate() -> Self {
-        let directory = Self::new();
-        directory.write("mine/Cargo.toml", OLD_MANIFEST);
-        directory.write("mine/src/lib.rs", "");
-        directory.write_crate("mine/client", "quorate-client = { path = '../sdk/client' }");
-        directory.write("mine/sdk/Cargo.toml", "[workspace.package]\nversion = \"0.1.6\"\n");
-        directory.write("mine/sdk/protocol/Cargo.toml", "");
-        directory.write("mine/sdk/guest-sdk/Cargo.toml", "# edited");
         directory
     }
 
@@ -252,23 +214,27 @@ fn member_that_would_break_its_workspace_is_not_created() {
     assert!(directory.refused("new crates/other --name types", 1).contains("two packages named"));
     assert!(directory.refused("new crates/group/orders", 1).contains("crates/group"));
     // A member needs the library of this release.
-    let error = Directory::with_old_crate().refused("new mine/other", 1);
+    directory.write("quorate-sdk/quorate-guest-0.2.0+0.crate", "");
+    let error = directory.refused("new crates/orders", 1);
     assert!(error.contains("first run `quorate module update-sdk"), "{error}");
 }
 
 #[test]
-fn crate_with_a_copy_of_the_sources_is_converted() {
-    let directory = Directory::with_old_crate();
-    let report = directory.run("module update-sdk mine");
-    assert_once(&directory.resolve("mine"), &["quorate-guest", "quorate-sim", "quorate-client"]);
-    let manifest = directory.read("mine/Cargo.toml");
-    assert!(!manifest.contains("sdk") && !manifest.contains("uuid"), "{manifest}");
-    assert!(manifest.contains("[\"strict\"] } # my comment\n"), "{manifest}");
-
-    assert!(!directory.path("mine/sdk").exists());
-    let kept = Path::new(report["old-files"].as_str().unwrap()).join("sdk/guest-sdk/Cargo.toml");
-    assert_eq!(fs::read_to_string(kept).unwrap(), "# edited");
-    assert_eq!(directory.run("module update-sdk mine")["changed-files"], 0);
+fn rust_project_with_a_copy_of_the_sources_is_left_alone() {
+    let directory = Directory::workspace("['crates/*']");
+    let add_copy = |project: &str| {
+        for name in ["protocol", "guest-sdk"] {
+            directory.write(&format!("{project}sdk/{name}/Cargo.toml"), "");
+        }
+    };
+    let assert_refused = |line: &str| {
+        let error = directory.refused(line, 1);
+        assert!(error.contains("with the CLI of release 0.2.0"), "{error}");
+    };
+    add_copy("crates/types/");
+    assert_refused("module update-sdk");
+    add_copy("");
+    assert_refused("new crates/orders");
 }
 
 #[test]

@@ -26,8 +26,8 @@ use crate::{Objection, text};
 #[serde(rename_all = "kebab-case")]
 pub struct CheckReport {
     /// The verdict, with the objections that the request accepts. A long check answers early if it already has one that
-    /// is not accepted, and may later find more. Absent on nodes of 0.1.6 and older, which give no verdict.
-    pub objections: Option<Vec<Objection>>,
+    /// is not accepted, and may later find more.
+    pub objections: Vec<Objection>,
     /// Changes that clients of the active module notice, the worst first.
     pub changes: Vec<Change>,
     /// Null if the activation keeps no data, if the migration fails, or if the module does not export
@@ -86,7 +86,7 @@ pub struct DryRunReport {
     pub active_version: Option<String>,
     pub transition: Transition,
     /// As in [`CheckReport`].
-    pub objections: Option<Vec<Objection>>,
+    pub objections: Vec<Objection>,
     pub migration: Option<MigrationReport>,
     /// Null if the migration failed, or if the module does not export `quorate_check_data`.
     pub data_check: Option<DataCheckReport>,

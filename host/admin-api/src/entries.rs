@@ -120,7 +120,7 @@ impl Default for EntrySelection {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entries {
     pub entries: Vec<Entry>,
-    /// Always true. The CLI of 0.1.6 reads it.
+    /// Always true.
     #[serde(default)]
     pub interpreted: bool,
     /// True if the active module declares the collection.

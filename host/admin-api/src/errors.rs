@@ -132,8 +132,6 @@ codes! {
         // The seat to open already has a member. A seat is a stable position in the cluster, which one node holds at a
         // time.
         SeatTaken = "seat-taken",
-        // A node can be added only by opening a seat.
-        SeatsOnly = "seats-only",
         // The session was not closed, because its client has just resumed it.
         SessionContinued = "session-continued",
         SnapshotGone = "snapshot-gone",

@@ -7,7 +7,6 @@
 //! The routes marked "(leader)" must be sent to the leader:
 //!
 //! - `GET /v1/members` (leader) returns a list of [`MemberStatus`].
-//! - `POST /v1/members` (leader) always fails with `seats-only`, because a node joins only in a seat.
 //! - `POST /v1/members/ID/remove` (leader) removes a node. It fails with `majority-lost` if too few of the other nodes
 //!   answer.
 //! - `POST /v1/members/ID/lead` (leader) makes a node the leader.

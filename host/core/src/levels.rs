@@ -36,7 +36,7 @@
 //! | | a failed hook for an acknowledgement is repeated; see [`REPEATED_ACKNOWLEDGEMENTS`] |
 //! | | each idempotency key of a caller lasts an hour; see [`LONG_OWN_KEYS`] |
 //! | | no command sees what another has left in the module's variables; see [`RESET_VARIABLES`] |
-//! | | an operation can ask whether it should yield; see [`YIELDING`] |
+//! | | an operation can ask whether it should yield |
 //! | | a migration keeps no undo values for a collection that was empty; see [`FILLED_COLLECTIONS`] |
 
 /// Level of release 0.1.0. It differs from the next level in these rules:
@@ -53,10 +53,10 @@ pub const FIRST: u32 = 1;
 
 /// Level that is supported by every release that can share a cluster with this release. A node does not serve beside a
 /// member below this level, and a new leader raises the cluster to it before it serves clients.
-pub const COMMON: u32 = 10;
+pub const COMMON: u32 = 11;
 
 /// The first release with the level [`COMMON`].
-pub const COMMON_RELEASE: &str = "0.1.6";
+pub const COMMON_RELEASE: &str = "0.2.0";
 
 /// Level that adds these rules for commands with an idempotency key:
 ///
@@ -151,9 +151,6 @@ pub const LONG_OWN_KEYS: u32 = 11;
 
 /// Level from which an instance ends with a call that has changed the variables which its module lists.
 pub const RESET_VARIABLES: u32 = 11;
-
-/// Level from which all members admit a module that asks whether an operation should [yield](crate::step).
-pub const YIELDING: u32 = 11;
 
 /// Level from which a migration records [the empty collections that it fills](crate::records::FilledCollections).
 pub const FILLED_COLLECTIONS: u32 = 11;

@@ -75,11 +75,7 @@ impl ModuleManager {
         let pause_of = |data: &DataVerdict| (!terms.skips_data_check).then_some(data.pause);
         let Some(replacement) = self.prepare_replacement(request).await? else {
             let pause = pause_of(&DataVerdict::default());
-            return Ok(CheckReport {
-                objections: Some(Vec::new()),
-                pause,
-                ..CheckReport::default()
-            });
+            return Ok(CheckReport { pause, ..CheckReport::default() });
         };
         let Examination { changes, mut data, task } =
             self.examine(&replacement, terms, CheckTask::can_serve_check).await?;
@@ -91,7 +87,7 @@ impl ModuleManager {
             report.set_changes(&objections, &terms.accepted);
         }
         Ok(CheckReport {
-            objections: Some(objections),
+            objections,
             changes: changes.for_clients,
             pause: pause_of(&data),
             lacks_check: task.is_some() && data.report.is_none(),

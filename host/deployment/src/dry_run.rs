@@ -100,7 +100,7 @@ impl ModuleManager {
             if let Some(check) = &mut data.report {
                 check.set_changes(&objections, &terms.accepted);
             }
-            report.objections = Some(objections);
+            report.objections = objections;
             report.data_check = data.report;
             report.changes = changes.for_clients;
             report.closes_way_back = changes.closes_way_back;
@@ -131,7 +131,7 @@ impl ModuleManager {
             active: active.map(|active| active.hash.to_string()),
             active_version: active.map(|active| active.manifest.version.clone()),
             transition,
-            objections: None,
+            objections: Vec::new(),
             migration: None,
             data_check: None,
             replay: None,

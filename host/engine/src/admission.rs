@@ -14,7 +14,6 @@ use quorate_core::module::{Manifest, ModuleLimits, ModuleRejection};
 use wasmparser::{Chunk, Parser, Payload};
 
 use self::parsed_module::ParsedModule;
-use crate::imports::{SHOULD_YIELD, YIELDS_EXPORT};
 pub use inspection::{ModuleInspection, ModuleItem, inspect, memory_bytes_max};
 
 /// Checks `code` without running or compiling it.
@@ -40,15 +39,6 @@ pub(crate) fn check(code: &[u8], limits: &ModuleLimits) -> Result<Manifest, Modu
     let manifest = manifest::parse(&module.manifests)?;
     rules::check_manifest(&module, &manifest)?;
     Ok(manifest)
-}
-
-/// Returns true if a module can ask whether an operation should yield. Such a module needs the core level
-/// [`YIELDING`](quorate_core::levels::YIELDING).
-pub fn can_yield(code: &[u8]) -> bool {
-    ParsedModule::parse(code).is_ok_and(|module| {
-        module.imports.iter().any(|(_, name, _)| *name == SHOULD_YIELD)
-            || module.export(YIELDS_EXPORT).is_some()
-    })
 }
 
 /// Returns true if the live queries of a module report whether they read the time.

@@ -40,7 +40,7 @@ mod shared_code;
 mod stack;
 mod variables;
 
-pub use admission::{ModuleInspection, ModuleItem, can_yield, inspect, memory_bytes_max};
+pub use admission::{ModuleInspection, ModuleItem, inspect, memory_bytes_max};
 pub use cache::{CodeCache, CodeKey, EngineKey, FileCache};
 pub use callers::Callers;
 pub use code_reuse::compile_for_node;

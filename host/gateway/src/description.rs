@@ -4,7 +4,7 @@ use quorate_core::library::stored_place;
 use quorate_core::records::ActivationKind;
 use quorate_core::split::library::has_waiting_messages;
 use quorate_core::state::{Fault, Order, StateView, Visit};
-use quorate_core::{keys, levels, query, split, stored_modules};
+use quorate_core::{keys, query, split, stored_modules};
 use quorate_layout::place::UNUSED_KEY;
 use quorate_protocol::limits::COMMAND_BYTES_MAX;
 use quorate_protocol::v2::Outcome;
@@ -28,10 +28,8 @@ pub(crate) fn answer(state: &dyn StateView, cluster: [u8; 16]) -> Result<Outcome
         undivided: lacks_place && is_used(state)?,
         unsplit: KnownSplits::read(state)?.count_at(u64::MAX).is_none(),
         waiting: has_waiting_messages(state)?,
-        // The CLI of 0.1.6 reads this field, and `chains`.
-        converts: true,
         frozen: split::current(state)?.is_some_and(|split| split.holds_commands()),
-        chains: query::levels(state)?.core >= levels::CHAINS,
+        chains: true,
         activations,
     };
     let payload = serde_json::to_vec(&description).expect("a description has JSON");

@@ -27,8 +27,8 @@ use super::monitor::FunctionId;
 use super::query_scheduler::PendingQuery;
 use super::source::Source;
 
-/// A node forwards calls with at most this many bytes of expected answers at a time. A leader of release 0.1.6 drops a
-/// link with more than 8 MiB of unsent answers.
+/// A node forwards calls with at most this many bytes of expected answers at a time. A leader of release 0.2.0 hands
+/// back the calls beyond 8 MiB.
 pub const FORWARDED_BYTES_MAX: usize = 6 << 20;
 /// The leader keeps calls of one link with this many bytes of expected answers. The margin allows for a node whose
 /// estimate is a little lower.

@@ -13,7 +13,6 @@ mod corrections;
 mod data;
 mod error;
 mod hash;
-mod levels;
 mod limits;
 mod log;
 mod members;
@@ -90,7 +89,7 @@ pub(crate) fn router(state: Arc<AdminState>) -> Router {
         .route("/v1/access", get(clients::show).post(clients::change))
         .route("/v1/limits", get(limits::show).post(limits::set))
         .route("/v1/pauses", post(pauses::change))
-        .route("/v1/members", get(members::list).post(members::refuse_token))
+        .route("/v1/members", get(members::list))
         .route("/v1/members/{id}/remove", post(members::remove))
         .route("/v1/seats/{seat}/open", post(members::open_seat))
         .route("/v1/form", post(members::form))

@@ -11,7 +11,6 @@ mod load;
 mod offer;
 mod validate;
 mod values;
-mod withdrawn;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};

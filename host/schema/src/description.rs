@@ -29,13 +29,10 @@ pub struct Description {
     /// True if messages to other services wait in the data, even if the active module knows nothing of them.
     #[serde(default)]
     pub waiting: bool,
-    /// True if the node answers a [`ConversionQuery`](crate::conversion_query::ConversionQuery).
-    #[serde(default)]
-    pub converts: bool,
     /// True while a split makes commands wait.
     #[serde(default)]
     pub frozen: bool,
-    /// True if the cluster takes commands with a `ChainLink`.
+    /// Always true: the cluster takes commands with a `ChainLink`. The CLI of 0.2.0 imports nothing without this field.
     #[serde(default)]
     pub chains: bool,
     /// The activations that the state still remembers, oldest first.

@@ -47,9 +47,11 @@ impl Candidate<'_> {
         replaced: ModuleHash,
     ) -> Result<Activation<'s, S>> {
         copy.store_module(hash, self.code);
-        // The candidate never runs below this level, and its library needs that level to work in steps.
+        // The candidate's library needs a recent level to work in steps. But distinct times would shift the clock of its
+        // commands, so each answer with a time would differ from that in an older archive.
         let current = query::levels(&*copy.view())?;
-        let raised = FeatureLevels { core: current.core.max(levels::COMMON), ..current };
+        let core = current.core.max(levels::DISTINCT_TIMES - 1);
+        let raised = FeatureLevels { core, ..current };
         copy.write([(keys::LEVELS, Some(raised.to_bytes().into()))]);
         let argument = self.argument.to_vec();
         let operation = Operation::Activate { expected: Some(replaced), hash, argument };

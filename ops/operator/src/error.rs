@@ -290,10 +290,9 @@ fn slug_of(error: &ErrorBody) -> Slug {
     }
     match error.known_code() {
         Some(LimitInvalid | LimitUnknown) => Slug::LimitsRefused,
-        Some(
-            CannotLead | MajorityLost | NodeUnknown | NotFormed | SeatTaken | SeatsOnly
-            | TooManyNodes,
-        ) => Slug::MembersRefused,
+        Some(CannotLead | MajorityLost | NodeUnknown | NotFormed | SeatTaken | TooManyNodes) => {
+            Slug::MembersRefused
+        }
         Some(code) if code.is_refusal() => Slug::NotApplied,
         // If a node does not admit a module, the code is the name of the broken rule, such as `module-import`.
         None if is_admission_rule(&error.code) => Slug::ModuleRejected,

@@ -33,7 +33,7 @@ pub(super) fn format_report(report: &DryRunReport) -> String {
     if let Some(replay) = &report.replay {
         add_replay(replay, &mut fields);
     }
-    for objection in report.objections.iter().flatten() {
+    for objection in &report.objections {
         fields.push(("objection", objection.to_string()));
     }
     for condition in &report.closes_way_back {
@@ -203,7 +203,7 @@ mod tests {
             active: Some("cd".repeat(32)),
             active_version: Some("0.1.0".to_owned()),
             transition: Transition::Migrate,
-            objections: Some(Vec::new()),
+            objections: Vec::new(),
             changes: Vec::new(),
             closes_way_back: Vec::new(),
             migration: Some(MigrationReport {

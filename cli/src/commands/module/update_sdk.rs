@@ -1,7 +1,7 @@
 //! `quorate module update-sdk`: gives a project the SDK of this release.
 //!
-//! A project of up to 0.1.6 has a copy of the SDK's sources. Its author may have edited them, so they are backed up before
-//! they are deleted. The command can be repeated after an interruption.
+//! A TypeScript project of up to 0.1.6 has a copy of the SDK's sources. Its author may have edited them, so they are
+//! backed up before they are deleted. The command can be repeated after an interruption.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -21,7 +21,7 @@ Writes the packages in quorate-sdk/, and sets their version in Cargo.toml or pac
 Cargo workspace, all members get them. Any other crate gets them too, for example a program that
 calls a module. The module keeps its data: build and deploy it as usual.
 
-A project with the library's sources in sdk/ is converted, and these sources move to target/.
+If a TypeScript project has the library's sources in sdk/, they move to target/.
 
 Examples:
   quorate module update-sdk
@@ -50,7 +50,7 @@ struct Updated {
     /// The project, or its workspace.
     root: PathBuf,
     changed_files: usize,
-    source_copies: Vec<PathBuf>,
+    source_copy: Option<PathBuf>,
     /// The last line of the report, if anything has changed.
     next_step: &'static str,
 }
@@ -66,11 +66,12 @@ pub(crate) fn run(args: &UpdateSdkArgs, options: &GlobalArgs) -> Result {
         return Err(CliError::new(ErrorKind::Usage, Slug::NoModuleCrate, text)
             .hint("use the directory that `quorate new` has created"));
     };
+    let old_files = updated.source_copy.map(|copy| move_to_target(&updated.root, &copy));
     let output = UpdateOutput {
         version: sdk::VERSION,
         path: updated.root.join(sdk::DIRECTORY),
         changed_files: updated.changed_files,
-        old_files: move_to_target(&updated.root, &updated.source_copies)?,
+        old_files: old_files.transpose()?,
     };
     print_result(&output, |output| output.text(updated.next_step), options)
 }
@@ -82,14 +83,14 @@ fn update_rust(dir: &Path) -> Result<Updated> {
     };
     refuse_downgrade(sdk::rust::installed_release(workspace.root()))?;
     let mut edits = Edits::default();
-    let source_copies = sdk::rust::update(&workspace, &mut edits)?;
+    sdk::rust::update(&workspace, &mut edits)?;
     workspace.check()?;
     let changed_files = edits.keep();
     sdk::cargo_lock::update(workspace.root());
     Ok(Updated {
         root: workspace.root().to_owned(),
         changed_files,
-        source_copies,
+        source_copy: None,
         next_step: "commit the changes",
     })
 }
@@ -101,7 +102,7 @@ fn update_typescript(dir: PathBuf) -> Result<Updated> {
     Ok(Updated {
         root: dir,
         changed_files: edits.keep(),
-        source_copies: Vec::from_iter(source_copy),
+        source_copy,
         next_step: "run `npm install` to update the lock file, and commit the changes",
     })
 }
@@ -130,22 +131,17 @@ impl UpdateOutput {
     }
 }
 
-/// Moves `directories` of the project `root` to a new directory in its `target/`, and returns that directory.
+/// Moves `directory` of the project `root` to a new directory in its `target/`, and returns that directory.
 /// The move is a copy, because `target/` may be on another file system.
-fn move_to_target(root: &Path, directories: &[PathBuf]) -> Result<Option<PathBuf>> {
-    if directories.is_empty() {
-        return Ok(None);
-    }
+fn move_to_target(root: &Path, directory: &Path) -> Result<PathBuf> {
     let target = root.join("target");
     let created = fs::create_dir_all(&target)
         .and_then(|()| tempfile::Builder::new().prefix("old-sdk-").tempdir_in(&target));
     let backup = created.map_err(|error| file_error("create", &target, &error))?.keep();
-    for directory in directories {
-        let copy = backup.join(directory.strip_prefix(root).expect("it is in the project"));
-        copy_sources(directory, &copy).map_err(|error| file_error("copy", directory, &error))?;
-        fs::remove_dir_all(directory).map_err(|error| file_error("delete", directory, &error))?;
-    }
-    Ok(Some(backup))
+    let copy = backup.join(directory.strip_prefix(root).expect("it is in the project"));
+    copy_sources(directory, &copy).map_err(|error| file_error("copy", directory, &error))?;
+    fs::remove_dir_all(directory).map_err(|error| file_error("delete", directory, &error))?;
+    Ok(backup)
 }
 
 fn copy_sources(from: &Path, to: &Path) -> io::Result<()> {

@@ -458,7 +458,6 @@ fn operation_can_ask_whether_it_should_yield_only_if_its_module_says_so() {
         module_with(imports, r#"(memory (export "memory") 1 1)"#, &body)
     };
     for wat in [module(by_import), module((&scan, &with_export))] {
-        assert!(quorate_engine::can_yield(&assemble(&wat)));
         let ran = run(&wat);
         assert!(ran.outcome.is_ok() && (32_000_000..32_001_000).contains(&ran.fuel), "{ran:?}");
         let mut query = CallContext::new(state_of(&[]), Access::Reads, ModuleLimits::default());
@@ -466,6 +465,5 @@ fn operation_can_ask_whether_it_should_yield_only_if_its_module_says_so() {
         assert_eq!(asked.outcome, Err(Trap::NotAllowed));
     }
     let older = module((&scan, &ask_by_flag));
-    assert!(!quorate_engine::can_yield(&assemble(&older)));
     assert_eq!(run(&older).outcome, Err(Trap::BadArgument));
 }

@@ -42,15 +42,6 @@ pub(super) async fn list(admin: Admin) -> Reply<Vec<MemberStatus>> {
     Ok(Json(members))
 }
 
-/// Answers `POST /v1/members`, with which a CLI of 0.1.6 asks for a join token.
-pub(super) async fn refuse_token(admin: Admin) -> Reply<Done> {
-    let members = admin.group()?.members();
-    // Only the leader answers, as for each change of the members.
-    members.plan().await?;
-    let message = "a node joins only in a seat, and not with a token";
-    Err(HttpError::conflict(ErrorCode::SeatsOnly, message).hint(&members.seat_advice(None)))
-}
-
 pub(super) async fn open_seat(admin: Admin, Path(seat): Path<u64>) -> Reply<OpenSeat> {
     Ok(Json(admin.group()?.members().open_seat(seat).await?))
 }

@@ -38,7 +38,6 @@ pub(super) async fn upload(admin: Admin, body: Body) -> Reply<UploadedModuleInfo
     // Only the body of a dry run has an argument after the module.
     let argument_bytes = 0;
     let code = module_bytes(group, body, argument_bytes).await?;
-    let code = group.require_level_for(code).await?;
     let uploaded = group.modules().upload(code).await?;
     Ok(Json(UploadedModuleInfo {
         hash: uploaded.hash.to_string(),
@@ -83,7 +82,6 @@ pub(super) async fn dry_run(
         return Err(HttpError::invalid(message));
     };
     let argument = code.split_off(code_bytes);
-    let code = group.require_level_for(code).await?;
     let check_time = params.wait_ms.map_or(CHECK_TIME_DEFAULT, Duration::from_millis);
     let check_time = check_time.min(CHECK_TIME_MAX);
     let terms = Terms {
@@ -94,26 +92,12 @@ pub(super) async fn dry_run(
     Ok(Json(group.modules().dry_run(code, params.mode, argument, check_time, terms).await?))
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct CheckParams {
-    /// The CLI of 0.1.6 sends this. With false, it expects that its next request needs no `skip-data-check`.
-    data: Option<bool>,
-}
-
 /// Gives the verdict on a stored module. Changes nothing.
 pub(super) async fn check(
     admin: Admin,
     Path(hash): Path<String>,
-    Params(params): Params<CheckParams>,
     JsonBody(options): JsonBody<ActivationOptions>,
 ) -> Reply<CheckReport> {
-    if params.data == Some(false) {
-        let hint = "set `skip-data-check` in the check and in the activation; for --skip-data-check, upgrade the CLI";
-        return Err(
-            HttpError::invalid("only an activation can skip its check of the data").hint(hint)
-        );
-    }
     let request = activation_request(&hash, &options)?;
     Ok(Json(admin.group()?.modules().check(&request).await?))
 }

@@ -126,11 +126,9 @@ impl RaftGroup {
     /// Proposes an operation. Returns false if it had no effect, because it was repeated, late, or for a different
     /// split. Not cancel-safe: the operation may still be applied.
     pub async fn propose_split(&self, operation: SplitOperation) -> Result<bool, HttpError> {
-        // A follower may not know the cluster's level yet.
         if !self.gateway().is_serving() {
             return Err(self.consensus().not_leader().into());
         }
-        self.require_level(operation.action.level(), "this operation of a split").await?;
         // `Expect` makes this cluster a target, which must be able to run the source's module.
         if let SplitAction::Expect(plan) = &operation.action {
             self.modules().wait_until_compiled(plan.module).await?;

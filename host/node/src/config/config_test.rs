@@ -309,20 +309,6 @@ fn an_identity_allows_what_others_reach() {
 }
 
 #[test]
-fn withdrawn_key_is_refused_with_its_step() {
-    for (key, step) in withdrawn::WITHDRAWN_KEYS {
-        let (table, name) = key.split_once('.').unwrap();
-        let variable = format!("QUORATE_{table}__{name}").to_uppercase().replace('-', "_");
-        let file = format!("[{table}]\n{name} = '5s'\n");
-        let error = load_text(file.as_bytes(), &[(&variable, "5s")]).unwrap_err();
-        // The file and the variable each get a message, with their place and the step.
-        assert_eq!(error.matches(&format!("{key} is no longer a setting")).count(), 2, "{error}");
-        assert_eq!(error.matches(&format!("hint: {step}")).count(), 2, "{error}");
-        assert!(error.contains("--> quorate.toml:2:") && error.contains(&variable), "{error}");
-    }
-}
-
-#[test]
 fn seat_chooses_the_address_and_the_name_for_all_its_ids() {
     let text = b"[cluster.peers]\n1 = \"tcp://one:7401\"\n2 = \"tcp://two:7401\"\n";
     // A seat is a stable position whose node gets a new id with each data directory. Seat 2 has 2, 1002 and so on.

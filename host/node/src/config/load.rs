@@ -15,7 +15,6 @@ use toml::{Table, Value};
 
 use super::diagnose::{excerpt, lines_around, misleading_character};
 use super::validate::violations;
-use super::withdrawn::{WITHDRAWN_KEYS, refusal};
 use super::{Config, Error, Problem};
 
 /// Maximum size of a configuration file.
@@ -187,7 +186,6 @@ pub fn load(layers: &Layers) -> Result<Loaded, Error> {
         None => None,
     };
     let file = file.as_ref().map(|(path, text)| (*path, text.as_str()));
-    refuse_withdrawn_keys(file, &layers.overrides)?;
 
     let mut merged = Table::new();
     // The source that has set each key, by its dotted name, such as `raft.log-keep`.
@@ -212,22 +210,6 @@ pub fn load(layers: &Layers) -> Result<Loaded, Error> {
     check(&config, &origins, file)?;
     let settings = settings(&config, &origins);
     Ok(Loaded { config, settings })
-}
-
-/// Fails with each use of a withdrawn key. `file` has the path and the text of the file.
-fn refuse_withdrawn_keys(file: Option<(&Path, &str)>, overrides: &[Override]) -> Result<(), Error> {
-    let mut problems = Vec::new();
-    for (key, step) in WITHDRAWN_KEYS {
-        if let Some((path, text)) = file
-            && let Some(span) = span(text, key)
-        {
-            problems.push(refusal(key, step, excerpt(path, text, span)));
-        }
-        for change in overrides.iter().filter(|change| change.key == key) {
-            problems.push(refusal(key, step, format!("--> {}", change.origin)));
-        }
-    }
-    if problems.is_empty() { Ok(()) } else { Err(Error::new(problems)) }
 }
 
 /// Fails with all rules that `config` violates, each with its location. `file` has the path and the text of the file.

@@ -2,8 +2,7 @@
 //! admin API.
 //!
 //! If the module's codec is JSON, the bytes need no conversion. Otherwise a node converts them, in answer to a special
-//! query that it does not pass to the module's queries. The node's [`Description`] names the codec, and says whether
-//! the node knows this query.
+//! query that it does not pass to the module's queries. The node's [`Description`] names the codec.
 
 use quorate_client::{CallError, StaleQueryError};
 use quorate_core::module::PayloadKind;

@@ -254,7 +254,7 @@ impl<'a> Deployer<'a> {
         loop {
             let report =
                 self.request_when_ready(options, ready_by, UnconfirmedPolicy::Retry, check).await?;
-            let objections = verdict::require_verdict(report.objections.as_deref())?;
+            let objections = &report.objections;
             let accepted = self.settings.consent.names_in(objections);
             if let Some(refusal) =
                 verdict::refusal(&module.title(), report.data.as_ref(), objections, &accepted)

@@ -42,9 +42,8 @@ pub(super) async fn request(
         _ => error,
     })?;
     // The leader was not told what the user accepts.
-    let objections = verdict::require_verdict(report.objections.as_deref())?;
     if let Some(check) = &mut report.data_check {
-        check.set_changes(objections, &settings.consent.names);
+        check.set_changes(&report.objections, &settings.consent.names);
     }
     Ok(report)
 }
@@ -55,10 +54,7 @@ pub fn dry_run_problem(report: &DryRunReport, consent: &Consent) -> Option<CliEr
     if let Some(problem) = migration_problem(report) {
         return Some(problem);
     }
-    let objections = match verdict::require_verdict(report.objections.as_deref()) {
-        Ok(objections) => objections,
-        Err(too_old) => return Some(too_old),
-    };
+    let objections = &report.objections;
     let check = report.data_check.as_ref();
     // An operator can do a dry run of the module that is already active, in order to find damaged data.
     let problem = if report.transition == Transition::None {
@@ -133,14 +129,7 @@ mod tests {
     use crate::Exit;
 
     fn dry_run_problem(report: &DryRunReport) -> Option<CliError> {
-        let with_verdict = DryRunReport { objections: Some(Vec::new()), ..report.clone() };
-        super::dry_run_problem(&with_verdict, &Consent::default())
-    }
-
-    #[test]
-    fn report_without_a_verdict_does_not_pass() {
-        let problem = super::dry_run_problem(&DryRunReport::default(), &Consent::default());
-        assert_eq!(problem.unwrap().slug(), Slug::NodeTooOld);
+        super::dry_run_problem(report, &Consent::default())
     }
 
     fn report_with(check: DataCheckReport) -> DryRunReport {

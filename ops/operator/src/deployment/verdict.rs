@@ -5,7 +5,7 @@ use quorate_schema::{Change, Impact};
 
 use super::dialog::Dialog;
 use crate::escape::one_line;
-use crate::{CliError, ErrorKind, Result, Slug};
+use crate::{CliError, ErrorKind, Slug};
 
 /// A pause of one step is not mentioned unless it is longer than this.
 const UNNOTICED_PAUSE_MS: u64 = 1000;
@@ -34,14 +34,6 @@ impl Consent {
     }
 }
 
-/// Fails if the leader has given no verdict. Its silence must not pass for one without objections.
-pub(super) fn require_verdict(objections: Option<&[Objection]>) -> Result<&[Objection]> {
-    objections.ok_or_else(|| {
-        CliError::refused(Slug::NodeTooOld, "the leader is too old to give a verdict on a module")
-            .hint("upgrade the nodes first, or use the `quorate` of their release")
-    })
-}
-
 /// Returns the error with which the leader would refuse to activate `module`, such as `kv 0.2.0`.
 pub(super) fn refusal(
     module: &str,
@@ -62,7 +54,7 @@ pub(super) fn refusal(
 
 /// Shows the report on a module whose objections are all accepted.
 pub(super) fn show(module: &str, report: &CheckReport, dialog: &dyn Dialog) {
-    let verdict = report.objections.as_deref().unwrap_or_default();
+    let verdict = &report.objections;
     for objection in verdict {
         dialog.warn(&format!("accepted {}", one_line(&objection.to_string())));
     }

@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use quorate_admin_api::rfc3339;
 
 use super::journal::{JournalFiles, Relatives};
-use crate::{CliError, Cluster, Result, Slug};
+use crate::{Cluster, Result};
 
 /// The state of a cluster before this run of the import.
 pub(super) struct Past<'a> {
@@ -35,12 +35,6 @@ impl<'a> Past<'a> {
         // A node that has missed a reinstallation would confirm an import whose data is gone.
         let described = cluster.describe_current(deadline).await?;
         let description = &described.description;
-        if !description.chains {
-            let text = "the cluster is too old for an import by this CLI";
-            return Err(
-                CliError::refused(Slug::NodeTooOld, text).hint("upgrade and start all nodes")
-            );
-        }
         let cluster_id = hex::encode(description.cluster);
         let reinstall = description.activations.iter().rfind(|activation| activation.is_reinstall);
         let reinstall_index = reinstall.map_or(0, |activation| activation.index);
