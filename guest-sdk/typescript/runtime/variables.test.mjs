@@ -141,6 +141,8 @@ const LEAVE_NOTHING = [
   "const Late = defineError('late', { code: 1, message: 'late' }) =>> try { throw new Late(); } catch {}",
   "const encoder = new TextEncoder() =>> encoder.encode(new URL('https://example.org').href); structuredClone({})",
   " =>> const url = new URL('/a b?c=é#d', 'http://[::1]:8'); url.searchParams.sort(); [...url.searchParams]; url.port = 9",
+  " =>> const url = new URL('mailto:ann?subject=a b'); url.search = 'é😀'.repeat(99); URL.parse('ws://a?' + url.search)",
+  " =>> new URLSearchParams({ a: 'é' }).forEach(String); URL.canParse('a')",
   " =>> console.log(Math.max(1, Math.random()), new Date().toISOString())",
 ];
 

@@ -15,10 +15,11 @@ import { packageOf } from "./project.mjs";
 const ENTRIES = {
   text: `import { TextDecoder, TextEncoder } from "@exodus/bytes/encoding-lite.js";
     Object.assign(globalThis, { TextDecoder, TextEncoder });`,
-  // whatwg-url stays at 16, with its tr46. In version 17, the first uses of `URL` change the module's variables,
-  // so that each such call would cost a new instance.
+  // whatwg-url fills some caches on first use: one for each class, and one for each of its two ways to encode a query.
+  // The loop fills them during the build, because a call that changes the module's variables costs a new instance.
   // In Node.js, `new URL(invalid)` throws an error with a `code`. The proxy around the constructor adds that code.
   url: `import { URL, URLSearchParams } from "whatwg-url";
+    for (const url of ["http://a/?b", "other:a?b"]) new URL(url).searchParams.get("b");
     const construct = (...parts) => {
       try { return Reflect.construct(...parts); }
       catch (error) { throw /^Invalid/.test(error.message) ? Object.assign(error, { code: "ERR_INVALID_URL" }) : error; }
