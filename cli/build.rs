@@ -321,6 +321,7 @@ impl Embedder<'_> {
         // The manifest ends in `.in`, or else `cargo install --git` would parse it and complain about its placeholders.
         let manifest = self.read("cli/templates/client/Cargo.toml.in");
         let manifest = manifest.replace("@sdk@", &manifest::sdk_source());
+        let manifest = manifest.replace("@rust@", manifest::RUST_VERSION);
         [("client/Cargo.toml", manifest), ("client/src/main.rs", program)]
     }
 

@@ -10,6 +10,8 @@ pub(crate) const REGISTRY: &str = "quorate";
 /// The URL that identifies this registry. A project's configuration replaces it with a directory, so nothing reads it.
 pub(crate) const REGISTRY_INDEX: &str = "file:///quorate";
 const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// The workspace's `rust-version`, which new crates require too.
+pub(crate) const RUST_VERSION: &str = env!("CARGO_PKG_RUST_VERSION");
 
 /// The parts of the workspace's manifest that its members inherit.
 pub(crate) struct Workspace {
@@ -116,7 +118,7 @@ impl Workspace {
     /// `quorate new` later fills in `@name@` and `@description@`.
     pub(crate) fn template_manifest(&self, text: &str) -> GeneratedManifest<String> {
         let manifest = parse(text);
-        let mut output = String::from(HEAD);
+        let mut output = HEAD.replace("@rust@", RUST_VERSION);
         // Copy the template's section `[package.metadata.quorate]`, if it has one.
         if let Some(Value::Table(settings)) =
             manifest["package"].get("metadata").and_then(|metadata| metadata.get("quorate"))
@@ -194,6 +196,7 @@ name = "@name@"
 description = "@description@"
 version = "0.1.0"
 edition = "2024"
+rust-version = "@rust@"
 publish = false
 
 [lib]

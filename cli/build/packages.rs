@@ -94,6 +94,7 @@ pub(crate) fn pack_typescript(mut sources: Sources) -> PackedFile {
         "description": "Library for writing Quorate modules",
         "license": env!("CARGO_PKG_LICENSE"),
         "type": "module",
+        "engines": { "node": ">=26" },
         "exports": { ".": "./index.ts", "./*": "./*.ts", "./package.json": "./package.json" },
     });
     sources.insert("package.json".to_owned(), format!("{manifest:#}\n"));

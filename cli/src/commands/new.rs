@@ -339,6 +339,17 @@ mod tests {
     }
 
     #[test]
+    fn new_crates_require_the_rust_version_of_the_cli() {
+        let line = format!("\nrust-version = \"{}\"\n", env!("CARGO_PKG_RUST_VERSION"));
+        for template in TEMPLATES {
+            let files = crate_files(template, "my-own", "");
+            for path in ["Cargo.toml", "client/Cargo.toml"] {
+                assert!(files[path].contains(&line), "{} {path}", template.name);
+            }
+        }
+    }
+
+    #[test]
     fn each_template_can_get_another_query() {
         let rust = TEMPLATES.iter().flat_map(|template| template.files);
         let typescript = TYPESCRIPT.iter().filter(|(path, _)| path.starts_with("templates/"));

@@ -4,7 +4,7 @@
 //! module as in Node.js.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
@@ -12,9 +12,9 @@ use super::guest_js;
 use super::project::{Project, run, succeeded};
 use crate::interop::environment::Environment;
 
-/// By default, a module may have 8 MiB, and zod alone adds 4.4 MB. The test spreads the packages over two modules:
+/// By default, a module may have 8 MiB, and zod alone adds 4.7 MB. The test spreads the packages over two modules:
 /// these go into the first, and all others into the second.
-const IN_FIRST_MODULE: [&str; 5] = ["date-fns", "immer", "lodash", "moment-timezone", "zod"];
+const IN_FIRST_MODULE: [&str; 4] = ["date-fns", "lodash", "moment-timezone", "zod"];
 
 /// Compares each command with the same call in Node.js, which loads the package without the build.
 const COMPARISON: &str = r#"import assert from "node:assert/strict";
@@ -97,14 +97,58 @@ fn most_used_packages_fit_and_answer_as_in_node() {
     println!("{second:?}: {} bytes", bytes("target/tests/second.wasm"));
 }
 
+/// Installs the latest npm, which is newer than the one in Node.js, and returns its path.
+fn npm() -> PathBuf {
+    let check = "require.resolve('npm/package.json')";
+    Environment::node_with("node-npm-12", check, "npm@12").file("node_modules/.bin/npm")
+}
+
+/// Installs pnpm, and returns its path.
+fn pnpm() -> PathBuf {
+    let check = "require.resolve('pnpm/package.json')";
+    Environment::node_with("node-pnpm-12", check, "pnpm@12").file("node_modules/.bin/pnpm")
+}
+
+/// Runs `install` without options in a directory of the project, as a user does.
+fn install_without_warning(project: &Project, manager: &Path, directory: &str) {
+    let mut install = project.command(manager);
+    let text = succeeded(install.arg("install").current_dir(project.path(directory)));
+    // pnpm also warns about a slow network, which is no fault of the project.
+    let about_network = ["Request took", "download average speed", "Will retry"];
+    let mut lines =
+        text.lines().filter(|line| !about_network.iter().any(|words| line.contains(words)));
+    assert!(!lines.any(|line| line.to_lowercase().contains("warn")), "{install:?}\n{text}");
+    assert!(project.path(directory).join("node_modules").is_dir(), "{install:?}\n{text}");
+}
+
+#[test]
+#[ignore = "soak"]
+fn new_projects_install_without_a_warning() {
+    for manager in [npm(), pnpm()] {
+        // The other templates have the same package.json as `counter`.
+        for template in ["counter", "ledger", "shop"] {
+            let project = Project::without_packages(template);
+            install_without_warning(&project, &manager, ".");
+            if template == "counter" {
+                // The build shows that esbuild works without its install script.
+                project.build();
+            } else {
+                install_without_warning(&project, &manager, "web");
+            }
+        }
+    }
+}
+
 /// Tests a project that imports a package of its workspace. That package is in TypeScript, and
 /// imports the library and a package of its own.
 ///
 /// `manager` is npm or pnpm, and `shared_version` is the version with which it refers to a package of the workspace.
 fn test_in_workspace(manager: &Path, shared_version: &str) {
     let workspace = Project::empty();
-    workspace.write("package.json", r#"{"private":true,"workspaces":["packages/*"]}"#);
-    workspace.write("pnpm-workspace.yaml", "packages: ['packages/*']");
+    let root = r#"{"private":true,"workspaces":["packages/*"],"allowScripts":{"esbuild":false}}"#;
+    workspace.write("package.json", root);
+    let settings = "packages: ['packages/*']\nallowBuilds: { esbuild: false }\n";
+    workspace.write("pnpm-workspace.yaml", settings);
     succeeded(&mut workspace.quorate(&["new", "packages/app", "--language", "ts"]));
 
     // The project `app` depends on the package `shared`.
@@ -147,7 +191,7 @@ fn test_in_workspace(manager: &Path, shared_version: &str) {
         test('tax', async () => assert.equal(await (await simulate(app)).call.gross('1'), Rate.Normal));",
     );
 
-    succeeded(workspace.command(manager).args(["install", "--ignore-scripts"]));
+    install_without_warning(&workspace, manager, ".");
     let test = ["module", "test", "packages/app", "--", "--test-reporter=tap"];
     let text = succeeded(&mut workspace.quorate(&test));
     assert!(text.contains("# pass 1\n"), "{text}");
@@ -157,7 +201,7 @@ fn test_in_workspace(manager: &Path, shared_version: &str) {
 #[test]
 #[ignore = "soak"]
 fn project_works_in_a_workspace_of_npm() {
-    test_in_workspace(Path::new("npm"), "*");
+    test_in_workspace(&npm(), "*");
 }
 
 #[test]
@@ -190,6 +234,5 @@ fn plug_and_play_of_yarn_is_named_with_a_remedy_that_works() {
 #[test]
 #[ignore = "soak"]
 fn project_works_in_a_workspace_of_pnpm() {
-    let pnpm = Environment::node_with("node-pnpm-10", "require.resolve('pnpm')", "pnpm@10");
-    test_in_workspace(&pnpm.file("node_modules/.bin/pnpm"), "workspace:*");
+    test_in_workspace(&pnpm(), "workspace:*");
 }

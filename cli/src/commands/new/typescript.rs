@@ -4,6 +4,7 @@
 //! `TEMPLATES` has the templates in Rust.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
 use std::path::Path;
 
 use super::{TEMPLATES, TYPESCRIPT, write_files};
@@ -12,6 +13,10 @@ use crate::sdk::{self, CargoWorkspace, Edits};
 
 /// The directory with the files that all templates share.
 const COMMON: &str = "common";
+/// pnpm's settings, which turn off the install script of esbuild.
+const PNPM_SETTINGS: &str = "pnpm-workspace.yaml";
+/// The field of `package.json` that does the same for npm.
+const ALLOW_SCRIPTS: &str = "  \"allowScripts\": {\n    \"esbuild\": false\n  },\n";
 
 pub(super) fn templates() -> BTreeSet<&'static str> {
     let paths = TYPESCRIPT.iter().filter_map(|(path, _)| path.strip_prefix("templates/"));
@@ -22,13 +27,33 @@ pub(super) fn templates() -> BTreeSet<&'static str> {
 pub(super) fn create(dir: &Path, template: &str, name: &str) -> Result<()> {
     let workspace = CargoWorkspace::enclosing(dir)?;
     let mut edits = Edits::default();
-    write_files(dir, &files(template, name), &mut edits)?;
+    let mut files = files(template, name);
+    if dir.ancestors().skip(1).any(is_workspace_root) {
+        remove_install_settings(&mut files);
+    }
+    write_files(dir, &files, &mut edits)?;
     sdk::typescript::install(dir, &mut edits)?;
     if let Some(workspace) = &workspace {
         workspace.exclude(dir, &mut edits)?;
     }
     edits.keep();
     Ok(())
+}
+
+/// Returns true if `dir` is the root of an npm or pnpm workspace.
+fn is_workspace_root(dir: &Path) -> bool {
+    let read = |file: &str| fs::read_to_string(dir.join(file)).unwrap_or_default();
+    let manifest = serde_json::from_str::<serde_json::Value>(&read("package.json"));
+    manifest.is_ok_and(|manifest| manifest.get("workspaces").is_some())
+        || read(PNPM_SETTINGS).lines().any(|line| line.starts_with("packages:"))
+}
+
+/// Only the root of a workspace decides which install scripts run. npm and pnpm warn about such settings in a member,
+/// and pnpm would take a member with its own settings for a separate workspace.
+fn remove_install_settings(files: &mut BTreeMap<String, String>) {
+    files.remove(PNPM_SETTINGS);
+    let manifest = files.get_mut("package.json").expect("each template has one");
+    *manifest = manifest.replace(ALLOW_SCRIPTS, "");
 }
 
 /// Returns the text of each file of the template, by its path in the project.
@@ -68,6 +93,37 @@ mod tests {
             }
             assert!(files.keys().any(|path| path.ends_with(".test.ts")), "{template}");
             assert!(files["package.json"].contains("\"my-own\""), "{template}");
+        }
+    }
+
+    #[test]
+    fn each_package_requires_node_26() {
+        for template in templates() {
+            let files = files(template, "my-own");
+            for (path, text) in files.iter().filter(|(path, _)| path.ends_with("package.json")) {
+                let manifest: serde_json::Value = serde_json::from_str(text).unwrap();
+                assert_eq!(manifest["engines"]["node"], ">=26", "{template} {path}");
+            }
+        }
+    }
+
+    #[test]
+    fn member_of_a_workspace_leaves_install_scripts_to_the_root() {
+        for (file, text, is_workspace) in [
+            ("package.json", r#"{"workspaces":["*"]}"#, true),
+            ("package.json", "{}", false),
+            (PNPM_SETTINGS, "packages:\n  - '*'\n", true),
+            (PNPM_SETTINGS, "allowBuilds: {}\n", false),
+        ] {
+            let root = tempfile::tempdir().unwrap();
+            fs::write(root.path().join(file), text).unwrap();
+            for template in templates() {
+                let dir = root.path().join(template);
+                create(&dir, template, "my-own").unwrap();
+                let manifest = fs::read_to_string(dir.join("package.json")).unwrap();
+                assert_eq!(manifest.contains("allowScripts"), !is_workspace, "{template} {text}");
+                assert_eq!(dir.join(PNPM_SETTINGS).exists(), !is_workspace, "{template} {text}");
+            }
         }
     }
 }
