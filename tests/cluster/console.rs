@@ -211,6 +211,6 @@ async fn menu_leads_to_each_service_with_its_identity() {
 fn scripts_have_correct_types() {
     let environment = Environment::typescript();
     let mut tsc = environment.command();
-    tsc.arg(environment.file("node_modules/typescript/lib/tsc.js"));
+    tsc.arg(environment.file("node_modules/typescript/bin/tsc"));
     succeed(tsc.args(["--project", "jsconfig.json"]).current_dir(in_repository("cli/console")));
 }

@@ -85,7 +85,7 @@ fn typescript_accepts_the_clients_and_finds_a_wrong_field() {
     check(TYPESCRIPT, "main.ts", "'valeu' does not exist", &|file| {
         let mut command = environment.command();
         command
-            .arg(environment.file("node_modules/typescript/lib/tsc.js"))
+            .arg(environment.file("node_modules/typescript/bin/tsc"))
             .args(["--strict", "--noUncheckedIndexedAccess", "--noEmit", "--target", "es2022"])
             .args(["--lib", "es2022,dom", "--module", "es2022", "--moduleResolution", "bundler"])
             .arg(file);

@@ -34,8 +34,8 @@ impl Environment {
 
     /// Installs a program that checks OpenAPI documents.
     pub(crate) fn openapi() -> Self {
-        let name = "python-openapi-spec-validator-0";
-        Self::python_with(name, "import openapi_spec_validator", "openapi-spec-validator>=0.7,<1")
+        let name = "python-openapi-spec-validator-0.9";
+        Self::python_with(name, "import openapi_spec_validator", "openapi-spec-validator>=0.9,<1")
     }
 
     /// Installs the compiler of Zig.
@@ -59,7 +59,7 @@ impl Environment {
 
     /// Installs the compiler of TypeScript.
     pub(crate) fn typescript() -> Self {
-        Self::node_with("node-typescript-5", "require('typescript')", "typescript@5")
+        Self::node_with("node-tsc-7", "require('typescript')", "typescript@7")
     }
 
     /// Installs Playwright for Node.js. Chromium must be installed already.

@@ -99,7 +99,7 @@ impl Project {
         succeed(
             self.node
                 .command()
-                .arg(self.node.file("node_modules/typescript/lib/tsc.js"))
+                .arg(self.node.file("node_modules/typescript/bin/tsc"))
                 .args(["--strict", "--skipLibCheck", "--target", "es2022", "--lib", "es2022,dom"])
                 .args(["--module", "commonjs", "node.d.ts", file])
                 .current_dir(&self.directory),

@@ -16,8 +16,8 @@ use super::urls;
 #[tokio::test]
 #[ignore = "soak"]
 async fn answers_and_refusals_pass_nginx_and_express_and_calls_pass_a_silent_node() {
-    let packages = "express@5 compression@1 http-proxy-middleware@3";
-    let environment = Environment::node_with("node-express-5", "require('express')", packages);
+    let packages = "express@5 compression@1 http-proxy-middleware@4";
+    let environment = Environment::node_with("node-proxy-4", "require('express')", packages);
     let project = Project::new();
     project.generate("client", &prebuilt("kv"), &[]);
     project.copy(&["proxies/through.ts", "proxies/through.py"]);
