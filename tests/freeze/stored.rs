@@ -6,6 +6,10 @@
 
 #[path = "bank.rs"]
 mod bank;
+#[path = "board.rs"]
+mod board;
+#[path = "old_board.rs"]
+mod old_board;
 #[path = "old_shop.rs"]
 mod old_shop;
 #[path = "shop.rs"]
@@ -20,6 +24,9 @@ use quorate_guest::{Sender, User};
 use quorate_sim::{Services, Sim};
 
 use self::bank::*;
+pub use self::board::Board;
+use self::board::{BoardCalls as _, MAILS};
+use self::old_board::OldBoard;
 use self::old_shop::OldShop;
 use self::shop::{Shop, ShopCalls as _};
 
@@ -185,7 +192,7 @@ fn log_event(cx: &mut Context<Depot>, event: &str) -> Result<()> {
 
 /// Runs all modules. Returns the result of each step, and the keys and timers that it has changed.
 pub fn transcript() -> String {
-    depot_transcript() + &bank_transcript() + &shop_transcript()
+    depot_transcript() + &bank_transcript() + &shop_transcript() + &board_transcript()
 }
 
 #[derive(Default)]
@@ -472,4 +479,46 @@ fn shop_transcript() -> String {
         record(sim, &format!("{customer} adopts an order: {adopted:?}"));
     }
     transcript.text + &pages
+}
+
+/// Migrates a board, yields, and ends failed jobs, under a rule and a model.
+fn board_transcript() -> String {
+    let mut transcript = Transcript::default();
+    let mut record = |sim: &mut Sim<Board>, step: &str| {
+        let stored = stored_lines(sim).iter().map(|line| masked(line)).collect();
+        transcript.record(step, stored);
+    };
+
+    let mut old = Sim::native::<OldBoard>();
+    old.machine().command_without_session(br#""fill""#).unwrap().unwrap();
+    old.accept_change("cards.remark");
+    let mut sim = old.upgrade_to::<Board>(&[]).unwrap();
+    record(&mut sim, "the migration has moved the remarks");
+    sim.rule("no event is deleted", |step| {
+        let count = |cx| board::EVENTS.iter(cx).count();
+        assert!(count(step.after()) >= count(step.before()));
+        Ok(())
+    });
+    sim.model("ids are consecutive", 0_u64, |last, step| {
+        if step.command() == Some("mail") {
+            *last += 1;
+            assert_eq!(step.response(), Some(*last));
+        }
+        Ok(())
+    });
+
+    sim.post(4_u64, "new").unwrap();
+    sim.sweep().unwrap();
+    record(&mut sim, "a sweep yields");
+    sim.advance(Duration::from_secs(1));
+    record(&mut sim, "its timer does the rest");
+
+    sim.mail("ann").unwrap();
+    sim.mail("bob").unwrap();
+    sim.work_on(&MAILS, |_, _| Err("no stamp".into())).unwrap();
+    record(&mut sim, "two jobs fail");
+    sim.as_operator().retry("mails", 1).unwrap();
+    sim.as_operator().discard("mails", 2).unwrap();
+    record(&mut sim, "an operator retries the first job, and discards the second");
+    transcript.text
 }

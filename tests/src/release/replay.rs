@@ -7,6 +7,7 @@
 //! | `nodes` | the number of nodes. With 0, the steps configure and start their own |
 //! | `module` | the module that the nodes run |
 //! | `users` | a JWK set. With it, the nodes have identities and accept the tokens of users |
+//! | `postgres` | if true, PostgreSQL runs at the URL `$DATABASE`, with the content of `database.sql` if `data` has that file |
 //! | `data` | an archive with the data directories on which the nodes start |
 //! | `saved` | the first values of variables. `$NAME` in a step is replaced by the value of the variable |
 //! | `ports` | names of variables that each get a free port, as `$PORT` always does |
@@ -20,14 +21,15 @@
 //! | `run` | runs the CLI with these arguments. With `lines`, stops it after that many lines of output |
 //! | `start`, `stop` | starts the CLI with these arguments in the background, or kills the one that has them |
 //! | `admin`, `http` | sends this method and path to the leader's admin API or HTTP API |
+//! | `sql` | runs this statement in PostgreSQL. The answer is the text of its rows, and the code is 1 after an error |
 //! | `write` | writes `text` to this file |
-//! | `read` | reads this file into the variable that `as` names |
+//! | `read` | waits for this file, and reads it into the variable that `as` names |
 //! | `kill` | kills the nodes with these ids |
 //!
 //! A request can have `headers`, and a `body` or a `file`, as the released CLI sends them. With `follower` or
 //! `address`, it goes there instead of to the leader. With an `identity`, it uses TLS.
 //!
-//! A step `run`, `admin` or `http` also says what to expect:
+//! A step `run`, `admin`, `http` or `sql` also says what to expect:
 //!
 //! | field | meaning |
 //! |---|---|
@@ -54,15 +56,15 @@ use tempfile::TempDir;
 use super::comparison::{families, has_values_of, missing};
 use super::corrections::correct;
 use super::{MODULES, unpack};
+use crate::postgres::Postgres;
 use crate::tls::operator_client;
-use crate::{Cluster, DEADLINE, Settings, free_ports, quorate, wait_for};
+use crate::{Cluster, DEADLINE, Settings, free_ports, quorate, succeed, wait_for};
 
 /// The file in the working directory that collects the standard error of background programs.
 const LOG: &str = "started.log";
 
-/// A field that the report of `quorate module deploy --dry-run` has only sometimes, depending on when the node last
-/// flushed its data. `tests/cluster/releases/interfaces/readers.rs` checks it instead.
-const OPTIONAL_DRY_RUN_FIELD: &str = "/replay/stopped-because";
+/// The file in the working directory with a dump of the database.
+const DUMP: &str = "database.sql";
 
 /// Parses output as one JSON value, or as an array if it has several lines of JSON. Any other output becomes a string.
 fn parse(text: &str) -> Value {
@@ -88,6 +90,7 @@ struct Reply {
 pub struct Replay {
     /// `None` if the steps start their own nodes.
     cluster: Option<Cluster>,
+    postgres: Option<Postgres>,
     /// The CLI, if it is not this build.
     binary: Option<PathBuf>,
     /// The working directory of the CLI. It has the modules of the release in `released/`.
@@ -133,7 +136,27 @@ impl Replay {
                 saved.push(("FOLLOWER".to_owned(), running.follower().await.unwrap().to_string()));
             }
         }
-        Self { cluster, binary, directory, saved, streams: Vec::new(), started: Vec::new() }
+        let mut postgres = None;
+        if setup["postgres"] == true {
+            let server = postgres.insert(start_postgres(&directory.path().join(DUMP)).await);
+            saved.push(("DATABASE".to_owned(), server.url()));
+        }
+        Self {
+            cluster,
+            postgres,
+            binary,
+            directory,
+            saved,
+            streams: Vec::new(),
+            started: Vec::new(),
+        }
+    }
+
+    /// Writes `database.sql` into the working directory, if the recording has a database.
+    pub fn dump_database(&self) {
+        if let Some(postgres) = &self.postgres {
+            succeed(postgres.client("pg_dump").arg("--file").arg(self.directory().join(DUMP)));
+        }
     }
 
     /// Returns the working directory of the steps.
@@ -154,10 +177,11 @@ impl Replay {
     /// Panics if the answer lacks a part of the recorded one.
     pub async fn check(&mut self, line: &str, recording: &Path) -> Option<Value> {
         let step = self.parse_step(line);
-        self.run_without_answer(&step);
+        self.run_without_answer(&step).await;
 
-        // Only the steps `run`, `admin` and `http` have an answer, so all others return here.
-        let request = ["run", "admin", "http"].iter().find_map(|name| step[name].as_str())?;
+        // Only these steps have an answer, so all others return here.
+        let request =
+            ["run", "admin", "http", "sql"].iter().find_map(|name| step[name].as_str())?;
         let (answer, problems) = self.ask_or_wait(&step).await;
         assert!(problems.is_empty(), "{}, {request}: {problems:#?}", recording.display());
 
@@ -180,11 +204,12 @@ impl Replay {
     }
 
     /// Runs a step `write`, `read`, `start`, `stop` or `kill`. Does nothing for other steps.
-    fn run_without_answer(&mut self, step: &Value) {
+    async fn run_without_answer(&mut self, step: &Value) {
         if let Some(file) = step["write"].as_str() {
             fs::write(self.directory().join(file), step["text"].as_str().unwrap()).unwrap();
         } else if let Some(file) = step["read"].as_str() {
-            let text = fs::read_to_string(self.directory().join(file)).unwrap();
+            let path = self.directory().join(file);
+            let text = wait_for(file, async || fs::read_to_string(&path).ok()).await.unwrap();
             let variable = step["as"].as_str().unwrap();
             self.saved.insert(0, (variable.to_owned(), text.trim().to_owned()));
         } else if let Some(line) = step["start"].as_str() {
@@ -254,6 +279,14 @@ impl Replay {
         child.wait().unwrap();
         // A killed program has no exit code, so it counts as a success.
         Reply { code: 0, answer }
+    }
+
+    fn run_sql(&self, statement: &str) -> Reply {
+        let postgres = self.postgres.as_ref().expect("the recording has a database");
+        match postgres.try_sql(statement) {
+            Ok(rows) => Reply { code: 0, answer: rows.into() },
+            Err(error) => Reply { code: 1, answer: error.into() },
+        }
     }
 
     /// Sends the request of a step `admin` or `http`.
@@ -345,12 +378,15 @@ impl Replay {
         (answer, problems)
     }
 
-    /// Runs a step `run`, `admin` or `http` once. Returns its answer, and how that differs from the recorded one.
+    /// Runs a step with an answer once. Returns its answer, and how that differs from the recorded one.
     async fn ask(&mut self, step: &Value) -> (Value, Vec<String>) {
         let reply = match (step["run"].as_str(), step["lines"].as_u64()) {
             (Some(arguments), Some(lines)) => self.run_for_lines(arguments, lines),
             (Some(arguments), None) => self.run_to_end(arguments),
-            (None, _) => self.request(step).await,
+            (None, _) => match step["sql"].as_str() {
+                Some(statement) => self.run_sql(statement),
+                None => self.request(step).await,
+            },
         };
         let problems = differences(step, &reply);
         (reply.answer, problems)
@@ -372,8 +408,6 @@ impl Drop for Replay {
 fn differences(step: &Value, reply: &Reply) -> Vec<String> {
     let Reply { code, answer } = reply;
     let mut problems = missing(&step["answer"], answer, "");
-    let allowed = format!("{OPTIONAL_DRY_RUN_FIELD} is gone");
-    problems.retain(|problem| *problem != allowed);
     if !has_exact_values(step, answer) {
         problems.push(format!("{answer} instead of {}", step["answer"]));
     }
@@ -413,6 +447,16 @@ fn write_module_copies(modules: &Path, directory: &Path) {
         let code = [&code[..], &section[..]].concat();
         fs::write(directory.join(format!("{name}.wasm")), code).unwrap();
     }
+}
+
+/// Starts PostgreSQL, and restores `dump` if that file exists.
+async fn start_postgres(dump: &Path) -> Postgres {
+    let postgres = Postgres::start().await;
+    if dump.exists() {
+        let options = ["--no-psqlrc", "--set=ON_ERROR_STOP=1", "--file"];
+        succeed(postgres.client("psql").args(options).arg(dump));
+    }
+    postgres
 }
 
 /// Returns the names and values of the variables that the first line of a recording defines.

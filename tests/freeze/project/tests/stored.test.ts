@@ -21,7 +21,7 @@ import {
 } from "quorate/test";
 import depot, { deliveries, NoParcel, news, prints } from "../src/module.ts";
 import oldShop from "./modules/old-shop.ts";
-import shop from "./modules/shop.ts";
+import shop, { mails } from "./modules/shop.ts";
 
 /** The time at which each simulation starts: 2025-01-01, in milliseconds since the Unix epoch. */
 const TIME = 1_735_689_600_000;
@@ -199,6 +199,22 @@ async function split(): Promise<string[]> {
   await sim.operator.set("prices", "coffee", "3");
   await sim.operator.delete("orders", "2");
   await record("an operator corrects rows", sim);
+
+  await sim.rule("a command has a result", ({ call, error }) => {
+    if (call.kind === "command" && call.name === "raisePrices") assert.equal(error ?? call.response, true);
+  });
+  await sim.model("customers are new", new Set<string>(), (seen, step) => {
+    if (step.call.kind !== "command" || step.call.name !== "place") return;
+    assert.ok(!seen.has(step.call.args.customer) && step.jobs(mails).length === 1);
+    seen.add(step.call.args.customer);
+  });
+  await record(`prices are raised: ${await sim.call.raisePrices()}`, sim);
+  for (const customer of ["ann", "bob"]) await sim.call.place({ customer, cents: 1 });
+  await sim.work(mails, () => assert.fail("no stamp"));
+  await record("two jobs fail", sim);
+  await sim.operator.retry("mails", 1n);
+  await sim.operator.discard("mails", 2n);
+  await record("an operator retries the first job, and discards the second", sim);
 
   // Record the first two pages of a search and of the groups, so that the transcript has their cursors.
   const found = await sim.query.find({ text: "green te", after: null });

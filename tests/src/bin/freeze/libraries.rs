@@ -15,7 +15,7 @@ use anyhow::Result;
 use crate::{Release, copy_directory, input, output};
 
 /// The modules that `stored.rs` includes, and that the recordings deploy. The source of `NAME` is `NAME.rs`.
-const MODULES: [&str; 3] = ["bank", "old_shop", "shop"];
+const MODULES: [&str; 5] = ["bank", "board", "old_board", "old_shop", "shop"];
 
 /// Runs `stored.rs` as an example of the released `quorate-guest`. Its output lists what the modules have stored.
 pub(crate) fn freeze_rust(release: &Release) -> Result<()> {

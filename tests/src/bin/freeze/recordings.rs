@@ -8,6 +8,7 @@
 //!
 //! The line `{"freeze":[FILES]}` ends the steps that only prepare data. It kills the nodes, and packs their data
 //! directories and these files into an archive. A replay starts from that archive, instead of repeating those steps.
+//! If the recording has a database, its dump is the file `database.sql`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -95,6 +96,7 @@ impl Recorder<'_> {
         let archive = self.name.replace(".jsonl", ".tar.xz");
         let nodes: Vec<u64> = (1..=self.setup["nodes"].as_u64().context("no nodes")?).collect();
         self.replay.kill_started();
+        self.replay.dump_database();
         self.replay.check(&json!({ "kill": nodes }).to_string(), &self.source).await;
         pack_data(self.release, &archive, self.replay.directory(), &nodes, files)?;
         Ok(archive)

@@ -1,5 +1,5 @@
 // A module that uses a row upgrade, totals, searches, a staged index, a removed index, each kind of owner,
-// a renamed field and an invariant. Its logic is arbitrary.
+// a renamed field, an invariant, yielding, and jobs that may be retried. Its logic is arbitrary.
 
 import {
   command,
@@ -12,6 +12,7 @@ import {
   query,
   searchable,
   sequence,
+  shouldYield,
   t,
   table,
   timers,
@@ -60,7 +61,12 @@ const notices = map("notices", t.uint(), t.string(), { owner: "stays" });
 const reminders = timers("reminders", t.uint(), (cx, id) => notices.set(cx, id, "unpaid"), {
   owner: (id) => ownerOf(orders, id),
 });
-export const mails = jobs("mails", t.string(), { attempts: 1, owner: (customer) => customer });
+export const mails = jobs("mails", t.string(), {
+  attempts: 1,
+  owner: (customer) => customer,
+  allowRetry: true,
+  onFailed: (cx, job) => addresses.set(cx, job.payload, "unknown"),
+});
 
 export default defineModule({
   stateVersion: 2,
@@ -94,6 +100,17 @@ export default defineModule({
         prices.set(cx, text, id);
         notices.set(cx, id, text);
         return id;
+      },
+    }),
+    // Returns false if it has yielded.
+    raisePrices: command({
+      returns: t.boolean(),
+      handler(cx) {
+        for (const [name, cents] of prices.entries(cx)) {
+          if (shouldYield(cx)) return false;
+          prices.set(cx, name, cents + 1);
+        }
+        return true;
       },
     }),
     // Stores an order under an id that the sequence has not given out.
