@@ -16,8 +16,8 @@ concurrency:
 
 jobs:
   test:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    runs-on: ubuntu-26.04
+    timeout-minutes: 90
     # `.ci/run` installs its tools from Debian, as root. `--init` reaps the processes of killed nodes.
     container:
       image: rust:1.100-trixie
@@ -25,8 +25,10 @@ jobs:
     steps:
       - uses: actions/checkout@v7
         with:
+          # The test of a rolling upgrade builds the last release from the history.
+          fetch-depth: 0
           persist-credentials: false
-      - uses: actions/setup-node@v6
+      - uses: actions/setup-node@v7
         with:
           node-version: 26
       # The checkout does not belong to the container's user, so git would refuse it.

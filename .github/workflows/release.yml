@@ -25,9 +25,9 @@ jobs:
       matrix:
         # An image takes its glibc from the machine, so each CPU builds its own packages for Linux.
         include:
-          - { target: x86_64-unknown-linux-gnu, runner: ubuntu-24.04 }
-          - { target: aarch64-unknown-linux-gnu, runner: ubuntu-24.04-arm }
-          - { target: aarch64-apple-darwin, runner: ubuntu-24.04 }
+          - { target: x86_64-unknown-linux-gnu, runner: ubuntu-26.04 }
+          - { target: aarch64-unknown-linux-gnu, runner: ubuntu-26.04-arm }
+          - { target: aarch64-apple-darwin, runner: ubuntu-26.04 }
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 120
     container: rust:1.100-bookworm
@@ -54,7 +54,7 @@ jobs:
 
   collect:
     needs: build
-    runs-on: ubuntu-24.04
+    runs-on: ubuntu-26.04
     steps:
       - uses: actions/checkout@v7
         with:
@@ -78,8 +78,8 @@ jobs:
       fail-fast: false
       matrix:
         include:
-          - { runner: ubuntu-24.04, cpu: x86_64, npm: x64, debian: amd64 }
-          - { runner: ubuntu-24.04-arm, cpu: aarch64, npm: arm64, debian: arm64 }
+          - { runner: ubuntu-26.04, cpu: x86_64, npm: x64, debian: amd64 }
+          - { runner: ubuntu-26.04-arm, cpu: aarch64, npm: arm64, debian: arm64 }
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 30
     env:
@@ -94,6 +94,9 @@ jobs:
         with:
           name: packages
           path: packages
+      - uses: actions/setup-node@v7
+        with:
+          node-version: 26
       - run: sudo apt-get update && sudo apt-get install --yes podman
       # Both images have the same name, so each is removed after its turn.
       - name: Try the Debian package and the images
@@ -103,11 +106,14 @@ jobs:
             sudo podman image rm --all
           done
       # The container reads its script from standard input, so no command in the script may read from there.
+      # It uses the runner's Node.js, whose official build also runs with this glibc.
       - name: Try the other packages with the glibc of RHEL 8
         run: |
           docker run --rm --init --interactive --volume "$PWD:/source:ro" --workdir /source \
+            --volume "$(dirname "$(command -v node)")/..:/opt/node:ro" \
             --env CPU --env NPM_CPU almalinux:8 bash -e <<'END'
-          dnf install --assumeyes @nodejs:20 gzip python3.12 tar < /dev/null
+          dnf install --assumeyes gzip libatomic python3.12 tar < /dev/null
+          PATH=/opt/node/bin:$PATH
           for package in packages/*-linux-{$CPU.tar.gz,$NPM_CPU.tgz} packages/*-manylinux_*_$CPU.whl; do
             .github/try-package "$package" < /dev/null
           done
@@ -125,6 +131,9 @@ jobs:
         with:
           name: packages
           path: packages
+      - uses: actions/setup-node@v7
+        with:
+          node-version: 26
       - run: |
           for package in packages/*-macos-*.tar.gz packages/*-darwin-*.tgz packages/*-macosx_*.whl; do
             .github/try-package "$package"
@@ -132,7 +141,7 @@ jobs:
 
   draft:
     needs: [ci, advisories, try-linux, try-macos]
-    runs-on: ubuntu-24.04
+    runs-on: ubuntu-26.04
     permissions:
       contents: write
     steps:
