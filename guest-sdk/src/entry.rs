@@ -286,7 +286,9 @@ fn command<M: Module>(cx: &mut Context<'_, M>, payload: &[u8]) -> Result<Vec<u8>
         report.jobs.take_report(cx, report.content).map_err(for_client::<M>)?;
         return Ok(b"null".to_vec());
     }
-    if let Some(messaging) = M::__MESSAGING
+    // `const` spares a module without messages the compilation of their code, even in a debug build.
+    if const { M::__MESSAGING.is_some() }
+        && let Some(messaging) = M::__MESSAGING
         && messages::is_reserved::<M>(payload)
     {
         return messages::command(cx, &messaging, payload);

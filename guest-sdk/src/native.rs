@@ -33,7 +33,9 @@ pub fn sent_schema<M: Module>() -> serde_json::Value {
     // The results tell a function that takes null from no function.
     schema["response"] = parts.received["response"].clone();
     schema["answer"] = parts.received["answer"].clone();
-    if let Some(messaging) = M::__MESSAGING {
+    if const { M::__MESSAGING.is_some() }
+        && let Some(messaging) = M::__MESSAGING
+    {
         schema["messages"] = crate::messages::schema::parts(&messaging, sent, received).messages;
         crate::split::forwards::schema::add_ids::<M>(&mut schema);
     }

@@ -15,7 +15,7 @@ use quorate_core::state::{Fault, StateView};
 use quorate_guest::native::{ExportedModule, call_exported, sent_schema};
 use serde_json::Value;
 
-use crate::native::{Call, NativeInstance, manifest_of};
+use crate::native::{Call, NativeInstance, parse_manifest};
 use crate::notes::Notes;
 #[cfg(feature = "wasm")]
 use crate::wasm::WasmModules;
@@ -89,7 +89,7 @@ impl Library {
 
     /// Adds the native module `M` under `hash`.
     pub(crate) fn insert<M: ExportedModule>(&self, hash: ModuleHash) -> Result<(), String> {
-        let manifest = manifest_of::<M>()?;
+        let manifest = parse_manifest(M::MANIFEST)?;
         let module =
             NativeModule { manifest, call: call_exported::<M>, sent_schema: sent_schema::<M> };
         lock(&self.native).insert(hash, module);

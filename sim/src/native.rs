@@ -12,7 +12,7 @@ use quorate_core::context::{CallContext, CallError, SCAN_KEYS_MAX};
 use quorate_core::module::{CallResult, Export, Instance, Manifest, ModuleReturn, Trap};
 use quorate_core::state::{Fault, Order, Value, Visit};
 use quorate_guest::native as guest;
-use quorate_guest::native::{CallAborted, ExportedModule, Host, KeyRange, PanicReport, Parts};
+use quorate_guest::native::{CallAborted, Host, KeyRange, PanicReport, Parts};
 use quorate_protocol::SessionId;
 use serde::Deserialize;
 
@@ -33,8 +33,8 @@ struct ManifestSection {
     codec: String,
 }
 
-pub(crate) fn manifest_of<M: ExportedModule>() -> Result<Manifest, String> {
-    let section: ManifestSection = serde_json::from_slice(M::MANIFEST)
+pub(crate) fn parse_manifest(json: &[u8]) -> Result<Manifest, String> {
+    let section: ManifestSection = serde_json::from_slice(json)
         .map_err(|error| format!("cannot read the manifest: {error}"))?;
     Ok(Manifest {
         name: section.name,

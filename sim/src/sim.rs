@@ -100,6 +100,11 @@ impl Sim {
     }
 }
 
+/// Not a part of the generic [`Sim`], so that a test does not compile it again for each module.
+fn owned(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
+    pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
+}
+
 /// Methods that do not depend on the payload types.
 impl<M> Sim<M> {
     pub(crate) fn of(machine: SimMachine, checks: Checks) -> Self {
@@ -136,11 +141,7 @@ impl<M> Sim<M> {
     /// The error of `Module::session_created`, or a refusal by the cluster.
     #[track_caller]
     pub fn try_session(&mut self, capabilities: &[(&str, &str)]) -> Result<SessionId, Failure> {
-        let capabilities: BTreeMap<String, String> = capabilities
-            .iter()
-            .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()))
-            .collect();
-        expect_sound(self.machine.create_session(&capabilities, None))
+        expect_sound(self.machine.create_session(&owned(capabilities), None))
     }
 
     /// Sends an encoded command, and returns the encoded response.
@@ -407,8 +408,12 @@ impl<M> Sim<M> {
         code: &[u8],
         argument: &[u8],
     ) -> Result<Sim<N>, Box<UpgradeFailed<M>>> {
-        let last_request = |session| Some((session, self.requests_bytes(session).last()?.id));
-        let last_old_requests = self.sessions().into_iter().filter_map(last_request).collect();
+        let mut last_old_requests = BTreeMap::new();
+        for session in self.sessions() {
+            if let Some(request) = self.requests_bytes(session).last() {
+                last_old_requests.insert(session, request.id);
+            }
+        }
         match self.machine.upgrade(code, argument) {
             Ok(()) => Ok(Sim { last_old_requests, ..Sim::of(self.machine, self.checks) }),
             Err(StartError::Problem(problem)) => panic!("{problem}"),

@@ -98,6 +98,10 @@ pub(crate) fn check_distinct<M: Module>() -> Result<(), String> {
             all.extend(collection.stored());
         }
     }
+    check_names(&all)
+}
+
+fn check_names(all: &[Stored]) -> Result<(), String> {
     // Stored entries and timers have separate keys, so a map and timers may share a name.
     for (at, stored) in all.iter().enumerate() {
         let name = stored.name();

@@ -142,6 +142,29 @@ impl Conversions {
             Err(error) => self.stop = Some(Stop::Failed(error)),
         }
     }
+
+    fn note_indexes_built(&mut self, table: &str, are_built: bool) {
+        let marker = built_marker(table);
+        let elements = self.finished.split_inclusive(|byte| *byte == 0);
+        self.finished =
+            elements.filter(|element| **element != *marker).flatten().copied().collect();
+        if are_built && self.invalid.iter().any(|(other, _)| *other == table) {
+            self.finished.extend(marker);
+        }
+    }
+
+    /// Returns the invalid indexes that no step has built yet.
+    fn unbuilt_indexes(&self) -> Vec<Declaration> {
+        let mut unbuilt = Vec::new();
+        for (table, index) in &self.invalid {
+            let marker = built_marker(table);
+            if !self.finished.split_inclusive(|byte| *byte == 0).any(|element| *element == *marker)
+            {
+                unbuilt.push(*index);
+            }
+        }
+        unbuilt
+    }
 }
 
 /// Returns the element of `finished` which says that all indexes of a table match its rows, even the invalid ones.
@@ -152,24 +175,13 @@ fn built_marker(table: &str) -> Vec<u8> {
 /// Allows or forbids reads of the invalid indexes of a table, in this step and in later ones.
 pub(super) fn note_indexes_built<M: Module>(cx: &mut Context<'_, M>, table: &str, are_built: bool) {
     let Some(state) = &mut cx.conversions else { return };
-    let marker = built_marker(table);
-    let elements = state.finished.split_inclusive(|byte| *byte == 0);
-    state.finished = elements.filter(|element| **element != *marker).flatten().copied().collect();
-    if are_built && state.invalid.iter().any(|(other, _)| *other == table) {
-        state.finished.extend(marker);
-    }
+    state.note_indexes_built(table, are_built);
     forbid_unbuilt_indexes(cx);
 }
 
 fn forbid_unbuilt_indexes<M: Module>(cx: &mut Context<'_, M>) {
     let Some(state) = &cx.conversions else { return };
-    let mut unbuilt = Vec::new();
-    for (table, index) in &state.invalid {
-        let marker = built_marker(table);
-        if !state.finished.split_inclusive(|byte| *byte == 0).any(|element| *element == *marker) {
-            unbuilt.push(*index);
-        }
-    }
+    let unbuilt = state.unbuilt_indexes();
     cx.set_unbuilt_indexes(unbuilt);
 }
 
@@ -550,7 +562,7 @@ pub(crate) fn migrate<M: Module>(
         return Ok(Returned::Response(UNCHANGED.to_vec()));
     }
     let is_first_step = step.number == 0;
-    let progress = migration_step(cx, step, |cx, step| {
+    let progress = migration_step(cx, step, &|cx, step| {
         if let Some(description) = description {
             guard_indexes(cx, description, is_first_step);
         }
@@ -565,7 +577,7 @@ pub(crate) fn migrate_down<M: Module>(
     cx: &mut Context<'_, M>,
     step: MigrationStep<'_>,
 ) -> Result<Returned> {
-    let progress = migration_step(cx, step, |cx, step| {
+    let progress = migration_step(cx, step, &|cx, step| {
         for collection in M::COLLECTIONS {
             collection.undo_upgrades(cx, step.to)?;
         }
@@ -584,7 +596,7 @@ pub(crate) fn migrate_down<M: Module>(
 fn migration_step<M: Module>(
     cx: &mut Context<'_, M>,
     step: MigrationStep<'_>,
-    migrate: impl FnOnce(&mut Context<'_, M>, MigrationStep<'_>) -> Result<MigrationProgress>,
+    migrate: &dyn Fn(&mut Context<'_, M>, MigrationStep<'_>) -> Result<MigrationProgress>,
 ) -> Result<MigrationProgress> {
     let saved = SavedCursor::decode(step.cursor).unwrap_or_else(|| SavedCursor {
         finished: Vec::new(),

@@ -25,7 +25,7 @@ use quorate_upgrade::background;
 use super::{SimMachine, SimResult, clients, failure_of};
 use crate::builder;
 use crate::failure::{Failure, Problem, StartError};
-use crate::native::manifest_of;
+use crate::native::parse_manifest;
 use crate::services::STARTING;
 
 /// An upload takes at most this many entries, and the last one gets all remaining chunks. The time and
@@ -76,7 +76,7 @@ impl SimMachine {
     pub(crate) fn replace_active_module<M: ExportedModule>(&self) -> Result<(), StartError> {
         let active = self.active()?;
         let old = active.manifest;
-        let new = manifest_of::<M>().map_err(StartError::Snapshot)?;
+        let new = parse_manifest(M::MANIFEST).map_err(StartError::Snapshot)?;
         if (&new.name, new.state_version) != (&old.name, old.state_version) {
             return Err(StartError::Snapshot(format!(
                 "its active module is {} with state version {}, not {} with state version {}",

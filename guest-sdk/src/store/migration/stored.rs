@@ -253,8 +253,12 @@ fn joined<'a>(fields: impl Iterator<Item = &'a str>) -> String {
 }
 
 /// Returns the collections, indexes and timers of the module, in the order in which [`describe`] lists them.
-fn all<M: Module>() -> Vec<Stored> {
-    M::COLLECTIONS.iter().flat_map(|collection| collection.stored()).collect()
+pub(in crate::store) fn all<M: Module>() -> Vec<Stored> {
+    let mut all = Vec::new();
+    for collection in M::COLLECTIONS {
+        all.extend(collection.stored());
+    }
+    all
 }
 
 /// Returns the JSON that describes all collections of the module.
@@ -309,7 +313,10 @@ pub(crate) fn rewrite_values<M: Module>(
 /// Decodes a key of the collection at `position`. The response has the types of its fields, a zero
 /// byte, and their values. It is empty if the key has a different type.
 pub(crate) fn show_key<M: Module>(position: u32, key: &[u8]) -> Vec<u8> {
-    let stored = all::<M>()[position as usize];
+    key_text(&all::<M>()[position as usize], key)
+}
+
+fn key_text(stored: &Stored, key: &[u8]) -> Vec<u8> {
     let Some(fields) = (stored.decode_key)(key) else { return Vec::new() };
     let types = joined(fields.iter().map(|field| field.kind));
     let values = joined(fields.iter().map(|field| field.text.as_str()));

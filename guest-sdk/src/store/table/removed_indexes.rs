@@ -14,6 +14,7 @@ use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::module::Module;
 use crate::store::migration::activation::PreviousIndexes;
+use crate::store::migration::stored;
 use crate::store::table::duplicates::{NOTES, first_duplicates, prefix_of_notes};
 use crate::store::table::leftovers::{
     begin_clearing, first_key, is_clearing, marker_of, prefix_of,
@@ -91,8 +92,7 @@ pub(in crate::store) fn is_declared_index<M: Module>(name: &str) -> bool {
 }
 
 fn is_declared<M: Module>(name: &str) -> bool {
-    let mut all = M::COLLECTIONS.iter().flat_map(|collection| collection.stored());
-    all.any(|stored| stored.name() == name && stored.has_entries())
+    stored::all::<M>().iter().any(|stored| stored.name() == name && stored.has_entries())
 }
 
 /// Returns the names of the indexes that have totals or notes among these records.
