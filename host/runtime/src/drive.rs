@@ -143,7 +143,7 @@ impl Driver {
     /// Runs `future` as a task of the current runtime.
     pub fn task(&self, future: impl Future<Output = ()> + Send + 'static) -> TaskHandle {
         TaskHandle(HandleKind::Task(match self.simulated() {
-            Some(simulation) => simulation.tasks.spawn(future),
+            Some(simulation) => simulation.tasks.spawn(Box::pin(future)),
             None => spawn(future),
         }))
     }
@@ -372,7 +372,7 @@ where
     F: Future<Output: Send> + Send + 'static,
 {
     match TASKS.try_with(Clone::clone) {
-        Ok(tasks) => tasks.spawn(future),
+        Ok(tasks) => tasks.spawn(Box::pin(future)),
         Err(_) => tokio::spawn(future),
     }
 }
@@ -395,11 +395,12 @@ struct TaskList {
 }
 
 impl SimulatedTasks {
+    /// The future is boxed, or each type of future would compile a second copy of tokio's code for tasks.
     #[allow(clippy::disallowed_methods, reason = "only this file starts tasks and threads")]
-    fn spawn<F>(&self, future: F) -> JoinHandle<F::Output>
-    where
-        F: Future<Output: Send> + Send + 'static,
-    {
+    fn spawn<T: Send + 'static>(
+        &self,
+        future: Pin<Box<dyn Future<Output = T> + Send>>,
+    ) -> JoinHandle<T> {
         let task = tokio::spawn(TASKS.scope(self.clone(), self.clone().run_unless_paused(future)));
         let mut list = self.list();
         if list.is_off {
