@@ -234,7 +234,7 @@ impl FileContent {
 impl FileChange {
     fn apply(&self, file: &mut Vec<u8>) {
         match self {
-            Self::Length(length) => file.resize(*length as usize, 0),
+            Self::Length(length) => set_length(file, *length as usize),
             Self::Write { offset, bytes } => write_at(file, *offset, bytes),
         }
     }
@@ -263,9 +263,15 @@ fn write_at(file: &mut Vec<u8>, offset: u64, bytes: &[u8]) {
     let start = offset as usize;
     let end = start + bytes.len();
     if file.len() < end {
-        file.resize(end, 0);
+        set_length(file, end);
     }
     file[start..end].copy_from_slice(bytes);
+}
+
+/// Works like `resize`, which a debug build runs byte by byte.
+fn set_length(file: &mut Vec<u8>, length: usize) {
+    file.truncate(length);
+    file.extend_from_slice(&vec![0; length - file.len()]);
 }
 
 #[derive(Debug)]
