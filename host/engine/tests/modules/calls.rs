@@ -22,8 +22,8 @@ use quorate_engine::{
 
 use crate::common::probe::{ABORT, DATA, LOG, PUT, Probe};
 use crate::common::{
-    ENGINE, FUEL, RecordedDiagnostics, apply, apply_function, assemble, instance, load, module,
-    module_with, pair, probe, response, run, state_of, trap, writes,
+    ENGINE, FUEL, RecordedDiagnostics, apply, apply_function, instance, load, module, module_with,
+    pair, probe, response, run, state_of, trap, writes,
 };
 
 #[test]
