@@ -7,6 +7,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use quorate_guest::Sender;
 use quorate_guest::prelude::*;
 
 #[derive(Debug, Row)]
@@ -60,7 +61,8 @@ pub struct Board;
 )]
 impl Board {
     #[command(users)]
-    fn post(cx: &mut Context<Self>, id: u64, title: String) -> Result<u64> {
+    fn post(cx: &mut Context<Self>, sender: Sender, id: u64, title: String) -> Result<u64> {
+        sender.allow(|user| user.id() == "ann")?;
         let votes = CARDS.get(cx, &id)?.map_or(0, |card| card.votes);
         CARDS.insert(cx, &id, &Card { title, votes })?;
         SEAL.set(cx, &(255, "100 %".to_owned()))?;
@@ -143,10 +145,12 @@ impl Board {
 
     #[request_acknowledged]
     fn acknowledged(cx: &mut Context<Self>) -> Result<()> {
-        if RECEIPTS_FROM.get(cx)?.is_some_and(|from| cx.time() < from) {
-            return Err(BoardError::TooEarly.into());
+        match RECEIPTS_FROM.get(cx)? {
+            Some(from) if cx.time() < from => Err(BoardError::TooEarly.into()),
+            Some(_) => note(cx, "acknowledged"),
+            // Workers acknowledge their jobs too.
+            None => Ok(()),
         }
-        note(cx, "acknowledged")
     }
 
     /// With an argument, it changes a row and fills a collection, but never ends.

@@ -4,8 +4,10 @@
 #![allow(clippy::unwrap_used, reason = "a failed test panics")]
 
 use quorate_guest::Error;
+use quorate_sim::replay::Replay;
+use quorate_tests::release;
 
-#[path = "0.1.6/api.rs"]
+#[path = "0.2.0/api.rs"]
 #[allow(warnings, unused, unreachable_pub, clippy::all, reason = "it is frozen")]
 #[rustfmt::skip]
 mod api;
@@ -54,6 +56,24 @@ fn features_keep_their_names() {
     }
 }
 
+/// Users keep saved calls as tests, which run with the library of a later release.
+#[test]
+#[ignore = "tools"]
+fn calls_that_0_2_0_has_saved_have_their_outcome_with_the_new_library() {
+    let files = tempfile::tempdir().unwrap();
+    release::unpack(&release::directory("0.2.0").join("calls.tar.xz"), files.path()).unwrap();
+    for name in ["user", "trap", "session", "yield", "timer", "hook", "invariant"] {
+        let call = Replay::open(files.path().join(format!("{name}.json"))).unwrap();
+        let outcome = call.run::<v0_2_0::stored::Board>().unwrap();
+        if call.recorded().result.is_trap() {
+            // The details of a panic name the source file, which has moved.
+            assert!(outcome.result.is_trap(), "{name}: {outcome}");
+        } else {
+            assert_eq!(&outcome, call.recorded(), "{name}");
+        }
+    }
+}
+
 /// Hides the time in the key of a free worker. It shifts between releases, because log entries and calls each take a
 /// microsecond.
 fn without_worker_time(line: &str) -> String {
@@ -69,7 +89,7 @@ macro_rules! release {
         #[path = $version]
         #[allow(warnings, unused, unreachable_pub, clippy::all, reason = "it is frozen")]
         mod $name {
-            mod stored;
+            pub(crate) mod stored;
 
             #[test]
             fn library_stores_the_released_bytes() {
@@ -90,3 +110,4 @@ release!(v0_1_3, "0.1.3");
 release!(v0_1_4, "0.1.4");
 release!(v0_1_5, "0.1.5");
 release!(v0_1_6, "0.1.6");
+release!(v0_2_0, "0.2.0");

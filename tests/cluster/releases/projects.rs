@@ -40,20 +40,26 @@ fn project(version: &str) -> Project {
     project
 }
 
-/// Gives a project the current library, and takes the steps on the page of the upgrade.
-fn update(project: &Project) {
+/// Gives the project of a release the current library, and takes the steps of the upgrade guides.
+fn update(project: &Project, version: &str) {
     succeeded(&mut project.quorate(&["module", "update-sdk"]));
+    if let Ok(names) = fs::read_to_string(project.path(NAMES)) {
+        let kept: Vec<_> =
+            names.lines().filter(|line| !withdrawn::is_typescript_name(line)).collect();
+        project.write(NAMES, &kept.join("\n"));
+    }
+    if version.starts_with("0.1.") {
+        take_steps_to_0_2(project);
+    }
+}
+
+fn take_steps_to_0_2(project: &Project) {
     let source = fs::read_to_string(project.path(MODULE)).unwrap();
     let source = source.replace(
         "usersOnly: true,\n      handler",
         "usersOnly: true, allow: () => true,\n      handler",
     );
     project.write(MODULE, &source);
-    if let Ok(names) = fs::read_to_string(project.path(NAMES)) {
-        let kept: Vec<_> =
-            names.lines().filter(|line| !withdrawn::is_typescript_name(line)).collect();
-        project.write(NAMES, &kept.join("\n"));
-    }
     if let Ok(recorded) = fs::read_to_string(project.path("split.txt")) {
         project.write("split.txt", &with_corrected_revenue(&recorded));
     }
@@ -76,6 +82,12 @@ fn with_corrected_revenue(recorded: &str) -> String {
 #[ignore = "tools"]
 fn project_of_the_last_release_builds_with_its_own_library() {
     let project = project(&release::last());
+    succeeded(&mut project.quorate(&["module", "build"]));
+
+    // The build has unpacked the library. With the number of an older release, it lacks corrections.
+    let version = "target/sdk/version.ts";
+    let source = fs::read_to_string(project.path(version)).unwrap();
+    project.write(version, &source.replace(&release::last(), "0.1.6"));
     let built = succeeded(&mut project.quorate(&["module", "build"]));
     assert!(built.contains(WARNING), "{built}");
 }
@@ -85,7 +97,7 @@ fn project_of_the_last_release_builds_with_its_own_library() {
 fn released_projects_store_the_same_bytes_with_the_new_library() {
     for version in release::versions_with("project.tar.xz") {
         let project = project(&version);
-        update(&project);
+        update(&project, &version);
         let tested = succeeded(&mut project.quorate(&["module", "test"]));
         assert!(tested.contains("as in its release") && !tested.contains(WARNING), "{tested}");
     }
@@ -99,7 +111,7 @@ fn new_builds_of_released_projects_replace_the_released_ones() {
         if version == release::last() {
             replace_released_module(&project);
         }
-        update(&project);
+        update(&project, &version);
         if version == "0.1.2" {
             accept_undescribed_types(&project);
         }

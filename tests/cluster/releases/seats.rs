@@ -39,14 +39,14 @@ async fn cluster_that_grew_by_tokens_moves_to_seats_and_replaces_a_node() {
     }
     let mut run = async |step: Value| replay.check(&step.to_string(), &recording).await;
 
-    // A request for a token names the way on.
+    // A removal that would leave no majority names the way on.
     run(wait_for("cluster lead 2")).await;
-    let request = json!({
-        "admin": "POST /v1/members", "address": "127.0.0.1:$ADMIN2", "body": "{}",
-        "waits": true, "code": 409, "answer": {},
-    });
-    let refusal = run(request).await.unwrap();
-    assert!(refusal["error"]["hint"].as_str().unwrap().contains("Move to seats"), "{refusal}");
+    run(json!({ "stop": "serve --config moved-3.toml" })).await;
+    let removal = json!({ "run": "cluster remove 1 --service joined", "code": 1, "answer": {} });
+    let refusal = run(removal).await.unwrap().to_string();
+    assert!(refusal.contains("Move to seats"), "{refusal}");
+    run(json!({ "start": "serve --config moved-3.toml" })).await;
+    run(wait_for("cluster status")).await;
 
     for seat in 1..=3 {
         run(write_config(seat, &format!("joined-{seat}"))).await;

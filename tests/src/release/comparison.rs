@@ -110,9 +110,9 @@ mod tests {
 
     #[test]
     fn field_is_withdrawn_only_at_its_path() {
-        let old = json!({ "replay": { "cut": "why" }, "value": { "cut": 1 }, "quorate_module_upgrades": {} });
-        let new = json!({ "replay": {}, "value": {} });
-        assert_eq!(missing(&old, &new, ""), ["/value/cut is gone"]);
+        let old = json!({ "history": [{ "manner": "install" }], "value": { "manner": 1 } });
+        let new = json!({ "history": [{}], "value": {} });
+        assert_eq!(missing(&old, &new, ""), ["/value/manner is gone"]);
     }
 
     #[test]

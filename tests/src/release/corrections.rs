@@ -24,11 +24,6 @@ const CORRECTIONS: &[Correction] = &[
         wrong: r#""revoked":["gone","#,
         right: r#""revoked":["alice","gone","#,
     },
-    Correction {
-        step: r#""work --capability resize=v1""#,
-        wrong: "work --capability",
-        right: "work --print-and-finish --capability",
-    },
     Correction { step: "identity new strangers", wrong: "--node", right: "--host" },
     // A frozen archive is as old as its release.
     Correction {

@@ -15,38 +15,19 @@ enum Name<'a> {
     /// The table and the name of a configuration key.
     ConfigKey(&'a str, &'a str),
     /// A command or one of its flags, as a line of `command-line.txt` begins.
+    #[allow(dead_code, reason = "the list has such a name only if a release withdraws one")]
     Usage(&'a str),
     /// A line of `tests/names.ts` in the frozen project, without its comma.
     TypeScript(&'a str),
 }
 
 const WITHDRAWN: &[Name<'static>] = &[
-    // `Services.split` drives a split.
-    TypeScript(r#"testing.Simulation<any, any>["sendSplitStep"]"#),
-    // Second names, from 0.1.0.
-    Metric("quorate_module_upgrades"),
-    Metric("quorate_module_upgrade_duration_seconds"),
-    ConfigKey("raft", "checkpoint-interval"),
-    Field("/limits/least"),
-    Field("/limits/most"),
+    // Second names from 0.1.0, which the recordings of releases up to 0.1.6 have.
     Field("/in-force"),
-    Field("/in-force-version"),
     Field("/history/manner"),
-    Field("/way"),
-    Field("/replay/unfaithful"),
-    Field("/replay/cut"),
-    // Join tokens, which seats replace.
-    ConfigKey("cluster", "join"),
-    // Nodes wait for `quorate cluster form` by default.
-    Usage("quorate identity new --no-auto-form"),
-    // Consent to a deployment names one objection.
-    Field("/data-check/may-lose-data"),
-    Field("/data/may-lose-data"),
-    Usage("quorate module deploy --strict"),
-    Usage("quorate module rollback --strict"),
 ];
 
-/// Returns true if an answer may lack the field at this path, such as `/replay/cut`. In the answer to `GET /metrics`,
+/// Returns true if an answer may lack the field at this path, such as `/history/manner`. In the answer to `GET /metrics`,
 /// each family is a field.
 #[must_use]
 pub fn is_field(path: &str) -> bool {

@@ -46,4 +46,7 @@ frozen! {
     released_members_that_joined_by_a_token_stay_members: "joined.jsonl";
     released_partitions_keep_their_messages_and_jobs: "services.jsonl";
     released_split_service_is_whole_and_splits_again: "split.jsonl";
+    released_saved_calls_replay_and_failed_hooks_and_jobs_go_on: "calls.jsonl";
+    released_unfinished_migration_is_undone: "migration.jsonl";
+    released_mirror_is_continued_without_a_load: "mirror.jsonl";
 }

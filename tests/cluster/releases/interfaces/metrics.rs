@@ -1,8 +1,9 @@
 //! Tests that each released metric keeps its name, type and labels, even if a node shows it only after a rare event.
 
 use quorate_runtime::metrics::{
-    ClientName, Entry, File, Function, HttpOutcome, HttpRoute, InStage, LineClass, Metrics,
-    ModuleInfo, Peer, Reason, RequestKind, RequestOutcome, Slug, TrapCode, UpgradeOutcome,
+    ClientName, Entry, File, Function, HttpOutcome, HttpRoute, InStage, JobQueue, JobsInState,
+    LineClass, Metrics, ModuleInfo, Peer, Reason, RequestKind, RequestOutcome, Slug, TrapCode,
+    UpgradeOutcome,
 };
 use quorate_tests::release::{self, families, missing};
 use serde_json::{Value, json};
@@ -31,6 +32,8 @@ fn released_metrics_keep_their_names_types_and_labels() {
         db_size, db_used: File { file: slug };
         function_paused: Function { kind: slug, function: "any".to_owned() };
         client_module_time: ClientName { client: "any".to_owned() };
+        jobs: JobsInState { queue: "any".to_owned(), state: slug };
+        jobs_oldest: JobQueue { queue: "any".to_owned() };
         module_log_dropped: LineClass { level: slug };
         client_requests: RequestOutcome { kind: slug, outcome: slug };
         client_request_duration: RequestKind { kind: slug };

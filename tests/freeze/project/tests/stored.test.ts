@@ -210,7 +210,7 @@ async function split(): Promise<string[]> {
   });
   await record(`prices are raised: ${await sim.call.raisePrices()}`, sim);
   for (const customer of ["ann", "bob"]) await sim.call.place({ customer, cents: 1 });
-  await sim.work(mails, () => assert.fail("no stamp"));
+  await sim.work(mails, () => Promise.reject(new Error("no stamp")));
   await record("two jobs fail", sim);
   await sim.operator.retry("mails", 1n);
   await sim.operator.discard("mails", 2n);
