@@ -165,7 +165,7 @@ async fn node_of_the_last_release_follows_deployments_and_rollbacks() {
         cluster.restart_node(node).unwrap();
         cluster.wait_until_ready(node).await.unwrap();
     }
-    // Only a new leader gives a verdict.
+    // This build leads, so that node 3 must follow what it proposes.
     let lead = async || cluster.quorate(&["cluster", "lead", "1"]).unwrap().status.success();
     wait_until("node 1 leads", lead).await;
     let project = Project::counter();
