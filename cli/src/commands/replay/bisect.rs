@@ -25,7 +25,7 @@ invariant has failed, with code 1 if some states were not checked, and otherwise
 
 Examples:
   quorate replay bisect
-  quorate replay bisect --from s3://backups/bank --module target/bank.wasm --invariant total-is-the-sum";
+  quorate replay bisect --from archive --module target/bank.wasm --invariant total-is-the-sum";
 
 #[derive(Debug, Args)]
 pub(crate) struct ReplayBisectArgs {
