@@ -3,7 +3,9 @@
 // `cargo xtask freeze` runs this in a project, and freezes the output as `tests/names.ts`. That file stops
 // compiling if a later library removes or renames one of these names.
 
-import ts from "typescript";
+import { resolve } from "node:path";
+import { getCombinedModifierFlags, isTypeOnlyExportDeclaration } from "typescript/ast";
+import { API, ModifierFlags, ModuleKind, ScriptTarget, SymbolFlags } from "typescript/sync";
 
 /** The entry points of the library, by the name under which the printed file imports them. */
 const ENTRIES = {
@@ -18,16 +20,17 @@ const INTERNAL = {
   Simulation: ["start"],
 };
 
-const files = Object.values(ENTRIES).map((entry) => entry.file);
-const program = ts.createProgram(files, { target: ts.ScriptTarget.ES2022, module: ts.ModuleKind.Preserve });
-const checker = program.getTypeChecker();
+const files = Object.values(ENTRIES).map((entry) => resolve(entry.file));
+const api = new API();
+const program = api.createProgram(files, { target: ScriptTarget.ES2022, module: ModuleKind.Preserve });
+const checker = program.getProject().checker;
 
 /** Returns true if users may rely on this member of the export `owner`. */
 function isPublic(owner, member) {
-  const declaration = member.declarations?.[0];
+  const declaration = member.declarations[0]?.resolve();
   if (declaration === undefined) return false;
   const isBuiltIn = !declaration.getSourceFile().fileName.includes("node_modules/quorate/");
-  const isPrivate = ts.getCombinedModifierFlags(declaration) & ts.ModifierFlags.NonPublicAccessibilityModifier;
+  const isPrivate = getCombinedModifierFlags(declaration) & ModifierFlags.NonPublicAccessibilityModifier;
   const hasPlainName = /^[a-z]\w*$/i.test(member.name);
   const isInternal = INTERNAL[owner]?.includes(member.name);
   return !isBuiltIn && !isPrivate && hasPlainName && !isInternal;
@@ -42,18 +45,18 @@ function publicMembers(owner, type) {
 for (const [namespace, { specifier, file }] of Object.entries(ENTRIES)) {
   const values = [];
   const types = [];
-  const entry = checker.getSymbolAtLocation(program.getSourceFile(file));
+  const entry = checker.getSymbolAtLocation(program.getSourceFile(resolve(file)));
   for (const exported of checker.getExportsOfModule(entry)) {
-    const symbol = exported.flags & ts.SymbolFlags.Alias ? checker.getAliasedSymbol(exported) : exported;
+    const symbol = exported.flags & SymbolFlags.Alias ? checker.getAliasedSymbol(exported) : exported;
     const path = `${namespace}.${exported.name}`;
 
     // An export can be both a value and a type, as a class is.
-    if (symbol.flags & ts.SymbolFlags.Value && !ts.isTypeOnlyExportDeclaration(exported.declarations[0])) {
+    if (symbol.flags & SymbolFlags.Value && !isTypeOnlyExportDeclaration(exported.declarations[0].resolve())) {
       const members = publicMembers(exported.name, checker.getTypeOfSymbol(symbol));
       values.push(path, ...members.map((member) => `${path}.${member}`));
     }
-    if (symbol.flags & ts.SymbolFlags.Type) {
-      const parameters = symbol.declarations[0].typeParameters ?? [];
+    if (symbol.flags & SymbolFlags.Type) {
+      const parameters = symbol.declarations[0].resolve().typeParameters ?? [];
       const type = parameters.length === 0 ? path : `${path}<${parameters.map(() => "any").join(", ")}>`;
       const members = publicMembers(exported.name, checker.getDeclaredTypeOfSymbol(symbol));
       types.push(type, ...members.map((member) => `${type}["${member}"]`));
@@ -64,3 +67,4 @@ for (const [namespace, { specifier, file }] of Object.entries(ENTRIES)) {
   console.log(`export const ${namespace}Values: unknown[] = [\n  ${values.join(",\n  ")},\n];`);
   console.log(`export type ${namespace}Types = [\n  ${types.join(",\n  ")},\n];`);
 }
+api.close();

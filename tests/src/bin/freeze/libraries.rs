@@ -77,8 +77,8 @@ pub(crate) fn freeze_typescript(release: &Release) -> Result<()> {
     copy_directory(&input("project"), &project)?;
     install(&project, &[])?;
 
-    // List the exports of the library. `names.mjs` needs the JavaScript API of the compiler, which later versions lack.
-    install(directory.path(), &["typescript@5"])?;
+    // List the exports of the library. `names.mjs` needs the JavaScript API of the compiler.
+    install(directory.path(), &["typescript@7"])?;
     fs::copy(input("names.mjs"), directory.path().join("names.mjs"))?;
     let names = output(Command::new("node").arg("../names.mjs").current_dir(&project))?;
     fs::write(project.join("tests/names.ts"), names)?;
