@@ -97,10 +97,10 @@ impl ThreadedCluster {
     }
 
     /// Unblocks the follower, and stops all nodes.
-    async fn finish(self) {
+    async fn finish(mut self) {
         self.faults.block_calls(false);
         self.cluster.wait_until_equal().await;
-        for (_, host) in self.cluster.hosts {
+        for (_, host) in std::mem::take(&mut self.cluster.hosts) {
             host.stop().await;
         }
     }

@@ -211,7 +211,6 @@ async fn cluster_that_restarts_elects_a_leader_at_once() {
         assert!(began.elapsed() < 3 * AT_ONCE, "{nodes:?}: {:?}", began.elapsed());
         sleep(SETTLE_TIME).await;
         assert_eq!(term(&cluster), term_before + 1, "{nodes:?}");
-        cluster.switch_off().await;
     }
 }
 
@@ -227,7 +226,6 @@ async fn leader_that_restarts_does_not_depose_its_successor() {
         cluster.start_node(1, disk).await;
         sleep(SETTLE_TIME).await;
         assert_eq!((cluster.leader().await, term(&cluster)), (successor, term_before));
-        cluster.switch_off().await;
     }
 }
 
@@ -291,7 +289,6 @@ async fn assert_slow_disks_elect(mut cluster: Cluster, is_frozen: bool, case: &s
     client.create_with([2; 16], 3_600_000).await;
     assert_eq!(client.call(1, set("a", "1")).await, done(), "{case}");
     assert_eq!(term(&cluster), term_of_successor, "{case}");
-    cluster.switch_off().await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -282,7 +282,6 @@ async fn leader_that_commits_does_not_give_way_to_slow_followers() {
         // The followers are idle for longer than they remember their waits.
         sleep(LONG).await;
         assert_leader_has_stayed(&mut served, term_before, 13).await;
-        served.cluster.switch_off().await;
     }
 }
 
@@ -363,7 +362,6 @@ async fn leader_that_hears_nobody_is_replaced() {
             served.cluster.network.cut_for_large(Party::Node(follower), Party::Node(1), 0);
         }
         assert_successor_serves(&served).await;
-        served.cluster.switch_off().await;
     }
 }
 

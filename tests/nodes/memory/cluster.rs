@@ -34,6 +34,16 @@ pub struct Cluster {
     configure: Configure,
 }
 
+impl Drop for Cluster {
+    /// Ends all nodes, which would otherwise run until the end of the test.
+    fn drop(&mut self) {
+        for host in self.hosts.values() {
+            // The first poll aborts the tasks. The rest only waits for them.
+            futures::FutureExt::now_or_never(host.driver.switch_off());
+        }
+    }
+}
+
 impl Cluster {
     /// Returns a cluster in which no node runs.
     pub fn new(configure: impl Fn(NodeId, &mut NodeSetup) + 'static) -> Self {
@@ -57,7 +67,9 @@ impl Cluster {
     ) -> Self {
         // The closure sees each granted vote, and checks nothing here.
         let network = Network::random(ChaCha12Rng::seed_from_u64(seed), Box::new(|_, _| ()));
-        Self { network, ..Self::new(configure) }.start_all().await
+        let mut cluster = Self::new(configure);
+        cluster.network = network;
+        cluster.start_all().await
     }
 
     async fn start_all(self) -> Self {
@@ -108,13 +120,6 @@ impl Cluster {
         let host = self.hosts.remove(&node).unwrap();
         self.network.remove(&host.address);
         host.switch_off().await
-    }
-
-    /// Ends all nodes. Those of a dropped cluster would run until the end of the test.
-    pub async fn switch_off(self) {
-        for host in self.hosts.into_values() {
-            host.switch_off().await;
-        }
     }
 
     /// Waits until a node fails, and stops it. Returns the fault and the disk.

@@ -22,7 +22,7 @@ use std::time::Duration;
 use quorate_core::limits::Limits;
 use quorate_core::state::Fault;
 use quorate_deployment::ModuleLog;
-use quorate_engine::Engine;
+use quorate_engine::{Config, Engine};
 use quorate_gateway::SessionStatus;
 use quorate_gateway::answer_budget::AnswerBudget;
 use quorate_gateway::genesis::Genesis;
@@ -78,7 +78,7 @@ impl NodeSetup {
     /// Replaces kv with tally, a module that counts names, in version 1 and state version 1. The node gets its own
     /// engine, and so its own log of what modules print.
     pub fn use_tally(&mut self) {
-        let (engine, module_log) = engine(self.environment.driver.clone());
+        let (engine, module_log) = engine(self.environment.driver.clone(), Config::default());
         let module = Tally::new(1, 1).wasm();
         self.environment.module_log = module_log;
         self.environment.modules = engine.clone();
@@ -88,16 +88,18 @@ impl NodeSetup {
 }
 
 /// Creates an engine, and the log that collects what its modules print.
-fn engine(driver: Driver) -> (Arc<Engine>, ModuleLog) {
+fn engine(driver: Driver, config: Config) -> (Arc<Engine>, ModuleLog) {
     let log = ModuleLog::new(driver);
-    let engine = Engine::new(quorate_engine::Config::default()).unwrap();
+    let engine = Engine::new(config).unwrap();
     (Arc::new(engine.with_diagnostics(Arc::new(log.clone()))), log)
 }
 
 /// Returns an engine for all tests, so that the module kv is compiled only once.
 fn shared_engine() -> (Arc<Engine>, ModuleLog) {
     static ENGINE: OnceLock<(Arc<Engine>, ModuleLog)> = OnceLock::new();
-    ENGINE.get_or_init(|| engine(Driver::simulation(0, WALL_US))).clone()
+    // The engine needs room for the modules and instances of all tests that run at the same time.
+    let config = Config { modules_max: 64, queries_max: 1000 };
+    ENGINE.get_or_init(|| engine(Driver::simulation(0, WALL_US), config)).clone()
 }
 
 /// Returns the limits with which test clusters start.
