@@ -106,7 +106,10 @@ fn npm() -> PathBuf {
 /// Installs pnpm, and returns its path.
 fn pnpm() -> PathBuf {
     let check = "require.resolve('pnpm/package.json')";
-    Environment::node_with("node-pnpm-12", check, "pnpm@12").file("node_modules/.bin/pnpm")
+    // Without its install script, pnpm's own link is no program. Its binary is in a package for this platform.
+    let binaries =
+        Environment::node_with("node-pnpm-12", check, "pnpm@12").file("node_modules/@pnpm");
+    fs::read_dir(binaries).unwrap().next().unwrap().unwrap().path().join("pnpm")
 }
 
 /// Runs `install` without options in a directory of the project, as a user does.
