@@ -3,12 +3,13 @@
 //! QuickJS and the C library come from a crate, and the C compiler from a Python package. Their versions are
 //! pinned, so each build has the same bytes.
 //!
-//! With `--checked`, it builds a second runtime that only tests use, and runs them on it. This build has assertions, traps
-//! at undefined behaviour, and finds uses of freed blocks (`src/checks.c`).
+//! With `--checked`, it tests a second build instead ([`checked`]).
 //!
 //! The runtime has no locales, because their data would not fit into a module. It has no `crypto`, because the seed
 //! of all random numbers is in the log, and so is not secret. Web APIs such as `URL` are not built here. The CLI
 //! adds them when it builds a module, because npm packages expect them as globals.
+
+mod checked;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -56,17 +57,6 @@ const OPTIONS: [&str; 17] = [
     "-fhosted",
 ];
 
-/// Further options of the checked build.
-const CHECKED_OPTIONS: [&str; 3] =
-    ["-UNDEBUG", "-fsanitize=undefined", "-fsanitize-trap=undefined"];
-
-/// The tests that run on the checked build: those of the runtime and of the library, and the corpora of the fuzzer.
-const CHECKED_TESTS: [&str; 3] = [
-    "typescript::runtime_passes_its_tests",
-    "typescript::library_passes_its_tests",
-    "corpora::runtime_for_typescript",
-];
-
 /// The one change to the code of QuickJS: its interpreter calls `src/spread.c` for `{ ...object }`.
 const PATCH: (&str, &str) = ("if (JS_CopyDataProperties(ctx, sp[", "if (spread(ctx, sp[");
 
@@ -102,31 +92,26 @@ const REPLACED: [&str; 11] = [
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct JsRuntimeArgs {
-    /// Change no file, but run tests on a build with assertions and checks of memory
+    /// Keep the runtime, and run tests on a build with assertions and checks of memory
     #[arg(long)]
     checked: bool,
+    /// Do nothing if these tests have passed with the same inputs
+    #[arg(long, requires = "checked")]
+    if_changed: bool,
 }
 
 pub(crate) fn run(arguments: &JsRuntimeArgs) -> Result<()> {
+    if arguments.if_changed && checked::has_passed()? {
+        println!("the checked runtime was not run: it has passed with the same inputs");
+        return Ok(());
+    }
     if arguments.checked {
-        return test_checked_build();
+        return checked::test();
     }
     let code = fs::read(build(RUNTIME, &[])?)?;
     println!("{RUNTIME}: {} bytes", code.len());
     fs::write(directory().join(RUNTIME), code)?;
     Ok(fs::write(directory().join(SOURCES), sources_digest()?)?)
-}
-
-fn test_checked_build() -> Result<()> {
-    let runtime = build("checked.wasm", &CHECKED_OPTIONS)?;
-    // Each test gets its own run, which fails if the test was renamed.
-    for test in CHECKED_TESTS {
-        let mut soak = Command::new(std::env::current_exe()?);
-        soak.args(["soak", "--all", "--seed", "1", test]).env("QUORATE_JS_RUNTIME", &runtime);
-        // Only a debug build of the program takes another runtime.
-        process::run(soak.env_remove("QUORATE_BINARY"))?;
-    }
-    Ok(())
 }
 
 fn directory() -> PathBuf {

@@ -5,8 +5,8 @@
 //! With `--all`, `--ci` or `--tools`, each test runs once. Otherwise the tests repeat until the time is up. Each test
 //! gets a seed in `QUORATE_SEED`: first that of the whole run, and then a random one for each repetition.
 //!
-//! `soak/lists.rs` says which long tests CI runs, which take longest, which run alone, and which form *groups*. Only one
-//! test of a group runs at a time.
+//! CI runs each long test that `tests/INVARIANTS.md` cites. `soak/lists.rs` says which others it runs, which take
+//! longest, which run alone, and which form *groups*. Only one test of a group runs at a time.
 
 mod lists;
 
@@ -66,7 +66,7 @@ impl SoakArgs {
         let is_wanted = self.filters.is_empty() || self.filters.iter().any(is_in_name);
         let is_in_set = match test.kind {
             TestKind::NeedsTools => true,
-            TestKind::Long if self.ci => is_listed(lists::CI, name),
+            TestKind::Long if self.ci => lists::is_in_ci(name),
             TestKind::Long => !self.tools,
         };
         is_wanted && is_in_set && !self.skip.iter().any(is_in_name)
@@ -120,7 +120,11 @@ pub(crate) fn run(arguments: &SoakArgs) -> Result<ExitCode> {
     let mut tests = find_tests(seed)?;
     check_lists(&tests)?;
     tests.retain(|test| arguments.selects(test));
-    ensure!(!tests.is_empty(), "no ignored test has this name");
+    for filter in &arguments.filters {
+        let is_used = tests.iter().any(|test| test.name.contains(filter));
+        ensure!(is_used, "no selected test has {filter} in its name");
+    }
+    ensure!(!tests.is_empty(), "no test is selected");
     if tests.iter().any(|test| test.kind == TestKind::Long) {
         modules::set_up_compiler()?;
     }
