@@ -5,11 +5,21 @@
 /// The tests of `cargo xtask soak --ci`. A *model* test compares random operations with a simple implementation.
 pub(super) const CI: &[&str] = &[
     SIMULATION,
-    // The pages that build a project in Rust, and the checks of a built module.
-    "templates::documents::",
+    // Durability: power loss, killed nodes, failed syncs, and damaged files.
+    "data_dir::power_loss_test::",
+    "faults::crash::",
+    "state::transfer_damage_test::",
+    "scrubs::",
+    // Nodes with different data.
+    "consistency_checks::",
+    // Migrations, with restarts.
+    "migration::random::",
+    // A module must get clean memory.
+    "determinism::",
+    // A project in Rust: the quickstart, the watch loop with a client program, and the checks of a built module.
+    "templates::documents::quickstart",
+    "templates::documents::module_is_replaced",
     "templates::mistakes::",
-    // A test of a module on a real cluster.
-    "templates::cluster::",
     // The statics of a module, and its release build.
     "templates::crates::no_call_sees",
     "templates::crates::module_has_no_code_for_debugging",
@@ -22,6 +32,7 @@ pub(super) const CI: &[&str] = &[
     "typescript::row_upgrades::model::",
     // The size of modules in TypeScript.
     "typescript::packages::most_used_packages",
+    "typescript::packages::new_projects_install",
     "typescript::tools::large_module",
     "typescript::tools::module_that_no_cluster",
     // Generated clients: their model, their values, and programs that were written for released clients.
@@ -45,11 +56,6 @@ pub(super) const CI: &[&str] = &[
     "typescript::workers::",
     "command_line::work_command::",
     "job_metrics::",
-    // Killed nodes, and nodes with different data.
-    "faults::crash::kill::",
-    "consistency_checks::",
-    // Porcupine's verdict on a history of real nodes, and on planted faults.
-    "faults::crash::history::",
     // Writes and killed leaders during the check of a deployment.
     "checks::",
     // The calculations of `tools/bench`.
@@ -65,9 +71,10 @@ pub(super) const SIMULATION: &str = "simulation::many_seeds";
 
 /// These tests start first, in this order, because they take minutes.
 pub(super) const LONGEST: &[&str] = &[
-    "templates::",
     "releases::rolling",
+    "templates::",
     "typescript::library_passes_its_tests",
+    "typescript::verdicts::",
     SIMULATION,
     "production::",
     "typescript::",
@@ -86,6 +93,14 @@ pub(super) const GROUPS: &[&[&str]] = &[
 
 /// No other test runs beside these. They need all cores, or a node misses its heartbeats.
 pub(super) const ALONE: &[&str] = &["http::follower_serves_ten_thousand_streams", "aarch64::"];
+
+/// Returns true if CI runs this long test: because it is in [`CI`], or because it checks an invariant.
+pub(super) fn is_in_ci(name: &str) -> bool {
+    let function = name.rsplit_once("::").map_or(name, |(_, function)| function);
+    let is_cited =
+        include_str!("../../../../tests/INVARIANTS.md").contains(&format!("`{function}`"));
+    is_cited || position(CI, name).is_some()
+}
 
 /// Returns the position of the first entry that matches the test `name`.
 pub(super) fn position(list: &[&str], name: &str) -> Option<usize> {
