@@ -31,6 +31,7 @@ async fn start(nodes: u16) -> Cluster {
 }
 
 /// A request to `/v1/calls`, in which each call asks for the large value.
+#[derive(Clone)]
 struct Batch {
     params: String,
     calls: Vec<Value>,
@@ -81,19 +82,29 @@ async fn assert_only_the_reader_waits(cluster: &Cluster, node: NodeId) -> usize 
 }
 
 /// Returns the bytes that have waited for the reader.
-async fn read_batch_late(cluster: &Cluster, node: NodeId, batch: Batch) -> usize {
-    let mut stream = send_batch(cluster, node, batch).await;
+async fn read_batch_late(cluster: &Cluster, node: NodeId, mut batch: Batch) -> usize {
+    let mut stream = send_batch(cluster, node, batch.clone()).await;
     let unsent = assert_only_the_reader_waits(cluster, node).await;
-    let mut response = String::new();
-    stream.read_to_string(&mut response).await.unwrap();
-    let lines = response.lines().filter(|line| line.starts_with('{'));
-    let results: Vec<Value> = lines.map(|line| serde_json::from_str(line).unwrap()).collect();
-    assert_eq!(results.len(), CALLS);
-    for result in results {
-        let body = &result["body"];
-        assert_eq!(body["value"].as_str().map(str::len), Some(VALUE_BYTES), "{}", body["detail"]);
+    loop {
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.unwrap();
+        let lines = response.lines().filter(|line| line.starts_with('{'));
+        let mut bodies: Vec<Value> =
+            lines.map(|line| serde_json::from_str::<Value>(line).unwrap()["body"].take()).collect();
+        assert_eq!(bodies.len(), batch.calls.len());
+        // A node repeats a command that has overtaken its predecessor only a few times. Then the client must send it
+        // again, with all later ones.
+        bodies.retain(|body| !body["type"].as_str().is_some_and(|ty| ty.ends_with("out-of-order")));
+        assert!(!bodies.is_empty(), "the first command has nothing to overtake");
+        for body in &bodies {
+            assert_eq!(body["value"].as_str().map(str::len), Some(VALUE_BYTES), "{body}");
+        }
+        batch.calls.drain(..bodies.len());
+        if batch.calls.is_empty() {
+            return unsent;
+        }
+        stream = send_batch(cluster, node, batch.clone()).await;
     }
-    unsent
 }
 
 /// Followers get three batches whose clients read late. `kind` says whether they have commands or queries.
