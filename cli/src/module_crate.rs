@@ -174,7 +174,7 @@ impl ModuleCrate {
         directory
     }
 
-    /// Returns the file in which the linker lists the addresses of the statics. Cargo links again if another feature
+    /// Returns the file in which the linker lists the statics that it has kept. Cargo links again if another feature
     /// is asked for, so the file belongs to the newest build with this profile.
     fn link_map(&self, profile: Profile, options: &BuildOptions) -> PathBuf {
         self.cargo_directory(options).join(format!("{}-{profile:?}.map", self.package.name))

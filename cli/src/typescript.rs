@@ -42,7 +42,6 @@ const SCRIPT_FILES: &[(&str, &[u8])] = runtime_files![
     "project.mjs",
     "snapshot.mjs",
     "tests.mjs",
-    "variables.mjs",
     "vendor/clone.js",
     "vendor/text.js",
     "vendor/url.js",

@@ -1,8 +1,8 @@
 //! The memory allocator of modules in WebAssembly.
 //!
 //! It rounds each size up to a power of two, and keeps a list of free blocks for each of them. A block is
-//! only used again for the same size. That can waste memory, but the host discards the memory after each
-//! log entry anyway. In return, most allocations take a few instructions.
+//! only used again for the same size. That can waste memory, but the host restores the memory after each
+//! call anyway. In return, most allocations take a few instructions.
 //!
 //! Nothing here can panic. Otherwise nodes would guard each function that allocates against recursion, which costs fuel.
 #![expect(unsafe_code, reason = "an allocator hands out raw memory")]

@@ -2,9 +2,9 @@
 
 /// Builds statics once, when the module is built, so that no call pays for them.
 ///
-/// Each call begins with the statics of the build. So a `LazyLock` would be built again and again, which takes
-/// millions of instructions for a regular expression. `quorate module build` runs this macro's list, and saves the
-/// memory in the module.
+/// Each call begins with the statics of the build. So a `LazyLock` would be built again for each call, and in an index
+/// function even for each row. That takes millions of instructions for a regular expression. `quorate module build` runs
+/// this macro's list, and saves the memory in the module.
 ///
 /// ```
 /// # use std::collections::BTreeSet;

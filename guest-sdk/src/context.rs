@@ -1,6 +1,8 @@
 //! The contexts that a module's functions get as their first argument. A query gets a [`ReadContext`], with the store
 //! and the time. A command gets a [`Context`], which can also write, draw random numbers, set timers and reach clients.
 
+mod handlers;
+
 use std::borrow::Cow;
 use std::cell::Cell;
 use std::fmt;
@@ -14,6 +16,7 @@ use crate::ids::{self, Bucket};
 use crate::module::Module;
 use crate::random::{OwnPartition, Random};
 use crate::session::{SessionId, Timestamp};
+use crate::store::atomic::Journal;
 use crate::store::declaration::{Declaration, assert_listed, assert_name_listed, is_listed};
 use crate::store::migration::Conversions;
 use crate::store::migration::bypass;
@@ -256,6 +259,10 @@ impl fmt::Debug for ReadContext<'_> {
 pub struct Context<'a, M> {
     read: ReadContext<'a>,
     random: Random,
+    /// The host, if it is a journal.
+    journal: Option<&'a Journal<'a>>,
+    /// The number of isolated handlers that are running, one inside the other (`handlers.rs`).
+    nested_handlers: u8,
     /// During a step of a migration: the progress of its *conversions*, which are calls such as `Map::migrate`.
     pub(crate) conversions: Option<Conversions>,
     /// Set by every use of [`Context::store_mut`], to detect a migration that writes before its conversions.
@@ -282,6 +289,8 @@ impl<'a, M: Module> Context<'a, M> {
         Self {
             read,
             random,
+            journal: None,
+            nested_handlers: 0,
             conversions: None,
             has_written: false,
             is_handling_refusal: false,
@@ -301,6 +310,10 @@ impl<'a, M: Module> Context<'a, M> {
 
     pub(crate) fn host(&self) -> &'a dyn Host {
         self.read.host
+    }
+
+    pub(crate) fn journal(&self) -> Option<&'a Journal<'a>> {
+        self.journal
     }
 
     /// Allows reading and writing unlisted handles. A migration needs this, because it also uses the collections of
@@ -348,13 +361,15 @@ impl<'a, M: Module> Context<'a, M> {
         self.store_mut()
     }
 
-    /// Runs a part of this operation with a different host, such as one that records the writes to undo them.
-    pub(crate) fn with_host<T>(
+    /// Runs a part of this operation with a journal as its host, which records the writes to undo them.
+    pub(crate) fn with_journal<T>(
         &mut self,
-        host: &dyn Host,
+        journal: &Journal<'_>,
         part: impl FnOnce(&mut Context<'_, M>) -> Result<T>,
     ) -> Result<T> {
-        let mut inner = Context::new(host, self.read.header.clone());
+        let mut inner = Context::new(journal, self.read.header.clone());
+        inner.journal = Some(journal);
+        inner.nested_handlers = self.nested_handlers;
         if self.read.is_migrating {
             inner.begin_migration();
             inner.set_unbuilt_indexes(self.read.unbuilt_indexes.clone());

@@ -2,6 +2,9 @@
 //!
 //! The numbers are a ChaCha20 stream, whose key is the replicated seed of the call. So all nodes draw the same numbers,
 //! and the numbers that a client sees do not reveal the others.
+//!
+//! The handlers of one call share the stream. A rewind of the memory (`isolation.rs`) forgets the generators that a
+//! handler has seeded, but keeps the position. So the next handler seeds its own with different numbers.
 
 use std::cell::{Cell, RefCell};
 
@@ -22,7 +25,9 @@ unsafe extern "C" {
 thread_local! {
     /// The seed of the running call. `None` if the call is not part of a log entry.
     static SEED: Cell<Option<[u8; 16]>> = const { Cell::new(None) };
-    /// `None` until the first draw. The instance ends with the call that draws.
+    /// The number of 32-bit words that the call has drawn.
+    static POSITION: Cell<u64> = const { Cell::new(0) };
+    /// `None` until the first draw. After a rewind, the stream may be `None` again, or lag behind `POSITION`.
     static STREAM: RefCell<Option<ChaCha20Rng>> = const { RefCell::new(None) };
 }
 
@@ -44,15 +49,39 @@ pub(crate) fn begin_call(export: Export, input: &[u8]) {
     SEED.set(seed.filter(|seed| *seed != [0; 16]));
 }
 
+pub(crate) fn position() -> u64 {
+    POSITION.get()
+}
+
+pub(crate) fn set_position(words: u64) {
+    POSITION.set(words);
+}
+
+/// Returns true if code has drawn numbers, and no rewind has undone its changes to the memory.
+pub(crate) fn may_have_seeded_generator() -> bool {
+    STREAM.with_borrow(Option::is_some)
+}
+
 fn fill(bytes: &mut [u8]) {
-    STREAM.with_borrow_mut(|stream| stream.get_or_insert_with(begin_stream).fill_bytes(bytes));
+    STREAM.with_borrow_mut(|stream| {
+        let stream = stream.get_or_insert_with(begin_stream);
+        let position = POSITION.get().into();
+        if stream.get_word_pos() != position {
+            stream.set_word_pos(position);
+        }
+        stream.fill_bytes(bytes);
+        POSITION.set(stream.get_word_pos() as u64);
+    });
 }
 
 fn begin_stream() -> ChaCha20Rng {
-    let Some(seed) = SEED.take() else { panic!("{NO_RANDOMNESS}") };
-    // `rand` keeps a generator in the memory. The next call must not continue it, or its numbers would depend on the
-    // calls that happen to share its log entry.
-    discard_instance();
+    let Some(seed) = SEED.get() else { panic!("{NO_RANDOMNESS}") };
+    if POSITION.get() == 0 {
+        // Nodes restore the memory after each call, and ignore this. But the simulator repeats a call in the same
+        // instance without a restore. This stream and the generator of `rand` would then continue, and the two runs
+        // would differ.
+        discard_instance();
+    }
     let mut key = [0; 32];
     key[..seed.len()].copy_from_slice(&seed);
     ChaCha20Rng::from_seed(key)

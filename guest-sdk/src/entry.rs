@@ -236,7 +236,8 @@ fn session_event<M: Module>(
         }
         Call::SessionExpired { reason, capabilities } => {
             cx.begin_session_hook(SessionHook::Expired(session));
-            M::session_expired(cx, session, reason, &capabilities)?;
+            // If the session was a worker, this call goes on to run `job_failed` for its jobs.
+            cx.isolated(|cx| M::session_expired(cx, session, reason, &capabilities))?;
             session_hooks::end(cx, session, reason)?;
             Ok(EMPTY_RESPONSE)
         }

@@ -5,6 +5,7 @@ use std::fmt;
 use quorate_layout::codes;
 
 use crate::codec::Malformed;
+use crate::isolation::keep_fields;
 
 mod named;
 mod other;
@@ -31,6 +32,8 @@ pub struct Error {
     /// The name and the fields, if the error comes from a [`NamedError`].
     details: Option<Box<named::Details>>,
 }
+
+keep_fields!(Error { code, message, details });
 
 impl Error {
     /// First code that is reserved for this crate.

@@ -56,6 +56,11 @@ macro_rules! export_module {
             #[unsafe(no_mangle)]
             extern "C" fn quorate_abi_v1() {}
 
+            // A node that would not start each call from the module's image refuses this export.
+            #[cfg(target_arch = "wasm32")]
+            #[unsafe(no_mangle)]
+            extern "C" fn quorate_isolated() {}
+
             #[cfg(target_arch = "wasm32")]
             #[unsafe(no_mangle)]
             extern "C" fn quorate_alloc(length: usize) -> *mut u8 {
@@ -151,8 +156,6 @@ pub mod wasm {
     pub fn prepare_constants(prepare: fn()) {
         prepare();
         crate::allocator::erase_free_blocks();
-        // This block is the last one. It shows the build where the heap ends, even if the constants end with zeros.
-        std::hint::black_box(Box::leak(Box::new(1_u8)));
     }
 
     /// Calls the module. Returns the pointer to the outcome in the upper 32 bits, and its length in the lower ones.

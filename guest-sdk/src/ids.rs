@@ -28,6 +28,7 @@ use serde::Serialize;
 
 use crate::context::Context;
 use crate::error::Result;
+use crate::isolation::keep_fields;
 use crate::module::Module;
 use crate::place;
 use crate::random::OwnPartition;
@@ -43,6 +44,8 @@ pub(crate) struct Bucket {
     divisor: u32,
     remainder: u32,
 }
+
+keep_fields!(Bucket { divisor, remainder });
 
 impl Bucket {
     /// Returns the bucket of the key with this hash, or `None` if the key belongs to another partition.

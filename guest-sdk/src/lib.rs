@@ -17,8 +17,9 @@
 //!
 //! Nodes must compute the same results, so a module must be deterministic:
 //!
-//! - Keep data only in the store. A node forgets the changes of a `static` after each call, so it
-//!   can only be a constant. [`constants!`] builds such statics once, with the module.
+//! - Keep data only in the store. A node forgets the changes of a `static` after each call, and after
+//!   each message handler, index function and row upgrade. So a static can only be a constant.
+//!   [`constants!`] builds such statics once, with the module.
 //! - Use [`ReadContext::time`] instead of a clock, and [`Context::random`] for random numbers.
 //! - Use `BTreeMap` and `BTreeSet` instead of `HashMap` and `HashSet`, whose order differs between
 //!   nodes.
@@ -78,6 +79,7 @@ mod functions;
 mod host;
 mod ids;
 mod invariants;
+mod isolation;
 #[cfg(quorate_provides = "log")]
 mod logger;
 mod manifest;

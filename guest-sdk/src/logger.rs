@@ -27,7 +27,7 @@ fn crate_of(path: &str) -> &str {
     path.bytes().position(|byte| byte == b':').map_or(path, |end| &path[..end])
 }
 
-/// Returns the dependencies whose lines below `info` this instance has dropped.
+/// Returns the dependencies whose lines below `info` this call has dropped.
 fn quiet_crates() -> MutexGuard<'static, Vec<String>> {
     static QUIET: Mutex<Vec<String>> = Mutex::new(Vec::new());
     QUIET.lock().expect("a panic ends the instance")

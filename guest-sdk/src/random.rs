@@ -1,6 +1,7 @@
 //! Random numbers that are equal on every node.
 
 use crate::ids::Bucket;
+use crate::isolation::keep_fields;
 
 /// Random number generator of an operation; see [`Context::random`](crate::Context::random).
 ///
@@ -40,6 +41,8 @@ pub struct Random {
     pub(crate) bucket: Option<Bucket>,
 }
 
+keep_fields!(Random { low, high, partition, bucket });
+
 /// The partition to which new ids must belong.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct OwnPartition {
@@ -48,6 +51,8 @@ pub(crate) struct OwnPartition {
     /// The number of partitions of the service.
     pub(crate) count: u32,
 }
+
+keep_fields!(OwnPartition { number, count });
 
 impl Random {
     pub(crate) fn new(seed: [u8; 16]) -> Self {

@@ -201,7 +201,7 @@ impl Library {
         lock(&self.replacements).get(&hash).cloned()
     }
 
-    fn engine(&self, hash: ModuleHash) -> Result<&WasmModules, Fault> {
+    pub(crate) fn engine(&self, hash: ModuleHash) -> Result<&WasmModules, Fault> {
         self.wasm.as_ref().ok_or_else(|| no_engine(hash))
     }
 }

@@ -113,7 +113,7 @@ impl Fuel {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ColdCall {
-    /// Fuel of the call in a new instance, as on a node after a call that has changed a static.
+    /// Fuel of the call in a new instance, as on a node.
     pub fuel: u64,
     /// Fuel of the same call, repeated in that instance.
     pub fuel_when_repeated: u64,

@@ -94,7 +94,7 @@ impl Instance for NativeInstance {
             }
         };
         // As in WebAssembly, an instance is not used again after a trap.
-        Ok(CallResult { discard_instance: outcome.is_err(), outcome, fuel: 0 })
+        Ok(CallResult { discard_instance: outcome.is_err(), outcome, fuel: 0, charged_fuel: 0 })
     }
 }
 

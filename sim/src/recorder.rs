@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use quorate_core::context::{CallContext, Effect};
+use quorate_core::context::{CallContext, Effect, Isolation};
 use quorate_core::module::{
     CallResult, Export, Instance, ModuleHash, ModuleLimits, ModuleReturn, Modules, Trap,
     WithInstances,
@@ -55,7 +55,7 @@ impl RecordedCall {
 /// Instances in which the calls run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum InstanceMode {
-    /// New instances, as on a node.
+    /// Each call starts from the module's initial memory, as on a node.
     Fresh,
     /// Each call runs twice in the same instance, and only the second run counts. Its result differs from that of a
     /// new instance if the module keeps data in its memory, or depends on the order of a `HashMap`.
@@ -132,7 +132,7 @@ impl Instance for RecordingInstance {
         }
         if self.recorder.mode == InstanceMode::Reused {
             // A node would forget the variables. Keep them, to tell an author who expects them to last.
-            context.set_resets_variables(false);
+            context.set_isolation(Isolation::None);
         }
         let mut result = self.instance.call(export, input, fuel, context)?;
         let mut fuel_when_fresh = None;

@@ -1,6 +1,7 @@
 //! WebAssembly modules, which run in the engine of a node.
 
 use std::fmt;
+use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
 use quorate_core::module::{
@@ -70,6 +71,17 @@ impl WasmModules {
     ) -> Result<Box<dyn Instance>, Fault> {
         let notes = Arc::clone(&self.notes) as Arc<dyn DiagnosticSink>;
         self.engine.instantiate_with_diagnostics(hash, limits, notes)
+    }
+
+    /// Returns an instance in which the `kept` range of the memory lasts from call to call.
+    pub(crate) fn instantiate_keeping(
+        &self,
+        hash: ModuleHash,
+        limits: &ModuleLimits,
+        kept: Range<usize>,
+    ) -> Result<Box<dyn Instance>, Fault> {
+        let notes = Arc::clone(&self.notes) as Arc<dyn DiagnosticSink>;
+        self.engine.instantiate_keeping(hash, limits, notes, kept)
     }
 }
 

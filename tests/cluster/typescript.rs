@@ -67,13 +67,6 @@ fn fingerprints_pass_their_tests() {
 
 #[test]
 #[ignore = "tools"]
-fn variables_pass_their_tests() {
-    let copy = Project::copy_of_guest_js();
-    succeeded(copy.command("node").args(["--test", "runtime/variables.test.mjs"]));
-}
-
-#[test]
-#[ignore = "tools"]
 fn vendored_globals_are_made_from_the_pinned_packages() {
     let copy = Project::copy_of_guest_js();
     succeeded(copy.command("node").args(["runtime/vendor.mjs", "--check"]));

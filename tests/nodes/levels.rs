@@ -99,6 +99,26 @@ async fn member_of_the_last_release_is_not_too_old() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn module_that_relies_on_isolation_is_refused_until_all_members_are_upgraded() {
+    let cluster = cluster_at(levels::COMMON).await;
+    upgrade(&cluster, 1);
+    upgrade(&cluster, 2);
+    let group = &cluster.hosts[&1].group;
+    let module = |items: &str| wat::parse_str(format!("(module {items})")).unwrap();
+    let isolated =
+        [r#"(func (export "quorate_isolated"))"#, r#"(import "quorate" "checkpoint" (func))"#];
+    group.require_level_for(module("")).await.unwrap();
+    for items in isolated {
+        let refused = group.require_level_for(module(items)).await.unwrap_err();
+        assert_eq!(refused.code(), "node-too-old");
+    }
+
+    upgrade(&cluster, 3);
+    wait_until("the level is the newest", || level(&cluster) == levels::NEWEST).await;
+    group.require_level_for(module(isolated[0])).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
 async fn old_data_is_served_after_a_restart_although_a_member_stays_down() {
     for old_level in [3, OLD_LEVEL] {
         let mut cluster = cluster_at(old_level).await;

@@ -10,7 +10,7 @@ use quorate_runtime::error_chain::ErrorChain;
 use crate::error::{CliError, ErrorKind, Slug};
 use crate::module_file::admission;
 
-/// Advice if the engine for modules cannot start. The engine reserves 387 GiB of address space in one piece, and a
+/// Advice if the engine for modules cannot start. The engine reserves 774 GiB of address space in one piece, and a
 /// kernel for AArch64 with 39-bit addresses has no such piece.
 pub(crate) const ENGINE_HINT: &str = "check that the address space has no limit (ulimit -v), that\n\
      executable memory is allowed (MemoryDenyWriteExecute= of systemd, execmem of SELinux),\n\

@@ -2,7 +2,7 @@
 //!
 //! 1. Cargo compiles the crate, with the feature `schema` of quorate-guest unless only that feature has errors.
 //! 2. The code that no node can call is removed.
-//! 3. The module runs to build its constants, and its memory is saved. The addresses of its statics are appended.
+//! 3. The module runs to build its constants, and its memory is saved.
 //! 4. If the result is too large for a node, the build starts again with the next [`Profile`].
 //! 5. The module runs to return the schema of its payloads, which is appended as a custom section.
 
@@ -10,7 +10,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use quorate_core::module::{ModuleLimits, ModuleRejection};
-use quorate_engine::{Callers, ConstantsError, Engine, declare_statics, prepare_constants, prune};
+use quorate_engine::{
+    Callers, ConstantsError, Engine, prepare_constants, prune, require_isolation,
+};
 
 use super::cargo_run::{CargoOutcome, CargoRun, Shown, StopSwitch};
 use super::outside_world::{self, OutsideUses};
@@ -149,8 +151,7 @@ impl CrateBuild<'_> {
         if is_too_large { self.engine.check(code, &limits).err() } else { None }
     }
 
-    /// Prunes a compiled module, prepares its constants, and lists its statics. The inner error is a rule that the
-    /// module breaks.
+    /// Prunes a compiled module, and prepares its constants. The inner error is a rule that the module breaks.
     fn finish(
         &self,
         file: &Path,
@@ -169,11 +170,11 @@ impl CrateBuild<'_> {
         {
             return Ok(Err(why));
         }
-        // Without the map, the module is only slower, because each call then gets a new instance.
         let link_map = fs::read(self.module.link_map(profile, options)).unwrap_or_default();
         let link_map = String::from_utf8_lossy(&link_map);
         super::generators::refuse_unseeded(&link_map, self.module.cargo_tree())?;
-        Ok(Ok(declare_statics(code.into_owned(), &link_map)))
+        // An older SDK lacks the export that keeps the module off nodes that would not restore its memory.
+        Ok(Ok(require_isolation(code.into_owned())))
     }
 
     fn constants_failed(&self, error: &ConstantsError) -> CliError {

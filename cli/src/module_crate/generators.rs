@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
 
-use quorate_engine::variable_paths;
+use quorate_engine::function_name;
 use quorate_toolchain::{TARGET, process};
 
 use crate::error::{CliError, Result, Slug};
@@ -18,7 +18,7 @@ const SOURCE: &str = "getrandom";
 
 /// `cargo_tree` is that command for the module's package and features. It runs only if `link_map` has a generator. Blocks.
 pub(super) fn refuse_unseeded(link_map: &str, mut cargo_tree: Command) -> Result<()> {
-    let paths = variable_paths(link_map);
+    let paths: Vec<String> = link_map.lines().filter_map(writable_static_in).collect();
     let crates = paths.iter().filter_map(|path| path.trim_start_matches('<').split("::").next());
     let is_generator = |name: &&str| NAME_PARTS.iter().any(|part| name.contains(part));
     let generators: BTreeSet<&str> = crates.filter(is_generator).collect();
@@ -33,6 +33,14 @@ pub(super) fn refuse_unseeded(link_map: &str, mut cargo_tree: Command) -> Result
         Some(name) => Err(refusal(name)),
         None => Ok(()),
     }
+}
+
+/// Returns the path of a static that can change, such as `shop::CACHE`, if this line of the linker's map has one:
+/// `104a10 0 8 shop.o:(.bss._ZN4shop5CACHE17h5d3c0a2b1e4f6789E)`.
+fn writable_static_in(line: &str) -> Option<String> {
+    let (_file, section) = line.strip_suffix(')')?.rsplit_once(":(")?;
+    let (kind, symbol) = section.strip_prefix('.')?.split_once('.')?;
+    if kind == "rodata" { None } else { Some(function_name(0, Some(symbol))) }
 }
 
 fn refusal(name: &str) -> CliError {
@@ -114,6 +122,19 @@ mod tests {
         let mut cargo_tree = Command::new("sh");
         cargo_tree.args(["-c", r#"printf %s "$0""#, TREE]);
         refuse_unseeded(&link_map, cargo_tree)
+    }
+
+    #[test]
+    fn link_map_names_only_the_writable_statics() {
+        let link_map = "    Addr      Off     Size Out     In      Symbol
+       -      1a0       20         my shop.o:(_ZN4shop3add17h5d3c0a2b1e4f6789E)
+     100      300       10 .rodata
+     100      300       10         my shop.o:(.rodata._ZN4shop5NAMES17h5d3c0a2b1e4f6789E)
+     110      310        4         my shop.o:(.data._ZN4shop4NEXT17h5d3c0a2b1e4f6789E)
+     110      310        4                 shop::NEXT::h5d3c0a2b1e4f6789
+     124        0        c         cached.o:(.bss._ZN6cached5CACHE17h5d3c0a2b1e4f6789E.llvm.7)";
+        let paths: Vec<_> = link_map.lines().filter_map(writable_static_in).collect();
+        assert_eq!(paths, ["shop::NEXT", "cached::CACHE"]);
     }
 
     #[test]

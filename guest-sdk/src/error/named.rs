@@ -12,6 +12,7 @@ use serde_json::value::RawValue;
 use super::Error;
 use crate::codec;
 use crate::functions::{AnyValue, ErrorVariant, FieldsJson, ValueType, Values, decode_fields};
+use crate::isolation::keep_fields;
 
 /// An enum of errors. Implement it with [`#[derive(ModuleError)]`](crate::ModuleError).
 #[diagnostic::on_unimplemented(note = "add `#[derive(ModuleError)]` to `{Self}`")]
@@ -36,6 +37,8 @@ pub(super) struct Details {
     /// A JSON object.
     fields: String,
 }
+
+keep_fields!(Details { name, fields });
 
 /// The payload of a named error.
 #[derive(Deserialize)]

@@ -27,6 +27,7 @@ use crate::context::{Context, ReadContext};
 use crate::error::{Error, Result};
 use crate::functions::Values;
 use crate::ids;
+use crate::isolation::isolated;
 use crate::module::Module;
 use crate::place;
 use crate::split::forwards;
@@ -120,8 +121,12 @@ fn take_messages<M: Module>(
         } else if offset < *give_back {
             Err(returned())
         } else {
-            match admit(cx, handlers, place, from, message) {
-                Ok(admitted) => admitted.run(cx, from),
+            // Decoding the message runs the author's code too, so it is isolated with the handler.
+            let handled = cx.isolated(|cx| {
+                admit(cx, handlers, place, from, message).map(|admitted| admitted.run(cx, from))
+            });
+            match handled {
+                Ok(result) => result,
                 Err(why) => return stop_at(cx, handlers, delivery, offset as usize, &why, receipt),
             }
         };
@@ -171,8 +176,9 @@ fn misplaced<M>(
     let mut listed = Vec::new();
     for message in &delivery.messages[first..] {
         // Pass no place, so that `admit` returns the hash even for a key of another partition.
-        let Ok(admitted) = admit(cx, handlers, None, &delivery.from, message) else { break };
-        if let Some(hash) = admitted.key_hash
+        let admitted = || admit(cx, handlers, None, &delivery.from, message);
+        let Ok(key_hash) = isolated(|| admitted().map(|admitted| admitted.key_hash)) else { break };
+        if let Some(hash) = key_hash
             && !delivery.to.owns(hash)
         {
             listed.push(Misplaced { mark: message.mark.clone(), hash });

@@ -145,7 +145,7 @@ fn pop_or_stop<M: Module>(
         // `send` has recorded the hash of the sending command's partition key in the last digits of the mark. Run
         // the handler with that hash, so that any ids which it generates belong to the same partition (`ids.rs`).
         let handled = ids::with_key(cx, ids::hash_in_stamp(&message.mark), |cx| {
-            run_refusal_handler(cx, pair, handlers, &message.name, error)
+            cx.isolated(|cx| run_refusal_handler(cx, pair, handlers, &message.name, error.clone()))
         });
         if let Err(why) = handled {
             let number = pair.done.number + 1;

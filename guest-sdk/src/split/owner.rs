@@ -12,9 +12,11 @@ use super::forwards::Id;
 use super::parts::Part;
 use crate::context::ReadContext;
 use crate::error::Result;
+use crate::isolation::Kept;
 use crate::module::Module;
 use crate::place;
 use crate::store::division::{HasRows, OwnedRows, Rule};
+use crate::wire::Reader;
 
 /// Maximum number of rows between an entry and its partition key.
 const FOLLOWED_ROWS_MAX: usize = 4;
@@ -123,6 +125,29 @@ impl Owner {
             origin = Origin::Row;
         }
         Err(cannot_split(format!("its owner leads through more than {FOLLOWED_ROWS_MAX} rows")))
+    }
+}
+
+impl Kept for Owner {
+    fn pack(&self, out: &mut Vec<u8>) {
+        let is_row = matches!(self.0, Target::Row(_));
+        is_row.pack(out);
+        match &self.0 {
+            Target::Row(key) => key.pack(out),
+            Target::Key { text, may_be_id } => {
+                text.pack(out);
+                may_be_id.pack(out);
+            }
+        }
+    }
+
+    fn unpack(reader: &mut Reader<'_>) -> Option<Self> {
+        let is_row = bool::unpack(reader)?;
+        Some(Self(if is_row {
+            Target::Row(Kept::unpack(reader)?)
+        } else {
+            Target::Key { text: Kept::unpack(reader)?, may_be_id: Kept::unpack(reader)? }
+        }))
     }
 }
 

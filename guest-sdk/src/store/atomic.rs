@@ -10,10 +10,12 @@
 //! that it closes.
 
 use std::cell::RefCell;
+use std::iter::successors;
 
 use crate::context::Context;
 use crate::error::Result;
 use crate::host::{Entry, Host, KeyRange, Level, Order, Parts, SCAN_KEYS_MAX};
+use crate::isolation::keep_fields;
 use crate::module::Module;
 use crate::session::SessionId;
 use crate::store::{check_key, check_value};
@@ -21,10 +23,12 @@ use crate::store::{check_key, check_value};
 /// Approximate size of one batch of keys that a range deletion reads.
 const SCAN_BYTES: usize = 256 << 10;
 
-/// Writes that are within the size limits, and wait for [`Writes::apply`], which cannot fail. Each has a key and its
-/// new value. The value `None` deletes the key.
+/// Writes that are within the size limits, and wait for [`Writes::apply`], which cannot fail.
 #[derive(Default)]
-pub(super) struct Writes(Vec<(Vec<u8>, Option<Vec<u8>>)>);
+pub(super) struct Writes(Vec<Write>);
+
+/// A key and its new value. The value `None` deletes the key.
+type Write = (Vec<u8>, Option<Vec<u8>>);
 
 impl Writes {
     pub(super) fn put(&mut self, key: Vec<u8>, value: Vec<u8>) -> Result<()> {
@@ -84,25 +88,53 @@ fn run_with_journal<M: Module, T>(
     cx: &mut Context<'_, M>,
     change: impl FnOnce(&mut Context<'_, M>) -> Result<T>,
 ) -> (Result<T>, Writes, Vec<Vec<u8>>) {
-    let host = cx.host();
-    let journal = Journal { host, old: RefCell::default(), effects: RefCell::default() };
-    let result = cx.with_host(&journal, change);
-    let mut undo = journal.old.into_inner();
+    let journal = Journal { host: cx.host(), outer: cx.journal(), records: RefCell::default() };
+    let result = cx.with_journal(&journal, change);
+    let JournalRecords { mut undo, effects } = journal.take_records();
     // Undo the newest write first, so that a key with several writes ends with its original value.
-    undo.0.reverse();
-    (result, undo, journal.effects.into_inner())
+    undo.reverse();
+    (result, Writes(undo), effects)
 }
 
 /// A host that remembers the old value of each write, and holds effects back.
-struct Journal<'a> {
+pub(crate) struct Journal<'a> {
     host: &'a dyn Host,
-    old: RefCell<Writes>,
-    effects: RefCell<Vec<Vec<u8>>>,
+    /// The same as `host`, if that is a journal too.
+    outer: Option<&'a Journal<'a>>,
+    records: RefCell<JournalRecords>,
 }
+
+/// The content of a [`Journal`], oldest first.
+#[derive(Default)]
+pub(crate) struct JournalRecords {
+    undo: Vec<Write>,
+    effects: Vec<Vec<u8>>,
+}
+
+keep_fields!(JournalRecords { undo, effects });
 
 impl Journal<'_> {
     fn remember(&self, key: &[u8]) {
-        self.old.borrow_mut().0.push((key.to_vec(), self.host.get(key)));
+        self.records.borrow_mut().undo.push((key.to_vec(), self.host.get(key)));
+    }
+
+    pub(crate) fn take_records(&self) -> JournalRecords {
+        self.records.take()
+    }
+
+    /// Returns an empty journal that writes past this one and all outer ones. An isolated handler needs it, because a
+    /// rewind of the memory would erase their new records. Pass its records to [`Journal::append`] after the rewind.
+    pub(crate) fn detached(&self) -> Self {
+        let outermost = successors(Some(self), |journal| journal.outer).last().unwrap_or(self);
+        Self { host: outermost.host, outer: None, records: RefCell::default() }
+    }
+
+    /// Adds the records of a [detached](Journal::detached) journal, as if its writes and effects had come through here.
+    pub(crate) fn append(&self, records: JournalRecords) {
+        for journal in successors(Some(self), |journal| journal.outer) {
+            journal.records.borrow_mut().undo.extend_from_slice(&records.undo);
+        }
+        self.records.borrow_mut().effects.extend(records.effects);
     }
 }
 
@@ -165,7 +197,7 @@ impl Host for Journal<'_> {
     }
 
     fn emit(&self, effect: &[u8]) {
-        self.effects.borrow_mut().push(effect.to_vec());
+        self.records.borrow_mut().effects.push(effect.to_vec());
     }
 
     fn log(&self, level: Level, text: &str) {

@@ -19,6 +19,7 @@ use crate::codec::{Codec, Json, Malformed, to_json};
 use crate::context::{Context, ReadContext};
 use crate::error::{Error, Result};
 use crate::ids;
+use crate::isolation::isolated;
 use crate::module::Module;
 use crate::split::{Owner, cannot_split};
 use crate::store::jobs::job_records::Removal;
@@ -209,7 +210,9 @@ impl<K: Key, V, C: Codec<V>> Owned for Map<K, V, C> {
 
     fn call_owner(&self, key: &[u8], value: &[u8]) -> Result<Option<Owner>> {
         let Some(owner) = self.owner else { return Ok(None) };
-        Ok(Some(owner(&self.name().decode_key::<K>(key)?, &self.decode(value)?)))
+        let key = self.name().decode_key::<K>(key)?;
+        let row = self.decode(value)?;
+        Ok(Some(isolated(|| owner(&key, &row))))
     }
 
     fn stored_key_of(&self, text: &str) -> Option<Vec<u8>> {
@@ -238,8 +241,11 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
         }
         let key = self.name().decode_key::<K>(key)?;
         let row = self.decode(value)?;
-        let sums = self.sums.iter().flatten();
-        Ok(sums.map(|sum| Amount { item: sum.item, value: (sum.amount)(&key, &row) }).collect())
+        let amounts = self.sums.iter().flatten().map(|sum| {
+            let value = isolated(|| (sum.amount)(&key, &row));
+            Amount { item: sum.item, value }
+        });
+        Ok(amounts.collect())
     }
 }
 
@@ -339,7 +345,8 @@ impl<K: Key> Owned for Set<K> {
 
     fn call_owner(&self, key: &[u8], _: &[u8]) -> Result<Option<Owner>> {
         let Some(owner) = self.owner else { return Ok(None) };
-        Ok(Some(owner(&self.map.name().decode_key::<K>(key)?)))
+        let key = self.map.name().decode_key::<K>(key)?;
+        Ok(Some(isolated(|| owner(&key))))
     }
 }
 
@@ -359,10 +366,12 @@ impl<K: Key> Owned for Timers<K> {
     }
 
     fn call_owner(&self, key: &[u8], _: &[u8]) -> Result<Option<Owner>> {
-        let Some(owner) = self.owner else { return Ok(None) };
+        if self.owner.is_none() {
+            return Ok(None);
+        }
         // The collection may have been renamed since the timer was set, so skip the name without checking it.
         let key = K::decode(&mut without_name(key));
-        Ok(Some(owner(&key.ok_or_else(|| wrong_key(self.declaration.name))?)))
+        Ok(self.owner_of(&key.ok_or_else(|| wrong_key(self.declaration.name))?))
     }
 }
 
@@ -389,7 +398,7 @@ impl<J: Serialize + DeserializeOwned, M: Module> OwnedJobs<M> for Jobs<J> {
     fn owner(&self, value: &[u8]) -> Result<Owner> {
         let owner = self.owner.ok_or_else(|| cannot_split("it has no owner"))?;
         let job = self.records.name.decode_value::<Job<J>, Json>(value)?;
-        Ok(owner(&job.payload))
+        Ok(isolated(|| owner(&job.payload)))
     }
 
     fn note(&self, cx: &ReadContext<'_>, key: &[u8]) -> Result<Vec<u8>> {

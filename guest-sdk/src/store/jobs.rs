@@ -352,7 +352,8 @@ impl<J: Serialize + DeserializeOwned> Jobs<J> {
         Ok(job)
     }
 
-    /// Tries a job again after a backoff, because the calling session could not do it.
+    /// Tries a job again after a backoff, because the calling session could not do it. After the last attempt, this
+    /// calls [`Module::job_failed`], whose changes to statics you must not rely on.
     ///
     /// # Errors
     /// As [`Jobs::finish`]; the error of [`Module::job_failed`].
@@ -363,8 +364,11 @@ impl<J: Serialize + DeserializeOwned> Jobs<J> {
         error: &str,
     ) -> Result<()> {
         let session = cx.require_session()?;
-        let job = self.assigned(cx, id)?;
-        atomically(cx, |cx| self.scheduler(cx).fail(session, job, error))
+        // One command may report the failures of several jobs, and so run `job_failed` for each.
+        cx.isolated(|cx| {
+            let job = self.assigned(cx, id)?;
+            atomically(cx, |cx| self.scheduler(cx).fail(session, job, error))
+        })
     }
 
     /// Gives the calling session more time for a job: its lease, the time in which it must report, starts again.

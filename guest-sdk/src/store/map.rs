@@ -9,6 +9,7 @@ use crate::context::{Context, ReadContext};
 use crate::error::Result;
 use crate::host::{Order, SCAN_KEYS_MAX};
 use crate::ids;
+use crate::isolation::isolated;
 use crate::migration::{MigrationProgress, MigrationStep};
 use crate::module::Module;
 use crate::split::{Owner, placement};
@@ -182,7 +183,11 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
         if const { !ids::follow_keys::<M>() } {
             return Ok(());
         }
-        let call_owner = || Some(self.owner?(&self.name().decode_key::<K>(stored).ok()?, value));
+        let call_owner = || {
+            let owner = self.owner?;
+            let key = self.name().decode_key::<K>(stored).ok()?;
+            Some(isolated(|| owner(&key, value)))
+        };
         placement::check_write(cx, rows, stored, &call_owner)
     }
 

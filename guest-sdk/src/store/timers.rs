@@ -9,6 +9,7 @@ use crate::codec::Malformed;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::ids;
+use crate::isolation::isolated;
 use crate::module::{Module, Timer};
 use crate::session::Timestamp;
 use crate::split::{Owner, placement};
@@ -151,8 +152,7 @@ impl<K: Key> Timers<K> {
     ) {
         let stored = self.declaration.name.key(key);
         if const { ids::follow_keys::<M>() }
-            && let Err(error) =
-                placement::check_write(cx, self, &stored, &|| Some(self.owner?(key)))
+            && let Err(error) = placement::check_write(cx, self, &stored, &|| self.owner_of(key))
         {
             cx.refused_timer.get_or_insert(error);
         }
@@ -218,13 +218,19 @@ impl<K: Key> Timers<K> {
         key: &K,
         encoded_key: Option<&[u8]>,
     ) -> Option<u32> {
-        let Some(owner) = self.owner else {
+        let Some(owner) = self.owner_of(key) else {
             let partition_key = ids::partition_key_in::<K>(encoded_key?)?;
             return Some(key_hash(&partition_key));
         };
         // `owned_by` may name a row, such as an order. `follow` then looks up that row's partition key, such as its
         // customer. The timer must fire even if this lookup fails, so its error is ignored.
-        owner(key).follow::<M>(cx).ok()?.hash
+        owner.follow::<M>(cx).ok()?.hash
+    }
+
+    /// Calls the function of `owned_by`, if there is one.
+    pub(super) fn owner_of(&self, key: &K) -> Option<Owner> {
+        let owner = self.owner?;
+        Some(isolated(|| owner(key)))
     }
 
     /// Sets a repeating timer again. Its payload is its interval, in microseconds.

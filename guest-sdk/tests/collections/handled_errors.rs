@@ -193,6 +193,62 @@ fn leftover_of_a_released_sdk_does_not_free_the_lock_of_another_session() {
     assert_eq!(sim.by(cid).take(), Ok(false));
 }
 
+const STEPS: Jobs<u64> = Jobs::new("steps");
+
+/// A chain of jobs, in which the failure of each makes the next one fail.
+struct Chain;
+
+#[module(name = "chain", collections(STEPS, SET), request = Job<u64>)]
+impl Chain {
+    #[command]
+    fn submit_steps(cx: &mut Context<Self>, count: u64) -> Result<()> {
+        for step in 1..=count {
+            STEPS.submit(cx, Job { attempts_left: 1, ..Job::new("steps=1", step) })?;
+        }
+        Ok(())
+    }
+
+    /// Handles an error, and returns false for it.
+    #[command]
+    fn fail_step(cx: &mut Context<Self>, step: u64) -> Result<bool> {
+        Ok(STEPS.fail(cx, step, "").is_ok())
+    }
+
+    /// Fails for the first step, but only after the hooks of all later ones have succeeded.
+    #[job_failed(STEPS)]
+    fn step_failed(cx: &mut Context<Self>, job: Job<u64>) -> Result<()> {
+        let number = cx.random().next_u64();
+        SET.insert(cx, &number.to_string())?;
+        cx.send(cx.require_session()?, &job)?;
+        if STEPS.get(cx, job.id + 1)?.is_some() {
+            STEPS.fail(cx, job.id + 1, "")?;
+        }
+        if job.id == 1 { Err(Error::new(1, "too late")) } else { Ok(()) }
+    }
+
+    #[query]
+    fn count_numbers(cx: &ReadContext) -> Result<usize> {
+        Ok(SET.range::<String>(cx, ..).count())
+    }
+}
+
+#[test]
+fn nested_hooks_of_failed_jobs_take_effect_together_or_not_at_all() {
+    let mut sim = Sim::native::<Chain>();
+    let worker = sim.session(&[("steps", "1"), ("work-slots", "6")]);
+    // The chain is longer than the library can nest isolated handlers.
+    sim.submit_steps(6).unwrap();
+    let before = sim.state();
+    assert_eq!(sim.by(worker).fail_step(1), Ok(false));
+    assert!(sim.state() == before);
+    assert_eq!(sim.requests(worker).len(), 6);
+
+    assert_eq!(sim.by(worker).fail_step(2), Ok(true));
+    assert_eq!(sim.count_numbers(), Ok(5));
+    let sent: Vec<u64> = sim.requests(worker)[6..].iter().map(|job| job.id).collect();
+    assert_eq!(sent, [2, 3, 4, 5, 6]);
+}
+
 const ALARMS: Timers<String> = Timers::new("alarms");
 
 struct Clock;
@@ -203,6 +259,12 @@ impl Clock {
     fn set_alarm(cx: &mut Context<Self>, key: String) -> Result<()> {
         ALARMS.set(cx, &key, cx.time());
         SET.insert(cx, &key).map(drop)
+    }
+
+    #[session_expired]
+    fn set_long_alarm(cx: &mut Context<Self>) -> Result<()> {
+        ALARMS.set(cx, &long(248), cx.time());
+        Ok(())
     }
 
     #[timer(ALARMS)]
@@ -220,4 +282,12 @@ fn timer_with_a_long_key_fails_its_command_with_both_sizes() {
     assert!(failure.to_string().contains("257 bytes, at most 256"), "{failure}");
     assert!(sim.state().is_empty());
     sim.set_alarm(long(247)).unwrap();
+}
+
+#[test]
+fn timer_with_a_long_key_fails_an_isolated_hook() {
+    let mut sim = Sim::native::<Clock>();
+    let session = sim.session(&[]);
+    sim.expire(session);
+    assert_eq!(sim.failed_hooks().len(), 1);
 }

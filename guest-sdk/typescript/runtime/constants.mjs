@@ -120,15 +120,9 @@ export class Constants {
     }
   }
 
-  /** @param {import("./heap.mjs").Variable} variable */
-  mayBeAssigned({ address, isOnStack }) {
-    return isOnStack === 1 || this.#assigned.has(address);
-  }
-
   /** @param {import("./heap.mjs").Variable} variable @returns {boolean} */
-  has(variable) {
-    if (this.mayBeAssigned(variable)) return false;
-    const { address, value } = variable;
+  has({ address, isOnStack, value }) {
+    if (isOnStack || this.#assigned.has(address)) return false;
     if (!this.#verdicts.has(address)) this.#verdicts.set(address, this.#stays(value, this.#reads(address)));
     return this.#verdicts.get(address);
   }

@@ -13,11 +13,10 @@
 // library or the type of a collection changes. It proves nothing, and serves only for a warning.
 
 import { createHash } from "node:crypto";
-import { BUILT_INS, names } from "./constants.mjs";
+import { BUILT_INS, Constants, names } from "./constants.mjs";
 import { cached, valuesIn } from "./heap.mjs";
 
 /** @typedef {import("./heap.mjs").Value} Value */
-/** @typedef {import("./constants.mjs").Constants} Constants */
 
 /** The content of an object or bytecode, and the values to which it refers. @typedef {{ label: string, values: Value[] }} Part */
 
@@ -36,16 +35,16 @@ const digest = (content) => createHash("sha256").update(JSON.stringify(content))
  * Computes the fingerprints that the library asks for, and writes them into its buffer.
  *
  * @param {import("./heap.mjs").Heap} heap
- * @param {Constants} constants
  * @param {string} toolchain A hash of the runtime, the library and the settings.
  * @param {Uint8Array} memory The saved memory of the module.
  */
-export function writeFingerprints(heap, constants, toolchain, memory) {
+export function writeFingerprints(heap, toolchain, memory) {
   const { requests, global, prototypes } = heap.roots;
   // An older library asks for none.
   if (typeof requests === "string") return;
   const [output, ...subjects] = heap.object(requests).slots;
   const start = Number(heap.object(Number(output)).slots[0]);
+  const constants = new Constants(heap);
   const graph = new Graph(heap, constants);
 
   const globals = heap.object(global).properties.filter(({ name }) => BUILT_INS.has(name));

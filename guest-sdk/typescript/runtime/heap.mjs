@@ -47,14 +47,6 @@
  * @property {Instruction[]} instructions
  */
 
-/**
- * The places in which an object or variable keeps its content (src/footprints.c): its `bytes`, the reference `count`s of
- * its values, and the `object`s and the `prototype` that it holds. `native` begins that of a function in C, and
- * `unknown` says that the list is incomplete.
- *
- * @typedef {["bytes" | "count" | "object" | "prototype" | "native" | "unknown", number?, number?][]} Footprint
- */
-
 const ATOM_BYTES = 4;
 
 /** Caches the results of a function. @type {<T>(compute: (address: number) => T) => (address: number) => T} */
@@ -93,12 +85,6 @@ export class Heap {
     const { start, length, ...code } = this.#show("code", address);
     return { ...code, instructions: this.#decode(this.bytes(start, length)) };
   });
-
-  /** @type {(address: number) => Footprint} */
-  footprint = (address) => this.#show("footprint", address);
-
-  /** @type {(address: number) => Footprint} */
-  variableFootprint = (address) => this.#show("variable", address);
 
   #atom = cached((atom) => this.#show("atom", atom));
 

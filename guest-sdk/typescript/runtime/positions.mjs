@@ -32,7 +32,7 @@ export function positionTable({ sources, mappings }) {
   const files = [];
   for (const path of sources) {
     files.push({ name: names.length, origin: ORIGINS.indexOf(originOf(path)) });
-    // src/footprints.c recognises the classes of the library by these names.
+    // A file of the library has the same name in a stack trace, wherever the project keeps the library.
     names = Buffer.concat([names, Buffer.from(`${nameInLibrary(path) ?? path}\0`)]);
   }
   /** @type {Position[]} */

@@ -45,9 +45,16 @@ const evaluator = new WebAssembly.Module(
  *
  * @param {string} code
  * @param {number} seed The first byte of the random seed.
- * @param {{ flags?: number, reads?: string[] }} call The flags of the header, and a list that gets each key that is read.
+ * @param {object} call
+ * @param {number} [call.flags] The flags of the header.
+ * @param {string[]} [call.reads] Gets each key that is read.
+ * @param {string[]} [call.effects] Gets each effect. Without this list, an effect fails the test.
+ * @param {number[]} [call.sizes] Gets the size of the memory at each rewind.
  */
-function run(code, seed = 0, { flags = 0, reads = [] } = {}) {
+function run(code, seed = 0, { flags = 0, reads = [], effects, sizes = [] } = {}) {
+  /** A copy of the memory for each open checkpoint. @type {Buffer[]} */
+  const checkpoints = [];
+  let kept = Buffer.alloc(0);
   /** @type {Map<string, Buffer>} */
   const store = new Map();
   /** @type {(pointer: number, length: number) => Buffer} */
@@ -68,6 +75,22 @@ function run(code, seed = 0, { flags = 0, reads = [] } = {}) {
       const value = store.get(bytes(key, keyLength).toString("hex"));
       if (value && value.length <= capacity) bytes(out, capacity).set(value);
       return BigInt(value?.length ?? -1);
+    },
+    emit(effect, length) {
+      (effects ?? assert.fail("emit")).push(bytes(effect, length).toString());
+    },
+    checkpoint() {
+      checkpoints.push(Buffer.from(memory.buffer.slice(0)));
+    },
+    rewind(pointer, length) {
+      kept = Buffer.from(bytes(pointer, length));
+      const saved = checkpoints.pop() ?? assert.fail("no checkpoint is open");
+      bytes(0, memory.buffer.byteLength).fill(0, saved.length).set(saved);
+      sizes.push(memory.buffer.byteLength);
+    },
+    read_kept(out, capacity) {
+      if (kept.length <= capacity) bytes(out, capacity).set(kept);
+      return BigInt(kept.length);
     },
   };
   for (const { name } of WebAssembly.Module.imports(evaluator)) imports[name] ??= () => assert.fail(name);
@@ -186,7 +209,7 @@ test("journal undoes a change that throws, and an outer one undoes an inner succ
     assert.equal(run(`${before} ${code}; ${after}`), expected, code);
   }
   // `emit` passes an effect, such as a new timer, to the node. An undone effect is only counted. A kept one is passed
-  // on, which throws here, because `run` does not implement that import.
+  // on, which throws here, because `run` gets no list for effects.
   assert.equal(run('host.withJournal(() => host.emit("e"), false); host.changes.effects'), "1");
   assert.throws(() => run('host.withJournal(() => host.emit("e"), true)'), /emit/);
   // The journal also undoes writes that C code makes. `replaceEntry` serves only as an example of such code: with these
@@ -552,9 +575,83 @@ test("pure function has no time, random numbers or store", () => {
   assert.equal(run(afterwards), String(TIME_US));
 });
 
+/** Declares `isolated`. An exception leaves its region as a string. */
+const ISOLATED = "const isolated = host.isolator(String, (text) => Error(text));";
+
+test("isolated function leaves nothing in memory, whether it returns or throws", () => {
+  const code = `let count = 0; const cache = new Map(), pattern = /a/g;
+    const change = (row) => { row.seen = Math.left = ++count; cache.set(count, 1); pattern.test("aa"); return count; };
+    const row = {}, results = [isolated(change, row), isolated(() => isolated(change, row) + change(row))];
+    try { isolated(() => { throw change(row); }); } catch (error) { results.push(error.message); }
+    [results, count, cache.size, pattern.lastIndex, row, typeof Math.left]`;
+  assert.equal(run(ISOLATED + code), '[[1,2,"1"],0,0,0,{},"undefined"]');
+});
+
+test("isolated function returns a copy of plain data, and throws for other results", () => {
+  const values = String.raw`[undefined, null, true, -1, 0.5, 7n, 2n ** 64n, "", "\0\xff", "€", "x".repeat(1e5),
+    "x".repeat(999) + "y".repeat(999), [], ["", "a", "x".repeat(1e4)], ["a", "€"], ["a", [1]], { a: 1n }]`;
+  const code = `${values}.filter((value) => host.toJson(isolated((a, b) => b, 0, value)) !== host.toJson(value))`;
+  assert.equal(run(ISOLATED + code), "[]");
+  assert.equal(run(`${ISOLATED} [...isolated(() => Uint8Array.of(1, 2, 3).subarray(1))]`), "[2,3]");
+  assert.match(run(`${ISOLATED} isolated(() => () => {})`), /^"Error: TypeError: /);
+  // An exception that cannot be described ends the call, because the memory could not be rewound.
+  assert.throws(() => run(`${ISOLATED} isolated(() => { throw Object.create(null); })`), /TypeError/);
+});
+
+test("random numbers, the time and the counts of changes go on after an isolated function", () => {
+  const code = `const step = () => { host.advanceTime(); host.put("k", ""); host.emit("e"); return Math.random(); };
+    const failing = () => { throw step(); };
+    const results = [step(), isolated(step), isolated(() => isolated(step))];
+    try { isolated(failing); } catch {}
+    [results, step(), host.time(), host.changes]`;
+  const unisolated = run(`const isolated = (work) => work(); ${code}`, 7, { effects: [] });
+  assert.equal(run(ISOLATED + code, 7, { effects: [] }), unisolated);
+
+  const LIVE = 16;
+  /** @type {string[]} */
+  const reads = [];
+  run(`${ISOLATED} isolated(Date.now) - Date.now()`, 0, { flags: LIVE, reads });
+  assert.deepEqual(reads, ["quorate.time\0"]);
+});
+
+test("journal keeps or undoes the writes and effects of an isolated function", () => {
+  const before = `const large = "x".repeat(50000); host.put("a", large);
+    const change = () => { host.put("a", "1"); host.put("b", "2"); host.emit("inner"); };
+    const around = (work) => () => { host.emit("first"); try { isolated(work); } finally { host.emit("last"); } };`;
+  const after = `[host.get("a") === large, host.get("b")]`;
+  for (const [code, expected, ...expectedEffects] of [
+    ["host.withJournal(around(change), true)", '[false,"2"]', "first", "inner", "last"],
+    ["host.withJournal(around(change), false)", "[true,null]"],
+    ["try { host.withJournal(around(() => { change(); null.a; }), true); } catch {}", "[true,null]"],
+    ["host.withJournal(around(() => host.withJournal(change, false)), true)", "[true,null]", "first", "last"],
+    ["isolated(() => host.withJournal(change, true))", '[false,"2"]', "inner"],
+  ]) {
+    /** @type {string[]} */
+    const effects = [];
+    assert.equal(run(`${ISOLATED} ${before} ${code}; ${after}`, 0, { effects }), expected, code);
+    assert.deepEqual(effects, expectedEffects, code);
+  }
+});
+
+test("isolated functions reuse the pages that an earlier one has added", () => {
+  /** @type {number[]} */
+  const sizes = [];
+  run(`${ISOLATED} for (let i = 0; i < 5; i++) isolated(() => "x".repeat(3 << 20).length)`, 0, { sizes });
+  assert.deepEqual(sizes, Array(5).fill(sizes[0]));
+});
+
+test("promise that an isolated function leaves behind fails the call", () => {
+  assert.throws(() => run(`${ISOLATED} isolated(() => void Promise.reject(Error("no")))`), /has failed.*no/);
+  for (const code of ["new Promise(() => {})", "queueMicrotask(() => {})"]) {
+    assert.throws(() => run(`${ISOLATED} isolated(() => void ${code})`), /a module cannot wait/, code);
+  }
+  // The promise of the enclosing function is still pending when the region ends.
+  assert.equal(run(`${ISOLATED} [1].forEach(async () => isolated(() => 1)); 1`), "1");
+});
+
 test("module has only its own exports, and builds repeat", () => {
   const names = WebAssembly.Module.exports(evaluator).map(({ name }) => name);
-  assert.deepEqual(names, ["memory", "quorate_abi_v1", "quorate_alloc", "quorate_apply"]);
+  assert.deepEqual(names, ["memory", "quorate_abi_v1", "quorate_isolated", "quorate_alloc", "quorate_apply"]);
   const source = "quorateHost.register({ manifest: {}, schema: {}, exports: {} });";
   assert.ok(build(source).equals(build(source)));
 });

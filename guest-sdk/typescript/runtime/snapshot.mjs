@@ -2,11 +2,9 @@
 // code, and its memory becomes the initial memory of the module. So the module is a copy of runtime.wasm with new
 // sections for memory, data and exports. This has nothing to do with the snapshots of Raft.
 
-import { Constants } from "./constants.mjs";
 import { writeFingerprints } from "./fingerprints.mjs";
 import { Heap } from "./heap.mjs";
 import { positionTable } from "./positions.mjs";
-import { ALL_MEMORY, listVariables } from "./variables.mjs";
 
 const PAGE_BYTES = 1 << 16;
 /** The stack comes first in the memory. It is empty between calls. */
@@ -16,9 +14,12 @@ const MEMORY_STEP_BYTES = 512 << 10;
 /** Free memory of a new instance, so that most calls need not grow it. */
 const FREE_BYTES = 128 << 10;
 const MEMORY_BYTES_MAX = 64 << 20;
-const REQUIRED_EXPORTS = ["memory", "quorate_abi_v1", "quorate_alloc"];
-/** Allows a module to ask whether it should yield. The host never calls this export, so it shares the function of another. */
-const YIELDS_EXPORT = { name: "quorate_yields", sameAs: "quorate_abi_v1" };
+const VERSION_EXPORT = "quorate_abi_v1";
+/** Makes a node refuse the module unless it resets the memory after each call. */
+const ISOLATED_EXPORT = "quorate_isolated";
+/** Allows a module to ask whether it should yield. */
+const YIELDS_EXPORT = "quorate_yields";
+const REQUIRED_EXPORTS = ["memory", VERSION_EXPORT, ISOLATED_EXPORT, "quorate_alloc"];
 const SECTION = { custom: 0, memory: 5, export: 7, data: 11 };
 /** The magic number and the version, with which a WebAssembly file begins. */
 const HEADER_BYTES = 8;
@@ -45,14 +46,10 @@ export function snapshot(runtime, bundle, sourceMap, { keepsSource = true, toolc
   const { loader, heapEnd, description } = load(runtime, bundle, sourceMap, keepsSource);
   // Copy the memory first, because reading the heap changes it.
   const memory = new Uint8Array(loader.memory.buffer).slice();
-  let variables = ALL_MEMORY;
   try {
-    const heap = new Heap(loader);
-    const constants = new Constants(heap);
-    variables = listVariables(heap, constants, memory);
-    if (toolchain) writeFingerprints(heap, constants, `${toolchain} ${keepsSource}`, memory);
+    if (toolchain) writeFingerprints(new Heap(loader), `${toolchain} ${keepsSource}`, memory);
   } catch (error) {
-    // Data that is too large or too deep to be read costs only speed and fingerprints.
+    // Data that is too large or too deep to be read costs only fingerprints.
     if (!(error instanceof TopLevelError || error instanceof RangeError)) throw error;
   }
   const memoryBytes = Math.ceil((heapEnd + FREE_BYTES) / MEMORY_STEP_BYTES) * MEMORY_STEP_BYTES;
@@ -62,12 +59,11 @@ export function snapshot(runtime, bundle, sourceMap, { keepsSource = true, toolc
   const { yields, ...declared } = JSON.parse(description.manifest);
   const manifest = { ...declared, quickjs: description.quickjs, "reports-time": true };
   const exportNames = [...REQUIRED_EXPORTS, ...description.exports];
-  if (yields) exportNames.push(YIELDS_EXPORT.name);
+  if (yields) exportNames.push(YIELDS_EXPORT);
   const parts = [
     ...rewrittenRuntime(runtime, { pages, data, exportNames }),
     // Tells the host the module's name and versions.
     customSection("quorate_manifest", Buffer.from(JSON.stringify(manifest))),
-    customSection("quorate_variables", new Uint8Array(Uint32Array.from(variables.flat()).buffer)),
   ];
   return { code: Buffer.concat(parts), schema: description.schema };
 }
@@ -204,7 +200,8 @@ function keptExports(content, names) {
     const kind = reader.leb128();
     const index = reader.leb128();
     const offered = [name.toString()];
-    if (offered[0] === YIELDS_EXPORT.sameAs) offered.push(YIELDS_EXPORT.name);
+    // The host calls none of these three exports, so they share one function.
+    if (offered[0] === VERSION_EXPORT) offered.push(ISOLATED_EXPORT, YIELDS_EXPORT);
     for (const wanted of offered.filter((name) => names.includes(name))) {
       kept.push([...sized(Buffer.from(wanted)), kind, ...leb128(index)]);
     }

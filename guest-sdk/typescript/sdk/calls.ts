@@ -75,7 +75,7 @@ export class Calls {
         isAuthorsCommand: kind === "command" && !name.startsWith("quorate."),
         handler: handler as NamedFunction["handler"],
       };
-      // A handler gets this object as `this`, and must not keep data there.
+      // A handler gets this object as `this`, and must not change it.
       Object.freeze(named);
       planTypesOf(named);
       this.functions.set(key, named);

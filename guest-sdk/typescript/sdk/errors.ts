@@ -90,7 +90,7 @@ export class NamedRefusal<F> extends Refusal {
   }
 
   /** Returns the JSON for a client (docs/internals/module-abi.md, "Outcome"). */
-  payload(): unknown {
+  payload(): { error: string; message: string; fields: unknown } {
     return { error: this.name, message: this.message.toWellFormed(), fields: this.#json };
   }
 }

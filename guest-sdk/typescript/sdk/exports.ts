@@ -9,6 +9,7 @@ import type { Calls } from "./calls.ts";
 import { Context, ReadContext, synchronous, type User } from "./context.ts";
 import { malformedPayload, refused } from "./errors.ts";
 import { withInvariants } from "./invariants.ts";
+import { isolatedHandler } from "./isolation.ts";
 import type { Module, SessionEnd } from "./module.ts";
 import { convertPayload, PayloadKind } from "./payloads.ts";
 import { installPlace, partitioning } from "./place.ts";
@@ -173,7 +174,11 @@ function runEvent(module: Module, versions: StateVersions, cx: Context, tag: num
     }
     case Tag.sessionExpired: {
       const reason = SESSION_ENDS[input.integer(1)] ?? "other";
-      synchronous(module.sessionExpired?.(cx, toUuid(id), reason, sessions.byName(input.capabilities())));
+      const runExpiredHook = () => {
+        synchronous(module.sessionExpired?.(cx, toUuid(id), reason, sessions.byName(input.capabilities())));
+      };
+      // The end of the session may run `onFailed` for its jobs, which must not see what the hook leaves in memory.
+      if (module.sessionExpired) isolatedHandler(runExpiredHook);
       sessions.end(cx, id, reason === "closed-by-client");
       return "";
     }

@@ -96,6 +96,13 @@ type QuorateSource = readonly [
  */
 type QuoratePageLimits = [keys: QuorateBytes[], bytes: number, skips: number, skippedBytes: number];
 
+/** Returns `work(first, second)`, and then rewinds the memory. `isolator` has the details. */
+type QuorateIsolated = <R, A = undefined, B = undefined>(
+  work: (first: A, second: B) => R,
+  first?: A,
+  second?: B,
+) => R;
+
 interface QuorateRegistration {
   /** The section `quorate_manifest`. */
   manifest: object;
@@ -147,6 +154,16 @@ interface QuorateHost {
    * uses the header, random numbers or the store, the module's call ends with a trap whose text is `message`.
    */
   callPure<A, R>(work: (argument: A) => R, argument: A, message: string): R;
+  /**
+   * Returns a function that runs `work`, and then puts the whole memory back to where it was. Writes, effects, log
+   * lines, the time and the state of the random generator stay, and an enclosing `withJournal` can still undo the writes
+   * and effects. At most four of these calls can nest.
+   *
+   * The caller gets a copy of the result, which must be plain data: primitives, arrays, objects without getters, and
+   * typed arrays. If `work` throws, `describe` turns the exception into such data before the rewind, and the caller gets
+   * the exception that `revive` makes from it. A promise that `work` leaves rejected or pending ends the module's call.
+   */
+  isolator<D>(describe: (error: unknown) => D, revive: (description: D) => unknown): QuorateIsolated;
 
   // The functions of the node: the store, sessions, effects and the log.
 

@@ -56,7 +56,7 @@ test("reading and writing each kind of row stays within its fuel", async () => {
 test("patches, pages and loops stay within their fuel", async () => {
   const sim = await filled();
   await sim.call.patch();
-  assertWithin(sim.fuel, 1220, "patch");
+  assertWithin(sim.fuel, 1400, "patch");
   for (const [name, limit] of [
     ["page", 230],
     ["pageOfIndex", 280],

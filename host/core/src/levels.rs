@@ -38,6 +38,7 @@
 //! | | no command sees what another has left in the module's variables; see [`RESET_VARIABLES`] |
 //! | | an operation can ask whether it should yield |
 //! | | a migration keeps no undo values for a collection that was empty; see [`FILLED_COLLECTIONS`] |
+//! | 12 | each call starts from the module's initial memory; see [`ISOLATION`] |
 
 /// Level of release 0.1.0. It differs from the next level in these rules:
 ///
@@ -155,5 +156,12 @@ pub const RESET_VARIABLES: u32 = 11;
 /// Level from which a migration records [the empty collections that it fills](crate::records::FilledCollections).
 pub const FILLED_COLLECTIONS: u32 = 11;
 
+/// Level that adds these rules for the calls of a module:
+///
+/// - Each call starts from the module's initial memory, so a call that traps is not repeated in a new instance.
+/// - A call that traps pays for the fuel that it was granted, and not for what its counter shows.
+/// - All members admit a module that relies on this, or that sets checkpoints in its memory.
+pub const ISOLATION: u32 = 12;
+
 /// Newest level that this release supports.
-pub const NEWEST: u32 = 11;
+pub const NEWEST: u32 = 12;

@@ -158,7 +158,10 @@ pub struct CallResult {
     /// Fuel used by the module and by the host functions that it called. Nodes use the same amount if they have the
     /// same *engine level*, the version of the engine's configuration, costs and limits.
     pub fuel: u64,
-    /// Set if the instance must not be used again, because it trapped, its variables changed, or its memory grew a lot.
+    /// Fuel that counts against the budget of the log entry. It differs from `fuel` only for an isolated call that has
+    /// trapped. Its counter may be out of date, so it pays for all the fuel that it was granted.
+    pub charged_fuel: u64,
+    /// Set if the instance must not be used again, as after a trap.
     pub discard_instance: bool,
 }
 

@@ -2,6 +2,7 @@
 
 use quorate_core::apply::ApplyEvent;
 use quorate_core::entry::Operation;
+use quorate_core::levels;
 use quorate_core::limits::Limits;
 use quorate_core::module::{ModuleLimits, Trap};
 use quorate_core::module_input::tag;
@@ -23,7 +24,16 @@ fn small_fuel() -> Limits {
 
 /// A machine with the sessions 0 to 9, which accept any order of request ids.
 fn machine(limits: Limits) -> Machine {
-    let mut machine = Machine::with_limits(limits);
+    machine_at(levels::NEWEST, limits)
+}
+
+/// The same at the last level at which the commands of an entry share the module's memory.
+fn sharing_machine(limits: Limits) -> Machine {
+    machine_at(levels::ISOLATION - 1, limits)
+}
+
+fn machine_at(level: u32, limits: Limits) -> Machine {
+    let mut machine = Machine::at_level_with_limits(level, limits);
     for session in 0..10 {
         machine.one(create_any(session));
     }
@@ -56,7 +66,7 @@ fn endless_loops_cannot_exceed_the_budget_of_an_entry() {
     let entry = (1..=1000).map(|request| command(0, request, &loops));
     let results = machine.results(entry.collect());
     let executed = results.iter().filter(|result| **result != OVERLOADED);
-    // Each command uses its whole limit, or twice that if it is repeated in a new instance.
+    // Each command uses its whole limit.
     let executed = executed.count();
     assert!((1..=4).contains(&executed), "{executed} were executed");
     assert_eq!(results.len(), 1000);
@@ -227,7 +237,7 @@ fn operation_over_its_limits_traps() {
 #[test]
 fn trap_in_a_shared_instance_is_repeated_in_a_new_one() {
     for action in [Action::TrapIfShared, Action::GrowIfShared] {
-        let mut machine = machine(Limits::default());
+        let mut machine = sharing_machine(Limits::default());
         let write = Action::Put(b"k".to_vec(), b"v".to_vec());
         let actions = [write, action, Action::Say(b"well".to_vec())];
         let applied = machine.apply(vec![command(0, 1, &[]), command(1, 1, &actions)]);
@@ -244,8 +254,17 @@ fn trap_in_a_shared_instance_is_repeated_in_a_new_one() {
 }
 
 #[test]
-fn second_trap_is_the_result() {
+fn isolated_call_that_traps_is_not_repeated() {
     let mut machine = machine(Limits::default());
+    let trap = [Action::Trap(Trap::Wasm)];
+    let applied = machine.apply(vec![command(0, 1, &[]), command(1, 1, &trap)]);
+    assert_eq!(applied.results[1], responded(machine.index, Response::Trapped(Trap::Wasm)));
+    assert_eq!(applied.stats.calls, 2);
+}
+
+#[test]
+fn second_trap_is_the_result() {
+    let mut machine = sharing_machine(Limits::default());
     let trap = [Action::Trap(Trap::Wasm)];
     let applied = machine.apply(vec![command(0, 1, &[]), command(1, 1, &trap)]);
     let trapped = responded(machine.index, Response::Trapped(Trap::Wasm));
@@ -261,7 +280,7 @@ fn second_trap_is_the_result() {
 
 #[test]
 fn both_attempts_use_up_the_budget() {
-    let mut machine = machine(small_fuel());
+    let mut machine = sharing_machine(small_fuel());
     // The commands use 1, 100 + 100, and 100 + 100 of a budget of 300.
     let twice = [Action::Burn(99), Action::TrapIfShared];
     let results = machine.results(vec![
@@ -273,7 +292,7 @@ fn both_attempts_use_up_the_budget() {
     assert!(results[..3].iter().all(|result| *result == success(machine.index, b"")));
     assert_eq!(results[3], OVERLOADED);
     // Dropped effects count too. Each command emits four, of a budget of 6.
-    let mut machine = self::machine(module_limits(|module| module.effects_max = 2));
+    let mut machine = sharing_machine(module_limits(|module| module.effects_max = 2));
     let timer = |key: u8| Action::SetTimer(1, vec![key], Vec::new());
     let emit = [timer(1), timer(2), Action::TrapIfShared];
     let mut operations = vec![command(0, 1, &[])];

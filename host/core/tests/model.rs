@@ -46,8 +46,6 @@ pub(crate) struct Model {
     pub(crate) timers: BTreeMap<Vec<u8>, Timer>,
     pub(crate) hook_failures: u64,
     pub(crate) ended: Vec<(u8, EndReason)>,
-    /// Set if the instance of the entry has served a call.
-    is_instance_used: bool,
     /// Microseconds since the entry began.
     elapsed_us: u64,
     /// Set once the entry has had an operation.
@@ -94,7 +92,6 @@ impl Model {
         self.elapsed_us = 0;
         self.has_applied = false;
         self.has_called = false;
-        self.is_instance_used = false;
         self.fuel = 0;
         self.responses = 0;
         self.ended.clear();
@@ -381,7 +378,6 @@ impl Model {
         let pending = self.migration.as_mut().unwrap();
         let before = std::mem::replace(&mut self.data, std::mem::take(&mut pending.after));
         let (response, changes) = self.call(None, &Event::Command(step));
-        self.is_instance_used = false;
         self.data = before;
         match changes {
             None => Err(response),
@@ -454,32 +450,15 @@ impl Model {
         is_success
     }
 
-    /// Calls the module. If it traps in a shared instance, repeats the call in a new one.
     fn call(&mut self, session: Option<u8>, event: &Event<'_>) -> (Response, Option<CallChanges>) {
         self.elapsed_us += u64::from(self.has_called);
         self.has_called = true;
-        let is_shared = self.is_instance_used;
-        let (mut response, mut changes) = self.attempt(session, event);
-        if matches!(response, Response::Trapped(_)) && is_shared {
-            (response, changes) = self.attempt(session, event);
-        }
-        self.responses += size(&response);
-        (response, changes)
-    }
-
-    fn attempt(
-        &mut self,
-        session: Option<u8>,
-        event: &Event<'_>,
-    ) -> (Response, Option<CallChanges>) {
         let mut run = ScriptRun {
             data: self.data.clone(),
             effects: Vec::new(),
             response: Vec::new(),
-            is_shared: self.is_instance_used,
             fuel: 1,
             limits: &self.limits,
-            discard_instance: false,
         };
         let ended = run.event(session, event);
         let is_large = run.response.len() as u64 > self.limits.module.response_bytes_max;
@@ -492,7 +471,7 @@ impl Model {
         };
         let changes = matches!(response, Response::Success(_))
             .then_some(CallChanges { data: run.data, effects: run.effects });
-        self.is_instance_used = !run.discard_instance && !matches!(response, Response::Trapped(_));
+        self.responses += size(&response);
         (response, changes)
     }
 
@@ -554,10 +533,8 @@ struct ScriptRun<'a> {
     data: BTreeMap<Vec<u8>, Vec<u8>>,
     effects: Vec<Action>,
     response: Vec<u8>,
-    is_shared: bool,
     fuel: u64,
     limits: &'a Limits,
-    discard_instance: bool,
 }
 
 impl ScriptRun<'_> {
@@ -595,15 +572,9 @@ impl ScriptRun<'_> {
                 Action::SayZeros(count) => self.response.extend(vec![0; count as usize]),
                 Action::Fail(code) => return Ok(Some(code)),
                 Action::Trap(trap) => return Err(trap),
-                Action::TrapIfShared if self.is_shared => return Err(Trap::Wasm),
-                Action::GrowIfShared if self.is_shared => {
-                    let large = self.limits.module.response_bytes_max as usize + 1;
-                    self.response.resize(large, 0);
-                }
-                Action::TrapIfShared | Action::GrowIfShared => {}
+                Action::TrapIfShared | Action::GrowIfShared | Action::DiscardInstance => {}
                 Action::TrapIf(key) if self.data.contains_key(&key) => return Err(Trap::Wasm),
                 Action::TrapIf(_) => {}
-                Action::DiscardInstance => self.discard_instance = true,
                 Action::Burn(fuel) => {
                     self.fuel += fuel;
                     if self.fuel > self.limits.module.fuel_per_command {

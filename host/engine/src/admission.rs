@@ -13,6 +13,7 @@ mod rules;
 use quorate_core::module::{Manifest, ModuleLimits, ModuleRejection};
 use wasmparser::{Chunk, Parser, Payload};
 
+pub(crate) use self::manifest::EngineFields;
 use self::parsed_module::ParsedModule;
 pub use inspection::{ModuleInspection, ModuleItem, inspect, memory_bytes_max};
 
@@ -41,14 +42,13 @@ pub(crate) fn check(code: &[u8], limits: &ModuleLimits) -> Result<Manifest, Modu
     Ok(manifest)
 }
 
-/// Returns true if the live queries of a module report whether they read the time.
-pub(crate) fn reports_time(code: &[u8]) -> bool {
+pub(crate) fn engine_fields(code: &[u8]) -> EngineFields {
     let sections = Parser::new(0).parse_all(code).filter_map(|payload| match payload {
         Ok(Payload::CustomSection(section)) => Some(section),
         _ => None,
     });
     let mut manifests = sections.filter(|section| section.name() == manifest::MANIFEST_SECTION);
-    manifests.next().is_some_and(|section| manifest::reports_time(section.data()))
+    manifests.next().map(|section| EngineFields::read(section.data())).unwrap_or_default()
 }
 
 pub(crate) fn reject(code: &'static str, detail: impl Into<String>) -> ModuleRejection {
@@ -103,7 +103,7 @@ fn check_length(code: &[u8]) -> Result<(), ModuleRejection> {
         match parser.parse(rest, is_last) {
             Ok(Chunk::NeedMoreData(_)) => return Err(truncated(code)),
             // The end is inside a section that the parser reads as a whole.
-            Err(error) if error.offset() >= code.len() => return Err(truncated(code)),
+            Err(error) if error.offset() >= code.len() as u64 => return Err(truncated(code)),
             Ok(Chunk::Parsed { consumed, payload }) => {
                 if let Payload::End(_) = payload {
                     return Ok(());

@@ -15,8 +15,7 @@ use std::time::SystemTime;
 use quorate_core::module::ModuleHash;
 use tempfile::NamedTempFile;
 
-use crate::config;
-use crate::reached_limit::STACK_POINTER;
+use crate::{config, rewrite};
 
 /// Largest code that a [`FileCache`] keeps, in bytes. Larger modules are compiled at each start.
 const CODE_BYTES_MAX: u64 = 512 << 20;
@@ -36,7 +35,7 @@ const CHECKSUM_BYTES: usize = 32;
 const SEAL_BYTES: usize = MAGIC.len() + KEY_BYTES + CHECKSUM_BYTES;
 
 /// Equal for engines that can run each other's compiled code. It covers the wasmtime version, its settings, the CPU,
-/// and [`config::LEVEL`], which is the version of this crate's settings and fuel costs.
+/// the rewrite of modules, and [`config::LEVEL`], which is the version of this crate's settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct EngineKey([u8; 32]);
 
@@ -45,8 +44,7 @@ impl EngineKey {
         let mut hasher = KeyHasher(blake3::Hasher::new());
         // wasmtime's own hash does not cover our settings for NaNs and the stack, so add the version of these settings.
         config::LEVEL.hash(&mut hasher);
-        // Code without this export has the same results, but a node cannot tell that its stack is full.
-        STACK_POINTER.hash(&mut hasher);
+        rewrite::SOURCE.hash(&mut hasher);
         engine.precompile_compatibility_hash().hash(&mut hasher);
         Self(*hasher.0.finalize().as_bytes())
     }
@@ -68,14 +66,6 @@ pub struct CodeKey {
 impl CodeKey {
     pub(crate) fn new(engine: EngineKey, module: ModuleHash) -> Self {
         Self { engine, module }
-    }
-
-    /// Returns the key under which an engine caches the code of a module.
-    pub(crate) fn of_module(engine: EngineKey, module: ModuleHash) -> Self {
-        // The extra hash keeps these keys different from those of release 0.1.2, which used the plain hash of the
-        // module. Its `quorate dev` cached code that it had derived from another module without checking the result, so
-        // that code must never be loaded.
-        Self::new(engine, ModuleHash(*blake3::keyed_hash(&module.0, &[0]).as_bytes()))
     }
 
     pub fn engine(self) -> EngineKey {

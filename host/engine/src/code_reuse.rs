@@ -19,19 +19,19 @@ use std::path::Path;
 
 use quorate_core::state::Fault;
 use quorate_core::stored_modules::hash_of;
-use wasm_encoder::{ConstExpr, DataSection, RawSection};
+use wasm_encoder::{ConstExpr, DataSection};
 use wasmparser::{Data, DataKind, Operator, Parser, Payload};
 use wasmtime::{Linker, Module, Store};
 
 use crate::cache::{self, CodeKey, EngineKey, FileCache};
 use crate::compiler::{compile_with, deserialize, with_engine};
+use crate::config::PAGE_BYTES;
+use crate::sections::raw_section;
 
 /// Each byte of the placeholder. It is not zero, because wasmtime may leave zeros out of its output.
 const PLACEHOLDER: u8 = 0xa5;
 /// Largest placeholder, in bytes.
 const PLACEHOLDER_BYTES_MAX: usize = 16 << 20;
-/// Size of a page of WebAssembly memory.
-const PAGE_BYTES: usize = 1 << 16;
 
 /// Works like [`compile`](crate::compile), but keeps templates in the `directory` of a [`FileCache`] that a node has
 /// opened. It never waits for another process, because the node may need this module at once.
@@ -95,8 +95,6 @@ fn initial_memory(module: &Module) -> wasmtime::Result<Vec<u8>> {
     let mut linker = Linker::new(engine);
     linker.define_unknown_imports_as_traps(module)?;
     let mut store = Store::new(engine, ());
-    // A new store has no fuel, and instantiating may need some.
-    store.set_fuel(u64::MAX)?;
     let memory = linker.instantiate(&mut store, module)?.get_memory(&mut store, "memory");
     Ok(memory.map(|memory| memory.data(&store).to_vec()).unwrap_or_default())
 }
@@ -119,8 +117,7 @@ impl<'a> Template<'a> {
         let mut found = None;
         for payload in Parser::new(0).parse_all(code) {
             let payload = payload.ok()?;
-            let Some((id, range)) = payload.as_section() else { continue };
-            let unchanged = RawSection { id, data: &code[range] };
+            let Some(unchanged) = raw_section(code, &payload) else { continue };
             match payload {
                 Payload::MemorySection(memories) => {
                     let pages = memories.into_iter().next()?.ok()?.initial;
@@ -248,7 +245,7 @@ mod tests {
         let mut memory_bytes = 0;
         for payload in Parser::new(0).parse_all(runtime) {
             let payload = payload.expect("a valid module");
-            let Some((id, range)) = payload.as_section() else { continue };
+            let Some(unchanged) = raw_section(runtime, &payload) else { continue };
             match payload {
                 Payload::DataCountSection { .. } => continue,
                 Payload::DataSection(_) => {
@@ -263,7 +260,7 @@ mod tests {
                 }
                 _ => {}
             }
-            module.section(&RawSection { id, data: &runtime[range] });
+            module.section(&unchanged);
         }
         module.finish()
     }

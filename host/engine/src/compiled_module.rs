@@ -1,11 +1,17 @@
 //! Compiled code of a module, ready to be instantiated.
 
+use std::fmt;
+use std::sync::Arc;
+
 use quorate_core::module::{Export, Manifest};
 use wasmtime::{Instance, InstancePre, Linker, Module, ModuleExport, Store};
 
+use crate::admission::{self, EngineFields};
 use crate::guest::Guest;
+use crate::image::Image;
 use crate::reached_limit::STACK_POINTER;
 use crate::variables::Variables;
+use crate::{isolation, rewrite};
 
 /// Exports that the host calls, in the order of [`Export`].
 pub(crate) const EXPORTS: [(Export, &str); 11] = [
@@ -35,7 +41,10 @@ pub(crate) const INITIALIZE: &str = "_initialize";
 pub(crate) struct CompiledModule {
     /// Code with linked imports.
     pre: InstancePre<Guest>,
-    pub(crate) memory: ModuleExport,
+    pub(crate) image: Arc<Image>,
+    pub(crate) mutable_globals: Vec<ModuleExport>,
+    /// The global [`rewrite::ALTERED`].
+    pub(crate) altered: ModuleExport,
     /// `quorate_alloc`, which reserves memory in the module for the input of a call.
     pub(crate) alloc: ModuleExport,
     pub(crate) initialize: Option<ModuleExport>,
@@ -46,36 +55,44 @@ pub(crate) struct CompiledModule {
     /// The payloads are JSON text.
     pub(crate) has_json_payloads: bool,
     pub(crate) variables: Variables,
-    /// Live queries report whether they read the time.
-    pub(crate) reports_time: bool,
+    pub(crate) needs_isolation: bool,
+    pub(crate) manifest: EngineFields,
+}
+
+impl fmt::Debug for CompiledModule {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("CompiledModule").finish_non_exhaustive()
+    }
 }
 
 impl CompiledModule {
-    /// Returns `None` if a required export is missing. The checks in `admission.rs` refuse such modules earlier.
+    /// `module` is the compiled form of the admitted `code`.
     pub(crate) fn new(
         module: &Module,
-        linker: &Linker<Guest>,
+        code: &[u8],
         manifest: &Manifest,
-        variables: Variables,
-        reports_time: bool,
-    ) -> wasmtime::Result<Option<Self>> {
-        let pre = linker.instantiate_pre(module)?;
-        let exports = EXPORTS.map(|(_, name)| module.get_export_index(name));
-        let memory = module.get_export_index("memory");
-        let alloc = module.get_export_index("quorate_alloc");
-        let initialize = module.get_export_index(INITIALIZE);
-        let has_json_payloads = manifest.codec == "json";
-        Ok(memory.zip(alloc).map(|(memory, alloc)| Self {
-            pre,
-            memory,
-            alloc,
-            initialize,
+        linker: &Linker<Guest>,
+    ) -> wasmtime::Result<Self> {
+        let required = |name: &str| {
+            (module.get_export_index(name))
+                .ok_or_else(|| wasmtime::format_err!("the export {name} is missing"))
+        };
+        let names = module.exports().map(|export| export.name());
+        let globals = names.filter(|name| name.starts_with(rewrite::GLOBAL_PREFIX));
+        Ok(Self {
+            pre: linker.instantiate_pre(module)?,
+            image: Arc::new(Image::of(code)?),
+            mutable_globals: globals.map(required).collect::<wasmtime::Result<_>>()?,
+            altered: required(rewrite::ALTERED)?,
+            alloc: required("quorate_alloc")?,
+            initialize: module.get_export_index(INITIALIZE),
             stack_pointer: module.get_export_index(STACK_POINTER),
-            exports,
-            has_json_payloads,
-            variables,
-            reports_time,
-        }))
+            exports: EXPORTS.map(|(_, name)| module.get_export_index(name)),
+            has_json_payloads: manifest.codec == "json",
+            variables: Variables::of(code),
+            needs_isolation: isolation::needs_isolation(code),
+            manifest: admission::engine_fields(code),
+        })
     }
 
     pub(crate) fn engine(&self) -> &wasmtime::Engine {

@@ -18,7 +18,7 @@ use wasmparser::BinaryReader;
 use wasmtime::Module;
 
 use crate::shared_code::SharedCode;
-use crate::{config, reached_limit, recursion};
+use crate::{config, reached_limit, recursion, rewrite};
 
 /// Compiles an admitted module in this process. A [`CompilerProcess`] calls this.
 ///
@@ -62,7 +62,7 @@ pub(crate) fn compile_with(engine: &wasmtime::Engine, module: &[u8]) -> wasmtime
 }
 
 pub(crate) fn compile_anew(engine: &wasmtime::Engine, module: &[u8]) -> wasmtime::Result<Vec<u8>> {
-    engine.precompile_module(&watch_stacks(module)?)
+    engine.precompile_module(&rewrite::rewrite(&watch_stacks(module)?)?)
 }
 
 /// Loads machine code. `compiled` must come from a compilation in this process, from a [`CompilerProcess`], or from behind
@@ -80,7 +80,7 @@ pub(crate) fn deserialize(engine: &wasmtime::Engine, compiled: &[u8]) -> wasmtim
     }
 }
 
-/// Returns the module as a node runs it: with an export of its stack pointer, and checks for the depth of recursion.
+/// Returns the module with an export of its stack pointer, and with checks for the depth of recursion.
 pub(crate) fn watch_stacks(module: &[u8]) -> wasmtime::Result<Vec<u8>> {
     let exported = reached_limit::export_stack_pointer(module)?;
     Ok(recursion::limit(&exported)?.into_owned())

@@ -9,8 +9,6 @@ use wasmtime::{
     WasmBacktraceDetails,
 };
 
-use crate::cost;
-
 /// Engine level of this crate. It covers the wasmtime settings, the fuel costs and the fixed
 /// limits.
 ///
@@ -26,6 +24,8 @@ pub(crate) const CALL_STACK_BYTES: usize = WASM_STACK_BYTES + (1 << 20);
 /// Recommended stack of threads that call modules, in bytes. On a smaller stack, each call starts a
 /// thread of its own.
 pub const THREAD_STACK_BYTES: usize = CALL_STACK_BYTES + (5 << 20);
+/// Size of a page of WebAssembly memory.
+pub(crate) const PAGE_BYTES: usize = 64 << 10;
 /// Largest memory of a module that a cluster can allow, in bytes.
 pub const MEMORY_BYTES_CEILING: u64 = 1 << 30;
 /// Most elements of a module's table.
@@ -39,19 +39,20 @@ pub(crate) const IMAGE_BYTES_MAX: u64 = 64 << 20;
 /// Metadata of an instance, in bytes. Enough for a module that reaches all limits of admission.
 const INSTANCE_BYTES_MAX: usize = 2 << 20;
 /// Memory that stays allocated for the next instance, in bytes.
-pub(crate) const KEEP_RESIDENT_BYTES: usize = 4 << 20;
+const KEEP_RESIDENT_BYTES: usize = 4 << 20;
 const BACKTRACE_FRAMES_MAX: usize = 64;
+/// The module's own memory, and its card table.
+const MEMORIES_PER_INSTANCE: u32 = 2;
 
-/// Returns the settings of wasmtime. Fuel limits the operations of the log, and also serves the
-/// [deadlines](crate::deadline) of queries.
+/// Returns the settings of wasmtime. It counts no fuel, because [the rewritten module](crate::rewrite) does that.
 pub(crate) fn wasmtime_config(instances_max: u32) -> Config {
     let mut config = Config::new();
     config
         .strategy(Strategy::Cranelift)
         .cranelift_opt_level(OptLevel::Speed)
         .cranelift_nan_canonicalization(true)
-        .consume_fuel(true)
-        .operator_cost(cost::operators())
+        // Only the hints of the rewrite remain in a module.
+        .wasm_branch_hinting(true)
         .max_wasm_stack(WASM_STACK_BYTES)
         // Not used, but must not be smaller than `max_wasm_stack`.
         .async_stack_size(WASM_STACK_BYTES)
@@ -71,7 +72,8 @@ pub(crate) fn wasmtime_config(instances_max: u32) -> Config {
 /// `wasm32-unknown-unknown`, and disables the others.
 ///
 /// Some proposals have no switch in this build of wasmtime. Threads, GC types and exceptions are always off. Reference
-/// types and function references are always on, so admission has to refuse modules that use function references.
+/// types and function references are always on, so admission has to refuse modules that use function references. It
+/// also refuses multiple memories, which are on for the card table.
 fn choose_wasm_proposals(config: &mut Config) {
     config
         .wasm_multi_value(true)
@@ -79,7 +81,7 @@ fn choose_wasm_proposals(config: &mut Config) {
         .wasm_simd(false)
         .wasm_relaxed_simd(false)
         .relaxed_simd_deterministic(true)
-        .wasm_multi_memory(false)
+        .wasm_multi_memory(true)
         .wasm_memory64(false)
         .wasm_tail_call(false)
         .wasm_extended_const(false)
@@ -87,16 +89,16 @@ fn choose_wasm_proposals(config: &mut Config) {
         .wasm_stack_switching(false)
         .wasm_wide_arithmetic(false)
         .wasm_custom_page_sizes(false)
-        .wasm_shared_everything_threads(false);
+        .wasm_compact_imports(false);
 }
 
 fn pool(instances_max: u32) -> PoolingAllocationConfig {
     let mut pool = PoolingAllocationConfig::new();
     pool.total_core_instances(instances_max)
-        .total_memories(instances_max)
+        .total_memories(instances_max * MEMORIES_PER_INSTANCE)
         .total_tables(instances_max)
         .max_core_instance_size(INSTANCE_BYTES_MAX)
-        .max_memories_per_module(1)
+        .max_memories_per_module(MEMORIES_PER_INSTANCE)
         .max_tables_per_module(1)
         .max_memory_size(MEMORY_BYTES_CEILING as usize)
         .table_elements(TABLE_ELEMENTS_MAX as usize)
@@ -133,6 +135,7 @@ mod tests {
                 "multi_value",
                 "bulk_memory",
                 "floats",
+                "multi_memory",
                 "function_references",
                 "call_indirect_overlong",
                 "bulk_memory_opt",
@@ -142,7 +145,6 @@ mod tests {
             "strategy: Some(Cranelift)",
             r#""enable_nan_canonicalization": ("true""#,
             r#""opt_level": ("speed""#,
-            "consume_fuel: true",
             "relaxed_simd_deterministic: true",
             "memory_may_move: false",
         ] {
@@ -158,7 +160,6 @@ mod tests {
             ("SIMD", "(module (func (drop (v128.const i64x2 0 0))))"),
             ("threads", "(module (memory 1 1 shared))"),
             ("64-bit memory", "(module (memory i64 1 1))"),
-            ("multiple memories", "(module (memory 1 1) (memory 1 1))"),
             ("tail calls", "(module (func $f (return_call $f)))"),
             (
                 "extended constant expressions",

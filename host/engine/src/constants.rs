@@ -9,6 +9,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
+use quorate_core::context::CallError;
+use quorate_core::module::Trap;
 use quorate_core::stored_modules::hash_of;
 use wasmtime::{Instance, Linker, OptLevel, Store, Val};
 use wasmtime_wizer::{InstanceState, SnapshotVal, ValType, Wizer};
@@ -18,11 +20,13 @@ use crate::compiled_module::INITIALIZE;
 use crate::compiler::deserialize;
 use crate::config::{self, MEMORY_BYTES_CEILING};
 use crate::diagnostics::{Diagnostic, DiagnosticOrigin, DiagnosticSink};
-use crate::guest::Guest;
+use crate::fuel::{self, Fuel};
+use crate::guest::{Guest, GuestSettings, HostError, InstanceParts};
+use crate::image::Image;
 use crate::instance::function_names;
 use crate::reached_limit::{self, MemoryLimit, STACK_POINTER, ShadowStack};
 use crate::shared_code::SharedCode;
-use crate::{imports, stack};
+use crate::{imports, rewrite, stack};
 
 /// The export that builds the constants. The prepared module no longer has it.
 const EXPORT: &str = "_quorate_constants";
@@ -85,7 +89,7 @@ impl ConstantsRun {
         settings.cranelift_opt_level(OptLevel::None);
         let engine = wasmtime::Engine::new(&settings)?;
         let exported = reached_limit::export_stack_pointer(code)?;
-        let compile = |module: &[u8]| engine.precompile_module(module);
+        let compile = |module: &[u8]| engine.precompile_module(&rewrite::rewrite(module)?);
         let compiled = match SharedCode::of_user() {
             Some(shared) => shared.get_or_compile(&engine, &exported, compile)?,
             None => compile(&exported)?,
@@ -94,12 +98,11 @@ impl ConstantsRun {
         let mut linker = Linker::new(&engine);
         imports::define(&mut linker)?;
         let panic = Arc::new(LastPanic::default());
-        let guest = Guest::new(hash_of(code), MEMORY_BYTES_CEILING, panic.clone());
-        let mut store = Store::new(&engine, guest);
-        store.limiter(|guest| guest);
-        store.set_fuel(FUEL)?;
+        let settings = GuestSettings::new(hash_of(code), MEMORY_BYTES_CEILING, panic.clone());
+        let mut store = Guest::new_store(&engine, settings, Arc::new(Image::of(code)?));
         let instance = linker.instantiate(&mut store, &module)?;
-        store.data_mut().memory = instance.get_memory(&mut store, "memory");
+        store.data_mut().fuel = Fuel::new(FUEL, fuel::SINGLE_SLICE);
+        InstanceParts::attach(&mut store, instance)?.store_fuel(&mut store)?;
         Ok(Self { store, instance, panic })
     }
 
@@ -107,7 +110,7 @@ impl ConstantsRun {
         let Self { store, instance, panic } = self;
         let pointer = instance.get_export(&mut *store, STACK_POINTER);
         let stack = pointer.and_then(|pointer| ShadowStack::new(store, pointer));
-        let memory = store.data().memory.expect("an admitted module exports its memory");
+        let memory = store.data().parts()?.memory;
         // With the stack first, nothing but zeros is below its pointer.
         let stack_range = ..stack.map_or(0, |stack| stack.bytes as usize);
         let below_pointer = memory.data(&*store).get(stack_range);
@@ -118,7 +121,8 @@ impl ConstantsRun {
         let initialize = instance.get_func(&mut *store, INITIALIZE);
         let initialized = initialize.map_or(Ok(()), |first| first.call(&mut *store, &[], &mut []));
         if let Err(error) = initialized.and_then(|()| function.call(&mut *store, ())) {
-            let is_out_of_fuel = error.downcast_ref() == Some(&wasmtime::Trap::OutOfFuel);
+            let is_out_of_fuel =
+                matches!(error.downcast_ref(), Some(HostError(CallError::Trap(Trap::OutOfFuel))));
             let cause = (panic.0.lock().take())
                 .or_else(|| is_out_of_fuel.then(|| format!("they need more than {FUEL} fuel")))
                 .or_else(|| stack?.bytes_if_full(store).map(reached_limit::describe_full_stack))

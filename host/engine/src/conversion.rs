@@ -12,7 +12,6 @@ use quorate_core::module::{
 };
 
 use crate::engine::{Engine, QueryError};
-use crate::idle_instances::InstanceKey;
 
 /// Limits of [`Engine::convert_briefly`]. They allow about 0.1 ms of work.
 const BRIEF_FUEL: u64 = 300_000;
@@ -40,39 +39,33 @@ impl Conversion {
     ) -> Self {
         Self { module, limits: limits.clone(), export, input: [&[kind as u8], bytes].concat() }
     }
-
-    fn instance_key(&self) -> InstanceKey {
-        (self.module, self.limits.memory_bytes_max)
-    }
 }
 
 impl Engine {
-    /// Converts with a loaded module, as [`Engine::payload_from_json`] does, but shares the instance with other
-    /// conversions. `ticks` is the time limit. Each call of [`Engine::advance_epoch`] is one tick.
+    /// Converts with a loaded module, as [`Engine::payload_from_json`] does. `ticks` is the time limit. Each call of
+    /// [`Engine::advance_epoch`] is one tick.
     ///
     /// # Errors
     /// The same as [`Engine::query_runner`].
     pub fn convert(&self, conversion: &Conversion, ticks: u64) -> Result<CallResult, QueryError> {
         let Conversion { module, limits, export, input } = conversion;
         let mut runner = self.query_runner(*module, limits)?;
-        // A conversion reads no data, so it needs no list of variables to share an instance.
-        runner.shares_instance = true;
         Ok(runner.call_export(*export, input, &mut CallContext::default(), ticks)?)
     }
 
     /// Converts in an idle instance, with so little fuel that an async task may call this. Returns `None` if that is
     /// not possible, or if the module traps. The caller must then use [`Engine::convert`].
     pub fn convert_briefly(&self, conversion: &Conversion) -> Option<ModuleReturn> {
-        let Conversion { export, input, .. } = conversion;
+        let Conversion { module, limits, export, input } = conversion;
         let is_backing_off =
             self.brief_backoff.try_update(Relaxed, Relaxed, |rest| rest.checked_sub(1)).is_ok();
         if is_backing_off || input.len() > BRIEF_BYTES_MAX {
             return None;
         }
-        let mut instance = self.idle_instances.take(conversion.instance_key())?;
+        let mut instance = self.idle_instances.take(&self.settings(*module, limits))?;
         let result = instance.call(*export, input, BRIEF_FUEL, &mut CallContext::default()).ok()?;
         if !result.discard_instance {
-            self.idle_instances.put(conversion.instance_key(), instance);
+            self.idle_instances.put(instance);
         }
         if result.outcome == Err(Trap::OutOfFuel) {
             self.brief_backoff.store(BRIEF_BACKOFF, Relaxed);

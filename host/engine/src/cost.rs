@@ -3,7 +3,7 @@
 //! The costs belong to the engine level. Never change a number without raising the level. One unit
 //! is about one simple instruction. Fuel stops runaway code, and decides where a [step](quorate_core::step) ends.
 
-use wasmtime::OperatorCost;
+use wasmparser::Operator;
 
 // Base costs of the host functions. Bytes and keys cost extra.
 
@@ -19,6 +19,11 @@ pub(crate) const LOG: u64 = 500;
 pub(crate) const IS_STEP_SPENT: u64 = 100;
 /// Pays for the next instance.
 pub(crate) const DISCARD_INSTANCE: u64 = 10_000;
+/// `checkpoint` and `rewind`.
+pub(crate) const CHECKPOINT: u64 = 500;
+/// Each page of the memory, in addition to `CHECKPOINT`. The host searches the card table for all of them.
+pub(crate) const CHECKPOINT_PAGE: u64 = 10;
+pub(crate) const READ_KEPT: u64 = 100;
 
 /// Each key that a scan or range deletion visits, even if the key was deleted before.
 pub(crate) const KEY_WALKED: u64 = 500;
@@ -28,66 +33,36 @@ pub(crate) const KEY_DELETED: u64 = 1_000;
 /// buffer is too small for it.
 pub(crate) const BYTE: u64 = 1;
 
-/// Costs of the WebAssembly instructions. Most cost one unit, and structure such as `block`, `end`
-/// and `drop` is free. Slow instructions cost more, and so do those with a length as operand.
-pub(crate) fn operators() -> OperatorCost {
-    let mut cost = OperatorCost::new();
-    for slow in [
-        &mut cost.I32DivS,
-        &mut cost.I32DivU,
-        &mut cost.I32RemS,
-        &mut cost.I32RemU,
-        &mut cost.I64DivS,
-        &mut cost.I64DivU,
-        &mut cost.I64RemS,
-        &mut cost.I64RemU,
-        &mut cost.F32Div,
-        &mut cost.F64Div,
-        &mut cost.F32Sqrt,
-        &mut cost.F64Sqrt,
-    ] {
-        *slow = 10;
+/// Each function that begins, so that even an empty one costs something.
+pub(crate) const FUNCTION_ENTRY: u64 = 1;
+
+/// Returns the fixed cost of an instruction. Most cost one unit, structure is free, and slow instructions cost more.
+pub(crate) fn of_instruction(operator: &Operator<'_>) -> u64 {
+    use Operator::*;
+    match operator {
+        Nop | Drop | Block { .. } | Loop { .. } | Else | End | Return | Unreachable => 0,
+        Call { .. } => 5,
+        CallIndirect { .. } => 10,
+        I32DivS | I32DivU | I32RemS | I32RemU | I64DivS | I64DivU | I64RemS | I64RemU => 10,
+        F32Div | F64Div | F32Sqrt | F64Sqrt => 10,
+        MemoryCopy { .. } | MemoryFill { .. } | MemoryInit { .. } => 20,
+        TableCopy { .. } | TableFill { .. } | TableInit { .. } => 20,
+        TableGet { .. } | TableSet { .. } => 20,
+        // These need a system call.
+        MemoryGrow { .. } | TableGrow { .. } => 250,
+        _ => 1,
     }
-    cost.Call = 5;
-    cost.CallIndirect = 10;
-    for bulk in [
-        &mut cost.MemoryCopy,
-        &mut cost.MemoryFill,
-        &mut cost.MemoryInit,
-        &mut cost.TableCopy,
-        &mut cost.TableFill,
-        &mut cost.TableInit,
-        &mut cost.TableGet,
-        &mut cost.TableSet,
-    ] {
-        *bulk = 20;
-    }
-    // These need a system call.
-    cost.MemoryGrow = 250;
-    cost.TableGrow = 250;
-    cost.variable.memory_copy_per_byte = 1;
-    cost.variable.memory_fill_per_byte = 1;
-    cost.variable.memory_init_per_byte = 1;
-    // Each page of 64 KiB causes 16 page faults when it is first used.
-    cost.variable.memory_grow_per_page = 250;
-    cost.variable.table_copy_per_element = 2;
-    cost.variable.table_fill_per_element = 2;
-    cost.variable.table_init_per_element = 10;
-    cost.variable.table_grow_per_element = 2;
-    cost
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// If a new version of wasmtime changes its defaults, restore the old costs or raise the level.
-    #[test]
-    fn costs_of_level_1_never_change() {
-        let table = format!("{:?}", operators());
-        assert_eq!(
-            blake3::hash(table.as_bytes()).to_hex().as_str(),
-            "99323d14b971eb965484956569bd90422900e035b61f27f0deba10f2b01dd280"
-        );
+/// Returns the further cost for each byte, page or element, if the last operand of the instruction is such a size.
+pub(crate) fn per_unit_of_size(operator: &Operator<'_>) -> Option<u64> {
+    use Operator::*;
+    match operator {
+        MemoryCopy { .. } | MemoryFill { .. } | MemoryInit { .. } => Some(1),
+        // Each page of 64 KiB causes 16 page faults when it is first used.
+        MemoryGrow { .. } => Some(250),
+        TableCopy { .. } | TableFill { .. } | TableGrow { .. } => Some(2),
+        TableInit { .. } => Some(10),
+        _ => None,
     }
 }

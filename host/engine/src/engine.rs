@@ -5,6 +5,7 @@
 //! that the module breaks a rule.
 
 use std::fmt;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 
@@ -23,14 +24,13 @@ use crate::compiler::{CompilerProcess, compile_with, deserialize};
 use crate::config::{self, INSTANCES_MAX};
 use crate::deadline::Epoch;
 use crate::diagnostics::{DiagnosticSink, TracingDiagnostics};
-use crate::guest::Guest;
-use crate::idle_instances::IdleInstances;
+use crate::guest::{Guest, GuestSettings};
+use crate::idle_instances::{BorrowedInstance, IdleInstances};
 use crate::instance::WasmInstance;
 use crate::loaded_modules::{AdmissionLimits, LoadedModule, LoadedModules};
 use crate::profile::Profile;
 use crate::query_runner::{QueryPermit, QueryRunner};
 use crate::shared_code::SharedCode;
-use crate::variables::Variables;
 use crate::{admission, imports};
 
 /// Limits of one node. They do not change the results of modules.
@@ -75,7 +75,7 @@ pub struct Engine {
     queries_max: u32,
     queries_running: AtomicU32,
     modules: Mutex<LoadedModules>,
-    pub(crate) idle_instances: IdleInstances,
+    pub(crate) idle_instances: Arc<IdleInstances>,
     /// The number of conversions that must still skip [`Engine::convert_briefly`].
     pub(crate) brief_backoff: AtomicU32,
     /// Held while compiling. Only one module at a time, to limit memory.
@@ -139,7 +139,7 @@ impl Engine {
             queries_max: config.queries_max,
             queries_running: AtomicU32::new(0),
             modules: Mutex::new(LoadedModules::new(config.modules_max)),
-            idle_instances: IdleInstances::default(),
+            idle_instances: Arc::default(),
             brief_backoff: AtomicU32::new(0),
             compiling: Mutex::new(()),
             compiling_ahead: Mutex::new(()),
@@ -228,17 +228,17 @@ impl Engine {
         limits: &ModuleLimits,
     ) -> Result<QueryRunner<'_>, QueryError> {
         let permit = QueryPermit::acquire(&self.queries_running, self.queries_max)?;
-        let diagnostics = Arc::clone(&self.diagnostics);
-        let guest = Guest::new(hash, limits.memory_bytes_max, diagnostics);
-        let key = (hash, limits.memory_bytes_max);
-        Ok(QueryRunner::new(
-            permit,
-            self.loaded(hash)?,
-            guest,
-            &self.epoch,
-            &self.idle_instances,
-            key,
-        ))
+        let instance = self.borrow_instance(self.settings(hash, limits))?;
+        Ok(QueryRunner::new(permit, instance, &self.epoch))
+    }
+
+    pub(crate) fn settings(&self, hash: ModuleHash, limits: &ModuleLimits) -> GuestSettings {
+        GuestSettings::new(hash, limits.memory_bytes_max, Arc::clone(&self.diagnostics))
+    }
+
+    fn borrow_instance(&self, settings: GuestSettings) -> Result<BorrowedInstance, Fault> {
+        let module = self.loaded(settings.module)?;
+        BorrowedInstance::new(module, settings, Arc::clone(&self.idle_instances))
     }
 
     /// Converts JSON to a payload with the export `quorate_payload_from_json`. Blocks.
@@ -288,12 +288,28 @@ impl Engine {
         limits: &ModuleLimits,
         diagnostics: Arc<dyn DiagnosticSink>,
     ) -> Result<Box<dyn Instance>, Fault> {
-        let guest = Guest::new(hash, limits.memory_bytes_max, diagnostics);
-        let instance = WasmInstance::new(self.loaded(hash)?, guest)?;
+        let settings = GuestSettings::new(hash, limits.memory_bytes_max, diagnostics);
+        let instance = self.borrow_instance(settings)?;
         Ok(match &self.profile {
             Some(profile) => Box::new(profile.watch(instance)),
             None => Box::new(instance),
         })
+    }
+
+    /// Works like [`Engine::instantiate_with_diagnostics`], for a tool that has added counters to a module. The memory
+    /// reaches to the end of `kept`, and no write from the start of `kept` on is ever undone.
+    ///
+    /// # Errors
+    /// The same as [`Modules::instantiate`], and if the memory cannot be that large.
+    pub fn instantiate_keeping(
+        &self,
+        hash: ModuleHash,
+        limits: &ModuleLimits,
+        diagnostics: Arc<dyn DiagnosticSink>,
+        kept: Range<usize>,
+    ) -> Result<Box<dyn Instance>, Fault> {
+        let settings = GuestSettings::new(hash, limits.memory_bytes_max, diagnostics);
+        Ok(Box::new(WasmInstance::new(self.loaded(hash)?, settings)?.isolated_except(kept)?))
     }
 
     /// Returns true if the module is loaded, and does not have this export.
@@ -382,18 +398,12 @@ impl Engine {
             self.save_to_cache(hash, &compiled);
             deserialize(&self.engine, &compiled).map_err(fault)?
         };
-        let reports_time = admission::reports_time(code);
-        let variables = Variables::of(code);
-        let module = CompiledModule::new(&module, &self.linker, manifest, variables, reports_time)
-            .map_err(fault)?;
-        // `None` means that a required export is missing, which admission has already ruled out.
-        let module = module.ok_or_else(|| Fault::new(format!("module {hash} has no exports")))?;
-        Ok(Arc::new(module))
+        Ok(Arc::new(CompiledModule::new(&module, code, manifest, &self.linker).map_err(fault)?))
     }
 
     /// Returns `None` if the module must be compiled. In the cache, the code follows a *seal* with a key and checksum.
     fn load_from_cache(&self, hash: ModuleHash) -> Option<Module> {
-        let key = CodeKey::of_module(self.key, hash);
+        let key = CodeKey::new(self.key, hash);
         let sealed = match self.cache.as_deref()?.get(key) {
             Ok(sealed) => sealed?,
             Err(error) => {
@@ -416,7 +426,7 @@ impl Engine {
 
     fn save_to_cache(&self, hash: ModuleHash, compiled: &[u8]) {
         let Some(cache) = self.cache.as_deref() else { return };
-        let key = CodeKey::of_module(self.key, hash);
+        let key = CodeKey::new(self.key, hash);
         if let Err(error) = cache.put(key, &cache::seal(key, compiled)) {
             tracing::warn!(%hash, %error, "cannot cache compiled code");
         }

@@ -6,62 +6,146 @@ use std::sync::Arc;
 use quorate_core::context::{CallContext, CallError};
 use quorate_core::module::{ModuleHash, Trap};
 use quorate_core::state::Fault;
-use wasmtime::{Memory, ResourceLimiter};
+use wasmtime::{
+    AsContextMut, Global, Instance, Memory, ResourceLimiter, Store, StoreContextMut, Val,
+};
 
 use crate::config::{MEMORY_BYTES_CEILING, TABLE_ELEMENTS_MAX};
 use crate::deadline::Deadline;
 use crate::diagnostics::{Diagnostic, DiagnosticOrigin, DiagnosticSink, LOG_LINES_MAX, LogLevel};
+use crate::fuel::Fuel;
+use crate::image::{Image, MemoryHistory};
 use crate::reached_limit::MemoryLimit;
+use crate::rewrite;
 
-/// Data of a wasmtime store, which has exactly one instance.
-#[derive(Debug)]
-pub(crate) struct Guest {
-    /// Context of the current call. Without a call, it refuses all access.
-    pub(crate) context: CallContext,
-    /// `None` if fuel limits the current call.
-    pub(crate) deadline: Option<Deadline>,
-    /// `None` until the instance exists. Modules cannot call the host earlier, because admission
-    /// refuses start functions.
-    pub(crate) memory: Option<Memory>,
+/// The settings with which an instance is created.
+#[derive(Debug, Clone)]
+pub(crate) struct GuestSettings {
     pub(crate) module: ModuleHash,
+    pub(crate) memory_bytes_max: u64,
     pub(crate) diagnostics: Arc<dyn DiagnosticSink>,
-    /// The module has asked that no further call runs in this instance.
-    pub(crate) is_discarded: bool,
-    /// The limit at which the memory could not grow in the current call.
-    pub(crate) full_memory: Option<MemoryLimit>,
-    memory_bytes_max: u64,
-    /// For each level, so that chatter cannot push out an error.
-    log_lines: [u64; LogLevel::COUNT],
 }
 
-impl Guest {
+impl GuestSettings {
     pub(crate) fn new(
         module: ModuleHash,
         memory_bytes_max: u64,
         diagnostics: Arc<dyn DiagnosticSink>,
     ) -> Self {
-        Self {
-            context: CallContext::default(),
-            deadline: None,
-            memory: None,
-            module,
-            diagnostics,
-            is_discarded: false,
-            full_memory: None,
-            memory_bytes_max: memory_bytes_max.min(MEMORY_BYTES_CEILING),
-            log_lines: [0; LogLevel::COUNT],
-        }
+        Self { module, memory_bytes_max: memory_bytes_max.min(MEMORY_BYTES_CEILING), diagnostics }
+    }
+}
+
+/// Data of a wasmtime store, which has exactly one instance.
+#[derive(Debug)]
+pub(crate) struct Guest {
+    pub(crate) settings: GuestSettings,
+    /// Context of the current call. Without a call, it refuses all access.
+    pub(crate) context: CallContext,
+    pub(crate) fuel: Fuel,
+    /// `None` if fuel limits the current call.
+    pub(crate) deadline: Option<Deadline>,
+    pub(crate) history: MemoryHistory,
+    /// The bytes that the last `rewind` of the current call has kept.
+    pub(crate) kept: Vec<u8>,
+    /// The module has asked that no further call runs in this instance.
+    pub(crate) is_discarded: bool,
+    /// The limit at which the memory could not grow in the current call.
+    pub(crate) full_memory: Option<MemoryLimit>,
+    /// `None` until the instance exists. Modules cannot call the host earlier, because admission
+    /// refuses start functions.
+    parts: Option<InstanceParts>,
+    /// For each level, so that chatter cannot push out an error.
+    log_lines: [u64; LogLevel::COUNT],
+}
+
+/// The exports of a [rewritten](crate::rewrite) module that host functions use.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct InstanceParts {
+    pub(crate) memory: Memory,
+    pub(crate) cards: Memory,
+    fuel: Global,
+}
+
+impl InstanceParts {
+    /// Finds the parts of a new instance, and gives them to the host functions.
+    pub(crate) fn attach(store: &mut Store<Guest>, instance: Instance) -> wasmtime::Result<Self> {
+        let memory = instance.get_memory(&mut *store, "memory");
+        let cards = instance.get_memory(&mut *store, rewrite::CARDS);
+        let fuel = instance.get_global(&mut *store, rewrite::FUEL);
+        let (Some(memory), Some(cards), Some(fuel)) = (memory, cards, fuel) else {
+            wasmtime::bail!("an export for the host is missing");
+        };
+        Ok(*store.data_mut().parts.insert(Self { memory, cards, fuel }))
     }
 
-    /// Returns the state for a new instance of the same module.
-    pub(crate) fn for_new_instance(&self) -> Self {
-        Self::new(self.module, self.memory_bytes_max, Arc::clone(&self.diagnostics))
+    /// Copies the counter of fuel from the module to the host.
+    pub(crate) fn fetch_fuel(self, mut store: impl AsContextMut<Data = Guest>) {
+        let counter = self.fuel.get(&mut store).unwrap_i64();
+        store.as_context_mut().data_mut().fuel.counter = counter;
+    }
+
+    /// Copies the counter of fuel from the host to the module.
+    pub(crate) fn store_fuel(self, store: impl AsContextMut<Data = Guest>) -> wasmtime::Result<()> {
+        let counter = store.as_context().data().fuel.counter;
+        self.fuel.set(store, Val::I64(counter))
+    }
+
+    /// Moves the marks of the card table into the history, and returns the history with the memory.
+    pub(crate) fn take_marks<'a>(
+        self,
+        store: impl Into<StoreContextMut<'a, Guest>>,
+    ) -> (&'a mut [u8], &'a mut MemoryHistory) {
+        let mut store = store.into();
+        let memory_bytes = self.memory.data_size(&store);
+        let (table, guest) = self.cards.data_and_store_mut(&mut store);
+        guest.history.take_marks(table, memory_bytes);
+        let (memory, guest) = self.memory.data_and_store_mut(store);
+        (memory, &mut guest.history)
+    }
+}
+
+impl Guest {
+    /// Returns a store for one instance.
+    pub(crate) fn new_store(
+        engine: &wasmtime::Engine,
+        settings: GuestSettings,
+        image: Arc<Image>,
+    ) -> Store<Self> {
+        let guest = Self {
+            settings,
+            context: CallContext::default(),
+            fuel: Fuel::default(),
+            deadline: None,
+            history: MemoryHistory::new(image),
+            kept: Vec::new(),
+            is_discarded: false,
+            full_memory: None,
+            parts: None,
+            log_lines: [0; LogLevel::COUNT],
+        };
+        let mut store = Store::new(engine, guest);
+        // wasmtime asks `Guest`, which has the host's limits, before the module's memory or table grows.
+        store.limiter(|guest| guest);
+        store
+    }
+
+    pub(crate) fn parts(&self) -> wasmtime::Result<InstanceParts> {
+        (self.parts).ok_or_else(|| {
+            HostError::fault("a host function was called before the instance existed")
+        })
+    }
+
+    pub(crate) fn check_deadline(&self) -> wasmtime::Result<()> {
+        let is_late = self.deadline.as_ref().is_some_and(Deadline::has_passed);
+        if is_late { Err(HostError::trap(Trap::Deadline)) } else { Ok(()) }
     }
 
     /// Reports a diagnostic of the current call.
     pub(crate) fn report(&self, diagnostic: Diagnostic) {
-        let origin = DiagnosticOrigin { module: self.module, operation: self.context.operation() };
-        self.diagnostics.report(origin, diagnostic);
+        let GuestSettings { module, diagnostics, .. } = &self.settings;
+        let origin = DiagnosticOrigin { module: *module, operation: self.context.operation() };
+        diagnostics.report(origin, diagnostic);
     }
 
     /// Counts a log line. Returns false if the instance has logged too many of this level.
@@ -76,7 +160,8 @@ impl Guest {
         let logged = std::mem::take(&mut self.log_lines);
         let lines = logged.iter().map(|lines| lines.saturating_sub(u64::from(LOG_LINES_MAX))).sum();
         if lines > 0 {
-            self.diagnostics.report(self.module.into(), Diagnostic::LogLinesDropped { lines });
+            let GuestSettings { module, diagnostics, .. } = &self.settings;
+            diagnostics.report((*module).into(), Diagnostic::LogLinesDropped { lines });
         }
     }
 }
@@ -98,10 +183,10 @@ impl ResourceLimiter for Guest {
     ) -> wasmtime::Result<bool> {
         let limit = MemoryLimit {
             of_module: maximum.map_or(u64::MAX, |bytes| bytes as u64),
-            of_cluster: self.memory_bytes_max,
+            of_cluster: self.settings.memory_bytes_max,
         };
         // Always allow the initial memory. It was admitted, although the limit may be lower now.
-        let is_initial = self.memory.is_none();
+        let is_initial = self.parts.is_none();
         let is_allowed = is_initial || desired as u64 <= limit.bytes();
         if !is_allowed {
             self.full_memory = Some(limit);

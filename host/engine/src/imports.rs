@@ -1,9 +1,8 @@
 //! Host functions that modules can import. docs/internals/module-abi.md describes them.
 //!
 //! Each function checks its pointers, takes fuel (the module's budget of instructions), and then calls the
-//! [`Context`](quorate_core::context), which checks all other limits. Taking fuel needs the whole `Caller`, so the
-//! memory is borrowed once before and once after it. Construct an error only once it has occurred (`ok_or_else`, not
-//! `ok_or`), because constructing one takes longer than a whole call.
+//! [`Context`](quorate_core::context), which checks all other limits. Construct an error only once it has occurred
+//! (`ok_or_else`, not `ok_or`), because constructing one takes longer than a whole call.
 //!
 //! Parameters such as `key` and `key_len` are a pointer and a length in the module's memory. `out` and `out_cap` are a
 //! buffer for the result. An empty `end` means that a range has no upper bound. [`Guest`] is the host's state for one
@@ -18,21 +17,26 @@ use quorate_protocol::SessionId;
 use wasmparser::ValType;
 use wasmtime::{Caller, Linker, Result};
 
-use crate::cost;
+use crate::config::PAGE_BYTES;
 use crate::diagnostics::{Diagnostic, LogLevel, TEXT_BYTES_MAX, printable};
 use crate::guest::{Guest, HostError};
+use crate::host_call::{CallerMemory, HostCall};
+use crate::{cost, rewrite};
 
 /// Module name of all imports.
 pub(crate) const NAMESPACE: &str = "quorate";
 
-pub(crate) const DISCARD_INSTANCE: &str = "discard_instance";
-pub(crate) const SHOULD_YIELD: &str = "should_yield";
+const DISCARD_INSTANCE: &str = "discard_instance";
+const SHOULD_YIELD: &str = "should_yield";
+pub(crate) const CHECKPOINT: &str = "checkpoint";
+pub(crate) const REWIND: &str = "rewind";
+pub(crate) const READ_KEPT: &str = "read_kept";
 /// A module with this export asks [`SHOULD_YIELD`] through [`FLAG_IS_STEP_SPENT`]. All modules in TypeScript have the
 /// imports of one runtime, so older nodes could not tell by an import which of them they must refuse.
 pub(crate) const YIELDS_EXPORT: &str = "quorate_yields";
 
 /// Name, number of `i32` parameters and results of each import.
-pub(crate) const SIGNATURES: [(&str, usize, &[ValType]); 11] = [
+pub(crate) const SIGNATURES: [(&str, usize, &[ValType]); 14] = [
     ("store_get", 4, &[ValType::I64]),
     ("store_put", 4, &[]),
     ("store_delete", 2, &[]),
@@ -44,6 +48,9 @@ pub(crate) const SIGNATURES: [(&str, usize, &[ValType]); 11] = [
     ("abort", 5, &[]),
     (DISCARD_INSTANCE, 0, &[]),
     (SHOULD_YIELD, 0, &[ValType::I64]),
+    (CHECKPOINT, 0, &[]),
+    (REWIND, 2, &[]),
+    (READ_KEPT, 2, &[ValType::I64]),
 ];
 
 const FLAG_DESCENDING: i32 = 1;
@@ -66,7 +73,11 @@ pub(crate) fn define(linker: &mut Linker<Guest>) -> Result<()> {
         .func_wrap(NAMESPACE, "log", log)?
         .func_wrap(NAMESPACE, "abort", abort)?
         .func_wrap(NAMESPACE, DISCARD_INSTANCE, discard_instance)?
-        .func_wrap(NAMESPACE, SHOULD_YIELD, should_yield)?;
+        .func_wrap(NAMESPACE, SHOULD_YIELD, should_yield)?
+        .func_wrap(NAMESPACE, CHECKPOINT, checkpoint)?
+        .func_wrap(NAMESPACE, REWIND, rewind)?
+        .func_wrap(NAMESPACE, READ_KEPT, read_kept)?
+        .func_wrap(rewrite::REFUEL.0, rewrite::REFUEL.1, refuel)?;
     Ok(())
 }
 
@@ -78,20 +89,16 @@ fn store_get(
     out: i32,
     out_cap: i32,
 ) -> Result<i64> {
-    let (memory, _) = memory_and_guest(&mut caller)?;
-    let key = range(memory, key, key_len)?;
-    let out = range(memory, out, out_cap)?;
-    pay(&mut caller, cost::STORE_GET + fuel_for_bytes(key.len()))?;
-    refuel_after_read(&mut caller, 1)?;
-    let (memory, guest) = memory_and_guest(&mut caller)?;
-    let Some(value) = guest.context.get(&memory[key]).map_err(HostError::from)? else {
-        return Ok(-1);
-    };
-    if value.len() <= out.len() {
-        memory[out][..value.len()].copy_from_slice(&value);
-    }
-    pay(&mut caller, fuel_for_bytes(value.len()))?;
-    Ok(value.len() as i64)
+    HostCall::run(&mut caller, |call| {
+        let key = call.memory.range(key, key_len)?;
+        let out = call.memory.range(out, out_cap)?;
+        call.pay(cost::STORE_GET + fuel_for_bytes(key.len()))?;
+        refuel_after_read(call.guest, 1);
+        let value = call.guest.context.get(call.memory.read(key)).map_err(HostError::from)?;
+        let Some(value) = value else { return Ok(-1) };
+        call.pay(fuel_for_bytes(value.len()))?;
+        Ok(call.memory.write_if_fits(out, &value))
+    })
 }
 
 fn store_put(
@@ -101,20 +108,21 @@ fn store_put(
     value: i32,
     value_len: i32,
 ) -> Result<()> {
-    let (memory, _) = memory_and_guest(&mut caller)?;
-    let key = range(memory, key, key_len)?;
-    let value = range(memory, value, value_len)?;
-    pay(&mut caller, cost::STORE_PUT + fuel_for_bytes(key.len()) + fuel_for_bytes(value.len()))?;
-    let (memory, guest) = memory_and_guest(&mut caller)?;
-    guest.context.put(&memory[key], &memory[value]).map_err(HostError::from)
+    HostCall::run(&mut caller, |call| {
+        let key = call.memory.range(key, key_len)?;
+        let value = call.memory.range(value, value_len)?;
+        call.pay(cost::STORE_PUT + fuel_for_bytes(key.len()) + fuel_for_bytes(value.len()))?;
+        let HostCall { memory, guest } = call;
+        guest.context.put(memory.read(key), memory.read(value)).map_err(HostError::from)
+    })
 }
 
 fn store_delete(mut caller: Caller<'_, Guest>, key: i32, key_len: i32) -> Result<()> {
-    let (memory, _) = memory_and_guest(&mut caller)?;
-    let key = range(memory, key, key_len)?;
-    pay(&mut caller, cost::STORE_DELETE + fuel_for_bytes(key.len()))?;
-    let (memory, guest) = memory_and_guest(&mut caller)?;
-    guest.context.delete(&memory[key]).map_err(HostError::from)
+    HostCall::run(&mut caller, |call| {
+        let key = call.memory.range(key, key_len)?;
+        call.pay(cost::STORE_DELETE + fuel_for_bytes(key.len()))?;
+        call.guest.context.delete(call.memory.read(key)).map_err(HostError::from)
+    })
 }
 
 /// Deletes up to `limit` keys, and returns their number.
@@ -126,28 +134,27 @@ fn store_delete_range(
     end_len: i32,
     limit: i32,
 ) -> Result<i32> {
-    let (memory, _) = memory_and_guest(&mut caller)?;
-    let start = range(memory, start, start_len)?;
-    let end = range(memory, end, end_len)?;
-    let base_cost = cost::STORE_RANGE + fuel_for_bytes(start.len()) + fuel_for_bytes(end.len());
-    pay(&mut caller, base_cost)?;
-    let (memory, guest) = memory_and_guest(&mut caller)?;
-    let context = &mut guest.context;
-    let walked_before = context.keys_walked();
-    let written_before = context.written_bytes();
-    let end = (!end.is_empty()).then(|| &memory[end]);
-    let deleted = context
-        .delete_range(&memory[start], end, limit.cast_unsigned())
-        .map_err(HostError::from)?;
-    // The scan also walks over keys that are deleted already, and these cost fuel too.
-    let walked = context.keys_walked() - walked_before;
-    // For each deleted key, the context counts its length and `RECORD_BYTES`. Subtract the latter to get the total
-    // length of the keys.
-    let key_bytes = context.written_bytes() - written_before - u64::from(deleted) * RECORD_BYTES;
-    let work_cost =
-        walked * cost::KEY_WALKED + u64::from(deleted) * cost::KEY_DELETED + key_bytes * cost::BYTE;
-    pay(&mut caller, work_cost)?;
-    Ok(deleted.cast_signed())
+    HostCall::run(&mut caller, |call| {
+        let start = call.memory.range(start, start_len)?;
+        let end = call.memory.range(end, end_len)?;
+        call.pay(cost::STORE_RANGE + fuel_for_bytes(start.len()) + fuel_for_bytes(end.len()))?;
+        let context = &mut call.guest.context;
+        let walked_before = context.keys_walked();
+        let written_before = context.written_bytes();
+        let end = (!end.is_empty()).then(|| call.memory.read(end));
+        let deleted = context
+            .delete_range(call.memory.read(start), end, limit.cast_unsigned())
+            .map_err(HostError::from)?;
+        // The scan also walks over keys that are deleted already, and these cost fuel too.
+        let walked = context.keys_walked() - walked_before;
+        // For each deleted key, the context counts its length and `RECORD_BYTES`. Subtract the latter to get the total
+        // length of the keys.
+        let key_bytes =
+            context.written_bytes() - written_before - u64::from(deleted) * RECORD_BYTES;
+        let deletion_cost = u64::from(deleted) * cost::KEY_DELETED + key_bytes * cost::BYTE;
+        call.pay(walked * cost::KEY_WALKED + deletion_cost)?;
+        Ok(deleted.cast_signed())
+    })
 }
 
 /// Writes up to `limit` entries of a range into `out`, and returns [`ScanPage::result`].
@@ -166,79 +173,79 @@ fn store_scan(
     if flags == FLAG_IS_STEP_SPENT {
         return is_step_spent(caller);
     }
-    let is_for_session = flags == FLAG_SESSION && caller.data().context.shows_sessions();
-    if !is_for_session && flags & !(FLAG_DESCENDING | FLAG_KEYS_ONLY) != 0 {
-        return Err(HostError::trap(Trap::BadArgument));
-    }
-    let is_descending = flags & FLAG_DESCENDING != 0;
-    let order = if is_descending { Order::Descending } else { Order::Ascending };
-    let (memory, _) = memory_and_guest(&mut caller)?;
-    let start = range(memory, start, start_len)?;
-    let end = range(memory, end, end_len)?;
-    let out = range(memory, out, out_cap)?;
-    // `WriteLimit` is the trap for any key that is too long, even in a read.
-    if start.len() > KEY_BYTES_MAX || end.len() > KEY_BYTES_MAX {
-        return Err(HostError::trap(Trap::WriteLimit));
-    }
-    let base_cost = cost::STORE_RANGE + fuel_for_bytes(start.len()) + fuel_for_bytes(end.len());
-    pay(&mut caller, base_cost)?;
-    let fuel = fuel_left(&caller)?;
-    let (memory, guest) = memory_and_guest(&mut caller)?;
-    // Copy the keys, because they may overlap with `out`.
-    let start = memory[start].to_vec();
-    let end = (!end.is_empty()).then(|| memory[end].to_vec());
-    let mut page = ScanPage {
-        out: &mut memory[out],
-        written: 0,
-        entries: 0,
-        entries_max: limit.cast_unsigned().min(SCAN_KEYS_MAX),
-        with_values: flags & FLAG_KEYS_ONLY == 0,
-        first_entry_bytes: 0,
-        read_cost: 0,
-        fuel,
-    };
-    let walked_before = guest.context.keys_walked();
-    if page.entries_max > 0 && is_for_session {
-        let id = start.try_into().map_err(|_| HostError::trap(Trap::BadArgument))?;
-        if guest.context.is_session_live(SessionId(id)).map_err(HostError::from)? {
-            page.add(&[], &Value::default());
+    HostCall::run(&mut caller, |HostCall { memory, guest }| {
+        let is_for_session = flags == FLAG_SESSION && guest.context.shows_sessions();
+        if !is_for_session && flags & !(FLAG_DESCENDING | FLAG_KEYS_ONLY) != 0 {
+            return Err(HostError::trap(Trap::BadArgument));
         }
-    } else if page.entries_max > 0 {
-        guest
-            .context
-            .scan(&start, end.as_deref(), order, &mut |key, value| page.add(key, value))
-            .map_err(HostError::from)?;
-    }
-    let result = page.result();
-    let read_cost = page.read_cost;
-    let walked = guest.context.keys_walked() - walked_before;
-    pay(&mut caller, walked * cost::KEY_WALKED + read_cost)?;
-    // An empty scan counts too, so that a loop of such scans ends.
-    refuel_after_read(&mut caller, walked.max(1))?;
-    Ok(result)
+        let is_descending = flags & FLAG_DESCENDING != 0;
+        let order = if is_descending { Order::Descending } else { Order::Ascending };
+        let start = memory.range(start, start_len)?;
+        let end = memory.range(end, end_len)?;
+        let out = memory.range(out, out_cap)?;
+        // `WriteLimit` is the trap for any key that is too long, even in a read.
+        if start.len() > KEY_BYTES_MAX || end.len() > KEY_BYTES_MAX {
+            return Err(HostError::trap(Trap::WriteLimit));
+        }
+        guest.fuel.pay(cost::STORE_RANGE + fuel_for_bytes(start.len() + end.len()))?;
+        // Copy the keys, because they may overlap with `out`.
+        let start = memory.read(start).to_vec();
+        let end = (!end.is_empty()).then(|| memory.read(end).to_vec());
+        let mut page = ScanPage {
+            memory,
+            out,
+            written: 0,
+            entries: 0,
+            entries_max: limit.cast_unsigned().min(SCAN_KEYS_MAX),
+            with_values: flags & FLAG_KEYS_ONLY == 0,
+            first_entry_bytes: 0,
+            read_cost: 0,
+            fuel: guest.fuel.left(),
+        };
+        let walked_before = guest.context.keys_walked();
+        if page.entries_max > 0 && is_for_session {
+            let id = start.try_into().map_err(|_| HostError::trap(Trap::BadArgument))?;
+            if guest.context.is_session_live(SessionId(id)).map_err(HostError::from)? {
+                page.add(&[], &Value::default());
+            }
+        } else if page.entries_max > 0 {
+            guest
+                .context
+                .scan(&start, end.as_deref(), order, &mut |key, value| page.add(key, value))
+                .map_err(HostError::from)?;
+        }
+        let walked = guest.context.keys_walked() - walked_before;
+        guest.fuel.pay(walked * cost::KEY_WALKED + page.read_cost)?;
+        // An empty scan counts too, so that a loop of such scans ends.
+        refuel_after_read(guest, walked.max(1));
+        Ok(page.result())
+    })
 }
 
 fn should_yield(mut caller: Caller<'_, Guest>) -> Result<i64> {
-    pay(&mut caller, cost::IS_STEP_SPENT)?;
-    let fuel = fuel_left(&caller)?;
-    let should_yield = caller.data_mut().context.should_yield(fuel).map_err(HostError::from)?;
-    Ok(i64::from(should_yield))
+    HostCall::run(&mut caller, |HostCall { guest, .. }| {
+        guest.fuel.pay(cost::IS_STEP_SPENT)?;
+        let should_yield = guest.context.should_yield(guest.fuel.left());
+        Ok(should_yield.map_err(HostError::from)?.into())
+    })
 }
 
 fn is_step_spent(mut caller: Caller<'_, Guest>) -> Result<i64> {
     if caller.get_export(YIELDS_EXPORT).is_some() {
         return should_yield(caller);
     }
-    let fuel = fuel_left(&caller)?;
-    let is_spent = caller.data_mut().context.is_step_spent(fuel).map_err(HostError::from)?;
-    // Pay last, so that a refused question uses the same fuel as in the releases that do not know it.
-    pay(&mut caller, cost::IS_STEP_SPENT)?;
-    Ok(i64::from(is_spent))
+    HostCall::run(&mut caller, |HostCall { guest, .. }| {
+        let is_spent = guest.context.is_step_spent(guest.fuel.left()).map_err(HostError::from)?;
+        // Pay last, so that a refused question uses the same fuel as in the releases that do not know it.
+        guest.fuel.pay(cost::IS_STEP_SPENT)?;
+        Ok(is_spent.into())
+    })
 }
 
 /// Writes the entries of a scan into the memory of the module.
-struct ScanPage<'a> {
-    out: &'a mut [u8],
+struct ScanPage<'a, 'memory> {
+    memory: &'a mut CallerMemory<'memory>,
+    out: Range<usize>,
     /// Used bytes of `out`.
     written: usize,
     entries: u32,
@@ -252,7 +259,7 @@ struct ScanPage<'a> {
     fuel: u64,
 }
 
-impl ScanPage<'_> {
+impl ScanPage<'_, '_> {
     fn add(&mut self, key: &[u8], value: &Value) -> Visit {
         self.read_cost += fuel_for_bytes(key.len()) + fuel_for_bytes(value.len());
         // The module cannot pay for the scan any more, so the call will trap. Reading further would be wasted.
@@ -262,17 +269,17 @@ impl ScanPage<'_> {
         let value: &[u8] = if self.with_values { value } else { &[] };
         // An entry is the length of the key (4 bytes), the length of the value (4), the key and the value.
         let needed = 8 + key.len() + value.len();
-        let Some(entry) = self.out[self.written..].get_mut(..needed) else {
+        if needed > self.out.len() - self.written {
             if self.entries == 0 {
                 self.first_entry_bytes = needed;
             }
             return Visit::Stop;
-        };
-        entry[..4].copy_from_slice(&(key.len() as u32).to_le_bytes());
-        entry[4..8].copy_from_slice(&(value.len() as u32).to_le_bytes());
-        entry[8..8 + key.len()].copy_from_slice(key);
-        entry[8 + key.len()..].copy_from_slice(value);
-        self.written += needed;
+        }
+        let lengths = [key.len(), value.len()].map(|length| (length as u32).to_le_bytes());
+        for part in [lengths.as_flattened(), key, value] {
+            self.memory.append(self.out.start + self.written, part);
+            self.written += part.len();
+        }
         self.entries += 1;
         if self.entries == self.entries_max { Visit::Stop } else { Visit::More }
     }
@@ -297,43 +304,37 @@ fn session_client(
     out: i32,
     out_cap: i32,
 ) -> Result<i64> {
-    let (memory, _) = memory_and_guest(&mut caller)?;
-    let session = range(memory, session, 16)?;
-    let out = range(memory, out, out_cap)?;
-    pay(&mut caller, cost::SESSION_CLIENT)?;
-    let (memory, guest) = memory_and_guest(&mut caller)?;
-    let mut id = SessionId([0; 16]);
-    id.0.copy_from_slice(&memory[session]);
-    let Some(client) = guest.context.session_client(id).map_err(HostError::from)? else {
-        return Ok(-1);
-    };
-    if client.len() <= out.len() {
-        memory[out][..client.len()].copy_from_slice(client.as_bytes());
-    }
-    Ok(client.len() as i64)
+    HostCall::run(&mut caller, |call| {
+        let session = call.memory.range(session, 16)?;
+        let out = call.memory.range(out, out_cap)?;
+        call.pay(cost::SESSION_CLIENT)?;
+        let mut id = SessionId([0; 16]);
+        id.0.copy_from_slice(call.memory.read(session));
+        let client = call.guest.context.session_client(id).map_err(HostError::from)?;
+        Ok(client.map_or(-1, |client| call.memory.write_if_fits(out, client.as_bytes())))
+    })
 }
 
 /// Requests an effect outside the data, such as a timer or a message to a session.
 fn emit(mut caller: Caller<'_, Guest>, effect: i32, effect_len: i32) -> Result<()> {
-    let (memory, _) = memory_and_guest(&mut caller)?;
-    let effect = range(memory, effect, effect_len)?;
-    pay(&mut caller, cost::EMIT + fuel_for_bytes(effect.len()))?;
-    let (memory, guest) = memory_and_guest(&mut caller)?;
-    guest.context.emit(&memory[effect]).map_err(HostError::from)
+    HostCall::run(&mut caller, |call| {
+        let effect = call.memory.range(effect, effect_len)?;
+        call.pay(cost::EMIT + fuel_for_bytes(effect.len()))?;
+        call.guest.context.emit(call.memory.read(effect)).map_err(HostError::from)
+    })
 }
 
 fn log(mut caller: Caller<'_, Guest>, level: i32, text: i32, text_len: i32) -> Result<()> {
-    let Some(level) = LogLevel::from_abi(level) else {
-        return Err(HostError::trap(Trap::BadArgument));
-    };
-    let (memory, _) = memory_and_guest(&mut caller)?;
-    let text = range(memory, text, text_len)?;
-    pay(&mut caller, cost::LOG + fuel_for_bytes(text.len().min(TEXT_BYTES_MAX)))?;
-    let (memory, guest) = memory_and_guest(&mut caller)?;
-    if guest.admit_log_line(level) {
-        guest.report(Diagnostic::Logged { level, text: printable(&memory[text]) });
-    }
-    Ok(())
+    HostCall::run(&mut caller, |call| {
+        let level = LogLevel::from_abi(level).ok_or_else(|| HostError::trap(Trap::BadArgument))?;
+        let text = call.memory.range(text, text_len)?;
+        call.pay(cost::LOG + fuel_for_bytes(text.len().min(TEXT_BYTES_MAX)))?;
+        if call.guest.admit_log_line(level) {
+            call.guest
+                .report(Diagnostic::Logged { level, text: printable(call.memory.read(text)) });
+        }
+        Ok(())
+    })
 }
 
 /// Reports a panic of the module, and ends its call with a trap.
@@ -345,72 +346,84 @@ fn abort(
     file_len: i32,
     line: i32,
 ) -> Result<()> {
-    let (memory, guest) = memory_and_guest(&mut caller)?;
-    let message = range(memory, message, message_len)?;
-    let file = range(memory, file, file_len)?;
-    guest.report(Diagnostic::Panicked {
-        message: printable(&memory[message]),
-        file: printable(&memory[file]),
-        line: line.cast_unsigned(),
-    });
-    Err(HostError::trap(Trap::Panicked))
+    HostCall::run(&mut caller, |HostCall { memory, guest }| {
+        let message = memory.range(message, message_len)?;
+        let file = memory.range(file, file_len)?;
+        guest.report(Diagnostic::Panicked {
+            message: printable(memory.read(message)),
+            file: printable(memory.read(file)),
+            line: line.cast_unsigned(),
+        });
+        Err(HostError::trap(Trap::Panicked))
+    })
 }
 
-/// Gives the next call a new instance, because this call leaves something in the memory that would change its result.
+/// Gives the next call a new instance, unless calls are isolated anyway.
 fn discard_instance(mut caller: Caller<'_, Guest>) -> Result<()> {
-    pay(&mut caller, cost::DISCARD_INSTANCE)?;
-    caller.data_mut().is_discarded = true;
+    HostCall::run(&mut caller, |call| {
+        call.pay(cost::DISCARD_INSTANCE)?;
+        call.guest.is_discarded = true;
+        Ok(())
+    })
+}
+
+/// Remembers the content of the memory, for [`rewind`].
+fn checkpoint(mut caller: Caller<'_, Guest>) -> Result<()> {
+    HostCall::run(&mut caller, |call| {
+        if !call.guest.history.has_room_for_checkpoint() {
+            return Err(HostError::trap(Trap::BadArgument));
+        }
+        call.pay(fuel_for_card_table(&call.memory))
+    })?;
+    let (memory, history) = caller.data().parts()?.take_marks(&mut caller);
+    history.checkpoint(memory);
     Ok(())
 }
 
-fn memory_and_guest<'a>(
-    caller: &'a mut Caller<'_, Guest>,
-) -> Result<(&'a mut [u8], &'a mut Guest)> {
-    let Some(memory) = caller.data().memory else {
-        return Err(HostError::fault("a host function was called before the instance existed"));
-    };
-    Ok(memory.data_and_store_mut(caller))
+/// Returns the memory to the innermost checkpoint. The bytes at `kept` stay available through [`read_kept`].
+fn rewind(mut caller: Caller<'_, Guest>, kept: i32, kept_len: i32) -> Result<()> {
+    HostCall::run(&mut caller, |call| {
+        if !call.guest.history.has_checkpoint() {
+            return Err(HostError::trap(Trap::BadArgument));
+        }
+        let kept = call.memory.range(kept, kept_len)?;
+        call.pay(fuel_for_card_table(&call.memory) + fuel_for_bytes(kept.len()))?;
+        call.memory.read(kept).clone_into(&mut call.guest.kept);
+        Ok(())
+    })?;
+    let (memory, history) = caller.data().parts()?.take_marks(&mut caller);
+    history.rewind(memory);
+    Ok(())
 }
 
-/// Like [`checked_range`], for the parameters of a host function. Traps if the range is not inside `memory`.
-fn range(memory: &[u8], pointer: i32, length: i32) -> Result<Range<usize>> {
-    checked_range(memory, pointer.cast_unsigned(), length.cast_unsigned())
-        .ok_or_else(|| HostError::trap(Trap::BadPointer))
+/// Returns the length of the bytes that the last [`rewind`] of this call has kept. Copies them only if they fit.
+fn read_kept(mut caller: Caller<'_, Guest>, out: i32, out_cap: i32) -> Result<i64> {
+    HostCall::run(&mut caller, |call| {
+        let out = call.memory.range(out, out_cap)?;
+        call.pay(cost::READ_KEPT + fuel_for_bytes(call.guest.kept.len()))?;
+        Ok(call.memory.write_if_fits(out, &call.guest.kept))
+    })
 }
 
-/// Returns `pointer..pointer + length`, or `None` if it is not inside `memory`.
-pub(crate) fn checked_range(memory: &[u8], pointer: u32, length: u32) -> Option<Range<usize>> {
-    let start = pointer as usize;
-    let end = start.checked_add(length as usize)?;
-    (end <= memory.len()).then_some(start..end)
+/// Gets the counter of a slice of fuel that is used up, and returns that of the next slice.
+fn refuel(mut caller: Caller<'_, Guest>, counter: i64) -> Result<i64> {
+    HostCall::run(&mut caller, |HostCall { guest, .. }| {
+        guest.fuel.counter = counter;
+        guest.fuel.refuel()?;
+        Ok(guest.fuel.counter)
+    })
 }
 
 fn fuel_for_bytes(count: usize) -> u64 {
     count as u64 * cost::BYTE
 }
 
-/// Returns the most that the module can pay.
-fn fuel_left(caller: &Caller<'_, Guest>) -> Result<u64> {
-    if caller.data().deadline.is_some() { Ok(u64::MAX) } else { caller.get_fuel() }
+fn fuel_for_card_table(memory: &CallerMemory<'_>) -> u64 {
+    cost::CHECKPOINT + (memory.len() / PAGE_BYTES) as u64 * cost::CHECKPOINT_PAGE
 }
 
-fn refuel_after_read(caller: &mut Caller<'_, Guest>, keys: u64) -> Result<()> {
-    let Some(source) = caller.data().context.fuel_source() else { return Ok(()) };
-    let fuel = source.after_read(keys);
-    caller.set_fuel(fuel)
-}
-
-/// Takes `fuel` from the module. Traps if it has less.
-fn pay(caller: &mut Caller<'_, Guest>, fuel: u64) -> Result<()> {
-    if let Some(deadline) = &mut caller.data_mut().deadline {
-        deadline.granted_fuel += fuel;
-        return Ok(());
-    }
-    match caller.get_fuel()?.checked_sub(fuel) {
-        Some(left) => caller.set_fuel(left),
-        None => {
-            caller.set_fuel(0)?;
-            Err(HostError::trap(Trap::OutOfFuel))
-        }
+fn refuel_after_read(guest: &mut Guest, keys: u64) {
+    if let Some(source) = guest.context.fuel_source() {
+        guest.fuel.set_left(source.after_read(keys));
     }
 }

@@ -4,27 +4,31 @@
 //! [`Fault`] is a failure of this node. [`Guest`] is the host's state for an instance.
 
 use std::fmt;
+use std::ops::Range;
 use std::sync::Arc;
 
-use quorate_core::context::{CallContext, CallError};
+use quorate_core::context::{CallContext, CallError, Isolation};
 use quorate_core::module::{
     CallResult, Export, Instance, MALFORMED_PAYLOAD, ModuleReturn, PayloadKind, Trap,
 };
 use quorate_core::state::Fault;
 use serde::de::IgnoredAny;
-use wasmtime::{Memory, ModuleExport, Store, TypedFunc, WasmBacktrace, WasmParams, WasmResults};
+use wasmtime::{ModuleExport, Store, TypedFunc, WasmBacktrace, WasmParams, WasmResults};
 
 use crate::compiled_module::{CompiledModule, EXPORTS};
-use crate::deadline::{self, Deadline, SLICE_FUEL};
-use crate::diagnostics::{Diagnostic, DiagnosticOrigin, FuelUsage, function_name};
-use crate::guest::{Guest, HostError};
-use crate::imports::checked_range;
+use crate::config::PAGE_BYTES;
+use crate::deadline::Deadline;
+use crate::diagnostics::{Diagnostic, DiagnosticOrigin, DiagnosticSink, FuelUsage, function_name};
+use crate::fuel::{self, Fuel};
+use crate::guest::{Guest, GuestSettings, HostError, InstanceParts};
+use crate::host_call::checked_range;
 use crate::reached_limit::{ShadowStack, TrappedCall};
 use crate::recursion::WRAPPER_NAME;
-use crate::{cost, stack};
+use crate::restorer::Restorer;
+use crate::{cost, image, stack};
 
 const UNLIMITED_FUEL: u64 = u64::MAX;
-/// Memory growth after which an instance is not used again, in bytes.
+/// Memory growth after which an instance without isolation is not used again, in bytes.
 const DISCARD_GROWTH_BYTES: usize = 16 << 20;
 /// Largest result of a conversion between a payload and JSON, in bytes.
 const PAYLOAD_JSON_BYTES_MAX: u64 = 8 << 20;
@@ -41,22 +45,25 @@ pub(crate) struct WasmInstance {
     store: Store<Guest>,
     instance: wasmtime::Instance,
     module: Arc<CompiledModule>,
-    memory: Memory,
+    parts: InstanceParts,
     memory_bytes_initial: usize,
+    /// `None` if a call sees what earlier calls have left in the instance.
+    restorer: Option<Restorer>,
     shadow_stack: Option<ShadowStack>,
     alloc: TypedFunc<i32, i32>,
-    /// Initialises the runtime of the module. `None` once this has happened.
+    /// Initialises the runtime of the module.
     initialize: Option<TypedFunc<(), ()>>,
+    is_initialized: bool,
     /// In the order of [`EXPORTS`]. `None` until the first call.
     functions: [Option<ExportFunction>; EXPORTS.len()],
-    /// A call has failed, so the memory may be inconsistent.
+    /// A call has failed, or could not be undone. No further call may run.
     has_failed: bool,
 }
 
 impl fmt::Debug for WasmInstance {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("WasmInstance")
-            .field("module", &self.store.data().module)
+            .field("module", &self.store.data().settings.module)
             .field("has_failed", &self.has_failed)
             .finish_non_exhaustive()
     }
@@ -78,19 +85,11 @@ impl WasmInstance {
     /// # Errors
     /// A [`Fault`] if there are too many instances or too little memory. An admitted module cannot
     /// cause other errors.
-    pub(crate) fn new(module: Arc<CompiledModule>, guest: Guest) -> Result<Self, Fault> {
-        let fault = |error: wasmtime::Error| Fault::new(format!("instantiate a module: {error:#}"));
-        let mut store = Store::new(module.engine(), guest);
-        // wasmtime asks `Guest`, which has the host's limits, before the module's memory or table grows.
-        store.limiter(|guest| guest);
-        // wasmtime may run code to initialise memory and tables, and that needs fuel. It must
-        // not fail, so lift the limit. Admission has already limited the amount of data.
-        store.set_fuel(UNLIMITED_FUEL).map_err(fuel_fault)?;
+    pub(crate) fn new(module: Arc<CompiledModule>, settings: GuestSettings) -> Result<Self, Fault> {
+        let fault = instantiation_fault;
+        let mut store = Guest::new_store(module.engine(), settings, Arc::clone(&module.image));
         let instance = module.instantiate(&mut store).map_err(fault)?;
-        let memory = instance
-            .get_module_export(&mut store, &module.memory)
-            .and_then(wasmtime::Extern::into_memory)
-            .ok_or_else(|| fault(missing_export()))?;
+        let parts = InstanceParts::attach(&mut store, instance).map_err(fault)?;
         let alloc = exported(&mut store, instance, &module.alloc).map_err(fault)?;
         let initialize = module.initialize.as_ref();
         let initialize = initialize.map(|export| exported(&mut store, instance, export));
@@ -98,20 +97,54 @@ impl WasmInstance {
         let stack_pointer =
             stack_pointer.and_then(|export| instance.get_module_export(&mut store, export));
         let shadow_stack = stack_pointer.and_then(|pointer| ShadowStack::new(&mut store, pointer));
-        store.data_mut().memory = Some(memory);
-        module.variables.note_initial(memory.data(&store));
+        module.variables.note_initial(parts.memory.data(&store));
         Ok(Self {
-            memory_bytes_initial: memory.data_size(&store),
+            memory_bytes_initial: parts.memory.data_size(&store),
             store,
             instance,
             module,
-            memory,
+            parts,
+            restorer: None,
             shadow_stack,
             alloc,
             initialize: initialize.transpose().map_err(fault)?,
+            is_initialized: false,
             functions: [const { None }; EXPORTS.len()],
             has_failed: false,
         })
+    }
+
+    /// Makes each call of a new instance start from the module's image.
+    ///
+    /// # Errors
+    /// The same as [`WasmInstance::new`].
+    pub(crate) fn isolated(mut self) -> Result<Self, Fault> {
+        let restorer = Restorer::new(&mut self.store, self.instance, &self.module);
+        self.restorer = Some(restorer.map_err(instantiation_fault)?);
+        Ok(self)
+    }
+
+    /// Works like [`WasmInstance::isolated`], but the memory reaches to the end of `kept`, and writes to this range last.
+    pub(crate) fn isolated_except(mut self, kept: Range<usize>) -> Result<Self, Fault> {
+        self.store.data_mut().history.kept_from = Some(kept.start);
+        let missing_bytes = kept.end.saturating_sub(self.memory_bytes_initial);
+        let pages = missing_bytes.div_ceil(PAGE_BYTES) as u64;
+        self.parts.memory.grow(&mut self.store, pages).map_err(instantiation_fault)?;
+        self.isolated()
+    }
+
+    pub(crate) fn is_isolated(&self) -> bool {
+        self.restorer.is_some()
+    }
+
+    /// Returns true if the instance has the module and the limit of these settings.
+    pub(crate) fn suits(&self, settings: &GuestSettings) -> bool {
+        let own = &self.store.data().settings;
+        own.module == settings.module && own.memory_bytes_max == settings.memory_bytes_max
+    }
+
+    pub(crate) fn report_to(&mut self, diagnostics: Arc<dyn DiagnosticSink>) {
+        self.store.data_mut().settings.diagnostics = diagnostics;
     }
 
     /// Works like [`Instance::call`], but a deadline limits the call instead of fuel.
@@ -122,21 +155,11 @@ impl WasmInstance {
         deadline: Deadline,
         context: &mut CallContext,
     ) -> Result<CallResult, Fault> {
-        self.store.call_hook(deadline::check);
+        assert!(self.is_isolated(), "only a call with slices of fuel notices its deadline");
         self.store.data_mut().deadline = Some(deadline);
-        let result = self.call(export, input, SLICE_FUEL, context);
+        let result = self.call(export, input, UNLIMITED_FUEL, context);
         self.store.data_mut().deadline = None;
         result
-    }
-
-    /// Returns the bytes by which the calls have grown the memory.
-    pub(crate) fn memory_growth(&self) -> usize {
-        self.memory.data_size(&self.store) - self.memory_bytes_initial
-    }
-
-    /// Returns true if the last call has failed to grow the memory.
-    pub(crate) fn has_lacked_memory(&self) -> bool {
-        self.store.data().full_memory.is_some()
     }
 
     /// Lets later calls log as many lines as in a new instance.
@@ -144,7 +167,7 @@ impl WasmInstance {
         self.store.data_mut().restart_log_limit();
     }
 
-    /// Calls an export, and reports its failure to the diagnostics. The first call also initialises the module.
+    /// Calls an export, and reports its failure to the diagnostics.
     fn call_on_this_thread(
         &mut self,
         export: Export,
@@ -153,17 +176,22 @@ impl WasmInstance {
         context: &mut CallContext,
     ) -> Result<CallResult, Fault> {
         if self.has_failed {
-            return Err(Fault::new("an instance was called after it had trapped"));
+            return Err(Fault::new("an instance was called after it had to be discarded"));
         }
         // Assume failure until the call succeeds, so that the flag stays set after a fault or a panic.
         self.has_failed = true;
         self.store.data_mut().full_memory = None;
-        self.store.set_fuel(fuel_max).map_err(fuel_fault)?;
         let (initialize_fuel, result) = match self.initialize_once(fuel_max) {
-            Ok(used) => (used, self.run(export, input, context)),
+            Ok(used) => (used, self.run(export, input, fuel_max, context)),
             Err(error) => (0, Err(error)),
         };
-        let fuel = initialize_fuel + self.take_used_fuel(fuel_max).map_err(fuel_fault)?;
+        let fuel = initialize_fuel + self.used_fuel(fuel_max);
+        // The counter of a call that was cut short may be out of date, so an isolated one pays for its whole slice.
+        let charged_fuel = if result.is_err() && self.is_isolated() {
+            initialize_fuel + fuel_max.saturating_sub(self.store.data().fuel.left_after_slice())
+        } else {
+            fuel
+        };
         let (outcome, backtrace) = match result {
             Ok(outcome) => (outcome, Vec::new()),
             Err(error) => {
@@ -175,7 +203,7 @@ impl WasmInstance {
         if let Err(trap) = outcome
             && is_worth_reporting(trap, export)
         {
-            let is_limited = self.store.data().deadline.is_none() && fuel_max != UNLIMITED_FUEL;
+            let is_limited = fuel_max != UNLIMITED_FUEL;
             let usage = is_limited.then_some(FuelUsage { used: fuel, max: fuel_max });
             let trapped = TrappedCall {
                 trap,
@@ -201,41 +229,69 @@ impl WasmInstance {
         {
             self.report(context, hook_failure);
         }
-        let growth = self.memory_growth();
-        let discard_instance =
-            self.has_failed || self.store.data().is_discarded || growth >= DISCARD_GROWTH_BYTES;
-        if !discard_instance
-            && context.resets_variables()
-            && self.module.variables.may_have_changed(self.memory.data(&self.store))
-        {
-            let fuel = fuel + cost::DISCARD_INSTANCE;
-            return Ok(CallResult { discard_instance: true, outcome, fuel });
+        self.store.data_mut().kept = Vec::new();
+        let mut call = CallResult { outcome, fuel, charged_fuel, discard_instance: true };
+        match &self.restorer {
+            _ if self.has_failed => {}
+            Some(restorer) => {
+                let is_restored = restorer
+                    .restore(&mut self.store)
+                    .map_err(|error| Fault::new(format!("restore an instance: {error:#}")))?;
+                self.is_initialized = false;
+                self.has_failed = !is_restored;
+                call.discard_instance = !is_restored;
+            }
+            None => self.end_shared_call(&mut call, context.isolation()),
         }
-        Ok(CallResult { discard_instance, outcome, fuel })
+        Ok(call)
+    }
+
+    /// Decides whether the next call may share this instance, by the rules of the levels without isolation.
+    fn end_shared_call(&self, call: &mut CallResult, isolation: Isolation) {
+        let memory = self.parts.memory.data(&self.store);
+        let growth = memory.len() - self.memory_bytes_initial;
+        call.discard_instance = self.store.data().is_discarded || growth >= DISCARD_GROWTH_BYTES;
+        if !call.discard_instance
+            && isolation == Isolation::ListedVariables
+            && self.module.variables.may_have_changed(memory)
+        {
+            call.discard_instance = true;
+            call.fuel += cost::DISCARD_INSTANCE;
+            call.charged_fuel += cost::DISCARD_INSTANCE;
+        }
     }
 
     /// Initialises the module unless that has happened, and returns the fuel that this took. Only `run` lends the
     /// context to the module, so the module cannot read or write data here.
     fn initialize_once(&mut self, fuel_max: u64) -> wasmtime::Result<u64> {
-        let Some(initialize) = self.initialize.take() else { return Ok(0) };
+        let was_initialized = std::mem::replace(&mut self.is_initialized, true);
+        let Some(initialize) = self.initialize.clone().filter(|_| !was_initialized) else {
+            return Ok(0);
+        };
+        self.fill(fuel_max)?;
         initialize.call(&mut self.store, ())?;
-        let used = self.take_used_fuel(fuel_max)?;
-        // Refill the fuel, so that the result does not depend on whether this is the instance's first call.
-        self.store.set_fuel(fuel_max)?;
-        Ok(used)
+        Ok(self.used_fuel(fuel_max))
     }
 
-    /// Returns the fuel that was used since the store was filled with `fuel_max`.
-    fn take_used_fuel(&mut self, fuel_max: u64) -> wasmtime::Result<u64> {
-        let deadline = self.store.data_mut().deadline.as_mut();
-        let granted = deadline.map_or(0, |deadline| std::mem::take(&mut deadline.granted_fuel));
-        Ok(granted + fuel_max.saturating_sub(self.store.get_fuel()?))
+    /// Gives the module its fuel. Fails if the deadline has passed already.
+    fn fill(&mut self, fuel_max: u64) -> wasmtime::Result<()> {
+        // A further slice would save the counter, and so change the fuel that the old levels count for a trap.
+        let slice = if self.is_isolated() { fuel::SLICE } else { fuel::SINGLE_SLICE };
+        self.store.data_mut().fuel = Fuel::new(fuel_max, slice);
+        self.parts.store_fuel(&mut self.store)?;
+        self.store.data().check_deadline()
+    }
+
+    /// Returns the fuel that was used since [`Self::fill`].
+    fn used_fuel(&mut self, fuel_max: u64) -> u64 {
+        self.parts.fetch_fuel(&mut self.store);
+        fuel_max.saturating_sub(self.store.data().fuel.left())
     }
 
     fn report(&self, context: &CallContext, diagnostic: Diagnostic) {
-        let guest = self.store.data();
-        let origin = DiagnosticOrigin { module: guest.module, operation: context.operation() };
-        guest.diagnostics.report(origin, diagnostic);
+        let GuestSettings { module, diagnostics, .. } = &self.store.data().settings;
+        let origin = DiagnosticOrigin { module: *module, operation: context.operation() };
+        diagnostics.report(origin, diagnostic);
     }
 
     /// Writes the input, calls the export and reads the outcome.
@@ -246,8 +302,11 @@ impl WasmInstance {
         &mut self,
         export: Export,
         input: &[u8],
+        fuel_max: u64,
         context: &mut CallContext,
     ) -> wasmtime::Result<Result<ModuleReturn, Trap>> {
+        // The call gets all its fuel, whether or not the module had to be initialised for it.
+        self.fill(fuel_max)?;
         self.look_up(export)?;
         let Some(function) = &self.functions[export as usize] else {
             return Ok(self.outcome_of_missing_export(export, input));
@@ -258,17 +317,18 @@ impl WasmInstance {
         let payload_bytes_max = payload_bytes_max(export, context);
         let lent = LentContext::new(&mut self.store, context);
         let pointer = self.alloc.call(&mut *lent.store, length.cast_signed())?.cast_unsigned();
-        let memory = self.memory.data_mut(&mut *lent.store);
+        let memory = self.parts.memory.data_mut(&mut *lent.store);
         let range = match checked_range(memory, pointer, length) {
             Some(range) if pointer != 0 => range,
             _ => return Ok(Err(Trap::AllocFailed)),
         };
-        memory[range].copy_from_slice(input);
+        memory[range.clone()].copy_from_slice(input);
+        image::mark(self.parts.cards.data_mut(&mut *lent.store), range);
 
         let parameters = (pointer.cast_signed(), length.cast_signed());
         let packed = function.call(&mut *lent.store, parameters)?.cast_unsigned();
 
-        let bytes = outcome_bytes(self.memory.data(&*lent.store), packed);
+        let bytes = outcome_bytes(self.parts.memory.data(&*lent.store), packed);
         Ok(bytes.and_then(|bytes| decode_outcome(export, bytes, payload_bytes_max)))
     }
 
@@ -434,7 +494,6 @@ fn decode_outcome(
 fn convert_trap(trap: wasmtime::Trap) -> Option<Trap> {
     use wasmtime::Trap as Wasm;
     match trap {
-        Wasm::OutOfFuel => Some(Trap::OutOfFuel),
         Wasm::MemoryOutOfBounds
         | Wasm::HeapMisaligned
         | Wasm::TableOutOfBounds
@@ -456,6 +515,6 @@ pub(crate) fn function_names(backtrace: &WasmBacktrace) -> Vec<String> {
 }
 
 #[cold]
-fn fuel_fault(error: wasmtime::Error) -> Fault {
-    Fault::new(format!("account for fuel: {error:#}"))
+fn instantiation_fault(error: wasmtime::Error) -> Fault {
+    Fault::new(format!("instantiate a module: {error:#}"))
 }

@@ -4,6 +4,9 @@
 //! the data that the call sees, and its *fuel*, which is its budget of instructions. So all nodes get the same result,
 //! if they have the same [`LEVEL`]: the version of the engine's settings, fuel costs and fixed limits.
 //!
+//! Calls are *isolated*: each starts from the module's initial memory, whatever ran before it. For that, and to count
+//! fuel, the engine rewrites each module before wasmtime compiles it (`rewrite.rs`).
+//!
 //! A *trap* is a failure of the module, and is part of that result. If something fails on one node only, the call
 //! returns a [`Fault`](quorate_core::state::Fault) instead.
 //!
@@ -26,16 +29,23 @@ mod cost;
 mod deadline;
 mod diagnostics;
 mod engine;
+mod fuel;
 mod guest;
+mod host_call;
 mod idle_instances;
+mod image;
 mod imports;
 mod instance;
+mod isolation;
 mod loaded_modules;
 mod profile;
 mod prune;
 mod query_runner;
 mod reached_limit;
 mod recursion;
+mod restorer;
+mod rewrite;
+mod sections;
 mod shared_code;
 mod stack;
 mod variables;
@@ -56,8 +66,9 @@ pub use diagnostics::{
     TracingDiagnostics, function_name, printable,
 };
 pub use engine::{Config, Engine, QueryError};
+pub use isolation::{needs_isolation, require_isolation};
 pub use profile::{Profile, ProfileFrame};
 pub use prune::prune;
 pub use query_runner::QueryRunner;
+pub use sections::raw_section;
 pub use shared_code::SharedCode;
-pub use variables::{declare_statics, variable_paths};

@@ -19,9 +19,10 @@ use wasmtime::{Caller, Linker, Module};
 
 use crate::call_graph::CallGraph;
 use crate::guest::Guest;
-use crate::instance::WasmInstance;
+use crate::host_call::HostCall;
+use crate::idle_instances::BorrowedInstance;
 use crate::recursion::WRAPPER_NAME;
-use crate::{compiler, cost};
+use crate::{compiler, cost, rewrite};
 
 /// The module name of the import that a profiled module gets, and the name of its function.
 const NAMESPACE: &str = "quorate-profile";
@@ -59,12 +60,14 @@ impl Profile {
 
     pub(crate) fn define_imports(&self, linker: &mut Linker<Guest>) -> wasmtime::Result<()> {
         let profile = self.clone();
-        let operators = cost::operators();
-        let refund = u64::from(operators.I32Const) + u64::from(operators.Call);
+        let marking = [Operator::I32Const { value: 0 }, Operator::Call { function_index: 0 }];
+        let refund: u64 = marking.iter().map(cost::of_instruction).sum();
         linker.func_wrap(NAMESPACE, IMPORT, move |mut caller: Caller<'_, Guest>, mark: i32| {
-            let left = caller.get_fuel()?.saturating_add(refund);
-            profile.0.lock().mark(mark, left);
-            caller.set_fuel(left)
+            HostCall::run(&mut caller, |HostCall { guest, .. }| {
+                guest.fuel.counter -= refund.cast_signed();
+                profile.0.lock().mark(mark, guest.fuel.left());
+                Ok(())
+            })
         })?;
         Ok(())
     }
@@ -87,17 +90,17 @@ impl Profile {
         let mut marker = Marker { next_body: graph.imported_functions(), graph, ids };
         let mut marked = wasm_encoder::Module::new();
         marker.parse_core_module(&mut marked, Parser::new(0), &code)?;
-        Module::new(engine, marked.finish())
+        Module::new(engine, rewrite::rewrite(&marked.finish())?)
     }
 
-    pub(crate) fn watch(&self, instance: WasmInstance) -> impl Instance + use<> {
+    pub(crate) fn watch(&self, instance: BorrowedInstance) -> impl Instance + use<> {
         ProfiledInstance { instance, profile: self.clone() }
     }
 }
 
 #[derive(Debug)]
 struct ProfiledInstance {
-    instance: WasmInstance,
+    instance: BorrowedInstance,
     profile: Profile,
 }
 

@@ -13,6 +13,7 @@ use wasmtime::{Extern, Global, Store};
 
 use crate::guest::Guest;
 use crate::recursion;
+use crate::sections::{append, raw_section};
 
 /// The export that [`export_stack_pointer`] adds. Admission refuses a module that has this name itself.
 pub(crate) const STACK_POINTER: &str = "quorate_stack_pointer";
@@ -27,8 +28,8 @@ pub(crate) fn export_stack_pointer(code: &[u8]) -> wasmparser::Result<Cow<'_, [u
     let mut out = wasm_encoder::Module::new();
     for payload in Parser::new(0).parse_all(code) {
         let payload = payload?;
-        let Some((id, range)) = payload.as_section() else { continue };
-        let mut data = Cow::Borrowed(&code[range]);
+        let Some(RawSection { id, data }) = raw_section(code, &payload) else { continue };
+        let mut data = Cow::Borrowed(data);
         match payload {
             // An admitted module imports no globals, so the position in this section is the index.
             Payload::GlobalSection(globals) => {
@@ -42,7 +43,7 @@ pub(crate) fn export_stack_pointer(code: &[u8]) -> wasmparser::Result<Cow<'_, [u
                 STACK_POINTER.encode(&mut export);
                 ExportKind::Global.encode(&mut export);
                 pointer.encode(&mut export);
-                data = Cow::Owned(recursion::append(&data, 1, &export));
+                data = Cow::Owned(append(&data, 1, &export));
             }
             _ => {}
         }

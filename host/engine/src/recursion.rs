@@ -30,6 +30,7 @@ use wasm_encoder::{BlockType, Encode, Function, NameMap, NameSection, RawSection
 use wasmparser::{Parser, Payload, Result};
 
 use crate::call_graph::{CallGraph, DefinedFunction, reverse_edges};
+use crate::sections::{append, raw_section};
 
 /// Name of all wrappers in backtraces.
 pub(crate) const WRAPPER_NAME: &str = "quorate:stack";
@@ -86,8 +87,9 @@ impl Wrapping<'_> {
         let mut has_counter = false;
         for payload in Parser::new(0).parse_all(self.module.code) {
             let payload = payload?;
-            let Some((id, range)) = payload.as_section() else { continue };
-            let data = &self.module.code[range];
+            let Some(RawSection { id, data }) = raw_section(self.module.code, &payload) else {
+                continue;
+            };
             // A module without globals needs a new section for the counter, which must come before the exports.
             if !has_counter && id >= SECTION_EXPORT {
                 has_counter = true;
@@ -193,19 +195,6 @@ const SECTION_CODE: u8 = 10;
 const EMPTY_SECTION: [u8; 1] = [0];
 /// The global for the used stack: `(mut i32) (i32.const 0)`.
 const COUNTER: [u8; 5] = [0x7f, 1, 0x41, 0, 0x0b];
-
-/// Appends encoded items to a section.
-pub(crate) fn append(section: &[u8], items_count: usize, items: &[u8]) -> Vec<u8> {
-    // A section begins with the number of its items.
-    let mut reader = wasmparser::BinaryReader::new(section, 0);
-    let old_count = reader.read_var_u32().expect("the module is valid") as usize;
-    let old_items = &section[reader.current_position()..];
-    let mut extended = Vec::with_capacity(section.len() + items.len() + 4);
-    (old_count + items_count).encode(&mut extended);
-    extended.extend_from_slice(old_items);
-    extended.extend_from_slice(items);
-    extended
-}
 
 /// Removes leaves from a graph until it has none, by clearing their `remains`. A leaf is a node without an edge to a
 /// remaining node. `next` has the edges of each node, and `previous` the reverse edges.

@@ -12,12 +12,12 @@ use std::time::{Duration, Instant};
 use quorate_core::module::ModuleHash;
 use quorate_core::state::Fault;
 use quorate_core::stored_modules::hash_of;
-use wasm_encoder::RawSection;
 use wasmparser::{Parser, Payload};
 
 use crate::cache::{self, CodeKey, EngineKey, FileCache};
 use crate::code_reuse::{changes_no_code, compile_from_template};
 use crate::compiler::{compile_anew, with_engine};
+use crate::sections::raw_section;
 
 /// Names the directory for the tests of this workspace. `.cargo/config.toml` sets it for everything that cargo runs.
 const VARIABLE: &str = "QUORATE_SHARED_CODE";
@@ -139,7 +139,7 @@ impl SharedCode {
     }
 }
 
-/// Returns the module without its manifest, its schema and its list of variables. A build runs the module before it
+/// Returns the module without its manifest and its schema. A build runs the module before it
 /// appends the schema, and both forms share their code.
 fn without_descriptions(module: &[u8]) -> wasmparser::Result<Vec<u8>> {
     let mut bare = wasm_encoder::Module::new();
@@ -147,8 +147,8 @@ fn without_descriptions(module: &[u8]) -> wasmparser::Result<Vec<u8>> {
         match payload? {
             Payload::CustomSection(section) if changes_no_code(section.name()) => {}
             payload => {
-                if let Some((id, range)) = payload.as_section() {
-                    bare.section(&RawSection { id, data: &module[range] });
+                if let Some(section) = raw_section(module, &payload) {
+                    bare.section(&section);
                 }
             }
         }

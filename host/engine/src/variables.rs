@@ -1,20 +1,15 @@
-//! Keeps a call from seeing what another call has left in a module's *variables*: its statics in Rust, and the data of
-//! its top-level code in TypeScript (docs/internals/module-abi.md, "Variables").
+//! The list of *variables* in the modules of release 0.2.0, for the logs of the level
+//! [`RESET_VARIABLES`](quorate_core::levels::RESET_VARIABLES).
 //!
-//! Calls share an instance, because a new one costs far more than most calls. The build lists the memory of the
-//! variables in a custom section. An instance ends with the first call that leaves other bytes there.
-
-mod link_map;
+//! At that level, the commands of an entry share an instance, until one leaves other bytes in a listed range of the
+//! memory. The custom section has a start and a length for each range, each as a little-endian `u32`.
 
 use std::ops::Range;
 use std::sync::OnceLock;
 
 use wasmparser::{Parser, Payload};
 
-pub use link_map::{declare_statics, variable_paths};
-
 const SECTION: &str = "quorate_variables";
-/// Above these limits, a comparison would cost about as much as a new instance. They are a part of the engine level.
 const RANGES_MAX: usize = 4096;
 const BYTES_MAX: u64 = 128 << 10;
 
@@ -38,11 +33,6 @@ impl Variables {
             }
         }
         Self { ranges: decode(&list), initial: OnceLock::new() }
-    }
-
-    /// Returns false for a module whose build says nothing about its variables. Its calls may leave anything in memory.
-    pub(crate) fn are_listed(&self) -> bool {
-        self.ranges.as_ref().is_none_or(|ranges| !ranges.is_empty())
     }
 
     /// Takes the initial values from the memory of an instance that has not run yet.
@@ -80,9 +70,4 @@ fn decode(list: &[u8]) -> Option<Vec<Range<usize>>> {
         ranges.push(start as usize..(start + length) as usize);
     }
     Some(ranges)
-}
-
-fn encode(ranges: &[Range<u32>]) -> Vec<u8> {
-    let numbers = ranges.iter().flat_map(|range| [range.start, range.end - range.start]);
-    numbers.flat_map(u32::to_le_bytes).collect()
 }

@@ -3,7 +3,7 @@
 //!
 //! A query starts only when its connection has [room](crate::answer_budget) for the answer.
 //!
-//! The queries of a batch share one instance of the module and one view of the data, which is much faster. In return,
+//! The queries of a batch share one thread and one view of the data, which is much faster. In return,
 //! the first slow query after many quick ones delays the rest of its batch.
 
 use std::collections::BTreeMap;

@@ -13,6 +13,7 @@ mod corrections;
 mod data;
 mod error;
 mod hash;
+mod levels;
 mod limits;
 mod log;
 mod members;

@@ -5,7 +5,6 @@
 //! # Optimisations
 //!
 //! - The leader runs an entry while it is replicated, and holds the results until the commit (`machine/early_run.rs`).
-//! - The leader's apply thread creates the module's next instance between two entries (`machine/instance_turnover.rs`).
 //! - A busy leader batches its commits, and the entries for a follower that the majority does not need
 //!   (`network/pacing.rs`).
 

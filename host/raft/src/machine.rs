@@ -23,7 +23,6 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 pub use apply_status::ApplyStatus;
 use early_run::EarlyRun;
-pub use instance_turnover::InstanceTurnover;
 use known_splits::KnownSplits;
 use module_times::ModuleTimer;
 pub use module_times::{CallFailure, ModuleTimes, OperationRun};
@@ -45,7 +44,6 @@ mod apply_status;
 pub mod changed_keys;
 pub mod consistency_checks;
 mod early_run;
-mod instance_turnover;
 pub mod known_splits;
 mod module_times;
 pub mod stopwatch;
@@ -80,8 +78,6 @@ pub trait ApplyObserver: fmt::Debug + Send + Sync {
 pub struct Applier {
     pub state: StateStore,
     pub modules: Arc<dyn Modules>,
-    /// Creates the module's next instance between two entries.
-    pub instances: InstanceTurnover,
     /// The operations that `quorate repair skip` has told this node to skip.
     pub skips: Skips,
     pub apply_status: Arc<ApplyStatus>,
@@ -188,11 +184,9 @@ impl Applier {
         if let Some(stopwatch) = &stopwatch {
             view = stopwatch.reading(view);
         }
-        // Wrap the modules twice: `instances` supplies the instance that was created in advance, and `module_timer`
-        // times the calls of the module. Unlike the stopwatch, this timer runs for every entry.
+        // Unlike the stopwatch, this timer of the module's calls runs for every entry.
         let module_timer = ModuleTimer::default();
-        let modules = self.instances.wrap(&*self.modules);
-        let modules = module_timer.wrap(&modules, &self.driver);
+        let modules = module_timer.wrap(&*self.modules, &self.driver);
         let result = apply_skipping(&view, &modules, index, bytes, &skips, meter)?;
         if let Some(stopwatch) = &stopwatch {
             stopwatch.pause();
@@ -402,8 +396,6 @@ async fn apply_loop(
             Work::Barrier(reached) => {
                 // openraft may have stopped waiting because it shuts down.
                 let _ = reached.send(());
-                // All results of the batch are sent, so creating the module's next instance now delays none of them.
-                applier.instances.prepare_next(&*applier.modules);
                 continue;
             }
         };

@@ -143,7 +143,7 @@ stages! {
         "From proposing the entry until the leader applies it. This includes the fsyncs and the network";
     Core, "core",
         "Applying an entry, without the stages from `instance` to `hash`. One entry in 16 is measured, also for those";
-    Instance, "instance", "Creating an instance of the module";
+    Instance, "instance", "Getting an instance of the module for a log entry";
     Guest, "guest", "Running the module's code";
     HostCalls, "host-calls", "Running the host functions that the module calls, without reading the data";
     State, "state", "Reading the data, and adding the entry's changes to it";

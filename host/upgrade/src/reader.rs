@@ -8,7 +8,7 @@ use quorate_core::context::{Access, CallContext};
 use quorate_core::correction::{Action, Correction};
 use quorate_core::memory::InMemoryState;
 use quorate_core::module::{
-    CallResult, Export, Instance, ModuleHash, ModuleLimits, ModuleReturn, Modules, Trap,
+    CallResult, Export, Instance, ModuleHash, ModuleLimits, ModuleReturn, Modules,
 };
 use quorate_core::module_input::{CallHeader, tag};
 use quorate_core::state::{Fault, Order, StateView, Visit};
@@ -227,7 +227,6 @@ struct RunningModule<'a> {
     modules: &'a dyn Modules,
     hash: ModuleHash,
     limits: ModuleLimits,
-    /// Calls share an instance until one of them traps.
     instance: Option<Box<dyn Instance>>,
 }
 
@@ -259,22 +258,16 @@ impl RunningModule<'_> {
 
     /// Calls the module over empty data, with the fuel of a command.
     fn call(&mut self, export: Export, tag: u8, body: &[u8]) -> Result<CallResult, Fault> {
-        let is_reused = self.instance.is_some();
-        let mut instance = match self.instance.take() {
+        let instance = match &mut self.instance {
             Some(instance) => instance,
-            None => self.modules.instantiate(self.hash, &self.limits)?,
+            None => self.instance.insert(self.modules.instantiate(self.hash, &self.limits)?),
         };
         let input = CallHeader::default().input(tag, |input| input.extend_from_slice(body));
         let state = Arc::new(InMemoryState::default());
         let mut context = CallContext::new(state, Access::Reads, self.limits.clone());
         let result = instance.call(export, &input, self.limits.fuel_per_command, &mut context)?;
-        match &result.outcome {
-            Ok(_) => self.instance = Some(instance),
-            // Earlier rows may have used up the memory.
-            Err(trap) if is_reused && *trap != Trap::OutOfFuel => {
-                return self.call(export, tag, body);
-            }
-            Err(_) => {}
+        if result.discard_instance {
+            self.instance = None;
         }
         Ok(result)
     }

@@ -1,7 +1,7 @@
 //! The counter in Zig, with the same commands, answers and data as the counter in Rust.
 //!
 //! The commands {"add":5} and "reset" return the new value. The query null returns the value. Do not keep
-//! data in global variables, because every log entry gets a new instance of the module.
+//! data in global variables, because every call starts from the module's initial memory.
 //!
 //! docs/reference/other-languages.md shows how to build and deploy this file.
 

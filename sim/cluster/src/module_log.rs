@@ -46,7 +46,7 @@ impl ModuleLog {
     /// Returns exactly `count` sentences. That number is replicated, while the lines may be incomplete.
     pub(crate) fn failed_hooks(mut self, count: usize) -> Vec<String> {
         self.lines.retain(|line| line.failed_hook);
-        // After a trap, a node may run the operation again in a new instance.
+        // Below core level 12, a node may run an operation that has trapped again.
         self.lines.dedup();
         let newest_first = self.lines.into_iter().rev().map(|line| line.text);
         let mut sentences: Vec<String> = newest_first.collect();

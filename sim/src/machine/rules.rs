@@ -246,9 +246,9 @@ impl SimMachine {
     }
 }
 
-/// Returns the calls that are steps. After a trap in a used instance, `core` repeats the call, and only the repeat counts.
 fn steps_among(calls: &[RecordedCall]) -> Vec<(&RecordedCall, StepInput<'_>)> {
-    let attempts = calls.chunk_by(|first, second| first.input == second.input);
-    let counted = attempts.filter_map(<[RecordedCall]>::last);
-    counted.filter_map(|call| Some((call, StepInput::decode(call.export, &call.input)?))).collect()
+    calls
+        .iter()
+        .filter_map(|call| Some((call, StepInput::decode(call.export, &call.input)?)))
+        .collect()
 }

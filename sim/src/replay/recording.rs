@@ -114,7 +114,7 @@ impl LoggedEntry {
         let attempts = std::mem::take(&mut lock(&watch).attempts);
         let mut calls: Vec<LoggedCall> = Vec::new();
         for (number, attempt) in attempts.iter().enumerate() {
-            // After a trap in a used instance, `core` repeats the call, and only the second attempt counts.
+            // Without isolation, `core` repeats a call that traps in a used instance. Only the second attempt counts.
             if attempts.get(number + 1).is_some_and(|next| next.ran.input == attempt.ran.input) {
                 continue;
             }

@@ -16,8 +16,6 @@ use quorate_core::stored_modules::hash_of;
 use super::instrument::{Instrumented, Place, READ_DIFFERENCES, TAKE_FEATURES, instrument};
 use crate::library::Library;
 
-/// An instance ends after this many uses, so that garbage cannot fill its memory.
-const USES_MAX: u32 = 2000;
 const READING_FUEL: u64 = 100_000_000;
 
 /// The module with counters.
@@ -30,8 +28,6 @@ pub(super) struct Coverage {
     hash: ModuleHash,
     limits: ModuleLimits,
     idle: Option<Box<dyn Instance>>,
-    /// The uses of the newest instance.
-    uses: u32,
     features: Vec<u32>,
     context: CallContext,
 }
@@ -43,8 +39,6 @@ impl Coverage {
         let limits = ModuleLimits { module_bytes_max: u64::MAX, ..limits.clone() };
         let hash = hash_of(&instrumented.code);
         library.load(hash, &instrumented.code, &limits).ok()?.ok()?;
-        let mut context = CallContext::default();
-        context.set_resets_variables(false);
         Some(Self {
             library: Arc::clone(library),
             module: hash_of(code),
@@ -52,28 +46,26 @@ impl Coverage {
             hash,
             limits,
             idle: None,
-            uses: 0,
             features: Vec::new(),
-            context,
+            context: CallContext::default(),
         })
     }
 
     pub(super) fn lend(&mut self) -> Result<Box<dyn Instance>, Fault> {
-        self.uses += 1;
         if let Some(instance) = self.idle.take() {
             return Ok(instance);
         }
-        self.uses = 0;
         // Other tests of this process may have pushed the module out of their common engine.
         if !self.library.is_loaded(self.hash) {
             let _ = self.library.load(self.hash, &self.instrumented.code, &self.limits)?;
         }
-        self.library.instantiate(self.hash, &self.limits)
+        let counters = self.instrumented.counters.clone();
+        self.library.engine(self.hash)?.instantiate_keeping(self.hash, &self.limits, counters)
     }
 
-    /// Takes back an instance that has not trapped.
-    pub(super) fn take_back(&mut self, mut instance: Box<dyn Instance>, is_reusable: bool) {
-        if is_reusable && self.uses < USES_MAX && self.idle.is_none() {
+    /// Takes back an instance that can run further calls.
+    pub(super) fn take_back(&mut self, mut instance: Box<dyn Instance>) {
+        if self.idle.is_none() {
             self.idle = Some(instance);
         } else {
             self.read_features(&mut *instance);

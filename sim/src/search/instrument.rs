@@ -4,15 +4,17 @@
 //! interpreted bytecode increments one instead. A comparison of numbers also notes its result, and the difference of
 //! its operands.
 //!
-//! The engine runs the result like any other module. The counters lie in a part of the memory that the module cannot
-//! allocate, because `memory.size` and `memory.grow` are replaced. `quorate_apply` returns them for an input that is too
+//! The counters lie in a part of the memory that the engine keeps from call to call. The module cannot
+//! allocate it, because `memory.size` and `memory.grow` are replaced. `quorate_apply` returns them for an input that is too
 //! short for a real call: [`TAKE_FEATURES`] or [`READ_DIFFERENCES`].
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
+use quorate_engine::raw_section;
 use wasm_encoder::{
     BlockType, CodeSection, ExportKind, ExportSection, Function, FunctionSection, InstructionSink,
-    MemArg, RawSection, ValType,
+    MemArg, MemArgTarget, ValType,
 };
 use wasmparser::{FunctionBody, Operator, Payload};
 
@@ -30,15 +32,17 @@ const DIFFERENCE_COUNT: u32 = 1 << 13;
 
 // The offsets in the added memory. A zero byte precedes each result, and marks the outcome as a success.
 const GROWN_PAGES: u32 = 0;
-const BYTECODE_ADDRESS: u32 = 4;
-const DIFFERENCES: u32 = 16;
+/// The start of the kept part. The module's own size lies before it, so that it is restored with the module's heap.
+const KEPT: u32 = 1024;
+const BYTECODE_ADDRESS: u32 = KEPT;
+const DIFFERENCES: u32 = KEPT + 16;
 const COUNTERS: u32 = DIFFERENCES + 8 * DIFFERENCE_COUNT;
 const SEEN_BUCKETS: u32 = COUNTERS + 2 * COUNTER_COUNT;
 const FEATURES: u32 = SEEN_BUCKETS + COUNTER_COUNT + 8;
 const ADDED_PAGES: u32 = 9;
 
 const PAGE_BYTES: u32 = 1 << 16;
-/// The module can grow by this many pages. With [`ADDED_PAGES`], it stays below the growth that ends an instance.
+/// The module can grow by this many pages.
 const HEAP_PAGES_MAX: u32 = 240;
 /// Only the switch over the bytecodes of QuickJS has this many cases.
 const BYTECODES_MIN: u32 = 240;
@@ -59,19 +63,21 @@ const F64_GE: u8 = 0x66;
 /// The added functions. A function for each comparison follows them.
 #[derive(Clone, Copy)]
 enum Helper {
-    Prepare,
     MemorySize,
     MemoryGrow,
     CountBytecode,
     Apply,
 }
 
-const HELPER_COUNT: u32 = 5;
+const HELPER_COUNT: u32 = 4;
 
 /// A module with counters.
 #[derive(Debug)]
 pub(super) struct Instrumented {
     pub(super) code: Vec<u8>,
+    /// The addresses of the counters. They lie beyond the initial memory, because a larger one would keep modules in
+    /// TypeScript from sharing their machine code.
+    pub(super) counters: Range<usize>,
     /// The checks in the author's files. Functions cannot be listed, because an inlined copy leaves no trace.
     pub(super) landmarks: Vec<Landmark>,
 }
@@ -104,7 +110,7 @@ pub(super) fn instrument(code: &[u8]) -> Option<Instrumented> {
     let mut module = wasm_encoder::Module::new();
     for payload in wasmparser::Parser::new(0).parse_all(code) {
         let payload = payload.ok()?;
-        let Some((id, range)) = payload.as_section() else { continue };
+        let Some(unchanged) = raw_section(code, &payload) else { continue };
         match payload {
             Payload::TypeSection(types) => {
                 let mut section = wasm_encoder::TypeSection::new();
@@ -137,10 +143,11 @@ pub(super) fn instrument(code: &[u8]) -> Option<Instrumented> {
                 }
                 module.section(&section)
             }
-            _ => module.section(&RawSection { id, data: &code[range] }),
+            _ => module.section(&unchanged),
         };
     }
-    Some(Instrumented { code: module.finish(), landmarks: writer.landmarks })
+    let counters = writer.address(KEPT) as usize..writer.address(ADDED_PAGES * PAGE_BYTES) as usize;
+    Some(Instrumented { code: module.finish(), counters, landmarks: writer.landmarks })
 }
 
 fn comparisons() -> impl Iterator<Item = u8> {
@@ -190,7 +197,8 @@ impl Writer<'_> {
     }
 
     fn at(&self, offset: u32) -> MemArg {
-        MemArg { offset: self.address(offset).into(), align: 0, memory_index: 0 }
+        let offset = self.address(offset).into();
+        MemArg { offset, align: 0, target: MemArgTarget::Memory(0), ordering: None }
     }
 
     fn exports(&self) -> ExportSection {
@@ -208,16 +216,14 @@ impl Writer<'_> {
 
     /// Copies a function, and adds counters.
     fn body(&mut self, index: u32, body: &FunctionBody<'_>) -> wasmparser::Result<Vec<u8>> {
-        let code = self.parts.code;
+        let module = self.parts.code;
+        let code = |start: u64, end: u64| &module[start as usize..end as usize];
         let symbol = self.parts.names.get(&index).copied();
         let counts_blocks = !self.parts.is_quickjs && !is_plumbing(index, symbol);
         let operators = body.get_operators_reader()?;
-        let mut out = code[body.range().start..operators.original_position()].to_vec();
+        let mut out = code(body.range().start, operators.original_position()).to_vec();
         let operators: Vec<_> = operators.into_iter_with_offsets().collect::<Result<_, _>>()?;
         let bytecode_load = if self.parts.is_quickjs { bytecode_load(&operators) } else { None };
-        if self.parts.is_exported(index) {
-            InstructionSink::new(&mut out).call(self.index_of(Helper::Prepare));
-        }
         let mut position = Position::default();
         if counts_blocks {
             position.counter = self.count(&mut out);
@@ -225,7 +231,7 @@ impl Writer<'_> {
         let mut follows_constant = false;
         for (number, (operator, start)) in operators.iter().enumerate() {
             let next = operators.get(number + 1);
-            let bytes = &code[*start..next.map_or_else(|| body.range().end, |(_, start)| *start)];
+            let bytes = code(*start, next.map_or_else(|| body.range().end, |(_, start)| *start));
             let is_watched = match bytes[0] {
                 I32_EQ | I32_NE => counts_blocks && follows_constant,
                 // The interpreter compares two small numbers of the program as signed integers.
@@ -316,7 +322,7 @@ impl Writer<'_> {
     /// Replaces a comparison. It gets three counters: for false, for true, and for equal operands.
     fn compare(&mut self, opcode: u8, out: &mut Vec<u8>) {
         let position = comparisons().take_while(|other| *other != opcode).count() as u32;
-        let function = self.index_of(Helper::Prepare) + HELPER_COUNT + position;
+        let function = self.index_of(Helper::MemorySize) + HELPER_COUNT + position;
         InstructionSink::new(out).i32_const(self.counters.cast_signed()).call(function);
         self.counters += 3;
     }
@@ -331,7 +337,6 @@ impl Writer<'_> {
             body,
         };
         let mut helpers = vec![
-            added(&[], None, self.prepare()),
             added(&[], Some(I32), self.memory_size()),
             added(&[I32], Some(I32), self.memory_grow()),
             added(&[I32], Some(I32), self.count_bytecode()),
@@ -339,18 +344,6 @@ impl Writer<'_> {
         ];
         helpers.extend(comparisons().map(|opcode| self.comparison(opcode)));
         Some(helpers)
-    }
-
-    /// Grows the real memory to its final size. A larger initial memory would keep modules in TypeScript from sharing
-    /// their machine code.
-    fn prepare(&self) -> Function {
-        let mut function = Function::new([]);
-        let mut code = function.instructions();
-        code.memory_size(0).i32_const(self.parts.pages.cast_signed()).i32_eq();
-        code.if_(BlockType::Empty);
-        code.i32_const((self.heap_pages + ADDED_PAGES).cast_signed()).memory_grow(0).drop();
-        code.end().end();
-        function
     }
 
     fn memory_size(&self) -> Function {
@@ -472,7 +465,7 @@ fn is_signed(opcode: u8) -> bool {
 }
 
 /// Returns the position of the operator with which QuickJS loads the next bytecode, if this function is its interpreter.
-fn bytecode_load(operators: &[(Operator<'_>, usize)]) -> Option<usize> {
+fn bytecode_load(operators: &[(Operator<'_>, u64)]) -> Option<usize> {
     let switch = operators.iter().position(|(operator, _)| {
         matches!(operator, Operator::BrTable { targets } if targets.len() >= BYTECODES_MIN)
     })?;

@@ -23,7 +23,7 @@ impl Coverage {
         match self.never {}
     }
 
-    pub(super) fn take_back(&mut self, _: Box<dyn Instance>, _: bool) {}
+    pub(super) fn take_back(&mut self, _: Box<dyn Instance>) {}
 
     pub(super) fn take_features(&mut self) -> Vec<u32> {
         match self.never {}

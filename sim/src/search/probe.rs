@@ -67,7 +67,7 @@ impl Probe {
         let is_lent = lent.is_some();
         let instance = lent.map_or_else(|| self.library.instantiate(hash, limits), Ok)?;
         let probe = Arc::clone(self);
-        Ok(Box::new(ProbedInstance { instance: Some(instance), probe, is_lent, is_reusable: true }))
+        Ok(Box::new(ProbedInstance { instance: Some(instance), probe, is_lent }))
     }
 
     pub(super) fn take_calls(&self) -> Vec<SeenCall> {
@@ -81,12 +81,11 @@ impl Probe {
 
 #[derive(Debug)]
 struct ProbedInstance {
-    /// `None` after a trap.
+    /// `None` once the instance must be discarded, as after a trap.
     instance: Option<Box<dyn Instance>>,
     probe: Arc<Probe>,
     /// True if the instance belongs to the [`Coverage`].
     is_lent: bool,
-    is_reusable: bool,
 }
 
 impl Instance for ProbedInstance {
@@ -100,8 +99,7 @@ impl Instance for ProbedInstance {
         let mut instance =
             self.instance.take().ok_or_else(|| Fault::new("a trapped instance was called"))?;
         let result = instance.call(export, input, fuel, context)?;
-        self.is_reusable &= !result.discard_instance;
-        if result.outcome.is_ok() {
+        if !result.discard_instance {
             self.instance = Some(instance);
         }
         if matches!(export, Export::Apply | Export::UserCommand)
@@ -128,7 +126,7 @@ impl Drop for ProbedInstance {
             && let Some(instance) = self.instance.take()
             && let Some(coverage) = &mut *self.probe.coverage()
         {
-            coverage.take_back(instance, self.is_reusable);
+            coverage.take_back(instance);
         }
     }
 }

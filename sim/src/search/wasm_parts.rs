@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 use wasmparser::{
-    BinaryReader, DataKind, Export, ExternalKind, FunctionBody, Name, NameSectionReader, Operator,
-    Parser, Payload,
+    BinaryReader, DataKind, Export, FunctionBody, Name, NameSectionReader, Operator, Parser,
+    Payload,
 };
 
 use super::instrument::Place;
@@ -80,11 +80,6 @@ impl<'a> WasmParts<'a> {
             _ => {}
         }
         Some(())
-    }
-
-    pub(super) fn is_exported(&self, function: u32) -> bool {
-        let mut exports = self.exports.iter();
-        exports.any(|export| export.kind == ExternalKind::Func && export.index == function)
     }
 
     /// Returns the line, if `address` is that of a `core::panic::Location` in the author's files. It consists of the

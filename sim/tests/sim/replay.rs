@@ -168,7 +168,6 @@ fn file_has_only_what_the_call_has_seen() {
         log.command(r#"{"put":{"item":"item-1","count":815}}"#),
     ];
     let entry = log.append(operations);
-    // The trap was in a used instance, so the call has run twice.
     assert_eq!(entry.calls().len(), 4);
     let replay = entry.save(2, &SaveOptions::default()).unwrap();
     let file = replay.to_json();

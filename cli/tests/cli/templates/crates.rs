@@ -1,6 +1,6 @@
 //! Builds modules with other people's crates, and with the habits of ordinary Rust.
 //!
-//! `crates/` has the source of a module, its dependencies, and their versions.
+//! `crates/` has the sources of two modules, their dependencies, and the versions of those.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -12,7 +12,8 @@ use quorate_core::context::{Access, CallContext};
 use quorate_core::memory::InMemoryState;
 use quorate_core::module::{Export, ModuleLimits, ModuleReturn, Modules as _};
 use quorate_engine::Engine;
-use quorate_sim::{Sim, Untyped};
+use quorate_guest::SessionId;
+use quorate_sim::{Services, Sim, Untyped};
 use quorate_tests::{Cluster, Settings, succeed};
 use serde_json::{Value, json};
 
@@ -250,57 +251,107 @@ fn author_sees_a_static_that_is_built_again() {
     );
 }
 
-/// Returns the responses to two commands, and whether they have shared an instance.
-fn two_commands() -> ([Vec<u8>; 2], bool) {
-    let code = fs::read(built_file()).unwrap();
-    let engine = Engine::new(quorate_engine::Config::default()).unwrap();
-    let hash = quorate_core::stored_modules::hash_of(&code);
-    let limits = ModuleLimits::default();
-    engine.load(hash, &code, &limits).unwrap().unwrap();
-    let mut runner = engine.query_runner(hash, &limits).unwrap();
-    // The header of an input has 62 bytes, and the tag 1 marks a command.
-    let mut input = vec![0; 62];
-    input[53] = 1;
-    input.extend(br#"{"run":{"size":0}}"#);
-    let mut is_shared = true;
-    let responses = [(); 2].map(|()| {
-        let state = std::sync::Arc::new(InMemoryState::default());
-        let mut context = CallContext::new(state, Access::Writes, limits.clone());
-        let called = runner.call_export(Export::Apply, &input, &mut context, 1).unwrap();
-        is_shared &= !called.discard_instance;
-        let Ok(ModuleReturn::Success(response)) = called.outcome else { panic!("{called:?}") };
-        response
-    });
-    (responses, is_shared)
-}
-
 #[test]
 #[ignore = "soak"]
-fn no_call_sees_what_another_has_left_in_a_static() {
-    let dir = CrateDir::with_dependencies("");
-    let check = |items: &str, body: &str, is_shared: bool| {
-        let items =
-            format!("#[allow(unused)] use std::{{cell::*, sync::{{*, atomic::*}}}};\n{items}");
-        succeeded("quorate module build", &dir.build(&module(&items, body)));
-        assert_eq!(two_commands(), ([b"1".to_vec(), b"1".to_vec()], is_shared), "{items}");
+fn no_call_handler_or_row_sees_what_another_has_left_in_memory() {
+    let dir = CrateDir::with_dependencies(
+        "rand = \"0.10\"\nuuid = { version = \"1.30\", features = [\"v4\"] }\n",
+    );
+    succeeded("quorate module build", &dir.build(include_str!("crates/statics.rs")));
+    let code = fs::read(built_file()).unwrap();
+    repeated_commands_have_equal_responses_and_fuel(&code);
+    messages_and_refusals_are_isolated(&code);
+    failed_jobs_are_isolated(&code);
+    row_functions_are_isolated(&code);
+}
+
+fn repeated_commands_have_equal_responses_and_fuel(code: &[u8]) {
+    let engine = Engine::new(quorate_engine::Config::default()).unwrap();
+    let hash = quorate_core::stored_modules::hash_of(code);
+    let limits = ModuleLimits::default();
+    engine.load(hash, code, &limits).unwrap().unwrap();
+    let mut runner = engine.query_runner(hash, &limits).unwrap();
+    let mut repeat = |command: &str| {
+        // The header of an input has 62 bytes, and the tag 1 marks a command.
+        let mut input = vec![0; 62];
+        input[53] = 1;
+        input.extend(json!(command).to_string().bytes());
+        let [first, second] = [(); 2].map(|()| {
+            let state = std::sync::Arc::new(InMemoryState::default());
+            let mut context = CallContext::new(state, Access::Writes, limits.clone());
+            runner.call_export(Export::Apply, &input, &mut context, 1).unwrap()
+        });
+        assert!(!first.discard_instance, "both calls of {command} must share an instance");
+        assert_eq!(first.outcome, second.outcome, "{command}");
+        assert_eq!(first.fuel, second.fuel, "{command}");
+        let Ok(ModuleReturn::Success(response)) = first.outcome else { panic!("{first:?}") };
+        response
     };
-    let counters = [
-        ("static N: AtomicU64 = AtomicU64::new(1);", "Ok(N.fetch_add(1, Ordering::Relaxed))"),
-        ("thread_local!(static N: Cell<u64> = Cell::new(0));", "N.set(N.get() + 1); Ok(N.get())"),
-        // Only the heap changes here, in a part that has nothing but zeros.
-        (
-            "static N: LazyLock<Mutex<Vec<u64>>> = LazyLock::new(|| Mutex::new(vec![0; 999]));\n\
-             quorate_guest::constants!(N);",
-            "let mut all = N.lock().unwrap(); all[998] += 1; Ok(all[998])",
-        ),
-    ];
-    for (items, body) in counters {
-        check(items, body, false);
-    }
-    check("", "Ok(1)", true);
-    let constant = "static ALL: LazyLock<Vec<u64>> = LazyLock::new(|| (1..999).collect());\n\
-                    quorate_guest::constants!(ALL);";
-    check(constant, "Ok(ALL[size as usize])", true);
+    assert_eq!(repeat("look"), b"0");
+    repeat("hash-order");
+}
+
+fn send(sim: &mut Sim<Untyped>, session: SessionId, command: &Value) -> Value {
+    let response = sim.call_bytes(session, command.to_string().as_bytes()).unwrap();
+    serde_json::from_slice(&response).unwrap()
+}
+
+/// Returns the handlers' runs since the last call, and checks that their random numbers and ids are distinct.
+fn take_runs(sim: &mut Sim<Untyped>) -> Vec<Value> {
+    let session = sim.session(&[]);
+    let runs: Vec<Value> = serde_json::from_value(send(sim, session, &json!("take-runs"))).unwrap();
+    let draws: Vec<_> = runs.iter().flat_map(|run| run["draws"].as_array().unwrap()).collect();
+    let distinct: BTreeSet<_> = draws.iter().map(|draw| draw.as_str()).collect();
+    assert_eq!(distinct.len(), draws.len(), "{runs:#?}");
+    runs
+}
+
+/// Checks that these handlers ran in one log entry, and that each found the statics of the build.
+#[track_caller]
+fn assert_isolated(runs: &[Value], handlers: &[&str]) {
+    let names: Vec<_> = runs.iter().map(|run| run["handler"].as_str().unwrap()).collect();
+    assert_eq!(names, handlers);
+    assert!(runs.iter().all(|run| run["log_index"] == runs[0]["log_index"]), "{runs:#?}");
+    assert!(runs.iter().all(|run| run["leftovers"] == 0), "{runs:#?}");
+}
+
+fn messages_and_refusals_are_isolated(code: &[u8]) {
+    let mut services = Services::new(0);
+    let service = services.add(CRATE, 1, || Sim::code(code).unwrap());
+    let sim = services.partition(&service, 1);
+    let session = sim.session(&[]);
+    send(sim, session, &json!("send"));
+    services.deliver().unwrap();
+    let runs = take_runs(services.partition(&service, 1));
+    let (messages, refusals) = runs.split_at(2);
+    assert_isolated(messages, &["message 2", "message 4"]);
+    assert_isolated(refusals, &["refusal 1: odd", "refusal 3: odd"]);
+}
+
+fn failed_jobs_are_isolated(code: &[u8]) {
+    let mut sim = Sim::code(code).unwrap();
+    let worker = sim.session(&[("work", "1"), ("work-slots", "3")]);
+
+    let jobs = send(&mut sim, worker, &json!("submit"));
+    send(&mut sim, worker, &json!({ "fail": { "jobs": jobs } }));
+    assert_isolated(&take_runs(&mut sim), &["job 1", "job 2", "job 3"]);
+
+    // These handlers share the command's generator, which must not repeat a number.
+    let jobs = send(&mut sim, worker, &json!("submit"));
+    send(&mut sim, worker, &json!({ "draw-and-fail": { "jobs": jobs } }));
+    assert_eq!(take_runs(&mut sim).len(), 5);
+
+    send(&mut sim, worker, &json!("submit"));
+    sim.expire(worker);
+    assert_isolated(&take_runs(&mut sim), &["session", "job 1", "job 2", "job 3"]);
+}
+
+fn row_functions_are_isolated(code: &[u8]) {
+    let mut sim = Sim::code(code).unwrap();
+    let session = sim.session(&[]);
+    send(&mut sim, session, &json!("fill"));
+    assert_eq!(sim.query_bytes(br#""index-fields""#).unwrap(), b"[0,0,0]");
+    assert_eq!(sim.query_bytes(br#""upgraded-rows""#).unwrap(), b"[0,0,0]");
 }
 
 #[test]

@@ -54,16 +54,16 @@ fn wholesaler_stays_cheap_with_the_derive() {
     let wanted: Vec<_> = (1..=10).map(|item| json!({ "item": item, "quantity": 2 })).collect();
     let bounds = [
         (json!({ "fill-stock": { "warehouse": 1, "part": 0 } }), 10_400_000),
-        (json!({ "fill-district": { "warehouse": 1, "district": 1 } }), 20_000_000),
+        (json!({ "fill-district": { "warehouse": 1, "district": 1 } }), 21_500_000),
         (
             json!({ "new-order": { "warehouse": 1, "district": 1, "customer": 7, "wanted": wanted } }),
-            290_000,
+            293_000,
         ),
         (
             json!({ "payment": { "warehouse": 1, "district": 1, "customer": 7, "last": "last7", "amount": 950 } }),
-            138_000,
+            143_000,
         ),
-        (json!({ "delivery": { "warehouse": 1, "carrier": 3 } }), 190_000),
+        (json!({ "delivery": { "warehouse": 1, "carrier": 3 } }), 200_000),
     ];
     assert_fuel(&mut build(include_str!("../../../../tools/bench/wholesale/module.rs")), &bounds);
 }

@@ -27,6 +27,7 @@ use crate::codec::from_json;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::host::Level;
+use crate::isolation::keep_fields;
 use crate::module::{Module, Timer};
 use crate::session::{Capabilities, SessionEnd, SessionId};
 use crate::store::cursor::Bounds;
@@ -59,6 +60,15 @@ enum Retry {
     AtOnce,
     AfterBackoff,
 }
+
+/// The result of taking a job from a worker whose session has ended.
+struct TakenJob {
+    /// The limit for the remaining jobs.
+    limit: ByteLimit,
+    was_offer: bool,
+}
+
+keep_fields!(TakenJob { limit, was_offer });
 
 /// Sends a job to its worker. `Jobs` and `TypedJobs` use different formats.
 pub(in crate::store) trait Delivery<J, M: Module> {
@@ -286,19 +296,38 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
                 return Ok(false);
             }
             let id = worker.jobs.remove(0);
-            let Some(job) = self.records.load(self.cx, id, &mut limit)? else { continue };
-            // Leave a job alone that no longer belongs to this worker.
-            if job.worker != Some(session) {
-                continue;
-            }
-            let was_offer = worker.take_offer(job.id);
-            if was_offer {
-                self.withdraw(job)?;
-            } else {
-                self.end_attempt_with_session(job, reason)?;
+            let Self { records, delivery, .. } = *self;
+            let taken = self.cx.isolated(|cx| {
+                JobScheduler { records, delivery, cx }.take_from_ended(&worker, id, reason, limit)
+            })?;
+            limit = taken.limit;
+            if taken.was_offer {
+                worker.take_offer(id);
             }
         }
         Ok(true)
+    }
+
+    /// Passes on one job of a worker whose session has ended, or lets the job fail.
+    fn take_from_ended(
+        &mut self,
+        worker: &Worker,
+        id: u64,
+        reason: SessionEnd,
+        mut limit: ByteLimit,
+    ) -> Result<TakenJob> {
+        let job = self.records.load(self.cx, id, &mut limit)?;
+        // Leave a job alone that no longer belongs to this worker.
+        let Some(job) = job.filter(|job| job.worker == Some(worker.session)) else {
+            return Ok(TakenJob { limit, was_offer: false });
+        };
+        let was_offer = worker.offers.as_ref().is_some_and(|offers| offers.contains(&id));
+        if was_offer {
+            self.withdraw(job)?;
+        } else {
+            self.end_attempt_with_session(job, reason)?;
+        }
+        Ok(TakenJob { limit, was_offer })
     }
 
     /// Ends the attempt at a job because the session of its worker has ended.
@@ -467,7 +496,8 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
     }
 
     /// Calls [`Module::job_failed`] if a job has failed. That function may use this collection, so the caller must
-    /// first store each worker that it has changed.
+    /// first store each worker that it has changed. If the same call can run another handler, the caller must also be
+    /// [isolated](Context::isolated).
     fn tell_module(&mut self, failed: Option<FailedJob>) -> Result<()> {
         let Some(failed) = failed else { return Ok(()) };
         // The job remembers the hash of the partition key of the command that submitted it. Run `job_failed` with that

@@ -18,6 +18,7 @@ use serde::de::DeserializeOwned;
 
 use crate::codec::{Codec, Encoded, Json, Malformed};
 use crate::error::{Error, Result};
+use crate::isolation::isolated;
 use crate::store::migration::stored_type;
 use crate::store::{Name, check_value};
 
@@ -92,7 +93,7 @@ pub trait ConvertRow: Sync + RefUnwindSafe {
 
 impl<Old, New> Upgrade<Old, New> {
     /// Creates the upgrade to the state version `version`. The function must depend only on the row, because it runs
-    /// at each read until the row is stored again.
+    /// at each read until the row is stored again. Its changes to statics are undone after each row.
     ///
     /// # Panics
     /// If `version` is less than 2. In a `const`, this is a compile-time error.
@@ -256,7 +257,7 @@ impl RowVersions {
         let VersionedRow { version, json } = self.split(table, stored)?;
         let mut json = Cow::from(json);
         for upgrade in self.upgrades.iter().filter(|upgrade| upgrade.version > version) {
-            json = upgrade.functions.forward(table.0, &json)?.into();
+            json = isolated(|| upgrade.functions.forward(table.0, &json))?.into();
             // Fail now if the upgraded row is too large, because it will be stored in the background later.
             check_value(&with_version(upgrade.version, json.to_vec()))?;
         }
@@ -283,7 +284,7 @@ impl RowVersions {
         let mut json = json.to_vec();
         for upgrade in self.upgrades.iter().rev() {
             if target < upgrade.version && upgrade.version <= version {
-                json = upgrade.functions.back(table.0, &json)?;
+                json = isolated(|| upgrade.functions.back(table.0, &json))?;
             }
         }
         Ok(Some(with_version(self.newest_at(target), json)))

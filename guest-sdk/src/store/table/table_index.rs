@@ -18,6 +18,7 @@ use crate::codec::{Codec, Malformed};
 use crate::context::ReadContext;
 use crate::error::{Error, Result};
 use crate::host::{Order, Parts};
+use crate::isolation::{isolated, keep_fields};
 use crate::store::cursor::{Bounds, Cursor};
 use crate::store::page::{Decoded, Filter};
 use crate::store::sealed::Sealed;
@@ -51,6 +52,15 @@ enum FieldFunction<I, V> {
     /// so other modules do not contain the table of letters.
     Text(fn(&V) -> Option<I>, fn(Name, &I) -> Vec<Vec<u8>>),
 }
+
+/// The results of an index's functions for one row.
+struct RowFields {
+    /// The start of the key of each entry: the name of the index, a zero byte, and the field. Sorted and distinct.
+    starts: Vec<Vec<u8>>,
+    amount: i128,
+}
+
+keep_fields!(RowFields { starts, amount });
 
 /// An [`Index`] with any type of field.
 pub trait TableIndex<K, V>: Sealed {
@@ -99,7 +109,8 @@ pub trait TableIndex<K, V>: Sealed {
 
 impl<I, K, V> Index<I, K, V> {
     /// Creates an index. `field` returns the field of a value, or `None` to leave its row out of the index.
-    /// It gets the value as it is read from the table, and must depend on nothing else.
+    /// It gets the value as it is read from the table, and must depend on nothing else. Its changes to statics are
+    /// undone after each row.
     ///
     /// # Panics
     /// As [`Table::new`](crate::Table::new).
@@ -291,6 +302,31 @@ impl<I: Key, K: Key, V> Index<I, K, V> {
         let name = Name(self.name);
         SetRange::new(cx.store_for(&self.declaration()), name, Bounds::of_prefixes(name, &bounds))
     }
+
+    /// Calls the author's functions.
+    fn fields_of(&self, value: &V) -> RowFields {
+        let name = Name(self.name);
+        let mut starts = Vec::new();
+        match self.fields {
+            FieldFunction::One(field) => {
+                if let Some(field) = field(value) {
+                    starts = vec![name.key(&field)];
+                }
+            }
+            FieldFunction::Each(fields) => {
+                for field in fields(value) {
+                    insert_sorted(&mut starts, name.key(&field));
+                }
+            }
+            FieldFunction::Text(text, starts_of) => {
+                for start in text(value).map(|text| starts_of(name, &text)).unwrap_or_default() {
+                    insert_sorted(&mut starts, start);
+                }
+            }
+        }
+        let amount = if starts.is_empty() { 0 } else { (self.amount)(value) };
+        RowFields { starts, amount }
+    }
 }
 
 pub(super) fn assert_readable<K, V>(cx: &ReadContext<'_>, index: &dyn TableIndex<K, V>) {
@@ -331,9 +367,9 @@ impl<I: Key, K: Key, V> TableIndex<K, V> for Index<I, K, V> {
     }
 
     fn entries(&self, key: &[u8], value: &V) -> Vec<IndexEntry> {
-        let name = Name(self.name);
-        // `start` is the beginning of the entry's key: the name of the index, a zero byte, and the field.
-        let to_entry = |start: Vec<u8>, fields_of_row: usize, amount: i128| {
+        let RowFields { starts, amount } = isolated(|| self.fields_of(value));
+        let fields_of_row = starts.len();
+        let to_entry = |start: Vec<u8>| {
             let field_bytes = start.len() - self.name.len() - 1;
             let mut stored = start;
             stored.extend_from_slice(key);
@@ -348,26 +384,7 @@ impl<I: Key, K: Key, V> TableIndex<K, V> for Index<I, K, V> {
                 totals: self.totals,
             }
         };
-        let mut starts = Vec::new();
-        match self.fields {
-            FieldFunction::One(field) => {
-                let Some(field) = field(value) else { return Vec::new() };
-                return vec![to_entry(name.key(&field), 1, (self.amount)(value))];
-            }
-            FieldFunction::Each(fields) => {
-                for field in fields(value) {
-                    insert_sorted(&mut starts, name.key(&field));
-                }
-            }
-            FieldFunction::Text(text, starts_of) => {
-                for start in text(value).map(|text| starts_of(name, &text)).unwrap_or_default() {
-                    insert_sorted(&mut starts, start);
-                }
-            }
-        }
-        let count = starts.len();
-        let amount = if count > 0 { (self.amount)(value) } else { 0 };
-        starts.into_iter().map(|start| to_entry(start, count, amount)).collect()
+        starts.into_iter().map(to_entry).collect()
     }
 
     fn field_types(&self) -> fn() -> Vec<String> {

@@ -443,6 +443,8 @@ HOST_FUNCTION(from_integer_key) {
 #include "totals.c"
 /* The host function `fold_text`. */
 #include "words.c"
+/* The host function `isolator`. */
+#include "isolation.c"
 
 typedef struct {
     const char *name;
@@ -461,6 +463,7 @@ static const HostFunction host_functions[] = {
     {"session", host_session, 0},
     {"randomBytes", host_random_bytes, 1},
     {"callPure", host_call_pure, 3},
+    {"isolator", host_isolator, 2},
     {"get", host_get, 1},
     {"getJson", host_get_json, 1},
     {"has", host_has, 1},

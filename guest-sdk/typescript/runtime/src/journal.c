@@ -40,8 +40,10 @@ static void create_journal(JSContext *ctx, JSValueConst host) {
     JS_SetPropertyStr(ctx, host, "changes", js_dup(changes));
 }
 
+static INLINE JSValue *count_of_changes(int kind) { return &JS_VALUE_GET_OBJ(changes)->prop[kind].u.value; }
+
 static INLINE void count_change(int kind) {
-    JSValue *count = &JS_VALUE_GET_OBJ(changes)->prop[kind].u.value;
+    JSValue *count = count_of_changes(kind);
     *count = js_int32((uint32_t)JS_VALUE_GET_INT(*count) + 1);
 }
 

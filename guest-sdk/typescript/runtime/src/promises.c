@@ -5,6 +5,8 @@
  * and `check_promises` looks at them when the call ends.
  */
 
+#define CANNOT_WAIT "a module cannot wait: remove `async`, `await` and promises"
+
 /* The promises that were made or rejected since the last check, as JSValues. */
 static DynBuf promises;
 
@@ -28,10 +30,12 @@ static void watch_promises(JSRuntime *runtime) {
     JS_SetHostPromiseRejectionTracker(runtime, on_rejection, NULL);
 }
 
-/* Ends the call, or the build, after a rejection that nothing handles. Returns true if anything is pending. */
-static bool check_promises(JSContext *ctx) {
-    bool is_pending = JS_IsJobPending(ctx->rt);
-    for (size_t at = 0; at < promises.size; at += sizeof(JSValue)) {
+/* Checks and drops the promises from the offset `first` in `promises` on. Ends the call, or the build, after a
+ * rejection that nothing handles. Returns true if one of them is pending.
+ */
+static bool check_promises_from(JSContext *ctx, size_t first) {
+    bool is_pending = false;
+    for (size_t at = first; at < promises.size; at += sizeof(JSValue)) {
         JSValue promise = *(JSValue *)(promises.buf + at);
         JSPromiseData *state = JS_GetOpaque(promise, JS_CLASS_PROMISE);
         if (state->promise_state == JS_PROMISE_REJECTED && !state->is_handled)
@@ -39,6 +43,9 @@ static bool check_promises(JSContext *ctx) {
         is_pending |= state->promise_state == JS_PROMISE_PENDING;
         JS_FreeValue(ctx, promise);
     }
-    promises.size = 0;
+    promises.size = first;
     return is_pending;
 }
+
+/* As `check_promises_from`, for all promises. Also returns true if the callback of a promise waits to run. */
+static bool check_promises(JSContext *ctx) { return check_promises_from(ctx, 0) || JS_IsJobPending(ctx->rt); }

@@ -23,6 +23,8 @@ static int spread(JSContext *ctx, JSValue target, JSValue source, JSValue exclud
 
 /* The initial size of the buffers for inputs, encodings, reads from the store and the journal. */
 #define BUFFER_BYTES 8192
+/* Bytes that may be allocated before the first garbage collection, which writes to every page of the heap. */
+#define GC_DELAY_BYTES (2 << 20)
 
 IMPORT(store_get) int64_t store_get(const void *key, size_t key_length, void *out, size_t capacity);
 IMPORT(store_put) void store_put(const void *key, size_t key_length, const void *value, size_t length);
@@ -36,6 +38,9 @@ int64_t store_scan(const void *start, size_t start_length, const void *end, size
 IMPORT(session_client) int64_t session_client(const void *session, void *out, size_t capacity);
 IMPORT(emit) void emit_effect(const void *effect, size_t length);
 IMPORT(log) void log_line(uint32_t level, const void *text, size_t length);
+IMPORT(checkpoint) void checkpoint_memory(void);
+IMPORT(rewind) void rewind_memory(const void *kept, size_t length);
+IMPORT(read_kept) int64_t read_kept(void *out, size_t capacity);
 IMPORT(abort)
 _Noreturn void abort_call(const void *message, size_t length, const void *file, size_t file_length,
                           uint32_t line);
@@ -57,7 +62,7 @@ typedef struct __attribute__((packed)) {
 
 static JSContext *context;
 
-/* The call that is running. */
+/* The call that is running. isolation.c must carry each field that a handler can change. */
 static struct {
     /* NULL where code has no time, random numbers or store: during the build, in the exports `quorate_payload_*_json`,
      * and in a function that must be pure, such as that of an index. The library runs those with `callPure` (host.c).
@@ -94,8 +99,6 @@ static struct {
 
 /* The stack for JavaScript. The linker reserves 256 KiB. The rest is for C functions that do not check the stack. */
 #define STACK_BYTES (232 << 10)
-/* Bytes that may be allocated before the first garbage collection, which writes to every page of the heap. */
-#define GC_DELAY_BYTES (2 << 20)
 /* Limits top-level code. QuickJS polls the interrupt handler once in every 10,000 calls and jumps. */
 #define BUILD_POLLS_MAX 5000
 
@@ -148,7 +151,7 @@ static uint64_t dispatch(JSValueConst handler, bool has_header, uint8_t *bytes, 
     JSValue tag = js_int32(has_header ? call.header->tag : bytes[0]);
     JSValue returned = JS_Call(context, handler, JS_UNDEFINED, 1, (JSValueConst *)&tag);
     if (JS_IsException(returned)) fail_with_exception();
-    if (check_promises(context)) fail("a module cannot wait: remove `async`, `await` and promises");
+    if (check_promises(context)) fail(CANNOT_WAIT);
     JSString *result = to_bytes(context, returned);
     if (!result) fail_with_exception();
     JS_FreeValue(context, returned);
@@ -179,7 +182,6 @@ static JSValue or_fail(JSValue value) {
 }
 
 #include "heap.c"
-#include "footprints.c"
 
 /* The interrupt handler while top-level code runs. */
 static int limit_top_level(JSContext *ctx, void *opaque) {
@@ -221,9 +223,8 @@ static void create_context(void) {
     JS_SetPropertyStr(ctx, ctx->global_obj, "quorateHost", host);
 }
 
-/* Creates the built-ins that QuickJS puts off until their first use, such as `Math` and each method. Otherwise each new
- * instance would create those that it uses again. Also creates the `prototype` of the author's functions, whose first
- * use would count as a change of the module's variables.
+/* Creates the built-ins that QuickJS puts off until their first use, such as `Math` and each method. Otherwise each
+ * call would create those that it uses again.
  */
 static void create_built_ins(JSContext *ctx) {
     /* New objects join the end of the list, so the loop visits them too. No collection may reorder it meanwhile. */
@@ -236,9 +237,7 @@ static void create_built_ins(JSContext *ctx) {
             JSShapeProperty *descriptor = &get_shape_prop(layout_of(object))[i];
             JSProperty *property = &object->prop[i];
             bool is_put_off = (descriptor->flags & JS_PROP_TMASK) == JS_PROP_AUTOINIT;
-            if (!is_put_off) continue;
-            JSFunctionBytecode *code = JS_GetFunctionBytecode(JS_MKPTR(JS_TAG_OBJECT, object));
-            if (code ? is_of_library(code) : js_autoinit_get_id(property) != JS_AUTOINIT_ID_PROP) continue;
+            if (!is_put_off || js_autoinit_get_id(property) != JS_AUTOINIT_ID_PROP) continue;
             if (JS_AutoInitProperty(ctx, object, descriptor->atom, property, descriptor)) fail_with_exception();
         }
     }

@@ -130,7 +130,8 @@ size_t malloc_usable_size(void *allocation);
 static size_t allocated_bytes(const void *allocation) { return malloc_usable_size((void *)allocation); }
 
 /* Extends the heap for `malloc`. The C library's version always grows the memory, which costs the node a system call.
- * This version first uses up the free pages with which snapshot.mjs starts a module.
+ * This version first uses up the free pages that the memory has. snapshot.mjs starts a module with some, the node adds
+ * others, and a rewind (isolation.c) resets `end` but keeps the pages.
  */
 void *sbrk(intptr_t increment) {
     extern uint8_t __heap_end;

@@ -16,6 +16,7 @@ import { type Context, type Ignored, synchronous } from "../context.ts";
 import { NamedRefusal, type Refusal, refusalOf } from "../errors.ts";
 import type { Args, Received } from "../functions.ts";
 import { withKey } from "../ids.ts";
+import { isolatedHandler } from "../isolation.ts";
 import {
   checkHash,
   checkPlace,
@@ -49,9 +50,10 @@ import {
   type Peer,
   Position,
   peer,
+  RETURNED,
   Receipt,
+  type RecordedRefusal,
   recordKey,
-  returned,
   START,
   shortened,
   TEXT_BYTES_MAX,
@@ -212,21 +214,27 @@ function takeMessages(
       continue;
     }
     if (at < delivery.return) {
-      noteTaken(receipt, next.mark, returned());
+      noteTaken(receipt, next.mark, RETURNED);
       continue;
     }
-    const admitted = admit(handlers, place, from, next);
-    if (typeof admitted === "string") {
+    const outcome = isolatedHandler(() => handle(cx, admit(handlers, place, from, next)));
+    if (typeof outcome === "string") {
       const number = receipt.last.number + 1;
-      const why = shortened(`${placeText(to)} cannot take message ${number} (${next.name}): ${admitted}`);
+      const why = shortened(`${placeText(to)} cannot take message ${number} (${next.name}): ${outcome}`);
       // Only a partition that comes from a split can have given keys to another one.
       return { why, elsewhere: isHalved() ? misplaced(handlers, delivery, at) : [] };
     }
-    const refusal = refusalOf(() => atomically(() => admitted.run(cx)));
     host.advanceTime();
-    noteTaken(receipt, next.mark, refusal);
+    noteTaken(receipt, next.mark, outcome);
   }
   return undefined;
+}
+
+/** Runs the handler of an admitted message, and returns its refusal, if any. Passes on the reason for a stop. */
+function handle(cx: Context, admitted: Admitted | string): RecordedRefusal | string | undefined {
+  if (typeof admitted === "string") return admitted;
+  const refusal = refusalOf(() => atomically(() => admitted.run(cx)));
+  return refusal && { code: refusal.code, error: errorText(refusal) };
 }
 
 /**
@@ -239,10 +247,10 @@ function mustWaitForSplit(from: Peer, to: Place): boolean {
 }
 
 /** Moves the receipt past the next message. The message is accepted, unless it has a `refusal`. */
-function noteTaken(receipt: Receipt, mark: string, refusal: Refusal | undefined): void {
+function noteTaken(receipt: Receipt, mark: string, refusal: RecordedRefusal | undefined): void {
   const number = receipt.last.number + 1;
   receipt.last = advanced(receipt.last, mark, refusal !== undefined);
-  if (refusal) receipt.refusals.push({ number, code: refusal.code, error: errorText(refusal) });
+  if (refusal) receipt.refusals.push({ number, ...refusal });
 }
 
 /**

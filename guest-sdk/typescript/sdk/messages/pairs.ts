@@ -20,6 +20,7 @@ import { toHex } from "../bytes.ts";
 import type { Context } from "../context.ts";
 import { Refusal, refusalOf } from "../errors.ts";
 import { stamped, withStamp } from "../ids.ts";
+import { isolatedHandler } from "../isolation.ts";
 import { PARTITIONS_MAX, relyOnPlace, storedPlace } from "../place.ts";
 import { registry } from "../registry.ts";
 import { type Bytes, host } from "../runtime.ts";
@@ -40,9 +41,10 @@ import {
   Position,
   peer,
   positionAt,
+  RETURNED,
   Receipt,
+  type RecordedRefusal,
   recordKey,
-  returned,
   START,
   shortened,
   takenAfter,
@@ -175,7 +177,7 @@ function pop(pair: Pair, message: Queued, isRefused: boolean): void {
  * Removes the first message. If it was refused, and no operator has skipped it, the outbox's `onRefused` runs first. If
  * that fails, the message stays, the pair is stopped, and the result is false.
  */
-function popOrStop(cx: Context, pair: Pair, refusal: Refusal | undefined): boolean {
+function popOrStop(cx: Context, pair: Pair, refusal: RecordedRefusal | undefined): boolean {
   const message = messageAt(pair, 0);
   if (refusal && pair.skip === 0) {
     const isHandled = handleRefusalOrStop(cx, pair, message, refusal);
@@ -186,7 +188,7 @@ function popOrStop(cx: Context, pair: Pair, refusal: Refusal | undefined): boole
 }
 
 /** Hands the first message to `onRefused`. If that fails, stops the pair, and returns false. */
-function handleRefusalOrStop(cx: Context, pair: Pair, message: Queued, refusal: Refusal): boolean {
+function handleRefusalOrStop(cx: Context, pair: Pair, message: Queued, refusal: RecordedRefusal): boolean {
   // `onRefused` may send to this pair, so the pair is saved before it runs, and loaded again afterwards.
   save(pair);
   // If a call for the partition key "ann" sent the message, the ids that `onRefused` generates must belong to Ann's
@@ -202,27 +204,32 @@ function handleRefusalOrStop(cx: Context, pair: Pair, message: Queued, refusal: 
 }
 
 /** Runs `onRefused` for the first message. Returns the reason if that fails. */
-function runOnRefused(cx: Context, pair: Pair, name: string, refusal: Refusal): string | undefined {
+function runOnRefused(cx: Context, pair: Pair, name: string, recorded: RecordedRefusal): string | undefined {
   const outbox = registry.outboxes.find(
     ({ service, message }) => service === pair.service && message === name,
   );
   if (!outbox) return `the module has no outbox ${pair.service}/${name}`;
   const body = host.get(bodyKey(pair, name, 0));
   if (body === undefined) return "it is no longer stored";
-  isHandlingRefusal = true;
-  try {
-    return refusalOf(() => atomically(() => outbox.takeBack(cx, body, refusal)))?.message;
-  } finally {
-    isHandlingRefusal = false;
-    host.advanceTime();
-  }
+  const why = isolatedHandler(() => {
+    // This belongs in the region, because it may call the author's function for the message of an error.
+    const refusal = refusalFrom(recorded);
+    isHandlingRefusal = true;
+    try {
+      return refusalOf(() => atomically(() => outbox.takeBack(cx, body, refusal)))?.message;
+    } finally {
+      isHandlingRefusal = false;
+    }
+  });
+  host.advanceTime();
+  return why;
 }
 
 /**
  * Returns the error for a refusal in a receipt. If this module defines an error with the same code and name, and the
  * fields fit, the result is an instance of that class. Otherwise it is a plain `Refusal`.
  */
-function refusalFrom({ code, error }: Receipt["refusals"][number]): Refusal {
+function refusalFrom({ code, error }: RecordedRefusal): Refusal {
   const json = parseNamedError(error);
   if (!isObject(json) || typeof json.error !== "string" || typeof json.message !== "string") {
     return new Refusal(code, error);
@@ -407,9 +414,7 @@ function recordAgreement(pair: Pair): void {
 function popTaken(cx: Context, pair: Pair, receipt: Receipt, count: number): void {
   const refusedByNumber = new Map(receipt.refusals.map((refused) => [refused.number, refused]));
   for (let left = count; left > 0; left--) {
-    const refused = refusedByNumber.get(pair.done.number + 1);
-    const refusal = refused ? refusalFrom(refused) : undefined;
-    if (!popOrStop(cx, pair, refusal)) return;
+    if (!popOrStop(cx, pair, refusedByNumber.get(pair.done.number + 1))) return;
   }
 }
 
@@ -536,7 +541,7 @@ export function giveUp(cx: Context, order: Infer<typeof GiveUp>, verdict: "skip"
   // Remove the messages at once. Either they are unrouted, so that no receiver has seen them, or the operator accepts
   // that they may have taken effect.
   for (let left = Math.min(count, BATCH_MESSAGES_MAX); left > 0; left--) {
-    if (!popOrStop(cx, pair, verdict === "return" ? returned() : undefined)) break;
+    if (!popOrStop(cx, pair, verdict === "return" ? RETURNED : undefined)) break;
     // Remember the first message that was removed without asking the receiver, for `disagreement`.
     if (pair.forced === 0 && pair.partition !== UNROUTED) pair.forced = pair.done.number;
   }

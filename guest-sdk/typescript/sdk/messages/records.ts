@@ -178,5 +178,15 @@ export function allRecords(name: string): Bytes[] {
 
 /** Cuts an error or a reason to the length that a record may store. */
 export const shortened = (text: string) => truncate(text, TEXT_BYTES_MAX);
+
+/** A refusal as a receipt records it. `error` is JSON for a named error, and otherwise the message. */
+export interface RecordedRefusal {
+  readonly code: number;
+  readonly error: string;
+}
+
 /** The refusal of a message that an operator has returned. */
-export const returned = () => new Refusal(Refusal.RETURNED, "an operator has returned the message");
+export const RETURNED: RecordedRefusal = {
+  code: Refusal.RETURNED,
+  error: "an operator has returned the message",
+};

@@ -9,6 +9,7 @@
 //   too. The way from the line over the order to "ann" is its *trail*.
 
 import { synchronous } from "../context.ts";
+import { isolated, isPrimitive } from "../isolation.ts";
 import { hashOf } from "../place.ts";
 import { registry } from "../registry.ts";
 import { type Bytes, host } from "../runtime.ts";
@@ -46,13 +47,30 @@ export interface Trail {
   readonly rowKeys: Bytes[];
 }
 
-/** Calls a function that the author has given in an option for splits. Traps if it uses more than its arguments. */
+/** The result of the author's function, as plain data. */
+type Returned = readonly ["value" | "plainKey", unknown] | readonly ["ownerOf", string, unknown];
+
+/**
+ * Calls a function that the author has given in an option for splits, isolated from all other rows. Traps if it uses
+ * more than its arguments.
+ */
 export function callPurely(
   work: (first: never, second: never) => unknown,
   first: unknown,
   second?: unknown,
 ): unknown {
-  return synchronous(host.callPure(() => work(first as never, second as never), undefined, IMPURITY));
+  const run = () => asPlainData(synchronous(work(first as never, second as never)));
+  const returned = isolated(() => host.callPure(run, undefined, IMPURITY));
+  if (returned[0] === "ownerOf") return new FollowedRow(returned[1], returned[2]);
+  return returned[0] === "plainKey" ? new PlainKey(returned[1]) : returned[1];
+}
+
+function asPlainData(result: unknown): Returned {
+  if (result instanceof FollowedRow) return ["ownerOf", result.collection, result.key];
+  const isPlainKey = result instanceof PlainKey;
+  const value = isPlainKey ? result.partitionKey : result;
+  // Any other value is as invalid as NaN, and perhaps cannot be copied.
+  return [isPlainKey ? "plainKey" : "value", isPrimitive(value) ? value : Number.NaN];
 }
 
 /** Returns the first part of a decoded key as a string. Undefined unless that part is a string, integer or UUID. */

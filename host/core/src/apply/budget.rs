@@ -6,17 +6,19 @@
 //! gigabyte on every node.
 
 use crate::context::CallContext;
-use crate::module::ModuleLimits;
+use crate::module::{CallResult, ModuleLimits};
 use crate::result::Response;
 
 /// Resources that the operations of an entry have used.
 ///
 /// The budget consists of four *shares*, each as large as the limits of one operation. It is not a hard limit: an
-/// operation can exceed its share if its call is repeated after a trap, if it deletes many requests to clients, or if it
+/// operation can exceed its share if an old level repeats its call after a trap, if it deletes many requests to clients, or if it
 /// is a [step](crate::step).
 pub(super) struct EntryBudget {
     limits: ModuleLimits,
+    /// The used fuel, for statistics. The limit applies to `charged_fuel`.
     pub(super) fuel: u64,
+    charged_fuel: u64,
     written_bytes: u64,
     response_bytes: u64,
     effects: u64,
@@ -31,7 +33,15 @@ const DELETED_REQUEST_BYTES: u64 = 512;
 
 impl EntryBudget {
     pub(super) fn new(limits: ModuleLimits) -> Self {
-        Self { limits, fuel: 0, written_bytes: 0, response_bytes: 0, effects: 0, effect_bytes: 0 }
+        Self {
+            limits,
+            fuel: 0,
+            charged_fuel: 0,
+            written_bytes: 0,
+            response_bytes: 0,
+            effects: 0,
+            effect_bytes: 0,
+        }
     }
 
     /// Returns true if no other operation may start, because less than a full share is left for it.
@@ -52,6 +62,11 @@ impl EntryBudget {
         self.exceeds(SHARES)
     }
 
+    pub(super) fn add_fuel(&mut self, call: &CallResult) {
+        self.fuel += call.fuel;
+        self.charged_fuel += call.charged_fuel;
+    }
+
     pub(super) fn add_response(&mut self, response: &Response) {
         self.response_bytes += response.bytes();
     }
@@ -70,7 +85,7 @@ impl EntryBudget {
     /// Returns true if the entry has used more than this many shares of any resource.
     fn exceeds(&self, shares: u64) -> bool {
         let exceeds = |used: u64, limit: u64| used > limit.saturating_mul(shares);
-        exceeds(self.fuel, self.limits.fuel_per_command)
+        exceeds(self.charged_fuel, self.limits.fuel_per_command)
             || exceeds(self.written_bytes, self.limits.write_bytes_max)
             || exceeds(self.response_bytes, self.limits.response_bytes_max)
             || exceeds(self.effects, self.limits.effects_max)

@@ -11,7 +11,7 @@ use quorate_protocol::SessionId;
 
 use super::budget::EntryBudget;
 use super::{EntryExecutor, Output, QuietLimit, activation, check_migration_step};
-use crate::context::{Access, CallContext, Effect, OperationId};
+use crate::context::{Access, CallContext, Effect, Isolation, OperationId};
 use crate::keys::TimerEvent;
 use crate::meter::{ApplyPhase, Meter, PhaseGuard};
 use crate::module::{Export, Instance, ModuleHash, ModuleLimits, ModuleReturn, Modules, Trap};
@@ -35,8 +35,7 @@ pub(super) struct ModuleRunner<'a> {
     pub(super) calls: u32,
     pub(super) traps: Vec<Trap>,
     pub(super) context: CallContext,
-    /// Instance that has served an earlier call. The operations of an entry share it, because creating one takes longer
-    /// than a typical command.
+    /// Instance that has served an earlier call of this entry.
     instance: Option<Box<dyn Instance>>,
     meter: Option<Arc<dyn Meter>>,
 }
@@ -93,9 +92,8 @@ impl<'a> ModuleRunner<'a> {
 
     /// Calls an export of `module`.
     ///
-    /// If the call traps, earlier operations in the same instance may be the reason. The call is
-    /// then repeated in a new instance, and the second result counts. So the result of an operation
-    /// does not depend on the others in its entry.
+    /// Without full isolation, earlier operations in the same instance may be the reason for a trap. The call is
+    /// then repeated in a new instance, and the second result counts.
     fn call(
         &mut self,
         operation: OperationId,
@@ -104,9 +102,12 @@ impl<'a> ModuleRunner<'a> {
         input: &[u8],
     ) -> Result<CompletedCall, Fault> {
         if let Some(used_instance) = self.instance.take() {
-            let attempt = self.call_in(used_instance, operation, export, input)?;
-            if let CallAttempt::Returned(call) = attempt {
-                return Ok(call);
+            match self.call_in(used_instance, operation, export, input)? {
+                CallAttempt::Returned(call) => return Ok(call),
+                CallAttempt::Trapped(trap) if self.context.isolation() == Isolation::Full => {
+                    return Ok(self.failed_call(trap));
+                }
+                CallAttempt::Trapped(_) => {}
             }
         }
         let new_instance = self.instantiate(module)?;
@@ -134,7 +135,7 @@ impl<'a> ModuleRunner<'a> {
         let (entry_writes, call_writes, effects) = self.context.finish();
         self.writes = entry_writes;
         let result = result?;
-        self.budget.fuel += result.fuel;
+        self.budget.add_fuel(&result);
         self.calls += 1;
 
         let outcome = check_migration_step(export, result.outcome, &effects)
@@ -301,7 +302,7 @@ impl EntryExecutor<'_> {
         let step = if self.level >= levels::STEPS { StepKind::mark(&mut input) } else { None };
         self.module.context.set_limits(&self.module.limits, step);
         self.module.context.set_shows_sessions(header.shows_sessions);
-        self.module.context.set_resets_variables(self.level >= levels::RESET_VARIABLES);
+        self.module.context.set_isolation(Isolation::at_level(self.level));
         self.module.call(self.operation.id, module, export, &input)
     }
 

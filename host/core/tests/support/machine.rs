@@ -78,7 +78,11 @@ impl Machine {
 
     /// Returns a machine after genesis, of a cluster that has always had this core level.
     pub(crate) fn at_level(core: u32) -> Self {
-        Self::empty_at_level(core).after_genesis(Limits::default())
+        Self::at_level_with_limits(core, Limits::default())
+    }
+
+    pub(crate) fn at_level_with_limits(core: u32, limits: Limits) -> Self {
+        Self::empty_at_level(core).after_genesis(limits)
     }
 
     /// Returns a machine without entries, at the newest core level.

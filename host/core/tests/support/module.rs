@@ -13,7 +13,7 @@
 use std::sync::{Arc, Mutex};
 
 use quorate_core::codec::{RecordReader, RecordWriter};
-use quorate_core::context::{CallContext, CallError};
+use quorate_core::context::{CallContext, CallError, Isolation};
 use quorate_core::module::{
     CallResult, Export, Instance, Manifest, ModuleHash, ModuleLimits, ModuleRejection,
     ModuleReturn, Modules, Trap,
@@ -220,7 +220,7 @@ impl Instance for ScriptedInstance {
     ) -> Result<CallResult, Fault> {
         if export == Export::Prepare && self.code.prepare.is_none() {
             let outcome = Err(Trap::NoSuchExport);
-            return Ok(CallResult { outcome, fuel: 0, discard_instance: false });
+            return Ok(CallResult { outcome, fuel: 0, charged_fuel: 0, discard_instance: false });
         }
         let call = Call {
             module: self.hash,
@@ -230,7 +230,7 @@ impl Instance for ScriptedInstance {
         };
         self.calls.lock().unwrap().push(call.clone());
         let mut run = ScriptRun {
-            is_shared: self.earlier_calls > 0,
+            is_shared: self.earlier_calls > 0 && context.isolation() != Isolation::Full,
             session: call.session(),
             fuel: 1,
             fuel_max: fuel,
@@ -325,7 +325,7 @@ impl ScriptRun<'_> {
             Err(CallError::Fault(fault)) => return Err(fault),
         };
         let discard_instance = self.discard_instance || outcome.is_err();
-        Ok(CallResult { outcome, fuel: self.fuel, discard_instance })
+        Ok(CallResult { outcome, fuel: self.fuel, charged_fuel: self.fuel, discard_instance })
     }
 
     /// Runs a step of a migration. The first step has its own tag, and no number.

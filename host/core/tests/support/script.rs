@@ -152,8 +152,6 @@ fn any_action() -> impl Strategy<Value = Action> {
         1 => (0u32..150).prop_map(Action::SayZeros),
         1 => (0u32..3).prop_map(Action::Fail),
         1 => Just(Action::Trap(Trap::Wasm)),
-        1 => Just(Action::TrapIfShared),
-        1 => Just(Action::GrowIfShared),
         5 => (sessions, text()).prop_map(|(sessions, payload)| Action::Request(sessions, payload)),
         1 => text().prop_map(Action::RequestSelf),
         3 => (0u64..4, small_key(), text())
@@ -182,7 +180,6 @@ fn hook_script() -> impl Strategy<Value = Vec<Action>> {
         1 => Just(Action::Request(vec![0, 1, 2], b"bye".to_vec())),
         1 => Just(Action::Trap(Trap::OutOfFuel)),
         1 => Just(Action::Fail(1)),
-        1 => Just(Action::TrapIfShared),
         1 => Just(Action::RequestSelf(b"you".to_vec())),
         1 => (40u64..80).prop_map(Action::Burn),
     ];

@@ -5,7 +5,8 @@ use wasmparser::{Validator, WasmFeatures};
 
 use super::reject;
 
-/// Enabled features. `config` enables the same ones in wasmtime.
+/// Enabled features. `config` enables them in wasmtime too. The write barrier must know each instruction of these that
+/// changes an instance.
 const ENABLED: WasmFeatures = WasmFeatures::MUTABLE_GLOBAL
     .union(WasmFeatures::SATURATING_FLOAT_TO_INT)
     .union(WasmFeatures::SIGN_EXTENSION)

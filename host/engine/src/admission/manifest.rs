@@ -66,10 +66,23 @@ pub(super) fn parse(sections: &[&[u8]]) -> Result<Manifest, ModuleRejection> {
     })
 }
 
-/// Returns true if the manifest promises that a live query reports each read of the time.
-pub(super) fn reports_time(section: &[u8]) -> bool {
-    let manifest = serde_json::from_slice::<serde_json::Value>(section);
-    manifest.is_ok_and(|manifest| manifest["reports-time"] == true)
+/// The fields of a manifest that only the engine uses.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct EngineFields {
+    /// The module promises that a live query reports each read of the time.
+    pub(crate) reports_time: bool,
+    /// The module is built with one of our libraries.
+    pub(crate) has_sdk: bool,
+}
+
+impl EngineFields {
+    pub(super) fn read(section: &[u8]) -> Self {
+        let manifest = serde_json::from_slice::<serde_json::Value>(section).unwrap_or_default();
+        Self {
+            reports_time: manifest["reports-time"] == true,
+            has_sdk: manifest["sdk"].is_string(),
+        }
+    }
 }
 
 fn check(manifest: &ManifestJson) -> Result<(), String> {

@@ -8,6 +8,7 @@ use super::reject;
 use crate::compiled_module::{EXPORTS, INITIALIZE};
 use crate::config::{MEMORY_BYTES_CEILING, TABLE_ELEMENTS_MAX};
 use crate::imports::{NAMESPACE, SIGNATURES, YIELDS_EXPORT};
+use crate::isolation::ISOLATED_EXPORT;
 
 /// Maximum number of functions, including imported ones.
 const FUNCTIONS_MAX: usize = 20_000;
@@ -174,11 +175,10 @@ fn check_exported_functions(module: &ParsedModule<'_>) -> Result<(), ModuleRejec
             check_function(module, name, 2, &[ValType::I64])?;
         }
     }
-    if module.export(INITIALIZE).is_some() {
-        check_function(module, INITIALIZE, 0, &[])?;
-    }
-    if module.export(YIELDS_EXPORT).is_some() {
-        check_function(module, YIELDS_EXPORT, 0, &[])?;
+    for name in [INITIALIZE, YIELDS_EXPORT, ISOLATED_EXPORT] {
+        if module.export(name).is_some() {
+            check_function(module, name, 0, &[])?;
+        }
     }
     Ok(())
 }
@@ -198,7 +198,7 @@ fn check_conversions_are_paired(module: &ParsedModule<'_>) -> Result<(), ModuleR
 /// Refuses unknown exports with the ABI's prefix. Otherwise a misspelt export would silently never be called.
 fn check_reserved_names(module: &ParsedModule<'_>) -> Result<(), ModuleRejection> {
     for (name, ..) in &module.exports {
-        let is_known = ["quorate_alloc", YIELDS_EXPORT].contains(name)
+        let is_known = ["quorate_alloc", YIELDS_EXPORT, ISOLATED_EXPORT].contains(name)
             || name.starts_with("quorate_abi_v")
             || EXPORTS.iter().any(|(_, known)| known == name);
         if name.starts_with(RESERVED_PREFIX) && !is_known {

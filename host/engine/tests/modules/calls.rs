@@ -13,7 +13,7 @@
 
 use std::sync::Arc;
 
-use quorate_core::context::{Access, CallContext};
+use quorate_core::context::{Access, CallContext, Isolation};
 use quorate_core::module::{Export, ModuleLimits, ModuleReturn, Modules as _, Trap};
 use quorate_core::module_input::{CallHeader, tag};
 use quorate_engine::{
@@ -23,7 +23,7 @@ use quorate_engine::{
 use crate::common::probe::{ABORT, DATA, LOG, PUT, Probe};
 use crate::common::{
     ENGINE, FUEL, RecordedDiagnostics, apply, apply_function, instance, load, module, module_with,
-    pair, probe, response, run, state_of, trap, writes,
+    pair, probe, response, run, state_of, trap, with_isolation, writes,
 };
 
 #[test]
@@ -202,7 +202,6 @@ fn lower_memory_limit_applies_to_loaded_modules() {
         let mut instance = ENGINE.instantiate(hash, &limits).unwrap();
         let ran = instance.call(Export::Apply, b"", FUEL, &mut writes()).unwrap();
         assert_eq!(response(&ran), result.to_le_bytes());
-        assert!(!ran.discard_instance);
     }
 }
 
@@ -289,8 +288,8 @@ fn caller_gets_the_context_back_after_a_trap() {
     assert_eq!(probe.context.writes().count(), 1);
     probe.context.roll_back();
     assert_eq!(probe.context.writes().count(), 0);
-    let again = probe.instance.call(Export::Apply, b"", FUEL, &mut probe.context);
-    assert!(again.is_err(), "an instance that trapped is not called again");
+    // The next call gets a new instance.
+    assert_eq!(probe.get("k", 0).0, -1);
 }
 
 fn with_diagnostics() -> (Engine, Arc<RecordedDiagnostics>) {
@@ -428,9 +427,10 @@ fn new_instance_does_not_see_the_memory_of_an_old_one() {
         assert_eq!(run(&wat), first);
     }
     let mut shared = instance(&wat);
-    shared.call(Export::Apply, b"", FUEL, &mut writes()).unwrap();
-    let second = shared.call(Export::Apply, b"", FUEL, &mut writes()).unwrap();
-    // In contrast, a second call in the same instance sees the changes of the first.
+    let mut context = with_isolation(writes(), Isolation::None);
+    shared.call(Export::Apply, b"", FUEL, &mut context).unwrap();
+    let second = shared.call(Export::Apply, b"", FUEL, &mut context).unwrap();
+    // In contrast, a second call without isolation sees the changes of the first.
     assert_eq!(response(&second), [9, 9, 9, 2]);
 }
 
@@ -438,8 +438,12 @@ fn new_instance_does_not_see_the_memory_of_an_old_one() {
 fn module_can_ask_for_a_new_instance() {
     let import = r#"(import "quorate" "discard_instance" (func $discard))"#;
     let body = apply_function(&format!("(call $discard) {}", pair(0, 1)));
-    let ran = run(&module_with(import, r#"(memory (export "memory") 1 1)"#, &body));
-    assert!(ran.outcome.is_ok() && ran.discard_instance);
+    let wat = module_with(import, r#"(memory (export "memory") 1 1)"#, &body);
+    for (isolation, is_discarded) in [(Isolation::None, true), (Isolation::Full, false)] {
+        let mut context = with_isolation(writes(), isolation);
+        let ran = instance(&wat).call(Export::Apply, b"", FUEL, &mut context).unwrap();
+        assert_eq!((ran.outcome.is_ok(), ran.discard_instance), (true, is_discarded));
+    }
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, LazyLock, Mutex};
 
-use quorate_core::context::{Access, CallContext, MODULE_DATA};
+use quorate_core::context::{Access, CallContext, Isolation, MODULE_DATA};
 use quorate_core::memory::InMemoryState;
 use quorate_core::module::{
     CallResult, Export, Instance, Manifest, ModuleHash, ModuleLimits, ModuleRejection,
@@ -58,6 +58,12 @@ impl DiagnosticSink for RecordedDiagnostics {
 
 pub fn writes() -> CallContext {
     writes_over(state_of(&[]))
+}
+
+/// Returns `context` for a level at which calls are not fully isolated.
+pub fn with_isolation(mut context: CallContext, isolation: Isolation) -> CallContext {
+    context.set_isolation(isolation);
+    context
 }
 
 pub fn writes_over(state: Arc<dyn StateView>) -> CallContext {

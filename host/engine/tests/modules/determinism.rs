@@ -8,13 +8,14 @@
 
 use std::io::Write as _;
 
+use quorate_core::context::Isolation;
 use quorate_core::module::{CallResult, Export, ModuleLimits, ModuleReturn, Modules as _, Trap};
 use quorate_engine::{Config, Engine};
 
 use crate::common::probe::{DATA, DELETE_RANGE, GET, OUT, PUT, SCAN, input};
 use crate::common::{
     ENGINE, FUEL, apply, apply_function, instance, load, module, module_with, pair, probe, query,
-    state_of, writes, writes_over,
+    state_of, with_isolation, writes, writes_over,
 };
 
 /// Returns name, module and input of each case.
@@ -67,7 +68,9 @@ fn run(engine: &Engine, wat: &str, input: &[u8]) -> CallResult {
     let state = state_of(&[("a", "1"), ("b", "2"), ("c", "3")]);
     let hash = load(engine, wat);
     let mut instance = engine.instantiate(hash, &ModuleLimits::default()).unwrap();
-    instance.call(Export::Apply, input, FUEL / 100, &mut writes_over(state)).unwrap()
+    // Without isolation, a call that traps has the fuel that its counter shows.
+    let mut context = with_isolation(writes_over(state), Isolation::None);
+    instance.call(Export::Apply, input, FUEL / 100, &mut context).unwrap()
 }
 
 #[test]

@@ -6,7 +6,7 @@
 //!
 //! *Fuel* is the count of work that limits a call. `run` and `trap` call `quorate_apply` in a new instance.
 
-use quorate_core::context::{Access, CallContext};
+use quorate_core::context::{Access, CallContext, Isolation};
 use quorate_core::module::{Export, ModuleLimits, ModuleReturn, Modules as _, PayloadKind, Trap};
 
 use super::common::*;
@@ -82,11 +82,14 @@ fn each_instance_is_initialised_before_its_first_call() {
     let hash = load(&ENGINE, &initialises(""));
     let limits = ModuleLimits::default();
     let mut instance = ENGINE.instantiate(hash, &limits).unwrap();
-    let mut call = || instance.call(Export::Apply, b"", FUEL, &mut writes()).unwrap();
-    // Only the first call pays for the initialisation.
-    let first = call();
-    let second = call();
+    let mut call = |isolation| {
+        instance.call(Export::Apply, b"", FUEL, &mut with_isolation(writes(), isolation)).unwrap()
+    };
+    // Without isolation, only the first call pays for the initialisation.
+    let first = call(Isolation::None);
+    let second = call(Isolation::None);
     assert_eq!([response(&first), response(&second)], [[1], [1]]);
+    assert_eq!([call(Isolation::Full), call(Isolation::Full)], [first.clone(), first.clone()]);
     // The initialisation has a budget of its own. So the call succeeds with fuel that is enough for each of the two,
     // but not for their sum.
     let initialisation_fuel = first.fuel - second.fuel;

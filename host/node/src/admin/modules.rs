@@ -38,6 +38,7 @@ pub(super) async fn upload(admin: Admin, body: Body) -> Reply<UploadedModuleInfo
     // Only the body of a dry run has an argument after the module.
     let argument_bytes = 0;
     let code = module_bytes(group, body, argument_bytes).await?;
+    let code = group.require_level_for(code).await?;
     let uploaded = group.modules().upload(code).await?;
     Ok(Json(UploadedModuleInfo {
         hash: uploaded.hash.to_string(),
@@ -82,6 +83,7 @@ pub(super) async fn dry_run(
         return Err(HttpError::invalid(message));
     };
     let argument = code.split_off(code_bytes);
+    let code = group.require_level_for(code).await?;
     let check_time = params.wait_ms.map_or(CHECK_TIME_DEFAULT, Duration::from_millis);
     let check_time = check_time.min(CHECK_TIME_MAX);
     let terms = Terms {

@@ -12,7 +12,7 @@ use quorate_deployment::{Loader, ModuleObserver};
 use quorate_engine::THREAD_STACK_BYTES;
 use quorate_raft::NodeFailure;
 use quorate_raft::local_node::LocalNode;
-use quorate_raft::machine::{Applier, InstanceTurnover};
+use quorate_raft::machine::Applier;
 use quorate_raft::network::other_cluster::OtherCluster;
 use quorate_raft::rpc::NodeName;
 use quorate_raft::start::{self, StartedRaft};
@@ -68,7 +68,6 @@ pub(crate) async fn open_files(
     let applier = Applier {
         state: state.clone(),
         modules: Arc::clone(modules),
-        instances: InstanceTurnover::default(),
         skips: skips.clone(),
         apply_status: Arc::clone(apply_status),
         metrics: Arc::clone(metrics),

@@ -190,6 +190,23 @@ pub(crate) async fn check_supported(
     }
 }
 
+/// Returns a sentence for each member that keeps the cluster below the core level `level`.
+pub(crate) async fn older_members(
+    node: &NodeContext,
+    announced: &AnnouncedAddresses,
+    level: u32,
+) -> Vec<String> {
+    let reasons =
+        node.consensus.members().into_iter().map(async |(id, member)| {
+            match ask_member(node, announced, id, &member).await {
+                Ok(supported) if supported.core >= level => None,
+                Ok(_) => Some(format!("node {id} has an older release")),
+                Err(error) => Some(error.to_string()),
+            }
+        });
+    join_all(reasons).await.into_iter().flatten().collect()
+}
+
 /// Returns the levels that each member supports. Fails if one does not answer.
 async fn ask(
     node: &NodeContext,

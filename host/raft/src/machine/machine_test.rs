@@ -74,7 +74,6 @@ fn machine() -> (
     let applier = Applier {
         state: state.clone(),
         modules,
-        instances: InstanceTurnover::default(),
         skips: Skips::default(),
         apply_status: Arc::default(),
         metrics: Arc::new(Metrics::new()),

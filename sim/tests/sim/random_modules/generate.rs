@@ -8,7 +8,7 @@ use rand_chacha::ChaCha8Rng;
 use rand_core::{Rng as _, SeedableRng as _};
 use wasm_encoder::{
     BlockType, CodeSection, CustomSection, Encode, ExportKind, ExportSection, Function,
-    FunctionSection, Instruction, MemArg, RawSection, TypeSection, ValType,
+    FunctionSection, Instruction, MemArg, MemArgTarget, RawSection, TypeSection, ValType,
 };
 use wasmparser::{Parser, Payload};
 
@@ -129,7 +129,7 @@ fn wrapped(module: &[u8]) -> Vec<u8> {
         let Some((id, range)) = payload.as_section() else {
             continue;
         };
-        let section = &module[range];
+        let section = &module[range.start as usize..range.end as usize];
         let data = match &payload {
             Payload::TypeSection(reader) => {
                 allocator_type = reader.count();
@@ -208,7 +208,8 @@ fn apply(body: u32) -> Function {
     let outcome_of_length =
         |length: i64| Instruction::I64Const(i64::from(OUTCOME_AT) << 32 | length);
     // `align` is an exponent: 0 means one byte, and 3 means eight.
-    let aligned = |align| MemArg { offset: 0, align, memory_index: 0 };
+    let aligned =
+        |align| MemArg { offset: 0, align, target: MemArgTarget::Memory(0), ordering: None };
     // Byte 53 of the input gives the kind of the call, which is 1 for a command.
     let tag = MemArg { offset: 53, ..aligned(0) };
     let mut function = Function::new([]);

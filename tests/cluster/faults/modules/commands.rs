@@ -11,7 +11,7 @@
 //! | `w`, `g` | write this many values of 1 MiB, and log this many lines of 1 MiB |
 //! | `e`, `E` | send this many requests to the own session, and a request to this many unknown sessions |
 //! | `m`, `T` | grow the memory and the table to their limits |
-//! | `h` | stores and returns the number of calls that this instance has served |
+//! | `h` | counts its calls in a global, and stores and returns the count |
 
 use quorate_client::{CallError, CallRejection, Client, SessionEndReason};
 use quorate_core::module::Trap;
@@ -123,10 +123,8 @@ async fn send_as_queries(client: &Client) {
     assert!(!has(client, &1u32.to_le_bytes()).await);
 }
 
-/// Sends many commands at once, so that they share log entries, and with them WebAssembly instances.
-///
-/// All nodes must replace their instance at the same commands. To test this, `h` stores how many calls its instance has
-/// served. A node that used its instances differently would end up with different data.
+/// Sends many commands at once, so that they share log entries, and with them WebAssembly instances. No `h` may see an
+/// earlier one.
 async fn send_at_once(clients: &[Client]) {
     let mut sent = Vec::new();
     for client in clients {
@@ -139,8 +137,8 @@ async fn send_at_once(clients: &[Client]) {
     }
     let responses = futures::future::join_all(sent).await;
     // Only the commands `h` have a response.
-    let served = responses.into_iter().flatten().map(|calls| number(&calls));
-    assert!(served.max() > Some(1), "no instance served two commands");
+    let counts: Vec<_> = responses.into_iter().flatten().map(|count| number(&count)).collect();
+    assert_eq!(counts, vec![1; 30 * clients.len()]);
 }
 
 /// Checks that a command causes `trap`, or succeeds if that is `None`. Returns the response, if there is one.

@@ -1,7 +1,7 @@
 //! `cargo xtask js-runtime --checked`: runs tests on a build of the runtime that has assertions, traps at undefined
 //! behaviour, and finds uses of freed blocks (`src/checks.c`).
 //!
-//! That takes minutes, and its inputs rarely change. So a run that passes records their digest in the repository, where
+//! A checked run takes minutes, and its inputs rarely change. So a run that passes records their digest in the repository, where
 //! CI finds it even with empty caches.
 
 use std::fs;

@@ -16,13 +16,11 @@ pub(super) const CI: &[&str] = &[
     "migration::random::",
     // A module must get clean memory.
     "determinism::",
-    // A project in Rust: the quickstart, the watch loop with a client program, and the checks of a built module.
+    // A project in Rust: the quickstart, and the checks of a built module.
     "templates::documents::quickstart",
-    "templates::documents::module_is_replaced",
     "templates::mistakes::",
-    // The statics of a module, and its release build.
-    "templates::crates::no_call_sees",
-    "templates::crates::module_has_no_code_for_debugging",
+    // The statics of a module.
+    "templates::crates::no_call_handler_or_row",
     // Builds that share their work.
     "templates::rebuilds::",
     // The fuel of rows in Rust.

@@ -24,6 +24,7 @@ import { byteLength, fromUuid, toUuid, truncate } from "../../bytes.ts";
 import { type Context, type Ignored, type ReadContext, synchronous } from "../../context.ts";
 import { malformedState, Refusal } from "../../errors.ts";
 import { withStamp } from "../../ids.ts";
+import { isolatedHandler } from "../../isolation.ts";
 import { type Bytes, host } from "../../runtime.ts";
 import type { Collection, FiredTimer } from "../collection.ts";
 import { cursor } from "../cursor.ts";
@@ -412,10 +413,13 @@ export abstract class JobScheduler<J> implements Collection {
    * `updateWorker`, where the worker is not stored yet.
    */
   private notifyIfFailed(cx: Context, job: Job<J>): void {
-    if (job.state !== "failed") return;
-    // `withStamp` lets `onFailed` generate ids as if it ran in the command that submitted the job. A split then keeps
-    // these ids in the same partition as that command's partition key (../../ids.ts).
-    synchronous(withStamp(this.records.stampOf(job.id), () => this.onFailed?.(cx, job)));
+    if (job.state !== "failed" || !this.onFailed) return;
+    // Several jobs can fail in one call, for example when their worker dies.
+    isolatedHandler(() => {
+      // `withStamp` lets `onFailed` generate ids as if it ran in the command that submitted the job. A split then keeps
+      // these ids in the same partition as that command's partition key (../../ids.ts).
+      synchronous(withStamp(this.records.stampOf(job.id), () => this.onFailed?.(cx, job)));
+    });
   }
 }
 

@@ -20,13 +20,12 @@ export function requestFingerprints(migrations: { migrate: unknown }[]): [Uint8A
   fit.distance = 0;
   mismatch("", undefined);
 
-  // The function of an index may change the row that later indexes get. So each index covers the one before it, and
-  // the first one covers the table.
-  const latestOfTable = new Map<string, unknown>();
+  // An index also covers its table, which decodes the rows for it.
+  const partsByName = new Map<string, unknown>();
   const subjects: unknown[] = registry.stored.map((stored) => {
     const { name, kind, index } = stored;
-    const parts = [partsOf(stored), index && latestOfTable.get(index.table)];
-    if (kind !== "timers") latestOfTable.set(index?.table ?? name, parts);
+    const parts = [partsOf(stored), index && partsByName.get(index.table)];
+    if (kind !== "timers") partsByName.set(name, parts);
     return parts;
   });
   subjects.push(...migrations.map(({ migrate }) => ["outline", migrate]));

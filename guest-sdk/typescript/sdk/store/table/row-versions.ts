@@ -10,6 +10,7 @@
 
 import { synchronous } from "../../context.ts";
 import { FunctionFailed, malformedState, Refusal } from "../../errors.ts";
+import { isolated } from "../../isolation.ts";
 import { type Bytes, host, shortcut } from "../../runtime.ts";
 import { OTHER } from "../../types/shape.ts";
 import type { AnyType } from "../../types/type.ts";
@@ -170,8 +171,8 @@ export class RowVersions<V> implements Values<V> {
   }
 
   /**
-   * Runs the author's conversion on a row. An exception becomes a refusal instead of a trap, so that the check before a
-   * deployment can name the row.
+   * Runs the author's conversion on a row, isolated from all other rows. An exception becomes a refusal instead of a
+   * trap, so that the check before a deployment can name the row.
    */
   #convert(
     json: Bytes,
@@ -180,13 +181,15 @@ export class RowVersions<V> implements Values<V> {
     to: Values<unknown>,
     label: string,
   ): Bytes {
-    const row = from.decode(json) as never;
-    try {
-      return to.encode(synchronous(host.callPure(conversion, row, this.#impurity)));
-    } catch (error) {
-      if (error instanceof Refusal && error.code === Refusal.VALUE_TOO_LARGE) throw error;
-      throw new FunctionFailed(malformedState(this.#table, `${label} fails with ${error}`).message);
-    }
+    return isolated(() => {
+      const row = from.decode(json) as never;
+      try {
+        return to.encode(synchronous(host.callPure(conversion, row, this.#impurity)));
+      } catch (error) {
+        if (error instanceof Refusal && error.code === Refusal.VALUE_TOO_LARGE) throw error;
+        throw new FunctionFailed(malformedState(this.#table, `${label} fails with ${error}`).message);
+      }
+    });
   }
 
   #knownVersionOf(stored: Bytes): number {

@@ -23,7 +23,7 @@ import { after, past, put, setTimer } from "../store.ts";
 import { beginClearing, continueClearing, isClearing } from "./leftovers.ts";
 import { removedIndexes } from "./removed-indexes.ts";
 import type { RowVersions } from "./row-versions.ts";
-import { fillerOf, type StoredIndex } from "./table-index.ts";
+import { fillAll, type StoredIndex } from "./table-index.ts";
 import {
   hasWork,
   isConverting,
@@ -180,7 +180,6 @@ export class TableBackground<K, V> {
    */
   #updateRows(record: TableRecord, position: Position, filling: StoredIndex<unknown, K, V>[]): boolean {
     const versions = this.#versions;
-    const fill = filling.length > 0 ? fillerOf(this.#indexes, filling) : undefined;
     const hasOldRows = isConverting(record);
     const { mark } = versions;
     const { decode } = this.#values;
@@ -191,12 +190,12 @@ export class TableBackground<K, V> {
         const isOld = hasOldRows && !stored.startsWith(mark);
         const value = isOld ? mark + versions.upgraded(stored) : stored;
         if (isOld) put(key, value);
-        if (!fill) return;
+        if (filling.length === 0) return;
         row = decode(value);
       } catch (error) {
         throw atRow(this.#keys.name, key, error);
       }
-      fill(key, row);
+      fillAll(filling, key, row);
     });
     position.next = next ?? position.end;
     return next === undefined;

@@ -11,10 +11,14 @@
 // With `indexEach`, a row has several fields, such as the tags "a" and "b", and an entry for each. A scan from "a" to
 // "c" must return this row only once. So it skips the entry for "b", which is called a *repeat*.
 //
+// Each evaluation of the author's functions is isolated (../../isolation.ts). So an entry never depends on earlier rows,
+// and a function that changes its row affects no other function.
+//
 // The table writes through `StoredIndex`, and the author reads through `Index`.
 
 import { type ReadContext, synchronous } from "../../context.ts";
 import { FunctionFailed, malformedState, Refusal } from "../../errors.ts";
+import { isolated } from "../../isolation.ts";
 import { phase } from "../../registry.ts";
 import { type Bytes, host } from "../../runtime.ts";
 import { adoption } from "../../split/declarations.ts";
@@ -113,6 +117,10 @@ export class StoredIndex<F, K, V> {
 
   /** Returns the entry for the row with this stored key, if the row belongs in the index. Not for `indexEach`. */
   entryOf(rowKey: Bytes, row: V): Bytes | undefined {
+    return isolated(this.computeEntry, rowKey, row);
+  }
+
+  private readonly computeEntry = (rowKey: Bytes, row: V): Bytes | undefined => {
     const field = callPure(this.fieldOfRow, row, this.impurity);
     if (field === undefined || field === null) return undefined;
     // `toEntryAs` is the runtime's fast encoder. If it gives up, the codec encodes the field, or throws.
@@ -120,7 +128,7 @@ export class StoredIndex<F, K, V> {
       toEntryAs(this.shape, field, this.prefix, rowKey, this.rowPrefixBytes) ??
       this.entryByCodec(rowKey, synchronous(field))
     );
-  }
+  };
 
   private entryByCodec(rowKey: Bytes, field: unknown): Bytes {
     return this.prefix + this.fields.codec.encode(field) + rowKey.slice(this.rowPrefixBytes);
@@ -128,10 +136,12 @@ export class StoredIndex<F, K, V> {
 
   /** Returns all entries for the row with this stored key. They are sorted and distinct. */
   entriesOf(rowKey: Bytes, row: V): Bytes[] {
-    if (!this.isEach) {
-      const entry = this.entryOf(rowKey, row);
-      return entry === undefined ? [] : [entry];
-    }
+    if (this.isEach) return isolated(this.computeEntries, rowKey, row);
+    const entry = this.entryOf(rowKey, row);
+    return entry === undefined ? [] : [entry];
+  }
+
+  private readonly computeEntries = (rowKey: Bytes, row: V): Bytes[] => {
     const fields = synchronous(callPure(this.fieldOfRow, row, this.impurity)) ?? [];
     if (!Array.isArray(fields))
       throw new TypeError(`the function of the index ${this.name} must return an array`);
@@ -143,12 +153,18 @@ export class StoredIndex<F, K, V> {
       );
     }
     return entries.sort().filter(differsFromPrevious);
-  }
+  };
 
   /** Returns the amount of a row, or 0 if the index has no sum. The caller must validate it with `checkEntry`. */
   amountOf(row: V): Integer {
-    return this.amount ? callPure(this.amount, row, this.impurity) : 0;
+    return this.amount ? isolated(this.computeAmount, this.amount, row) : 0;
   }
+
+  private readonly computeAmount = (amountOf: (row: V) => Integer, row: V): Integer => {
+    const amount = callPure(amountOf, row, this.impurity);
+    // Any other value is as invalid as NaN, and perhaps cannot be copied.
+    return typeof amount === "number" || typeof amount === "bigint" ? amount : Number.NaN;
+  };
 
   /** Returns true if `entry` is a repeat: its row has another, smaller entry in the range that begins at `start`. */
   isRepeat(entry: Bytes, start: Bytes, row: V): boolean {
@@ -177,7 +193,7 @@ export class StoredIndex<F, K, V> {
    * safe integer, the entry is short, and the index is not unique.
    */
   checkedAmount(entry: Bytes, rowKey: Bytes, row: V): Integer {
-    const amount = this.amount ? callPure(this.amount, row, this.impurity) : 0;
+    const amount = this.amount ? isolated(this.computeAmount, this.amount, row) : 0;
     const isSurelyValid = isSafeInteger(amount) && entry.length <= SHORT_ENTRY_BYTES && !this.isUnique;
     if (!isSurelyValid) this.checkEntry(entry, rowKey, amount);
     return amount;
@@ -224,16 +240,6 @@ export class StoredIndex<F, K, V> {
     if (totals) totals.replace(undefined, entry, amount, fieldBytes);
     else put(entry, "");
     if (isTaken) this.updateNoteOf(entry, rowKey);
-  }
-
-  /** Runs the author's functions as a write does, only for the changes that they may make to the row. */
-  runFunctions(rowKey: Bytes, row: V): void {
-    try {
-      if (!this.amount) callPure(this.fieldOfRow, row, this.impurity);
-      else if (this.entriesOf(rowKey, row).length > 0) this.amountOf(row);
-    } catch (error) {
-      throw this.cannotFill(rowKey, error);
-    }
   }
 
   /** Explains to an operator why the index cannot take a row. */
@@ -330,25 +336,16 @@ export class StoredIndex<F, K, V> {
 const differsFromPrevious = (entry: Bytes, at: number, sorted: Bytes[]) =>
   at === 0 || entry !== sorted[at - 1];
 
-/**
- * Returns a function that adds a row to those of a table's `indexes` that are `chosen`.
- *
- * The function of an index may change the row, as `row.tags.sort()` does, and later indexes then see the changed row.
- * So the functions of all earlier indexes run too, as in a write.
- */
-export function fillerOf<K, V>(
+/** Adds an existing row to each of these indexes. */
+export function fillAll<K, V>(
   indexes: StoredIndex<unknown, K, V>[],
-  chosen: StoredIndex<unknown, K, V>[],
-): (rowKey: Bytes, row: V) => void {
-  const isChosen = indexes.map((index) => chosen.includes(index));
-  const count = isChosen.lastIndexOf(true) + 1;
-  return (rowKey, row) => {
-    for (let at = 0; at < count; at++) {
-      const index = indexes[at] as StoredIndex<unknown, K, V>;
-      if (isChosen[at]) index.fill(rowKey, row);
-      else index.runFunctions(rowKey, row);
-    }
-  };
+  rowKey: Bytes,
+  row: V,
+  listed?: Bytes[],
+): void {
+  // In QuickJS, `for ... of` would take several times as long.
+  for (let at = 0; at < indexes.length; at++)
+    (indexes[at] as StoredIndex<unknown, K, V>).fill(rowKey, row, listed);
 }
 
 /** The refusal of a unique index. Its message does not name the other row, because clients see it. */

@@ -17,7 +17,7 @@ import { firstDuplicates, hasNotes } from "./duplicates.ts";
 import { beginClearing, continueClearing } from "./leftovers.ts";
 import type { RowVersions } from "./row-versions.ts";
 import { TableBackground } from "./table-background.ts";
-import { FieldTaken, fillerOf, type StoredIndex } from "./table-index.ts";
+import { FieldTaken, fillAll, type StoredIndex } from "./table-index.ts";
 import { readRecord, wasRebuiltByMigration } from "./table-record.ts";
 
 const { fromLittleEndian } = host;
@@ -67,9 +67,7 @@ export class TableRebuild<K, V> implements Collection {
       } catch (error) {
         throw atRow(this.name, key, error);
       }
-      for (let number = 0; number < indexes.length; number++) {
-        (indexes[number] as StoredIndex<unknown, K, V>).fill(key, row, response);
-      }
+      fillAll(indexes, key, row, response);
     }
     return response.join("");
   }
@@ -152,10 +150,9 @@ export class TableRebuild<K, V> implements Collection {
     if (chosen.length === 0) return undefined;
     if (!chosen.every((index) => continueClearing(index.name))) return choice;
 
-    const fill = fillerOf(indexes, chosen);
     const next = walk(position.slice(choice.length) || keys.prefix, keys.end, stepTest(), (key, value) => {
       const row = this.tryDecode(key, value);
-      if (row !== undefined) fill(key, row);
+      if (row !== undefined) fillAll(chosen, key, row);
     });
     return next === undefined ? undefined : choice + next;
   }
@@ -181,7 +178,7 @@ export class TableRebuild<K, V> implements Collection {
     const row = this.tryDecode(key, host.get(key) ?? "");
     if (row === undefined) return false;
     const listed: Bytes[] = [];
-    for (const other of this.indexes) other.fill(key, row, listed);
+    index.fill(key, row, listed);
     return listed.includes(entry);
   }
 
