@@ -4,7 +4,6 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use quorate_sim::{Sim, script};
-use wasmparser::{Parser, Payload};
 
 const MODULES: [&str; 5] = ["counter", "counter-c", "kv", "probe", "work-queue"];
 
@@ -94,17 +93,11 @@ fn engine_has_all_released_imports() {
     Sim::code(&wat::parse_str(text.replace("IMPORTS", &imports.concat())).unwrap()).unwrap();
 }
 
-/// A node of an older release must admit today's modules, because it may share their cluster.
+/// A node of 0.2.0 must refuse the Rust modules, because it would run them without isolation.
 #[test]
-fn shipped_modules_need_only_released_imports() {
+fn shipped_modules_say_that_they_rely_on_isolation() {
     for module in MODULES {
         let code = read(&format!("modules/prebuilt/{module}.wasm"));
-        for payload in Parser::new(0).parse_all(&code) {
-            let Payload::ImportSection(section) = payload.unwrap() else { continue };
-            for import in section.into_imports() {
-                let name = import.unwrap().name;
-                assert!(IMPORTS.iter().any(|import| import.0 == name), "{module} imports {name}");
-            }
-        }
+        assert_eq!(quorate_engine::needs_isolation(&code), module != "counter-c", "{module}");
     }
 }

@@ -78,7 +78,9 @@ impl NodeSetup {
     /// Replaces kv with tally, a module that counts names, in version 1 and state version 1. The node gets its own
     /// engine, and so its own log of what modules print.
     pub fn use_tally(&mut self) {
-        let (engine, module_log) = engine(self.environment.driver.clone(), Config::default());
+        // Each engine reserves address space for all its instances, and this process has over a hundred engines.
+        let config = Config { queries_max: 4, ..Config::default() };
+        let (engine, module_log) = engine(self.environment.driver.clone(), config);
         let module = Tally::new(1, 1).wasm();
         self.environment.module_log = module_log;
         self.environment.modules = engine.clone();
