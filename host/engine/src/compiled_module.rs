@@ -45,6 +45,8 @@ pub(crate) struct CompiledModule {
     pub(crate) mutable_globals: Vec<ModuleExport>,
     /// The global [`rewrite::ALTERED`].
     pub(crate) altered: ModuleExport,
+    /// The global [`rewrite::SPARE_PAGES`].
+    pub(crate) spare_pages: ModuleExport,
     /// `quorate_alloc`, which reserves memory in the module for the input of a call.
     pub(crate) alloc: ModuleExport,
     pub(crate) initialize: Option<ModuleExport>,
@@ -84,6 +86,7 @@ impl CompiledModule {
             image: Arc::new(Image::of(code)?),
             mutable_globals: globals.map(required).collect::<wasmtime::Result<_>>()?,
             altered: required(rewrite::ALTERED)?,
+            spare_pages: required(rewrite::SPARE_PAGES)?,
             alloc: required("quorate_alloc")?,
             initialize: module.get_export_index(INITIALIZE),
             stack_pointer: module.get_export_index(STACK_POINTER),

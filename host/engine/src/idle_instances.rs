@@ -17,6 +17,7 @@ use crate::instance::WasmInstance;
 const IDLE_INSTANCES_MAX: usize = 8;
 
 #[derive(Debug, Default)]
+#[expect(clippy::vec_box, reason = "an instance is large, and moves at each call")]
 pub(crate) struct IdleInstances(Mutex<Vec<Box<WasmInstance>>>);
 
 impl IdleInstances {

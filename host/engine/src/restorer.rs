@@ -2,7 +2,11 @@
 //!
 //! A memory cannot shrink, and a table cannot be restored, so a call that changes either ends its instance. Pretending
 //! that a grown memory is small again would not do: a load beyond its end would trap in a new instance, and succeed in
-//! this one. Instead, the modules of our libraries begin with spare pages, so that few calls need to grow it.
+//! this one.
+//!
+//! The heap of a Rust module often grows in each call, because it begins with only the rest of a page. So the modules of
+//! our libraries get *spare pages*, into which they grow while the real memory stays as it is. A stray access to these
+//! pages does not trap, but it behaves alike in all instances.
 
 use wasmtime::{Global, Instance, ModuleExport, Result, Store, Val};
 
@@ -10,8 +14,7 @@ use crate::compiled_module::CompiledModule;
 use crate::config::PAGE_BYTES;
 use crate::guest::Guest;
 
-/// The pages that a module of our libraries gets beyond those that it declares, as far as the limits allow. Its heap
-/// would otherwise have only the rest of its last page. A module sees them, so the number belongs to the engine level.
+/// The number of spare pages, as far as the limits allow. It belongs to the engine level.
 const SPARE_PAGES: u64 = 8;
 
 pub(crate) struct Restorer {
@@ -33,10 +36,14 @@ impl Restorer {
         let pages_allowed = store.data().settings.memory_bytes_max / PAGE_BYTES as u64;
         let pages_max = pages_allowed.min(memory.ty(&*store).maximum().unwrap_or(u64::MAX));
         let spare_pages = pages_max.saturating_sub(memory.size(&*store)).min(SPARE_PAGES);
+        let mut globals = Vec::new();
         if module.manifest.has_sdk {
             memory.grow(&mut *store, spare_pages)?;
+            let global = exported_global(store, instance, &module.spare_pages)?;
+            let count = Val::I32(spare_pages as i32);
+            global.set(&mut *store, count)?;
+            globals.push((global, count));
         }
-        let mut globals = Vec::new();
         for export in &module.mutable_globals {
             let global = exported_global(store, instance, export)?;
             globals.push((global, global.get(&mut *store)));

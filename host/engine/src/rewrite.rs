@@ -1,12 +1,13 @@
 //! Rewrites a module before it is compiled, so that it counts its fuel ([`metering`]) and records its writes
 //! ([`barrier`]).
 //!
-//! The result has one more import, two more globals and a second memory. The module's own code cannot reach any of
+//! The result has one more import, three more globals and a second memory. The module's own code cannot reach any of
 //! them, because it was valid without them.
 
 mod barrier;
 mod known_sizes;
 mod metering;
+mod spare_pages;
 
 use std::convert::Infallible;
 
@@ -35,15 +36,18 @@ pub(crate) const FUEL: &str = "quorate_fuel";
 pub(crate) const CARDS: &str = "quorate_cards";
 /// The global that becomes 1 when the code changes its table, or drops a segment. The host cannot undo that.
 pub(crate) const ALTERED: &str = "quorate_altered";
+/// The global with the number of [spare pages](crate::restorer) that the module has not asked for yet.
+pub(crate) const SPARE_PAGES: &str = "quorate_spare_pages";
 /// Prefix of the exports of the module's own mutable globals.
 pub(crate) const GLOBAL_PREFIX: &str = "quorate_global_";
 
 /// The source of the rewrite. Compiled code is valid only for the release that has the same source.
-pub(crate) const SOURCE: [&str; 5] = [
+pub(crate) const SOURCE: [&str; 6] = [
     include_str!("rewrite.rs"),
     include_str!("rewrite/barrier.rs"),
     include_str!("rewrite/known_sizes.rs"),
     include_str!("rewrite/metering.rs"),
+    include_str!("rewrite/spare_pages.rs"),
     include_str!("cost.rs"),
 ];
 
@@ -64,6 +68,7 @@ pub(crate) fn rewrite(code: &[u8]) -> wasmtime::Result<Vec<u8>> {
 struct Added {
     fuel: u32,
     altered: u32,
+    spare_pages: u32,
     refuel: u32,
 }
 
@@ -125,6 +130,7 @@ impl<'a> Rewriter<'a> {
             added: Added {
                 fuel: graph.globals,
                 altered: graph.globals + 1,
+                spare_pages: graph.globals + 2,
                 refuel: graph.imported_functions(),
             },
             memory_bytes_max: memory
@@ -180,7 +186,11 @@ impl<'a> Rewriter<'a> {
             let size = sizes.top();
             meter.before(&operator, size, &mut out);
             barrier::before(&operator, self.added, locals, &mut out);
-            out.instruction(&self.instruction(operator.clone())?);
+            match operator {
+                Operator::MemorySize { .. } => spare_pages::size(self.added, &mut out),
+                Operator::MemoryGrow { .. } => spare_pages::grow(self.added, locals, &mut out),
+                _ => _ = out.instruction(&self.instruction(operator.clone())?),
+            }
             barrier::after(&operator, locals, &mut out);
             meter.after(&operator, &mut out);
             sizes.follow(&operator);
@@ -219,11 +229,13 @@ impl<'a> Rewriter<'a> {
         let mutable = |val_type| GlobalType { val_type, mutable: true, shared: false };
         out.global(mutable(ValType::I64), &ConstExpr::i64_const(0));
         out.global(mutable(ValType::I32), &ConstExpr::i32_const(0));
+        out.global(mutable(ValType::I32), &ConstExpr::i32_const(0));
     }
 
     fn add_exports(&self, out: &mut ExportSection) {
         out.export(FUEL, ExportKind::Global, self.added.fuel);
         out.export(ALTERED, ExportKind::Global, self.added.altered);
+        out.export(SPARE_PAGES, ExportKind::Global, self.added.spare_pages);
         out.export(CARDS, ExportKind::Memory, barrier::CARD_MEMORY);
         for index in &self.mutable_globals {
             out.export(&format!("{GLOBAL_PREFIX}{index}"), ExportKind::Global, *index);

@@ -40,7 +40,7 @@ fn each_kind_of_row_stays_cheap_without_the_derive() {
         ("long-text", 4_000_000),
         ("chinese", 385_000),
         ("russian", 440_000),
-        ("versions", 270_000),
+        ("versions", 350_000),
     ];
     assert_fuel(
         &mut build(include_str!("fuel/varied.rs")),

@@ -172,14 +172,41 @@ fn trap_pays_for_the_slices_that_it_has_begun() {
     assert!((500_000..=600_100).contains(&fuel_of(100_000)));
 }
 
+/// Returns the module with a manifest like that of our libraries.
+fn of_library(wat: &str) -> String {
+    wat.replace(r#"\"abi\":1"#, r#"\"abi\":1,\"sdk\":\"0.2.0\""#)
+}
+
 #[test]
-fn module_of_a_library_begins_with_spare_pages() {
-    let pages = |wat: &str| response(&run(wat))[0];
-    let plain = counter("", "(i32.store8 (i32.const 1) (memory.size))", "");
-    let of_library = plain.replace(r#"\"abi\":1"#, r#"\"abi\":1,\"sdk\":\"0.2.0\""#);
-    assert_eq!(pages(&plain), 1);
-    assert_eq!(pages(&of_library), 9);
-    assert_eq!(pages(&of_library.replace("1 100)", "1 3)")), 3);
+fn module_of_a_library_keeps_its_instance_if_it_grows_a_little() {
+    // Grows by 3 pages and then by `more`. Responds with the sum of both results and of the final size.
+    let growing = |more: u32| {
+        let sum = format!(
+            "(i32.add (i32.add (memory.grow (i32.const 3)) (memory.grow (i32.const {more}))) (memory.size))"
+        );
+        counter("", &format!("(i32.store8 (i32.const 1) {sum})"), "")
+    };
+    for (more, sum, is_kept) in [(0, 9, true), (5, 14, true), (6, 15, false), (97, 4, true)] {
+        let plain = run(&growing(more));
+        assert_eq!((response(&plain), plain.discard_instance), (&[sum][..], true));
+        for _ in 0..2 {
+            let expected = CallResult { discard_instance: !is_kept, ..plain.clone() };
+            assert_eq!(run(&of_library(&growing(more))), expected, "{more}");
+        }
+    }
+}
+
+#[test]
+fn spare_pages_are_restored_and_end_at_the_same_address_in_each_call() {
+    let count_at = |address: u32| {
+        let body = format!(
+            "(i32.store8 (i32.const {address}) (i32.add (i32.load8_u (i32.const {address})) (i32.const 1)))
+             (i32.store8 (i32.const 1) (i32.load8_u (i32.const {address})))"
+        );
+        of_library(&counter("", &body, ""))
+    };
+    assert_eq!(three_counts(&assemble(&count_at((9 << 16) - 1)), Isolation::Full), [1, 1, 1]);
+    assert_eq!(trap(&count_at(9 << 16)), Trap::Wasm);
 }
 
 #[test]
