@@ -33,7 +33,7 @@ pub(crate) struct AdmittedModule {
     pub(crate) manifest: Manifest,
     pub(crate) bytes: usize,
     pub(crate) hash: ModuleHash,
-    /// Fuel (wasmtime's count of instructions) that `quorate_init` used.
+    /// Fuel (the count of instructions) that `quorate_init` used.
     pub(crate) init_fuel: u64,
     /// Number of keys that `quorate_init` wrote.
     pub(crate) init_keys: usize,

@@ -16,7 +16,7 @@ const ENTRIES = {
   text: `import { TextDecoder, TextEncoder } from "@exodus/bytes/encoding-lite.js";
     Object.assign(globalThis, { TextDecoder, TextEncoder });`,
   // whatwg-url fills some caches on first use: one for each class, and one for each of its two ways to encode a query.
-  // The loop fills them during the build, because a call that changes the module's variables costs a new instance.
+  // The loop fills them during the build, because each call would otherwise fill them again.
   // In Node.js, `new URL(invalid)` throws an error with a `code`. The proxy around the constructor adds that code.
   url: `import { URL, URLSearchParams } from "whatwg-url";
     for (const url of ["http://a/?b", "other:a?b"]) new URL(url).searchParams.get("b");

@@ -159,7 +159,7 @@ pub const FILLED_COLLECTIONS: u32 = 11;
 /// Level that adds these rules for the calls of a module:
 ///
 /// - Each call starts from the module's initial memory, so a call that traps is not repeated in a new instance.
-/// - A call that traps pays for the fuel that it was granted, and not for what its counter shows.
+/// - A call that traps pays for at least the fuel that it was granted, because its counter may be out of date.
 /// - All members admit a module that relies on this, or that sets checkpoints in its memory.
 pub const ISOLATION: u32 = 12;
 

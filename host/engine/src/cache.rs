@@ -15,7 +15,7 @@ use std::time::SystemTime;
 use quorate_core::module::ModuleHash;
 use tempfile::NamedTempFile;
 
-use crate::{config, rewrite};
+use crate::{config, image, rewrite};
 
 /// Largest code that a [`FileCache`] keeps, in bytes. Larger modules are compiled at each start.
 const CODE_BYTES_MAX: u64 = 512 << 20;
@@ -45,6 +45,7 @@ impl EngineKey {
         // wasmtime's own hash does not cover our settings for NaNs and the stack, so add the version of these settings.
         config::LEVEL.hash(&mut hasher);
         rewrite::SOURCE.hash(&mut hasher);
+        image::CARD_BYTES.hash(&mut hasher);
         engine.precompile_compatibility_hash().hash(&mut hasher);
         Self(*hasher.0.finalize().as_bytes())
     }

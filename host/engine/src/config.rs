@@ -39,7 +39,7 @@ pub(crate) const IMAGE_BYTES_MAX: u64 = 64 << 20;
 /// Metadata of an instance, in bytes. Enough for a module that reaches all limits of admission.
 const INSTANCE_BYTES_MAX: usize = 2 << 20;
 /// Memory that stays allocated for the next instance, in bytes.
-const KEEP_RESIDENT_BYTES: usize = 4 << 20;
+pub(crate) const KEEP_RESIDENT_BYTES: usize = 4 << 20;
 const BACKTRACE_FRAMES_MAX: usize = 64;
 /// The module's own memory, and its card table.
 const MEMORIES_PER_INSTANCE: u32 = 2;
@@ -65,6 +65,12 @@ pub(crate) fn wasmtime_config(instances_max: u32) -> Config {
         .wasm_backtrace_details(WasmBacktraceDetails::Disable)
         .allocation_strategy(InstanceAllocationStrategy::Pooling(pool(instances_max)));
     choose_wasm_proposals(&mut config);
+    // Loop-invariant code motion can move any amount of work out of a branch that is never taken, and so never pays fuel.
+    // SAFETY: the flag only turns an optimisation off, as wasmtime does when it counts fuel itself.
+    #[expect(unsafe_code, reason = "wasmtime has no safe setting for this")]
+    unsafe {
+        config.cranelift_flag_set("enable_licm", "false");
+    }
     config
 }
 
@@ -145,6 +151,7 @@ mod tests {
             "strategy: Some(Cranelift)",
             r#""enable_nan_canonicalization": ("true""#,
             r#""opt_level": ("speed""#,
+            r#""enable_licm": ("false""#,
             "relaxed_simd_deterministic: true",
             "memory_may_move: false",
         ] {

@@ -11,6 +11,7 @@ use quorate_core::module::{CallResult, Export, Instance};
 use quorate_core::state::Fault;
 
 use crate::compiled_module::CompiledModule;
+use crate::config::KEEP_RESIDENT_BYTES;
 use crate::guest::GuestSettings;
 use crate::instance::WasmInstance;
 
@@ -32,7 +33,8 @@ impl IdleInstances {
 
     /// Keeps an isolated instance, and drops any other. If there are too many, drops the one that has been idle longest.
     pub(crate) fn put(&self, mut instance: Box<WasmInstance>) {
-        if !instance.is_isolated() {
+        // wasmtime keeps this much memory for a dropped instance anyway. An idle one must not hold on to more.
+        if !instance.is_isolated() || instance.written_bytes_max() > KEEP_RESIDENT_BYTES {
             return;
         }
         instance.restart_log_limit();

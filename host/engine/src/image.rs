@@ -111,6 +111,8 @@ pub(crate) struct MemoryHistory {
     open_checkpoints: usize,
     /// The cards that [`Self::take_marks`] has found, until they are saved or restored.
     written: Vec<usize>,
+    /// The most that was copied back at once. So much of the memory, at least, is resident.
+    pub(crate) restored_bytes_max: usize,
     /// The address from which writes are never undone. `None` on a node.
     pub(crate) kept_from: Option<usize>,
 }
@@ -181,6 +183,7 @@ impl MemoryHistory {
     fn copy_back(&mut self, memory: &mut [u8], depth: usize) {
         let (kept, dropped) = self.layers.split_at_mut(depth);
         dropped.iter_mut().for_each(|layer| layer.drain_into(&mut self.written));
+        self.restored_bytes_max = self.restored_bytes_max.max(self.written.len() * CARD_BYTES);
         let (cards, _) = memory.as_chunks_mut();
         for index in self.written.drain(..) {
             let mut layers = kept.iter().rev().chain([&self.image.0]);

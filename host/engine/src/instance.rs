@@ -137,6 +137,11 @@ impl WasmInstance {
         self.restorer.is_some()
     }
 
+    /// Returns the most bytes of its memory that a call has written.
+    pub(crate) fn written_bytes_max(&self) -> usize {
+        self.store.data().history.restored_bytes_max
+    }
+
     /// Returns true if the instance has the module and the limit of these settings.
     pub(crate) fn suits(&self, settings: &GuestSettings) -> bool {
         let own = &self.store.data().settings;
@@ -187,8 +192,10 @@ impl WasmInstance {
         };
         let fuel = initialize_fuel + self.used_fuel(fuel_max);
         // The counter of a call that was cut short may be out of date, so an isolated one pays for its whole slice.
+        // It pays more only if it has overdrawn that slice, because no check follows the return from a function.
         let charged_fuel = if result.is_err() && self.is_isolated() {
-            initialize_fuel + fuel_max.saturating_sub(self.store.data().fuel.left_after_slice())
+            let granted = fuel_max.saturating_sub(self.store.data().fuel.left_after_slice());
+            fuel.max(initialize_fuel + granted)
         } else {
             fuel
         };

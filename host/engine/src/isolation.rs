@@ -1,7 +1,7 @@
 //! The export by which a module says that it relies on isolated calls.
 //!
-//! Below the level [`ISOLATION`](quorate_core::levels::ISOLATION), the commands of a log entry share a memory. A module
-//! with this export is isolated there too. The releases that cannot isolate it refuse the export.
+//! During a rolling upgrade to the level [`ISOLATION`](quorate_core::levels::ISOLATION), the commands of a log entry
+//! share a memory. A module with this export is isolated even then. The releases that cannot isolate it refuse the export.
 
 use wasm_encoder::{Encode as _, ExportKind, RawSection};
 use wasmparser::{Parser, Payload};

@@ -177,6 +177,7 @@ impl<'a> Rewriter<'a> {
         let mut out = Function::new(groups);
         let mut meter = Meter::new(self.added, locals, self.memory_bytes_max);
         let mut sizes = KnownSizes::new();
+        let mut dead_code = DeadCode::default();
 
         meter.enter(&mut out);
         // A branch that leaves the function now ends this block, so one place after it can save the fuel.
@@ -184,6 +185,11 @@ impl<'a> Rewriter<'a> {
         for operator in function.body.get_operators_reader()? {
             let operator = operator?;
             let size = sizes.top();
+            sizes.follow(&operator);
+            if dead_code.contains(&operator) {
+                out.instruction(&self.instruction(operator)?);
+                continue;
+            }
             meter.before(&operator, size, &mut out);
             barrier::before(&operator, self.added, locals, &mut out);
             match operator {
@@ -193,7 +199,6 @@ impl<'a> Rewriter<'a> {
             }
             barrier::after(&operator, locals, &mut out);
             meter.after(&operator, &mut out);
-            sizes.follow(&operator);
         }
         let checks = meter.leave(&mut out);
         out.instructions().end();
@@ -373,6 +378,30 @@ impl Reencode for Rewriter<'_> {
             out.section(&self.rewrite_bodies()?);
         }
         Ok(())
+    }
+}
+
+/// Finds the instructions between an unconditional branch and the end of its block. The compiler skips them, so an
+/// admitted function may have more of them than its rewritten form would have room for.
+#[derive(Default)]
+struct DeadCode {
+    /// The number of open blocks that began in dead code. `None` outside of dead code.
+    depth: Option<u32>,
+}
+
+impl DeadCode {
+    /// Takes the next instruction of a function, and returns true if it can never run.
+    fn contains(&mut self, operator: &Operator<'_>) -> bool {
+        use Operator::*;
+        let was_dead = self.depth.is_some();
+        self.depth = match (self.depth, operator) {
+            (None, Br { .. } | BrTable { .. } | Return | Unreachable) => Some(0),
+            (None, _) | (Some(0), Else | End) => None,
+            (Some(depth), Block { .. } | Loop { .. } | If { .. }) => Some(depth + 1),
+            (Some(depth), End) => Some(depth - 1),
+            (Some(depth), _) => Some(depth),
+        };
+        was_dead && self.depth.is_some()
     }
 }
 

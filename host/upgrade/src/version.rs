@@ -2,7 +2,7 @@
 //! version are compared. `description.rs` specifies the questions and answers.
 //!
 //! Each question is a call of the module, which the module's library answers. A byte of the input, the *tag*, selects
-//! the question. The call runs in a new instance, outside the log.
+//! the question. The call runs outside the log.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -88,7 +88,7 @@ impl Runner {
         Ok(())
     }
 
-    /// Makes the call once, in a new instance.
+    /// Makes the call once.
     pub(super) fn call(&self, scene: &Scene<'_>) -> Result<RecordedCall, ReplayError> {
         let mut input = scene.input.encode(scene.call);
         let step =

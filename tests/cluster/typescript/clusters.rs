@@ -132,7 +132,7 @@ async fn counter_goes_from_rust_to_typescript_and_back_under_load() {
     cluster.equal_hash().await.unwrap();
 }
 
-/// Sends 20 commands `draw` at once, so that they share an instance. Their idempotency keys begin with `prefix`.
+/// Sends 20 commands `draw` at once, so that they share a log entry. Their idempotency keys begin with `prefix`.
 async fn draw_twenty(cluster: &Cluster, prefix: &str) {
     let keys: Vec<_> = (0..20).map(|number| format!("{prefix}-{number}")).collect();
     let calls = keys.iter().map(|key| call(cluster, 0, "/v1/call/draw", key, ""));

@@ -48,6 +48,7 @@ impl KnownSizes {
         let top = self.top.take();
         match *operator {
             Operator::I32Const { value } => self.top = Some(value.cast_unsigned()),
+            Operator::Nop => self.top = top,
             Operator::LocalGet { local_index } => self.top = self.value_of(local_index),
             Operator::LocalSet { local_index } => self.assign(local_index, top),
             Operator::LocalTee { local_index } => {

@@ -172,6 +172,23 @@ fn trap_pays_for_the_slices_that_it_has_begun() {
     assert!((500_000..=600_100).contains(&fuel_of(100_000)));
 }
 
+#[test]
+fn trap_pays_for_work_after_the_last_check() {
+    // Each frame does its work after the deeper ones have returned.
+    let work = "(drop (i32.const 0))".repeat(1000);
+    let ran = run(&module(&format!(
+        "(func $unwind (param i32) (if (local.get 0) (then (call $unwind (i32.sub (local.get 0) (i32.const 1))))) {work}) {}",
+        apply_function("(call $unwind (i32.const 1000)) unreachable")
+    )));
+    assert!(ran.outcome.is_err() && ran.charged_fuel > 1_000_000, "{ran:?}");
+}
+
+#[test]
+fn dead_code_does_not_grow_in_the_rewrite() {
+    let growth = "memory.grow ".repeat(120_000);
+    assert_eq!(trap(&apply(&format!("unreachable {growth} drop (i64.const 1)"))), Trap::Wasm);
+}
+
 /// Returns the module with a manifest like that of our libraries.
 fn of_library(wat: &str) -> String {
     wat.replace(r#"\"abi\":1"#, r#"\"abi\":1,\"sdk\":\"0.2.0\""#)
