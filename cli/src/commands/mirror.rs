@@ -128,7 +128,7 @@ fn target(
         let print = |lines: &str| io::stdout().write_all(escape_controls(lines).as_bytes());
         return Ok(Box::new(Lines::new(print, args.after.clone().unwrap_or_default())));
     };
-    let database = Database::parse(url, |name| env::var(name).ok())?;
+    let database = Database::parse(url, |name| env::var(name).ok(), env::home_dir())?;
     let endpoints = match first.tunnel() {
         Some(address) => vec![address.to_owned()],
         None => first.endpoints().to_vec(),

@@ -18,6 +18,7 @@
 //! - A field has one column. If an object of a user keeps that from getting the field's type, the copy stops before the
 //!   first value that does not fit.
 //! - The mirror drops only what it has created, and never copies or creates an object or a grant of a user.
+//! - No row of a user is deleted or changed, except by the user's own triggers and rules.
 //! - A transaction takes its exclusive locks before it writes, and each request to the database has a deadline.
 //! - No node waits for the mirror.
 

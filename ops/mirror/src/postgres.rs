@@ -1,10 +1,12 @@
 //! The target that keeps the copy in one schema of a PostgreSQL database.
 //!
-//! Names reach a statement only through [`quoted`], and values only as parameters.
+//! Names reach a statement only through [`quoted`], and values only as parameters. Each statement that reads or changes
+//! rows says `ONLY`, because a table of a user may inherit from one of the mirror.
 //!
 //! | job | files |
 //! |---|---|
-//! | connect | `url.rs`, `database.rs`, `tls.rs`, `connection.rs`, `errors.rs` |
+//! | connect | `url.rs`, `database.rs`, `connection.rs`, `errors.rs` |
+//! | check the certificate | `tls.rs`, `trust.rs`, `revocations.rs` |
 //! | convert rows | `columns.rs`, `cells.rs` |
 //! | follow a new module | `schema.rs` carries out a `plan.rs`, which spares the `dependents.rs`, under `locks.rs` |
 //! | keep the mirror's own tables | `positions.rs`, `catalog.rs` |
@@ -19,8 +21,10 @@ mod errors;
 mod locks;
 mod plan;
 mod positions;
+mod revocations;
 mod schema;
 mod tls;
+mod trust;
 mod url;
 
 #[cfg(test)]
@@ -176,7 +180,8 @@ impl Target for Postgres {
         positions.clear(connection).await?;
         for table in tables {
             let table = schema.path_of(table);
-            connection.run(&format!("DELETE FROM {table} WHERE _partition > {partitions}")).await?;
+            let delete = format!("DELETE FROM ONLY {table} WHERE _partition > {partitions}");
+            connection.run(&delete).await?;
         }
         self.warned_tables.clear();
         Ok(())
@@ -214,6 +219,7 @@ impl Target for Postgres {
         let Session { connection, schema, positions } = self.session();
         schema.finish(connection).await?;
         positions.store(connection, new_positions).await?;
+        dependents::refuse_cascades(connection, &schema.paths()).await?;
         connection.commit().await?;
         self.outgrown.clear();
         Ok(())
@@ -224,7 +230,7 @@ impl Session {
     /// Deletes the rows that the page has deleted, and those in its range that it does not have.
     async fn delete(&self, partition: u32, page: &Page<'_>) -> Result<()> {
         let table = self.schema.path_of(page.table);
-        let delete = format!("DELETE FROM {table} WHERE _partition = {partition}");
+        let delete = format!("DELETE FROM ONLY {table} WHERE _partition = {partition}");
         if !page.deleted.is_empty() {
             let statement = format!("{delete} AND _key = ANY($1)");
             self.connection.execute(&statement, &[(&page.deleted, Type::BYTEA_ARRAY)]).await?;
@@ -264,7 +270,7 @@ impl Session {
             // `ON CONFLICT` locks each row that it meets, which is a write, so equal rows must not get there. `*=`
             // compares bytes, so that 0 and -0 differ.
             statement += &format!(
-                " WHERE (SELECT {}::record *= {}::record FROM {path} AS stored \
+                " WHERE (SELECT {}::record *= {}::record FROM ONLY {path} AS stored \
                          WHERE stored._key = given._key AND stored._partition = {partition}) IS NOT TRUE \
                  ON CONFLICT (_key, _partition) DO UPDATE SET ({names}) = {}",
                 row_of("stored"),

@@ -84,10 +84,12 @@ impl Catalog {
              (name text PRIMARY KEY, relation regclass NOT NULL, columns text[] NOT NULL)"
         );
         connection.run(&create).await?;
-        // `IF NOT EXISTS` would wait for each running dump, even if the columns exist.
-        let select =
-            "SELECT FROM pg_attribute WHERE attrelid = $1::regclass AND attname = 'format'";
-        if connection.query(select, &[(&table, Type::TEXT)]).await?.is_empty() {
+        // `IF NOT EXISTS` would wait for each running dump, even if the columns exist. A table without the column
+        // `relation` belongs to a user.
+        let select = "
+            SELECT FROM pg_attribute WHERE attrelid = $1::regclass AND attname IN ('relation', 'format')
+            HAVING array_agg(attname::text) = '{relation}'";
+        if !connection.query(select, &[(&table, Type::TEXT)]).await?.is_empty() {
             let add = "ADD format integer NOT NULL DEFAULT 1, ADD layout jsonb";
             connection.run(&format!("ALTER TABLE {table} {add}")).await?;
         }
@@ -103,7 +105,7 @@ impl Catalog {
                LEFT JOIN pg_attribute ON attname = column_name AND attrelid = relation
                  AND attrelid = to_regclass(format('%I.%I', $1, name))
                ORDER BY position) AS types
-             FROM {} ORDER BY name",
+             FROM ONLY {} ORDER BY name",
             path(schema, TABLES)
         );
         let mut catalog = Self::default();
@@ -124,9 +126,23 @@ impl Catalog {
         Ok(catalog)
     }
 
+    /// Fails if a listed name no longer leads to the table that the mirror has created. It may be a user's by now.
+    pub(super) async fn check_names(connection: &Connection, schema: &str) -> Result<()> {
+        let select = format!(
+            "SELECT name FROM ONLY {} WHERE relation IS DISTINCT FROM to_regclass(format('%I.%I', $1, name))",
+            path(schema, TABLES)
+        );
+        let Some(row) = connection.query(&select, &[(&schema, Type::TEXT)]).await?.pop() else {
+            return Ok(());
+        };
+        connection.run("ROLLBACK").await?;
+        let name: &str = row.try_get(0)?;
+        Err(Error::database(format!("somebody has dropped or renamed the table {name:?}")))
+    }
+
     pub(super) async fn store(&self, connection: &Connection, schema: &str) -> Result<()> {
         let catalog = path(schema, TABLES);
-        connection.run(&format!("DELETE FROM {catalog}")).await?;
+        connection.run(&format!("DELETE FROM ONLY {catalog}")).await?;
         let insert =
             format!("INSERT INTO {catalog} VALUES ($1, $2::regclass, $3, {FORMAT}, $4::jsonb)");
         for table in &self.tables {

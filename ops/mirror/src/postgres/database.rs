@@ -1,6 +1,7 @@
 //! Finds the server that takes writes among the hosts of a URL, and logs in.
 
 use std::net::IpAddr;
+use std::path::PathBuf;
 use std::time::Duration;
 use std::{fmt, io};
 
@@ -56,17 +57,19 @@ impl fmt::Debug for Database {
 
 impl Database {
     /// `variable` looks up environment variables such as `PGPASSWORD`, which count if the URL lacks their options.
+    /// The directory `home` may have libpq's default files for TLS.
     ///
     /// # Errors
-    /// If an option is invalid or unsupported, or the file of `sslrootcert` has no certificate.
-    pub fn parse(url: &str, variable: impl Fn(&str) -> Option<String>) -> Result<Self> {
+    /// If an option is invalid or unsupported, or a file for TLS is unusable.
+    pub fn parse(
+        url: &str,
+        variable: impl Fn(&str) -> Option<String>,
+        home: Option<PathBuf>,
+    ) -> Result<Self> {
         let invalid = |why| Error::Refused(format!("the URL of the database is invalid: {why}"));
         let mut options = url::parse(url, variable).map_err(invalid)?;
         let servers = take_servers(&mut options).map_err(invalid)?;
-        let tls = TlsOptions {
-            mode: options.remove("sslmode"),
-            authorities: options.remove("sslrootcert"),
-        };
+        let tls = TlsOptions::take(&mut options, home);
         let config = driver_config(options).map_err(invalid)?;
         // Only a check: the default mode depends on the address, which is not known yet.
         tls::configure(&mut config.clone(), &tls, true).map_err(Error::Refused)?;
@@ -245,7 +248,7 @@ mod tests {
             _ => None,
         };
         let url = "postgres://ann@db/shop?application_name=report&keepalives_count=7";
-        let database = Database::parse(url, variable).unwrap();
+        let database = Database::parse(url, variable, None).unwrap();
         let loopback = Some(IpAddr::from([127, 0, 0, 1]));
         let config = database.login_at(&database.servers[0], loopback).unwrap().config;
         assert_eq!(config.get_password(), Some(&br"it's \ secret"[..]));
@@ -269,8 +272,9 @@ mod tests {
             ("postgres://ann:secret@db/shop?connect_timeout=soon", "`connect_timeout`"),
             ("postgres://ann:secret@db/shop?sslmode=verify-ca", "needs sslrootcert"),
             ("postgres://ann:secret@db/shop?sslrootcert=missing.crt", "missing.crt"),
+            ("postgres://ann:secret@db/shop?ssl_min_protocol_version=new", "TLSv1.3"),
         ] {
-            let text = Database::parse(url, |_| None).unwrap_err().to_string();
+            let text = Database::parse(url, |_| None, None).unwrap_err().to_string();
             assert!(text.contains(cause) && !text.contains("secret"), "{url}: {text}");
         }
     }

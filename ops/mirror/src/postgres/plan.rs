@@ -164,7 +164,7 @@ impl Planner<'_> {
         let change =
             format!("{} changes its type from {} to {}", self.describe(main), previous.ty, main.ty);
         let dependents = self.dependents_of(previous);
-        let Some(conflict) = Conflict::new(change, &dependents, &[Kind::Reader, Kind::TypedIndex])
+        let Some(conflict) = Conflict::new(change, &dependents, &[Kind::Reader, Kind::Typed])
         else {
             self.retyped.push(main.clone());
             return;
@@ -190,7 +190,7 @@ impl Planner<'_> {
     fn retire_duplicate(&mut self, own: OwnColumn) {
         let change = format!("the old column {:?} of {:?} is removed", own.name, self.collection);
         let mut dependents = self.dependents_of(&own);
-        dependents.retain(|dependent| dependent.kind != Kind::Grant);
+        dependents.retain(|dependent| dependent.kind != Kind::Annotation);
         self.set_aside(own, change, &dependents);
     }
 

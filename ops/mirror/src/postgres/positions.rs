@@ -52,7 +52,7 @@ impl Positions {
     /// Deletes all rows. The transaction must have locked the table.
     pub(super) async fn clear(&mut self, connection: &Connection) -> Result<()> {
         self.bookmarks.clear();
-        connection.run(&format!("DELETE FROM {}", self.path)).await
+        connection.run(&format!("DELETE FROM ONLY {}", self.path)).await
     }
 
     pub(super) async fn store(
@@ -68,7 +68,7 @@ impl Positions {
             let statement = match self.bookmarks.get(at) {
                 Some(old) if old == bookmark => continue,
                 Some(old) => format!(
-                    "UPDATE {table} SET ({names}) = ({values}) \
+                    "UPDATE ONLY {table} SET ({names}) = ({values}) \
                      WHERE partition = {partition} AND cursor = '{old}'"
                 ),
                 None => {
@@ -95,7 +95,7 @@ impl Positions {
     /// Returns no bookmarks if one of them is missing or unreadable.
     async fn stored_bookmarks(&self, connection: &Connection) -> Result<Vec<Bookmark>> {
         let table = &self.path;
-        let statement = format!("SELECT owner, cursor FROM {table} ORDER BY partition");
+        let statement = format!("SELECT owner, cursor FROM ONLY {table} ORDER BY partition");
         let mut bookmarks = Vec::new();
         for row in connection.query(&statement, &[]).await? {
             let owner: &str = row.try_get(0)?;
@@ -116,7 +116,7 @@ impl Positions {
     async fn check_successor(&self, connection: &Connection, cluster: ClusterId) -> Result<()> {
         let table = &self.path;
         let statement = format!(
-            "SELECT array_to_string(endpoints, ',') FROM {table} \
+            "SELECT array_to_string(endpoints, ',') FROM ONLY {table} \
              WHERE partition = 1 AND cluster <> $1 AND NOT endpoints && $2"
         );
         let parameters: [Parameter<'_>; 2] =

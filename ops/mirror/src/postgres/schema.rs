@@ -36,6 +36,8 @@ pub(super) struct Schema {
     catalog: Catalog,
     /// True if the transaction has changed `catalog`.
     is_changed: bool,
+    /// True if the transaction is a load, which reads `catalog` again once it has its locks.
+    is_load: bool,
     /// The names of the tables whose columns the transaction may rename, because it has locked or created them.
     alterable: BTreeSet<String>,
     /// The names of the tables that the transaction has created.
@@ -60,6 +62,7 @@ impl Schema {
             driver,
             catalog,
             is_changed: false,
+            is_load: false,
             alterable: BTreeSet::new(),
             created: BTreeSet::new(),
         })
@@ -71,6 +74,12 @@ impl Schema {
 
     pub(super) fn path_of(&self, table: &Table) -> String {
         path(&self.name, &name_of(table))
+    }
+
+    /// Returns the paths of all tables that the mirror has created.
+    pub(super) fn paths(&self) -> Vec<String> {
+        let names = self.catalog.tables.iter().map(|own| own.name.as_str());
+        names.chain([POSITION, TABLES]).map(|name| path(&self.name, name)).collect()
     }
 
     /// Returns true if the table has no rows from before the transaction, because that has created it.
@@ -88,6 +97,7 @@ impl Schema {
 
     /// Begins the transaction of a round.
     pub(super) async fn begin(&mut self, connection: &Connection) -> Result<()> {
+        self.is_load = false;
         self.created.clear();
         connection.begin().await?;
         let misnamed = |table: &&OwnTable| table.columns.iter().any(|own| own.is_misnamed());
@@ -106,6 +116,7 @@ impl Schema {
         tables: &[Table],
         outgrown: &[Outgrown],
     ) -> Result<()> {
+        self.is_load = true;
         self.created.clear();
         // The first plans only say what to lock. Until the locks are taken, users can add further objects.
         let plans = self.plan(connection, tables, outgrown).await?;
@@ -161,6 +172,10 @@ impl Schema {
     /// Gives the columns the names that the rows have shown, and stores the catalog. A table that is not locked keeps
     /// its names until the next round, because a lock after the first write could end in a deadlock.
     pub(super) async fn finish(&mut self, connection: &Connection) -> Result<()> {
+        // A round locks a table only when it writes to it, so no earlier check would last.
+        if !self.is_load {
+            Catalog::check_names(connection, &self.name).await?;
+        }
         let tables = self.catalog.tables.iter_mut();
         for table in tables.filter(|table| self.alterable.contains(&table.name)) {
             for own in table.columns.iter_mut().filter(|own| own.is_misnamed()) {
@@ -277,7 +292,7 @@ fn statement(table: &str, step: &Step) -> String {
         Step::DropColumn(name) => format!("ALTER TABLE {table} DROP {}", quoted(name)),
         Step::RenameTable(name) => format!("ALTER TABLE {table} RENAME TO {}", quoted(name)),
         // `TRUNCATE` would take the rows from older snapshots too.
-        Step::DeleteRows => format!("DELETE FROM {table}"),
+        Step::DeleteRows => format!("DELETE FROM ONLY {table}"),
         Step::DropTable => format!("DROP TABLE {table}"),
     }
 }

@@ -2,10 +2,12 @@
 
 mod changes;
 mod connections;
+mod dependents;
 mod model;
 mod transactions;
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 use quorate_backup::{ClusterId, Contact, Owner};
 use quorate_runtime::drive::Driver;
@@ -61,7 +63,11 @@ struct Writer {
 
 impl Writer {
     fn new(url: &str) -> Self {
-        let database = Database::parse(url, |_| None).unwrap();
+        Self::at_home(url, None)
+    }
+
+    fn at_home(url: &str, home: Option<PathBuf>) -> Self {
+        let database = Database::parse(url, |_| None, home).unwrap();
         let target = Postgres::new(database, "quorate", Vec::new(), Driver::node().unwrap());
         Self { target: target.unwrap(), entry: 0 }
     }

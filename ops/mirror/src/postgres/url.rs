@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use percent_encoding::percent_decode_str;
 
 /// The supported options, each with the variable that counts if the URL lacks it.
-const SUPPORTED: [(&str, Option<&str>); 22] = [
+const SUPPORTED: [(&str, Option<&str>); 25] = [
     ("host", Some("PGHOST")),
     ("hostaddr", Some("PGHOSTADDR")),
     ("port", Some("PGPORT")),
@@ -21,6 +21,9 @@ const SUPPORTED: [(&str, Option<&str>); 22] = [
     ("load_balance_hosts", Some("PGLOADBALANCEHOSTS")),
     ("sslmode", Some("PGSSLMODE")),
     ("sslrootcert", Some("PGSSLROOTCERT")),
+    ("sslcrl", Some("PGSSLCRL")),
+    ("sslcrldir", Some("PGSSLCRLDIR")),
+    ("ssl_min_protocol_version", Some("PGSSLMINPROTOCOLVERSION")),
     ("sslnegotiation", Some("PGSSLNEGOTIATION")),
     ("channel_binding", Some("PGCHANNELBINDING")),
     ("gssencmode", Some("PGGSSENCMODE")),
@@ -32,18 +35,10 @@ const SUPPORTED: [(&str, Option<&str>); 22] = [
     ("keepalives_retries", None),
 ];
 
-/// With these variables, psql connects elsewhere, or checks more than the mirror does.
-const IGNORED_VARIABLES: [&str; 9] = [
-    "PGSERVICE",
-    "PGPASSFILE",
-    "PGSSLCERT",
-    "PGSSLKEY",
-    "PGSSLCRL",
-    "PGSSLCRLDIR",
-    "PGSSLMINPROTOCOLVERSION",
-    "PGREQUIREAUTH",
-    "PGREQUIREPEER",
-];
+/// With these variables, psql may check more than the mirror can.
+const REFUSED_VARIABLES: [&str; 3] = ["PGSERVICE", "PGREQUIREAUTH", "PGREQUIREPEER"];
+/// With these variables, psql has further ways to log in.
+const IGNORED_VARIABLES: [&str; 3] = ["PGPASSFILE", "PGSSLCERT", "PGSSLKEY"];
 
 /// The value of each option, by its name. No value is empty.
 pub(super) type Options = BTreeMap<&'static str, String>;
@@ -85,7 +80,11 @@ pub(super) fn parse(
             options.entry(name).or_insert(value);
         }
     }
-    for name in IGNORED_VARIABLES.into_iter().filter(|name| variable(name).is_some()) {
+    let is_set = |name: &&str| variable(name).is_some_and(|value| !value.is_empty());
+    if let Some(name) = REFUSED_VARIABLES.into_iter().find(is_set) {
+        return Err(format!("the mirror does not support the variable {name}"));
+    }
+    for name in IGNORED_VARIABLES.into_iter().filter(is_set) {
         tracing::warn!("the mirror ignores the variable {name}");
     }
     options.retain(|_, value| !value.is_empty());
@@ -143,5 +142,11 @@ mod tests {
                 options.iter().map(|(name, value)| format!("{name}={value}")).collect();
             assert_eq!(found.join(" "), expected, "{url}");
         }
+    }
+
+    #[test]
+    fn variable_that_asks_for_an_unsupported_check_is_refused() {
+        let variable = |name: &str| (name == "PGREQUIREAUTH").then(|| "scram-sha-256".to_owned());
+        assert!(parse("postgres://db/shop", variable).unwrap_err().contains("PGREQUIREAUTH"));
     }
 }

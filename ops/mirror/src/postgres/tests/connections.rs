@@ -1,5 +1,6 @@
 //! Tests which servers the mirror uses, and how long each side waits for the other.
 
+use std::fs;
 use std::net::TcpListener;
 use std::process::Command;
 
@@ -78,6 +79,63 @@ async fn certificate_of_version_1_is_accepted_with_each_version_of_tls() {
         server.restart().await;
         let _writer = Writer::opened(&server).await;
         assert_eq!(server.sql("select distinct version from pg_stat_ssl where ssl"), version);
+        let mut modern = Writer::new(&format!("{}?ssl_min_protocol_version=TLSv1.3", server.url()));
+        assert_eq!(modern.open().await.is_ok(), version == "TLSv1.3");
+    }
+}
+
+/// Gives the server a certificate from `root.crt`. Also writes two revocation lists of version 1, of which the second has
+/// that certificate.
+const AUTHORITY: &str = r"set -e
+    mkdir -p home/.postgresql lists; : > index
+    printf '[ca]\ndefault_ca=own\n[own]\ndatabase=index\ndefault_md=sha256\ndefault_crl_days=9\n' > ca.cnf
+    openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=root -keyout root.key -out root.crt
+    openssl req -new -key server.key -subj /CN=db -addext subjectAltName=DNS:localhost \
+      | openssl x509 -req -CA root.crt -CAkey root.key -copy_extensions copy > server.crt
+    ca='openssl ca -config ca.cnf -cert root.crt -keyfile root.key'
+    $ca -gencrl > empty.crl; $ca -revoke server.crt; $ca -gencrl > lists/full.crl; openssl rehash lists";
+
+#[tokio::test]
+#[ignore = "tools"]
+async fn authorities_and_revocation_lists_come_from_the_same_files_as_for_psql() {
+    let mut server = Server::start().await;
+    succeed(Command::new("sh").args(["-c", AUTHORITY]).current_dir(server.path("")));
+    server.kill();
+    server.restart().await;
+    let file = |name: &str| server.path(name).display().to_string();
+    // `authority.crt` has not issued the certificate.
+    for (root, list, options, is_accepted) in [
+        ("authority.crt", "empty.crl", String::new(), true),
+        ("authority.crt", "empty.crl", "sslmode=require".to_owned(), false),
+        (
+            "authority.crt",
+            "empty.crl",
+            format!("sslmode=require&sslrootcert={}", file("root.crt")),
+            true,
+        ),
+        ("root.crt", "empty.crl", "sslmode=verify-ca".to_owned(), true),
+        ("root.crt", "empty.crl", "sslmode=verify-full".to_owned(), true),
+        ("root.crt", "lists/full.crl", "sslmode=require".to_owned(), false),
+        (
+            "root.crt",
+            "lists/full.crl",
+            format!("sslmode=require&sslcrl={}", file("empty.crl")),
+            true,
+        ),
+        ("root.crt", "empty.crl", format!("sslmode=require&sslcrldir={}", file("lists")), false),
+    ] {
+        fs::copy(server.path(root), server.path("home/.postgresql/root.crt")).unwrap();
+        fs::copy(server.path(list), server.path("home/.postgresql/root.crl")).unwrap();
+        let url = format!("{}?{options}", server.url());
+        let mut psql = server.client("psql");
+        psql.env("HOME", server.path("home")).args(["-X", &url, "-c", "select"]);
+        assert_eq!(
+            psql.output().unwrap().status.success(),
+            is_accepted,
+            "psql: {root} {list} {options}"
+        );
+        let access = Writer::at_home(&url, Some(server.path("home"))).open().await;
+        assert_eq!(access.is_ok(), is_accepted, "{root} {list} {options}: {access:?}");
     }
 }
 
