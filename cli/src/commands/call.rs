@@ -6,7 +6,7 @@ use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use quorate_operator::import::{
     Backslashes, ByteNotation, ColumnChoice, CommandFile, DateOrder, DecimalMark, EmptyRows,
-    Encoding, ImportLabel, ImportOptions, Imported, Quotes, RowOptions, UtcOffset, import,
+    Encoding, ImportLabel, ImportOptions, Imported, Quotes, RowOptions, Zone, import,
 };
 use quorate_operator::{CallKind, Cluster, IdempotencyKey, Partitions};
 use serde::Serialize;
@@ -97,9 +97,9 @@ struct RowArgs {
     /// With rows: the mark before a fraction, for a number such as 1.234
     #[arg(long, value_name = "MARK", value_parser = either([("point", DecimalMark::Point), ("comma", DecimalMark::Comma)]))]
     decimal_mark: Option<DecimalMark>,
-    /// With rows: the offset of the times that have none, such as +01:00 or Z
+    /// With rows: the offset or time zone of the times that have none, such as +01:00, Z or Europe/Berlin
     #[arg(long, value_name = "OFFSET", allow_hyphen_values = true, value_parser = parse_offset)]
-    utc_offset: Option<UtcOffset>,
+    utc_offset: Option<Zone>,
     /// With rows: what happens to an empty row, if the command would take it
     #[arg(long, value_name = "ACTION", value_parser = either([("skip", EmptyRows::Skip), ("import", EmptyRows::Import)]))]
     empty_rows: Option<EmptyRows>,
@@ -141,7 +141,7 @@ impl RowArgs {
             columns: self.column.clone(),
             date_order: self.date_order,
             decimal_mark: self.decimal_mark,
-            utc_offset: self.utc_offset,
+            zone: self.utc_offset.clone(),
             empty_rows: self.empty_rows,
             cuts_nanoseconds: self.cut_nanoseconds,
             bytes: self.bytes,
@@ -165,8 +165,9 @@ fn parse_encoding(name: &str) -> Result<&'static Encoding, &'static str> {
         .ok_or("expected an encoding such as windows-1252, iso-8859-2, shift_jis or utf-16le")
 }
 
-fn parse_offset(text: &str) -> Result<UtcOffset, &'static str> {
-    UtcOffset::parse(text).ok_or("expected an offset such as +01:00, -05:00 or Z")
+fn parse_offset(text: &str) -> Result<Zone, &'static str> {
+    Zone::parse(text)
+        .ok_or("expected an offset such as -05:00 or Z, or a zone such as Europe/Berlin")
 }
 
 /// Parses one of two words.

@@ -59,7 +59,7 @@ use self::past::Past;
 use self::router::Router;
 pub use self::rows::{
     Backslashes, ByteNotation, ColumnChoice, DateOrder, DecimalMark, EmptyRows, Encoding, Quotes,
-    RowOptions, UtcOffset,
+    RowOptions, Zone,
 };
 use self::split_watch::SplitWatch;
 pub use self::summary::{Imported, NothingApplied};

@@ -25,6 +25,7 @@ mod table_rows;
 mod times;
 mod value_type;
 mod values;
+mod zone;
 
 pub use encoding_rs::Encoding;
 use quorate_schema::Schema;
@@ -39,9 +40,10 @@ use self::problem::Finding;
 pub(super) use self::report::report;
 use self::table::{Header, Table, title_of};
 use self::table_rows::TableRows;
-pub use self::times::{DateOrder, UtcOffset};
+pub use self::times::DateOrder;
 use self::value_type::ValueType;
 use self::values::{JsonObject, ValueReader};
+pub use self::zone::Zone;
 use super::file::CommandLine;
 use super::input::{Input, Items, until_end};
 use super::json_values::JsonValue;
@@ -66,8 +68,8 @@ pub struct RowOptions {
     pub allows_1970: bool,
     pub date_order: Option<DateOrder>,
     pub decimal_mark: Option<DecimalMark>,
-    /// Applies to the times that have no offset of their own.
-    pub utc_offset: Option<UtcOffset>,
+    /// Applies to the times that have no offset or zone of their own.
+    pub zone: Option<Zone>,
     pub empty_rows: Option<EmptyRows>,
     /// Cuts off the digits of a timestamp beyond the microsecond. Two rows may then get the same key.
     pub cuts_nanoseconds: bool,

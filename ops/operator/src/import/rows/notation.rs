@@ -83,7 +83,14 @@ impl Notation {
             Ok(("text", word)) => self.texts.push(word.to_owned()),
             Ok(("drop", text)) => self.replacements.push(replace(text, "")),
             Ok(("replace", both)) => {
-                self.replacements.push(both.split_once(':').map(|(old, new)| replace(old, new))?);
+                let (old, new) = both.split_once(':')?;
+                // `CEST` must go before `EST`, which would leave only a part of it.
+                let is_part = |other: &Replacement| {
+                    !other.old.is_empty() && other.old != old && old.contains(&other.old)
+                };
+                let position = self.replacements.iter().position(is_part);
+                self.replacements
+                    .insert(position.unwrap_or(self.replacements.len()), replace(old, new));
             }
             Ok(("years-from", year)) => self.first_year = Some(year.parse::<u16>().ok()?.into()),
             Err("round") => self.rounds = true,

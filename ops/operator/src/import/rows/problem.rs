@@ -68,10 +68,16 @@ pub(super) enum Problem {
     ShortYear,
     #[error("is written in an unusual way")]
     Pattern(&'static str),
-    #[error("has no offset from UTC, such as +01:00 or Z")]
+    #[error("has no offset from UTC or time zone, such as +01:00, Z or Europe/Berlin")]
     NoOffset,
-    #[error("has the name of a time zone instead of an offset, such as +01:00")]
-    Zone(String),
+    #[error("has the abbreviation of a time zone instead of an offset, such as +01:00")]
+    Abbreviation(String),
+    #[error(
+        "does not exist in its time zone, whose clocks skip it. Correct it, or give it an offset"
+    )]
+    SkippedTime,
+    #[error("occurs twice in its time zone, at {0} and then at {1}. Give it one of these offsets")]
+    RepeatedTime(String, String),
     #[error("is before 1970, which a timestamp cannot be")]
     Before1970,
     #[error("may count {0} since 1970. If it counts microseconds, add `--allow-1970` instead")]

@@ -16,8 +16,8 @@ use super::field_path::FieldPath;
 use super::nulls::is_null_of_database;
 use super::problem::{Finding, Problem, shorten};
 use super::{
-    Backslashes, ByteNotation, ColumnChoice, EmptyRows, Evidence, Quotes, RowOptions, Rows,
-    UtcOffset, argument_of,
+    Backslashes, ByteNotation, ColumnChoice, EmptyRows, Evidence, Quotes, RowOptions, Rows, Zone,
+    argument_of,
 };
 use crate::CliError;
 use crate::import::input::Input;
@@ -350,7 +350,9 @@ fn settle(
             format(&format!("null:{word}"))
         }
         AmbiguousNull(word) => try_format(&format!("null:{word}"), &format!("null|text:{word}")),
-        Zone(name) => try_format(&format!("replace:{name}:Z"), &format!("replace:{name}:OFFSET")),
+        Abbreviation(name) => {
+            try_format(&format!("replace:{name}:Z"), &format!("replace:{name}:OFFSET"))
+        }
         OtherWord(old, new) => {
             let first = new.split('|').next()?;
             try_format(&format!("replace:{old}:{first}"), &format!("replace:{old}:{new}"))
@@ -428,7 +430,7 @@ fn open_column(options: &mut RowOptions, key: &str) -> String {
 }
 
 pub(super) fn offset_option(options: &mut RowOptions) -> Option<String> {
-    set(&mut options.utc_offset, UtcOffset(0), "--utc-offset", "OFFSET")
+    set(&mut options.zone, Zone::UTC, "--utc-offset", "OFFSET")
 }
 
 pub(super) fn title_option(field: &str) -> String {

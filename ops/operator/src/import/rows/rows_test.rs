@@ -2,6 +2,7 @@ mod exports;
 mod formats;
 mod nested;
 mod notations;
+mod zones;
 
 use serde_json::{Value, json};
 
@@ -198,7 +199,7 @@ fn dates_and_times_are_read_only_if_they_have_one_meaning() {
     check(&date_time, &[("1900-01-01 00:19:32+00:19:32", r#""1900-01-01T00:00:00Z""#)]);
     let options = RowOptions {
         date_order: Some(DateOrder::MonthFirst),
-        utc_offset: UtcOffset::parse("-05:00"),
+        zone: Zone::parse("-05:00"),
         ..RowOptions::default()
     };
     check_cells(
@@ -206,7 +207,7 @@ fn dates_and_times_are_read_only_if_they_have_one_meaning() {
         ',',
         &options,
         &[
-            ("1/3/2024 12:30 AM", r#""2024-01-03T05:30:00Z""#),
+            ("1/3/2024 12:30 AM", r#""2024-01-03T00:30:00-05:00""#),
             ("1/3/2024 1:30 pm Z", r#""2024-01-03T13:30:00Z""#),
             ("13/3/2024", "!not a date"),
         ],

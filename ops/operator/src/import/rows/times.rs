@@ -1,12 +1,17 @@
 //! Reads dates and times as databases and spreadsheets write them, such as `2024-03-01 09:30:00+00`, `1.3.2024` and
 //! `Mar 1, 2024 9:30 AM`.
 
-use chrono::format::{Parsed, StrftimeItems};
-use chrono::{Datelike as _, Month, NaiveDate, NaiveDateTime, NaiveTime, Timelike as _};
+use std::iter;
+
+use chrono::format::{Fixed, Item, Parsed, StrftimeItems};
+use chrono::{
+    Datelike as _, FixedOffset, Month, NaiveDate, NaiveDateTime, NaiveTime, Timelike as _,
+};
 
 use super::notation::Notation;
 use super::numbers::is_digits;
 use super::problem::Problem;
+use super::zone::Zone;
 
 const NO_DATE: Problem = Problem::Expected("a date such as 2024-03-01");
 const NO_TIME: Problem = Problem::Expected("a time such as 2024-03-01T09:30:00Z");
@@ -14,10 +19,11 @@ const NO_TIME: Problem = Problem::Expected("a time such as 2024-03-01T09:30:00Z"
 /// The first two need AM or PM.
 const CLOCKS: [&str; 4] = ["%I:%M:%S%.f %p", "%I:%M %p", "%H:%M:%S%.f", "%H:%M"];
 /// The import proposes these for a time that it cannot read.
-const PATTERNS: [&str; 9] = [
+const PATTERNS: [&str; 10] = [
     "%a, %d %b %Y %H:%M:%S %z",
     "%a, %d %b %Y %H:%M:%S %Z",
     "%a %b %d %H:%M:%S %z %Y",
+    "%a %b %d %H:%M:%S %Z %Y",
     "%A, %B %d, %Y",
     "%Y%m%d%H%M%S",
     "%d%b%Y",
@@ -38,42 +44,18 @@ impl DateOrder {
     pub(super) const ALL: [Self; 3] = [Self::DayFirst, Self::MonthFirst, Self::YearFirst];
 }
 
-/// The seconds by which a clock is ahead of UTC.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct UtcOffset(pub(super) i32);
-
-impl UtcOffset {
-    /// Reads `Z`, `UTC`, `+01`, `-0530` or `GMT+05:30`. PostgreSQL adds seconds for old times.
-    pub fn parse(text: &str) -> Option<Self> {
-        if ["Z", "UTC", "GMT"].iter().any(|name| text.eq_ignore_ascii_case(name)) {
-            return Some(Self(0));
-        }
-        let text = text.trim_start_matches("UTC").trim_start_matches("GMT");
-        let (sign, rest) = match text.strip_prefix('-') {
-            Some(rest) => (-1, rest),
-            None => (1, text.strip_prefix('+')?),
-        };
-        let digits = rest.replace(':', "");
-        let has_pairs = !rest.contains(':') || rest.split(':').all(|part| part.len() == 2);
-        if !(matches!(digits.len(), 2 | 4 | 6) && has_pairs && is_digits(&digits)) {
-            return None;
-        }
-        let time = NaiveTime::parse_from_str(&format!("{digits:0<6}"), "%H%M%S").ok()?;
-        Some(Self(sign * (time - NaiveTime::MIN).num_seconds() as i32))
-    }
-}
-
 /// A date and time as a clock shows them. A date alone stands for its midnight.
 #[derive(Debug)]
 pub(super) struct WrittenTime {
     pub(super) local: NaiveDateTime,
-    pub(super) offset: Option<UtcOffset>,
+    pub(super) zone: Option<Zone>,
 }
 
 impl WrittenTime {
     pub(super) fn parse(text: &str, notation: &mut Notation) -> Result<Self, Problem> {
-        if let Some(time) = notation.patterns.iter().find_map(|own| Self::by_pattern(text, own)) {
-            return Ok(time);
+        let readings = notation.patterns.iter().filter_map(|own| Self::by_pattern(text, own));
+        if let Some(reading) = readings.min_by_key(Result::is_err) {
+            return reading;
         }
         // A date that contradicts the pattern, such as `3/13/2024`, casts doubt on all others.
         let is_usual = notation.patterns.is_empty() || text.get(..4).is_some_and(is_digits);
@@ -83,12 +65,21 @@ impl WrittenTime {
 
     fn parse_usual(text: &str, notation: &mut Notation) -> Result<Self, Problem> {
         let Some(colon) = text.find(':') else {
-            return Ok(Self { local: parse_date(text, notation)?.into(), offset: None });
+            return Ok(Self { local: parse_date(text, notation)?.into(), zone: None });
         };
         let date = text[..colon].trim_end_matches(|char: char| char.is_ascii_digit());
         let clock = text[date.len()..].replacen(',', ".", 1);
+        // In XML, `2024-03-01-05:00` is a date with an offset.
+        if date.ends_with('-') && clock.len() == "05:00".len() {
+            return Err(NO_TIME);
+        }
         let date = parse_date(date.trim_end_matches(['T', 't', ' ', ',']), notation)?;
-        let parse = |pattern: &&str| NaiveTime::parse_and_remainder(&clock, pattern).ok();
+        let parse = |pattern: &&str| {
+            let (time, zone) = NaiveTime::parse_and_remainder(&clock, pattern).ok()?;
+            // `America/Lima` does not begin with AM.
+            let splits_word = pattern.ends_with("%p") && zone.starts_with(char::is_alphabetic);
+            if splits_word { None } else { Some((time, zone)) }
+        };
         let clocks = if clock.contains(['M', 'm']) { &CLOCKS[..] } else { &CLOCKS[2..] };
         let (time, zone) = clocks.iter().find_map(parse).ok_or(NO_TIME)?;
         // chrono takes leap seconds, and skips the digits beyond the ninth.
@@ -97,19 +88,31 @@ impl WrittenTime {
         if time.nanosecond() >= 1_000_000_000 || fraction.len() > 9 {
             return Err(NO_TIME);
         }
-        let zone = zone.trim();
-        let offset = UtcOffset::parse(zone);
-        if offset.is_none() && !zone.is_empty() {
-            let is_name = zone.len() > 2 && zone.chars().all(|char| char.is_ascii_uppercase());
-            return Err(if is_name { Problem::Zone(zone.to_owned()) } else { NO_TIME });
-        }
-        Ok(Self { local: date.and_time(time), offset })
+        Ok(Self { local: date.and_time(time), zone: parse_zone(zone.trim())? })
     }
 
-    /// A pattern without a day or a time stands for the start of its month or day.
-    fn by_pattern(text: &str, pattern: &str) -> Option<Self> {
+    /// Returns `None` if the text does not have the pattern. A pattern without a day or a time stands for the start of
+    /// its month or day.
+    fn by_pattern(text: &str, pattern: &str) -> Option<Result<Self, Problem>> {
         let mut parsed = Parsed::new();
-        chrono::format::parse(&mut parsed, text, StrftimeItems::new(pattern)).ok()?;
+        // The name of the zone, which chrono only skips.
+        let mut name = String::new();
+        let mut rest = text;
+        for item in StrftimeItems::new(pattern) {
+            let after =
+                chrono::format::parse_and_remainder(&mut parsed, rest, iter::once(&item)).ok()?;
+            match item {
+                Item::Fixed(Fixed::TimezoneName) => {
+                    name.push_str(&rest[..rest.len() - after.len()])
+                }
+                Item::Literal(literal) => name.push_str(zone_in(literal)),
+                _ => {}
+            }
+            rest = after;
+        }
+        if !rest.is_empty() {
+            return None;
+        }
         if parsed.to_naive_date().is_err() {
             parsed.set_month(parsed.month().unwrap_or(1).into()).ok()?;
             parsed.set_day(parsed.day().unwrap_or(1).into()).ok()?;
@@ -121,7 +124,12 @@ impl WrittenTime {
         } else {
             NaiveTime::MIN
         };
-        Some(Self { local: date.and_time(time), offset: parsed.offset().map(UtcOffset) })
+        let zone = match parsed.offset() {
+            // An offset says more than the name beside it, as in `GMT+0100 (CET)`.
+            Some(seconds) => Ok(Some(Zone::Offset(FixedOffset::east_opt(seconds)?))),
+            None => parse_zone(&name),
+        };
+        Some(zone.map(|zone| Self { local: date.and_time(time), zone }))
     }
 
     /// Spreadsheets add a midnight to their dates.
@@ -131,9 +139,32 @@ impl WrittenTime {
     }
 }
 
+/// Returns `None` for an empty text. An abbreviation such as `CST` can mean several zones, so the user must say which.
+fn parse_zone(text: &str) -> Result<Option<Zone>, Problem> {
+    let zone = Zone::parse(text);
+    if zone.is_some() || text.is_empty() {
+        return Ok(zone);
+    }
+    let is_name = text.len() > 2 && text.chars().all(|char| char.is_ascii_uppercase());
+    Err(if is_name { Problem::Abbreviation(text.to_owned()) } else { NO_TIME })
+}
+
+/// Returns the zone that a part of a pattern spells out, as `.000Z` and `(UTC)` do, or else the empty text.
+fn zone_in(literal: &str) -> &str {
+    let word = literal
+        .trim_start_matches(|char: char| !char.is_alphabetic() && char != '+')
+        .trim_end_matches([')', ']', ',']);
+    if Zone::parse(word).is_some() { word } else { "" }
+}
+
 /// Replaces `problem` if a known pattern reads `text`.
 pub(super) fn propose(text: &str, problem: Problem) -> Problem {
-    let fits = |pattern: &&str| WrittenTime::by_pattern(text, pattern).is_some();
+    let fits = |pattern: &&str| {
+        matches!(
+            WrittenTime::by_pattern(text, pattern),
+            Some(Ok(_) | Err(Problem::Abbreviation(_)))
+        )
+    };
     PATTERNS.into_iter().find(fits).map_or(problem, Problem::Pattern)
 }
 

@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use chrono::{DateTime, SecondsFormat, SubsecRound as _, TimeDelta, Utc};
+use chrono::{DateTime, FixedOffset, SecondsFormat, SubsecRound as _, Utc};
 use serde::de::{Deserializer as _, MapAccess, Visitor};
 use serde_json::value::RawValue;
 use uuid::Uuid;
@@ -312,10 +312,12 @@ impl<'a> ValueReader<'a> {
             {
                 self.counted_time(text)
             }
-            ValueType::Timestamp => timestamp(self.moment(text)?, rounds || cuts_nanoseconds),
+            ValueType::Timestamp => {
+                timestamp(self.moment(text)?.to_utc(), rounds || cuts_nanoseconds)
+            }
             ValueType::DateTime => Ok(rfc3339(self.moment(text)?)),
             ValueType::LocalDateTime => match self.time(text)? {
-                WrittenTime { local, offset: None } => Ok(to_json(&local)),
+                WrittenTime { local, zone: None } => Ok(to_json(&local)),
                 WrittenTime { .. } => Err(Problem::Expected("a time without an offset")),
             },
             ValueType::Bytes => Ok(to_json(&BASE64.encode(bytes::parse(text, bytes)?))),
@@ -335,10 +337,10 @@ impl<'a> ValueReader<'a> {
         WrittenTime::parse(text, self.notation())
     }
 
-    fn moment(&mut self, text: &str) -> Result<DateTime<Utc>, Problem> {
+    fn moment(&mut self, text: &str) -> Result<DateTime<FixedOffset>, Problem> {
         let time = self.time(text)?;
-        let offset = time.offset.or(self.options.utc_offset).ok_or(Problem::NoOffset)?;
-        Ok(time.local.and_utc() - TimeDelta::seconds(offset.0.into()))
+        let zone = time.zone.as_ref().or(self.options.zone.as_ref());
+        zone.ok_or(Problem::NoOffset)?.moment(time.local)
     }
 
     /// Reads a time that is a bare number.
@@ -386,10 +388,13 @@ fn timestamp(exact: DateTime<Utc>, cuts_nanoseconds: bool) -> Converted {
         return Err(Problem::TooPrecise);
     }
     let is_suspect = SuspectTime::new(String::new(), micros).is_some();
-    Ok(if is_suspect { rfc3339(time) } else { micros.to_string() })
+    Ok(if is_suspect { rfc3339(time.fixed_offset()) } else { micros.to_string() })
 }
 
-fn rfc3339(time: DateTime<Utc>) -> String {
+/// Keeps the offset, which the field may store, unless it has seconds. RFC 3339 has no place for those.
+fn rfc3339(time: DateTime<FixedOffset>) -> String {
+    let has_seconds = time.offset().local_minus_utc() % 60 != 0;
+    let time = if has_seconds { time.to_utc().fixed_offset() } else { time };
     to_json(&time.to_rfc3339_opts(SecondsFormat::AutoSi, true))
 }
 

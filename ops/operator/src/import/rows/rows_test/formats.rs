@@ -143,7 +143,7 @@ fn time_without_a_column_is_offered_an_offset() {
         let error = read(&fields, file).unwrap_err();
         assert_eq!(proposal(&error), line, "{error}");
         assert!(error.contains("not checked yet"), "{error}");
-        let options = RowOptions { utc_offset: UtcOffset::parse("Z"), ..RowOptions::default() };
+        let options = RowOptions { zone: Zone::parse("Z"), ..RowOptions::default() };
         assert!(!read_with(&fields, file, &options).unwrap_err().contains("OFFSET"));
     }
 }
