@@ -58,6 +58,7 @@ const TYPESCRIPT: &[&str] = sources!("client/typescript/src":
     "tokens.ts",
     "contexts.ts",
     "module-types.ts",
+    "options.ts",
 );
 const REACT: &[&str] = sources!("client/typescript/react": "hooks.ts");
 const PYTHON: &[&str] = sources!("client/python/quorate_client":
@@ -85,6 +86,7 @@ const PYTHON: &[&str] = sources!("client/python/quorate_client":
     "routes.py",
     "user_routing.py",
     "tokens.py",
+    "options.py",
 );
 /// Only a runtime in a file of its own has these.
 const TYPESCRIPT_RELEASE: &[&str] = sources!("client/typescript/src": "release.ts");

@@ -48,6 +48,7 @@ const REACT_IMPORT: &str = "import * as React from \"react\";\n";
 const PUBLIC_NAMES: &str = "type Options, Quorate, QuorateError";
 /// The other declarations of the runtime that generated code and the hooks use.
 const SHARED_NAMES: &[&str] = &[
+    "checkOptions",
     "type LiveArguments",
     "type LiveMethod",
     "NO_ANSWER",

@@ -103,7 +103,7 @@ async def _connect(request: _HttpRequest, url: urllib.parse.SplitResult) -> _Con
 
 
 class _AsyncResponse:
-    """A response whose body can be read chunk by chunk."""
+    """A response whose body can be read while it arrives."""
 
     def __init__(self, connection: _Connection, idle: list[_Connection]) -> None:
         self._reader = connection.reader
@@ -112,8 +112,10 @@ class _AsyncResponse:
         #: The list of the pool to which the connection returns.
         self._idle = idle
         self._is_reusable = False
-        #: Bytes of the body that are not read yet. `None` if the head states no length.
+        #: Unread bytes of the body, or of its current chunk. `None` if it ends with the connection.
         self._bytes_left: int | None = None
+        #: True until the last chunk of a body with the transfer encoding "chunked".
+        self._has_more_chunks = False
         self.status = 0
         #: The names are in lower case.
         self.headers: dict[str, str] = {}
@@ -147,38 +149,47 @@ class _AsyncResponse:
         if self.status == 204:
             self._bytes_left = 0
         elif "content-length" in self.headers:
-            self._bytes_left = int(self.headers["content-length"])
+            self._bytes_left = _parse_length(self.headers["content-length"], base=10)
+        elif self.headers.get("transfer-encoding", "").lower() == "chunked":
+            self._bytes_left = 0
+            self._has_more_chunks = True
         will_close = "close" in self.headers.get("connection", "").lower()
         self._is_reusable = version == "HTTP/1.1" and not will_close
 
-    async def chunk(self) -> bytes:
-        """Returns the next part of the body. At its end, returns `b""` and frees the connection."""
-        with _parsing_http():
-            if self._bytes_left is not None:
-                # The first call reads the whole body, and the next one reads nothing.
-                chunk = await self._reader.readexactly(self._bytes_left)
-                self._bytes_left = 0
-            elif self.headers.get("transfer-encoding", "").lower() == "chunked":
-                chunk = await self._read_chunked()
-            else:
-                # Such a body ends only when the connection does.
-                return await self._reader.read(_CHUNK_BYTES_MAX)
-        if not chunk:
-            self._return_to_pool()
-        return chunk
+    async def read(self) -> bytes:
+        """Returns the next bytes of the body as soon as any arrive, so that a timer can restart.
 
-    async def _read_chunked(self) -> bytes:
-        """Reads a line with a size in hexadecimal, that many bytes, and a line break."""
+        At the end, returns `b""` and frees the connection.
+        """
+        if self._bytes_left is None:
+            return await self._reader.read(_CHUNK_BYTES_MAX)
+        if self._bytes_left == 0 and self._has_more_chunks:
+            with _parsing_http():
+                self._bytes_left = await self._begin_chunk()
+        if self._bytes_left == 0:
+            self._return_to_pool()
+            return b""
+        part = await self._reader.read(min(self._bytes_left, _CHUNK_BYTES_MAX))
+        if not part:
+            raise http.client.HTTPException("the response was cut off")
+        self._bytes_left -= len(part)
+        return part
+
+    async def _begin_chunk(self) -> int:
+        """Reads the line with the size of the next chunk, and returns that size."""
         size_line = await self._reader.readuntil(b"\r\n")
-        digits, _, _extensions = size_line.partition(b";")
-        size = int(digits, 16)
-        with_line_break = await self._reader.readexactly(size + len(b"\r\n"))
-        chunk, _, rest = with_line_break.rpartition(b"\r\n")
-        if rest:
+        if size_line == b"\r\n":
+            # This line break has ended the previous chunk.
+            size_line = await self._reader.readuntil(b"\r\n")
+        digits, _, _extensions = size_line.decode("latin-1").partition(";")
+        size = _parse_length(digits, base=16)
+        if size == 0:
+            self._has_more_chunks = False
             # The last chunk may be followed by trailers, which are further headers, instead of the
             # line break. They stay unread, and would be taken for the start of the next response.
-            self._is_reusable = False
-        return chunk[:size]
+            if await self._reader.readexactly(2) != b"\r\n":
+                self._is_reusable = False
+        return size
 
     def _return_to_pool(self) -> None:
         has_room = len(self._idle) < _IDLE_CONNECTIONS_MAX
@@ -186,19 +197,37 @@ class _AsyncResponse:
             self._idle.append(self._connection)
             self._connection = None
 
-    async def body(self) -> bytes:
-        """Reads the whole body, and releases the connection."""
+    async def body(self, on_arrival: abc.Callable[[], object]) -> bytes:
+        """Reads the whole body, and releases the connection.
+
+        `on_arrival` is called for the head, and for each part of the body.
+        """
         with contextlib.closing(self):
-            chunks = []
-            while chunk := await self.chunk():
-                chunks.append(chunk)
-            return b"".join(chunks)
+            on_arrival()
+            parts = []
+            while part := await self.read():
+                on_arrival()
+                parts.append(part)
+            return b"".join(parts)
 
     def close(self) -> None:
         """Breaks the connection, unless it is back in the pool."""
         if self._connection is not None:
             self._connection.transport.abort()
             self._connection = None
+
+
+def _parse_length(digits: str, *, base: int) -> int:
+    length = int(digits, base)
+    if length < 0:
+        raise ValueError(f"the length {length} is negative")
+    return length
+
+
+def _restart_timeout(timeout: asyncio.Timeout, seconds: float) -> None:
+    # Bytes and the timer can become ready in the same turn of the event loop.
+    if not timeout.expired():
+        timeout.reschedule(asyncio.get_running_loop().time() + seconds)
 
 
 def _request_head(request: _HttpRequest, url: urllib.parse.SplitResult) -> bytes:

@@ -18,7 +18,7 @@ import contextlib
 from collections import abc
 from typing import Any, Generic, Self, cast
 
-from .async_http import _AsyncResponse
+from .async_http import _AsyncResponse, _restart_timeout
 from .batching import _batched_exchange
 from .call import _Call, _Reply
 from .errors import _CONNECTION_ERRORS, QuorateError
@@ -63,18 +63,23 @@ async def _async_ask_for_token(call: _Call) -> None:
 
 async def _async_attempt_singly(call: _Call) -> _Reply:
     """Makes one attempt in an HTTP request of its own, and not in a batch."""
-    async with asyncio.timeout(call.time_limit):
+    async with asyncio.timeout(call.time_limit) as silence:
         response = await _AsyncResponse.send(call.single_request())
-        return _Reply(response.status, await response.body())
+        return await _read_reply(call, response, silence)
 
 
 async def _async_attempt_stream(call: _Call) -> _Reply:
     """Makes one attempt to open a stream. After a success, the reply has the open response."""
-    async with asyncio.timeout(call.time_limit):
+    async with asyncio.timeout(call.time_limit) as silence:
         response = await _AsyncResponse.send(call.single_request())
         if response.status >= 300:
-            return _Reply(response.status, await response.body())
+            return await _read_reply(call, response, silence)
         return _Reply(response.status, b"", stream=response)
+
+
+async def _read_reply(call: _Call, response: _AsyncResponse, silence: asyncio.Timeout) -> _Reply:
+    body = await response.body(lambda: _restart_timeout(silence, call.time_limit))
+    return _Reply(response.status, body)
 
 
 async def _async_open_stream(call: _Call) -> _AsyncResponse:
@@ -106,7 +111,7 @@ class _AsyncEvents(Generic[_Result]):
                 with contextlib.suppress(_builtins.StopIteration):
                     return next(self._values)
                 async with asyncio.timeout(SILENCE_MAX):
-                    chunk = await self._response.chunk()
+                    chunk = await self._response.read()
                 if not chunk:
                     break
                 self._values = self._parser.feed(chunk)

@@ -23,7 +23,7 @@ import contextlib
 import itertools as _itertools
 import time
 
-from .async_http import _AsyncResponse, _loop_local
+from .async_http import _AsyncResponse, _loop_local, _restart_timeout
 from .async_io import _async_repeat
 from .call import _SLOW_UPLOAD_RATE, _Call, _HttpRequest, _Reply
 from .errors import QuorateError, _NotSentError, _OverdueError
@@ -232,14 +232,16 @@ class _Batch:
                 attempt.fail(error)
 
     async def _exchange(self, request: _HttpRequest) -> None:
-        async with asyncio.timeout(SILENCE_MAX) as silence:
+        upload_time = len(request.body) / _SLOW_UPLOAD_RATE
+        async with asyncio.timeout(SILENCE_MAX + upload_time) as silence:
             with contextlib.closing(await _AsyncResponse.send(request)) as response:
                 if request.is_batch and response.status == 200:
                     await self._read_results(request, response, silence)
                     return
-                # The headers have arrived, so the node is alive. Allow more time for a long body.
-                self._restart_overdue_timer(extra_time=SILENCE_MAX)
-                reply = _Reply(response.status, await response.body())
+                # The node sends the lines of a batch as its calls end. This body waits only for the
+                # network, so it gets more time.
+                body = await response.body(lambda: self._note_arrival(silence, SILENCE_MAX))
+                reply = _Reply(response.status, body)
 
         # This is the reply to a single call, or the refusal of a whole batch.
         if request.is_batch:
@@ -248,19 +250,24 @@ class _Batch:
             attempt.call.retry_after = response.headers.get("retry-after")
             self._deliver(attempt, reply)
 
+    def _note_arrival(self, silence: asyncio.Timeout, extra_time: float = 0.0) -> None:
+        """Restarts both timers, because bytes of the response have arrived."""
+        if self._unanswered:
+            self._restart_overdue_timer(extra_time=extra_time)
+            _restart_timeout(silence, SILENCE_MAX)
+
     async def _read_results(
         self, request: _HttpRequest, response: _AsyncResponse, silence: asyncio.Timeout
     ) -> None:
         """Delivers each line of the response as soon as it arrives."""
         partial_line = b""
-        while chunk := await response.chunk():
+        self._note_arrival(silence)
+        while chunk := await response.read():
             lines = (partial_line + chunk).split(b"\n")
             partial_line = lines.pop()
             for result in _batch_results(lines):
                 self._deliver(self.attempts[result.position], result.reply)
-            if self._unanswered:
-                self._restart_overdue_timer()
-                silence.reschedule(asyncio.get_running_loop().time() + SILENCE_MAX)
+            self._note_arrival(silence)
         if self._unanswered:
             # A different content type shows that a proxy has answered, and not a node.
             is_of_node = response.headers.get("content-type") == "application/x-ndjson"

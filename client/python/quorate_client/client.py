@@ -50,6 +50,7 @@ from .errors import QuorateError
 from .link import _Link, _Token
 from .live import _LiveQuery
 from .module_types import _ModuleTypes
+from .options import _check_optional, _check_type
 from .partitions import _hash_of_key, _Partition, _PartitionUrls, _urls_by_place
 from .routes import _Route
 from .scopes import _Scope
@@ -97,6 +98,15 @@ class _Client:
         own TLS, `ca` is the path of the cluster's `ca.crt`. `server_name` is the name in the
         certificate, if it lacks the host of the URL. Every node has the name "node".
         """
+        for url in urls:
+            _check_type("the address of a node", url, "a string")
+        _check_optional("`token`", token, "a string or a function")
+        _check_type("`timeout`", timeout, "a number")
+        _check_optional("`ca`", ca, "a path")
+        _check_optional("`server_name`", server_name, "a string")
+        _check_type("`ordered`", ordered, "a bool")
+        _check_optional("`partitions`", partitions, "a list")
+        _check_optional("`partition_urls`", partition_urls, "a function")
         # A *place* names a partition, such as "2 of 4".
         urls_by_place = _urls_by_place(urls, partitions)
         tls = None
@@ -119,10 +129,16 @@ class _Client:
         The session begins with `requests()`, and the commands of this client then belong to it.
         `capabilities` tell the module what the client can do.
         """
-        return self._with_scope(self._scope.with_session(capabilities or {}))
+        _check_optional("`capabilities`", capabilities, "a dictionary")
+        capabilities = capabilities or {}
+        for name, value in capabilities.items():
+            _check_type("the name of a capability", name, "a string")
+            _check_type(f"the capability `{name}`", value, "a string")
+        return self._with_scope(self._scope.with_session(capabilities))
 
     def _partition(self, number: int) -> Self:
         """Returns a client for one partition, with the connections of this client."""
+        _check_type("the number of a partition", number, "an integer")
         partitions = self._scope.whole_service()
         for partition in partitions:
             if partition.number == number:
@@ -253,6 +269,7 @@ class Quorate(_Client, Generic[_Command, _Request]):
         has_result: bool,
     ) -> None:
         """Runs `handler` for the jobs called `name`. Its result is sent only with `has_result`."""
+        _check_type("the handler", handler, "a function")
         partitions = self._scope.partitions()
         worker = _JobWorker(partitions, name, concurrency, time_limit, has_result=has_result)
         worker.run_in_threads(handler)
@@ -363,6 +380,7 @@ class _AsyncQuorate(_Client, Generic[_Command, _Request]):
         has_result: bool,
     ) -> None:
         """Runs `handler` for the jobs called `name`. Its result is sent only with `has_result`."""
+        _check_type("the handler", handler, "a function")
         partitions = self._scope.partitions()
         worker = _JobWorker(partitions, name, concurrency, time_limit, has_result=has_result)
         await worker.run(handler)

@@ -25,6 +25,7 @@ from .call import _PATIENCE, _STREAM_PATH, _Call
 from .deadline import _Deadline
 from .errors import QuorateError
 from .module_types import _ModuleTypes
+from .options import _check_type
 from .partitions import _Partition
 from .shapes import ABSENT, _encode_payload
 from .streams import SILENCE_MAX
@@ -153,6 +154,7 @@ class _Link:
         call = _Call(self, "/v1/call" + path, payload, {})
         call.is_command = True
         if key is not None:
+            _check_type("`idempotency_key`", key, "a string")
             # No header can carry such a key, so a repeat would run the command again.
             if not key.strip():
                 raise QuorateError("invalid-request", "the idempotency key is empty", "no")

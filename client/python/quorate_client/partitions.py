@@ -25,6 +25,7 @@ from collections import abc
 
 from .errors import QuorateError
 from .link import _Link
+from .options import _check_type
 
 #: The client's option `partition_urls`: a function from the number of a new partition to its addresses.
 _PartitionUrls = abc.Callable[[int], str | abc.Sequence[str] | None]
@@ -144,13 +145,14 @@ class _Partition:
         failure = None
         if self._partition_urls is not None:
             try:
-                chosen = self._partition_urls(number)
+                returned = self._partition_urls(number)
+                chosen = _node_urls(returned) if returned else None
             except Exception as error:  # noqa: BLE001
                 failure = f"`partition_urls` failed: {error!r}"
         if failure is not None:
             raise cannot_follow(failure) from None
         if chosen:
-            return _node_urls(chosen)
+            return chosen
 
         # The client's token goes to these addresses too, so they must be as secure as the old ones.
         needs_tls = any(url.lower().startswith("https:") for url in self.link.urls)
@@ -196,9 +198,11 @@ def _place_of_cluster(urls: abc.Sequence[str]) -> str:
 
 
 def _node_urls(nodes: str | abc.Sequence[str]) -> list[str]:
-    urls = [nodes] if isinstance(nodes, str) else nodes
+    urls = nodes if isinstance(nodes, abc.Collection) and not isinstance(nodes, str) else [nodes]
     if not urls:
         raise ValueError("the address of a node is missing")
+    for url in urls:
+        _check_type("the address of a node", url, "a string")
     return [url.rstrip("/") for url in urls]
 
 

@@ -30,6 +30,7 @@ from typing import Any
 from .client import _AsyncQuorate
 from .errors import QuorateError
 from .job_attempt import _JobAttempt, _TimeLimitError, _WorkerAttempt
+from .options import _check_optional, _check_type
 from .partitions import _Partition
 from .scopes import _Scope
 from .shapes import _decode_result
@@ -66,6 +67,8 @@ class _JobWorker:
         *,
         has_result: bool,
     ) -> None:
+        _check_type("`concurrency`", concurrency, "an integer")
+        _check_optional("`time_limit`", time_limit, "a number")
         if time_limit is not None and not time_limit > 0:
             raise ValueError(f"time_limit must be a number of seconds above 0, not {time_limit}")
         if not 1 <= concurrency <= _CONCURRENCY_MAX:

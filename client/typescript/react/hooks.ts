@@ -16,6 +16,7 @@ import {
   type PageQuery,
   type QuoratePagesState,
 } from "../src/live-pages.ts";
+import { checkOptions } from "../src/options.ts";
 import {
   type LiveArguments,
   type LiveMethod,
@@ -37,6 +38,14 @@ interface QuorateHookOptions<Answer> {
   /** An answer from rendering on the server. It is shown until the first live answer arrives. */
   initial?: Answer | undefined;
 }
+
+const HOOK_OPTIONS = { initial: "any value" } as const;
+const PROVIDER_PROPS = {
+  client: "any value",
+  userId: "a string or null",
+  user: "a string or null",
+  children: "any value",
+} as const;
 
 /** Pass this instead of the arguments of a query if there is nothing to ask yet. */
 const skip: unique symbol = Symbol("skip");
@@ -61,6 +70,9 @@ function QuorateProvider(
 ): React.ReactElement {
   "use no memo";
   const { client, userId, user, children } = props;
+  // JSX allows any name with a hyphen, and tools add such props to all components.
+  const ownProps = Object.entries(props).filter(([name]) => !name.includes("-"));
+  checkOptions(Object.fromEntries(ownProps), PROVIDER_PROPS);
   const store = React.useMemo(
     () => new QuorateStore(client, { userId, user }),
     [client, userId, user],
@@ -116,13 +128,14 @@ function useLive<Parts extends unknown[], T>(
   ...parts: [...LiveArguments<Parts, typeof skip>, options?: QuorateHookOptions<T>]
 ): QuorateLiveState<T> {
   // `parts` is one list so that its type can make `args` optional for a query that needs none.
-  const [args, options] = parts as unknown as [unknown, QuorateHookOptions<T>?];
+  const [args, options = {}] = parts as unknown as [unknown, QuorateHookOptions<T>?];
+  checkOptions(options, HOOK_OPTIONS);
   const store = useStore();
   const source =
     args === skip ? undefined : store.query(query, ...([args] as LiveArguments<Parts>));
   const state = useSource(store, source, NO_ANSWER);
   const isWaiting = state.data === undefined && state.error === undefined;
-  const initialData = useInitial(source, options?.initial, isWaiting);
+  const initialData = useInitial(source, options.initial, isWaiting);
   return React.useMemo(
     () => (initialData === undefined ? state : { ...state, data: initialData }),
     [state, initialData],
@@ -134,12 +147,13 @@ function usePages<Args, T>(
   query: PageQuery<Args, T>,
   ...parts: [...PageArguments<Args, typeof skip>, options?: QuorateHookOptions<PageAnswer<T>>]
 ): QuoratePagesState<T> {
-  const [args, options] = parts as unknown as [unknown, QuorateHookOptions<PageAnswer<T>>?];
+  const [args, options = {}] = parts as unknown as [unknown, QuorateHookOptions<PageAnswer<T>>?];
+  checkOptions(options, HOOK_OPTIONS);
   const store = useStore();
   const source = args === skip ? undefined : store.pages(query, ...([args] as PageArguments<Args>));
   const state = useSource(store, source, source === undefined ? SKIPPED_PAGES : NO_PAGES);
   const isWaiting = state.isLoading && state.items.length === 0;
-  const initialItems = useInitial(source, options?.initial, isWaiting)?.items;
+  const initialItems = useInitial(source, options.initial, isWaiting)?.items;
   return React.useMemo(
     () => (initialItems === undefined ? state : { ...state, items: initialItems }),
     [state, initialItems],

@@ -111,7 +111,7 @@ class CallRequest {
     for (const call of this.calls) this.unanswered.add(call);
     this.sentAt = Date.now();
     this.restartOverdueTimer(this.uploadTime);
-    this.restartAbortTimer();
+    this.restartAbortTimer(this.uploadTime);
     try {
       const [first] = this.calls;
       if (first && this.calls.length === 1 && !this.isNumbered) await this.sendSingle(first);
@@ -144,9 +144,9 @@ class CallRequest {
   }
 
   /** Even an overdue request ends at some point: after `SILENCE_MAX` without progress, its node counts as dead. */
-  private restartAbortTimer(): void {
+  private restartAbortTimer(extraTime = 0): void {
     clearTimeout(this.abortTimer);
-    this.abortTimer = setTimeout(() => this.exchange?.abort?.(), SILENCE_MAX);
+    this.abortTimer = setTimeout(() => this.exchange?.abort?.(), SILENCE_MAX + extraTime);
   }
 
   /** Makes the request overdue after the *patience*, the time that a node may be silent, plus `extraTime`. */
@@ -204,23 +204,28 @@ class CallRequest {
     // The headers tell the link whether the cluster takes numbered commands.
     if (kind !== "queries" && head.ok) link.noteCommandResponse(head, { wasBatch });
     this.hasResultLines = wasBatch && head.ok;
-    // The headers show that the node is alive. Allow it more time for the body, which may be long.
-    if (!wasBatch) this.restartOverdueTimer(SILENCE_MAX);
+    this.noteArrival();
+  }
+
+  /** Restarts both timers, because bytes of the response have arrived. */
+  private noteArrival(): void {
+    if (this.unanswered.size === 0) return;
+    // The node sends the lines of a batch as its calls end. Any other body waits only for the network.
+    this.restartOverdueTimer(this.hasResultLines ? 0 : SILENCE_MAX);
+    this.restartAbortTimer();
   }
 
   /** Takes a part of the body. Delivers each line of the response to a batch as soon as it is complete. */
   private readText(text: string): void {
-    if (!this.hasResultLines) {
+    if (this.hasResultLines) {
+      const lines = text.split("\n");
+      lines[0] = this.unread + lines[0];
+      this.unread = lines.pop() ?? "";
+      for (const line of lines) this.deliverLine(line);
+    } else {
       this.unread += text;
-      return;
     }
-    const lines = text.split("\n");
-    lines[0] = this.unread + lines[0];
-    this.unread = lines.pop() ?? "";
-    for (const line of lines) this.deliverLine(line);
-    if (this.unanswered.size === 0) return;
-    this.restartOverdueTimer();
-    this.restartAbortTimer();
+    this.noteArrival();
   }
 
   private async sendSingle(call: QueuedCall): Promise<void> {

@@ -24,6 +24,16 @@ import { LiveSubscription } from "./live.ts";
 import { RoutedSubscription } from "./live-routing.ts";
 import { type ModuleTypes, NO_TYPES } from "./module-types.ts";
 import {
+  CALL_OPTIONS,
+  CLIENT_OPTIONS,
+  checkObject,
+  checkOptions,
+  checkType,
+  LIVE_OPTIONS,
+  STREAM_OPTIONS,
+  WORK_OPTIONS,
+} from "./options.ts";
+import {
   hashOfKey,
   type PartitionClient,
   partitionClients,
@@ -150,6 +160,7 @@ export class Quorate<C, N> {
    * partitions, it is `{ partitions: [...] }`.
    */
   constructor(urls: string | string[] | QuoratePartitions, options: QuorateClientOptions = {}) {
+    checkOptions(options, CLIENT_OPTIONS);
     const types = new.target.$types ?? NO_TYPES;
     this.$scope = new PartitionScope(partitionClients(urls, options, types));
   }
@@ -159,6 +170,10 @@ export class Quorate<C, N> {
    * commands of this client then belong to it. `capabilities` tell the module what the client can do.
    */
   session(capabilities: Record<string, string> = {}): this {
+    checkObject("the capabilities", capabilities);
+    for (const [name, value] of Object.entries(capabilities)) {
+      checkType(`the capability \`${name}\``, value, "a string");
+    }
     const $scope = this.$scope.withSession(capabilities);
     // The result inherits the generated methods from this client.
     return Object.assign(Object.create(this), { $scope });
@@ -184,6 +199,7 @@ export class Quorate<C, N> {
    * the session.
    */
   stream(command: C, options: QuorateStreamOptions = {}): AsyncGenerator<N, void, void> {
+    checkOptions(options, STREAM_OPTIONS);
     return streamAlong(this.$route(this.$scope, "command", "", command), command, options);
   }
 
@@ -193,6 +209,7 @@ export class Quorate<C, N> {
    * session lasts until it is closed or the program ends.
    */
   requests(command?: C, options: QuorateStreamOptions = {}): AsyncGenerator<N, void, void> {
+    checkOptions(options, STREAM_OPTIONS);
     const link = this.$scope.linkTo(this.$scope.onlyPartition("a session", "no"));
     return link.session.requests(command, options, { closesAtEnd: false });
   }
@@ -204,6 +221,7 @@ export class Quorate<C, N> {
     returns: string | undefined,
     options: Options = {},
   ): Promise<T> {
+    checkOptions(options, CALL_OPTIONS);
     const response = await sendCall(this.$scope, "command", path, content, options);
     return variantOf(response, returns) as T;
   }
@@ -215,6 +233,7 @@ export class Quorate<C, N> {
     returns: string | undefined,
     options: Options = {},
   ): Promise<T> {
+    checkOptions(options, CALL_OPTIONS);
     const answer = await sendCall(this.$scope, "query", path, content, options);
     return variantOf(answer, returns) as T;
   }
@@ -226,6 +245,8 @@ export class Quorate<C, N> {
     handler: QuorateJobHandler<never, unknown>,
     options: QuorateWorkOptions = {},
   ): Promise<void> {
+    checkType("the handler", handler, "a function");
+    checkOptions(options, WORK_OPTIONS);
     const withoutResult: typeof handler = async (payload, job) => {
       await handler(payload, job);
     };
@@ -247,6 +268,7 @@ export class Quorate<C, N> {
     returns: string | undefined,
     options: QuorateLiveOptions = {},
   ): QuorateLiveQuery<T> {
+    checkOptions(options, LIVE_OPTIONS);
     const { types } = this.$scope;
     const query = wholeQuery(types, path, content);
     const shape = resultShape(types, "answer", path);
@@ -258,6 +280,7 @@ export class Quorate<C, N> {
 
   /** Returns a client for one partition, with the connections of this client. */
   protected $partition<T extends object>(Class: ClientClass<T>, number: number): T {
+    checkType("the number of a partition", number, "a number");
     const partitions = this.$scope.wholeService();
     const partition = partitions.find((known) => known.number === number);
     if (partition === undefined) {

@@ -17,7 +17,7 @@
 import { type MovingDeadline, startStopwatch } from "./deadline.ts";
 import { QuorateError } from "./errors.ts";
 import type { ClusterLink } from "./link.ts";
-import { randomDigits, sleep } from "./platform.ts";
+import { randomDigits, sleep, TIMER_TIME_MAX } from "./platform.ts";
 import type { JobWorker, QuorateJob } from "./work.ts";
 
 /** The module's request to do a job. */
@@ -71,8 +71,6 @@ const REPORT_BACKOFF = 1_000;
 const LEASE_SECONDS_MAX = 3600;
 /** The time limit of an attempt in milliseconds, unless the program sets one, or the lease is longer. */
 const DEFAULT_TIME_LIMIT = 600_000;
-/** With more milliseconds, `setTimeout` would fire at once. */
-const TIME_LIMIT_MAX = 2 ** 31 - 1;
 /** The module keeps only 1,024 bytes of an error. */
 const ERROR_CHARS_MAX = 1024;
 /** Maximum number of errors that are described in a chain of causes. */
@@ -196,7 +194,7 @@ class WorkerAttempt {
     const lease = 1000 * Number(this.request["lease-seconds"]);
     const limit = Math.min(
       this.worker.timeLimit ?? Math.max(DEFAULT_TIME_LIMIT, lease),
-      TIME_LIMIT_MAX,
+      TIMER_TIME_MAX,
     );
     let timer: ReturnType<typeof setTimeout> | undefined;
     const expiry = new Promise<never>((_, reject) => {

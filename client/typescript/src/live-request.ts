@@ -25,7 +25,13 @@ import type { LiveConnection, LiveSubscription } from "./live.ts";
 import { reservePageConnection } from "./page-connections.ts";
 import { isPage } from "./platform.ts";
 import { isObject, parse } from "./shapes.ts";
-import { type EventSocket, type ServerEvent, SILENCE_MAX, serverSentEvents } from "./streams.ts";
+import {
+  type EventSocket,
+  type ServerEvent,
+  SILENCE_MAX,
+  SilenceTimer,
+  serverSentEvents,
+} from "./streams.ts";
 import { settlesInTime } from "./user-routing.ts";
 
 /** A query as JSON, and its subscriptions. Each `for await` loop over the answers is one subscription. */
@@ -103,19 +109,21 @@ class LiveRequest {
 
   /** Sends the request, and delivers its answers until it ends. Never throws. */
   async run(): Promise<LiveRequestEnd> {
-    // There are two time limits: one for the first answers, and one for the head of the response.
-    const firstAnswerTimer = setTimeout(() => this.abort.abort(), SILENCE_MAX);
-    const responseTimer = setTimeout(() => {
+    const responseTimer = new SilenceTimer(this.options.responseTime, () => {
       this.end.wasSilent = true;
       this.abort.abort();
-    }, this.options.responseTime);
+    });
+    let firstAnswerTimer: SilenceTimer | undefined;
 
     let socket: EventSocket | undefined;
     // This is the failure if the events end without an error, as they do when the connection breaks.
     let failure = harmlessFailure("timeout", `the stream of ${this.url} has ended`, "attempt");
     try {
-      socket = await this.connect();
-      clearTimeout(responseTimer);
+      socket = await this.connect(responseTimer.restart);
+      responseTimer.stop();
+      // Comments do not restart this timer, or a node that never answers would keep the request for ever.
+      firstAnswerTimer = new SilenceTimer(SILENCE_MAX, () => this.abort.abort());
+      socket.onPartialEvent = firstAnswerTimer.restart;
       for await (const event of serverSentEvents(socket)) {
         if (this.isCancelled) break;
         if (event.type === "end") throw this.readEndEvent(event.data);
@@ -125,15 +133,15 @@ class LiveRequest {
         if (this.isCancelled) break;
         this.deliver(event);
         if (this.isOpening) {
-          clearTimeout(firstAnswerTimer);
+          firstAnswerTimer.stop();
           this.beginFollowing();
         }
       }
     } catch (error) {
       failure = this.failureOf(error);
     }
-    clearTimeout(firstAnswerTimer);
-    clearTimeout(responseTimer);
+    firstAnswerTimer?.stop();
+    responseTimer.stop();
     this.abort.abort();
 
     if (!this.isCancelled) this.end.failure = failure;
@@ -141,7 +149,7 @@ class LiveRequest {
     return this.end;
   }
 
-  private async connect(): Promise<EventSocket> {
+  private async connect(onArrival: () => void): Promise<EventSocket> {
     const { url, abort } = this;
     const { link } = this.connection;
     // A browser has only a few connections to each server.
@@ -149,7 +157,7 @@ class LiveRequest {
     const entries = this.queries.map(({ query }, position) => `"${position}":${query}`);
     const request = { url, path: "/v1/live", body: `{${entries.join(",")}}`, signal: abort.signal };
     const wasRefused = this.options.needsNewToken;
-    const { body } = await link.transport.openStream(request, { wasRefused });
+    const { body } = await link.transport.openStream({ ...request, onArrival }, { wasRefused });
     return { url, body, abort };
   }
 

@@ -18,6 +18,7 @@ import { QuorateError, type SplitOffPartition } from "./errors.ts";
 import { ClusterLink } from "./link.ts";
 import { LiveConnection } from "./live.ts";
 import type { ModuleTypes } from "./module-types.ts";
+import { checkOptions, checkType } from "./options.ts";
 import { platform } from "./platform.ts";
 import { ClientTokens } from "./tokens.ts";
 
@@ -176,19 +177,27 @@ function partitionClients(
     return [connectTo(urls, Number(place[1]), Number(place[2]))];
   }
 
-  const count = urls.partitions.length;
+  if (!("partitions" in Object(urls))) checkAddress(urls);
+  checkOptions(urls, { partitions: "any value" });
+  const count = urls.partitions?.length;
   if (!Array.isArray(urls.partitions) || count < 1 || count > PARTITIONS_MAX) {
     throw new RangeError(`\`partitions\` must be a list of 1 to ${PARTITIONS_MAX} partitions`);
   }
   return urls.partitions.map((nodes, position) => {
     const number = position + 1;
-    if (nodes.length === 0) throw new RangeError(`partition ${number} has no address`);
+    if (nodes?.length === 0) throw new RangeError(`partition ${number} has no address`);
     return connectTo(nodes, number, count);
   });
 }
 
 function nodeUrls(nodes: string | readonly string[]): string[] {
-  return [nodes].flat().map((url) => url.replace(/\/+$/, ""));
+  const urls = [nodes].flat();
+  urls.forEach(checkAddress);
+  return urls.map((url) => url.replace(/\/+$/, ""));
+}
+
+function checkAddress(url: unknown): void {
+  checkType("the address of a node", url, "a string");
 }
 
 /**

@@ -16,6 +16,9 @@ const platform = globalThis as unknown as {
   addEventListener?(event: string, listener: (event: { persisted: boolean }) => void): void;
 };
 
+/** The longest time that a timer can have, in milliseconds. With more, it fires at once. */
+const TIMER_TIME_MAX = 2 ** 31 - 1;
+
 /** True in a browser. */
 const isPage = "isSecureContext" in platform && platform.process?.versions?.node === undefined;
 
@@ -86,4 +89,5 @@ export {
   randomDigits,
   setBackgroundTimeout,
   sleep,
+  TIMER_TIME_MAX,
 };

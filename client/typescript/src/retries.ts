@@ -21,8 +21,8 @@ import {
   withRequestId,
 } from "./errors.ts";
 import type { ClusterLink } from "./link.ts";
-import { sleep } from "./platform.ts";
-import { SILENCE_MAX } from "./streams.ts";
+import { sleep, TIMER_TIME_MAX } from "./platform.ts";
+import { SILENCE_MAX, SilenceTimer } from "./streams.ts";
 
 /** Default time limit for a call and its retries, in milliseconds. */
 const TIMEOUT = 30_000;
@@ -166,12 +166,12 @@ class RequestPatience {
  * requests of sessions, which do not go through a queue.
  *
  * If the caller cancels, a running attempt has `graceTime` milliseconds to finish. With `isPatient`,
- * each node gets `SILENCE_MAX` to answer. Otherwise the link chooses that time.
+ * a node may be silent for `SILENCE_MAX`. Otherwise the link chooses that time. `onArrival` restarts it.
  */
 async function tryEachNode<T>(
   link: ClusterLink,
   options: Options,
-  attempt: (url: string, abort: AbortController) => Promise<T>,
+  attempt: (url: string, abort: AbortController, onArrival: () => void) => Promise<T>,
   { graceTime = 0, isPatient = false } = {},
 ): Promise<T> {
   const { signal, timeout = TIMEOUT } = options;
@@ -190,8 +190,10 @@ async function tryEachNode<T>(
     const abort = new AbortController();
     const timeLeft = Math.max(retries.deadline - Date.now(), 1);
     const patience = isPatient ? SILENCE_MAX : link.openingTime(retries.silences);
-    let timer = setTimeout(() => abort.abort(), Math.min(timeLeft, patience));
+    const silenceTimer = new SilenceTimer(patience, () => abort.abort());
+    let timer = setTimeout(() => abort.abort(), Math.min(timeLeft, TIMER_TIME_MAX));
     const abortAfterGraceTime = () => {
+      silenceTimer.stop();
       clearTimeout(timer);
       timer = setTimeout(() => abort.abort(), graceTime);
     };
@@ -199,12 +201,13 @@ async function tryEachNode<T>(
 
     let failure: AttemptFailure;
     try {
-      return await attempt(url, abort);
+      return await attempt(url, abort, silenceTimer.restart);
     } catch (error) {
       const hasTimedOut = abort.signal.aborted;
       abort.abort();
       failure = failureOf(error, url, hasTimedOut);
     } finally {
+      silenceTimer.stop();
       clearTimeout(timer);
       signal?.removeEventListener("abort", abortAfterGraceTime);
     }

@@ -236,12 +236,12 @@ class LinkSession {
       "quorate-session": this.id,
       "quorate-capability": isNew ? this.capabilities : "",
     };
-    const attempt = async (url: string, abort: AbortController): Promise<EventSocket> => {
+    const attempt = async (url: string, abort: AbortController, onArrival: () => void) => {
       const { signal } = abort;
       // A browser has only a few connections to each server.
       if (isPage) await reservePageConnection(link, url, signal);
       const request = { url, path: "/v1/stream?ack=client", headers, signal, place: options.place };
-      const { head, body } = await link.transport.openStream(request);
+      const { head, body } = await link.transport.openStream({ ...request, onArrival });
       this.id = head.header("quorate-session") ?? "";
       return { url, body, abort };
     };

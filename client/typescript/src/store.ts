@@ -25,6 +25,7 @@ import {
   type QuoratePagesState,
 } from "./live-pages.ts";
 import { RoutedSubscription, SUBSCRIPTIONS } from "./live-routing.ts";
+import { CALL_OPTIONS, checkOptions, STORE_OPTIONS } from "./options.ts";
 import type { PartitionClient } from "./partitions.ts";
 import { CallRoute, keyOfCall } from "./routes.ts";
 import type { PartitionScope } from "./scopes.ts";
@@ -105,8 +106,10 @@ class QuorateStore {
   private stopWatching = () => {};
 
   constructor(client: Quorate<never, unknown>, options: QuorateStoreOptions = {}) {
+    checkOptions(options, STORE_OPTIONS);
     this.client = client;
-    this.scope = (client as unknown as { $scope: PartitionScope }).$scope;
+    this.scope = Object(client).$scope;
+    if (this.scope === undefined) throw new TypeError("the client must be a generated client");
     this.owner = new StoreOwner(this.scope.tokens, options);
     const start = () => ({ read: () => this.readConnection(), stop() {} });
     this.connection = this.source("connection", { isConnected: undefined }, start);
@@ -205,7 +208,8 @@ class QuorateStore {
     // If `command` never uses `this.call`, the store waits for fresh answers from all partitions.
     const effect: { index: number; partitions?: PartitionClient[] } = { index: Infinity };
     const client = this.clientFor(command);
-    const call = (path: string, content: unknown, returns: unknown, options?: LinkOptions) => {
+    const call = (path: string, content: unknown, returns: unknown, options: LinkOptions = {}) => {
+      checkOptions(options, CALL_OPTIONS);
       const isOwn = this.scopeOf(command) !== undefined || hasMethod(this.client, command);
       if (!isOwn) throw new TypeError("the command belongs to the client of a different module");
       const $onPartition = (partition: PartitionClient) => {
@@ -213,7 +217,7 @@ class QuorateStore {
       };
       const onIndex = (commandIndex: number) => {
         effect.index = commandIndex;
-        options?.onIndex?.(commandIndex);
+        options.onIndex?.(commandIndex);
       };
       return client.$scope.tokens.withCheck(check, () =>
         client.call(path, content, returns, { ...options, onIndex, $onPartition }),

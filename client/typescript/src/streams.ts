@@ -10,6 +10,26 @@ import type { ResponseBody } from "./response.ts";
  */
 const SILENCE_MAX = 15_000;
 
+/** Calls `onSilence` once `milliseconds` have passed since the last `restart`, unless it is stopped. */
+class SilenceTimer {
+  private handle: ReturnType<typeof setTimeout> | undefined;
+  private isStopped = false;
+  readonly restart: () => void;
+
+  constructor(milliseconds: number, onSilence: () => void) {
+    this.restart = () => {
+      clearTimeout(this.handle);
+      if (!this.isStopped) this.handle = setTimeout(onSilence, milliseconds);
+    };
+    this.restart();
+  }
+
+  stop(): void {
+    this.isStopped = true;
+    clearTimeout(this.handle);
+  }
+}
+
 /** An open stream. */
 interface EventSocket {
   /** The node's URL, without a path. */
@@ -19,6 +39,8 @@ interface EventSocket {
   abort: AbortController;
   /** Time at which the last bytes arrived. */
   lastHeard?: number;
+  /** Is called when a part of an event has arrived. A comment is not an event. */
+  onPartialEvent?: () => void;
 }
 
 interface ServerEvent {
@@ -50,7 +72,9 @@ async function* serverSentEvents(socket: EventSocket): AsyncGenerator<ServerEven
       yield event;
       event = { id: "", type: "", data: "" };
     }
+    const isInField = partialLine !== "" && !partialLine.startsWith(":");
+    if (isInField || event.id !== "" || event.data !== "") socket.onPartialEvent?.();
   }
 }
 
-export { type EventSocket, type ServerEvent, SILENCE_MAX, serverSentEvents };
+export { type EventSocket, type ServerEvent, SILENCE_MAX, SilenceTimer, serverSentEvents };

@@ -37,10 +37,12 @@ interface NodeRequest {
   keepalive?: boolean;
   /** True if the response does not end, so it must be read while it arrives. */
   isStream?: boolean;
+  /** Is called whenever bytes of the response arrive, so that a timer for silence can restart. */
+  onArrival?: () => void;
 }
 
 /** A request, and the receiver of its response. */
-interface HttpExchange extends Readonly<Omit<NodeRequest, "signal">> {
+interface HttpExchange extends Readonly<Omit<NodeRequest, "signal" | "onArrival">> {
   readonly onHead: (head: ResponseHead) => void;
   /** Gets each part of the body, as soon as it arrives. */
   readonly onText: (text: string) => void;
@@ -143,14 +145,20 @@ class HttpTransport {
 
   /** Sends a request once. Resolves at the head of the response, with any status. */
   private send(request: NodeRequest, token: string | undefined): Promise<NodeResponse> {
-    const { signal } = request;
+    const { signal, onArrival } = request;
     return new Promise((resolve, reject) => {
       if (signal.aborted) throw new Error("the request was aborted");
       const body = new ResponseBody();
       const exchange: HttpExchange = {
         ...request,
-        onHead: (head) => resolve({ head, body }),
-        onText: (text) => body.add(text),
+        onHead: (head) => {
+          onArrival?.();
+          resolve({ head, body });
+        },
+        onText: (text) => {
+          onArrival?.();
+          body.add(text);
+        },
       };
       const abort = () => exchange.abort?.();
       const fail = (error: unknown) => {

@@ -10,12 +10,9 @@
 import { appliedAtFirst, ClientCall, type LinkOptions } from "./client-call.ts";
 import type { CallContext } from "./contexts.ts";
 import { QuorateError } from "./errors.ts";
-import { sleep } from "./platform.ts";
+import { sleep, TIMER_TIME_MAX } from "./platform.ts";
 import { CallRoute, keyOfCall } from "./routes.ts";
 import type { PartitionScope } from "./scopes.ts";
-
-/** The longest time that a timer can have, in milliseconds. */
-const TIMER_TIME_MAX = 2 ** 31 - 1;
 
 /**
  * The line of each context (`contexts.ts`), as a promise that resolves once all its waiting commands have joined their

@@ -88,6 +88,18 @@ fn live_query_in_python_never_outlives_its_user() {
 
 #[test]
 #[ignore = "tools"]
+fn generated_clients_check_their_options_and_wait_while_bytes_arrive() {
+    let project = Project::new();
+    project.generate("client", &prebuilt("kv"), &[]);
+    project.compile("client.ts");
+    for file in ["options.js", "options.py", "slow-network.js", "slow_network.py"] {
+        project.copy(&[file]);
+        succeed(&mut project.command(file));
+    }
+}
+
+#[test]
+#[ignore = "tools"]
 fn agents_get_requests_in_order_and_learn_their_deadline() {
     let project = Project::new();
     project.generate("client", &prebuilt("kv"), &[]);
