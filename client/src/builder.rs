@@ -77,8 +77,8 @@ impl ClientBuilder {
         self
     }
 
-    /// Sets the time after which the client sends an unanswered command or query again. 10 s by default. The call goes
-    /// on until `call_timeout`.
+    /// Sets the time after which the client sends an unanswered command or query again. 10 s by default. The time starts
+    /// again while an answer is arriving. The call goes on until `call_timeout`.
     pub fn request_timeout(mut self, timeout: Duration) -> Self {
         self.request_timeout = timeout;
         self
@@ -304,6 +304,7 @@ impl ClientBuilder {
         SessionlessClient {
             endpoints: self.endpoints,
             attempt_timeout: self.attempt_timeout,
+            call_timeout: self.call_timeout,
             transport: self.transport,
         }
     }

@@ -15,7 +15,7 @@ use quorate_layout::place::{ExpectedPlace, Place};
 use quorate_protocol::{Nonce, RequestId, v2::Consistency};
 use quorate_zmtp::tcp::first_success;
 use serde_json::Value;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 pub use self::answer::{FailedAttempt, FailureKind, LEADER_CHANGING, NodeAnswer};
 pub use self::connection::{ANSWER_TIME_MAX, Call, CallConnection, ENDED, Frame, SILENT};
@@ -25,8 +25,10 @@ use crate::{
 
 pub(crate) struct SessionlessClient {
     pub(crate) endpoints: Vec<String>,
-    /// Time to connect to one node and get its answer.
+    /// Time to connect to one node and get its answer. It starts again while that answer is arriving.
     pub(crate) attempt_timeout: Duration,
+    /// Limits even an attempt whose answer keeps arriving.
+    pub(crate) call_timeout: Duration,
     pub(crate) transport: Arc<dyn Transport>,
 }
 
@@ -66,19 +68,27 @@ impl SessionlessClient {
     /// Asks one node, and one more node every 250 ms. Returns the first answer.
     async fn ask_any<T, F: Future<Output = Result<T, FailedAttempt>>>(
         &self,
-        ask: impl Fn(CallConnection) -> F,
+        ask: impl Fn(Arc<CallConnection>) -> F,
     ) -> Result<T, AttemptError> {
         let ask = &ask;
         let attempts = self.endpoints.iter().cloned().map(|endpoint| async move {
-            let attempt = async {
-                let connection = self.transport.connect(endpoint.clone()).await?;
-                match ask(CallConnection::spawn(connection)).await {
+            let start = Instant::now();
+            let connecting =
+                timeout(self.attempt_timeout, self.transport.connect(endpoint.clone()));
+            let Ok(connection) = connecting.await else {
+                return Err(AttemptError::NoAnswer { endpoint });
+            };
+            let node = Arc::new(CallConnection::spawn(connection?));
+            let asking = async {
+                match ask(Arc::clone(&node)).await {
                     // The attempt uses up its time, so that a caller's loop does not flood a busy node.
                     Err(failure) if failure.kind == FailureKind::Refused => pending().await,
-                    result => Ok::<_, AttemptError>(result.ok()),
+                    result => result.ok(),
                 }
             };
-            let answer = timeout(self.attempt_timeout, attempt).await.unwrap_or(Ok(None))?;
+            let attempt = node.unless_silent(start, self.attempt_timeout, asking);
+            let time_max = self.call_timeout.max(self.attempt_timeout);
+            let answer: Option<T> = timeout(time_max, attempt).await.ok().flatten().flatten();
             answer.ok_or(AttemptError::NoAnswer { endpoint })
         });
         // `first_success` returns `None` only for an empty list of endpoints.

@@ -4,6 +4,7 @@
 //! not: the first uses the ZeroMQ code of Quorate, and the second the crate `zeromq`. `PlainNodeTransport` is an
 //! internal variant of `PlainTransport`, with which a node connects to its leader.
 
+mod arrivals;
 mod connection;
 mod curve;
 mod frame_guard;
@@ -78,6 +79,8 @@ pub struct NodeConnection {
     /// Frames to the node. The client closes the connection by dropping this sender.
     pub outgoing: mpsc::Sender<Vec<u8>>,
     /// Frames from the node. The channel is closed when the connection ends.
+    ///
+    /// An empty frame is not a message. It says that a longer frame is still arriving, so the node is not silent.
     pub incoming: mpsc::Receiver<Vec<u8>>,
 }
 

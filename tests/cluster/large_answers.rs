@@ -162,8 +162,9 @@ async fn zeromq_client_that_reads_late_keeps_its_connection() {
     assert!(unsent < CALLS * VALUE_BYTES / 2, "{unsent} bytes wait");
     while !unanswered.is_empty() {
         let frame = connection.incoming.recv().await.expect("the connection stays open");
-        if let ServerMessage::QueryResponse { correlation, outcome, .. } =
-            ServerMessage::decode(&frame).unwrap()
+        if !frame.is_empty()
+            && let ServerMessage::QueryResponse { correlation, outcome, .. } =
+                ServerMessage::decode(&frame).unwrap()
         {
             assert!(matches!(outcome, Outcome::Success { .. }), "{outcome:?}");
             assert!(unanswered.remove(&correlation));

@@ -497,6 +497,10 @@ impl Commands {
         !self.sent.is_empty()
     }
 
+    pub(super) fn frame_is_arriving(&mut self, now: Instant) {
+        self.resend_at = self.resend_at.map(|at| at.max(now + self.request_timeout));
+    }
+
     /// Fails calls after their deadline, and sends commands again after a silence.
     pub(super) fn tick(&mut self, now: Instant, is_connected: bool) {
         if self.next_deadline.is_some_and(|deadline| deadline <= now) {

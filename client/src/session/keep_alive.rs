@@ -4,7 +4,7 @@
 //! owes an answer and was silent for a second. If the first keep-alive stays unanswered for a
 //! twelfth of the session timeout, at most 2 s, the client sends a second one. If that stays
 //! unanswered as long, the client reconnects. This leaves time to reach another node before the
-//! session expires.
+//! session expires. The count starts again while a frame is arriving, because an answer cannot overtake it.
 
 use std::time::Duration;
 
@@ -84,6 +84,12 @@ impl KeepAlive {
         if !is_waiting {
             self.transfer_time = Duration::ZERO;
         }
+    }
+
+    /// Records that bytes of an incomplete frame have arrived. Keep-alives go on, so that the session lasts.
+    pub(super) fn frame_is_arriving(&mut self, now: Instant) {
+        self.silent_since = self.silent_since.map(|_| now);
+        self.unanswered = 0;
     }
 
     /// Records the answer to a keep-alive. Ignores timestamps that were never sent.

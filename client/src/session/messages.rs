@@ -27,6 +27,9 @@ const PAUSES_PER_SESSION_TIMEOUT: u32 = 6;
 
 impl Session {
     pub(super) fn received(&mut self, now: Instant, frame: &[u8]) {
+        if frame.is_empty() {
+            return self.frame_is_arriving(now);
+        }
         let message = match ServerMessage::decode(frame) {
             Ok(message) => message,
             Err(error) => {
@@ -49,6 +52,15 @@ impl Session {
             // Any message shows that the node is alive.
             let is_waiting = self.commands.has_unanswered() || self.queries.has_unanswered();
             keep_alive.message_received(now, is_waiting);
+        }
+    }
+
+    /// Restarts the timers for silence. A repeated call would only add its answer to those that the network delays.
+    fn frame_is_arriving(&mut self, now: Instant) {
+        if let SessionPhase::Connected { keep_alive, .. } = &mut self.phase {
+            keep_alive.frame_is_arriving(now);
+            self.commands.frame_is_arriving(now);
+            self.queries.frame_is_arriving(now);
         }
     }
 

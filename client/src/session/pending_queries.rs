@@ -91,6 +91,8 @@ pub(super) struct PendingQueries {
     deadlines: BTreeSet<(Instant, u64)>,
     next_correlation: u64,
     last_answer: Option<LastAnswer>,
+    /// The last time at which bytes of an incomplete frame arrived.
+    last_arrival: Option<Instant>,
     /// Size of all payloads.
     bytes: usize,
 }
@@ -109,6 +111,7 @@ impl PendingQueries {
             deadlines: BTreeSet::new(),
             next_correlation: first_correlation,
             last_answer: None,
+            last_arrival: None,
             bytes: 0,
         }
     }
@@ -146,6 +149,10 @@ impl PendingQueries {
         !self.queries.is_empty()
     }
 
+    pub(super) fn frame_is_arriving(&mut self, now: Instant) {
+        self.last_arrival = Some(now);
+    }
+
     /// Makes all queries due, so that `next_message` sends them over the new connection.
     pub(super) fn connected(&mut self, now: Instant) {
         self.send_times = self.queries.keys().map(|correlation| (now, *correlation)).collect();
@@ -166,14 +173,14 @@ impl PendingQueries {
     /// Returns the correlation number of a query that must be sent now.
     ///
     /// A node runs queries only as fast as the connection takes their answers. So a query is not overdue while earlier
-    /// ones are being answered. A second copy would only add another large answer.
+    /// ones are being answered, or while a frame is arriving. A second copy would only add another large answer.
     fn next_due(&mut self, now: Instant) -> Option<u64> {
         loop {
             let (_, correlation) = *self.send_times.first().filter(|(at, _)| *at <= now)?;
             let is_at_node = self.queries.get(&correlation)?.is_at_node;
-            let earlier =
-                self.last_answer.filter(|last| is_at_node && last.correlation < correlation);
-            match earlier.map(|last| last.at + self.request_timeout) {
+            let earlier = self.last_answer.filter(|last| last.correlation < correlation);
+            let progress = earlier.map(|last| last.at).max(self.last_arrival);
+            match progress.filter(|_| is_at_node).map(|at| at + self.request_timeout) {
                 Some(overdue_at) if overdue_at > now => self.reschedule(correlation, overdue_at),
                 _ => return Some(correlation),
             }

@@ -5,6 +5,7 @@
 //! never used again.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -12,7 +13,7 @@ use std::time::Duration;
 use quorate_protocol::v2::{ClientMessage, Consistency, Revision, ServerMessage};
 use quorate_protocol::{DecodeError, EncodeError, LogIndex, Nonce, RequestId};
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{FailedAttempt, NodeAnswer};
 use crate::session::query_result;
@@ -55,7 +56,10 @@ struct Waiting {
     /// By correlation number.
     calls: BTreeMap<u64, oneshot::Sender<NodeAnswer>>,
     topology: Option<(Nonce, oneshot::Sender<Result<Topology, FailedAttempt>>)>,
+    /// Includes the empty frames, which say that a longer one is arriving.
     frames_received: u64,
+    /// The time of the last empty frame.
+    last_arrival: Option<Instant>,
     /// True if no frame has arrived since the last probe.
     is_probing: bool,
 }
@@ -165,7 +169,27 @@ impl CallConnection {
 
     /// Ends the connection, and returns `None`, if `step` takes longer than `time`.
     async fn end_after<T>(&self, time: Duration, step: impl Future<Output = T>) -> Option<T> {
-        timeout(time, step).await.inspect_err(|_| self.waiting.end()).ok()
+        let output = self.unless_silent(Instant::now(), time, step).await;
+        if output.is_none() {
+            self.waiting.end();
+        }
+        output
+    }
+
+    /// Returns `None` if `step` is not done `time` after `since`. That time starts again while a frame is arriving.
+    pub(super) async fn unless_silent<T>(
+        &self,
+        mut since: Instant,
+        time: Duration,
+        step: impl Future<Output = T>,
+    ) -> Option<T> {
+        let mut step = pin!(step);
+        loop {
+            if let Ok(output) = timeout_at(since + time, &mut step).await {
+                return Some(output);
+            }
+            since = self.waiting.lock().as_ref()?.last_arrival.filter(|at| *at > since)?;
+        }
     }
 
     /// Queues a call, and returns the channel for its answer.
@@ -216,9 +240,13 @@ impl SharedWaiting {
         let mut frames = Vec::new();
         while incoming.recv_many(&mut frames, FRAMES_AT_ONCE).await > 0 {
             for frame in frames.drain(..) {
-                let message = ServerMessage::decode(&frame);
+                let message = (!frame.is_empty()).then(|| ServerMessage::decode(&frame));
                 if let Some(waiting) = self.lock().as_mut() {
-                    waiting.pass_on(message);
+                    waiting.frames_received += 1;
+                    match message {
+                        Some(message) => waiting.pass_on(message),
+                        None => waiting.last_arrival = Some(Instant::now()),
+                    }
                 }
             }
         }
@@ -229,7 +257,6 @@ impl SharedWaiting {
 impl Waiting {
     /// The request may have been dropped, so a failure to send to it is ignored.
     fn pass_on(&mut self, message: Result<ServerMessage, DecodeError>) {
-        self.frames_received += 1;
         self.is_probing = false;
         match message {
             // A command without a session is answered with the same message as a query.
@@ -300,6 +327,27 @@ mod tests {
     async fn connection_ends_if_the_leader_falls_silent_or_the_majority_is_lost() {
         assert!(!survives(1, true).await);
         assert!(!survives(3, false).await);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn call_waits_for_as_long_as_a_frame_is_arriving() {
+        let (outgoing, _received) = mpsc::channel(1);
+        let (answers, incoming) = mpsc::channel(1);
+        let connection = CallConnection::spawn(NodeConnection { outgoing, incoming });
+        let start = Instant::now();
+        let node = async {
+            for _ in 0..10 {
+                sleep(ANSWER_TIME_MAX / 2).await;
+                answers.send(Vec::new()).await.unwrap();
+            }
+        };
+        let calls = vec![Call { correlation: 1, frame: Vec::new() }];
+        let asking = async {
+            connection.ask_all(calls, ANSWER_TIME_MAX).await;
+            start.elapsed()
+        };
+        let (waited, ()) = tokio::join!(asking, node);
+        assert_eq!(waited.as_secs(), 6 * ANSWER_TIME_MAX.as_secs());
     }
 
     #[tokio::test(start_paused = true)]

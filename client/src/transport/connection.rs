@@ -16,7 +16,7 @@ use tokio::{
     time::timeout,
 };
 
-use super::NodeConnection;
+use super::{NodeConnection, arrivals::ArrivalNotices};
 use crate::error::EncryptionRequired;
 
 /// Free room in the buffer before each read from the socket.
@@ -145,6 +145,7 @@ async fn receive(
     mut input: BytesMut,
     frames: mpsc::Sender<Vec<u8>>,
 ) -> io::Result<()> {
+    let mut notices = ArrivalNotices::new(&frames);
     loop {
         while let Some(traffic) = decoder.decode(&mut input).map_err(io::Error::other)? {
             // Nodes send PING only to clients that have sent one, and this client does not.
@@ -154,6 +155,7 @@ async fn receive(
                 let _ = frames.send(payload.into()).await;
             }
         }
+        notices.after_read(&input);
         input.reserve(READ_BYTES);
         if stream.read_buf(&mut input).await? == 0 {
             return Ok(());

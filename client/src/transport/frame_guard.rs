@@ -20,6 +20,7 @@ use tokio::{
     time::timeout,
 };
 
+use super::arrivals::ArrivalNotices;
 use super::connection::{
     CLOSE_TIMEOUT, READ_BYTES, WRITE_TIMEOUT, closed_during_handshake, handshake_error,
 };
@@ -53,14 +54,14 @@ impl FrameGuard {
     ///
     /// # Errors
     /// The cause of a failed handshake, which the crate's own errors do not name.
-    pub(super) async fn run(mut self) -> io::Result<()> {
+    pub(super) async fn run(mut self, notices: ArrivalNotices) -> io::Result<()> {
         let (mut local, _) = self.listener.accept().await?;
         drop(self.listener);
         local.set_nodelay(true)?;
         let (from_crate, to_crate) = local.split();
         let (from_node, to_node) = self.node.split();
         let mut sending = pin!(pass_to_node(from_crate, to_node));
-        let mut receiving = pin!(pass_to_crate(from_node, to_crate));
+        let mut receiving = pin!(pass_to_crate(from_node, to_crate, notices));
         // When one direction has ended, the other gets time for its last frames.
         tokio::select! {
             biased;
@@ -85,7 +86,11 @@ async fn pass_to_node(mut from_crate: ReadHalf<'_>, mut to_node: WriteHalf<'_>) 
 }
 
 /// Holds back the bytes that complete a forbidden header, so the crate never reads its length.
-async fn pass_to_crate(mut from_node: ReadHalf<'_>, mut to_crate: WriteHalf<'_>) -> io::Result<()> {
+async fn pass_to_crate(
+    mut from_node: ReadHalf<'_>,
+    mut to_crate: WriteHalf<'_>,
+    mut notices: ArrivalNotices,
+) -> io::Result<()> {
     let mut chunk = vec![0; READ_BYTES];
     let mut checker = FrameChecker::new();
     loop {
@@ -95,6 +100,7 @@ async fn pass_to_crate(mut from_node: ReadHalf<'_>, mut to_crate: WriteHalf<'_>)
             return to_crate.shutdown().await;
         }
         checker.check(&chunk[..bytes])?;
+        notices.after_read(&checker.input);
         to_crate.write_all(&chunk[..bytes]).await?;
     }
 }

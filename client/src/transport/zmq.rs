@@ -17,7 +17,9 @@ use zeromq::{
 };
 
 use super::{
-    Connecting, NodeConnection, Transport, connect_with,
+    Connecting, NodeConnection, Transport,
+    arrivals::ArrivalNotices,
+    connect_with,
     connection::{CLOSE_TIMEOUT, WRITE_TIMEOUT, closed_during_handshake},
     frame_guard::FrameGuard,
 };
@@ -49,7 +51,8 @@ impl Transport for ZmqTransport {
 async fn open(address: &str) -> io::Result<NodeConnection> {
     let guard = FrameGuard::open(address).await?;
     let endpoint = guard.endpoint()?;
-    let mut guarding = Box::pin(guard.run());
+    let (frames_from_node, incoming) = mpsc::channel(NodeConnection::FRAMES_QUEUED_MAX);
+    let mut guarding = Box::pin(guard.run(ArrivalNotices::new(&frames_from_node)));
     let mut options = SocketOptions::default();
     options.no_connect_timeout();
     let mut socket = DealerSocket::with_options(options);
@@ -61,7 +64,6 @@ async fn open(address: &str) -> io::Result<NodeConnection> {
     }
     tokio::spawn(async move { log_end(guarding.await) });
     let (outgoing, frames_to_node) = mpsc::channel(NodeConnection::FRAMES_QUEUED_MAX);
-    let (frames_from_node, incoming) = mpsc::channel(NodeConnection::FRAMES_QUEUED_MAX);
     let (sender, receiver) = socket.split();
     tokio::spawn(async move {
         let ended = tokio::select! {

@@ -223,6 +223,33 @@ async fn last_frames_of_the_node_arrive_before_the_connection_ends() {
     }
 }
 
+#[tokio::test]
+async fn slow_frame_is_announced_by_empty_ones() {
+    const BYTES: usize = 2000;
+    for transport in TRANSPORTS {
+        let (mut connection, mut peer) = Peer::connect(transport).await;
+        // The flag 2 marks a length of eight bytes.
+        let header = [&[2][..], &(BYTES as u64).to_be_bytes()].concat();
+        peer.stream.write_all(&header).await.unwrap();
+        let mut sent = 0;
+        let notice = loop {
+            peer.stream.write_all(&[7]).await.unwrap();
+            sent += 1;
+            if let Ok(frame) = timeout(Duration::from_millis(10), connection.incoming.recv()).await
+            {
+                break frame.unwrap();
+            }
+        };
+        assert!(notice.is_empty());
+        peer.stream.write_all(&vec![7; BYTES - sent]).await.unwrap();
+        let mut frame = notice;
+        while frame.is_empty() {
+            frame = connection.incoming.recv().await.unwrap();
+        }
+        assert_eq!(frame, [7; BYTES]);
+    }
+}
+
 /// Returns the header of a ZMTP frame of a petabyte. `flags` has the bit 2, which marks a length of eight bytes.
 fn huge_header(flags: u8) -> Vec<u8> {
     [&[flags][..], &(1_u64 << 50).to_be_bytes()].concat()

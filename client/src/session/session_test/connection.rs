@@ -320,6 +320,30 @@ fn unanswered_command_is_sent_again_although_the_node_answers_keep_alives() {
 }
 
 #[test]
+fn client_stays_and_repeats_nothing_while_a_frame_is_arriving() {
+    let (mut test, _call) = TestSession::with_sent_command();
+    let _query = test.query();
+    assert_eq!(test.sent().len(), 1);
+    let mut keep_alives = 0;
+    for _ in 0..14 {
+        test.advance(Duration::from_millis(1500));
+        test.event(SessionEvent::Received(Vec::new()));
+        for message in test.sent() {
+            assert!(matches!(message, ClientMessage::KeepAlive { .. }), "{message:?}");
+            keep_alives += 1;
+        }
+    }
+    assert_eq!(test.actions(), []);
+    assert!(keep_alives > 2, "the session would expire");
+
+    // The bytes stop. The client sends two more keep-alives, and gives up on the node.
+    for _ in 0..3 {
+        test.advance(Duration::from_secs(2));
+    }
+    assert_eq!(test.session.state(), ConnectionState::Connecting);
+}
+
+#[test]
 fn disconnect_fails_calls_and_keeps_the_session() {
     let (mut test, mut sent) = TestSession::with_sent_command();
     let mut unsent = test.call(b"b");

@@ -242,6 +242,10 @@ async fn carry(
             biased;
             frame = carrier.incoming.recv() => {
                 channels.unanswered_since = None;
+                // An empty frame only says that a longer one is arriving.
+                if frame.as_ref().is_some_and(Vec::is_empty) {
+                    continue;
+                }
                 match frame.as_deref().and_then(ChannelFrame::decode) {
                     Some(ChannelFrame::Data(number, data)) => channels.deliver(number, data),
                     Some(ChannelFrame::Close(number)) => channels.disconnect_client(number),
