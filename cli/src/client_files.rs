@@ -1,13 +1,14 @@
 //! The files of a generated client, for `quorate generate` and `quorate dev --watch`.
 
 use std::fs;
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use quorate_generator::{ClientOptions, Precision, is_runtime_file, runtime_file};
+use quorate_generator::{ClientOptions, Language, Precision, is_runtime_file, runtime_file};
+use quorate_runtime::text::decode_lossy;
 use quorate_schema::Schema;
 
 use crate::error::{CliError, Result};
+use crate::own_file::check_replaceable;
 
 pub(crate) struct GeneratedFile {
     pub(crate) path: PathBuf,
@@ -32,6 +33,14 @@ pub(crate) fn generate(
     Ok(files)
 }
 
+/// Fails if a client in this language would destroy another file at `path`, or the hooks of a client for React.
+pub(crate) fn check_client_path(path: &Path, language: Language) -> Result<()> {
+    let kind = format!("a client from `quorate generate {}`", language.argument());
+    check_replaceable(path, &kind, |old| {
+        Language::of_client(&decode_lossy(old)).is_some_and(|old| language.can_replace(old))
+    })
+}
+
 /// Returns the precision of the client in `path`, whose content is `source`. `None` for any other file.
 ///
 /// Fails if a new client would have other types, which a program in Python or JavaScript notices only when it runs.
@@ -52,16 +61,7 @@ fn check_runtime_path(runtime: &Path, client: &Path) -> Result<()> {
         return Err(CliError::input(format!("the runtime {name} has the name of the client"))
             .hint("choose another name with `quorate generate --runtime`"));
     }
-    let old = match fs::read(runtime) {
-        Ok(old) => quorate_runtime::text::decode_lossy(&old),
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-        Err(error) => return Err(CliError::host(format!("cannot read {name}: {error}"))),
-    };
-    if old.trim().is_empty() || is_runtime_file(&old) {
-        return Ok(());
-    }
-    Err(CliError::input(format!("{name} is not a generated runtime, so it is not replaced"))
-        .hint("choose another name with `quorate generate --runtime`"))
+    check_replaceable(runtime, "a generated runtime", |old| is_runtime_file(&decode_lossy(old)))
 }
 
 impl GeneratedFile {

@@ -18,6 +18,7 @@ mod module_crate;
 mod module_file;
 mod online;
 mod options;
+mod own_file;
 mod payload;
 mod sdk;
 mod services;

@@ -57,14 +57,20 @@ pub enum Language {
 }
 
 impl Language {
-    /// Returns true if `source` is a generated client with hooks for React.
-    pub fn is_react_client(source: &str) -> bool {
-        heading_arguments(source)
-            .is_some_and(|arguments| arguments.starts_with(Self::React.argument()))
+    /// Returns the language of a client that any release has generated, or `None` if `source` is any other file.
+    pub fn of_client(source: &str) -> Option<Self> {
+        let argument = heading_arguments(source)?.split([' ', '`']).next()?;
+        let all = [Self::TypeScript, Self::React, Self::Python];
+        all.into_iter().find(|language| language.argument() == argument)
+    }
+
+    /// Returns true if a client in this language has everything that a client in the language `old` has.
+    pub fn can_replace(self, old: Self) -> bool {
+        self == old || (self == Self::React && old == Self::TypeScript)
     }
 
     /// Returns the argument of `quorate generate` that chooses this language.
-    fn argument(self) -> &'static str {
+    pub fn argument(self) -> &'static str {
         match self {
             Self::TypeScript => "ts",
             Self::React => "react",
@@ -145,10 +151,29 @@ fn heading(schema: &Schema, options: &ClientOptions) -> String {
 
 /// Returns the rest of a client's [`heading`] after `quorate generate`.
 fn heading_arguments(source: &str) -> Option<&str> {
-    // A formatter may have put lines before the heading.
-    let mut first_lines = source.lines().take(5);
-    let (_, arguments) = first_lines.find_map(|line| line.split_once("`quorate generate "))?;
+    let line = heading_line(source, "Client of ")?;
+    let (_, arguments) = line.split_once(", written by `quorate generate ")?;
     Some(arguments)
+}
+
+/// Returns the heading of a generated file, which begins with `start`, without the marks that begin its comment.
+fn heading_line<'a>(source: &'a str, start: &str) -> Option<&'a str> {
+    // Tools put lines before the heading: a few directives, or a licence in a comment of any length.
+    const CODE_LINES_MAX: usize = 5;
+    let mut code_lines = 0;
+    for line in source.lines().map(str::trim) {
+        let text = line.trim_start_matches(['/', '*', '#', '"', '\'', ' ']);
+        if text.starts_with(start) && text.contains(". Do not edit.") {
+            return Some(text);
+        }
+        if !line.is_empty() && !line.starts_with(['/', '*', '#']) {
+            code_lines += 1;
+        }
+        if code_lines == CODE_LINES_MAX {
+            break;
+        }
+    }
+    None
 }
 
 /// A type that the schema declares at its top level, and not inside another type.
@@ -339,6 +364,29 @@ mod tests {
                 assert_eq!(client.contains("\"#Time\": \"date\""), precision == Precision::Dates);
                 assert_eq!(Precision::of_client(&client), Ok(Some(precision)));
             }
+        }
+    }
+
+    #[test]
+    fn client_is_recognised_only_by_its_whole_heading() {
+        let heading = |command| format!("Client of kv 0.1.0, written by `{command}`. Do not edit.");
+        let typescript = heading("quorate generate ts");
+        let python = heading("quorate generate py --exact");
+        let react = heading("quorate generate react --runtime ./runtime.js --dates");
+        for (source, language) in [
+            (format!("// {typescript}\r\n\r\n"), Some(Language::TypeScript)),
+            (
+                format!("{}// {typescript}", "// A licence.\n".repeat(20)),
+                Some(Language::TypeScript),
+            ),
+            (format!("\"use client\";\n// {react}"), Some(Language::React)),
+            (format!("\"\"\"{python}\"\"\""), Some(Language::Python)),
+            (format!("\"\"\"\n{python}\n\"\"\""), Some(Language::Python)),
+            ("// Run `quorate generate ts --dates` first.".to_owned(), None),
+            (format!("const heading = '{typescript}';"), None),
+            (format!("{}// {typescript}", "work();\n".repeat(20)), None),
+        ] {
+            assert_eq!(Language::of_client(&source), language, "{source}");
         }
     }
 

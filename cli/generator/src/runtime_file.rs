@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use crate::names::is_identifier;
-use crate::{Language, python, typescript};
+use crate::{Language, heading_line, python, typescript};
 
 /// A client works only with a runtime of the same release.
 pub(super) const RELEASE: &str = env!("CARGO_PKG_VERSION");
@@ -93,8 +93,7 @@ pub fn runtime_file(language: Language) -> String {
 
 /// Returns true if `source` is the runtime of any release.
 pub fn is_runtime_file(source: &str) -> bool {
-    // A formatter may have put lines before the heading.
-    source.lines().take(5).any(|line| line.contains(HEADING))
+    heading_line(source, HEADING).is_some()
 }
 
 #[cfg(test)]

@@ -121,6 +121,11 @@ struct GeneratedOutput<'a> {
 }
 
 pub(crate) async fn run(args: &GenerateArgs, options: &GlobalArgs) -> Result {
+    if let Some(out) = args.out_file()
+        && !args.check
+    {
+        client_files::check_client_path(out, args.language.into())?;
+    }
     let client_options = args.client_options()?;
     let schema: Schema = match &args.module {
         Some(file) => read_schema(file, &read_module(file)?)?,

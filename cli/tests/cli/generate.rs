@@ -26,9 +26,9 @@ fn client_has_a_method_for_each_command_and_query() {
 #[test]
 fn check_accepts_only_the_client_of_the_module() {
     let directory = tempfile::tempdir().unwrap();
-    let file = directory.path().join("client");
-    let out = file.to_str().unwrap();
     for language in ["ts", "py"] {
+        let file = directory.path().join(language);
+        let out = file.to_str().unwrap();
         for module in ["counter", "kv", "work-queue"] {
             let check = || generate(language, module, &["--out", out, "--check"]);
             // At first the file is missing. Later it has the client from the previous round of the loop.
@@ -38,6 +38,28 @@ fn check_accepts_only_the_client_of_the_module() {
             assert!(generate(language, module, &["--out", out]).status.success());
             assert!(check().status.success(), "{language} {module}");
         }
+    }
+}
+
+#[test]
+fn client_replaces_only_a_client_of_its_own_kind() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("client");
+    let client = |language| text(generate(language, "kv", &[]).stdout);
+    for (old, language, is_replaced) in [
+        ("export default defineModule({});".to_owned(), "ts", false),
+        ("// Run `quorate generate ts --dates` first.".to_owned(), "ts", false),
+        (client("react"), "ts", false),
+        (client("ts"), "py", false),
+        (client("ts"), "react", true),
+        (format!("\u{feff}{}", client("py").replace('\n', "\r\n")), "py", true),
+        ("\n".to_owned(), "py", true),
+    ] {
+        std::fs::write(&file, &old).unwrap();
+        let output = generate(language, "kv", &["--out", file.to_str().unwrap()]);
+        assert_eq!(output.status.success(), is_replaced, "{language}: {old:.100}");
+        let expected = if is_replaced { client(language) } else { old };
+        assert!(std::fs::read_to_string(&file).unwrap() == expected, "{language}: {expected:.100}");
     }
 }
 

@@ -4,14 +4,14 @@
 //! existing client, so the new version keeps these properties of the old one:
 //!
 //! - Its hooks for React, if it has any.
-//! - Its [`Precision`], the type of its timestamps.
+//! - Its [`Precision`](quorate_generator::Precision), the type of its timestamps.
 //! - The import of its runtime, if that is a file of its own.
 
 use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
 
-use quorate_generator::{ClientOptions, Language, Precision, RuntimeImport};
+use quorate_generator::{ClientOptions, Language, RuntimeImport};
 use quorate_schema::Schema;
 
 use super::build::Build;
@@ -43,17 +43,11 @@ fn write_client(file: &Path, schema: &Schema, has_separate_runtime: bool) -> Res
         Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
         Err(error) => return Err(failed(error)),
     };
-    if Language::is_react_client(&old) {
+    if language == Language::TypeScript && Language::of_client(&old) == Some(Language::React) {
         language = Language::React;
     }
-    let precision = match client_files::precision_of(file, &old)? {
-        Some(precision) => precision,
-        None if !old.trim().is_empty() => {
-            let text = format!("{name} is not a generated client, so it is not replaced");
-            return Err(CliError::input(text).hint("name another file in `clients`"));
-        }
-        None => Precision::default(),
-    };
+    client_files::check_client_path(file, language)?;
+    let precision = client_files::precision_of(file, &old)?.unwrap_or_default();
     let runtime = if old.trim().is_empty() && has_separate_runtime {
         Some(RuntimeImport::usual(language))
     } else {
@@ -89,6 +83,8 @@ fn language_of(file: &Path) -> Result<Language> {
 
 #[cfg(test)]
 mod tests {
+    use quorate_generator::Precision;
+
     use super::*;
 
     #[test]

@@ -9,7 +9,7 @@ use clap::Args;
 use crate::error::{CliError, Result};
 use crate::module_crate::{CrateArgs, CrateBuild, ModuleCrate, Profile};
 use crate::module_file::admission::{AdmittedModule, admit, print_module, reusing_engine};
-use crate::module_file::{relative, write_atomically};
+use crate::module_file::{check_module_path, relative, write_atomically};
 use crate::options::GlobalArgs;
 use crate::typescript::{self, BuildScope, BuildScript};
 
@@ -40,6 +40,9 @@ pub(crate) struct ModuleBuildArgs {
 }
 
 pub(crate) fn run(args: &ModuleBuildArgs, options: &GlobalArgs) -> Result {
+    if let Some(out) = &args.out {
+        check_module_path(out)?;
+    }
     if typescript::is_project(&args.project) {
         build_typescript(args, options)
     } else {

@@ -62,6 +62,11 @@ pub(super) fn draw(root: &ProfileFrame) -> String {
     document.set("viewBox", (0.0, 0.0, WIDTH, height)).to_string()
 }
 
+/// Returns true for a file from [`draw`], which all releases begin alike.
+pub(super) fn is_flame_graph(content: &[u8]) -> bool {
+    content.starts_with(br#"<svg font-family="monospace" font-size="12" viewBox="0 0 1600 "#)
+}
+
 struct Bar<'a> {
     frame: &'a ProfileFrame,
     x: f64,
@@ -131,5 +136,6 @@ mod tests {
         let picture = draw(&root);
         assert!(picture.contains("&lt;script&gt; &amp; more: 40 fuel (40.0%)"), "{picture}");
         assert!(!picture.contains("<script"));
+        assert!(is_flame_graph(picture.as_bytes()) && !is_flame_graph(b"<svg></svg>"));
     }
 }

@@ -18,6 +18,7 @@ use crate::library::quickjs_version;
 use crate::module_file::admission::{AS_ON_A_NODE, engine, simulator_for, start_error};
 use crate::module_file::read_module;
 use crate::options::{Format, GlobalArgs};
+use crate::own_file::check_replaceable;
 use crate::terminal::input::read_text;
 use crate::terminal::output::{log_to_stderr, print, print_json, print_result};
 
@@ -115,6 +116,9 @@ pub(crate) fn run(args: &ModuleRunArgs, options: &GlobalArgs) -> Result {
     if args.profile.is_some() && quickjs_version(&run.code).is_some() {
         let text = "a profile cannot show the functions of a module in TypeScript, only those of its interpreter";
         return Err(CliError::input(text).hint("without --profile, each step shows its fuel"));
+    }
+    if let Some(file) = &args.profile {
+        check_replaceable(file, "a flame graph", flame_graph::is_flame_graph)?;
     }
     let mut machine = run.start(simulator_for(&run.code))?;
     // The closure cannot return an error, so it stores the first one here.

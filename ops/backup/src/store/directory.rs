@@ -115,6 +115,10 @@ fn explain_missing_directory(error: io::Error) -> io::Error {
 
 fn remove_abandoned_files(incoming: &Path) -> io::Result<()> {
     for file in fs::read_dir(incoming)?.flatten() {
+        // The user may have named a directory that has an `incoming/` of its own.
+        if !is_temporary(&file.file_name().to_string_lossy()) {
+            continue;
+        }
         let Ok(modified) = file.metadata().and_then(|metadata| metadata.modified()) else {
             continue;
         };
@@ -123,6 +127,13 @@ fn remove_abandoned_files(incoming: &Path) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Returns true for the name of a [`NamedTempFile`].
+fn is_temporary(name: &str) -> bool {
+    let is_random =
+        |rest: &str| rest.len() == 6 && rest.bytes().all(|byte| byte.is_ascii_alphanumeric());
+    name.strip_prefix(".tmp").is_some_and(is_random)
 }
 
 /// Visits the files in `directory`, and in up to `depth` levels below it. `prefix` is its path in the archive.
@@ -170,5 +181,26 @@ fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         result => result.map(Some),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::SystemTime;
+
+    use super::*;
+
+    #[test]
+    fn only_abandoned_files_of_a_backup_are_removed() {
+        let root = tempfile::tempdir().unwrap();
+        let incoming = root.path().join(INCOMING);
+        fs::create_dir(&incoming).unwrap();
+        let (_, abandoned) = NamedTempFile::new_in(&incoming).unwrap().keep().unwrap();
+        let of_user = incoming.join("invoice.pdf");
+        for file in [&abandoned, &of_user] {
+            File::create(file).unwrap().set_modified(SystemTime::UNIX_EPOCH).unwrap();
+        }
+        Directory::create(root.path()).unwrap();
+        assert!(!abandoned.exists() && of_user.exists());
     }
 }
