@@ -9,6 +9,7 @@ mod generators;
 mod outline;
 mod outside_world;
 mod own_sources;
+mod package_overrides;
 mod profile;
 mod sdk_paths;
 mod singleton;
@@ -26,6 +27,7 @@ pub(crate) use self::build::{BuiltCrate, CrateBuild};
 pub(crate) use self::cargo_run::StopSwitch;
 use self::own_sources::OwnSources;
 pub(crate) use self::profile::Profile;
+use self::profile::ProfileSettings;
 use self::singleton::Singleton;
 use crate::error::{CliError, ErrorKind, Result, Slug};
 
@@ -111,8 +113,7 @@ pub(crate) struct ModuleCrate {
     pub(crate) features: Vec<String>,
     metadata: Metadata,
     is_offline: bool,
-    /// Cargo's arguments for the profile `release`.
-    release_defaults: Vec<String>,
+    profile_settings: ProfileSettings,
     sources: OwnSources,
 }
 
@@ -124,14 +125,16 @@ impl ModuleCrate {
         ensure_target(&args.dir, args.offline).map_err(|error| {
             CliError::refused(Slug::ToolchainMissing, error.to_string()).hint(error.hint())
         })?;
-        let release_defaults = profile::release_defaults(&metadata, &package);
+        let is_root = package.manifest_path.parent() == Some(&*metadata.workspace_root);
+        let profile_settings =
+            ProfileSettings::read(metadata.workspace_root.as_std_path(), is_root);
         let sources = OwnSources::read(&package);
         Ok(Self {
             package,
             features: Vec::new(),
             metadata,
             is_offline: args.offline,
-            release_defaults,
+            profile_settings,
             sources,
         })
     }
@@ -215,10 +218,9 @@ impl ModuleCrate {
         cargo
             .args(["--lib", "--crate-type", "cdylib"])
             .args(["--package", &self.package.id.repr])
-            .args(&self.release_defaults)
-            .args(profile.cargo_arguments())
             .stdin(Stdio::null())
             .stdout(Stdio::piped());
+        self.profile_settings.apply(profile, &mut cargo);
         for feature in self.features.iter().chain(&options.schema_feature) {
             cargo.args(["--features", feature]);
         }

@@ -65,7 +65,8 @@ pub fn cache_dir() -> Result<PathBuf, Error> {
     Ok(xdg::BaseDirectories::new().cache_home.ok_or(Error::NoCacheFolder)?.join("quorate"))
 }
 
-fn cargo_home() -> Option<PathBuf> {
+/// Returns the directory with cargo's downloads and the user's configuration.
+pub fn cargo_home() -> Option<PathBuf> {
     env::var_os("CARGO_HOME")
         .map(PathBuf::from)
         .or_else(|| Some(PathBuf::from(env::var_os("HOME")?).join(".cargo")))
