@@ -100,7 +100,11 @@ impl<T> Page<T> {
         if let Some(after) = after {
             entries.cursor().continue_after(stored_key(prefix, after).ok_or_else(malformed)?);
         }
-        let mut limit = limit.clamp(1, SCAN_KEYS_MAX);
+        if limit == 0 {
+            // The next page begins where this one does. No cursor at all would claim the end of the list.
+            return Ok(Self { items: Vec::new(), next: Some(after.unwrap_or("").to_owned()) });
+        }
+        let mut limit = limit.min(SCAN_KEYS_MAX);
         if let Some(until) = until {
             entries.cursor().end_with(stored_key(prefix, until).ok_or_else(malformed)?);
             // Entries may have been added before `until` since the page was first read. So let the page grow to twice

@@ -52,7 +52,7 @@ impl<'a, K, V, C> Range<'a, K, V, C> {
 impl<K: Key, V, C: Codec<V>> Range<'_, K, V, C> {
     /// Returns the next entries as a [`Page`]. Call this before reading any entry.
     ///
-    /// A page has `limit` entries, from 1 to 10,000, but ends after the entry that reaches 256 KiB.
+    /// A page has `limit` entries, at most 10,000, but ends after the entry that reaches 256 KiB.
     ///
     /// `after` is `None` for the first page, and then [`Page::next`] of the previous one. This *cursor* stays valid
     /// if entries change, and never leads out of the range.

@@ -327,8 +327,13 @@ impl Lists {
     }
 
     #[query]
-    fn ages(cx: &ReadContext, from: u8, after: Option<String>) -> Result<Page<(u8, u32)>> {
-        BY_AGE.range(cx, from..).page(after.as_deref(), 0)
+    fn ages(
+        cx: &ReadContext,
+        from: u8,
+        after: Option<String>,
+        limit: u32,
+    ) -> Result<Page<(u8, u32)>> {
+        BY_AGE.range(cx, from..).page(after.as_deref(), limit)
     }
 
     #[query]
@@ -354,10 +359,13 @@ fn index_returns_rows() {
     // The users 0, 1 and 2 are called "ann". A name must match as a whole, so neither "anna" nor "an" counts.
     assert_eq!(sim.named("ann"), Ok((vec![30, 255, 20], vec![20, 30, 255], Some(0))));
     assert_eq!(sim.named("an"), Ok((vec![], vec![], None)));
-    // `ages` returns the ages from 40 on, with their ids. Each page has only one, because the limit 0 counts as 1.
-    let first = sim.ages(40, None).unwrap();
-    assert_eq!(first.items, [(40, 6)]);
-    assert_eq!(sim.ages(40, first.next).unwrap().items, [(255, 1)]);
+    // `ages` returns the ages from 40 on, with their ids. A page with the limit 0 is empty, and skips nothing.
+    let mut after = None;
+    for (limit, items) in [(0, vec![]), (1, vec![(40, 6)]), (0, vec![]), (1, vec![(255, 1)])] {
+        let page = sim.ages(40, after, limit).unwrap();
+        assert!(page.items == items && page.next.is_some(), "{page:?}");
+        after = page.next;
+    }
 }
 
 #[test]

@@ -253,7 +253,7 @@ export class Range<T> implements Iterable<T> {
 
   /**
    * Returns a page of items, and `next`, the key at which the page ends. To get the following page, pass `next` as
-   * `previous`. A page has `limit` items, from 1 to 10,000, but ends after 256 KiB. So only `next` tells whether there
+   * `previous`. A page has `limit` items, at most 10,000, but ends after 256 KiB. So only `next` tells whether there
    * is more. A client can read the key in `next`, so it is never that of a row that `filter` skips.
    *
    * `until` is for a live query that reads a page again. Pass the `next` that the page had before, and the page ends at
@@ -261,9 +261,11 @@ export class Range<T> implements Iterable<T> {
    * its first half is returned, with a new `next`.
    */
   page(previous: string | null | undefined, limit: number, until?: string | null): Page<T> {
-    const usualLength = clamped(limit, 1);
+    const usualLength = clamped(limit, 0);
     const lengthMax = until ? clamped(2 * usualLength, 1) : usualLength;
     const { prefix, start, end } = this.between(previous, until);
+    // The next page begins where this one does. `null` would claim the end of the list.
+    if (usualLength === 0) return { items: [], next: previous ?? "" };
     const firstBatch = Math.min(lengthMax + 1, FIRST_BATCH_MAX);
     const cursor = newCursor(start, end, this.flags, firstBatch, this.span.keyEnd);
     const nextEntry = this.span.scan?.(start, end) ?? (() => readEntry(cursor));

@@ -226,6 +226,9 @@ export const examples: Record<string, (cx: Context) => void> = {
         .map((note) => note.rank);
     const afterFirst = rows.byRank.keys(cx).page(null, 1).next;
     expect(among().page(null, 5), { items: [], next: null });
+    expect(among(0).page(null, 0), { items: [], next: "" });
+    expect(among(0).page(afterFirst, 0), { items: [], next: afterFirst });
+    expect(among(0).page("", 1), { items: [0], next: null });
     expect(among(0).page(null, 1), { items: [0], next: null });
     expect(among(0, 199).page(null, 1), { items: [0], next: afterFirst });
     expect(among(0, 199).page(afterFirst, 1), { items: [199], next: null });
