@@ -346,6 +346,9 @@ async fn refused_deployment_tells_the_reason() {
     assert_eq!(reinstalled["name"], json!("other"));
     let applied = client.call_bytes(b"a".to_vec()).await.unwrap();
     assert_eq!(applied.response, counted(9, 1), "the old data was deleted");
+    // The active module cannot be reinstalled, and the command must not pretend so.
+    let again = run(&cluster, &["module", "deploy", &other, "--mode", "reinstall", "--yes"]);
+    assert_fails(&again, 1, "module-not-empty");
     client.close().await.unwrap();
 }
 

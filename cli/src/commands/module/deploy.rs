@@ -20,7 +20,7 @@ use crate::terminal::output::{print, print_partitions, print_result};
 pub(crate) const HELP: &str = "\
 The module becomes active at one log position, when the nodes that answer have compiled it. A
 majority is enough. Clients stay connected. You can repeat an interrupted deployment. If the module
-is already active, nothing happens.
+is already active, nothing happens, and a reinstall fails.
 
 The leader objects if the module would or may lose stored data, breaks clients, has a migration or
 init function that will not run, cannot be checked, is withdrawn or has a lower version, or makes

@@ -52,6 +52,7 @@ fn clusters_know_which_of_the_listed_ones_are_spares() {
     // A reinstallation deletes the data, so it may still use all listed clusters.
     bank.write("v2.wasm", super::module(2, 1, "account"));
     bank.check("module deploy v2.wasm --mode reinstall --yes", 0, "bank 2 of 2");
+    bank.check("module deploy v2.wasm --mode reinstall --yes", 1, "no data was deleted");
 }
 
 #[test]

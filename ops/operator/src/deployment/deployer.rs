@@ -47,6 +47,14 @@ impl StoredModule {
     }
 }
 
+/// Deploying the active module changes nothing, so that a request can be repeated. A reinstall would keep the data.
+pub(super) fn reinstall_of_active_module() -> CliError {
+    let text = "this module is already active, so it cannot be reinstalled; no data was deleted";
+    CliError::refused(Slug::ModuleNotEmpty, text).hint(
+        "to delete the data, reinstall a build with another version. After an interruption, `quorate module list` shows whether the first attempt succeeded",
+    )
+}
+
 /// Runs the steps at one cluster. They share one deadline, which is counted from the creation of this value, and
 /// postponed while the leader makes progress.
 pub(super) struct Deployer<'a> {

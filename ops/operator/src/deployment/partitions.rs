@@ -9,10 +9,12 @@
 //! The *place* of a cluster is its position among the partitions, such as `bank 2 of 4`. It is stored in the data.
 
 use futures::future::try_join_all;
-use quorate_admin_api::{ActivationOptions, DryRunReport, Mode, ModuleOverview};
+use quorate_admin_api::{
+    ActivationKindInfo, ActivationOptions, DryRunReport, Mode, ModuleOverview,
+};
 use quorate_layout::place::Place;
 
-use super::deployer::Deployer;
+use super::deployer::{Deployer, reinstall_of_active_module};
 use super::dry_run::migration_problem;
 use super::places::{check_clusters_differ, check_place, warn_of_partition_risks};
 use super::{DeployedModule, Deployment};
@@ -40,6 +42,8 @@ struct CheckedPartition<'a> {
     options: ActivationOptions,
     /// False if the partition already runs the module, or if an interrupted run may have begun its migration.
     is_untouched: bool,
+    /// True if the partition already runs the module, and has kept its earlier data for it.
+    has_kept_data: bool,
 }
 
 /// Deploys to one partition after the other, and gives each its place. Stops at the first failure.
@@ -138,7 +142,9 @@ impl Deployment<'_> {
                 _ => error,
             })?;
         }
-        Ok(CheckedPartition { cluster, options, is_untouched })
+        let last_kind = before.history.last().map(|activation| &activation.activation_kind);
+        let has_kept_data = is_active && last_kind != Some(&ActivationKindInfo::Reinstall);
+        Ok(CheckedPartition { cluster, options, is_untouched, has_kept_data })
     }
 
     fn undoes_last_deployment(&self, before: &ModuleOverview) -> bool {
@@ -167,7 +173,11 @@ impl Deployment<'_> {
             .iter()
             .filter(|partition| !self.has_hash(partition.options.expected.as_deref()))
             .count();
-        if self.mode == Mode::Reinstall && count > 0 {
+        if self.mode == Mode::Reinstall {
+            // A partition may already run the module only if this continues an interrupted reinstall.
+            if count == 0 || checked.iter().any(|partition| partition.has_kept_data) {
+                return Err(reinstall_of_active_module());
+            }
             self.dialog.confirm(&format!("this deletes the data of {count} partitions"))?;
         }
         Ok(())

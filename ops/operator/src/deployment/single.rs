@@ -3,7 +3,7 @@
 
 use quorate_admin_api::{DryRunReport, Mode};
 
-use super::deployer::Deployer;
+use super::deployer::{Deployer, reinstall_of_active_module};
 use super::places::{check_place, warn_of_partition_risks};
 use super::{DeployedModule, Deployment};
 use crate::{Cluster, Result};
@@ -17,9 +17,10 @@ impl Deployment<'_> {
         deployer.pass_place_to_init(self, place).await?;
 
         let before = deployer.overview_before(self).await?;
-        let is_active = self.has_hash(before.active.as_deref());
-        // Deploying the active module changes nothing, so even a reinstall then keeps the data.
-        if self.mode == Mode::Reinstall && !is_active {
+        if self.mode == Mode::Reinstall {
+            if self.has_hash(before.active.as_deref()) {
+                return Err(reinstall_of_active_module());
+            }
             let owner = match before.history.last() {
                 Some(activation) => activation.name.as_str(),
                 None => "the active module",

@@ -60,9 +60,10 @@ impl Target {
     /// Only a module that is not active is reinstalled, so another one goes first.
     pub(super) fn reinstall(&self, file: &str) {
         let other = concat!(env!("CARGO_MANIFEST_DIR"), "/../modules/prebuilt/kv.wasm");
-        for file in [other, file] {
-            self.run(&["module", "deploy", file, "--mode=reinstall", "--yes"]).unwrap();
-        }
+        let reinstall = |file| ["module", "deploy", file, "--mode=reinstall", "--yes"];
+        // This is refused in a new cluster, which runs kv already.
+        self.command(&reinstall(other)).output().unwrap();
+        self.run(&reinstall(file)).unwrap();
     }
 }
 
