@@ -1,5 +1,5 @@
-// Sends the commands of the page Call. The same JSON is the same intention (intention.js), until the user chooses to
-// run it once more, or has sent another command or left the page after its answer.
+// Sends the commands of the page Call. The same JSON, in any spelling, is the same intention (intention.js) on every
+// page, until the user chooses to run it once more.
 //
 // The tab's session storage has the key of each command without an answer, so a reload does not make it a new command.
 
@@ -8,17 +8,50 @@
 import { ask, button } from "./actions.js";
 import { hasCode, postCommand } from "./api.js";
 import { create, heading, notice, panel, soft } from "./elements.js";
-import { count, indented } from "./format.js";
+import { count, indented, isJson } from "./format.js";
 import { Intention } from "./intention.js";
 
-/** @typedef {{ json: string, intention: Intention<Reply | null> }} Command */
+/**
+ * @typedef {object} Command
+ * @property {string} json
+ * @property {Intention<Reply | null>} intention
+ * @property {Element} output The place on the page that has sent the command last.
+ */
 
 const ANSWER_NOT_KEPT =
   "The command has run, but its answer was too large to keep. Read the result with a query.";
 
 /** @type {Set<Command>} The commands that run, or whose outcome is unknown. */
 const unanswered = new Set();
+/** @type {Map<string, Command>} The newest command with each `contentOf`, since the page was loaded. */
+const sent = new Map();
 let hasRestored = false;
+
+/** Matches a string, or a number that is so long that parsing may round it. */
+const STRING_OR_LONG_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|[-+\d.eE]{16,}/g;
+
+/**
+ * Returns the same text for all spellings of a JSON value.
+ * @param {string} json
+ */
+function contentOf(json) {
+  if (!isJson(json)) return json;
+  const exact = json.replace(STRING_OR_LONG_NUMBER, (token) =>
+    token.startsWith('"') ? token : `{"\\u0000":"${token}"}`,
+  );
+  return JSON.stringify(JSON.parse(exact), (_, value) =>
+    typeof value === "object" && value !== null && !Array.isArray(value)
+      ? Object.fromEntries(Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1)))
+      : value,
+  );
+}
+
+const notRunAgain = () =>
+  notice(
+    "warning",
+    create("strong", {}, "Not run again"),
+    create("p", {}, "You have sent this command before. Below is the answer that it had then."),
+  );
 
 /** @param {Cluster} cluster */
 const storageKey = ({ id }) => `commands ${id}`;
@@ -68,8 +101,6 @@ export const replyView = ({ answer, index }, program, json) => [
 export class CommandSender {
   #cluster;
   #output;
-  /** @type {Command | undefined} */
-  #last;
 
   /**
    * @param {Cluster} cluster
@@ -84,13 +115,15 @@ export class CommandSender {
    * @param {string} json
    * @param {(error: unknown) => unknown} explain Adds advice to a refusal.
    */
-  send(json, explain) {
+  async send(json, explain) {
+    const known = sent.get(contentOf(json));
     // A refused command has changed nothing, so it may run anew.
-    const known = [this.#last ?? [], ...unanswered]
-      .flat()
-      .find((other) => other.intention.outcome !== "refused" && indented(other.json) === indented(json));
-    this.#last = known ?? this.intend(json, { explain });
-    return this.#last.intention.run(this.#output);
+    const command = known && known.intention.outcome !== "refused" ? known : this.intend(json, { explain });
+    command.output = this.#output;
+    const hasRun = command.intention.outcome === "done";
+    if (hasRun) this.#output.replaceChildren();
+    await command.intention.run(this.#output);
+    if (hasRun) this.#output.prepend(notRunAgain());
   }
 
   /**
@@ -135,14 +168,15 @@ export class CommandSender {
       },
       key,
     );
-    const command = { json, intention };
+    const command = { json, intention, output: this.#output };
+    sent.set(contentOf(json), command);
     unanswered.add(command);
     storeUnanswered(this.#cluster);
     return command;
   }
 
   /** @param {Command} earlier */
-  async #runOnceMore({ json, intention }) {
+  async #runOnceMore({ json, intention, output }) {
     const warning =
       intention.outcome === "done" ? "The command has run already." : "The command may have run already.";
     const content = [
@@ -151,7 +185,6 @@ export class CommandSender {
     ];
     if (!(await ask("Run the command once more?", "Run it once more", ...content))) return;
     intention.dismiss();
-    this.#last = this.intend(json, {});
-    await this.#last.intention.run(this.#output);
+    await new CommandSender(this.#cluster, output).intend(json, {}).intention.run(output);
   }
 }

@@ -36,11 +36,12 @@ function counterHelpers(page) {
 }
 
 async function sendTwice(page) {
-  const { press, doubleClick, dialog, field, prepare, seeTotal } = counterHelpers(page);
+  const { press, see, doubleClick, dialog, field, prepare, seeTotal } = counterHelpers(page);
   await prepare(1);
   await doubleClick("Send");
   await seeTotal(1);
   await press("Send");
+  await see("Not run again");
   await seeTotal(1);
   await picture(page, "command");
 
@@ -104,9 +105,41 @@ async function loseAnswers(page) {
   await see("It is too late to ask again.");
 }
 
+/** Continues after `loseAnswers`, whose last command has added 4000. */
+async function sendAgainLater(page) {
+  const { open, press, see, loseAnswer, dialog, prepare, seeTotal } = counterHelpers(page);
+  await page.clock.setSystemTime(Date.now());
+  await press("Dismiss");
+
+  // The answer arrives on a page that has not sent the command.
+  await prepare(10_000);
+  await loseAnswer("**/command");
+  await press("Send");
+  await see(UNKNOWN);
+  await page.reload();
+  await prepare(10_000);
+  await press("Ask again");
+  await seeTotal(17_321);
+  await press("Send");
+  await see("Not run again");
+  await seeTotal(17_321);
+
+  // The command is remembered on other pages, and in another spelling.
+  await open("Limits");
+  await prepare(10_000);
+  await page.locator("textarea").fill('{ "add": 1e4 }');
+  await press("Send");
+  await see("Not run again");
+  await press("Run it once more …");
+  await press("Run it once more", dialog);
+  await seeTotal(27_321);
+  assert.equal(await page.getByText("Not run again").count(), 0);
+}
+
 async function commands(page) {
   await sendTwice(page);
   await loseAnswers(page);
+  await sendAgainLater(page);
 }
 
 /**
