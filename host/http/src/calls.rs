@@ -114,8 +114,8 @@ async fn run_command(
         IdempotencyKey::NONE
     } else {
         IdempotencyKey::read_or_generate(options.key, &cluster.driver)?
-            .with_stored_lifetime(&cluster.state, sender)
-            .map_err(|fault| Problem::unavailable(&fault.to_string()))?
+            .with_stored_lifetime(api, sender)
+            .await?
     };
     let envelope = CommandEnvelope {
         sender,
@@ -165,7 +165,7 @@ fn with_retry_details(
 struct CommandEnvelope<'a> {
     sender: &'a Sender,
     key: &'a IdempotencyKey,
-    /// A hash of the command's JSON. With it, the cluster notices a key that is reused for a different command.
+    /// A hash of the command's JSON as it was written. The cluster itself compares the meaning of other spellings.
     fingerprint: [u8; 16],
     session: Option<SessionClaim>,
     position: Option<SequencePosition>,

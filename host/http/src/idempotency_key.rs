@@ -5,13 +5,12 @@ use std::time::Duration;
 
 use axum::http::{HeaderMap, StatusCode};
 use quorate_core::records::half_hash;
-use quorate_core::state::Fault;
-use quorate_core::{idempotency, levels, query, user};
+use quorate_core::{idempotency, user};
 use quorate_gateway::key_of_client;
 use quorate_protocol::v2::KeyLifetime;
 use quorate_runtime::drive::Driver;
-use quorate_storage::state::StateStore;
 
+use crate::api::Api;
 use crate::problem::{Applied, Problem};
 use crate::sender::Sender;
 
@@ -55,13 +54,14 @@ impl IdempotencyKey {
 
     /// Gives a caller's own key the short lifetime if an earlier attempt may be stored with it.
     ///
-    /// Nodes below [`levels::LONG_OWN_KEYS`] take each key with the prefix for a generated one. The cluster recognises a
-    /// repeat only under the lifetime of the first attempt.
-    pub(crate) fn with_stored_lifetime(
+    /// Nodes below [`LONG_OWN_KEYS`](quorate_core::levels::LONG_OWN_KEYS) take each key with the prefix for a generated
+    /// one, and so does a joining node of 0.2.0. The cluster recognises a repeat only under the lifetime of the first
+    /// attempt. So for such a key, this waits until the node is up to date.
+    pub(crate) async fn with_stored_lifetime(
         self,
-        state: &StateStore,
+        api: &Api,
         sender: &Sender,
-    ) -> Result<Self, Fault> {
+    ) -> Result<Self, Problem> {
         let has_prefix = self.text.trim_start_matches('"').starts_with(GENERATED_KEY_PREFIX);
         if !has_prefix || self.lifetime == KeyLifetime::Minutes {
             return Ok(self);
@@ -71,9 +71,10 @@ impl IdempotencyKey {
             Sender::User(user) => user::idempotency_key(self.hash, &user.id),
             Sender::Visitor(_) => return Ok(self),
         };
-        let view = state.view();
-        let is_short = query::levels(&*view)?.core < levels::LONG_OWN_KEYS
-            || idempotency::is_stored(&*view, &stored_key, KeyLifetime::Minutes)?;
+        Box::pin(api.wait_until_up_to_date()).await?;
+        let view = api.started()?.cluster.state.view();
+        let is_short = idempotency::is_stored(&*view, &stored_key, KeyLifetime::Minutes)
+            .map_err(|fault| Problem::unavailable(&fault.to_string()))?;
         Ok(if is_short { Self { lifetime: KeyLifetime::Minutes, ..self } } else { self })
     }
 
@@ -83,7 +84,7 @@ impl IdempotencyKey {
         let key = text.strip_prefix('"').and_then(|key| key.strip_suffix('"')).unwrap_or(text);
         if key.is_empty() || key.len() > KEY_BYTES_MAX || !key.is_ascii() {
             let detail =
-                format!("Idempotency-Key is not a string of 1 to {KEY_BYTES_MAX} characters");
+                format!("an idempotency key has 1 to {KEY_BYTES_MAX} printable ASCII characters");
             return Err(Problem::invalid(detail));
         }
         // Decide by the form, because a client may repeat a command with the key that any node has generated.
@@ -153,6 +154,12 @@ mod tests {
         assert_eq!(lifetime(&key, generated + 301), Err("key-expired".to_owned()));
         // The clock of the node that has generated this key was ahead, so its age is unknown.
         assert_eq!(lifetime(&format!("quorate-9000-{RANDOM}"), 0), Err("key-expired".to_owned()));
+    }
+
+    #[test]
+    fn refusal_of_a_key_names_ascii() {
+        let refusal = IdempotencyKey::parse("order-müller-7", Duration::ZERO).err().unwrap();
+        assert!(format!("{refusal:?}").contains("ASCII"), "{refusal:?}");
     }
 
     #[test]

@@ -55,8 +55,9 @@ pub(crate) async fn openapi(api: &Api) -> Result<Json<Value>, Problem> {
 
 async fn of_active_module(api: &Api) -> Result<Schema, Problem> {
     let cluster = &api.started()?.cluster;
-    // If this node has received the activation of a module, this waits briefly until it is applied.
-    let view = cluster.view_with_newest_module().await;
+    // A node that joins or lags would describe an old module, or report that there is no schema.
+    api.wait_until_up_to_date().await?;
+    let view = cluster.state.view();
     // `None` selects the active module.
     let schema = cluster.driver.blocking(move || Schema::stored(&*view, None)).await;
     let schema = schema.map_err(|fault| {

@@ -6,12 +6,13 @@
 
 use std::sync::Arc;
 
+use quorate_core::query;
 use quorate_gateway::acting_for::ActingFor;
 use quorate_gateway::client_socket::Caller;
 use quorate_gateway::module_queries::Asker;
 use quorate_protocol::v2::SessionClaim;
 
-use crate::cluster::Cluster;
+use crate::api::Api;
 use crate::problem::Problem;
 use crate::users::User;
 use crate::visitors::{self, Visitors};
@@ -128,17 +129,25 @@ impl ApiClient {
     /// create a session with `capabilities`, the labels by which a module chooses whom to give work.
     ///
     /// The leader cannot check this. Its connection comes from this node, and a node has all rights.
-    pub(crate) fn require_session(
+    pub(crate) async fn require_session(
         &self,
-        cluster: &Cluster,
+        api: &Api,
         claim: Option<SessionClaim>,
         capabilities: &[(&str, &str)],
     ) -> Result<(), Problem> {
         let Some(caller) = &self.caller else { return Ok(()) };
         let checked = match claim {
-            Some(claim) => caller
-                .check_existing_session(&*cluster.state.view(), claim.session)
-                .map_err(|fault| Problem::unavailable(&fault.to_string()))?,
+            Some(claim) => {
+                let state = &api.started()?.cluster.state;
+                // A session that this node does not know yet would pass the check.
+                let is_known = matches!(query::session(&*state.view(), claim.session), Ok(Some(_)));
+                if !is_known {
+                    api.wait_until_up_to_date().await?;
+                }
+                caller
+                    .check_existing_session(&*state.view(), claim.session)
+                    .map_err(|fault| Problem::unavailable(&fault.to_string()))?
+            }
             None => caller.check_session(capabilities.iter().map(|(name, _)| *name)),
         };
         checked.map_err(|reason| Problem::not_allowed(&reason))

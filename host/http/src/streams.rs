@@ -192,7 +192,7 @@ pub(crate) async fn open(
     let client = request.sender.require_client()?.clone();
     let StartedApi { cluster, link, streams, .. } = api.started()?;
     let options = StreamOptions::read(request, &client)?;
-    client.require_session(cluster, options.claim, &options.capabilities)?;
+    client.require_session(&api, options.claim, &options.capabilities).await?;
     let permit = streams.take_permit(&api)?;
     let payload = match &options.command {
         Some(command) => Some(encode_command(cluster, command).await?),

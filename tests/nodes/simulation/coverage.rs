@@ -16,7 +16,7 @@ pub struct Coverage(BTreeMap<String, u64>);
 ///
 /// A *seat* is a position in the cluster. A node that is *wiped* loses its disk, and a *successor* with a new id then
 /// takes its seat. A *gathered* command is sent in one HTTP request together with another call.
-const REQUIRED: [(&str, u64); 68] = [
+const REQUIRED: [(&str, u64); 69] = [
     ("answered: add", 1_000),
     ("answered: broadcast", 500),
     ("answered: fail", 100),
@@ -42,6 +42,7 @@ const REQUIRED: [(&str, u64); 68] = [
     ("http: applied unknown", 50),
     ("http: command of a user applied", 500),
     ("http: command repeated", 200),
+    ("http: command repeated at a joining node", 200),
     ("http: event received", 1_000),
     ("http: gathered command applied", 500),
     ("http: given up after attempts without effect", 20),

@@ -254,6 +254,11 @@ impl Faults {
     pub async fn run(&mut self, cluster: &mut Cluster) {
         let faults = self.draw_faults();
         let mut drifted_at = Instant::now();
+        // One in four runs begins with a new node, so that the short test has a join too.
+        if self.context.seed % 4 == 1 {
+            self.wait(2_000, 3_000).await;
+            Box::pin(self.join(cluster)).await;
+        }
         for fault in faults {
             self.wait(500, 3_000).await;
             if self.one_in(3) {

@@ -8,6 +8,7 @@
 
 mod caller;
 mod connection;
+mod joining;
 mod sequencer;
 mod subscriber;
 mod watcher;
@@ -25,6 +26,7 @@ use crate::simulation::client_socket::ClientTransport;
 use crate::simulation::trace::{Party, Trace};
 pub use caller::Caller;
 use connection::Request;
+pub use joining::AppliedCommands;
 pub use subscriber::Subscriber;
 pub use watcher::Watcher;
 

@@ -32,8 +32,8 @@
 //! - While a minority is ill, each command and query of a client succeeds within a minute.
 //! - A client is served with steadily slow disks, and beside large answers. No leader gives way for paused followers.
 //! - Requests from the module to a client arrive in order, and no session expires early.
-//! - Over HTTP, a repeated idempotency key gets the same answer, and a stream misses no event. The field `applied` of
-//!   an error says correctly whether the command took effect.
+//! - Over HTTP, a repeated idempotency key gets the same answer, also at a joining node, and a stream misses no event.
+//!   The field `applied` of an error says correctly whether the command took effect.
 //! - Numbered commands take effect in order, although their HTTP requests overtake each other.
 //! - Live queries on every node agree with a model of the module (`model.rs`) at the log position of each event, and
 //!   get the last change.

@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use quorate_core::seat::seat_of;
+use quorate_core::{levels, query};
 use tokio::time::Instant;
 
 use super::Faults;
 use crate::simulation::cluster::Cluster;
+use crate::simulation::http::AppliedCommands;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Change {
@@ -113,13 +115,28 @@ impl Faults {
         }
     }
 
-    /// Starts a node in a new seat. Returns true if it has joined.
-    async fn join(&mut self, cluster: &mut Cluster) -> bool {
+    /// Starts a node in a new seat, and repeats commands at it from its first moment. Returns true if it has joined.
+    pub(super) async fn join(&mut self, cluster: &mut Cluster) -> bool {
+        // A lower level would not recognise the repeats, which have another spelling.
+        let current = cluster.running().find(|(_, group)| {
+            let stored = query::levels(&*group.state().view());
+            stored.is_ok_and(|stored| stored.core >= levels::REPEATS_BY_MEANING)
+        });
+        let commands = match current.map(|(id, _)| id) {
+            Some(id) => Some(Box::pin(AppliedCommands::send(self.context.clone(), id)).await),
+            None => None,
+        };
         let Some(node) = cluster.add_seat().await else {
             self.trace.event("fault", "no node can join");
             return false;
         };
-        let has_joined = wait_for_seat(cluster, |cluster| cluster.has_joined(node)).await;
+        let repeats = async {
+            if let Some(commands) = &commands {
+                commands.repeat_at(node).await;
+            }
+        };
+        let joining = wait_for_seat(cluster, |cluster| cluster.has_joined(node));
+        let (has_joined, ()) = Box::pin(futures::future::join(joining, repeats)).await;
         if has_joined {
             self.trace.count("node added in a new seat");
         }

@@ -141,9 +141,10 @@ impl Caller {
     /// Returns no idempotency key, one that looks as if a library had generated it, or one that the client has chosen. A
     /// command in a session always gets a key.
     fn draw_key(&mut self, number: u64, is_in_session: bool) -> Option<String> {
-        match self.below(3) {
+        match self.below(4) {
             0 if !is_in_session => None,
             1 => Some(format!("quorate-{number:032x}")),
+            2 => Some(format!("quorate-order-{number}")),
             _ => Some(format!("order-{number}")),
         }
     }
@@ -317,6 +318,16 @@ impl Caller {
         if self.below(3) == 0 {
             return self.exchange_batched(request, node, time_max).await;
         }
+        self.exchange_alone(request, node, time_max).await
+    }
+
+    /// Sends a call as a request of its own.
+    pub(super) async fn exchange_alone(
+        &self,
+        request: &Request,
+        node: u64,
+        time_max: Duration,
+    ) -> Result<Reply, Failure> {
         let mut response = self.send(request, node, time_max).await?;
         let index = response.header("quorate-index").map(|index| index.parse().unwrap());
         Ok(Reply { index, body: response.json().await? })
