@@ -135,8 +135,9 @@ pub enum CallRejection {
     /// The cluster no longer has the outcome, so it is unknown. This happens if two processes share the session.
     #[error("the cluster no longer has the outcome")]
     Evicted,
-    /// A different command has used the [idempotency key](crate::Idempotent).
-    #[error("the idempotency key was already used for a different command")]
+    /// An earlier command has used the [idempotency key](crate::Idempotent), and the cluster does not recognise this one
+    /// as its repeat. If it is one, send it exactly as before, because a new key would run it again.
+    #[error("the idempotency key belongs to an earlier command, which does not match this one")]
     KeyUsed,
 }
 
@@ -221,7 +222,9 @@ pub enum NotAppliedReason {
     #[error("the cluster has not received the command")]
     Void,
     /// The idempotency key is empty, too long, or has a forbidden character.
-    #[error("an idempotency key has 1 to 255 printable ASCII characters")]
+    #[error(
+        "an idempotency key has 1 to 255 printable ASCII characters, without spaces or quotes around them"
+    )]
     InvalidKey,
     /// The idempotency key has the form of those that the HTTP API generates.
     #[error("the HTTP API has generated this idempotency key, so repeat the command over HTTP")]

@@ -55,7 +55,7 @@ struct ClusterFacts {
 }
 
 impl KeyedCommand {
-    /// `written` is the command as its sender wrote it, which a repeat must match. The hashes are those of the HTTP API,
+    /// `written` is the command as its sender wrote it. The hashes are those of the HTTP API,
     /// so a command can be repeated through either.
     ///
     /// With `session`, the module sees that session as the sender. A repeat must then name the same one, because the
@@ -161,7 +161,14 @@ impl KeyedCommand {
             rejection,
         };
         let result = match outcome {
-            Outcome::Conflict => return Some(Err(rejected(CallRejection::KeyUsed))),
+            Outcome::Conflict => {
+                // The index would be that of the first command.
+                return Some(Err(CallError::Rejected {
+                    request_id: Some(request_id),
+                    commit_index: None,
+                    rejection: CallRejection::KeyUsed,
+                }));
+            }
             Outcome::Evicted => return Some(Err(CallError::ResponseNotKept)),
             outcome => query_result(None, index, outcome, self.payload.len())?,
         };
@@ -178,7 +185,10 @@ impl KeyedCommand {
 /// Fails unless the cluster keeps `key` for an hour, and the HTTP API takes it too.
 pub fn check_key(key: &str) -> Result<(), NotAppliedReason> {
     let is_printable = key.bytes().all(|byte| byte == b' ' || byte.is_ascii_graphic());
-    if key.trim().is_empty() || key.len() > KEY_BYTES_MAX || !is_printable {
+    // HTTP drops the spaces and quotes around a key, so a repeat over HTTP would have a different one.
+    let is_quoted = key.strip_prefix('"').is_some_and(|rest| rest.ends_with('"'));
+    let is_wrapped = is_quoted || key.trim() != key;
+    if key.is_empty() || key.len() > KEY_BYTES_MAX || !is_printable || is_wrapped {
         return Err(NotAppliedReason::InvalidKey);
     }
     // The cluster stores the responses of such keys elsewhere, where this client's repeat would not find them.

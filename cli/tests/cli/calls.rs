@@ -35,6 +35,35 @@ fn repeat_gets_the_first_response_also_over_http() {
 }
 
 #[test]
+fn repeat_is_recognised_in_any_spelling() {
+    let dev = start(1);
+    let address = format!("127.0.0.1:{}", dev.port + 50);
+    let post = |path: &str, body: &str| {
+        request(&address, &format!("POST {path}"), "Idempotency-Key: order-7\r\n", body)
+    };
+    // A second run of this command would have a different response, because the key then has a value.
+    let first = post("/v1/call/compare-and-set", r#"{"key":"a","value":"1"}"#);
+    let respelt = r#"{ "compare-and-set": { "value": "1", "expected": null, "key": "\u0061" } }"#;
+    assert_eq!(post("/v1/call", respelt), first);
+    let by_name = ["call", "compare-and-set", "value=1", "expected=null", "key=a"];
+    let repeat = dev.json(&[&by_name[..], &["--idempotency-key", "order-7"]].concat());
+    assert_eq!(repeat["response"], serde_json::from_str::<serde_json::Value>(&first).unwrap());
+
+    let other = post("/v1/call/compare-and-set", r#"{"key":"a","value":"2"}"#);
+    assert!(other.contains("key-used") && other.contains(r#""applied":"no""#), "{other}");
+}
+
+#[test]
+fn field_that_is_given_twice_is_refused() {
+    let dev = start(1);
+    let json = r#"{"set":{"key":"a","value":"1","value":"900"}}"#;
+    let message = "the field `value` is given twice";
+    assert_fails(&dev.run(&["call", json]), 2, message);
+    let refusal = request(&format!("127.0.0.1:{}", dev.port + 50), "POST /v1/call", "", json);
+    assert!(refusal.contains("invalid-payload") && refusal.contains(message), "{refusal}");
+}
+
+#[test]
 fn command_has_only_a_session_that_the_user_names() {
     let dev = start(1);
     let watch = ["call", "watch", "key=a"];

@@ -16,10 +16,11 @@ pub struct NodeAnswer {
 impl NodeAnswer {
     /// Returns true if the outcome also holds for earlier attempts to send this command.
     ///
-    /// The cluster has then looked up the idempotency key: the command has reached the log, or the key belongs
-    /// to a different command (`Conflict`). A refusal such as `Overloaded` says nothing about earlier attempts.
+    /// The cluster has then looked up the idempotency key: the command has reached the log, or the key certainly
+    /// belongs to a different command. A refusal such as `Overloaded` says nothing about earlier attempts, and nor does
+    /// a `Conflict` without an index: the first command may be this one in another spelling.
     pub fn covers_all_attempts(&self) -> bool {
-        self.index > 0 || self.outcome == Outcome::Conflict
+        self.index > 0
     }
 
     /// Returns the failure if a repeat may soon get a better outcome.

@@ -27,8 +27,10 @@ pub use filters::KeyFilters;
 
 /// Maximum size of the stored responses, for each of the two lifetimes. At this size, new keys are refused.
 pub const STORED_BYTES_MAX: u64 = 2 << 30;
-/// Larger responses are not kept.
+/// Larger responses and payloads are not kept.
 pub const KEPT_BYTES_MAX: u64 = 16 << 10;
+/// Payloads are kept only while the records of their lifetime take less than this, so that they displace few responses.
+pub const PAYLOADS_UP_TO_BYTES: u64 = STORED_BYTES_MAX / 8;
 
 pub(crate) const LIFETIMES: [KeyLifetime; 2] = [KeyLifetime::Minutes, KeyLifetime::Hours];
 

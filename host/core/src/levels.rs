@@ -39,6 +39,8 @@
 //! | | an operation can ask whether it should yield |
 //! | | a migration keeps no undo values for a collection that was empty; see [`FILLED_COLLECTIONS`] |
 //! | 12 | each call starts from the module's initial memory; see [`ISOLATION`] |
+//! | | a repeat is recognised in any spelling; see [`REPEATS_BY_MEANING`] |
+//! | | the silence of a session counts across changes of the leader; see [`SILENT_SESSIONS`] |
 
 /// Level of release 0.1.0. It differs from the next level in these rules:
 ///
@@ -162,6 +164,13 @@ pub const FILLED_COLLECTIONS: u32 = 11;
 /// - A call that traps pays for at least the fuel that it was granted, because its counter may be out of date.
 /// - All members admit a module that relies on this, or that sets checkpoints in its memory.
 pub const ISOLATION: u32 = 12;
+
+/// Level from which a command with a used idempotency key is a repeat if it means the same as the first one, even with
+/// a different fingerprint. For this, a [response](crate::records::KeyedResponse) is stored with its command.
+pub const REPEATS_BY_MEANING: u32 = 12;
+
+/// Level that adds the operation `SetSilentSessions`.
+pub const SILENT_SESSIONS: u32 = 12;
 
 /// Newest level that this release supports.
 pub const NEWEST: u32 = 12;

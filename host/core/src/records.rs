@@ -239,11 +239,37 @@ pub fn half_hash(bytes: &[u8]) -> [u8; 16] {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CachedResponse {
     /// [`half_hash`] of the command's payload. Zeros for a voided id. For a command without a session, this is instead
-    /// the hash of the request as the client wrote it, such as the JSON of an HTTP call.
+    /// the hash of the request as the client wrote it, such as the JSON of an HTTP call. From the level
+    /// [`REPEATS_BY_MEANING`](crate::levels::REPEATS_BY_MEANING) on, its second half may be a hash of the payload.
     pub payload_hash: [u8; 16],
     /// Log index at which the command was executed.
     pub index: u64,
     pub response: Response,
+}
+
+/// Response to a command without a session.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KeyedResponse {
+    pub cached: CachedResponse,
+    /// The command's payload, if it is kept for the comparison with a repeat.
+    pub payload: Option<Vec<u8>>,
+}
+
+/// The payload is left out if there is none, as in all records below the level `REPEATS_BY_MEANING`.
+impl Record for KeyedResponse {
+    fn encode(&self, out: &mut RecordWriter) {
+        self.cached.encode(out);
+        if let Some(payload) = &self.payload {
+            out.bytes(payload);
+        }
+    }
+
+    fn decode(input: &mut RecordReader<'_>) -> Result<Self, DecodeError> {
+        let cached = Record::decode(input)?;
+        let rest = input.rest();
+        let payload = if rest.is_empty() { None } else { Some(Record::from_bytes(rest)?) };
+        Ok(Self { cached, payload })
+    }
 }
 
 /// Responses to the commands of one session in one log entry, by request id.

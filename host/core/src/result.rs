@@ -103,7 +103,7 @@ pub enum Refusal {
     NoSession,
     /// The client has continued the session over a newer connection. The old one gets no answer.
     Fenced,
-    /// The request id was used with a different payload.
+    /// The request id was used with a different payload, or the idempotency key with a command that may differ.
     Conflict,
     /// The command is a repeat, but its response is no longer stored: the client has acknowledged the response, or it
     /// was too large to keep.
@@ -168,6 +168,10 @@ pub enum OperationResult {
     Forgotten,
     /// A command with an idempotency key was refused, because its function is paused. No response is stored.
     Paused,
+    /// A command was refused, because the entry `index` has used its idempotency key for a command that certainly differs.
+    KeyUsed {
+        index: u64,
+    },
     /// A session was created, now or by an earlier attempt of the same client.
     Created {
         session: SessionId,
@@ -269,6 +273,9 @@ impl OperationResult {
             Self::SplitFailed(failure) => failure.encode(out.u8(14)),
             Self::Paused => {
                 out.u8(15);
+            }
+            Self::KeyUsed { index } => {
+                out.u8(16).u64(*index);
             }
             Self::Stepped { next } => {
                 out.u8(20).u8(u8::from(next.is_some()));

@@ -21,6 +21,7 @@ mod properties;
 mod queries;
 mod read_set;
 mod releases;
+mod repeats;
 mod sequences;
 mod sessions;
 mod splits;

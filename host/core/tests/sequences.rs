@@ -216,8 +216,9 @@ fn repeat_of_an_idempotency_key_lets_the_next_command_follow() {
 #[test]
 fn used_idempotency_key_does_not_hold_up_the_next_command() {
     let mut machine = Machine::new();
-    machine.one(keyed(KeyedCommandHeader { fingerprint: [2; 16], ..header(1) }, &[]));
-    // This command uses the same idempotency key. Its fingerprint differs, so it is a different command, not a repeat.
+    let first = KeyedCommandHeader { fingerprint: [2; 16], ..header(1) };
+    machine.one(keyed(first, &[put(b"a", b"1")]));
+    // This command uses the same idempotency key. Its fingerprint and its payload differ, so it is not a repeat.
     let other = numbered(SequencePosition { has_key: true, ..at(1, Some(0), 1) });
     let results = machine.results(vec![other, numbered(at(2, Some(1), 1))]);
     assert_eq!(results, [refused(Refusal::Conflict), success(6, b"")]);

@@ -203,7 +203,7 @@ impl WasmInstance {
             Ok(outcome) => (outcome, Vec::new()),
             Err(error) => {
                 let backtrace = error.downcast_ref().map_or_else(Vec::new, function_names);
-                (Err(self.trap_of(export, &error)?), backtrace)
+                (Err(self.trap_of(export, &error, context)?), backtrace)
             }
         };
         self.has_failed = outcome.is_err();
@@ -365,7 +365,12 @@ impl WasmInstance {
 
     /// Returns the trap that the module has caused. All other errors are faults of this node.
     #[cold]
-    fn trap_of(&self, export: Export, error: &wasmtime::Error) -> Result<Trap, Fault> {
+    fn trap_of(
+        &self,
+        export: Export,
+        error: &wasmtime::Error,
+        context: &CallContext,
+    ) -> Result<Trap, Fault> {
         if let Some(HostError(error)) = error.downcast_ref::<HostError>() {
             return match error {
                 CallError::Trap(trap) => Ok(*trap),
@@ -382,7 +387,7 @@ impl WasmInstance {
             return Ok(Trap::StackOverflow);
         }
         if matches!(trap, Some(wasmtime::Trap::StackOverflow)) {
-            return stack::native_overflow(export);
+            return stack::native_overflow(export, context.operation().is_some());
         }
         trap.and_then(|trap| convert_trap(*trap))
             .ok_or_else(|| Fault::new(format!("call a module's {export:?}: {error:#}")))

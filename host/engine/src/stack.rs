@@ -35,14 +35,14 @@ pub(crate) fn with_enough_stack<T: Send>(call: impl FnOnce() -> T + Send) -> Res
 ///
 /// # Errors
 /// A [`Fault`] if the result would be replicated, because the call may succeed on a different CPU or release.
-pub(crate) fn native_overflow(export: Export) -> Result<Trap, Fault> {
+pub(crate) fn native_overflow(export: Export, is_in_log_entry: bool) -> Result<Trap, Fault> {
     match export {
-        Export::Query
-        | Export::UserQuery
-        | Export::CheckData
-        | Export::PayloadFromJson
-        | Export::PayloadToJson => Ok(Trap::StackOverflow),
-        Export::Init
+        Export::Query | Export::UserQuery | Export::CheckData | Export::PayloadFromJson => {
+            Ok(Trap::StackOverflow)
+        }
+        Export::PayloadToJson if !is_in_log_entry => Ok(Trap::StackOverflow),
+        Export::PayloadToJson
+        | Export::Init
         | Export::Apply
         | Export::UserCommand
         | Export::Migrate

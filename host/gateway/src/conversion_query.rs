@@ -1,5 +1,6 @@
 //! Answers a [`ConversionQuery`] with the module's converter, instead of its query handler.
 
+use quorate_core::json_spelling::check_unique_fields;
 use quorate_core::module::{Export, Modules as _};
 use quorate_core::query::{self, QueryTarget};
 use quorate_core::state::{Fault, StateView};
@@ -54,7 +55,10 @@ fn convert(
         query::load_module(view, engine, module)?;
     }
     let export = match conversion.direction {
-        Direction::ToPayload => Export::PayloadFromJson,
+        Direction::ToPayload => {
+            check_unique_fields(conversion.input).map_err(ConversionError::Refused)?;
+            Export::PayloadFromJson
+        }
         Direction::ToJson => Export::PayloadToJson,
     };
     let call =

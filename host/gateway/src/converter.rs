@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use quorate_core::json_spelling::check_unique_fields;
 use quorate_core::module::{
     Export, ModuleHash, ModuleLimits, ModuleReturn, Modules as _, PayloadKind, Trap,
 };
@@ -105,6 +106,7 @@ impl Converter {
         kind: PayloadKind,
         json: &str,
     ) -> Result<(ModuleHash, Vec<u8>), ConversionError> {
+        check_unique_fields(json.as_bytes()).map_err(ConversionError::Refused)?;
         let active = self.active_module(view)?;
         let module = active.module.hash;
         let export = Export::PayloadFromJson;

@@ -553,6 +553,8 @@ fn command_outcome(result: &OperationResult) -> (Option<LogIndex>, Outcome) {
         // The command may be a repeat whose response has expired.
         OperationResult::Forgotten => (None, Outcome::Forgotten),
         OperationResult::Paused => (None, paused_outcome()),
+        // The index tells the sender that its command is certainly not the first one in another spelling.
+        OperationResult::KeyUsed { index } => (Some(LogIndex(*index)), Outcome::Conflict),
         other => {
             tracing::error!(?other, "a command has the result of another operation");
             (None, Outcome::Unknown)

@@ -76,7 +76,7 @@ struct BatchedCall {
     number: Option<u64>,
     /// The number of the command that must be executed before this one.
     after: Option<u64>,
-    /// Not parsed, so that a repeat in another request has the same bytes.
+    /// Not parsed, so that the module gets the bytes that the client wrote.
     #[serde(default, deserialize_with = "keep_null")]
     body: Option<Box<RawValue>>,
 }

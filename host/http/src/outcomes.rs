@@ -65,8 +65,9 @@ pub(crate) async fn payload_of(cluster: &Cluster, outcome: Outcome) -> Result<Ve
             Problem::new(status, MODULE_TRAPPED, "the module failed", detail)
         }
         Outcome::Conflict => {
-            let title = "the Idempotency-Key belongs to another command";
-            let detail = "use a new key for each command";
+            let title = "the Idempotency-Key belongs to an earlier command";
+            let detail = "that command does not match this one. Send a repeat exactly as before, because \
+                          a new key would run it again; only a new command needs a new key";
             Problem::new(StatusCode::UNPROCESSABLE_ENTITY, "key-used", title, detail)
         }
         Outcome::Evicted => {

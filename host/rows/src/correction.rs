@@ -6,6 +6,7 @@
 
 use quorate_admin_api::{CorrectionAction, CorrectionRequest, SeenValue, ValueFormat};
 use quorate_core::correction::{Action, Correction};
+use quorate_core::json_spelling::check_unique_fields;
 use quorate_layout::tables::split_version;
 use quorate_schema::{Meaning, SuspectTime, TimestampSearch};
 use quorate_upgrade::declared::Declared;
@@ -126,7 +127,7 @@ fn check_value(request: &CorrectionRequest) -> Result<(), String> {
     let needs_value = matches!(request.action, CorrectionAction::Set | CorrectionAction::Patch);
     match &request.value {
         Some(json) if needs_value => match serde_json::from_str::<IgnoredAny>(json) {
-            Ok(_) => Ok(()),
+            Ok(_) => check_unique_fields(json.as_bytes()),
             Err(error) => Err(format!("the value is not JSON: {error}")),
         },
         Some(_) => Err("only set and patch take a value".to_owned()),

@@ -77,8 +77,10 @@ pub(crate) fn unanswered_error(error: CallError) -> CliError {
             trap_error(code, commit_index.map(|index| index.get()))
         }
         CallError::Rejected { rejection: rejection @ CallRejection::KeyUsed, .. } => {
-            CliError::refused(Slug::KeyUsed, rejection.to_string())
-                .hint("a repeat needs the same arguments and the same session; a new command needs a new key")
+            CliError::refused(Slug::KeyUsed, rejection.to_string()).hint(
+                "send a repeat exactly as before, with the same session, because a new key would run it\n\
+                 again; only a new command needs a new key",
+            )
         }
         CallError::Rejected { rejection, .. } => {
             CliError::refused(Slug::NotApplied, rejection.to_string())

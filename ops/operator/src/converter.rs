@@ -11,6 +11,7 @@ use std::time::Duration;
 use hyper::StatusCode;
 use quorate_admin_api::{ConversionRequest, ConversionResponse, ErrorBody, ErrorCode};
 use quorate_client::Topology;
+use quorate_core::json_spelling::check_unique_fields;
 use quorate_core::module::PayloadKind;
 use quorate_schema::may_break_strict_times;
 use serde_json::value::RawValue;
@@ -77,6 +78,8 @@ impl PayloadConverter {
             UserPayload::Bytes(bytes) => return Ok(bytes),
             UserPayload::Json(json) => json,
         };
+        // A node checks this too, but a client's JSON may need no conversion.
+        check_unique_fields(json.get().as_bytes()).map_err(CliError::input)?;
         if let Some(converter) = &self.for_client {
             return converter.to_bytes(kind, &json, deadline).await;
         }

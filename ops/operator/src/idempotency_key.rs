@@ -94,9 +94,8 @@ mod tests {
         {
             assert_eq!(IdempotencyKey::given(key).unwrap().as_str(), key);
         }
-        for key in
-            [&minutes_ago(60), &format!("quorate-7-{random}"), &"k".repeat(256), "", " ", "ä"]
-        {
+        let of_node = format!("quorate-7-{random}");
+        for key in [&minutes_ago(60), &of_node, &"k".repeat(256), "", " ", "ä", "a ", "\"a\""] {
             assert_eq!(IdempotencyKey::given(key).unwrap_err().slug(), Slug::InvalidInput, "{key}");
         }
     }

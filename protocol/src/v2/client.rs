@@ -105,9 +105,12 @@ pub enum ClientMessage {
     /// Asks the cluster to execute a command unless its idempotency key was used before. Needs no session. Only the
     /// leader answers, with a [`QueryResponse`](super::ServerMessage::QueryResponse). Tag 10.
     ///
-    /// A repeat with a different fingerprint gets [`Conflict`](super::Outcome::Conflict). The cluster does not keep a
-    /// response of more than 16 KiB. A repeat then gets [`Evicted`](super::Outcome::Evicted), which means that the
-    /// command was executed.
+    /// A command with a used key is a repeat if it has the same fingerprint, or means the same to the module. Any other
+    /// gets [`Conflict`](super::Outcome::Conflict). If it certainly differs, the answer has the log index of the first
+    /// command, and otherwise 0.
+    ///
+    /// The cluster does not keep a response of more than 16 KiB. A repeat then gets
+    /// [`Evicted`](super::Outcome::Evicted), which means that the command was executed.
     KeyedCommand {
         /// Number that the answer repeats.
         correlation: u64,
@@ -115,8 +118,7 @@ pub enum ClientMessage {
         key: [u8; 16],
         /// Time for which the cluster remembers the key.
         lifetime: KeyLifetime,
-        /// Hash of the input that the payload was made from, such as the JSON of an HTTP call. The cluster
-        /// refuses a repeat of the idempotency key with a different fingerprint.
+        /// Hash of the input that the payload was made from, such as the JSON of an HTTP call.
         fingerprint: [u8; 16],
         /// SHA-256 hash of the module that the payload was encoded for. If another module is active,
         /// the outcome is [`Overloaded`](super::Outcome::Overloaded), and the payload must be encoded

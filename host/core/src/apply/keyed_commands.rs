@@ -18,13 +18,14 @@ use quorate_protocol::v2::{KeyLifetime, SequencePosition};
 
 use super::commands::{AllowedChange, Sender};
 use super::module_calls::CompletedCall;
+use super::repeats::Likeness;
 use super::sequences::SequenceStep;
 use super::{EarlyExit, EntryExecutor};
 use crate::entry::KeyedCommandHeader;
 use crate::idempotency::{
     self, KEPT_BYTES_MAX, KeyLedger, KeyPeriod, KeyShelf, LIFETIMES, STORED_BYTES_MAX,
 };
-use crate::records::{self, CachedResponse, Record};
+use crate::records::{self, CachedResponse, KeyedResponse, Record};
 use crate::result::{OperationResult, Refusal, Response, Shortage};
 use crate::state::{Fault, KeyRange, Order, StateView as _, Visit, key_after};
 use crate::{keys, levels};
@@ -125,7 +126,18 @@ impl EntryExecutor<'_> {
         let ledger = self.key_ledger(response_id.lifetime)?;
         // A number above all earlier ones of its sequence cannot be a repeat, which saves the search.
         let is_known_new = sequence_step.as_ref().is_some_and(|step| step.is_known_new());
-        if !is_known_new && let Some(cached) = self.find_response(&response_id, &ledger)? {
+        if !is_known_new && let Some(first) = self.find_response(&response_id, &ledger)? {
+            let likeness = match sender {
+                Sender::Client | Sender::User(_) => {
+                    self.compare_with_first(&first, command, payload)?
+                }
+                // The payload of a correction has facts that its first attempt changes.
+                Sender::Operator if first.cached.payload_hash == command.fingerprint => {
+                    Likeness::Same
+                }
+                Sender::Operator => Likeness::Unknown,
+            };
+            let cached = first.cached;
             // The command may have run outside this sequence, under the same idempotency key. So advance the sequence
             // even for a repeat, or its later commands would wait for this one.
             if let Some(step) = sequence_step {
@@ -133,12 +145,12 @@ impl EntryExecutor<'_> {
             }
             // Likewise, it may have succeeded outside its chain. `Void` is a success whose response was too large.
             if let Some(step) = chain_step
-                && cached.payload_hash == command.fingerprint
+                && likeness == Likeness::Same
                 && matches!(cached.response, Response::Success(_) | Response::Void)
             {
                 self.advance_chain(step, cached.index)?;
             }
-            return self.answer_repeat(command, cached);
+            return self.answer_repeat(likeness, cached);
         }
         if response_id.number.is_none() {
             if self.was_refused_as_paused(sequence_step.as_ref())? {
@@ -163,7 +175,13 @@ impl EntryExecutor<'_> {
             let response = self.response_to_keep(&call.response);
             let cached =
                 CachedResponse { payload_hash: command.fingerprint, index: self.index, response };
-            self.store_response(&response_id, &cached, ledger)?;
+            let mut stored = KeyedResponse { cached, payload: None };
+            // Only the process that has numbered a command repeats it, so its spelling stays the same.
+            if response_id.number.is_none() && !matches!(sender, Sender::Operator) {
+                stored.cached.payload_hash = self.hash_to_keep(command, payload);
+                stored.payload = self.payload_to_keep(command, payload, &ledger);
+            }
+            self.store_response(&response_id, &stored, ledger)?;
         }
         if let Some(step) = sequence_step {
             self.advance_sequence(step)?;
@@ -186,9 +204,9 @@ impl EntryExecutor<'_> {
             let ledger = self.key_ledger(id.lifetime)?;
             check_room(sender, &ledger)?;
             let response = CompletedCall::paused().response;
-            let refusal =
+            let cached =
                 CachedResponse { payload_hash: command.fingerprint, index: self.index, response };
-            self.store_response(&id, &refusal, ledger)?;
+            self.store_response(&id, &KeyedResponse { cached, payload: None }, ledger)?;
             self.advance_sequence(step)?;
         }
         Ok(OperationResult::Paused)
@@ -201,31 +219,31 @@ impl EntryExecutor<'_> {
         }
         let id = ResponseId::at(step.position);
         let stored = self.find_response(&id, &self.key_ledger(id.lifetime)?)?;
-        Ok(stored.is_some_and(|stored| stored.response == CompletedCall::paused().response))
+        Ok(stored.is_some_and(|stored| stored.cached.response == CompletedCall::paused().response))
     }
 
     fn find_response(
         &self,
         response_id: &ResponseId,
         ledger: &KeyLedger,
-    ) -> Result<Option<CachedResponse>, Fault> {
+    ) -> Result<Option<KeyedResponse>, Fault> {
         let state_key_in = |period| response_id.state_key_in(period);
         let found =
             self.find_record(response_id.lifetime, ledger, &response_id.id, state_key_in)?;
-        Ok(found.map(|(_period, cached)| cached))
+        Ok(found.map(|(_period, stored)| stored))
     }
 
     /// Stores a response in the current period, deletes a few expired ones, and records both in the ledger.
     fn store_response(
         &mut self,
         response_id: &ResponseId,
-        cached: &CachedResponse,
+        stored: &KeyedResponse,
         mut ledger: KeyLedger,
     ) -> Result<(), Fault> {
         let lifetime = response_id.lifetime;
         let period = KeyPeriod::current(lifetime, ledger.minute, self.level);
         let state_key = response_id.state_key_in(period);
-        let value = cached.to_bytes();
+        let value = stored.to_bytes();
         ledger.bytes += (state_key.len() + value.len()) as u64;
         self.records.put_bytes(state_key, value);
         self.delete_expired(lifetime, DELETED_PER_COMMAND, &mut ledger)?;
@@ -238,27 +256,36 @@ impl EntryExecutor<'_> {
     /// Refuses a new command if its session or its module is gone, or if it would exceed a limit.
     fn check_keyed_command(
         &mut self,
-        KeyedCommandHeader { module, session, .. }: &KeyedCommandHeader,
+        command: &KeyedCommandHeader,
         sender: Sender<'_>,
         payload: &[u8],
         ledger: &KeyLedger,
     ) -> Result<(), EarlyExit> {
         // Each existing session has a record of its progress.
-        if let Some(session) = session
-            && self.records.progress(*session)?.is_none()
+        if let Some(session) = command.session
+            && self.records.progress(session)?.is_none()
         {
             return Err(Refusal::NoSession.into());
         }
+        self.check_module_takes(command, payload)?;
+        check_room(sender, ledger)
+    }
+
+    /// Refuses a command whose payload the active module cannot get now.
+    pub(super) fn check_module_takes(
+        &self,
+        command: &KeyedCommandHeader,
+        payload: &[u8],
+    ) -> Result<(), Refusal> {
         // The payload is encoded for one module, which must be the active one. During a migration, leave the refusal to
         // `check_payload`, whose `Migrating` tells the client to try again later.
         let is_for_active_module =
-            self.active.as_ref().is_some_and(|active| active.hash == *module);
+            self.active.as_ref().is_some_and(|active| active.hash == command.module);
         if !self.is_migrating() && !is_for_active_module {
-            return Err(Refusal::Superseded.into());
+            return Err(Refusal::Superseded);
         }
         self.check_payload(payload.len())?;
-        self.check_budget()?;
-        check_room(sender, ledger)
+        self.check_budget()
     }
 
     fn run_keyed_command(
@@ -328,16 +355,15 @@ impl EntryExecutor<'_> {
     /// and a repeat whose response was too large to keep.
     fn answer_repeat(
         &mut self,
-        command: &KeyedCommandHeader,
+        likeness: Likeness,
         cached: CachedResponse,
     ) -> Result<OperationResult, EarlyExit> {
-        if cached.payload_hash != command.fingerprint {
-            return Err(Refusal::Conflict.into());
+        match likeness {
+            Likeness::Different => Ok(OperationResult::KeyUsed { index: cached.index }),
+            Likeness::Unknown => Err(Refusal::Conflict.into()),
+            Likeness::Same if cached.response == Response::Void => Err(Refusal::Evicted.into()),
+            Likeness::Same => self.answer_from_cache(cached),
         }
-        if cached.response == Response::Void {
-            return Err(Refusal::Evicted.into());
-        }
-        self.answer_from_cache(cached)
     }
 
     /// Returns the response to store. One that is too large becomes [`Response::Void`], which tells a repeat that the

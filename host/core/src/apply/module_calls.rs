@@ -14,7 +14,9 @@ use super::{EntryExecutor, Output, QuietLimit, activation, check_migration_step}
 use crate::context::{Access, CallContext, Effect, Isolation, OperationId};
 use crate::keys::TimerEvent;
 use crate::meter::{ApplyPhase, Meter, PhaseGuard};
-use crate::module::{Export, Instance, ModuleHash, ModuleLimits, ModuleReturn, Modules, Trap};
+use crate::module::{
+    Export, Instance, ModuleHash, ModuleLimits, ModuleReturn, Modules, PayloadKind, Trap,
+};
 use crate::module_input::{CallHeader, tag};
 use crate::overlay::Overlay;
 use crate::records::{NotActivated, Timer, half_hash};
@@ -251,6 +253,22 @@ impl EntryExecutor<'_> {
             call.changes = CallChanges::default();
         }
         Ok(call)
+    }
+
+    /// Returns the JSON of a command as the active module understands it, or `None` if the module cannot tell.
+    pub(super) fn command_as_json(&mut self, payload: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
+        if self.operation.skip.is_some() {
+            return Ok(None);
+        }
+        let module = self.active_hash()?;
+        let input = [&[PayloadKind::Command as u8], payload].concat();
+        self.module.context.set_limits(&self.module.limits, None);
+        self.module.context.set_isolation(Isolation::at_level(self.level));
+        let call = self.module.call(self.operation.id, module, Export::PayloadToJson, &input)?;
+        Ok(match call.response {
+            Response::Success(json) => Some(json),
+            _ => None,
+        })
     }
 
     fn active_hash(&self) -> Result<ModuleHash, Fault> {

@@ -18,10 +18,11 @@ use super::split_phases::require;
 use super::{EarlyExit, EntryExecutor};
 use crate::idempotency::KeyLedger;
 use crate::keys::{self, TimerEvent};
+use crate::levels;
 use crate::module::{Export, Trap};
 use crate::module_input::tag;
 use crate::overlay::{Overlay, get_through};
-use crate::records::{CachedResponse, Record, Timer, half_hash};
+use crate::records::{KeyedResponse, Record, Timer, half_hash};
 use crate::result::{OperationResult, Response};
 use crate::split::calls::{self, Adoption, AdoptionKind, Description, Owner, Side};
 use crate::split::carried::{CarriedKey, StepKeys};
@@ -155,14 +156,23 @@ fn decode_part<R: Record>(bytes: &[u8]) -> Result<R, SplitFailure> {
 
 /// Adapts a record about idempotency keys to the target, in whose log the source's log indexes mean nothing. A stored
 /// response gets `index`, the index of the target's log entry that contains the parcel.
-fn adapt_record(Change { key, value }: Change, index: u64) -> Result<Change, SplitFailure> {
+fn adapt_record(
+    Change { key, value }: Change,
+    index: u64,
+    level: u32,
+) -> Result<Change, SplitFailure> {
     if !keys::is_idempotency_record(&key) {
         return Err(SplitFailure::Damaged);
     }
     let value = match value {
         Some(bytes) if keys::is_keyed_response(&key) => {
-            let cached: CachedResponse = decode_part(&bytes)?;
-            Some(CachedResponse { index, ..cached }.to_bytes())
+            let mut stored: KeyedResponse = decode_part(&bytes)?;
+            // Members of a lower level cannot decode the payload.
+            if stored.payload.is_some() && level < levels::REPEATS_BY_MEANING {
+                return Err(SplitFailure::Damaged);
+            }
+            stored.cached.index = index;
+            Some(stored.to_bytes())
         }
         Some(bytes) if keys::is_key_ledger(&key) => {
             let ledger: KeyLedger = decode_part(&bytes)?;
@@ -399,7 +409,8 @@ impl EntryExecutor<'_> {
         let copied_keys = split.copied_keys + parcel.count_keys();
         let timers = parcel.timers.into_iter().map(ArrivedTimer::decode);
         let timers: Vec<ArrivedTimer> = timers.collect::<Result<_, _>>()?;
-        let records = parcel.records.into_iter().map(|record| adapt_record(record, self.index));
+        let records =
+            parcel.records.into_iter().map(|record| adapt_record(record, self.index, self.level));
         let records: Vec<Change> = records.collect::<Result<_, _>>()?;
         // The target's clock may be behind the source's. Advance it, so that the module never sees a time before the
         // one at which it wrote a row that moves.

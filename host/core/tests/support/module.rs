@@ -15,13 +15,14 @@ use std::sync::{Arc, Mutex};
 use quorate_core::codec::{RecordReader, RecordWriter};
 use quorate_core::context::{CallContext, CallError, Isolation};
 use quorate_core::module::{
-    CallResult, Export, Instance, Manifest, ModuleHash, ModuleLimits, ModuleRejection,
-    ModuleReturn, Modules, Trap,
+    CallResult, Export, Instance, MALFORMED_PAYLOAD, Manifest, ModuleHash, ModuleLimits,
+    ModuleRejection, ModuleReturn, Modules, Trap,
 };
 use quorate_core::module_input::{HEADER_BYTES, tag};
 use quorate_core::records::Record;
 use quorate_core::state::{Fault, Order, Visit};
 use quorate_core::stored_modules::hash_of;
+use serde_json::Value;
 
 use super::script::{Action, actions, script};
 use super::splitting;
@@ -222,6 +223,10 @@ impl Instance for ScriptedInstance {
             let outcome = Err(Trap::NoSuchExport);
             return Ok(CallResult { outcome, fuel: 0, charged_fuel: 0, discard_instance: false });
         }
+        if export == Export::PayloadToJson {
+            let outcome = Ok(command_as_json(&input[1..]));
+            return Ok(CallResult { outcome, fuel: 1, charged_fuel: 1, discard_instance: false });
+        }
         let call = Call {
             module: self.hash,
             export,
@@ -243,6 +248,17 @@ impl Instance for ScriptedInstance {
         let ended = run.dispatch(&self.code, &call);
         run.finish(ended)
     }
+}
+
+/// Writes a command in JSON again, as a module with types would: `fee` has the default 0, and `pin` is only read.
+fn command_as_json(payload: &[u8]) -> ModuleReturn {
+    let Ok(Value::Object(mut fields)) = serde_json::from_slice(payload) else {
+        return ModuleReturn::ApplicationError { code: MALFORMED_PAYLOAD, payload: Vec::new() };
+    };
+    fields.remove("pin");
+    fields.entry("fee").or_insert_with(|| 0.into());
+    fields.sort_keys();
+    ModuleReturn::Success(Value::Object(fields).to_string().into_bytes())
 }
 
 /// The result of an action or a script that has not trapped.

@@ -96,7 +96,10 @@ impl Instance for TimedInstance {
         let began = self.driver.now();
         let result = self.instance.call(export, input, fuel, context)?;
         let took = self.driver.now().saturating_duration_since(began);
-        if let Some(operation) = operation {
+        // A conversion only helps to recognise a repeat, whose function does not run.
+        if let Some(operation) = operation
+            && export != Export::PayloadToJson
+        {
             let operations = &mut self.times.lock().operations;
             let failure = CallFailure::of(&result.outcome);
             let mut run =
