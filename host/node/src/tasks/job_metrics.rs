@@ -119,22 +119,17 @@ fn show(metrics: &Metrics, queue: &str, backlog: &JobBacklog, age: u64) {
     let counters = &backlog.counters;
     let counts = [counters.waiting, counters.running, counters.pausing, counters.failed];
     for (state, count) in STATES.into_iter().zip(counts) {
-        let labels = JobsInState { queue: label(queue), state: Slug(state) };
+        let labels = JobsInState { queue: queue.to_owned(), state: Slug(state) };
         metrics.jobs.get_or_create(&labels).set(gauge_value(count));
     }
-    metrics.jobs_oldest.get_or_create(&JobQueue { queue: label(queue) }).set(gauge_value(age));
+    metrics.jobs_oldest.get_or_create(&JobQueue { queue: queue.to_owned() }).set(gauge_value(age));
 }
 
 fn hide(metrics: &Metrics, queue: &str) {
     for state in STATES {
-        metrics.jobs.remove(&JobsInState { queue: label(queue), state: Slug(state) });
+        metrics.jobs.remove(&JobsInState { queue: queue.to_owned(), state: Slug(state) });
     }
-    metrics.jobs_oldest.remove(&JobQueue { queue: label(queue) });
-}
-
-/// The encoder of the metrics escapes nothing, and the name of a collection may have any characters.
-fn label(queue: &str) -> String {
-    queue.replace('\\', r"\\").replace('"', r#"\""#).replace('\n', r"\n")
+    metrics.jobs_oldest.remove(&JobQueue { queue: queue.to_owned() });
 }
 
 /// Without a readable file, the ages count from now.
@@ -152,4 +147,19 @@ fn read_arrivals(disk: &dyn Disk) -> ArrivalsByQueue {
         tracing::warn!("cannot read the file {ARRIVALS_FILE}: {error}");
         ArrivalsByQueue::new()
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn name_of_a_queue_is_escaped_once() {
+        let metrics = Metrics::new();
+        let backlog = JobBacklog { counters: Default::default(), oldest_open_id: None };
+        show(&metrics, "a\"b\\c\n", &backlog, 0);
+        for text in [metrics.encode(), metrics.encode_classic()] {
+            assert!(text.contains(r#"{queue="a\"b\\c\n"}"#), "{text}");
+        }
+    }
 }
