@@ -2,7 +2,7 @@
 //!
 //! A leader restarts the timeout when it grants the session or answers a keep-alive. The answer may take long to
 //! arrive, so the client counts from sending its message. A deposed leader's answer is as good: it answers only within
-//! its lease, and the next leader restarts all timeouts and adds that lease.
+//! its lease, and the next leader restarts the timeout and adds that lease.
 
 use std::time::{Duration, SystemTime};
 

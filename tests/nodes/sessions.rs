@@ -485,3 +485,32 @@ async fn repeated_request_for_a_session_is_answered_with_the_newest_nonce() {
     };
     assert_eq!(answered, nonce(2));
 }
+
+/// Lets the leader serve for a second, and then moves the leadership. Returns the number of sessions that are left.
+async fn change_leader(cluster: &Cluster) -> usize {
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let next = 1 + cluster.leader().await % memory::NODES;
+    cluster.make_leader(next).await;
+    cluster.hosts[&next].sessions().await.len()
+}
+
+#[tokio::test(start_paused = true)]
+async fn dead_session_expires_although_the_leader_keeps_changing() {
+    const TIMEOUT: Duration = Duration::from_secs(5);
+    let cluster = Cluster::start().await;
+    let credentials = cluster.connect().await.create_with([1; 16], 5_000).await;
+    // The client uses up a part of its time, and gets all of it back when it returns.
+    for _ in 0..4 {
+        assert_eq!(change_leader(&cluster).await, 1);
+    }
+    let last_contact = tokio::time::Instant::now();
+    cluster.resume(&credentials).await.disconnect().await;
+    cluster.make_leader(1 + cluster.leader().await % memory::NODES).await;
+    let sessions = cluster.hosts[&cluster.leader().await].sessions().await;
+    assert!(sessions[0].expires_in >= TIMEOUT, "{sessions:?}");
+
+    while change_leader(&cluster).await > 0 {
+        assert!(last_contact.elapsed() < 4 * TIMEOUT, "the session is still alive");
+    }
+    assert!(last_contact.elapsed() >= TIMEOUT);
+}

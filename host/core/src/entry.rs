@@ -27,6 +27,7 @@ use crate::function::FunctionName;
 use crate::limits::Limits;
 use crate::module::ModuleHash;
 use crate::records::{FeatureLevels, MembershipPlan};
+use crate::silent_sessions::SilentSession;
 use crate::split::{SplitAction, SplitOperation};
 
 /// First byte of every entry.
@@ -194,6 +195,8 @@ pub enum Operation {
     MarkDeployment {
         hash: ModuleHash,
     },
+    /// Replaces the list of [silent sessions](crate::silent_sessions).
+    SetSilentSessions(Vec<SilentSession>),
 }
 
 /// A part of the description of the indexes, which a new module gets for its preparation.
@@ -222,7 +225,7 @@ pub struct KeyedCommandHeader {
     pub key: [u8; 16],
     /// Time for which the response is kept.
     pub lifetime: KeyLifetime,
-    /// Hash of the request as the client wrote it. A repeat has the same hash.
+    /// Hash of the request as the client wrote it. A command with the same key and fingerprint is a repeat.
     pub fingerprint: [u8; 16],
     /// Module that encoded the payload. If a different one is active, the command is refused.
     pub module: ModuleHash,
@@ -365,6 +368,7 @@ impl Operation {
             Self::NameDeployer { .. } => crate::levels::DEPLOYERS,
             Self::ActivateDescribed { .. } => crate::levels::VALID_INDEXES,
             Self::MarkDeployment { .. } => crate::levels::DEPLOYMENT_MARKS,
+            Self::SetSilentSessions(_) => crate::levels::SILENT_SESSIONS,
         }
     }
 
@@ -416,6 +420,7 @@ impl Operation {
         const FIXED: usize = 256;
         /// Upper bound for one member of a membership plan.
         const PLANNED_MEMBER_BYTES: usize = 64;
+        const SILENT_SESSION_BYTES: usize = 32;
         FIXED
             + match self {
                 Self::CreateSession(NewSession { capabilities, .. }) => {
@@ -441,6 +446,7 @@ impl Operation {
                 Self::Pause { function, operator } => function.name.len() + operator.len(),
                 Self::Resume { function } => function.name.len(),
                 Self::NameDeployer { operator, .. } => operator.len(),
+                Self::SetSilentSessions(sessions) => sessions.len() * SILENT_SESSION_BYTES,
                 _ => 0,
             }
     }
@@ -553,6 +559,7 @@ operation_records! {
     32 NameDeployer { hash, operator }
     33 ActivateDescribed { expected, hash, argument, description }
     35 MarkDeployment { hash }
+    36 SetSilentSessions(sessions)
 }
 
 // Each struct is encoded as its listed fields, in order. A field after a semicolon is left out: `Operation` encodes

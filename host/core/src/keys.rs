@@ -41,6 +41,7 @@
 //! 34                                 paused functions
 //! 35                                 the leader's description of the indexes, for the current migration
 //! 36 index u64                       mark: this activation of an earlier module was a deployment, and no rollback
+//! 37                                 time that silent sessions have left
 //! 40 key                             data of the module
 //! 50 key                             undo value: data of the module before the current migration
 //! 51 index u64 position u32 n u32    event that the module gets after the current migration
@@ -57,7 +58,7 @@
 //! byte before the period, the *shelf*, says how long lifetime and period are: 03 means five minutes and one minute.
 //!
 //! ```text
-//! 17 shelf u8 period u64 key[16]     response to the command with this idempotency key
+//! 17 shelf u8 period u64 key[16]     response to the command with this idempotency key; from level 12 on, also its payload
 //! 18 shelf u8                        key at which the undeleted responses of this shelf begin
 //! 19 lifetime u8                     key clock (the counter of these minutes), and total size of the responses
 //! ```
@@ -112,6 +113,8 @@ pub const SEQUENCE_HORIZON: &[u8] = &[0x1b];
 /// Absent until the first pause.
 pub const PAUSES: &[u8] = &[0x34];
 pub const MIGRATION_DESCRIPTION: &[u8] = &[0x35];
+/// Absent until a leader has found a [silent session](crate::silent_sessions).
+pub const SILENT_SESSIONS: &[u8] = &[0x37];
 
 pub(crate) const PROFILE: u8 = 0x10;
 pub(crate) const PROGRESS: u8 = 0x11;
@@ -141,7 +144,7 @@ pub(crate) const FOLLOWED_ROW: u8 = 0x56;
 
 /// Returns true if the table at the top of this file has the prefix of `key`.
 pub(crate) fn has_known_prefix(key: &[u8]) -> bool {
-    matches!(key.first(), Some(0x00..=0x1b | 0x20..=0x21 | 0x30..=0x36 | 0x40 | 0x50..=0x56))
+    matches!(key.first(), Some(0x00..=0x1b | 0x20..=0x21 | 0x30..=0x37 | 0x40 | 0x50..=0x56))
 }
 
 /// Returns true for the keys that a module can read: its data, and the profiles of sessions.

@@ -6,7 +6,9 @@ use quorate_core::limits::Limits;
 use quorate_core::module::Trap;
 use quorate_core::module_input::tag;
 use quorate_core::query::{self, SessionSummary};
+use quorate_core::records::Record as _;
 use quorate_core::result::{EndReason, OperationResult, Refusal, Response};
+use quorate_core::silent_sessions::{self, SilentSession};
 use quorate_protocol::Generation;
 
 use crate::support::module::hook_key;
@@ -152,6 +154,22 @@ fn continued_session_does_not_expire() {
     assert_eq!(applied.results, [OperationResult::Ended(EndReason::Expired)]);
     assert_eq!(applied.events, [ApplyEvent::SessionEnded(id(1), EndReason::Expired)]);
     assert!(!machine.exists(1));
+}
+
+#[test]
+fn list_of_silent_sessions_replaces_the_last_one() {
+    let mut machine = Machine::new();
+    let silent = |session| SilentSession {
+        session: id(session),
+        generation: Generation(2),
+        remaining_ms: 3,
+    };
+    machine.one(Operation::SetSilentSessions(vec![silent(1), silent(2)]));
+    let operation = Operation::SetSilentSessions(vec![silent(7)]);
+    let bytes = [&[36, 0, 0, 0, 1][..], &id(7).0, &2_u64.to_be_bytes(), &3_u64.to_be_bytes()];
+    assert_eq!(operation.to_bytes(), bytes.concat());
+    assert_eq!(machine.one(operation), OperationResult::Done);
+    assert_eq!(silent_sessions::read(&*machine.state).unwrap(), [silent(7)]);
 }
 
 #[test]

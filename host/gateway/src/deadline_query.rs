@@ -1,7 +1,7 @@
 //! The query `{"quorate.deadline":"SESSION"}`, which asks for how long a session certainly does not expire.
 //!
 //! The answer is a number of milliseconds, or `null` if the session has ended. A ReadIndex precedes the answer. So a
-//! later leader takes over only after the query was sent, and then gives the session its full timeout.
+//! later leader takes over only after the query was sent, and then waits at least as long as this one would have.
 
 use std::time::Duration;
 

@@ -10,6 +10,7 @@
 use std::time::Duration;
 
 use quorate_core::entry::Operation;
+use quorate_core::{levels, query};
 use quorate_runtime::drive::Instant;
 
 use super::batcher::Requester;
@@ -83,11 +84,12 @@ impl Leader<'_> {
         // A session must not expire because this node could not take its keep-alives.
         if !self.hears_quorum() {
             // Without a quorum, the leader ignores keep-alives. None of the time since the last tick counts.
-            self.state.sessions.postpone(TICK + late);
+            self.state.sessions.postpone(TICK + late, now);
         } else if late > TICK {
             // The node has stalled. The time of the stall does not count.
-            self.state.sessions.postpone(late);
+            self.state.sessions.postpone(late, now);
         }
+        self.report_silent_sessions(now);
         // The replicated time follows the wall clocks of a quorum.
         self.deps.adjust_clock(&mut self.state.clock, now);
         if self.batcher.room_in(Source::AbandonedSessions) > 0
@@ -104,6 +106,25 @@ impl Leader<'_> {
         self.fire_timers();
         self.expire_keys(now);
         self.resend_requests();
+    }
+
+    /// Logs the time that silent sessions have left, for the next leader.
+    fn report_silent_sessions(&mut self, now: Instant) {
+        if !self.batcher.has_internal_room() {
+            return;
+        }
+        let silent = self.state.sessions.due_silence_report(now);
+        if silent.is_empty() {
+            return;
+        }
+        match query::levels(&*self.deps.state.view()) {
+            Ok(current) if current.core >= levels::SILENT_SESSIONS => {
+                let operation = Operation::SetSilentSessions(silent);
+                self.batcher.push_internal(operation, Requester::Nobody, now);
+            }
+            Ok(_) => {}
+            Err(fault) => self.deps.consensus.fail(fault),
+        }
     }
 
     /// Proposes the expiry of overdue sessions, after a quorum has confirmed that this node leads.

@@ -2,12 +2,14 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_core::entry::Operation;
 use quorate_core::function::FunctionKind;
 use quorate_core::module::ModuleHash;
 use quorate_core::pauses::Pauses;
 use quorate_core::query::{self, SessionSummary};
+use quorate_core::silent_sessions::{self, SilentSession};
 use quorate_core::state::{Fault, StateView};
 use quorate_protocol::SessionId;
 use quorate_runtime::drive::Instant;
@@ -47,6 +49,7 @@ pub(super) struct LeaderState {
 #[derive(Debug)]
 pub(super) struct LoadedState {
     sessions: Vec<(SessionId, SessionSummary)>,
+    silent_sessions: Vec<SilentSession>,
     time_us: u64,
     module: ModuleHash,
     pauses: Pauses,
@@ -56,6 +59,7 @@ impl LoadedState {
     pub(super) fn load(state: &dyn StateView) -> Result<Self, Fault> {
         Ok(Self {
             sessions: query::session_summaries(state)?,
+            silent_sessions: silent_sessions::read(state)?,
             time_us: query::meta(state)?.time_us,
             module: active_module(state)?,
             pauses: Pauses::read(state)?,
@@ -69,10 +73,17 @@ pub(super) fn active_module(state: &dyn StateView) -> Result<ModuleHash, Fault> 
 }
 
 impl LeaderState {
-    pub(super) fn new(term: u64, loaded: LoadedState, functions: &Functions, now: Instant) -> Self {
+    /// `lease` is the time for which the old leader may still answer keep-alives.
+    pub(super) fn new(
+        term: u64,
+        loaded: LoadedState,
+        functions: &Functions,
+        lease: Duration,
+        now: Instant,
+    ) -> Self {
         Self {
             term,
-            sessions: Sessions::new(loaded.sessions, now),
+            sessions: Sessions::new(loaded.sessions, &loaded.silent_sessions, lease, now),
             sessions_without_room: BTreeSet::new(),
             clock: ReplicatedClock::new(loaded.time_us, now),
             timers: Timers::new(&loaded.pauses),

@@ -68,10 +68,9 @@ impl Gateway {
             "a new leader serves only after it has applied everything from before its term"
         );
         let now = self.deps.driver.now();
-        let mut leader = LeaderState::new(takeover.term, loaded, &self.deps.monitor.functions, now);
-        // The old leader may not know of the election yet, and may answer keep-alives for up to `quorum_age_max`. Its
-        // clients then count on a full timeout from that answer, so extend all sessions by this time.
-        leader.sessions.postpone(self.deps.options.quorum_age_max);
+        let functions = &self.deps.monitor.functions;
+        let lease = self.deps.options.quorum_age_max;
+        let mut leader = LeaderState::new(takeover.term, loaded, functions, lease, now);
         // Adjust the leader's clock to those of a majority before the first query. Otherwise queries could see time go
         // back.
         self.deps.adjust_clock(&mut leader.clock, now);

@@ -3,11 +3,15 @@
 //! A *request* goes from the module to a client. It stays in the session's replicated *outbox* until the client
 //! acknowledges it, and is *in flight* from when it is sent until that acknowledgement is applied. A session's
 //! *generation* grows with each new connection.
+//!
+//! A session is *inherited* until its client continues it at this leader. The leader logs the time that such sessions
+//! have left, so that they [expire even if the leader keeps changing](quorate_core::silent_sessions).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_core::query::{self, OutboxRequest, SessionSummary};
+use quorate_core::silent_sessions::SilentSession;
 use quorate_core::state::{Fault, StateView};
 use quorate_protocol::limits::REQUESTS_IN_FLIGHT_MAX;
 use quorate_protocol::{Generation, RequestId, SessionId};
@@ -25,6 +29,11 @@ const REQUEST_BYTES_IN_FLIGHT_MAX: usize = 1 << 20;
 const IN_FLIGHT_WITH_ACKNOWLEDGED_MAX: usize = 4 * REQUESTS_IN_FLIGHT_MAX;
 /// Longest time between two searches for requests that must be sent again.
 const RESEND_INTERVAL_MAX: Duration = Duration::from_secs(1);
+/// Time after the takeover at which the leader first logs the inherited sessions. Most live clients have returned by
+/// then. The leader logs them again whenever its time in office has doubled, so a few entries save half of that time.
+const FIRST_SILENCE_REPORT: Duration = Duration::from_millis(250);
+/// Keeps that entry below 1 MiB. Further sessions get their turn when these have expired.
+const SILENT_SESSIONS_MAX: usize = 30_000;
 
 #[derive(Debug)]
 pub(super) struct Sessions {
@@ -33,6 +42,8 @@ pub(super) struct Sessions {
     next_deadline: Instant,
     /// Time of the next search for requests that must be sent again.
     next_resend: Instant,
+    taken_over_at: Instant,
+    next_silence_report: Instant,
 }
 
 #[derive(Debug)]
@@ -45,6 +56,7 @@ pub(super) struct LiveSession {
     pub(super) is_expiring: bool,
     /// An administrator has closed the session, and its client is not told yet.
     pub(super) is_closed_by_administrator: bool,
+    is_inherited: bool,
     outbox: OutboxCursor,
 }
 
@@ -57,6 +69,7 @@ impl LiveSession {
             connection: None,
             is_expiring: false,
             is_closed_by_administrator: false,
+            is_inherited: false,
             outbox: OutboxCursor::default(),
         }
     }
@@ -68,14 +81,56 @@ impl LiveSession {
 }
 
 impl Sessions {
-    /// Gives each session its full timeout, because no leader listened during the election.
-    pub(super) fn new(sessions: Vec<(SessionId, SessionSummary)>, now: Instant) -> Self {
-        let live = |(session, summary): (SessionId, SessionSummary)| {
+    /// Gives each session that an earlier leader has found `silent` the time that it had left.
+    ///
+    /// Any other session gets its full timeout, and `lease` in addition. The old leader may not know of the election yet,
+    /// and may answer keep-alives for that long.
+    pub(super) fn new(
+        sessions: Vec<(SessionId, SessionSummary)>,
+        silent: &[SilentSession],
+        lease: Duration,
+        now: Instant,
+    ) -> Self {
+        let mut by_id = BTreeMap::new();
+        for (session, summary) in sessions {
             let timeout = Duration::from_millis(summary.timeout_ms.into());
-            (session, LiveSession::new(summary.generation, timeout, now))
-        };
-        let by_id = sessions.into_iter().map(live).collect();
-        Self { by_id, next_deadline: now, next_resend: now }
+            let live = LiveSession::new(summary.generation, timeout, now + lease);
+            by_id.insert(session, LiveSession { is_inherited: true, ..live });
+        }
+        for silent in silent {
+            if let Some(live) = by_id.get_mut(&silent.session)
+                && live.generation == silent.generation
+            {
+                live.deadline = now + Duration::from_millis(silent.remaining_ms);
+            }
+        }
+        Self {
+            by_id,
+            next_deadline: now,
+            next_resend: now,
+            taken_over_at: now,
+            next_silence_report: now + FIRST_SILENCE_REPORT,
+        }
+    }
+
+    /// Returns the inherited sessions if it is time to log them, and otherwise none.
+    ///
+    /// Call this right after [`Self::postpone`]. A later postponement then only makes up for time that passes later, so
+    /// no client is ever promised more than the logged time.
+    pub(super) fn due_silence_report(&mut self, now: Instant) -> Vec<SilentSession> {
+        if now < self.next_silence_report {
+            return Vec::new();
+        }
+        self.next_silence_report = now + now.saturating_duration_since(self.taken_over_at);
+        let mut silent = Vec::new();
+        for (session, live) in self.iter().filter(|(_, live)| live.is_inherited) {
+            let remaining = live.deadline.saturating_duration_since(now);
+            let remaining_ms = remaining.as_nanos().div_ceil(1_000_000) as u64;
+            silent.push(SilentSession { session, generation: live.generation, remaining_ms });
+        }
+        silent.sort_by_key(|silent| silent.remaining_ms);
+        silent.truncate(SILENT_SESSIONS_MAX);
+        silent
     }
 
     pub(super) fn len(&self) -> usize {
@@ -161,8 +216,10 @@ impl Sessions {
         true
     }
 
-    /// Postpones all deadlines by a time in which the leader did not listen to clients.
-    pub(super) fn postpone(&mut self, by: Duration) {
+    /// Postpones all deadlines by a time in which the leader did not listen to clients. Time before the takeover is left
+    /// out, because the deadlines were counted from then.
+    pub(super) fn postpone(&mut self, by: Duration, now: Instant) {
+        let by = by.min(now.saturating_duration_since(self.taken_over_at));
         self.next_deadline += by;
         self.by_id.values_mut().for_each(|session| session.deadline += by);
     }
@@ -390,13 +447,14 @@ mod tests {
     const SESSION: SessionId = SessionId([1; 16]);
     const CONNECTION: ConnectionId = ConnectionId::Socket(1);
     const TIMEOUT: Duration = Duration::from_secs(10);
+    const LEASE: Duration = Duration::from_secs(1);
 
     fn now() -> Instant {
         quorate_runtime::drive::Driver::simulation(0, 0).now()
     }
 
     fn sessions(now: Instant) -> Sessions {
-        let mut sessions = Sessions::new(Vec::new(), now);
+        let mut sessions = Sessions::new(Vec::new(), &[], LEASE, now);
         sessions.bind(SESSION, Generation(1), TIMEOUT, Some(CONNECTION), now);
         sessions
     }
@@ -415,6 +473,43 @@ mod tests {
         assert!(!sessions.has_overdue(start + 2 * TIMEOUT));
         sessions.expiry_ended(SESSION);
         assert!(sessions.has_overdue(start + 2 * TIMEOUT));
+    }
+
+    /// Returns the sessions of a new leader that finds `SESSION` with this generation.
+    fn take_over(generation: u64, silent: &[SilentSession], now: Instant) -> Sessions {
+        let summary = SessionSummary { timeout_ms: 10_000, generation: Generation(generation) };
+        Sessions::new(vec![(SESSION, summary)], silent, LEASE, now)
+    }
+
+    #[test]
+    fn next_leader_goes_on_counting_unless_the_client_has_returned() {
+        let start = now();
+        let later = start + Duration::from_secs(4);
+        let silent = take_over(1, &[], start).due_silence_report(later);
+        let deadline = |generation| take_over(generation, &silent, later).by_id[&SESSION].deadline;
+        assert_eq!(deadline(1), start + LEASE + TIMEOUT);
+        assert_eq!(deadline(2), later + LEASE + TIMEOUT);
+    }
+
+    #[test]
+    fn stall_before_the_takeover_postpones_nothing() {
+        let start = now();
+        let mut sessions = take_over(1, &[], start);
+        let in_office = Duration::from_millis(50);
+        sessions.postpone(Duration::from_secs(5), start + in_office);
+        assert_eq!(sessions.by_id[&SESSION].deadline, start + LEASE + TIMEOUT + in_office);
+    }
+
+    #[test]
+    fn only_inherited_sessions_are_logged_and_ever_more_rarely() {
+        let start = now();
+        let mut sessions = take_over(1, &[], start);
+        let at = |milliseconds| start + Duration::from_millis(milliseconds);
+        let ticks = (100..3000).step_by(100);
+        let reports = ticks.filter(|tick| !sessions.due_silence_report(at(*tick)).is_empty());
+        assert_eq!(Vec::from_iter(reports), [300, 600, 1200, 2400]);
+        sessions.bind(SESSION, Generation(2), TIMEOUT, Some(CONNECTION), at(3000));
+        assert!(sessions.due_silence_report(at(5000)).is_empty());
     }
 
     #[test]
