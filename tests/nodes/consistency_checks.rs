@@ -12,7 +12,7 @@ use std::time::Duration;
 use memory::{Cluster, Host, NODES, done, get, set, value, wait_until};
 use quorate_core::query;
 use quorate_node::StartError;
-use quorate_raft::machine::consistency_checks::ConsistencyStatus;
+use quorate_raft::machine::consistency_checks::{ConsistencyStatus, Digest};
 use quorate_storage::disk::Disk;
 
 /// After [`break_disk`], a node stores a wrong value for this key.
@@ -118,6 +118,38 @@ async fn two_different_nodes_serve_nothing_until_the_third_one_decides() {
     cluster.fail_node(broken).await;
     let mut client = cluster.resume(&credentials).await;
     assert_eq!(client.call(3, get(POISONED_KEY)).await, value("value"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn dispute_waits_for_a_slow_digest_and_is_checked_in_parts() {
+    // The code of the module fills the first range.
+    let cluster = start(memory::KV.len() / 2).await;
+    let leader = cluster.leader().await;
+    for host in cluster.hosts.values() {
+        host.group.state().flush_memtable().await.unwrap();
+    }
+    let checks = |node: u64| cluster.hosts[&node].group.apply_status().consistency_checks();
+    let earlier = checks(leader).newest();
+    wait_until("a check begins", || checks(leader).newest() != earlier).await;
+    // After half an interval of virtual time, all nodes have compared this check.
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    let index = checks(leader).newest().unwrap();
+
+    // All keys are disputed, and a follower seems to be still computing its digest.
+    let slow = cluster.follower(leader);
+    checks(slow).settle(index, Digest::Unknown);
+    for node in 1..=NODES {
+        checks(node).dispute(index, (Vec::new(), Vec::new()));
+    }
+    tokio::time::sleep(Duration::from_secs(20)).await;
+    assert_eq!(checks(leader).newest(), Some(index));
+
+    checks(slow).settle(index, Digest::Lost);
+    wait_until("the next check begins", || checks(leader).newest() != Some(index)).await;
+    let (first_key, end) = checks(leader).range(checks(leader).newest().unwrap()).unwrap();
+    assert!(first_key.is_empty() && !end.is_empty(), "{first_key:02x?} to {end:02x?}");
+    wait_until("the dispute ends", || (1..=NODES).all(|node| !checks(node).forbids_serving()))
+        .await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -5,14 +5,16 @@
 
 use std::sync::Arc;
 
-use quorate_node::StartError;
 use quorate_node::repair::new_cluster::{Survivor, restore};
+use quorate_node::{Exclusion, StartError};
 use quorate_raft::network::other_cluster::Sighting;
 use quorate_runtime::drive::Driver;
+use quorate_storage::disk::Disk as _;
 use quorate_storage::memory_disk::{Fault, MemoryDisk};
 
 use crate::forks::save_snapshot;
 use crate::memory::{Cluster, Host, NodeSetup, done, get, set, value, wait_until};
+use crate::restored::{exclusion_without_witness, lasting_exclusion};
 
 /// Returns a cluster that began with node 1 alone, and has grown to three voters.
 async fn grown_cluster() -> Cluster {
@@ -35,10 +37,15 @@ async fn first_node_with_an_empty_directory_forms_no_second_cluster() {
     cluster.try_start_node(1, MemoryDisk::new(), alone).await.unwrap();
     let local_node = cluster.hosts[&1].group.local_node().clone();
     // `fail_node` causes no failure. It waits until the node fails by itself, and then stops it.
-    let (fault, _) = cluster.fail_node(1).await;
+    let (fault, disk) = cluster.fail_node(1).await;
     assert!(fault.needs_operator && fault.message.contains("empty data directory"), "{fault}");
     // All zeros means no cluster.
     assert_eq!(local_node.cluster(), [0; 16]);
+
+    // The node remembers the call.
+    cluster.network.isolate(1);
+    cluster.try_start_node(1, disk.copy(), alone).await.unwrap();
+    assert_eq!(cluster.fail_node(1).await.0.message, fault.message);
 }
 
 #[tokio::test(start_paused = true)]
@@ -108,8 +115,8 @@ async fn old_nodes_do_not_return_beside_a_repaired_one() {
     let inspected = Survivor::inspect(Arc::new(survivor.clone()), Driver::simulation(1003, 0));
     inspected.await.unwrap().begin_cluster().await.unwrap();
     cluster.start_node(3, survivor).await;
-    let error = cluster.try_start_node(2, lost, |_| ()).await.unwrap_err();
-    assert!(matches!(error, StartError::Superseded { node: 3 }), "{error}");
+    let exclusion = lasting_exclusion(&mut cluster, 2, &lost).await;
+    assert!(matches!(exclusion, Exclusion::Superseded { node: 3 }), "{exclusion}");
 
     // Node 1 has run all the time, and still calls node 3. Each of the two reports a *sighting* of the other cluster.
     let sighting = |cluster: &Cluster, node| cluster.hosts[&node].group.other_cluster();
@@ -153,9 +160,38 @@ async fn old_nodes_stop_if_the_repaired_one_starts_after_them() {
         cluster.start_node(node, disk).await;
     }
     cluster.start_node(3, survivor).await;
+    let mut disks = Vec::new();
     for node in [1, 2] {
-        let (fault, _) = cluster.fail_node(node).await;
+        let (fault, disk) = cluster.fail_node(node).await;
         assert!(fault.needs_operator && fault.message.contains("has made node 3"), "{fault}");
+        disks.push(disk.copy());
     }
     wait_until("the repaired node serves", || cluster.hosts[&3].is_serving()).await;
+
+    // The old cluster returns only if the operator takes the repair back.
+    cluster.stop_node(3).await;
+    for (node, disk) in (1..).zip(disks) {
+        let exclusion = exclusion_without_witness(&mut cluster, node, &disk).await;
+        assert!(matches!(exclusion, Exclusion::Superseded { node: 3 }), "{exclusion}");
+        disk.remove("excluded").unwrap();
+        cluster.start_node(node, disk).await;
+    }
+    cluster.leader().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn excluded_node_can_begin_a_new_cluster() {
+    let mut cluster = Cluster::start().await;
+    let disk = cluster.stop_node(3).await;
+    let copy = disk.copy();
+    cluster.start_node(3, disk).await;
+    lasting_exclusion(&mut cluster, 3, &copy).await;
+    for node in 1..=3 {
+        cluster.kill_node(node).await;
+    }
+    let survivor = copy.copy();
+    let inspected = Survivor::inspect(Arc::new(survivor.clone()), Driver::simulation(1003, 0));
+    inspected.await.unwrap().begin_cluster().await.unwrap();
+    cluster.start_node(3, survivor).await;
+    assert_eq!(cluster.leader().await, 3);
 }

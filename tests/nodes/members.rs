@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use memory::{Cluster, NODES, NodeSetup, done, set, value, wait_until};
 use openraft::raft::AppendEntriesRequest;
-use quorate_node::StartError;
+use quorate_node::Exclusion;
 use quorate_protocol::v2::{ClientMessage, Outcome, ServerMessage};
 use quorate_raft::network::Caller;
 use quorate_raft::rpc::{self, Kind};
@@ -52,8 +52,8 @@ async fn a_new_node_takes_the_place_of_a_dead_one() {
     let mut client = cluster.resume(&credentials).await;
     assert_eq!(client.call(3, memory::get("a")).await, value("2"));
 
-    let error = cluster.try_start_node(dead, disk, |_| ()).await.unwrap_err();
-    assert!(matches!(error, StartError::Removed), "{error}");
+    let exclusion = crate::restored::lasting_exclusion(&mut cluster, dead, &disk).await;
+    assert!(matches!(exclusion, Exclusion::Removed), "{exclusion}");
 }
 
 #[tokio::test(start_paused = true)]

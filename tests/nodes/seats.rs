@@ -22,7 +22,7 @@ use quorate_core::query;
 use quorate_core::records::PlannedMember;
 use quorate_core::seat::{NOBODY, RESERVATION_TIME, seat_of};
 use quorate_node::repair::new_cluster::Survivor;
-use quorate_node::{StartError, id_in_seat};
+use quorate_node::{Exclusion, StartError, id_in_seat};
 use quorate_raft::rpc::Kind;
 use quorate_raft::types::NodeId;
 use quorate_runtime::drive::Driver;
@@ -229,7 +229,7 @@ async fn removed_node_stays_out_until_its_seat_is_opened() {
 
     // Neither the old disk nor an empty one gets the removed node back in.
     let error = cluster.try_start_node(3, disk, |_| ()).await.unwrap_err();
-    assert!(matches!(error, StartError::Removed), "{error}");
+    assert!(matches!(error, StartError::Excluded(Exclusion::Removed)), "{error}");
     cluster.start_node(3, MemoryDisk::new()).await;
     assert_waits(&cluster, 3, "`quorate cluster seat open 3`").await;
 

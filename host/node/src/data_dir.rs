@@ -3,6 +3,8 @@
 //! A process that finds that the directory must not be used again leaves a *marker file* there. Later starts then
 //! refuse the directory.
 
+pub(crate) mod findings;
+
 use std::io;
 use std::sync::Arc;
 
@@ -31,6 +33,13 @@ pub(crate) const RESTORING_FILE: &str = "restoring";
 /// Marks a node that began with an empty directory and formed a new cluster, but then learned that a running cluster
 /// has a member at its address.
 pub(crate) const SECOND_CLUSTER_FILE: &str = "second-cluster";
+
+/// Has the [`Exclusion`](crate::Exclusion) that keeps this node out of its cluster.
+pub(crate) const EXCLUDED_FILE: &str = "excluded";
+/// Marks an empty directory whose node a running cluster has called as a member. The node forms no cluster of its own.
+pub(crate) const DATA_MISSING_FILE: &str = "data-missing";
+/// Has the range of keys in which this node's data has differed from another's, while no majority could decide.
+pub(crate) const DISPUTED_FILE: &str = "state.disputed";
 
 /// Has the name of an archive to which a backup has copied the cluster.
 pub(crate) const ARCHIVE_FILE: &str = "backup-archive";

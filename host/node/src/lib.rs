@@ -28,6 +28,7 @@ pub use raft_group::RaftGroup;
 pub use settings::{Environment, Settings, Tuning};
 pub use start::config_check::{check_config, impossible_origins};
 pub use start::error::StartError;
+pub use start::exclusion::Exclusion;
 pub use start::seat::id_in_seat;
 pub use tasks::access::FollowedAccess;
 pub use tasks::formation::{Formation, Obstacle};

@@ -6,6 +6,7 @@
 pub(crate) mod config_check;
 pub(crate) mod consensus;
 pub(crate) mod error;
+pub(crate) mod exclusion;
 pub(crate) mod file_descriptors;
 mod genesis;
 pub(crate) mod listeners;

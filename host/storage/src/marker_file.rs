@@ -5,7 +5,7 @@ use std::io;
 use super::disk::Disk;
 
 /// Longer texts are cut.
-const BYTES_MAX: u64 = 4096;
+const BYTES_MAX: u64 = 16 << 10;
 
 /// Writes a marker file, and returns when it is durable. Replaces an existing one.
 ///
@@ -19,7 +19,7 @@ pub fn write(disk: &dyn Disk, name: &str, text: &str) -> io::Result<()> {
     disk.rename(&new, name)
 }
 
-/// Reads a marker file. Callers act on its existence; the text is only for people.
+/// Reads a marker file.
 ///
 /// # Errors
 /// Any I/O error.

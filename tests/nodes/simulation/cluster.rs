@@ -30,7 +30,7 @@ use quorate_engine::Engine;
 use quorate_gateway::answer_budget::AnswerBudget;
 use quorate_gateway::genesis::Genesis;
 use quorate_node::admin::HttpError;
-use quorate_node::{Members, RaftGroup, Settings, StartError, Tuning};
+use quorate_node::{Exclusion, Members, RaftGroup, Settings, StartError, Tuning};
 use quorate_raft::membership::Membership;
 use quorate_raft::runtime::seed_thread;
 use quorate_runtime::drive::Driver;
@@ -239,7 +239,7 @@ impl Cluster {
     fn judge_start_error(&mut self, id: u64, error: StartError) {
         let name = Party::Node(id);
         match error {
-            StartError::Removed => {
+            StartError::Excluded(Exclusion::Removed) => {
                 self.trace.event(name, "was removed");
                 self.invariants.node_removed(id);
                 self.nodes.remove(&id);
@@ -261,9 +261,10 @@ impl Cluster {
         let disk = self.nodes[&id].disk.copy();
         let (driver, started) = self.start_on(id, disk).await;
         match &started {
-            Some(Err(StartError::RunsElsewhere { node, .. })) if *node == id => {}
+            Some(Err(StartError::Excluded(Exclusion::RunsElsewhere { node, .. })))
+                if *node == id => {}
             // The original was removed from the cluster, which also keeps its copy from starting.
-            Some(Err(StartError::Removed)) => {}
+            Some(Err(StartError::Excluded(Exclusion::Removed))) => {}
             Some(Err(error)) => {
                 self.trace
                     .violation(format!("the copy of {name} fails with another error: {error}"));

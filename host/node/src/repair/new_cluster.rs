@@ -33,7 +33,7 @@ use quorate_storage::state::{self, ReceiveError, StateStore};
 use quorate_storage::{Identity, LogPosition, marker_file, reserve};
 
 use crate::context::NO_CLUSTER;
-use crate::data_dir::{self, ARCHIVE_FILE, RESTORING_FILE};
+use crate::data_dir::{self, ARCHIVE_FILE, DATA_MISSING_FILE, RESTORING_FILE};
 use crate::settings::Tuning;
 use crate::start::error::StartError;
 
@@ -178,9 +178,11 @@ pub async fn begin_restore(disk: &Arc<dyn Disk>, driver: &Driver) -> Result<(), 
         let _ = data_dir::remove_unused(driver, disk).await;
     }
     let disk = &**disk;
-    // Two files do not count: the one that reserves disk space, which a refused start may leave, and the marker, also
-    // under the temporary name that it has while it is written.
-    let is_leftover = |name: &String| name == reserve::FILE || name.starts_with(RESTORING_FILE);
+    // Some files do not count: those that a refused start may leave, and the marker, also under the temporary name that
+    // it has while it is written.
+    let is_leftover = |name: &String| {
+        name == reserve::FILE || name == DATA_MISSING_FILE || name.starts_with(RESTORING_FILE)
+    };
     let is_empty = disk.list()?.iter().all(is_leftover);
     // With the marker, all other files come from an earlier attempt.
     if !is_empty && !disk.exists(RESTORING_FILE)? {

@@ -22,10 +22,11 @@ use quorate_storage::skips::Skips;
 
 use super::error::StartError;
 use super::log_replay::replay;
-use super::{seat, stale_data_check};
+use super::{exclusion, seat, stale_data_check};
 use crate::context::{NO_CLUSTER, NodeContext};
 use crate::data_dir;
 use crate::settings::{Environment, Settings};
+use crate::tasks::consistency_checker;
 
 /// The files of a node, with all committed entries applied.
 pub(crate) struct OpenFiles {
@@ -54,6 +55,8 @@ pub(crate) async fn open_files(
 
     let expected = obtain_identity(settings, environment).await?;
     let (log, state) = data_dir::open(driver, disk, &expected, &settings.tuning, metrics).await?;
+    exclusion::check_earlier(&**disk, &log)?;
+    consistency_checker::resume_dispute(&**disk, &log, apply_status.consistency_checks())?;
     state.set_disk_budget(disk_budget);
     // Until it has a log, a joining node keeps its identity in a separate file, which is no longer needed.
     seat::forget_admission(&**disk)?;
@@ -123,8 +126,19 @@ pub(crate) async fn start_consensus(
     let identity = log.identity();
     let name = NodeName { node: settings.node, incarnation: identity.incarnation };
     let local_node = LocalNode::new(name, identity.cluster);
-    stale_data_check::check_at_start(driver, &log, &state, &local_node, &**transport, &settings)
-        .await?;
+    let checked = stale_data_check::check_at_start(
+        driver,
+        &log,
+        &state,
+        &local_node,
+        &**transport,
+        &settings,
+    )
+    .await;
+    if let Err(StartError::Excluded(exclusion)) = &checked {
+        exclusion.remember(driver, disk, &log).await;
+    }
+    checked?;
     let failure = Arc::new(NodeFailure::default());
     let options = start::Options {
         cluster_name: &settings.cluster_name,

@@ -5,9 +5,10 @@ use std::io;
 use quorate_core::state::Fault;
 use quorate_gateway::genesis::UnusableModule;
 use quorate_network::identity::IdentityError;
-use quorate_raft::network::acknowledged::DurableLogEnd;
 use quorate_raft::types::NodeId;
 use quorate_storage::{log, state};
+
+use super::exclusion::Exclusion;
 
 /// A node did not start.
 #[derive(Debug, thiserror::Error)]
@@ -53,46 +54,8 @@ pub enum StartError {
          this node has forgotten its votes and the last commands, and cannot take part any more"
     )]
     NoLog,
-    /// The node acknowledged votes or log entries that its data directory does not contain.
-    #[error(
-        "this data directory is an older copy: this node had {} log entries in term {} when it \
-         answered node {peer}, and now has {} in term {}. Put the newest data directory back. \
-         Without it, this node cannot take part any more",
-        acknowledged.entries, acknowledged.term, found.entries, found.term
-    )]
-    OlderCopy {
-        peer: NodeId,
-        /// The end of the log that this node acknowledged to the peer.
-        acknowledged: DurableLogEnd,
-        /// The end of the log in the data directory.
-        found: DurableLogEnd,
-    },
-    /// Another process with the same identity takes part in the cluster.
-    #[error(
-        "another process runs as node {node}, and serves clients at {address}. One of the two data \
-         directories is a copy. Stop the process that uses the copy, and delete the copy"
-    )]
-    RunsElsewhere {
-        node: NodeId,
-        /// Address of the other process for clients.
-        address: String,
-    },
-    /// The cluster goes on without this node.
-    #[error(
-        "this node was removed from the cluster. To use the host again, start it with an empty data \
-         directory. It then says if it needs `quorate cluster seat open`. If another data directory has \
-         taken its seat, put that one back. For a cluster without seats, \
-         see \"Move to seats\" in the manual"
-    )]
-    Removed,
-    /// A member has begun a new cluster with its data.
-    #[error(
-        "`quorate repair quorum` has made node {node} the first node of another cluster, which replaces \
-         this one. To add this host to it, start it in its seat with an empty data directory. If the \
-         repair was a mistake, stop node {node} and start this node again. For a cluster without seats, \
-         see \"Move to seats\" in the manual"
-    )]
-    Superseded { node: NodeId },
+    #[error(transparent)]
+    Excluded(#[from] Exclusion),
     /// The data directory belongs to a different *seat*. A seat is a stable position in the cluster, whose node gets a
     /// new id with each new data directory.
     #[error(
@@ -136,15 +99,12 @@ impl StartError {
             | Self::StateAhead { .. }
             | Self::Differs(_)
             | Self::NoLog
-            | Self::OlderCopy { .. }
-            | Self::RunsElsewhere { .. }
-            | Self::Superseded { .. }
+            | Self::Excluded(_)
             | Self::OtherSeat { .. }
             | Self::FitsNoSeat { .. }
             | Self::SharedSeat { .. }
             | Self::Marked(_)
-            | Self::EntriesLost(_)
-            | Self::Removed => true,
+            | Self::EntriesLost(_) => true,
             Self::Log(error) => matches!(
                 error,
                 log::Error::Damaged { .. }

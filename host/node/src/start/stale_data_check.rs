@@ -4,7 +4,8 @@
 //! leader without a majority. An old copy that replaces the original has forgotten votes and log entries.
 //! A node must also stay out if it was removed, or if `quorate repair quorum` has begun a new cluster without it.
 //!
-//! A node checks all this before it takes part, and periodically while it runs (`tasks/contact.rs`).
+//! A node checks all this before it takes part, and periodically while it runs (`tasks/contact.rs`). It
+//! remembers the resulting [`Exclusion`].
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,6 +23,7 @@ use quorate_storage::log::{EntryKind, LogStore};
 use quorate_storage::state::StateStore;
 
 use super::error::StartError;
+use super::exclusion::Exclusion;
 use crate::context::NO_CLUSTER;
 use crate::settings::Settings;
 
@@ -62,30 +64,30 @@ pub(crate) fn log_end(log: &LogStore) -> DurableLogEnd {
 /// Fails if the answers of other processes show that this node must stay out. `found` is the end of this node's log.
 ///
 /// # Errors
-/// [`StartError::RunsElsewhere`] if another process answers as this node. [`StartError::OlderCopy`] if this
-/// node has acknowledged more to a member than its log contains. [`StartError::Removed`] if the cluster goes
+/// [`Exclusion::RunsElsewhere`] if another process answers as this node. [`Exclusion::OlderCopy`] if this
+/// node has acknowledged more to a member than its log contains. [`Exclusion::Removed`] if the cluster goes
 /// on without this node.
 pub(crate) fn check(
     local_node: &LocalNode,
     found: DurableLogEnd,
     answers: &Answers,
-) -> Result<(), StartError> {
+) -> Result<(), Exclusion> {
     // If this data was moved to a new cluster, the original may still run in the old one.
     let answers = answers.values().filter(|answer| answer.cluster == local_node.cluster());
     // A copy of a running node usually has a shorter log too. Check for the original first, to report the real cause.
     if let Some(twin) = answers.clone().find(|answer| answer.name == local_node.name()) {
-        return Err(StartError::RunsElsewhere {
+        return Err(Exclusion::RunsElsewhere {
             node: twin.name.node,
             address: twin.client.clone(),
         });
     }
     for answer in answers {
         if answer.is_removed {
-            return Err(StartError::Removed);
+            return Err(Exclusion::Removed);
         }
         // `held` is the end of the log that this node has once acknowledged to the answering node.
         if found.lacks(answer.held) {
-            return Err(StartError::OlderCopy {
+            return Err(Exclusion::OlderCopy {
                 peer: answer.name.node,
                 acknowledged: answer.held,
                 found,
@@ -99,7 +101,7 @@ pub(crate) fn check(
 /// answer itself and be taken for a copy.
 ///
 /// # Errors
-/// Those of [`check`], and [`StartError::Superseded`] if a member has begun a new cluster.
+/// Those of [`check`], and [`Exclusion::Superseded`] if a member has begun a new cluster.
 pub(crate) async fn check_at_start(
     driver: &Driver,
     log: &LogStore,
@@ -126,7 +128,7 @@ pub(crate) async fn check_at_start(
     if unapplied.iter().any(|entry| entry.kind == EntryKind::Membership) {
         return Ok(());
     }
-    Err(StartError::Superseded { node })
+    Err(Exclusion::Superseded { node }.into())
 }
 
 /// Returns one of `members` whose data directory now answers for another cluster. Only `quorate repair quorum` moves a

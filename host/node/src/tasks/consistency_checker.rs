@@ -4,13 +4,14 @@
 //! asks the other voters for theirs, and decides by itself whether its data is right.
 //!
 //! A node whose digest differs from that of a majority stops. If digests differ and none has a majority, the check is
-//! *undecided*, and no node serves clients until a majority agrees.
+//! *undecided*, and no node serves clients until a majority agrees on that range, even after a restart.
 //!
 //! The digests are not in the log, because each describes one node's disk. To be comparable, all digests must
 //! cover the data exactly as it was at the log entry of the check. A node may never have had that data on disk, for
 //! example because it has skipped the entry by installing a snapshot. Its digest is then *lost*.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,19 +21,25 @@ use quorate_core::query;
 use quorate_core::state::Fault;
 use quorate_gateway::GatewayHandle;
 use quorate_raft::machine::consistency_checks::{
-    ConsistencyStatus, Digest, KeyRange, Verdict, judge,
+    ConsistencyChecks, ConsistencyStatus, Digest, KeyRange, Verdict, judge,
 };
 use quorate_raft::membership::Voters;
 use quorate_raft::network::peer_client::ask_digest;
 use quorate_raft::types::NodeId;
+use quorate_storage::disk::Disk;
+use quorate_storage::log::LogStore;
+use serde::{Deserialize, Serialize};
 
 use crate::context::NodeContext;
-use crate::data_dir;
+use crate::data_dir::{self, DISPUTED_FILE, findings};
 
 /// Pause before voters that had no digest yet are asked again.
 const ASK_PAUSE: Duration = Duration::from_secs(2);
-/// Pause before the next check while nodes differ and no majority agrees.
-const UNDECIDED_PAUSE: Duration = Duration::from_secs(2);
+/// Pause between the last digest and the next check while nodes differ and no majority agrees. It is longer than
+/// [`ASK_PAUSE`], so that each node compares the digests first.
+const UNDECIDED_PAUSE: Duration = Duration::from_secs(3);
+/// A voter that takes longer for its digest, as with a hung disk, no longer holds up the next check of a dispute.
+const DIGEST_WAIT_MAX: Duration = Duration::from_secs(300);
 
 pub(crate) struct ConsistencyChecker {
     pub(crate) node: NodeContext,
@@ -46,6 +53,25 @@ enum Comparison {
     AskAgain,
     /// The node has other data than a majority, and has failed.
     Different,
+}
+
+/// The finding in [`DISPUTED_FILE`].
+#[derive(Serialize, Deserialize)]
+struct Dispute {
+    index: u64,
+    range: KeyRange,
+}
+
+/// Keeps the node from serving if an earlier process has left a check undecided.
+pub(crate) fn resume_dispute(
+    disk: &dyn Disk,
+    log: &LogStore,
+    checks: &ConsistencyChecks,
+) -> io::Result<()> {
+    if let Some(Dispute { index, range }) = findings::load(disk, log, DISPUTED_FILE)? {
+        checks.dispute(index, range);
+    }
+    Ok(())
 }
 
 impl ConsistencyChecker {
@@ -62,7 +88,10 @@ impl ConsistencyChecker {
         loop {
             self.wait_for_next_check(interval).await;
             let voters = self.node.consensus.status().voters.all().len();
-            if !self.node.consensus.leadership().is_leader || voters < 2 {
+            // A single voter has nobody to compare with, but must end a dispute from before it was alone.
+            let is_useful =
+                voters >= 2 || self.node.apply_status.consistency_checks().forbids_serving();
+            if !self.node.consensus.leadership().is_leader || !is_useful {
                 continue;
             }
             let (start, end) = match self.next_range().await {
@@ -85,8 +114,8 @@ impl ConsistencyChecker {
         }
     }
 
-    /// Waits for `interval`, or only shortly while no majority agrees, because no node serves
-    /// clients then.
+    /// Waits for `interval`. While no majority agrees, no node serves clients, so this waits only until the last check
+    /// is compared. A check that came sooner would replace that one, and slow nodes would never end the dispute.
     async fn wait_for_next_check(&self, interval: Duration) {
         let mut status = self.node.apply_status.consistency_checks().status();
         let undecided = async {
@@ -94,29 +123,48 @@ impl ConsistencyChecker {
             let _ = status
                 .wait_for(|status| matches!(status, ConsistencyStatus::Undecided { .. }))
                 .await;
-            self.node.driver.sleep(UNDECIDED_PAUSE).await;
         };
         tokio::select! {
-            () = self.node.driver.sleep(interval) => {}
+            biased;
             () = undecided => {}
+            () = self.node.driver.sleep(interval) => return,
+        }
+        tokio::select! {
+            () = self.wait_for_digests() => {}
+            () = self.node.driver.sleep(DIGEST_WAIT_MAX) => {}
+        }
+        self.node.driver.sleep(UNDECIDED_PAUSE).await;
+    }
+
+    /// Waits while this node, or a voter that answers, still computes its digest for the newest check.
+    async fn wait_for_digests(&self) {
+        while let Some(index) = self.node.apply_status.consistency_checks().newest() {
+            let mut digests = BTreeMap::new();
+            let voters = self.node.consensus.status().voters;
+            self.ask_voters(index, &voters, &mut digests).await;
+            digests.insert(self.node.id(), self.node.apply_status.digest(index));
+            if digests.values().all(|digest| *digest != Digest::Unknown) {
+                return;
+            }
+            self.node.driver.sleep(ASK_PAUSE).await;
         }
     }
 
-    /// Returns the range after the last checked one. While no majority agrees, returns the last one
-    /// again, so that voters that were missing can decide.
+    /// Returns the range after the last checked one. While no majority agrees, returns the first part of the disputed
+    /// one, so that voters that were missing can decide.
     async fn next_range(&self) -> Result<KeyRange, Fault> {
-        let checks = self.node.apply_status.consistency_checks();
-        if let ConsistencyStatus::Undecided { index } = *checks.status().borrow()
-            && let Some(range) = checks.range(index)
-        {
-            return Ok(range);
-        }
+        let disputed = self.node.apply_status.consistency_checks().disputed();
         let state = self.node.state.clone();
         let bytes = self.node.settings.tuning.consistency_check_bytes;
         let find = move || {
-            let start = query::consistency_check_end(&*state.view())?;
+            let (start, limit) = match disputed {
+                Some(range) => range,
+                None => (query::consistency_check_end(&*state.view())?, Vec::new()),
+            };
             let end = state.end_of_range(&start, bytes)?;
-            Ok((start, end))
+            // An empty key is the end of all keys.
+            let end = [end, limit].into_iter().filter(|key| !key.is_empty()).min();
+            Ok((start, end.unwrap_or_default()))
         };
         self.node.driver.blocking(find).await
     }
@@ -181,8 +229,14 @@ impl ConsistencyChecker {
                 self.fail(index).await;
                 Comparison::Different
             }
+            // Nor does it show that the data is right.
+            Verdict::Right(_) if own == Digest::Lost && checks.forbids_serving() => {
+                Comparison::Decided
+            }
             Verdict::Right(_) => {
-                checks.conclude(ConsistencyStatus::Agrees { index });
+                if checks.confirm(index) {
+                    self.forget_dispute().await;
+                }
                 Comparison::Decided
             }
             // All known digests are equal, but too few for a majority. With `is_complete`, all voters have answered,
@@ -200,9 +254,23 @@ impl ConsistencyChecker {
                     "the stored data of the nodes differs, and no majority has the same data: no \
                      node serves clients until a majority agrees"
                 );
-                checks.conclude(ConsistencyStatus::Undecided { index });
+                // The default of a forgotten range has all keys.
+                let range = checks.range(index).unwrap_or_default();
+                if let Some(range) = checks.dispute(index, range) {
+                    let NodeContext { driver, disk, log, .. } = &self.node;
+                    let dispute = Dispute { index, range };
+                    findings::save(driver, disk, log, DISPUTED_FILE, dispute).await;
+                }
                 Comparison::AskAgain
             }
+        }
+    }
+
+    async fn forget_dispute(&self) {
+        let disk = Arc::clone(&self.node.disk);
+        // If the file stays, the next process only repeats the check.
+        if let Err(error) = self.node.driver.blocking(move || disk.remove(DISPUTED_FILE)).await {
+            tracing::warn!(%error, "cannot remove the file {DISPUTED_FILE}");
         }
     }
 

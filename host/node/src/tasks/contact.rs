@@ -20,7 +20,7 @@ use quorate_raft::network::peer_client::announce;
 use quorate_raft::types::{Member, NodeId};
 
 use crate::context::{NO_CLUSTER, NodeContext};
-use crate::start::error::StartError;
+use crate::start::exclusion::Exclusion;
 use crate::start::stale_data_check::{self, Addresses, Answers};
 
 const PAUSE: Duration = Duration::from_secs(1);
@@ -46,8 +46,10 @@ impl Contact {
         loop {
             if !self.node.has_cluster() {
                 self.node.driver.sleep(PAUSE).await;
-            } else if let Err(error) = self.round().await {
-                return self.node.failure.set(Fault::for_operator(error.to_string()));
+            } else if let Err(exclusion) = self.round().await {
+                let NodeContext { driver, disk, log, failure, .. } = &self.node;
+                exclusion.remember(driver, disk, log).await;
+                return failure.set(Fault::for_operator(exclusion.to_string()));
             }
         }
     }
@@ -57,7 +59,7 @@ impl Contact {
     ///
     /// # Errors
     /// If the answers show that this node must stop.
-    async fn round(&mut self) -> Result<(), StartError> {
+    async fn round(&mut self) -> Result<(), Exclusion> {
         let mut answers = self.ask_members().await;
         // This process may have called itself, at another of its addresses, so drop its own answers. Their *name* (the
         // node's id, and the random id of its data directory) is not enough to recognise them, because a twin has the
@@ -92,11 +94,11 @@ impl Contact {
     ///
     /// The check leaves out the members in `met`. Such a member was repaired while this node was running, which may be
     /// a mistake, so this node does not stop. [`Contact::record_other_clusters`] reports that case.
-    fn check_not_superseded(&self, answers: &Answers) -> Result<(), StartError> {
+    fn check_not_superseded(&self, answers: &Answers) -> Result<(), Exclusion> {
         let mut unmet = self.node.consensus.members();
         unmet.retain(|node, _| !self.met.contains(node));
         match stale_data_check::repaired_member(&self.node.local_node, &unmet, answers) {
-            Some(node) => Err(StartError::Superseded { node }),
+            Some(node) => Err(Exclusion::Superseded { node }),
             None => Ok(()),
         }
     }

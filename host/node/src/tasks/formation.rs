@@ -32,7 +32,7 @@ use tokio::sync::watch;
 
 use self::seat::Search;
 use crate::context::{NO_CLUSTER, NodeContext};
-use crate::data_dir::{SECOND_CLUSTER, SECOND_CLUSTER_FILE};
+use crate::data_dir::{DATA_MISSING_FILE, SECOND_CLUSTER, SECOND_CLUSTER_FILE, findings};
 
 /// Pause between two rounds of questions.
 const ROUND_PAUSE: Duration = Duration::from_millis(200);
@@ -148,7 +148,12 @@ impl Formation {
 
     /// Forms a cluster of one node, and stops the node if another cluster turns out to have a member at its address.
     async fn form_alone(&self) {
-        let NodeContext { settings, driver, other_cluster, .. } = &self.node;
+        let NodeContext { settings, driver, disk, log, other_cluster, failure, .. } = &self.node;
+        match findings::load::<()>(&**disk, log, DATA_MISSING_FILE) {
+            Ok(None) => {}
+            Ok(Some(())) => return failure.set(Fault::for_operator(SECOND_CLUSTER)),
+            Err(error) => return failure.set(Fault::new(error.to_string())),
+        }
         if !settings.may_form {
             self.show_obstacle(Some(self.reason_to_await_command()));
         }
@@ -169,7 +174,8 @@ impl Formation {
         }
     }
 
-    /// Stops this node. If it has formed a second cluster already, also keeps it from starting again.
+    /// Stops this node. If it has formed a second cluster already, keeps it from starting again, and otherwise from forming
+    /// one after a restart.
     async fn stop_for_other_cluster(&self) {
         if self.node.has_cluster() {
             let disk = Arc::clone(&self.node.disk);
@@ -177,6 +183,9 @@ impl Formation {
             if let Err(error) = self.node.driver.blocking(mark).await {
                 tracing::error!(%error, "cannot mark the data directory");
             }
+        } else {
+            let NodeContext { driver, disk, log, .. } = &self.node;
+            findings::save(driver, disk, log, DATA_MISSING_FILE, ()).await;
         }
         self.node.failure.set(Fault::for_operator(SECOND_CLUSTER));
     }
@@ -282,6 +291,17 @@ impl Formation {
             driver.sleep(JOIN_POLL_INTERVAL).await;
         }
         Ok(true)
+    }
+
+    /// Returns the nodes that [`Formation::command`] would make members, and none if this node belongs to a cluster.
+    ///
+    /// # Errors
+    /// The reason why the command would fail.
+    pub async fn founders(&self) -> Result<BTreeMap<NodeId, Member>, Obstacle> {
+        if self.node.has_cluster() {
+            return Ok(BTreeMap::new());
+        }
+        self.ask_founders(Cause::Command).await
     }
 
     /// The part of [`Formation::command`] that runs on the first founder.

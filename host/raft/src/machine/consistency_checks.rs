@@ -3,6 +3,9 @@
 //! The state hash of each entry covers what was applied, not what the disk returns. So from time to
 //! time an entry names a range of keys. Each node computes a digest of that range in its file, as
 //! of that entry, and asks the others for theirs.
+//!
+//! A range is *disputed* if the digests differ, and none has a majority. The node does not serve clients until a
+//! majority has confirmed its data in all of that range.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -53,6 +56,7 @@ pub struct ConsistencyChecks {
     wake: Notify,
     settled: watch::Sender<Option<u64>>,
     status: watch::Sender<ConsistencyStatus>,
+    disputed: Mutex<Option<KeyRange>>,
 }
 
 #[derive(Debug)]
@@ -131,6 +135,11 @@ impl ConsistencyChecks {
         }
     }
 
+    /// Returns the index of the last check that has begun.
+    pub fn newest(&self) -> Option<u64> {
+        self.checks.lock().keys().next_back().copied()
+    }
+
     /// Returns the range of a check, unless it is forgotten.
     pub fn range(&self, index: u64) -> Option<KeyRange> {
         self.checks.lock().get(&index).map(|check| check.range.clone())
@@ -155,6 +164,39 @@ impl ConsistencyChecks {
         });
     }
 
+    pub fn disputed(&self) -> Option<KeyRange> {
+        self.disputed.lock().clone()
+    }
+
+    /// Notes that no majority has agreed on `range` at the entry `index`. Returns the whole disputed range, if it has grown.
+    pub fn dispute(&self, index: u64, range: KeyRange) -> Option<KeyRange> {
+        let earlier = self.disputed();
+        let whole = match earlier.clone() {
+            Some(earlier) => hull(earlier, range),
+            None => range,
+        };
+        *self.disputed.lock() = Some(whole.clone());
+        self.conclude(ConsistencyStatus::Undecided { index });
+        if earlier.as_ref() == Some(&whole) { None } else { Some(whole) }
+    }
+
+    /// Notes that a majority has this node's digest for the check at `index`. Returns true if that has ended a dispute.
+    pub fn confirm(&self, index: u64) -> bool {
+        let disputed = self.disputed();
+        let was_disputed = disputed.is_some();
+        let rest = match (disputed, self.range(index)) {
+            (Some(disputed), Some(confirmed)) => unconfirmed_part(disputed, confirmed),
+            (disputed, _) => disputed,
+        };
+        if rest.is_some() {
+            *self.disputed.lock() = rest;
+            return false;
+        }
+        *self.disputed.lock() = None;
+        self.conclude(ConsistencyStatus::Agrees { index });
+        was_disputed
+    }
+
     /// Returns true if no majority agrees, or this node differs from it.
     pub fn forbids_serving(&self) -> bool {
         !matches!(
@@ -162,6 +204,25 @@ impl ConsistencyChecks {
             ConsistencyStatus::Nothing | ConsistencyStatus::Agrees { .. }
         )
     }
+}
+
+/// Returns the smallest range that contains both.
+fn hull((start, end): KeyRange, (other_start, other_end): KeyRange) -> KeyRange {
+    let end = if end.is_empty() || other_end.is_empty() { Vec::new() } else { end.max(other_end) };
+    (start.min(other_start), end)
+}
+
+/// Cuts the `confirmed` range off the start of the `disputed` one, since checks go through the keys in order.
+fn unconfirmed_part(disputed: KeyRange, confirmed: KeyRange) -> Option<KeyRange> {
+    let (start, end) = disputed;
+    let (confirmed_start, confirmed_end) = confirmed;
+    if confirmed_start > start {
+        return Some((start, end));
+    }
+    if confirmed_end.is_empty() || (!end.is_empty() && end <= confirmed_end) {
+        return None;
+    }
+    Some((start.max(confirmed_end), end))
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -277,6 +338,24 @@ mod tests {
             checks.begin(index, range(), None);
         }
         assert_eq!(checks.digest(7, 40), Digest::Lost);
+    }
+
+    #[test]
+    fn dispute_lasts_until_all_of_its_range_is_confirmed() {
+        let range = |start: &str, end: &str| -> KeyRange { (start.into(), end.into()) };
+        let checks = ConsistencyChecks::default();
+        assert_eq!(checks.dispute(1, range("c", "e")), Some(range("c", "e")));
+        assert_eq!(checks.dispute(2, range("d", "e")), None);
+        assert_eq!(checks.dispute(3, range("e", "g")), Some(range("c", "g")));
+        for (index, confirmed) in [(4, range("g", "")), (5, range("", "b")), (6, range("b", "f"))] {
+            checks.begin(index, confirmed, None);
+            assert!(!checks.confirm(index));
+            assert!(checks.forbids_serving());
+        }
+        assert_eq!(checks.disputed(), Some(range("f", "g")));
+        checks.begin(7, range("f", "h"), None);
+        assert!(checks.confirm(7));
+        assert!(!checks.forbids_serving());
     }
 
     #[test]
